@@ -29,10 +29,11 @@ five_commands() {
   commands=$(commands_below "Three members with TLS")
   equal "the number of commands" "$(grep -c '^[^ ]' <<<"$commands")" 5
   succeeds operator "$commands"
+  equal "the last command" "${commands##*$'\n'}" "oarlock status"
   says 'n1 .*(leader|follower)' 'n2 .*(leader|follower)' 'n3 .*(leader|follower)'
-  operator 'echo export OARLOCK_ENDPOINTS=https://10.0.0.1:2379,https://10.0.0.2:2379,https://10.0.0.3:2379 \
-    OARLOCK_CACERT=certs/ca.crt OARLOCK_CERT=certs/user-me.crt OARLOCK_CERT_KEY=certs/user-me.key >>.profile'
   succeeds operator oarlock put /greeting hello
+  succeeds on n2 oarlock get /greeting
+  says hello
   ok "the five commands start three members, in $((SECONDS - began)) s"
 }
 
@@ -53,29 +54,61 @@ refuses_strangers() {
   done
   fails on n1 runuser -u nobody cat /etc/oarlock/member.key
   says 'Permission denied'
+  fails on n1 runuser -u nobody oarlock status
+  says 'use sudo'
   ok "the cluster refuses clients without a certificate of its CA, and other users cannot read a member's key"
 }
 
+installed_files() { on n1 'stat -c "%n %U %G %a" /etc/oarlock/*; ls -A /etc/oarlock; cat /etc/oarlock/*' | sha256sum; }
+
 second_setup() {
   local before
-  cp desk/root/home/me/certs/member-n2.* n1/root/root/
-  on n1 "oarlock certs make other --member n1=10.0.0.1; echo '# changed' >>/etc/oarlock/oarlockd.toml" >/dev/null
-  before=$(on n1 'ls -A /etc/oarlock; cat /etc/oarlock/*' | sha256sum)
-  fails on n1 oarlock-setup n2 n2=10.0.0.2
-  says 'is the member "n1"'
+  cp desk/root/home/me/prod/{n2.tar,ca.crt,member-n[12].*} n1/root/root/
+  cp -r desk/root/home/me/prod n1/root/root/moved
+  succeeds on n1 'export OARLOCK_CONFIG=unused.toml; oarlock plan other --member n1=10.0.0.1 --user me
+    rm moved/initial-cluster.txt moved/member-*; oarlock plan moved --member n1=10.0.0.7 --user me
+    head -c 3000 n1.tar >cut.tar; echo "# changed" >>/etc/oarlock/oarlockd.toml'
+  before=$(installed_files)
+  refuses_setup n2.tar 'is the member "n1"'
+  refuses_setup other/n1.tar 'another cluster'
+  refuses_setup moved/n1.tar 'is not for 10.0.0.1'
+  refuses_setup cut.tar 'is damaged'
+  refuses_setup ca.crt 'is damaged, or has no'
+  refuses_setup n1 'there is no file n1'
+  refuses_setup 'n2 n2=10.0.0.2' 'is the member "n1"'
+  refuses_setup 'n1 n1=10.0.0.7' 'is not for 10.0.0.7'
+  refuses_setup 'n1 n1=10.0.0.1:2380' 'without a port'
+  refuses_setup 'n4 n1=10.0.0.1' 'not one of the members'
   fails on n1 'cd other; oarlock-setup n1 n1=10.0.0.1'
   says 'another cluster'
   fails on n1 'cd other; cp ../ca.crt ../member-n1.crt .; oarlock-setup n1 n1=10.0.0.1'
-  says 'Nothing was installed' member-n1.key
-  fails on n1 oarlock-setup n1 n1=10.0.0.7
-  says 'is not for 10.0.0.7'
-  fails on n1 oarlock-setup n1 n1=10.0.0.1:2380
-  says 'without a port'
-  fails on n1 oarlock-setup n4 n1=10.0.0.1
-  says 'not one of the members'
+  says 'Nothing was installed' 'member\.key'
   succeeds on n1 oarlock-setup n1 n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3
-  equal "the files in /etc/oarlock" "$(on n1 'ls -A /etc/oarlock; cat /etc/oarlock/*' | sha256sum)" "$before"
-  ok "oarlock-setup refuses certificates of other members, clusters and hosts, and keeps changed settings"
+  succeeds on n1 oarlock-setup n1.tar
+  equal "the files in /etc/oarlock" "$(installed_files)" "$before"
+  ok "oarlock-setup refuses damaged archives and those of other members, clusters and hosts, and keeps changed settings"
+}
+
+refuses_setup() { # arguments, pattern
+  fails on n1 oarlock-setup "$1"
+  says "$2"
+}
+
+serves_certificate() { # file
+  openssl s_client -connect 10.0.0.1:2379 </dev/null 2>/dev/null | openssl x509 >served.crt || true
+  cmp served.crt <(openssl x509 -in "$1")
+}
+
+# `oarlock plan` replaces a certificate that is missing, as it does one that expires soon.
+renewal() {
+  local before plan
+  before=$(member_process n1) plan=$(commands_below "Three members with TLS" | grep '^oarlock plan')
+  succeeds operator "rm prod/member-n1.*; $plan"
+  fails serves_certificate desk/root/home/me/prod/member-n1.crt
+  succeeds operator 'scp prod/n1.tar root@10.0.0.1: && ssh root@10.0.0.1 oarlock-setup n1.tar'
+  eventually serves_certificate desk/root/home/me/prod/member-n1.crt
+  equal "the process of n1" "$(member_process n1)" "$before"
+  ok "a new archive renews the certificate without a restart"
 }
 
 # Prints the times at which a member last began to stop, and was ready again. All machines have the same clock.
@@ -163,3 +196,4 @@ upgrade_under_writes
 upgrade_without_majority
 restart_with_authentication
 second_setup
+renewal

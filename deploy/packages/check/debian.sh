@@ -45,7 +45,8 @@ wrong_settings() {
   fails on one oarlock-setup
   says 'there is no /etc/oarlock/oarlockd.toml'
   line=$(($(wc -l <one/root/usr/share/oarlock/oarlockd.toml) + 1))
-  for wrong in 'election-timeout = "soon"' 'election-timeout = 1' 'listen-clients = "here"' 'log-level = info'; do
+  for wrong in 'election-timeout = "soon"' 'election-timeout = 1' 'listen-clients = "here"' 'log-level = info' \
+    'log-level = "loud"'; do
     { cat one/root/usr/share/oarlock/oarlockd.toml && echo "$wrong"; } >one/root/etc/oarlock/oarlockd.toml
     fails on one oarlock-setup
     says 'Nothing was started' /etc/oarlock/oarlockd.toml "line $line\\b"
@@ -76,9 +77,9 @@ upgrades() {
   says '^oarlock$'
 
   upgrade 1
-  says 'was not restarted' 'there is no /etc/oarlock/client.env'
+  says 'was not restarted' 'there is no /etc/oarlock/client.toml'
   is_not_restarted
-  on one 'echo export OARLOCK_ENDPOINTS=http://127.0.0.1:2379 >/etc/oarlock/client.env'
+  sed -n 's/.*with a line such as: //p' <<<"$printed" >one/root/etc/oarlock/client.toml
 
   on one "echo 'election-timeout = \"soon\"' >>/etc/oarlock/oarlockd.toml"
   upgrade 2
