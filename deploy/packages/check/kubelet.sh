@@ -37,7 +37,7 @@ prepare_volumes() { # pod
 resolve_command() { # pod
   local maps
   maps=$(get configmaps)
-  jq --argjson maps "${maps:-null}" '
+  jq --argjson maps "${maps:-null}" --argjson entrypoint "$(image_setting args)" '
     def expand($known): gsub("\\$\\((?<name>\\w+)\\)"; $known[.name] // error("no variable \(.name)"));
     . as $pod | .spec.containers[0]
     | ([.envFrom[].configMapRef as $wanted | ($maps.items // [] | map(select(.metadata.name == $wanted.name))[0].data)
@@ -45,7 +45,7 @@ resolve_command() { # pod
     | (reduce .env[] as $one ($first; . as $known | .[$one.name] =
         if $one.value then $one.value | expand($known)
         else $pod | getpath($one.valueFrom.fieldRef.fieldPath | split(".")) end)) as $variables
-    | {variables: $variables, arguments: (.command + .args) | map(expand($variables))}' \
+    | {variables: $variables, arguments: ((.command // $entrypoint) + .args) | map(expand($variables))}' \
     "$work/${pod_container[$1]}.json"
 }
 

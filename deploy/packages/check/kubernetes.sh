@@ -80,7 +80,7 @@ has_ended() { ! kill -0 "${pod_process[$1]}"; }
 refuses_to_start() { # pod
   eventually has_ended "$1"
   succeeds pod_log "$1"
-  says invitation
+  says 'oarlock member (invite|replace)'
 }
 
 invite() { # pod, command that prints the invitation
@@ -122,6 +122,21 @@ no_second_cluster() {
   ok "two pods without their volumes found no second cluster while the third is down"
 }
 
+is_waiting() { pod_log "$1" | grep 'waiting for all members'; }
+
+# Continues with oarlock-0 down, and the other two without data.
+forgotten_first_start() {
+  local pod
+  succeeds kubectl --namespace oarlock apply -f dist/kubernetes/first-start.yaml
+  for pod in oarlock-1 oarlock-2; do replace_pod $pod; done
+  for pod in oarlock-1 oarlock-2; do eventually is_waiting $pod; done
+  sleep 10 # several election timeouts
+  for pod in oarlock-1 oarlock-2; do fails probe $pod readinessProbe; done
+  start_pod oarlock-0
+  for pod in oarlock-1 oarlock-2; do refuses_to_start $pod; done
+  ok "with first-start.yaml left in place, they wait for the third, and then ask for invitations"
+}
+
 build_image
 PATH=$servers/kubernetes-1.34/bin:$work/bundle/rootfs/usr/local/bin:$PATH
 start_control_plane
@@ -129,3 +144,4 @@ first_start
 rolling_restart
 lost_volume
 no_second_cluster
+forgotten_first_start

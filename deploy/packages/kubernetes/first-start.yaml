@@ -1,5 +1,5 @@
 # Lets pods without data found a cluster. Delete this ConfigMap when the cluster runs. From then on, a pod without data
-# can only join with an invitation, so pods that lose their volumes never found a second cluster.
+# can only join with an invitation, so the pods found no second cluster even if all of them lose their volumes.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -38,22 +38,12 @@ spec:
       containers:
         - name: oarlock
           image: oarlock
-          # A member with data needs neither an invitation nor the list in first-start.yaml. One without data gets the
-          # list only if it has no invitation, and does not start if it has neither.
-          command:
-            - sh
-            - -c
-            - |
-              invitation=/etc/oarlock/invitations/$POD_NAME
-              if [ -e "$invitation" ] || [ -z "$OARLOCK_INITIAL_CLUSTER" ]; then
-                unset OARLOCK_INITIAL_CLUSTER
-                export OARLOCK_JOIN_TOKEN_FILE="$invitation"
-              fi
-              exec oarlockd "$@"
-            - oarlockd
           args:
             - --name=$(POD_NAME)
             - --data-dir=/var/lib/oarlock/data
+            # A member without data takes its invitation if there is one, and else the list in first-start.yaml. With
+            # neither, it does not start.
+            - --join-token-file=/etc/oarlock/invitations/$(POD_NAME)
             - --listen-client-urls=https://0.0.0.0:2379
             - --advertise-client-urls=https://$(POD_NAME).members.$(POD_NAMESPACE).svc:2379
             - --listen-peer-urls=https://0.0.0.0:2380
@@ -108,6 +98,7 @@ spec:
               drop: [ALL]
           volumeMounts:
             - {name: data, mountPath: /var/lib/oarlock}
+            # The whole Secret: Kubernetes never renews files that are mounted with subPath.
             - {name: tls, mountPath: /etc/oarlock/tls, readOnly: true}
             - {name: invitations, mountPath: /etc/oarlock/invitations, readOnly: true}
       volumes:
