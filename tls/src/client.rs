@@ -30,6 +30,9 @@ const VERDICT_TIMEOUT: Duration = Duration::from_millis(300);
 /// Largest number of reads for that verdict. A limit is needed because a closed connection stays readable.
 const READS_MAX: usize = 16;
 
+/// Explanation for a server that ends the handshake without an alert.
+const CLOSED_EARLY: &str = "it closed the connection during the TLS handshake; does this address speak TLS?";
+
 /// TLS settings for connections to servers. Files are read for the first connection, and again when they have
 /// changed. If they cannot be used then, the first connection fails; later ones keep the previous, valid
 /// settings.
@@ -190,6 +193,9 @@ impl Tls {
         };
         connected.await.map_err(|error: io::Error| match reasons::of(&error) {
             Some(words) => io::Error::new(error.kind(), words),
+            None if error.kind() == io::ErrorKind::UnexpectedEof => {
+                io::Error::new(error.kind(), CLOSED_EARLY)
+            }
             None => error,
         })
     }
@@ -345,6 +351,9 @@ pub fn unfit(certificate: &Path, key: &Path, error: &rustls::Error) -> TlsError 
         }
         rustls::Error::InvalidCertificate(error) if reasons::is_old(error) => {
             format!("{certificate} is {}", reasons::OLD)
+        }
+        rustls::Error::InvalidCertificate(error) if reasons::is_critical(error) => {
+            format!("{certificate} has {}", reasons::CRITICAL)
         }
         error => format!("the certificate in {certificate} and the key in {key} cannot be used: {error}"),
     })

@@ -7,13 +7,16 @@ use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, ServerName}
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 use x509_parser::certificate::X509Certificate;
+use x509_parser::der_parser::asn1_rs::Tag;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer;
+use x509_parser::x509::AttributeTypeAndValue;
 
 /// The content of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Facts {
-    /// The common name of its owner, if it has one.
+    /// The common name of its owner, if it has one. Of several, the last one counts, as in etcd: directories write
+    /// `CN=Users` before `CN=jane`.
     pub common_name: Option<String>,
     /// The host names and IP addresses that it is for.
     pub names: Vec<String>,
@@ -33,18 +36,32 @@ impl Facts {
     pub fn of(certificate: &CertificateDer<'_>) -> Result<Self, TlsError> {
         let (_, read) = X509Certificate::from_der(certificate)
             .map_err(|error| TlsError(format!("the certificate cannot be read: {error}")))?;
-        let common_name = read.subject().iter_common_name().next();
-        let common_name = common_name.and_then(|name| name.as_str().ok()).filter(|name| !name.is_empty());
+        let common_name = read.subject().iter_common_name().last().and_then(decode);
         let seconds = u64::try_from(read.validity().not_after.timestamp()).unwrap_or(0);
         let others = read.subject_alternative_name().ok().flatten();
         let others = others.map(|others| others.value.general_names.as_slice()).unwrap_or_default();
         Ok(Self {
-            common_name: common_name.map(str::to_owned),
+            common_name: common_name.filter(|name| !name.is_empty()),
             names: others.iter().filter_map(shown).collect(),
             until: SystemTime::UNIX_EPOCH + Duration::from_secs(seconds),
             is_authority: read.is_ca(),
             serial: read.raw_serial().to_vec(),
         })
+    }
+}
+
+/// Decodes a part of a subject, in all string types that etcd reads.
+fn decode(part: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let bytes = part.as_slice();
+    match part.attr_value().tag() {
+        // Windows writes UTF-16 for names that are not ASCII, sometimes with a zero at the end.
+        Tag::BmpString => {
+            let (pairs, []) = bytes.as_chunks::<2>() else { return None };
+            let units: Vec<u16> = pairs.iter().copied().map(u16::from_be_bytes).collect();
+            String::from_utf16(units.strip_suffix(&[0]).unwrap_or(&units)).ok()
+        }
+        Tag::T61String => Some(bytes.iter().copied().map(char::from).collect()),
+        _ => part.as_str().ok().map(str::to_owned),
     }
 }
 
@@ -65,6 +82,14 @@ pub fn is_signed_by(certificate: &CertificateDer<'_>, authority: &CertificateDer
     let (certificate, authority) = (read(certificate), read(authority));
     let signed = certificate.zip(authority).map(|(one, by)| one.verify_signature(Some(by.public_key())));
     signed.is_some_and(|signed| signed.is_ok())
+}
+
+/// Returns whether a certificate names this authority as its issuer, byte by byte, as verifiers compare it.
+pub fn names_issuer(certificate: &CertificateDer<'_>, authority: &CertificateDer<'_>) -> bool {
+    match (X509Certificate::from_der(certificate), X509Certificate::from_der(authority)) {
+        (Ok((_, one)), Ok((_, by))) => one.issuer().as_raw() == by.subject().as_raw(),
+        _ => false,
+    }
 }
 
 /// Returns the serial numbers of the certificates that a list revokes.

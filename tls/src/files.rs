@@ -1,10 +1,14 @@
 //! Files with certificates, keys and revocation lists, in all formats that common tools write.
 
 use crate::TlsError;
+use crate::keys::{KeyType, PublicKeyBits, SUPPORTED_KEYS, is_pkcs12};
 use rustls::RootCertStore;
 use rustls_pki_types::pem::{Error, PemObject};
-use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
+use rustls_pki_types::{
+    CertificateDer, CertificateRevocationListDer, PrivateKeyDer, SubjectPublicKeyInfoDer,
+};
 use std::fs::File;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::Read;
 use std::path::Path;
 use std::sync::OnceLock;
@@ -15,13 +19,31 @@ const BYTES_MAX: u64 = 8 << 20;
 /// The first byte of every file in DER, the binary format.
 const BINARY: u8 = 0x30;
 
-/// Time of the last change and size of a file; `None` if it does not exist.
+/// Time of the last modification of a file, and a hash of its other properties; `None` if it does not exist.
 pub type Stamp = Option<(SystemTime, u64)>;
 
-/// Returns the stamp of a file. It changes when the file does.
+/// Returns the stamp of a file. It changes when the file does, also if length and modification time stay the same, as
+/// they do in container images and after `cp -p`.
 pub fn stamp(path: &Path) -> Stamp {
     let about = std::fs::metadata(path).ok()?;
-    Some((about.modified().ok()?, about.len()))
+    let mut hash = DefaultHasher::new();
+    about.len().hash(&mut hash);
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::MetadataExt;
+        (about.dev(), about.ino(), about.ctime(), about.ctime_nsec()).hash(&mut hash);
+    }
+    Some((about.modified().ok()?, hash.finish()))
+}
+
+/// Returns a stamp that also covers the content, and so does not depend on the times that a file system keeps.
+pub fn stamp_with_content(path: &Path) -> Stamp {
+    let (modified, properties) = stamp(path)?;
+    // A pipe can be read only once.
+    let content = path.is_file().then(|| read(path).ok());
+    let mut hash = DefaultHasher::new();
+    (properties, content).hash(&mut hash);
+    Some((modified, hash.finish()))
 }
 
 fn bad(path: &Path, what: &str) -> TlsError {
@@ -51,17 +73,63 @@ fn text(bytes: &[u8]) -> String {
         // Comments between the blocks may be in any encoding.
         _ => String::from_utf8_lossy(bytes).into_owned(),
     };
-    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
-    lines.collect::<Vec<_>>().join("\n")
+    // Files that were joined with `cat` have byte order marks in the middle, and may lack a line end between blocks.
+    let text = text.replace('\u{feff}', "").replace("----------BEGIN ", "-----\n-----BEGIN ");
+    let text = text.replace("----- -----BEGIN ", "-----\n-----BEGIN ");
+    text.split(['\r', '\n']).map(str::trim).collect::<Vec<_>>().join("\n")
+}
+
+/// Checks that every block has its first and its last line. The parser would skip other blocks without a word.
+fn check_blocks(path: &Path, text: &str) -> Result<(), TlsError> {
+    let (mut complete, mut is_open) = (0, false);
+    let lacks = |complete: usize, what: &str| {
+        let number = complete + 1;
+        Err(bad(path, &format!("is damaged: block {number} has no -----{what} on a line of its own")))
+    };
+    for line in text.lines() {
+        let (begins, ends) = (line.starts_with("-----BEGIN "), line.starts_with("-----END "));
+        match (begins, ends, is_open) {
+            (true, _, true) => return lacks(complete, "END"),
+            (true, _, false) => is_open = true,
+            (_, true, false) => return lacks(complete, "BEGIN"),
+            (_, true, true) if line.contains("-----BEGIN ") => return lacks(complete + 1, "BEGIN"),
+            (_, true, true) => (complete, is_open) = (complete + 1, false),
+            (false, false, _) => {}
+        }
+    }
+    if is_open { lacks(complete, "END") } else { Ok(()) }
+}
+
+fn damaged(path: &Path, error: &Error) -> TlsError {
+    let what = match error {
+        Error::MissingSectionEnd { .. } => "the lines -----BEGIN and -----END of a block do not match".into(),
+        Error::IllegalSectionStart { .. } => "a line -----BEGIN does not end with five dashes".into(),
+        Error::Base64Decode(_) => "the content of a block is not Base64".into(),
+        other => other.to_string(),
+    };
+    bad(path, &format!("is damaged: {what}"))
+}
+
+fn is_binary(bytes: &[u8]) -> bool {
+    bytes.first() == Some(&BINARY) && !bytes.windows(11).any(|part| part == b"-----BEGIN ")
 }
 
 fn pem(path: &Path, kind: &str) -> Result<String, TlsError> {
     let bytes = read(path)?;
-    if bytes.first() == Some(&BINARY) {
+    if is_pkcs12(&bytes) {
+        let convert = format!("openssl pkcs12 -nodes -in {}", path.display());
+        return Err(bad(
+            path,
+            &format!("is a PKCS#12 archive; `{convert}` writes certificate and key as PEM"),
+        ));
+    }
+    if is_binary(&bytes) {
         let convert = format!("openssl {kind} -inform der -in {}", path.display());
         return Err(bad(path, &format!("is in binary form; `{convert}` writes it as text")));
     }
-    Ok(text(&bytes))
+    let text = text(&bytes);
+    check_blocks(path, &text)?;
+    Ok(text)
 }
 
 /// Reads the certificates in a file, in their order.
@@ -71,24 +139,50 @@ fn pem(path: &Path, kind: &str) -> Result<String, TlsError> {
 pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let text = pem(path, "x509")?;
     let all: Result<Vec<_>, Error> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-    let all = all.map_err(|error| bad(path, &format!("is damaged: {error}")))?;
+    let all = all.map_err(|error| damaged(path, &error))?;
     if all.is_empty() { Err(bad(path, "has no certificate")) } else { Ok(all) }
 }
 
 /// Reads the private key in a file.
 ///
 /// # Errors
-/// The file contains no key, or an encrypted one.
+/// The file contains no key, an encrypted one, or one of a type that is not supported.
 pub fn key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     let text = pem(path, "pkey")?;
-    if text.lines().any(|line| line.contains("ENCRYPTED")) {
+    if text.lines().any(|line| line.contains("ENCRYPTED ") || line.contains(",ENCRYPTED")) {
         let convert = format!("openssl pkey -in {}", path.display());
         return Err(bad(path, &format!("the key needs a passphrase; `{convert}` writes it without one")));
     }
-    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|error| match error {
+    let key = PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|error| match error {
         Error::NoItemsFound => bad(path, "has no private key"),
-        error => bad(path, &format!("is damaged: {error}")),
-    })
+        error => damaged(path, &error),
+    })?;
+    match KeyType::of_private(&key).filter(|key_type| !key_type.can_sign()) {
+        Some(key_type) => Err(bad(path, &format!("the key is {key_type}; {SUPPORTED_KEYS}"))),
+        None => Ok(key),
+    }
+}
+
+/// Reads the public key in a file: a block `PUBLIC KEY` or `RSA PUBLIC KEY`, or the key of a certificate.
+///
+/// # Errors
+/// The file contains none of these, or a damaged one.
+pub fn public_key(path: &Path) -> Result<PublicKeyBits, TlsError> {
+    let text = pem(path, "pkey -pubin")?;
+    // The parser does not know the label of PKCS#1.
+    let is_pkcs1 = text.contains("-----BEGIN RSA PUBLIC KEY-----");
+    let text = text.replace(" RSA PUBLIC KEY-----", " PUBLIC KEY-----");
+    let key = match SubjectPublicKeyInfoDer::from_pem_slice(text.as_bytes()) {
+        Ok(der) if is_pkcs1 => PublicKeyBits::of_pkcs1(&der),
+        Ok(der) => PublicKeyBits::of_envelope(&der),
+        Err(Error::NoItemsFound) => match CertificateDer::from_pem_slice(text.as_bytes()) {
+            Ok(certificate) => PublicKeyBits::of_certificate(&certificate),
+            Err(Error::NoItemsFound) => return Err(bad(path, "has no public key and no certificate")),
+            Err(error) => return Err(damaged(path, &error)),
+        },
+        Err(error) => return Err(damaged(path, &error)),
+    };
+    key.ok_or_else(|| bad(path, "is damaged: its public key cannot be read"))
 }
 
 /// Returns the certificates of the authorities that this machine trusts, for libraries that need them one by one.
@@ -107,8 +201,14 @@ pub fn machine_authorities() -> &'static [CertificateDer<'static>] {
 /// # Errors
 /// The file contains no certificate, or one that cannot be used.
 pub fn authorities(path: &Path) -> Result<RootCertStore, TlsError> {
+    let all = certificates(path)?;
+    // A bundle may contain such authorities among others, which are in use.
+    let unusable = |one: &CertificateDer<'_>| KeyType::of_certificate(one).filter(|key| !key.can_verify());
+    if let Some(key_types) = all.iter().map(unusable).collect::<Option<Vec<_>>>() {
+        return Err(bad(path, &format!("the CA's key is {}; {SUPPORTED_KEYS}", key_types[0])));
+    }
     let mut roots = RootCertStore::empty();
-    for certificate in certificates(path)? {
+    for certificate in all {
         roots.add(certificate).map_err(|error| bad(path, &format!("is no authority: {error}")))?;
     }
     Ok(roots)
@@ -120,12 +220,13 @@ pub fn authorities(path: &Path) -> Result<RootCertStore, TlsError> {
 /// The file contains no revocation list.
 pub fn revocations(path: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
     let bytes = read(path)?;
-    if bytes.first() == Some(&BINARY) {
+    if is_binary(&bytes) {
         return Ok(vec![bytes.into()]);
     }
     let text = text(&bytes);
+    check_blocks(path, &text)?;
     let all: Result<Vec<_>, Error> = CertificateRevocationListDer::pem_slice_iter(text.as_bytes()).collect();
-    let all = all.map_err(|error| bad(path, &format!("is damaged: {error}")))?;
+    let all = all.map_err(|error| damaged(path, &error))?;
     if all.is_empty() { Err(bad(path, "has no revocation list")) } else { Ok(all) }
 }
 
@@ -183,5 +284,47 @@ mod tests {
         assert!(errors_for(locked.as_bytes()).1.contains("passphrase"));
         assert!(key(Path::new("/no/such")).expect_err("none").to_string().contains("/no/such"));
         assert!(revocations(&written(b"").1).is_err());
+    }
+
+    #[test]
+    fn no_block_is_dropped_without_an_error() {
+        let made = |name: &str| rcgen::generate_simple_self_signed([name.to_owned()]).expect("made").cert;
+        let (one, other) = (made("a").pem(), made("b").pem());
+        let count = |text: String| certificates(&written(text.as_bytes()).1).map(|all| all.len());
+        for between in ["", " ", "\r", "\n\u{feff}", "\u{feff}", "\n0 comment\n"] {
+            assert_eq!(count(format!("{}{between}{other}", one.trim_end())), Ok(2), "{between:?}");
+        }
+        let disabled: String = other.lines().map(|line| format!("# {line}\n")).collect();
+        assert_eq!(count(format!("0 is no binary file\n{one}{disabled}")), Ok(1));
+        for (text, why) in [
+            (format!("{one}comment{other}"), "block 2 has no -----BEGIN"),
+            (format!("{}comment{other}", one.trim_end()), "block 2 has no -----BEGIN"),
+            (format!("{}\n{other}", &one[..100]), "block 1 has no -----END"),
+            (format!("{one}{}", &other[..100]), "block 2 has no -----END"),
+            (one.replace("END CERTIFICATE", "END X509 CRL"), "do not match"),
+            (one.replacen("CERTIFICATE-----", "CERTIFICATE---", 1), "five dashes"),
+            (one.replacen("\nMI", "\n!!", 1), "not Base64"),
+        ] {
+            let error = count(text).expect_err(why).to_string();
+            assert!(error.contains(why) && !error.contains('['), "{why}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_file_of_the_same_length_and_time_has_another_stamp() {
+        let (directory, path) = written(b"old");
+        let set = |path: &Path, bytes: &[u8]| {
+            std::fs::write(path, bytes).expect("written");
+            File::open(path).and_then(|file| file.set_modified(SystemTime::UNIX_EPOCH)).expect("set");
+        };
+        set(&path, b"old");
+        let before = stamp_with_content(&path);
+        assert_eq!(stamp_with_content(&path), before);
+        set(&path, b"new");
+        assert_ne!(stamp_with_content(&path), before);
+        let (before, next) = (stamp(&path), directory.path().join("next.pem"));
+        set(&next, b"two");
+        std::fs::rename(&next, &path).expect("moved");
+        assert_ne!(stamp(&path), before);
     }
 }

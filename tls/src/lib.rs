@@ -3,6 +3,7 @@
 //! | module | content |
 //! | --- | --- |
 //! | [`files`] | files with certificates, keys and revocation lists |
+//! | [`keys`] | types of keys, and conversions between their formats |
 //! | [`client`] | the certificates that a client trusts, and its own |
 //! | `any_name` | verification of a server's certificate without its host name |
 //! | [`reasons`] | explanations of failed connections |
@@ -17,6 +18,7 @@ pub mod facts;
 pub mod files;
 #[cfg(feature = "http")]
 pub mod http;
+pub mod keys;
 #[cfg(feature = "listener")]
 pub mod listener;
 pub mod reasons;

@@ -1,5 +1,6 @@
 //! Explanations of failed TLS connections, for the operators of both ends.
 
+use crate::keys::SUPPORTED_KEYS;
 use rustls::{AlertDescription, CertificateError, Error};
 use std::io;
 
@@ -21,7 +22,11 @@ pub fn among_causes(error: &(dyn std::error::Error + 'static)) -> Option<String>
 pub fn words(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(error) => of_certificate(error),
-        Error::NoCertificatesPresented => "it showed no certificate, and one is asked for".into(),
+        Error::NoCertificatesPresented => {
+            "it showed no certificate, and one is asked for. Some clients also show none if its key is of a type \
+             that is not supported, such as P-521"
+                .into()
+        }
         Error::AlertReceived(alert) => of_alert(*alert),
         Error::InvalidMessage(_) => "it does not speak TLS".into(),
         Error::PeerIncompatible(why) => {
@@ -51,12 +56,17 @@ fn of_certificate(error: &CertificateError) -> String {
             format!("its certificate is not for {}, but for {names}", expected.to_str())
         }
         E::InvalidPurpose | E::InvalidPurposeContext { .. } => {
-            "its certificate may not be used for this end of a connection (extended key usage)".into()
+            format!("its certificate may not be used for this end of a connection: {USAGES}")
+        }
+        E::UnsupportedSignatureAlgorithmContext { .. }
+        | E::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            format!("its certificate is signed with {SIGNATURES}")
         }
         other if is_authority(other) => {
-            "its certificate is an authority's own; make one that this authority signs".into()
+            "its certificate is a CA certificate; servers and clients need one that the CA has signed".into()
         }
         other if is_old(other) => format!("its certificate is {OLD}"),
+        other if is_critical(other) => format!("its certificate has {CRITICAL}"),
         other => format!("its certificate cannot be used: {other}"),
     }
 }
@@ -81,6 +91,23 @@ pub(crate) fn is_old(error: &CertificateError) -> bool {
     format!("{error:?}").contains("UnsupportedCertVersion")
 }
 
+/// Explanation for a certificate whose extended key usage does not fit.
+const USAGES: &str = "extendedKeyUsage must list clientAuth for a client and serverAuth for a server; \
+    anyExtendedKeyUsage is not enough";
+
+/// Explanation for a signature that cannot be verified.
+const SIGNATURES: &str = "an algorithm that is not supported, such as SHA-1, ECDSA with SHA-512, or a CA key \
+    with the curve P-521";
+
+/// Explanation for a certificate with an unknown critical extension.
+pub(crate) const CRITICAL: &str = "a critical extension that is not supported, such as certificatePolicies; \
+    issue it again without marking that extension critical";
+
+/// Returns whether a certificate has a critical extension that rustls does not know.
+pub(crate) fn is_critical(error: &CertificateError) -> bool {
+    format!("{error:?}").contains("CriticalExtension")
+}
+
 fn of_alert(alert: AlertDescription) -> String {
     use AlertDescription as A;
     match alert {
@@ -88,13 +115,19 @@ fn of_alert(alert: AlertDescription) -> String {
         A::CertificateRequired => "it asks for a certificate, and none was shown".into(),
         A::CertificateExpired => "it says that this end's certificate has expired".into(),
         A::CertificateRevoked => "it says that this end's certificate was revoked".into(),
-        A::BadCertificate
-        | A::CertificateUnknown
-        | A::UnsupportedCertificate
-        | A::AccessDenied
-        | A::DecryptError => "it does not accept this end's certificate".into(),
-        A::ProtocolVersion | A::HandshakeFailure => {
-            "it knows no version or cipher suite that is offered here".into()
+        A::UnsupportedCertificate => format!("it does not accept this end's certificate: {USAGES}"),
+        A::DecryptError => format!(
+            "it does not accept this end's certificate: that is signed by another CA of the same name, or with \
+             {SIGNATURES}"
+        ),
+        A::CertificateUnknown => {
+            "it does not accept this end's certificate, for example because that is a CA certificate; its log says why"
+                .into()
+        }
+        A::BadCertificate | A::AccessDenied => "it does not accept this end's certificate; its log says why".into(),
+        A::ProtocolVersion => "it knows no version of TLS that is offered here".into(),
+        A::HandshakeFailure => {
+            format!("it knows no version or cipher suite that is offered here, or no type of key: {SUPPORTED_KEYS}")
         }
         other => format!("it ended the handshake ({other:?})"),
     }
