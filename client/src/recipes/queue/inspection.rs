@@ -1,6 +1,6 @@
-//! Inspection of a queue, and handling of its dead items, without a worker.
+//! Inspection of a queue, and removal or revival of its items, without a worker.
 
-use super::{ATTEMPTS, CLAIMS, DEAD, DELAYED, ITEMS, Queue, REASONS};
+use super::{ATTEMPTS, CLAIMS, DEAD, DELAYED, HOLDS, ITEMS, Queue, REASONS, id};
 use crate::error::{Error, Result};
 use crate::kv::Page;
 use crate::recipes::counter::number;
@@ -8,6 +8,7 @@ use crate::txn::{compare, op};
 use crate::types::key;
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
 
 /// Numbers of items in a queue, at one revision.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,6 +38,19 @@ pub struct PendingItem {
     pub claimed: Option<(u64, String)>,
     /// The reason why the last attempt failed.
     pub reason: Option<String>,
+}
+
+/// Item that was put with a delay, and that no worker has made claimable yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DelayedItem {
+    /// Id of the item. It gets another id when a worker finds that it is due.
+    pub id: String,
+    /// The content.
+    pub payload: Bytes,
+    /// The priority that the item has once it is due.
+    pub priority: u8,
+    /// Time from which the item can be claimed.
+    pub due: SystemTime,
 }
 
 /// Item that was set aside.
@@ -83,6 +97,32 @@ impl Queue {
             })
         };
         Ok(items.records.iter().filter_map(pending).collect())
+    }
+
+    /// Returns at most `most` delayed items, in the order in which they are due.
+    pub async fn delayed(&self, most: u64) -> Result<Vec<DelayedItem>> {
+        let delayed = self.via.client().range(self.keys.range(DELAYED)).limit(most).all().await?;
+        let item = |record: &crate::types::KeyValue| {
+            let id = self.keys.rest(DELAYED, &record.key)?;
+            let (due_ms, priority) = id::parse_delayed(id)?;
+            let due = SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(due_ms))?;
+            Some(DelayedItem { id: id.to_owned(), payload: record.value.clone(), priority, due })
+        };
+        Ok(delayed.records.iter().filter_map(item).collect())
+    }
+
+    /// Deletes an item that is delayed, or that waits for a worker. Returns false if there is no such item, or if a
+    /// worker has claimed it.
+    pub async fn cancel(&self, id: &str) -> Result<bool> {
+        let delayed = self.key(DELAYED, id);
+        let txn = self.via.txn().when(compare::version(delayed.clone()).gt(0_u64));
+        if txn.then(op::delete(key(delayed))).await?.succeeded {
+            return Ok(true);
+        }
+        let txn = self.via.txn().when(compare::version(self.key(ITEMS, id)).gt(0_u64));
+        let txn = txn.when(compare::version(self.key(CLAIMS, id)).eq(0_u64));
+        let gone = [ITEMS, ATTEMPTS, HOLDS, REASONS].map(|part| op::delete(key(self.key(part, id))));
+        Ok(gone.into_iter().fold(txn, crate::txn::Txn::then).await?.succeeded)
     }
 
     /// Returns the items that were set aside, at most `most`.

@@ -63,7 +63,7 @@ mod search;
 mod worker;
 
 pub use claim::{Claim, Fate};
-pub use inspection::{DeadItem, PendingItem, Stats};
+pub use inspection::{DeadItem, DelayedItem, PendingItem, Stats};
 pub use worker::Worker;
 
 use super::common::{RecipeKeys, Via};
