@@ -182,8 +182,7 @@ impl Error {
         if let Some(error) = wire.and_then(|bytes| v1::Error::decode(bytes).ok()) {
             return Self::from_wire(error);
         }
-        let message =
-            status.source().map_or_else(|| status.message().to_owned(), |why| root(why).to_string());
+        let message = status.source().map_or_else(|| status.message().to_owned(), describe_root);
         match status.code() {
             // etcd's API reports a missing permission in this way.
             tonic::Code::PermissionDenied | tonic::Code::Unauthenticated => Self::denied(message),
@@ -213,6 +212,14 @@ pub(crate) fn root<'e>(mut error: &'e (dyn StdError + 'static)) -> &'e (dyn StdE
         error = source;
     }
     error
+}
+
+/// Returns the text of the innermost source. If a server closed an HTTP/2 connection with an explanation, returns only
+/// that: the library `h2` has no other access to it than its text, which ends with `(b"EXPLANATION")`.
+pub(crate) fn describe_root(error: &(dyn StdError + 'static)) -> String {
+    let text = root(error).to_string();
+    let explanation = text.strip_suffix("\")").and_then(|rest| rest.split_once(" (b\""));
+    explanation.map_or_else(|| text.clone(), |(_, explanation)| explanation.to_owned())
 }
 
 /// Returns whether every member would respond to this request with the same error.

@@ -53,6 +53,11 @@ impl ConnectOptions {
         if endpoint.uri().host().is_none() || !matches!(endpoint.uri().scheme_str(), Some("http" | "https")) {
             return Err(bad());
         }
+        // The parser takes a port above 65535 for a missing one, which would mean port 80.
+        let port = endpoint.uri().authority().and_then(|authority| authority.as_str().rsplit_once(':'));
+        if port.is_some_and(|(_, port)| port.parse::<u128>().is_ok_and(|port| port > u16::MAX.into())) {
+            return Err(bad());
+        }
         Ok(endpoint
             .connect_timeout(self.timeout)
             .local_address(self.from)
