@@ -315,14 +315,25 @@ async fn patience_ends(client: &Client, sessions: &[Session; 3]) {
     let barrier = DoubleBarrier::new(&sessions[0], "/d/patience", 2);
     assert!(barrier.enter_for(SHORT).await.expect("asked").is_none());
     assert!(client.range(prefix("/d/patience/")).await.expect("read").records.is_empty(), "withdrawn");
-    let waiting = tokio::spawn({
+    let mut waiting = tokio::spawn({
         let barrier = barrier.clone();
         async move { barrier.enter().await.map(|inside| inside.generation()) }
     });
     let there = Participants::new(client, "/d/patience");
     participants(&there, 1).await;
-    let other = DoubleBarrier::new(&sessions[1], "/d/patience", 3).enter().await.map(|_| ());
-    assert!(matches!(&other, Err(Error::Invalid { message }) if message.contains("must agree")), "{other:?}");
+    // The one that reads the other's entry first is refused and withdraws, so only one of them may get the error.
+    let other = DoubleBarrier::new(&sessions[1], "/d/patience", 3);
+    let refused = soon("the refusal", async {
+        tokio::select! {
+            second = other.enter() => second.map(|inside| inside.generation()),
+            first = &mut waiting => first.expect("no panic"),
+        }
+    })
+    .await;
+    assert!(
+        matches!(&refused, Err(Error::Invalid { message }) if message.contains("must agree")),
+        "{refused:?}"
+    );
     waiting.abort();
     participants(&there, 0).await;
     let removed = tokio::spawn({

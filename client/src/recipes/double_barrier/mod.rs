@@ -21,8 +21,8 @@
 //!   [`enter_for`](DoubleBarrier::enter_for) either withdraws its entry or is inside, never both.
 //! * Inside, the others leave without it. No participant hangs.
 //!
-//! Dropping the future of `enter`, or an [`Inside`], withdraws. Participants that name different sizes get an
-//! error instead of waiting for ever.
+//! Dropping the future of `enter`, or an [`Inside`], withdraws. If participants name different sizes, at least
+//! one of them gets an error and withdraws.
 //!
 //! ```no_run
 //! use oarlock_client::recipes::double_barrier::DoubleBarrier;
