@@ -82,7 +82,7 @@ async fn shares_server_connection(one: &PostgresLease, other: &PostgresLease) ->
     Ok(false)
 }
 
-/// Returns notes on the tables that branches write to.
+/// Returns notes on the tables that branches write to, receipts included.
 pub(super) async fn notes(database: &Postgres) -> Result<Vec<String>, Failure> {
     // Query for triggers that execute NOTIFY. Of Oarlock's own triggers, only one that release 0.2.0 has created may do
     // so.
@@ -104,9 +104,26 @@ pub(super) async fn notes(database: &Postgres) -> Result<Vec<String>, Failure> {
         ))
     };
     let notes: Result<Vec<String>, Error> = rows.iter().map(note).collect();
-    let notes = notes.map_err(|error| database.failure(&error))?;
+    let mut notes = notes.map_err(|error| database.failure(&error))?;
+    notes.extend(several_receipts_tables(&control).await.map_err(|error| database.failure(&error))?);
     control.give_back();
     Ok(notes)
+}
+
+/// Returns a note if several schemas have a table of receipts. Each process uses the first one on its `search_path`.
+async fn several_receipts_tables(client: &Client) -> Result<Option<String>, Error> {
+    const SCHEMAS: &str = "SELECT relnamespace::regnamespace::text FROM pg_class \
+        WHERE relname = 'oarlock_receipts' AND relkind IN ('r', 'p')";
+    let rows = client.query_typed(SCHEMAS, &[]).await?;
+    let mut schemas = rows.iter().map(|row| row.try_get(0)).collect::<Result<Vec<String>, Error>>()?;
+    schemas.sort();
+    Ok((schemas.len() > 1).then(|| {
+        format!(
+            "Several schemas have a table {RECEIPTS}: {}. All coordinators, resolvers and agents of one application \
+             must have the same one first on their search_path, or they report committed branches as lost",
+            schemas.join(", ")
+        )
+    }))
 }
 
 fn problem(what: impl Into<String>, remedy: impl Into<String>) -> Problem {

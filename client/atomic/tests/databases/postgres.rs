@@ -220,6 +220,10 @@ async fn programs_with_another_search_path_are_told_of_the_schema() {
     assert_eq!(elsewhere.receipts_table().await.as_deref(), Ok("\"A b\".oarlock_receipts"));
     let missing = bank.process().receipts_table().await.unwrap_err().to_string();
     assert!(missing.contains("oarlock atomic init"), "{missing}");
+    assert_eq!(elsewhere.notes().await, Ok(Vec::new()));
+    bank.process().init().await.unwrap();
+    let notes = elsewhere.notes().await.unwrap();
+    assert!(notes.len() == 1 && notes[0].contains("oarlock_receipts: \"A b\", public."), "{notes:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
