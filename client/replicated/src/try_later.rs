@@ -1,5 +1,5 @@
-//! Responses with which a service that supports `Idempotency-Key` asks its caller to try again later. Replicas and shims
-//! do not store them as the answer to a call: see `docs/decisions/0020`.
+//! Responses of a service with `Idempotency-Key` that can mean "try again later". `docs/decisions/0020` says when they
+//! are the final answer to a call.
 
 /// Time in microseconds after which status 409 is the answer to a repeated call. The first attempt has ended by then.
 const CONFLICT_MICROS: u64 = 600 * 1_000_000;

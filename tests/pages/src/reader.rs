@@ -2,8 +2,6 @@
 
 use bytes::Bytes;
 use oarlock_client::pool::{Handler, ShardLoss};
-pub(crate) use oarlock_client::pool::{Policy, Shards};
-pub(crate) use oarlock_client::registry::{Check, Instance};
 pub(crate) use oarlock_client::*;
 pub(crate) use std::error::Error;
 pub(crate) use std::time::Duration;

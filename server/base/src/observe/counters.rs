@@ -1,6 +1,6 @@
 //! Counters that the server's code updates, and functions that show numbers to Prometheus.
 //!
-//! Refusals of requests are counted in `CoreLoop::dispatch` in `server/node`, whatever their reason is.
+//! `server/node` counts refused requests: the mailbox those that it does not accept, and `CoreLoop::dispatch` all others.
 
 use super::certificates::CertificateMetrics;
 use super::counted::ClientBytes;

@@ -3,8 +3,8 @@
 use crate::lock::records::{ClaimRecord, LockRecord};
 use crate::planted;
 
-/// Returns true if a deliberate bug lets a lock count as free. `grant_to_two`: a lock without waiters, although it is
-/// taken. `overtake_waiters`: a lock with waiters.
+/// Returns true if a deliberate bug grants a lock that is not free. `grant_to_two` ignores the holders of a lock without
+/// waiters, and `overtake_waiters` ignores the waiters.
 pub(super) fn is_free(lock: Option<&LockRecord>, weight: Option<u64>) -> bool {
     let (Some(lock), Some(weight)) = (lock, weight) else { return false };
     (planted("grant_to_two") && lock.waiters == 0) || (planted("overtake_waiters") && lock.fits(weight))
