@@ -28,6 +28,7 @@ mod error;
 mod figures;
 mod hdr;
 mod key_selector;
+mod leftovers;
 mod locks;
 mod login;
 mod options;
@@ -64,7 +65,7 @@ pub struct BenchArgs {
 /// The kinds of load.
 #[derive(Debug, Subcommand)]
 pub enum BenchVerb {
-    /// Write keys.
+    /// Write keys. They stay in the cluster; see --prefix.
     Put(work::PutArgs),
     /// Read keys.
     Get(work::GetArgs),
@@ -112,7 +113,14 @@ pub fn run(
     json: bool,
     say: PrintLine,
 ) -> LocalBoxFuture<'_, Result<(), BenchError>> {
-    Box::pin(measure(args, endpoints, caller, json, say))
+    Box::pin(async move {
+        let leftovers = leftovers::note(&args.kind);
+        measure(args, endpoints, caller, json, say).await?;
+        if let Some(note) = leftovers {
+            eprintln!("{note}");
+        }
+        Ok(())
+    })
 }
 
 async fn measure(

@@ -107,7 +107,7 @@ pub struct LoadArgs {
     /// Keys in the key space.
     #[arg(long, default_value_t = 10_000)]
     pub keys: u64,
-    /// What comes before the number in each key.
+    /// Prefix of the keys. Written keys stay there after the run, until you delete them.
     #[arg(long, default_value = "/bench/")]
     pub prefix: String,
     /// How keys are drawn: `uniform`, `zipf` or `zipf:EXPONENT` (0.99 if not said), or `sequential`.

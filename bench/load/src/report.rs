@@ -182,6 +182,10 @@ impl Report {
         let mut table = comfy_table::Table::new();
         table.load_preset(comfy_table::presets::UTF8_HORIZONTAL_ONLY);
         table.set_content_arrangement(comfy_table::ContentArrangement::Dynamic); // to a terminal's width
+        // Terminals of CI jobs report no columns.
+        if table.width() == Some(0) {
+            table.force_no_tty();
+        }
         table.set_header(vec![self.work.as_str(), ""]);
         for (name, figure) in self.rows() {
             table.add_row(vec![name, figure]);

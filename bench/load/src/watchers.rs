@@ -60,7 +60,7 @@ pub struct WatchersArgs {
     /// Bytes in a value; 20 at least, for the moment of the write.
     #[arg(long, default_value_t = 64)]
     pub value_size: usize,
-    /// What comes before the number in each key.
+    /// Prefix of the keys. Written keys stay there after the run, until you delete them.
     #[arg(long, default_value = "/watched/")]
     pub prefix: String,
     /// Process ids of the servers, to account their CPU time and memory.
