@@ -8,6 +8,7 @@
 //! | `oarlock-base` | settings, sockets, certificates, logs |
 //! | `oarlock-types` | commands, queries, replies and events |
 
+pub mod check;
 mod doors;
 mod listeners;
 pub mod serve;

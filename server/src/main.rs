@@ -1,14 +1,15 @@
 //! `oarlockd`: the server of an Oarlock cluster.
 //!
-//! Exit status: 0 after an orderly stop, 1 when it could not start, 2 for wrong settings, 3 when the member was removed
-//! from the cluster. It aborts when it can no longer keep its promises; the last line of the log says why.
+//! Exit status: 0 after an orderly stop or a successful `--check`, 1 when it could not start, 2 for wrong settings, 3
+//! when the member was removed from the cluster. It aborts when it can no longer keep its promises; the last line of
+//! the log says why.
 
 use oarlock_base::config::{Config, ConfigError};
 use oarlock_base::fatal;
 use oarlock_base::observe::log;
 use oarlock_node::runtime::ExitReason;
 use oarlock_node::storage::data_dir::DataDir;
-use oarlock_server::serve;
+use oarlock_server::{check, serve};
 use slog::{Logger, error, info, warn};
 use std::io::Write;
 use std::process::ExitCode;
@@ -28,18 +29,21 @@ fn main() -> ExitCode {
     let config = match Config::load(std::env::args_os(), DataDir::has_member) {
         Ok(config) => config,
         Err(ConfigError::CommandLine(error)) => error.exit(),
-        Err(error) => {
-            // `eprintln` would panic if standard error is closed.
-            let _ = writeln!(std::io::stderr(), "oarlockd: {error}");
-            return ExitCode::from(2);
-        }
+        Err(error) => return wrong_settings(error.to_string()),
     };
     let (logger, lines) = log::start(config.logging);
     fatal::abort_on_panic(logger.clone(), lines.clone());
-    let code = run(&config, &logger);
+    let code =
+        if config.only_check { check::run(&config, &logger).map(|()| 0) } else { Ok(run(&config, &logger)) };
     drop(logger);
     lines.flush();
-    ExitCode::from(code)
+    code.map_or_else(wrong_settings, ExitCode::from)
+}
+
+fn wrong_settings(message: String) -> ExitCode {
+    // `eprintln` would panic if standard error is closed.
+    let _ = writeln!(std::io::stderr(), "oarlockd: {message}");
+    ExitCode::from(2)
 }
 
 fn run(config: &Config, logger: &Logger) -> u8 {

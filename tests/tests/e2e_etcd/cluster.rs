@@ -160,6 +160,7 @@ async fn alarms_are_shared_have_effect_and_are_lowered() {
     assert_eq!(alarm(first, AlarmAction::Activate, pb::AlarmType::Nospace).await.len(), 1);
     let raised = alarm(second, AlarmAction::Get, pb::AlarmType::None).await;
     assert_eq!(raised, [pb::AlarmMember { member_id: 0, alarm: pb::AlarmType::Nospace.into() }]);
+    assert_eq!(post(first, "/v3/lease/grant", &json!({ "TTL": 60 })).await.0, 429, "at once");
     let key = json!({ "key": "Zm9v" });
     let deadline = Instant::now() + PATIENCE;
     let refused = loop {
@@ -180,7 +181,13 @@ async fn alarms_are_shared_have_effect_and_are_lowered() {
         assert!(Instant::now() < deadline, "writes are still refused");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
+    cluster.wait_risen(PATIENCE).await;
     let mut client = maintenance(first).await;
+    let enable = pb::DowngradeRequest { action: DowngradeAction::Enable.into(), version: "3.5".into() };
+    let mut of_etcdctl = tonic::Request::new(enable);
+    of_etcdctl.metadata_mut().insert("client-api-version", "3.6".parse().expect("a header"));
+    let late = client.downgrade(of_etcdctl).await.expect_err("the level has risen");
+    assert!(late.message().contains("oarlock upgrade hold"), "{late:?}");
     let mut downgrade = async |action: DowngradeAction, version: &str| {
         let request = pb::DowngradeRequest { action: action.into(), version: version.into() };
         client.downgrade(request).await.map(|answer| answer.into_inner().version)

@@ -18,6 +18,8 @@ pub struct Authentication {
     /// Cost of bcrypt: the base-2 logarithm of its rounds. Too low: stolen hashes are cracked quickly. Too high: a
     /// login takes seconds.
     pub bcrypt_cost: u32,
+    /// True if the common name of a client's certificate logs the client in.
+    pub has_certificate_login: bool,
 }
 
 /// Kind of token that a client gets when it logs in with a password.
@@ -68,7 +70,7 @@ impl Authentication {
                 ));
             }
         };
-        Ok(Self { tokens, bcrypt_cost })
+        Ok(Self { tokens, bcrypt_cost, has_certificate_login: settings.client_cert_auth.unwrap_or(false) })
     }
 }
 

@@ -2,7 +2,8 @@
 
 use super::url::{Url, texts};
 use super::{ConfigError, JoinToken, Joiner, Settings};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 /// Founding members of a cluster with their peer URLs, by name.
 pub type Founders = BTreeMap<String, Vec<Url>>;
@@ -36,18 +37,14 @@ pub enum ClusterStart {
 }
 
 impl ClusterStart {
-    /// Returns the way for a member that has an invitation. Other settings that name a cluster are errors then.
+    /// Returns the way for a member that has an invitation. It overrides `--initial-cluster`, which all members of a
+    /// StatefulSet share.
     pub(super) fn invited(settings: &Settings, token: JoinToken) -> Result<Self, ConfigError> {
-        let others = [("--join", &settings.join), ("--initial-cluster", &settings.initial_cluster)];
-        match others.into_iter().find(|(_, given)| given.is_some()) {
-            None => Ok(Self::Invited(token)),
-            Some((flag, _)) => {
-                let what = format!(
-                    "cannot be given together with {flag}; the invitation says which cluster to join"
-                );
-                Err(ConfigError::bad("join-token-file", what))
-            }
+        if settings.join.is_some() {
+            let what = "cannot be given together with --join; the invitation says which cluster to join";
+            return Err(ConfigError::bad("join-token-file", what.into()));
         }
+        Ok(Self::Invited(token))
     }
 
     /// Derives the way from the settings. `name` and `advertised` are the name and the advertised peer URLs of this
@@ -113,6 +110,28 @@ pub fn founders(text: &str) -> Result<Founders, ConfigError> {
         return Err(ConfigError::bad(WHAT, "is empty; write NAME=http://HOST:PORT,...".into()));
     }
     Ok(members)
+}
+
+/// Returns whether `--initial-cluster` lists this member at its advertised addresses, except for `http` and `https`.
+/// That is so after a cluster has moved to TLS.
+pub(super) fn has_moved_to_tls(settings: &Settings, name: &str, advertised: &[Url]) -> bool {
+    let places = |urls: &[Url]| urls.iter().map(Url::authority).collect::<BTreeSet<_>>();
+    let members =
+        settings.initial_cluster.as_deref().and_then(|text| founders(text).ok()).unwrap_or_default();
+    members.get(name).is_some_and(|listed| listed != advertised && places(listed) == places(advertised))
+}
+
+/// Adds to an error about `--initial-cluster` that the file with the invitation is missing.
+pub(super) fn without_invitation(error: ConfigError, missing: Option<&Path>) -> ConfigError {
+    match (error, missing) {
+        (ConfigError::Bad { setting, what }, Some(file)) => {
+            let file = file.display();
+            let advice =
+                "To add this member to a running cluster, put the output of `oarlock member invite` into";
+            ConfigError::bad(setting, format!("{what}. {advice} {file}, which does not exist"))
+        }
+        (error, _) => error,
+    }
 }
 
 /// Checks that the list has this member with exactly its advertised URLs. Founders derive the cluster id from the list,

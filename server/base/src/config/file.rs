@@ -26,12 +26,34 @@ pub(super) fn read(path: PathBuf) -> Result<Vec<GivenSetting>, ConfigError> {
     let pairs = if is_yaml(&path, text) { yaml(text) } else { toml(text) };
     match pairs {
         Ok(pairs) => {
-            let given =
-                |(name, value)| GivenSetting { name, value, source: SettingSource::File(path.clone()) };
+            let given = |(name, value): (String, String)| {
+                let source = SettingSource::File(path.clone(), line_of(text, &name));
+                GivenSetting { name, value, source }
+            };
             Ok(pairs.into_iter().map(given).collect())
         }
         Err(what) => Err(ConfigError::Syntax { path, what }),
     }
+}
+
+/// Finds the line in which a setting begins, counted from 1. The parsers do not keep it.
+fn line_of(text: &str, name: &str) -> Option<usize> {
+    let mut prefix = "";
+    for (line, number) in text.lines().zip(1..) {
+        let key = line.split(['=', ':']).next().unwrap_or_default().trim().trim_matches(['"', '\'']);
+        if key.is_empty() || key.starts_with('#') {
+            continue;
+        }
+        if !line.starts_with([' ', '\t']) {
+            prefix = "";
+        }
+        match PARTS.iter().find(|(part, _)| *part == key) {
+            Some((_, begin)) => prefix = begin,
+            None if renamed(format!("{prefix}{key}")) == name => return Some(number),
+            None => {}
+        }
+    }
+    None
 }
 
 pub(super) type SettingPairs = Vec<(String, String)>;
@@ -52,7 +74,12 @@ fn is_yaml(path: &Path, text: &str) -> bool {
 
 pub(super) fn toml(text: &str) -> Result<SettingPairs, String> {
     let table: toml::Table = text.parse().map_err(|error| describe_syntax_error(text, &error))?;
-    table.into_iter().map(|(name, value)| toml_text(&name, &value).map(|text| (name, text))).collect()
+    let pair = |(name, value): (String, toml::Value)| match (toml_text(&name, &value), line_of(text, &name)) {
+        (Ok(value), _) => Ok((name, value)),
+        (Err(what), Some(line)) => Err(format!("line {line}: {what}")),
+        (Err(what), None) => Err(what),
+    };
+    table.into_iter().map(pair).collect()
 }
 
 /// Returns the parser's message and the line number, without the line itself, which may contain a secret.

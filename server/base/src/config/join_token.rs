@@ -9,6 +9,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use oarlock_proto::internal::peer as pb;
 use prost::Message;
 use std::fmt;
+use std::path::PathBuf;
 
 /// Prefix of the text, by which people recognize a join token.
 const TOKEN_PREFIX: &str = "oarlock-join-";
@@ -73,8 +74,25 @@ impl JoinToken {
         else {
             return Ok(None);
         };
-        let token = proof.read().and_then(|text| Self::parse(&text));
+        let needed = "a member without data needs the invitation that `oarlock member invite` or `oarlock member \
+                      replace` prints";
+        let token =
+            proof.read().map_err(|why| format!("{why}; {needed}")).and_then(|text| Self::parse(&text));
         token.map(Some).map_err(|why| ConfigError::bad(what, format!("cannot be used: {why}")))
+    }
+
+    /// Removes `--join-token-file` from the settings and returns its path, if the file does not exist and
+    /// `--initial-cluster` can take its place. A file that is there but unusable remains an error.
+    pub(super) fn take_missing_file(settings: &mut Settings) -> Result<Option<PathBuf>, ConfigError> {
+        match SecretSource::of(settings.join_token.as_ref(), settings.join_token_file.as_ref())? {
+            Some(SecretSource::File(path))
+                if settings.initial_cluster.is_some() && matches!(path.try_exists(), Ok(false)) =>
+            {
+                settings.join_token_file = None;
+                Ok(Some(path))
+            }
+            Some(_) | None => Ok(None),
+        }
     }
 
     /// Reads the join token, and fills in the settings that it provides. The inner result is an error if the token is

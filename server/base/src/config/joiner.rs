@@ -104,7 +104,8 @@ mod tests {
     use crate::config::setting_sources::{GivenSetting, SettingNames, SettingSource};
 
     fn of(text: &str) -> Result<Option<Joiner>, ConfigError> {
-        let given = |(name, value)| GivenSetting { name, value, source: SettingSource::File(PathBuf::new()) };
+        let given =
+            |(name, value)| GivenSetting { name, value, source: SettingSource::File(PathBuf::new(), None) };
         let given = file::toml(text).expect("TOML").into_iter().map(given).collect();
         Joiner::from_settings(&SettingNames::new().read(given)?.0.settings)
     }

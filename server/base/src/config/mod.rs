@@ -16,6 +16,7 @@ mod etcd_flags;
 mod file;
 mod join_token;
 mod joiner;
+mod setting_lines;
 mod setting_sources;
 mod settings;
 mod tls;
@@ -32,6 +33,7 @@ pub use self::dns::Dns;
 pub use self::emulation::{Emulation, EtcdVersion};
 pub use self::join_token::{JoinSecret, JoinToken, sha256};
 pub use self::joiner::{Joiner, SecretSource};
+pub use self::setting_lines::SettingLines;
 pub use self::settings::Settings;
 pub use self::tls::{CertificatePair, ConnectionTls, ServedCertificate, TlsRestrictions, TlsSettings};
 pub use self::tuning::{LogFormat, Logging, ResourceLimits, ThreadLayout, Timing};
@@ -102,15 +104,20 @@ struct CommandLine {
     /// Settings under the same names, in TOML or as etcd's file in YAML
     #[arg(long, value_name = "FILE")]
     config_file: Option<String>,
+    /// Check the settings and the files that they name, and exit without starting: with 0 if all is well
+    #[arg(long)]
+    check: bool,
     #[command(flatten)]
     settings: Settings,
 }
 
 /// Returns the description of all settings for clap, with their environment variables.
 pub fn command() -> clap::Command {
-    CommandLine::command().mut_args(|setting| match setting.get_long().map(setting_sources::variable) {
-        Some(name) => setting.env(name),
-        None => setting,
+    CommandLine::command().mut_args(|setting| {
+        match setting.get_long().filter(|long| *long != "check").map(setting_sources::variable) {
+            Some(name) => setting.env(name),
+            None => setting,
+        }
     })
 }
 
@@ -125,6 +132,8 @@ pub struct Config {
     pub addresses: Addresses,
     /// Way in which the member founds or joins a cluster while its data directory is empty.
     pub start: ClusterStart,
+    /// The file of `--join-token-file`, if it does not exist and `--initial-cluster` counts instead.
+    pub missing_invitation: Option<PathBuf>,
     /// Continue as the only member of a new cluster, with the data of this member.
     pub force_new_cluster: bool,
     /// Intervals of heartbeats and elections.
@@ -151,6 +160,10 @@ pub struct Config {
     pub auditing: Option<Auditing>,
     /// Remarks about the settings for the operator, one sentence each.
     pub remarks: Vec<String>,
+    /// Places of the settings in the settings file, for error messages.
+    pub lines: SettingLines,
+    /// Only check the settings, and do not start.
+    pub only_check: bool,
 }
 
 impl Config {
@@ -171,7 +184,10 @@ impl Config {
         has_member: fn(&Path) -> bool,
     ) -> Result<Self, ConfigError> {
         let names = setting_sources::SettingNames::new();
-        let line = names.parse_command_line(args.into_iter().skip(1))?;
+        // `--check` is no setting: in a file or a variable, it would keep a member from ever starting.
+        let (checks, args): (Vec<_>, Vec<_>) =
+            args.into_iter().skip(1).partition(|word| word == "--check" || word == "-check");
+        let line = names.parse_command_line(args.into_iter())?;
         let (mut all, mut given, mut remarks) = names.read_environment(variables);
         given.extend(line);
         let mut files = all.iter().chain(&given).filter(|one| one.name == "config-file");
@@ -179,8 +195,12 @@ impl Config {
             all.extend(file::read(expand_home(&file)?)?);
         }
         all.extend(given);
+        let lines = SettingLines::of(&all, &names);
         let (line, about_etcd) = names.read(all)?;
-        let mut config = Self::from_settings(line.settings, has_member)?;
+        let mut config = Self::from_settings(line.settings, has_member).map_err(|error| {
+            lines.locate(&error.to_string()).map_or(error, |what| ConfigError::Given { what })
+        })?;
+        (config.lines, config.only_check) = (lines, !checks.is_empty());
         remarks.extend(about_etcd);
         config.remarks.splice(0..0, remarks);
         Ok(config)
@@ -192,6 +212,7 @@ impl Config {
     /// # Errors
     /// Returns the first setting that cannot be used.
     pub fn from_settings(mut settings: Settings, has_member: fn(&Path) -> bool) -> Result<Self, ConfigError> {
+        let missing_invitation = JoinToken::take_missing_file(&mut settings)?;
         let token = JoinToken::read_and_apply(&mut settings)?;
         let name = settings.name.clone().unwrap_or_else(|| "default".into());
         if name.is_empty() || name.contains(['=', ',']) {
@@ -212,16 +233,29 @@ impl Config {
         let start = match start {
             // The settings are meant for a member without data, and may be outdated since.
             Err(error) if has_member(&data_dir) => {
-                remarks.push(format!("{error}. It is passed over, since this member has its data"));
+                let has_moved = cluster::has_moved_to_tls(&settings, &name, &addresses.advertise_peer);
+                if missing_invitation.is_none() && !has_moved {
+                    remarks.push(format!("{error}. It is passed over, since this member has its data"));
+                }
                 ClusterStart::AlreadyStarted
             }
-            start => start?,
+            Err(error) => return Err(cluster::without_invitation(error, missing_invitation.as_deref())),
+            // Nobody could tell this member that it ran before, and that its cluster has grown since.
+            Ok(ClusterStart::New { members, .. })
+                if members.len() == 1 && missing_invitation.is_some() && !has_member(&data_dir) =>
+            {
+                let what = "names this member alone, so it could start a second cluster after losing its data. To start a new cluster, leave out --join-token-file";
+                let error = ConfigError::bad("initial-cluster", what.into());
+                return Err(cluster::without_invitation(error, missing_invitation.as_deref()));
+            }
+            Ok(start) => start,
         };
         let bounds = ResourceLimits::from_settings(&settings, &mut remarks)?;
         let tls = TlsSettings::from_settings(&settings, &addresses, &mut remarks)?;
         Ok(Self {
             data_dir,
             start,
+            missing_invitation,
             force_new_cluster: settings.force_new_cluster.unwrap_or(false),
             timing: Timing::from_settings(&settings)?,
             bounds,
@@ -235,6 +269,8 @@ impl Config {
             logging: Logging::from_settings(&settings)?,
             auditing: Auditing::from_settings(&settings)?,
             remarks,
+            lines: SettingLines::default(),
+            only_check: false,
             addresses,
             name,
         })

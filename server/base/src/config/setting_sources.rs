@@ -24,6 +24,8 @@ const CLIENT_VARIABLES: &[&str] = &[
     "CLUSTER_DIR",
     "CLUSTER_SHIFT",
     "COMMAND_TIMEOUT",
+    "CONFIG",
+    "CONTEXT",
     "DIAL_TIMEOUT",
     "ELECTION",
     "ENDPOINTS",
@@ -61,7 +63,8 @@ pub(super) struct GivenSetting {
 pub(super) enum SettingSource {
     Line,
     Variable(String),
-    File(PathBuf),
+    /// A file, and the line in it if that is known.
+    File(PathBuf, Option<usize>),
 }
 
 impl fmt::Display for GivenSetting {
@@ -69,7 +72,10 @@ impl fmt::Display for GivenSetting {
         match &self.source {
             SettingSource::Line => write!(f, "--{}", self.name),
             SettingSource::Variable(variable) => write!(f, "{variable}"),
-            SettingSource::File(path) => write!(f, "{} in {}", self.name, path.display()),
+            SettingSource::File(path, None) => write!(f, "{} in {}", self.name, path.display()),
+            SettingSource::File(path, Some(line)) => {
+                write!(f, "{} in {}, line {line}", self.name, path.display())
+            }
         }
     }
 }
@@ -90,7 +96,8 @@ impl SettingNames {
     pub(super) fn new() -> Self {
         let mut all = BTreeMap::new();
         for setting in CommandLine::command().get_arguments() {
-            let Some(long) = setting.get_long().filter(|long| !matches!(*long, "help" | "version")) else {
+            let Some(long) = setting.get_long().filter(|long| !matches!(*long, "help" | "version" | "check"))
+            else {
                 continue;
             };
             let is_switch = setting.get_value_names().is_some_and(|names| names[0] == "true|false");
@@ -163,7 +170,8 @@ impl SettingNames {
                 (None, None) => continue,
             };
             let name = rest.to_lowercase().replace('_', "-");
-            if self.is_switch(&name).is_none() {
+            // `OARLOCK_CONFIG` is for the command line, although etcd once had a flag `--config`.
+            if self.is_switch(&name).is_none() || variable == "OARLOCK_CONFIG" {
                 if value.is_empty() || CLIENT_VARIABLES.contains(&rest) || is_of_kubernetes(rest) {
                     continue;
                 }
@@ -197,6 +205,11 @@ impl SettingNames {
         (etcds, ours, remarks)
     }
 
+    /// Returns the main name of a setting that may have an alias.
+    pub(super) fn main_name<'a>(&'a self, name: &'a str) -> &'a str {
+        self.all.get(name).map_or(name, |(long, _)| long)
+    }
+
     fn unknown(&self, given: &str, name: &str) -> String {
         let plain = |name: &str| name.replace('-', "");
         let meant = self.all.keys().find(|known| plain(known) == plain(name));
@@ -227,7 +240,7 @@ impl SettingNames {
             }
             if self.all.contains_key(name) {
                 // In a file, an empty value means that the setting is not set.
-                if !(one.value.is_empty() && matches!(one.source, SettingSource::File(_))) {
+                if !(one.value.is_empty() && matches!(one.source, SettingSource::File(..))) {
                     words.push(format!("--{name}={}", one.value));
                 }
                 continue;
@@ -250,7 +263,7 @@ impl SettingNames {
 /// Finds the setting that clap cannot parse, and returns an error that names its source. Falls back to clap's error
 /// `all`.
 fn error_with_source(given: impl Iterator<Item = (String, GivenSetting)>, all: clap::Error) -> ConfigError {
-    for (name, one) in given.filter(|(_, one)| one.source != SettingSource::Line) {
+    for (name, one) in given.filter(|(name, one)| one.source != SettingSource::Line && is_parsed(name, one)) {
         let alone = CommandLine::try_parse_from(["oarlockd".to_owned(), format!("--{name}={}", one.value)]);
         if let Err(error) = alone {
             let text = error.to_string();
@@ -259,6 +272,12 @@ fn error_with_source(given: impl Iterator<Item = (String, GivenSetting)>, all: c
         }
     }
     all.into()
+}
+
+/// Returns whether clap gets a setting. It gets neither the flags that only etcd has, nor empty values.
+fn is_parsed(name: &str, one: &GivenSetting) -> bool {
+    !one.value.is_empty()
+        && CommandLine::command().get_arguments().any(|known| known.get_long() == Some(name))
 }
 
 /// Splits a flag into name and value, by the rules of Go programs.

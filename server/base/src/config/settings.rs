@@ -51,7 +51,8 @@ settings! {
     initial_cluster_token: String, "TOKEN";
     /// Join the cluster that this client address belongs to; nothing else is needed
     join: String, "URL";
-    /// A file with the line that `oarlock member invite` printed: join that cluster. Nothing else is needed
+    /// A file with the line that `oarlock member invite` printed: join that cluster. Nothing else is needed. Beside
+    /// --initial-cluster, the file counts if it exists; else all members of that list must answer before they found one
     join_token_file: String, "FILE";
     /// The line itself, best as the variable OARLOCK_JOIN_TOKEN: others on this machine see flags in the list of
     /// processes

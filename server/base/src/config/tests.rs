@@ -458,3 +458,86 @@ fn a_member_that_has_joined_does_without_its_invitation() {
     assert_eq!(config.start, ClusterStart::AlreadyStarted);
     assert!(config.remarks.iter().any(|remark| remark.contains("passed over")), "{:?}", config.remarks);
 }
+
+#[test]
+fn an_invitation_counts_beside_the_initial_cluster_if_its_file_exists() {
+    let (dir, path) = file("n4.join", &invitation().to_text());
+    let data = dir.path().join("data").display().to_string();
+    let start = |name: &str| {
+        let list = "--initial-cluster=n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380";
+        let own = format!("--listen-peer-urls=http://10.0.0.{}:2380", &name[1..]);
+        load(&["--join-token-file", &path, list, "--name", name, &own, "--data-dir", &data])
+    };
+    let invited = start("n4").expect("the file is there");
+    assert_eq!((invited.start, invited.missing_invitation), (ClusterStart::Invited(invitation()), None));
+    std::fs::write(&path, "oarlock-join-half").expect("written");
+    assert!(start("n1").expect_err("it must not found a cluster").to_string().contains("damaged"));
+    std::fs::remove_file(&path).expect("removed");
+    let founder = start("n1").expect("it is in the list");
+    assert!(matches!(founder.start, ClusterStart::New { .. }));
+    assert_eq!(founder.missing_invitation, Some(PathBuf::from(&path)));
+    let error = start("n4").expect_err("neither listed nor invited").to_string();
+    assert!(error.contains("member invite") && error.contains(&path), "{error}");
+    let alone = load(&[
+        "--join-token-file",
+        &path,
+        "--initial-cluster=default=http://localhost:2380",
+        "--data-dir",
+        &data,
+    ]);
+    assert!(alone.expect_err("nobody could object").to_string().contains("names this member alone"));
+
+    std::fs::create_dir_all(dir.path().join("data/member")).expect("made");
+    std::fs::write(dir.path().join("data/member/marker.json"), "{}").expect("written");
+    assert_eq!(start("n4").expect("it has its data").remarks, [""; 0]);
+    std::fs::write(&path, "oarlock-join-half").expect("written");
+    assert_eq!(start("n1").expect("it has its data").start, ClusterStart::AlreadyStarted);
+}
+
+#[test]
+fn a_member_that_has_moved_to_tls_keeps_its_initial_cluster_without_a_warning() {
+    let remarks = |listed: &str| {
+        let settings = Settings {
+            initial_cluster: Some(format!("default={listed}")),
+            listen_peer_urls: Some("https://10.0.0.1:2380".into()),
+            initial_advertise_peer_urls: Some("https://10.0.0.1:2380".into()),
+            peer_auto_tls: Some(true),
+            ..Settings::default()
+        };
+        Config::from_settings(settings, |_| true).expect("it has its data").remarks.concat()
+    };
+    assert!(!remarks("http://10.0.0.1:2380").contains("--initial-cluster"));
+    assert!(remarks("http://10.0.0.9:2380").contains("--initial-cluster"));
+}
+
+#[test]
+fn errors_name_the_line_of_the_file() {
+    for (name, text, expected) in [
+        ("a.toml", "name = 'a'\n\nheartbeat-intervall = 50\n", "line 3 is no setting"),
+        ("a.toml", "# runtime = 'auto'\nruntime = 'magic'\n", "line 2: --runtime"),
+        ("a.toml", "enable-pprof = true\n  max-txn-ops = 'many'\n", "line 2: invalid value 'many'"),
+        ("a.toml", "name = 'a'\ncert-file = '/a.crt'\n", "line 2: --key-file is missing"),
+        ("a.toml", "initial-cluster-token = 't'\ninitial-cluster = 'b'\n", "line 2: --initial-cluster has"),
+        ("a.toml", "name = 'a'\ncors = { a = 1 }\n", "line 2: cors is a table"),
+        (
+            "a.yaml",
+            "name: a\npeer-transport-security:\n  cert-file: /a\n",
+            "line 3: --peer-key-file is missing",
+        ),
+    ] {
+        let (_dir, path) = file(name, text);
+        let error = load(&["--config-file", &path, "--check"]).expect_err(text).to_string();
+        assert!(error.contains(&path) && error.contains(expected), "{text}: {error}");
+    }
+    let (_dir, path) = file("a.toml", "runtime = 'auto'\n");
+    let error = load(&["--config-file", &path, "--runtime=magic"]).expect_err("the flag counts").to_string();
+    assert!(error.starts_with("--runtime"), "{error}");
+}
+
+#[test]
+fn only_the_command_line_asks_for_a_check() {
+    assert!(load(&["--check", "--name", "a"]).expect("good").only_check);
+    assert!(!load_in(&[("OARLOCK_CHECK", "true")], &[]).expect("good").only_check);
+    let (_dir, path) = file("a.toml", "check = true\n");
+    assert!(load(&["--config-file", &path]).expect_err("unknown").to_string().contains("is no setting"));
+}

@@ -68,6 +68,20 @@ pub fn user<T>(read: impl FnOnce(&str) -> T) -> Option<T> {
     REMOTE.try_with(|remote| remote.certificate.as_ref()?.user().map(read)).ok().flatten()
 }
 
+/// Records that the current client logs in with a token, and not with its certificate.
+pub fn note_token() {
+    // Outside of a connection there is no certificate.
+    let _ = REMOTE.try_with(|remote| remote.certificate.iter().for_each(|one| one.note_token()));
+}
+
+/// Call this when the state does not accept a login. If the current client logs in with its certificate, no user has
+/// the certificate's name: logs that, and returns the name.
+pub fn report_unknown_user() -> Option<String> {
+    let report =
+        |remote: &Remote| remote.certificate.as_ref()?.report_unknown_user(remote.address).map(str::to_owned);
+    REMOTE.try_with(report).ok().flatten()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -88,7 +88,14 @@ impl AsyncRead for NetStream {
     ) -> Poll<io::Result<()>> {
         match &mut *self {
             Self::Clear(socket) => Pin::new(socket).poll_read(context, buffer),
-            Self::Secure(secure) => Pin::new(&mut secure.tls).poll_read(context, buffer),
+            // A process that ends does not close TLS first. That is an ordinary end: all protocols on these connections
+            // detect a message that is cut off.
+            Self::Secure(secure) => match Pin::new(&mut secure.tls).poll_read(context, buffer) {
+                Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                    Poll::Ready(Ok(()))
+                }
+                other => other,
+            },
         }
     }
 }

@@ -5,7 +5,9 @@ use super::handshake_setup::CertificateVerifier;
 use oarlock_tls::facts::{Facts, is_for};
 use rustls_pki_types::CertificateDer;
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, SystemTime};
 use tokio::time::sleep;
 
@@ -22,6 +24,8 @@ pub struct Certificate {
     /// The verifier that accepted the certificate.
     judge: Arc<CertificateVerifier>,
     shelf: Arc<CertificateStore>,
+    /// True once a request on the connection had a token, which counts instead of the certificate.
+    is_overridden: AtomicBool,
 }
 
 impl Certificate {
@@ -31,12 +35,25 @@ impl Certificate {
         judge: Arc<CertificateVerifier>,
         shelf: Arc<CertificateStore>,
     ) -> Self {
-        Self { chain, facts, judge, shelf }
+        Self { chain, facts, judge, shelf, is_overridden: AtomicBool::new(false) }
     }
 
     /// Returns the user in the certificate's common name, if certificates authenticate users at this port.
     pub fn user(&self) -> Option<&str> {
         self.facts.common_name.as_deref().filter(|_| self.shelf.names_users())
+    }
+
+    /// Records that the client logs in with a token.
+    pub(crate) fn note_token(&self) {
+        self.is_overridden.store(true, Relaxed);
+    }
+
+    /// Logs that the certificate's user does not exist, and returns the name. `None` if the client does not log in with
+    /// this certificate.
+    pub(crate) fn report_unknown_user(&self, address: IpAddr) -> Option<&str> {
+        let name = self.user().filter(|_| !self.is_overridden.load(Relaxed))?;
+        self.shelf.warn_of_unknown_user(name, address);
+        Some(name)
     }
 
     /// Returns whether a member may use this certificate to connect from a host that it is not for. Certificates that

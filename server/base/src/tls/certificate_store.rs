@@ -4,11 +4,13 @@ use super::certificate::Certificate;
 use super::handshake_pace::HandshakePace;
 use super::handshake_setup::{CertificateVerifier, HandshakeSetup, PortIdentity};
 use crate::config::{ConnectionTls, ServedCertificate};
+use crate::observe::log_rate_limit::LogRateLimit;
 use oarlock_tls::facts::Facts;
 use oarlock_tls::{TlsError, reasons};
 use rustls_pki_types::CertificateDer;
 use slog::{Logger, info, warn};
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 use tokio::net::TcpStream;
@@ -32,6 +34,9 @@ pub struct CertificateStore {
     port: PortIdentity,
     current: watch::Sender<Arc<HandshakeSetup>>,
     pace: HandshakePace,
+    logger: Logger,
+    /// Rate limit for log lines about certificates that name no user.
+    unknown_users: LogRateLimit,
 }
 
 impl CertificateStore {
@@ -49,7 +54,14 @@ impl CertificateStore {
         let port = PortIdentity { hosts, protocols };
         let setup = HandshakeSetup::read(security, &port, None)?;
         let current = watch::Sender::new(Arc::new(setup));
-        let shelf = Self { security: security.clone(), port, current, pace: HandshakePace::default() };
+        let shelf = Self {
+            security: security.clone(),
+            port,
+            current,
+            pace: HandshakePace::default(),
+            logger: logger.clone(),
+            unknown_users: LogRateLimit::default(),
+        };
         shelf.warn_of_names(logger);
         Ok(Arc::new(shelf))
     }
@@ -73,6 +85,14 @@ impl CertificateStore {
     /// flag for client authentication is set.
     pub(super) fn names_users(&self) -> bool {
         self.security.client_cert_auth
+    }
+
+    /// Logs that a client was refused because no user has the common name of its certificate.
+    pub(super) fn warn_of_unknown_user(&self, name: &str, address: IpAddr) {
+        if self.unknown_users.is_time_for(name, address) {
+            warn!(self.logger, "login refused: there is no user with the common name of the client's certificate";
+                "user" => format!("{name:?}"), "address" => %address);
+        }
     }
 
     /// Returns whether members use another certificate for outgoing connections than for incoming ones.

@@ -5,7 +5,7 @@ use crate::config::{ConnectionTls, ServedCertificate};
 use oarlock_tls::TlsError;
 use oarlock_tls::client::unfit;
 use oarlock_tls::facts::{Facts, is_for};
-use oarlock_tls::files::{self, Stamp, stamp};
+use oarlock_tls::files::{self, Stamp, stamp_with_content as stamp};
 use oarlock_tls::reasons::words;
 use rustls::ServerConfig;
 use rustls::server::danger::ClientCertVerifier;

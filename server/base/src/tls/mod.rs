@@ -22,4 +22,4 @@ mod tests;
 pub use authority::Authorities;
 pub use certificate::Certificate;
 pub use certificate_store::CertificateStore;
-pub use oarlock_tls::TlsError;
+pub use oarlock_tls::{TlsError, files, keys};

@@ -245,6 +245,30 @@ async fn whoever_is_hung_up_on_looks_at_once() {
 }
 
 #[tokio::test]
+async fn connections_that_just_end_get_no_texts_of_the_library() {
+    let shelf =
+        open(&ConnectionTls { certificate: ServedCertificate::SelfSigned(1), ..ConnectionTls::default() });
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = listener.local_addr().expect("it is bound");
+    let url = [config::Url::parse("test", &format!("https://{address}")).expect("good")];
+    let dialer = crate::net::dial::Dialer::new(Tls::new().without_verification());
+    let accepted = async || listener.accept().await.expect("it connects").0;
+
+    let secure = async { shelf.accept(accepted().await).await.expect("a handshake").0 };
+    let (mut near, far) = tokio::join!(secure, dialer.dial(&url));
+    near.get_mut().0.shutdown().await.expect("as when the process ends");
+    assert_eq!(far.expect("a handshake").read(&mut [0; 8]).await.expect("an ordinary end"), 0);
+
+    let clear = async {
+        let mut socket = accepted().await;
+        socket.shutdown().await.expect("as a port without TLS does");
+        socket
+    };
+    let (_near, far) = tokio::join!(clear, dialer.dial(&url));
+    assert!(far.is_err_and(|error| error.to_string().contains("does this address speak TLS?")));
+}
+
+#[tokio::test]
 async fn a_certificate_of_its_own_encrypts() {
     let shelf =
         open(&ConnectionTls { certificate: ServedCertificate::SelfSigned(1), ..ConnectionTls::default() });

@@ -1,14 +1,14 @@
 //! Keys that sign and check JSON web tokens, from the operator's files.
 
 use oarlock_base::config::JwtOptions;
+use oarlock_base::tls::keys::{KeyType, SUPPORTED_KEYS, to_pkcs8};
+use oarlock_base::tls::{TlsError, files};
 use ring::hmac;
 use ring::rand::SystemRandom;
 use ring::signature::{
     self, EcdsaKeyPair, EcdsaSigningAlgorithm, Ed25519KeyPair, KeyPair, RsaEncoding, RsaKeyPair,
     UnparsedPublicKey, VerificationAlgorithm,
 };
-use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{PrivateKeyDer, SubjectPublicKeyInfoDer};
 use std::path::{Path, PathBuf};
 use thiserror::Error;
 
@@ -36,6 +36,9 @@ pub enum KeyError {
         /// Reason, and what is needed.
         what: String,
     },
+    /// File without a key in a supported format.
+    #[error("--auth-token: {0}")]
+    Format(#[from] TlsError),
     /// Algorithm that is unknown, or has no key.
     #[error("--auth-token: {what}")]
     Setting {
@@ -106,15 +109,15 @@ impl JwtKey {
         let needs = |what: &str| KeyError::Setting { what: format!("{} needs {what}", options.method) };
         if let Method::Hmac(algorithm) = method {
             let path = options.private_key.as_deref().ok_or_else(|| needs("priv-key"))?;
-            let key = hmac::Key::new(algorithm, File::read(path, &options.method)?.secret()?);
+            let key = hmac::Key::new(algorithm, &File { path, method: &options.method }.secret()?);
             return Ok(Self { signing: Some(Signing::Hmac(key.clone())), checking: Checking::Hmac(key) });
         }
         let signing = match &options.private_key {
-            Some(path) => Some(File::read(path, &options.method)?.private(method)?),
+            Some(path) => Some(File { path, method: &options.method }.private(method)?),
             None => None,
         };
         let given = match &options.public_key {
-            Some(path) => Some(File::read(path, &options.method)?.public()?),
+            Some(path) => Some(File { path, method: &options.method }.public()?),
             None => None,
         };
         let own = signing.as_ref().and_then(Signing::public);
@@ -177,90 +180,65 @@ impl Signing {
 struct File<'a> {
     path: &'a Path,
     method: &'a str,
-    bytes: Vec<u8>,
 }
 
-impl<'a> File<'a> {
-    fn read(path: &'a Path, method: &'a str) -> Result<Self, KeyError> {
-        Ok(Self { path, method, bytes: read(path)? })
-    }
-
+impl File<'_> {
     fn unusable(&self, what: impl Into<String>) -> KeyError {
         KeyError::Unusable { path: self.path.to_owned(), method: self.method.to_owned(), what: what.into() }
     }
 
-    fn secret(&self) -> Result<&[u8], KeyError> {
-        let length = self.bytes.trim_ascii_end().len();
+    fn secret(&self) -> Result<Vec<u8>, KeyError> {
+        let bytes = std::fs::read(self.path)
+            .map_err(|source| KeyError::File { path: self.path.to_owned(), source })?;
+        let length = bytes.trim_ascii_end().len();
         if length < SECRET_BYTES_MIN {
             return Err(self.unusable(format!(
                 "it has {length} bytes, and {SECRET_BYTES_MIN} are needed at least; \
                  `openssl rand -hex 32` makes a good one. Give all members the same"
             )));
         }
-        Ok(&self.bytes)
+        Ok(bytes)
+    }
+
+    /// Checks that the algorithm is one for this type of key.
+    fn check_type(&self, key_type: KeyType) -> Result<(), KeyError> {
+        let fitting: &[&str] = match key_type {
+            _ if !key_type.can_verify() => &[],
+            KeyType::Rsa(_) => &["RS256", "RS384", "RS512", "PS256", "PS384", "PS512"],
+            KeyType::P256 => &["ES256"],
+            KeyType::P384 => &["ES384"],
+            KeyType::Ed25519 => &["EdDSA"],
+            KeyType::Other(_) => &[],
+        };
+        match fitting.first() {
+            _ if fitting.contains(&self.method) => Ok(()),
+            Some(method) => Err(self.unusable(format!("it is {key_type}; write sign-method={method}"))),
+            None => Err(self.unusable(format!("it is {key_type}; {SUPPORTED_KEYS}"))),
+        }
     }
 
     fn private(&self, method: Method) -> Result<Signing, KeyError> {
-        let der = PrivateKeyDer::from_pem_slice(&self.bytes)
-            .map_err(|error| self.unusable(format!("it holds no private key in PEM ({error})")))?;
-        let bytes = der.secret_der();
-        let rejected = |error: ring::error::KeyRejected| {
-            self.unusable(format!("{error}; `openssl pkcs8 -topk8 -nocrypt` makes it a form that is read"))
-        };
-        match method {
-            Method::Hmac(_) => Err(self.unusable("it is no secret")),
+        let key = files::key(self.path)?;
+        let (key_type, der) =
+            KeyType::of_private(&key).zip(to_pkcs8(&key)).ok_or_else(|| self.unusable("it is damaged"))?;
+        self.check_type(key_type)?;
+        let signing = match method {
+            Method::Hmac(_) => return Err(self.unusable("it is no secret")),
             Method::Rsa(encoding, _) => {
-                let key = match &der {
-                    PrivateKeyDer::Pkcs1(_) => RsaKeyPair::from_der(bytes),
-                    _ => RsaKeyPair::from_pkcs8(bytes),
-                };
-                Ok(Signing::Rsa(Box::new(key.map_err(rejected)?), encoding))
+                RsaKeyPair::from_pkcs8(&der).map(|key| Signing::Rsa(Box::new(key), encoding))
             }
             Method::Ecdsa(algorithm, _) => {
-                let key = EcdsaKeyPair::from_pkcs8(algorithm, bytes, &SystemRandom::new());
-                Ok(Signing::Ecdsa(key.map_err(rejected)?))
+                EcdsaKeyPair::from_pkcs8(algorithm, &der, &SystemRandom::new()).map(Signing::Ecdsa)
             }
-            Method::Ed => {
-                Ok(Signing::Ed(Ed25519KeyPair::from_pkcs8_maybe_unchecked(bytes).map_err(rejected)?))
-            }
-        }
+            Method::Ed => Ed25519KeyPair::from_pkcs8_maybe_unchecked(&der).map(Signing::Ed),
+        };
+        signing.map_err(|error| self.unusable(format!("it is {key_type}, but not valid ({error})")))
     }
 
     /// Returns the public key in the file, without the envelope that names its algorithm.
     fn public(&self) -> Result<Vec<u8>, KeyError> {
-        let der = SubjectPublicKeyInfoDer::from_pem_slice(&self.bytes)
-            .map_err(|error| self.unusable(format!("it holds no public key in PEM ({error})")))?;
-        unwrap_public(&der).ok_or_else(|| self.unusable("its envelope is damaged"))
+        let key = files::public_key(self.path)?;
+        self.check_type(key.key_type)?;
+        Ok(key.bytes)
     }
-}
-
-/// Extracts the key from `SEQUENCE { SEQUENCE { algorithm }, BIT STRING }`.
-fn unwrap_public(der: &[u8]) -> Option<Vec<u8>> {
-    const SEQUENCE: u8 = 0x30;
-    const BIT_STRING: u8 = 0x03;
-    let (envelope, _) = element(der, SEQUENCE)?;
-    let (_kind, rest) = element(envelope, SEQUENCE)?;
-    let (bits, _) = element(rest, BIT_STRING)?;
-    // The first byte is the number of unused bits at the end, which must be zero.
-    bits.strip_prefix(&[0]).map(<[u8]>::to_vec)
-}
-
-/// Returns the content of the first DER element, which must be of this `kind`, and the bytes after it.
-fn element(der: &[u8], kind: u8) -> Option<(&[u8], &[u8])> {
-    let (first, rest) = der.split_first()?;
-    let (length, rest) = rest.split_first()?;
-    let (length, rest) = if *length < 0x80 {
-        (usize::from(*length), rest)
-    } else {
-        let (bytes, rest) = rest.split_at_checked(usize::from(length & 0x7f))?;
-        if bytes.len() > 4 {
-            return None;
-        }
-        (bytes.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte)), rest)
-    };
-    (*first == kind).then(|| rest.split_at_checked(length)).flatten()
-}
-
-fn read(path: &Path) -> Result<Vec<u8>, KeyError> {
-    std::fs::read(path).map_err(|source| KeyError::File { path: path.to_owned(), source })
 }

@@ -6,10 +6,11 @@
 //!
 //! [`passwords`] hashes and compares passwords on threads of their own, in the order of the queues in `login_queue`.
 //! [`tokens`] issues and checks tokens of two kinds, `simple` and `jwt`. `jwt_key` reads the keys of the second kind.
-//! `token_cache` keeps tokens that were checked.
+//! `token_cache` keeps tokens that were checked. `lockout` refuses changes that would lock all administrators out.
 
 mod jwt;
 mod jwt_key;
+mod lockout;
 mod login_queue;
 pub mod passwords;
 pub mod secrets;
@@ -28,7 +29,7 @@ use oarlock_node::request::{Consistency, MemberReply, MemberRequest, Refusal, Wr
 use oarlock_state::auth::AuthSettings;
 use oarlock_types::auth::{AuthOp, AuthQuery, AuthRejection, AuthReply, AuthSecret, Duty, Password};
 use oarlock_types::command::QueryReply;
-use oarlock_types::{Caller, Command, Query};
+use oarlock_types::{Caller, Command, Query, Rejection};
 use passwords::Passwords;
 use slog::{Logger, warn};
 use std::net::IpAddr;
@@ -99,6 +100,7 @@ pub struct Authenticator {
     handle: Handle,
     tokens: Tokens,
     passwords: Passwords,
+    has_certificate_login: bool,
     logger: Logger,
 }
 
@@ -109,14 +111,16 @@ impl Authenticator {
     /// Fails if a key for tokens cannot be used.
     pub fn new(handle: Handle, options: &Authentication, logger: Logger) -> Result<Arc<Self>, KeyError> {
         let tokens = Tokens::new(&options.tokens)?;
-        Ok(Arc::new(Self { handle, tokens, passwords: Passwords::new(options.bcrypt_cost), logger }))
+        let (passwords, has_certificate_login) =
+            (Passwords::new(options.bcrypt_cost), options.has_certificate_login);
+        Ok(Arc::new(Self { handle, tokens, passwords, has_certificate_login, logger }))
     }
 
     /// Creates an authenticator with simple tokens and the cheapest hashes.
     #[cfg(test)]
     pub(crate) fn for_tests(handle: Handle) -> Arc<Self> {
         let kind = oarlock_base::config::TokenKind::Simple { ttl: std::time::Duration::from_secs(300) };
-        let options = Authentication { tokens: kind, bcrypt_cost: 4 };
+        let options = Authentication { tokens: kind, bcrypt_cost: 4, has_certificate_login: false };
         let logger = Logger::root(slog::Discard, slog::o!());
         Self::new(handle, &options, logger).expect("simple tokens need no key")
     }
@@ -136,6 +140,9 @@ impl Authenticator {
             // revision.
             return Ok(remote::user(|name| Caller::user(name, u64::MAX)).unwrap_or_default());
         };
+        if self.has_certificate_login {
+            remote::note_token();
+        }
         let settings = self.handle.auth();
         match self.tokens.check(token, &settings, self.handle.local_member().cluster_id) {
             Some(caller) => Ok(caller),
@@ -242,7 +249,7 @@ impl Authenticator {
                 Password::Hash(hash) => (Some(hash), revision),
             }),
             Ok(_) => Ok((None, 0)),
-            Err(Refusal::Rejected(oarlock_types::Rejection::Auth(AuthRejection::Failed))) => Ok((None, 0)),
+            Err(Refusal::Rejected(Rejection::Auth(AuthRejection::Failed))) => Ok((None, 0)),
             Err(refusal) => Err(refusal),
         }
     }
@@ -254,6 +261,18 @@ impl Authenticator {
     pub async fn hash(&self, password: String) -> Result<AuthSecret, Refusal> {
         self.passwords.hash(password).await
     }
+}
+
+/// Explains the rejection of a client whose certificate names no user, and logs it; `None` for other rejections. The
+/// state has the same rejection for this as for an outdated token, but a new attempt cannot help here.
+pub fn unknown_certificate_user(rejection: &Rejection) -> Option<String> {
+    if !matches!(rejection, Rejection::Auth(AuthRejection::Stale)) {
+        return None;
+    }
+    // Clients that also have a password recognize the last words, and log in with it.
+    remote::report_unknown_user().map(|name| {
+        format!("the client certificate is for {name:?}, and there is no such user; log in first")
+    })
 }
 
 /// Token of a request, from etcd's header `token` or from HTTP's `authorization`.

@@ -7,13 +7,18 @@
 use super::door::{EtcdCaller, EtcdDoor};
 use super::errors;
 use oarlock_base::config::EtcdVersion;
-use oarlock_node::request::{Consistency, MemberReply, MemberRequest, MemberStatus, WriteRequest};
+use oarlock_node::request::{
+    Consistency, MemberReply, MemberRequest, MemberStatus, UpgradeStatus, WriteRequest,
+};
 use oarlock_proto::etcd::etcdserverpb::alarm_request::AlarmAction;
 use oarlock_proto::etcd::etcdserverpb::downgrade_request::DowngradeAction;
 use oarlock_proto::etcd::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType, DowngradeRequest};
 use oarlock_types::command::{Alarm, AlarmKind, ClusterConditions, QueryReply};
 use oarlock_types::{Command, MemberId, Query};
-use tonic::Status;
+use tonic::{Request, Status};
+
+/// Metadata that etcdctl and etcd's library for Go send with every call.
+const ETCD_CLIENT: &str = "client-api-version";
 
 /// Lists, raises or disarms alarms. Returns the alarms that the request was about.
 pub(super) async fn serve(
@@ -101,14 +106,16 @@ fn kind(alarm: AlarmType) -> Option<AlarmKind> {
     }
 }
 
-/// Notes that operators are about to return to an earlier release, as etcd does before its programs are replaced. The
-/// note has no effect in Oarlock.
+/// Notes that operators may return to an earlier release, as etcd does before its programs are replaced. The note keeps
+/// the release level from rising.
 pub(super) async fn downgrade(
     door: &EtcdDoor,
     client: &EtcdCaller,
     version: EtcdVersion,
-    request: &DowngradeRequest,
+    request: &Request<DowngradeRequest>,
 ) -> Result<(), Status> {
+    let is_of_etcd = request.metadata().contains_key(ETCD_CLIENT);
+    let request = request.get_ref();
     let target = match request.action() {
         DowngradeAction::Validate | DowngradeAction::Enable => Some(target(&request.version)?),
         DowngradeAction::Cancel => None,
@@ -120,6 +127,11 @@ pub(super) async fn downgrade(
             return Err(errors::DOWNGRADE_IN_PROCESS.into());
         }
     }
+    // Users of etcd's tools mean the release before the running one. `oarlock upgrade hold` sends the same request to
+    // prepare the next upgrade, and explains the result itself.
+    if is_of_etcd && request.action() == DowngradeAction::Enable {
+        refuse_late_downgrade(&door.member_status(client).await?.upgrade)?;
+    }
     let noted = match request.action() {
         DowngradeAction::Validate => return Ok(()),
         DowngradeAction::Enable => target.map(|target| target.to_string()).unwrap_or_default(),
@@ -129,6 +141,17 @@ pub(super) async fn downgrade(
     };
     let command = Command::SetDowngrade { target: noted };
     door.ask(client, MemberRequest::Write(WriteRequest::of(command))).await.map(drop)
+}
+
+fn refuse_late_downgrade(upgrade: &UpgradeStatus) -> Result<(), Status> {
+    if upgrade.level < upgrade.known {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(format!(
+        "etcdserver: the release level has risen to {}, so members cannot return to a release with a lower one. To \
+         keep the way back open for the next upgrade, run `oarlock upgrade hold`",
+        upgrade.level.get()
+    )))
 }
 
 /// Parses a version. The patch number may be missing and is ignored.

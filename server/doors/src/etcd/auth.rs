@@ -34,6 +34,8 @@ impl EtcdAuthService {
     }
 
     async fn change(&self, client: &EtcdCaller, op: AuthOp) -> Result<Option<ResponseHeader>, Status> {
+        let checked = self.door.authenticator().refuse_lockout(client.caller(), &op).await;
+        checked.map_err(|refusal| client.refusal_to_status(&refusal))?;
         match self.door.ask(client, MemberRequest::Write(WriteRequest::of(Command::Auth(op)))).await? {
             MemberReply::Written(reply) => Ok(Some(self.door.header(reply.revision))),
             other => Err(errors::unexpected(&other)),

@@ -2,6 +2,7 @@
 
 use super::{errors, leader};
 use crate::auth::{AdminAction, Authenticator, InvalidToken};
+use oarlock_base::net::remote;
 use oarlock_node::handle::{Conn, Handle, ReplySink};
 use oarlock_node::request::{Consistency, MemberReply, MemberRequest, MemberStatus, Refusal};
 use oarlock_proto::etcd::etcdserverpb::ResponseHeader;
@@ -59,6 +60,11 @@ impl EtcdCaller {
             // token was not checked. This error makes clients log in again, when the member is up to date.
             Refusal::Rejected(Rejection::Auth(AuthRejection::NoToken)) if self.has_token => {
                 errors::INVALID_AUTH_TOKEN.into()
+            }
+            // Without a token, the login is a certificate. This also holds in tasks that do not know their connection.
+            Refusal::Rejected(Rejection::Auth(AuthRejection::Stale)) if !self.has_token => {
+                remote::report_unknown_user();
+                errors::PERMISSION_DENIED.into()
             }
             _ => errors::refusal_to_status(refusal),
         }

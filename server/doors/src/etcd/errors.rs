@@ -3,6 +3,7 @@
 //! The table is that of etcd 3.7 (package `rpctypes`). A refusal that etcd does not know gets the code that fits, and a
 //! text of Oarlock's own.
 
+use crate::auth::unknown_certificate_user;
 use oarlock_node::request::{MemberReply, Refusal};
 use oarlock_types::Rejection;
 use oarlock_types::auth::AuthRejection;
@@ -204,6 +205,7 @@ pub fn rejection_to_status(rejection: &Rejection) -> Status {
             Some(known) => known,
             None => return Status::failed_precondition(format!("etcdserver: {rejection}")),
         },
+        Rejection::Auth(_) if unknown_certificate_user(rejection).is_some() => PERMISSION_DENIED,
         Rejection::Auth(error) => auth(*error),
         // Requests of etcd's API cannot cause these, unless the client opted in to exactly-once writes.
         Rejection::KeyExists { .. }

@@ -145,7 +145,7 @@ impl Maintenance for EtcdMaintenanceService {
         let client = self.door.identify_caller(request.metadata())?;
         self.door.check(&client, AdminAction::HoldUpgrade).await?;
         let version = self.setup.emulation.version;
-        alarms::downgrade(&self.door, &client, version, request.get_ref()).await?;
+        alarms::downgrade(&self.door, &client, version, &request).await?;
         // etcd reports the version of a cluster without its patch number.
         let version = format!("{}.{}", version.major, version.minor);
         Ok(Response::new(pb::DowngradeResponse { header: Some(self.door.header_now()), version }))

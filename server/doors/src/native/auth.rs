@@ -48,6 +48,7 @@ impl AuthService {
 
 async fn change(door: &NativeDoor, op: Form<AuthOp>) -> AuthServiceResult<v1::AuthResponse> {
     let op = op.map_err(|refusal| door.refuse(refusal))?;
+    door.refuse_lockout(&op).await.map_err(status)?;
     let write = MemberRequest::Write(WriteRequest::of(Command::Auth(op)));
     let header = door.ask(write).await.and_then(outcome::done).map_err(status)?;
     Ok(Response::new(v1::AuthResponse { header: Some(door.sign(header)) }))

@@ -11,7 +11,7 @@ use oarlock_base::tls::authority::IssuingAuthority;
 use oarlock_node::handle::{Conn, Handle, ReplySink};
 use oarlock_node::request::{MemberReply, MemberRequest, Refusal, WriteRequest};
 use oarlock_proto::v1;
-use oarlock_types::auth::AuthSecret;
+use oarlock_types::auth::{AuthOp, AuthSecret};
 use oarlock_types::limits::{PROPOSAL_BYTES_MAX, SESSION_WINDOW};
 use oarlock_types::{Caller, MemberId};
 use std::sync::Arc;
@@ -110,6 +110,11 @@ impl NativeDoor {
     /// does not check.
     pub async fn check(&self, act: AdminAction) -> Result<(), v1::Error> {
         self.gate.permits(&self.caller, act).await.map_err(|refusal| self.error(&refusal))
+    }
+
+    /// Checks that a change of users or roles does not lock all administrators out.
+    pub async fn refuse_lockout(&self, op: &AuthOp) -> Result<(), v1::Error> {
+        self.gate.refuse_lockout(&self.caller, op).await.map_err(|refusal| self.error(&refusal))
     }
 
     /// Hashes a password, if the caller may set passwords: hashing is expensive. The permission is checked

@@ -6,6 +6,7 @@
 
 use super::door::NativeDoor;
 use super::subjects::SubjectRejection;
+use crate::auth::unknown_certificate_user;
 use bytes::Bytes;
 use oarlock_node::request::{Certainty, Refusal};
 use oarlock_proto::v1;
@@ -99,7 +100,8 @@ pub fn rejection(rejection: &Rejection) -> v1::Error {
 
 /// Completes the error of a rejection with its certainty and its message.
 fn rejected(rejection: &Rejection, error: v1::Error) -> v1::Error {
-    v1::Error { certainty: v1::Certainty::Rejected.into(), message: rejection.to_string(), ..error }
+    let message = unknown_certificate_user(rejection).unwrap_or_else(|| rejection.to_string());
+    v1::Error { certainty: v1::Certainty::Rejected.into(), message, ..error }
 }
 
 /// Returns the code for a rejection by access control: permission denied, or a request that does not fit the

@@ -161,7 +161,7 @@ impl Protocol for ListenerContext {
 impl ListenerContext {
     /// Logs a connection that failed before it could be served.
     fn report(&self, error: &io::Error, from: SocketAddr) {
-        if error.kind() == io::ErrorKind::InvalidData && self.refusals.is_time() {
+        if self.refusals.is_time_for_refusal(error, from) {
             warn!(self.logger, "a client cannot be let in"; "address" => %from, "because" => %error);
         } else {
             debug!(self.logger, "client connection did not come about"; "address" => %from, "error" => %error);
@@ -197,8 +197,9 @@ async fn serve(
     match begun {
         None => Ok(()),
         Some((socket, version @ (HttpVersion::Http1 | HttpVersion::Tls))) => {
-            if version == HttpVersion::Tls && port.refusals.is_time() {
-                let why = "it speaks TLS, and this address speaks clear text: write http:// in the place of https://";
+            let why =
+                "it speaks TLS, and this address speaks clear text: write http:// in the place of https://";
+            if version == HttpVersion::Tls && port.refusals.is_time_for(why, from.ip()) {
                 warn!(port.logger, "a client cannot be served"; "address" => %from, "because" => why);
             }
             // Bytes that are not HTTP get an HTTP/1 error in plain text, which shows clients of TLS what is wrong.

@@ -1,5 +1,6 @@
 //! Identity of this process: the cluster and the member that it belongs to.
 
+use super::first_start::{refuse_etcd_directory, refuse_lost_data, refuse_reused_id};
 use super::force_new_cluster::force_new_cluster;
 use super::join_credentials::JoinCredentials;
 use super::{MemberStartError, local_without_identity};
@@ -12,7 +13,6 @@ use hyper_util::rt::TokioIo;
 use oarlock_base::config::{ClusterStart, Config, Founders, Joiner, Url, texts};
 use oarlock_base::net::dial::Dialer;
 use oarlock_proto::internal::log::Membership;
-use oarlock_proto::internal::peer::ProbeReply;
 use oarlock_proto::v1;
 use oarlock_proto::v1::cluster_client::ClusterClient;
 use oarlock_tls::Tls;
@@ -63,28 +63,38 @@ impl MemberIdentity {
         version: &'static str,
         logger: &Logger,
     ) -> Result<Self, MemberStartError> {
+        refuse_etcd_directory(&config.data_dir)?;
         force_new_cluster(config, version, logger).await?;
         if let Some(marker) = DataDir::read_marker(&config.data_dir)? {
             return Self::returning(config, &marker);
         }
-        match &config.start {
+        let newcomer = match &config.start {
             ClusterStart::New { token, members } => {
                 let identity = Self::founder(config, token, members)?;
-                identity.refuse_lost_data(config, members, version).await?;
-                Ok(identity)
+                refuse_lost_data(config, &identity.owner, members, version, logger).await?;
+                return Ok(identity);
+            }
+            ClusterStart::AlreadyStarted => {
+                let what = format!("{} was there a moment ago and is gone", config.data_dir.display());
+                return Err(MemberStartError::not_joined(what));
             }
             ClusterStart::Existing { members } => {
-                Self::find_added_member(config, members, version, logger).await
+                Self::find_added_member(config, members, version, logger).await?
             }
-            ClusterStart::AlreadyStarted => Err(MemberStartError::not_joined(format!(
-                "{} was there a moment ago and is gone",
-                config.data_dir.display()
-            ))),
-            ClusterStart::Invited(token) => Self::join_with_invitation(config, token, logger).await,
+            ClusterStart::Invited(token) => Self::join_with_invitation(config, token, logger).await?,
             ClusterStart::Join { endpoint, joiner } => {
-                Self::join(config, endpoint, joiner.as_ref(), logger).await
+                Self::join(config, endpoint, joiner.as_ref(), logger).await?
             }
-        }
+        };
+        refuse_reused_id(config, &newcomer, version).await?;
+        Ok(newcomer)
+    }
+
+    /// Returns whether this member is listed with a version, which only the member itself publishes.
+    pub(super) fn has_published(&self) -> bool {
+        self.members
+            .iter()
+            .any(|member| member.node.get() == self.owner.member_id && !member.version.is_empty())
     }
 
     /// Returns the identity that the data directory contains.
@@ -104,40 +114,6 @@ impl MemberIdentity {
             members: founding.members.clone(),
             source: IdentitySource::Founder(founding),
         })
-    }
-
-    /// Refuses to start a founding member that ran before and lost its data. The other members know this, because the
-    /// member has connected to them and published its version in the state. Its votes and acknowledgements are lost
-    /// with the data, so it must not take part under the same id.
-    async fn refuse_lost_data(
-        &self,
-        config: &Config,
-        founders: &Founders,
-        version: &'static str,
-    ) -> Result<(), MemberStartError> {
-        let local = local_without_identity(config, version);
-        let own = &self.owner;
-        let others = founders.iter().filter(|(name, _)| **name != own.name).flat_map(|(_, urls)| urls);
-        let answers = futures::future::join_all(others.map(|url| probe(&local, url))).await;
-        // A member that was started with `--force-new-cluster` belongs to another cluster now.
-        let is_of = |reply: &ProbeReply| [reply.cluster_id, reply.former_cluster].contains(&own.cluster_id);
-        let founded = |reply: &ProbeReply| is_of(reply) && !reply.members.is_empty();
-        for reply in answers.into_iter().flatten().filter(founded) {
-            let known = reply.members.iter().find(|member| member.node == own.member_id);
-            let what = match known {
-                Some(member) if member.version.is_empty() && !reply.heard.contains(&own.member_id) => {
-                    continue;
-                }
-                Some(_) => "has taken part in the cluster before, and its data directory is empty now",
-                None => "was removed from the cluster",
-            };
-            return Err(MemberStartError::not_joined(format!(
-                "{:?} {what}. Its id is spent: remove the member if it is one still, and add it anew \
-                 (`oarlock member add`, then --initial-cluster-state existing)",
-                own.name
-            )));
-        }
-        Ok(())
     }
 
     /// Asks the other members, at their peer addresses, for the id that `member add` has given to this member.

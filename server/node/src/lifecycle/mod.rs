@@ -9,6 +9,7 @@
 //! A founding member writes the initial state of the new cluster itself, because all founding members compute the same
 //! one. Every other member begins without data, and receives the log or a snapshot.
 
+mod first_start;
 mod force_new_cluster;
 mod invitation;
 mod join_credentials;
@@ -17,6 +18,7 @@ mod rebuild;
 mod replaceable_store;
 mod stores;
 
+pub use self::first_start::refuse_etcd_directory;
 pub use self::member_identity::{IdentitySource, MemberIdentity};
 pub use self::rebuild::{note_diverged, rebuild};
 pub use self::replaceable_store::ReplaceableStore;

@@ -80,6 +80,10 @@ impl Stores {
             snapshots.install_done()?;
         }
         if dir.is_new() {
+            assert!(
+                identity.source != IdentitySource::Newcomer || !identity.has_published(),
+                "a member that ran before must not begin again without its votes"
+            );
             if let IdentitySource::Founder(founding) = &identity.source {
                 create_first_state(founding, base.clone(), &mut log, state_options)?;
             }

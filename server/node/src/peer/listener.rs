@@ -51,7 +51,7 @@ impl Protocol for PeerListener {
         let logger = self.logger.new(o!("address" => from.to_string()));
         let stream = match stream {
             Ok(stream) => stream,
-            Err(error) if error.kind() == io::ErrorKind::InvalidData && self.refusals.is_time() => {
+            Err(error) if self.refusals.is_time_for_refusal(&error, from) => {
                 return warn!(logger, "a member cannot be let in"; "because" => %error);
             }
             Err(error) => return debug!(logger, "connection did not come about"; "error" => %error),

@@ -11,9 +11,10 @@
 //! gets it as well. `docs/decisions/0002-peer-transport.md` explains why this is not gRPC.
 //!
 //! Modules in reading order: [`frame`], [`handshake`], [`inbox`], `outgoing`, `admission`, `listener`,
-//! `snapshot_send`, `snapshot_receive`, [`transport`], [`traffic`], [`probe`], `round_trips`.
+//! `snapshot_send`, `snapshot_receive`, [`transport`], [`traffic`], [`probe`], [`empty_member`], `round_trips`.
 
 mod admission;
+pub mod empty_member;
 pub mod frame;
 pub mod handshake;
 pub mod inbox;

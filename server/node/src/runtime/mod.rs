@@ -22,7 +22,7 @@ mod upkeep;
 
 pub use self::background::Backup;
 pub use self::core_loop::ExitReason;
-pub use self::peer_port::listen;
+pub use self::peer_port::{listen, open_peer_certificates};
 
 use self::background::{BackgroundJob, BackgroundQueue, BackgroundWorker};
 use self::core_loop::{CoreLoop, OutputTargets, StepResult};
@@ -31,7 +31,7 @@ use self::peer_events::MemberInbox;
 use self::peer_port::PeerPort;
 use super::handle::{Handle, LocalMember};
 use super::io::CoreInput;
-use super::lifecycle::{MemberIdentity, MemberStartError, Stores, disk_bytes, rebuild};
+use super::lifecycle::{MemberStartError, Stores, disk_bytes, rebuild};
 use super::mailbox::MailboxLimits;
 use crate::member_core::{CoreOptions, MemberCore};
 use crate::peer::{HandshakeIdentity, PeerTransport, TransportOptions};
@@ -101,7 +101,7 @@ impl MemberRuntime {
     /// See [`MemberStartError`]. After an error, nothing keeps running.
     pub async fn start(config: &Config, logger: &Logger) -> Result<Self, MemberStartError> {
         let port = PeerPort::open(config, logger).await?;
-        let identity = MemberIdentity::find(config, VERSION, logger).await?;
+        let identity = port.find_identity(config, VERSION, logger).await?;
         let logger = logger.new(o!("member" => config.name.clone()));
         let metrics = Metrics::default();
         let (node, cluster_id) = (MemberId(identity.owner.member_id), identity.owner.cluster_id);

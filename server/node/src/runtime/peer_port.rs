@@ -1,7 +1,9 @@
 //! Listening port for connections from other members.
 
-use crate::lifecycle::MemberStartError;
+use crate::lifecycle::{MemberIdentity, MemberStartError};
 use crate::peer::PeerTransport;
+use crate::peer::empty_member::answer_probes;
+use crate::storage::data_dir::DataDir;
 use oarlock_base::config::{Config, Url};
 use oarlock_base::net;
 use oarlock_base::net::listen::TransportSecurity;
@@ -10,6 +12,7 @@ use oarlock_base::tasks::Tasks;
 use oarlock_base::tls::CertificateStore;
 use slog::{Logger, o};
 use std::net::IpAddr;
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 
@@ -23,14 +26,34 @@ pub(super) struct PeerPort {
 
 impl PeerPort {
     pub(super) async fn open(config: &Config, logger: &Logger) -> Result<Self, MemberStartError> {
-        let (tls, addresses) = (&config.tls, &config.addresses);
-        let is_secure = tls.are_peers_secure || addresses.listen_peer.iter().any(Url::is_secure);
-        let hosts = addresses.advertise_peer.iter().map(|url| url.host().to_owned()).collect();
-        let open = || CertificateStore::open(&tls.peer, hosts, &[], &logger.new(o!("for" => "members")));
-        let shelf = is_secure.then(open).transpose()?;
+        let (shelf, addresses) = (open_peer_certificates(config, logger)?, &config.addresses);
         let (listeners, source) =
             listen(&addresses.listen_peer, "--listen-peer-urls", addresses.reuse_port).await?;
         Ok(Self { listeners, certificates: shelf, source })
+    }
+
+    /// Finds the identity of this member. One that waits for all founding members answers their probes meanwhile,
+    /// because they wait for it, too.
+    pub(super) async fn find_identity(
+        &self,
+        config: &Config,
+        version: &'static str,
+        logger: &Logger,
+    ) -> Result<MemberIdentity, MemberStartError> {
+        let tasks = Tasks::new(tokio::runtime::Handle::current());
+        if config.missing_invitation.is_some() && !DataDir::has_member(&config.data_dir) {
+            for (listener, is_secure) in &self.listeners {
+                let copy =
+                    listener.as_fd().try_clone_to_owned().and_then(|copy| TcpListener::from_std(copy.into()));
+                let copy = copy
+                    .map_err(|source| MemberStartError::System { what: "cannot answer members", source })?;
+                answer_probes(copy, opening(config, self.certificates.as_ref(), *is_secure), &tasks, logger);
+            }
+        }
+        let identity = MemberIdentity::find(config, version, logger).await;
+        tasks.stop();
+        tasks.stopped().await;
+        identity
     }
 
     /// Accepts connections from other members.
@@ -43,20 +66,40 @@ impl PeerPort {
         logger: &Logger,
     ) {
         for (listener, is_secure) in self.listeners {
-            let opening = match &self.certificates {
-                Some(shelf) if config.tls.may_peers_be_clear => TransportSecurity::Either(shelf.clone()),
-                Some(shelf) if config.tls.are_peers_secure || is_secure => {
-                    TransportSecurity::Tls(shelf.clone())
-                }
-                Some(_) | None => TransportSecurity::Clear,
-            };
-            transport.listen(listener, opening);
+            transport.listen(listener, opening(config, self.certificates.as_ref(), is_secure));
         }
         if let Some(shelf) = self.certificates {
             metrics.certificates.note("members", &shelf);
             tasks.spawn(shelf.reload_changed_files(logger.new(o!("for" => "members"))));
         }
     }
+}
+
+fn opening(
+    config: &Config,
+    certificates: Option<&Arc<CertificateStore>>,
+    is_secure: bool,
+) -> TransportSecurity {
+    match certificates {
+        Some(shelf) if config.tls.may_peers_be_clear => TransportSecurity::Either(shelf.clone()),
+        Some(shelf) if config.tls.are_peers_secure || is_secure => TransportSecurity::Tls(shelf.clone()),
+        Some(_) | None => TransportSecurity::Clear,
+    }
+}
+
+/// Opens the certificates for connections from other members, if the port speaks TLS.
+///
+/// # Errors
+/// A file cannot be used.
+pub fn open_peer_certificates(
+    config: &Config,
+    logger: &Logger,
+) -> Result<Option<Arc<CertificateStore>>, MemberStartError> {
+    let (tls, addresses) = (&config.tls, &config.addresses);
+    let is_secure = tls.are_peers_secure || addresses.listen_peer.iter().any(Url::is_secure);
+    let hosts = addresses.advertise_peer.iter().map(|url| url.host().to_owned()).collect();
+    let open = || CertificateStore::open(&tls.peer, hosts, &[], &logger.new(o!("for" => "members")));
+    Ok(is_secure.then(open).transpose()?)
 }
 
 /// Binds all addresses. Returns each listener with a flag for TLS, and the first local IP address that is not a

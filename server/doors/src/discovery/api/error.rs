@@ -82,6 +82,9 @@ impl From<Refusal> for ServiceApiError {
 }
 
 fn rejected(rejection: &Rejection) -> ServiceApiError {
+    if let Some(message) = crate::auth::unknown_certificate_user(rejection) {
+        return ServiceApiError::new(StatusCode::UNAUTHORIZED, "unauthenticated", message);
+    }
     let (status, code) = match rejection {
         Rejection::Auth(AuthRejection::NoToken | AuthRejection::Stale | AuthRejection::Failed) => {
             (StatusCode::UNAUTHORIZED, "unauthenticated")

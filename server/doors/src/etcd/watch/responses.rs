@@ -7,6 +7,7 @@ use super::fragment;
 use super::registry::{NO_WATCH, NamedWatch, STREAM_PROGRESS, WatchEntry, WatchRegistry};
 use crate::ask::outbox::{OpenRequestKind, Outbox, OutboxItem};
 use futures::Stream;
+use oarlock_base::net::remote;
 use oarlock_node::handle::Conn;
 use oarlock_node::request::{self, Refusal, WatchFrame};
 use oarlock_proto::etcd::etcdserverpb::WatchResponse;
@@ -75,7 +76,7 @@ impl EtcdWatchResponses {
             OutboxItem::Watch {
                 frame: WatchFrame::Cancelled(Refusal::Rejected(Rejection::Auth(AuthRejection::Stale))),
                 ..
-            } => {
+            } if remote::report_unknown_user().is_none() => {
                 return Err(Status::unavailable("etcdserver: the token has ended; log in again"));
             }
             OutboxItem::Watch { tag, frame } => self.frame(tag, frame),
