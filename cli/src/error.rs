@@ -67,6 +67,10 @@ impl CommandError {
     }
 
     fn message(&self) -> String {
+        // The library's text advises a new session. Here the loss may be that of a lock alone, and oarlock ends.
+        if let Self::Client(Error::SessionLost { session, cause }) = self {
+            return format!("session {session} has lost what it held: {cause}");
+        }
         format!("{self}{}", args::login_hint(self))
     }
 

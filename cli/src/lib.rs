@@ -11,6 +11,7 @@ mod output;
 mod stop;
 mod table;
 mod text;
+mod yaml;
 
 use args::{Arguments, Verb};
 use error::CommandError;
@@ -24,17 +25,39 @@ pub fn main() -> ExitCode {
     if let Some(ended) = child::keep(std::env::args_os().skip(1)) {
         return ended;
     }
-    let arguments = match args::parse_command_line() {
+    let mut arguments = match args::parse_command_line() {
         Ok(arguments) => arguments,
         Err(ended) => return ended,
     };
     let is_json = arguments.common.is_json();
+    output::set_format(arguments.common.output);
+    if arguments.verb.uses_cluster() {
+        if let Err(failure) = arguments.common.choose_cluster() {
+            return failure.report(is_json);
+        }
+        export(arguments.common.child_variables());
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let outcome = match runtime {
         Ok(runtime) => runtime.block_on(boxed(arguments)),
         Err(error) => Err(CommandError::Local(format!("cannot start the runtime: {error}"))),
     };
     outcome.unwrap_or_else(|failure| failure.report(is_json))
+}
+
+/// Sets variables in this process, so that every child inherits them: commands under a lock as well as the health
+/// checks that the client library runs.
+#[expect(unsafe_code, reason = "the standard library has no safe way to change the environment")]
+fn export(variables: Vec<args::ChildVariable>) {
+    for (name, value) in variables {
+        // SAFETY: the runtime has not started, so no other thread reads the environment.
+        unsafe {
+            match value {
+                Some(value) => std::env::set_var(name, value),
+                None => std::env::remove_var(name),
+            }
+        }
+    }
 }
 
 /// Puts the future of [`run`] into a box. The runtime has several functions that poll a future, and each is
@@ -44,8 +67,7 @@ fn boxed(arguments: Arguments) -> LocalBoxFuture<'static, Result<ExitCode, Comma
 }
 
 async fn run(arguments: Arguments) -> Result<ExitCode, CommandError> {
-    let Arguments { mut common, verb } = arguments;
-    common.read_lists()?;
+    let Arguments { common, verb } = arguments;
     use commands::{
         agent, atomic, auth, barrier, certs, cluster, dev, elect, ephemeral, history, kv, lock, pool, queue,
     };
@@ -63,6 +85,7 @@ async fn run(arguments: Arguments) -> Result<ExitCode, CommandError> {
         Verb::Session(verb) => session::run(&common, verb).await,
         Verb::Ephemeral(ephemeral) => ephemeral::run(&common, ephemeral).await,
         Verb::Lock(lock) => lock::run(&common, lock).await,
+        Verb::Once(once) => commands::once::run(&common, once).await,
         Verb::Semaphore(semaphore) => lock::semaphore(&common, semaphore).await,
         Verb::Elect(verb) => elect::run(&common, verb).await,
         Verb::Pool(verb) => pool::run(&common, verb).await,
@@ -80,17 +103,22 @@ async fn run(arguments: Arguments) -> Result<ExitCode, CommandError> {
         Verb::Auth(verb) => auth::run(&common, verb).await,
         Verb::Quota(verb) => quota::run(&common, verb).await,
         Verb::Certs(verb) => certs::run(&common, verb),
+        Verb::Plan(plan) => commands::plan::run(&common, plan),
         Verb::MoveLeader(target) => cluster::move_leader(&common, target).await,
         Verb::Compact(compact) => cluster::compact(&common, compact).await,
         Verb::Snapshot(verb) => snapshot::run(&common, verb).await,
         Verb::Bench(bench) => {
             let caller =
                 oarlock_bench::Caller { credentials: common.login.credentials()?, tls: common.tls.tls()? };
-            oarlock_bench::run(bench, &common.endpoints, caller, common.is_json(), output::write_line)
+            oarlock_bench::run(bench, &common.endpoints, caller, common.is_json(), output::write_report)
                 .await?;
             Ok(ExitCode::SUCCESS)
         }
         Verb::Dev(dev) => dev::run(&common, dev).await,
+        Verb::Version => {
+            output::print_version(common.is_json());
+            Ok(ExitCode::SUCCESS)
+        }
         Verb::Completions { shell } => {
             args::print_completions(shell);
             Ok(ExitCode::SUCCESS)

@@ -1,12 +1,21 @@
-//! Results on standard output, as text or JSON.
+//! Results on standard output, as text, JSON or YAML.
 
-use crate::args;
+use crate::args::{self, OutputFormat};
 use crate::error::CommandError;
 use base64::Engine;
 use oarlock_client::{KeyValue, WatchEvent};
 use serde_json::{Map, Value, json};
 use std::io::{IsTerminal, Write};
+use std::sync::OnceLock;
 use std::time::SystemTime;
+
+/// The format that `--output` chose.
+static FORMAT: OnceLock<OutputFormat> = OnceLock::new();
+
+/// Sets the format in which [`print_json`] prints.
+pub fn set_format(format: OutputFormat) {
+    FORMAT.get_or_init(|| format);
+}
 
 /// Like `println!`, but ends this program quietly when the reader of its output has gone, as `head` does.
 macro_rules! say {
@@ -95,9 +104,33 @@ pub fn unix_ms(time: SystemTime) -> u64 {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Prints one JSON document on a line of its own.
+/// Prints a result for programs, in the format that `--output` chose.
 pub fn print_json(value: &Value) {
-    say!("{value}");
+    write(format_args!("{}", formatted(value, FORMAT.get().copied().unwrap_or(OutputFormat::Json))));
+}
+
+fn formatted(value: &Value, format: OutputFormat) -> String {
+    let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice).iter();
+    match format {
+        OutputFormat::Text | OutputFormat::Json => format!("{value}\n"),
+        OutputFormat::Jsonl => items.map(|item| item.to_string() + "\n").collect(),
+        OutputFormat::Yaml => items.map(crate::yaml::document).collect(),
+    }
+}
+
+/// Prints a report of `oarlock bench`, which is text or JSON, in the format that `--output` chose.
+pub fn write_report(report: std::fmt::Arguments<'_>) {
+    let is_converted = matches!(FORMAT.get(), Some(OutputFormat::Jsonl | OutputFormat::Yaml));
+    match is_converted.then(|| serde_json::from_str(&report.to_string())) {
+        Some(Ok(value)) => print_json(&value),
+        _ => write_line(report),
+    }
+}
+
+/// Prints the version of this program.
+pub fn print_version(is_json: bool) {
+    let version = env!("CARGO_PKG_VERSION");
+    if is_json { print_json(&json!({ "version": version })) } else { say!("oarlock {version}") }
 }
 
 /// Adds bytes to a JSON object: as text under `name`, and also in base64 under `{name}_base64` if they are
@@ -171,6 +204,16 @@ mod tests {
         if !std::io::stdout().is_terminal() {
             assert_eq!(record_line(&odd, false), b"k\t\xff\x00");
         }
+    }
+
+    #[test]
+    fn json_lines_have_one_form_for_every_list() {
+        let list = json!([{ "a": 1 }, { "a": 2 }]);
+        assert_eq!(formatted(&list, OutputFormat::Json), "[{\"a\":1},{\"a\":2}]\n");
+        assert_eq!(formatted(&list, OutputFormat::Jsonl), "{\"a\":1}\n{\"a\":2}\n");
+        assert_eq!(formatted(&list[0], OutputFormat::Jsonl), "{\"a\":1}\n");
+        assert_eq!(formatted(&json!([]), OutputFormat::Jsonl), "");
+        assert_eq!(formatted(&list, OutputFormat::Yaml), "---\na: 1\n---\na: 2\n");
     }
 
     #[test]

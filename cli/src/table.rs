@@ -17,6 +17,10 @@ pub fn with_header(header: &[&str]) -> Table {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
     table.set_header(header.to_vec());
+    // A terminal that nobody has given a size, as in CI jobs, reports no columns. It is treated like a file.
+    if table.width() == Some(0) {
+        table.force_no_tty();
+    }
     table
 }
 
@@ -31,7 +35,7 @@ pub fn print(mut table: Table, spare: &[&str]) {
 
 /// Makes a table fit the terminal, if there is one. Returns the columns that were left out.
 fn fit<'a>(table: &mut Table, spare: &[&'a str]) -> Vec<&'a str> {
-    let Some(room) = table.width().filter(|room| *room > 0).map(usize::from) else { return Vec::new() };
+    let Some(room) = table.width().map(usize::from) else { return Vec::new() };
     let header = table.header().into_iter().flat_map(|header| header.cell_iter());
     let names: Vec<String> = header.map(Cell::content).collect();
     let widths = table.column_max_content_widths().into_iter().map(|width| usize::from(width) + PADDING);

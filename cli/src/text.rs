@@ -58,6 +58,15 @@ fn narrow(bytes: &[u8]) -> Result<String, String> {
     text.map(str::to_owned)
 }
 
+/// Quotes a word for a shell if necessary.
+pub fn shell_word(word: &str) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "/._-:@%+=".contains(c);
+    if !word.is_empty() && !word.starts_with('-') && word.chars().all(is_plain) {
+        return word.to_owned();
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
 /// The name of this machine; empty if it cannot be read.
 pub fn host_name() -> String {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
@@ -144,5 +153,12 @@ mod tests {
         // The name of one member may look like the id of another.
         assert!(matches!(find_member(&members, "a"), Err(CommandError::Usage(_))));
         assert!(matches!(find_member(&members, "n3"), Err(CommandError::NotFound(_))));
+    }
+
+    #[test]
+    fn a_shell_takes_what_is_quoted_as_it_was() {
+        for (word, expected) in [("/a", "/a"), ("", "''"), ("it's", r"'it'\''s'"), ("-x", "'-x'")] {
+            assert_eq!(shell_word(word), expected);
+        }
     }
 }

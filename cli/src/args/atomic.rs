@@ -31,7 +31,7 @@ pub struct DatabasesArgs {
     /// of mysql (ssl-mode, ssl-ca). The variable OARLOCK_RESOURCES has a list of NAME=URL.
     #[arg(long = "resource", global = true, value_name = "NAME=URL")]
     pub resources: Vec<ResourceArg>,
-    /// The agent's file, whose databases are known then.
+    /// Read the databases from the agent's configuration file.
     #[arg(long, global = true, value_name = "FILE")]
     pub config: Option<PathBuf>,
 }
@@ -71,46 +71,47 @@ impl Debug for ResourceArg {
 #[derive(Debug, Subcommand)]
 #[cfg_attr(not(feature = "atomic"), allow(dead_code, reason = "only the databases' drivers can use them"))]
 pub enum AtomicVerb {
-    /// Create the table of receipts where it is missing. Whoever may use the table need not be able to create it.
+    /// Create the table of receipts where it is missing. Applications then need no privilege to create tables.
     Init,
-    /// Look for what would go wrong later, such as missing rights. Do this before going live.
+    /// Check the setup of the databases, such as tables and privileges. Do this before going live.
     Check,
-    /// List transactions that are not finished, the oldest first, and why. Exit code 7 if a database was away.
+    /// List unfinished transactions with the reason, the oldest first. Exit code 7 if a database is unreachable.
+    #[command(visible_alias = "list")]
     Ls,
-    /// Show how a transaction stands, at every database.
+    /// Show the state of a transaction in every database.
     Show {
-        /// Its id.
+        /// The transaction's id.
         id: String,
     },
-    /// Abort a transaction that nobody has decided.
+    /// Abort a transaction that is not decided yet.
     Abort {
-        /// Its id.
+        /// The transaction's id.
         id: String,
     },
-    /// End one branch by hand, whatever was decided. The other branches may end otherwise.
+    /// Commit or roll back one branch by hand, whatever was decided. This can break atomicity.
     ///
-    /// Shows all branches and asks first. What is done is listed by `oarlock atomic damage`.
+    /// Shows all branches and asks for confirmation. `oarlock atomic damage` lists forced branches.
     Force(ForceArgs),
     /// Compare all receipts with the decisions, and report what a restored backup has lost.
     Compare,
     /// List branches that were forced, lost or ended otherwise than decided.
     Damage {
-        /// Take what is listed for this transaction off the list: somebody has seen to it.
+        /// Remove this transaction from the list, after you have repaired the damage.
         #[arg(long, value_name = "ID")]
         acknowledge: Option<String>,
     },
-    /// Finish what others left behind, until interrupted. Several at a time do no harm.
+    /// Finish the transactions of coordinators that died, until interrupted. Several resolvers may run at once.
     Resolve {
-        /// Look once, and end: with exit code 4 if a database was away, or a branch had to be left in doubt.
+        /// Run once and exit, with code 4 if a database is unreachable or a branch stays in doubt.
         #[arg(long)]
         once: bool,
     },
-    /// Go on in a cluster that was restored from a backup, and replaces the old one.
+    /// Confirm that a cluster that was restored from a backup replaces the old one.
     ///
     /// Stop the old cluster and all programs that used it first. From then on, what has neither a decision nor a
     /// receipt is rolled back.
     ConfirmCluster {
-        /// Do not ask.
+        /// Do not ask for confirmation.
         #[arg(long)]
         yes: bool,
     },
@@ -129,10 +130,10 @@ pub struct ForceArgs {
     /// Roll the branch back.
     #[arg(long)]
     pub abort: bool,
-    /// Why, for whoever looks at the damage.
+    /// The reason, which `oarlock atomic damage` shows.
     #[arg(long)]
     pub reason: String,
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(long)]
     pub yes: bool,
 }

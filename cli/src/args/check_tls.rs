@@ -11,11 +11,11 @@ use std::path::PathBuf;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct CheckTlsArgs {
-    /// With https:// URLs: trust the authorities in this file (PEM) and no others. Default: those that this machine
+    /// With https:// URLs: trust the CA certificates in this file (PEM) and no others. Default: those that this machine
     /// trusts.
     #[arg(id = "check_cacert", long = "check-cacert", value_name = "FILE")]
     cacert: Option<PathBuf>,
-    /// With https:// URLs: the certificate to show to an instance that asks for one (PEM).
+    /// With https:// URLs: the client certificate for an instance that requires one (PEM).
     #[arg(id = "check_cert", long = "check-cert", value_name = "FILE", requires = "check_cert_key")]
     cert: Option<PathBuf>,
     /// The private key of --check-cert (PEM).

@@ -7,7 +7,7 @@ use std::time::Duration;
 /// Arguments of `status`.
 #[derive(Debug, Args)]
 pub struct StatusArgs {
-    /// Show it again every so often until interrupted.
+    /// Refresh at this interval until interrupted.
     #[arg(long, num_args = 0..=1, default_missing_value = "1s", value_parser = crate::text::time)]
     pub watch: Option<Duration>,
 }
@@ -23,59 +23,59 @@ pub struct UpgradeArgs {
 /// Verbs of `upgrade`.
 #[derive(Clone, Copy, Debug, Subcommand)]
 pub enum UpgradeVerb {
-    /// Keep it where it is, so that members can return to the release before.
+    /// Keep the release level, so that you can roll members back to the previous release.
     Hold,
-    /// Let it rise again as soon as all members know more.
+    /// Let the release level rise as soon as all members run the new release.
     Resume,
 }
 
 /// Verbs of `member`.
 #[derive(Debug, Subcommand)]
 pub enum MemberVerb {
-    /// List them.
+    /// List the members.
     #[command(visible_alias = "list")]
     Ls,
     /// Add a learner, which becomes a voter by itself once it has caught up.
     Add {
-        /// Its name.
+        /// The new member's name.
         name: String,
-        /// Where peers will reach it.
+        /// The URLs at which other members will reach it.
         #[arg(long, value_delimiter = ',', required = true)]
         peer_urls: Vec<String>,
-        /// Keep it a learner.
+        /// Do not promote it to a voter.
         #[arg(long)]
         learner: bool,
     },
-    /// Invite one: print a line with which it joins by itself, without a user's password.
+    /// Invite a new member: print a join token, with which it joins without a user's password.
     ///
-    /// The line goes to standard output and what to do with it to standard error, so that it can be written into a
-    /// file. It admits one member, with this name and these peer URLs.
+    /// The token goes to standard output and the instructions to standard error, so you can redirect the token into a
+    /// file. It is valid for one member, with this name and these peer URLs.
     Invite(InviteArgs),
-    /// Remove one for good, and invite another in its place.
+    /// Remove a member permanently, and invite another in its place.
     Replace(ReplaceArgs),
     /// List the invitations that can still be used.
     Invitations,
-    /// Take an invitation back.
+    /// Cancel an invitation.
     Uninvite {
         /// The name of the member that was invited.
         name: String,
     },
-    /// Remove one for good.
+    /// Remove a member permanently.
     #[command(visible_alias = "rm")]
     Remove {
-        /// Its id (hexadecimal as printed) or name.
+        /// The member's name or hexadecimal id.
         member: String,
     },
-    /// Make a learner that has caught up a voter.
+    /// Promote a learner to a voter. It must have caught up.
     Promote {
-        /// Its id or name.
+        /// The member's name or hexadecimal id.
         member: String,
     },
-    /// Change where peers reach one.
+    /// Change the peer URLs of a member.
     Update {
-        /// Its id or name.
+        /// The member's name or hexadecimal id.
         member: String,
-        /// Where peers will reach it.
+        /// The URLs at which other members will reach it.
         #[arg(long, value_delimiter = ',', required = true)]
         peer_urls: Vec<String>,
     },
@@ -84,12 +84,12 @@ pub enum MemberVerb {
 /// Arguments of `member invite`.
 #[derive(Debug, Args)]
 pub struct InviteArgs {
-    /// Its name.
+    /// The new member's name.
     pub name: String,
-    /// Where peers will reach it.
+    /// The URLs at which other members will reach it.
     #[arg(long, value_delimiter = ',', required = true)]
     pub peer_urls: Vec<String>,
-    /// How long it may take until it joins; at most a week.
+    /// How long the invitation is valid; at most a week.
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = crate::text::time)]
     pub valid_for: Duration,
 }
@@ -97,15 +97,15 @@ pub struct InviteArgs {
 /// Arguments of `member replace`.
 #[derive(Debug, Args)]
 pub struct ReplaceArgs {
-    /// The id or name of the one that goes.
+    /// The name or id of the member to remove.
     pub member: String,
-    /// Where peers will reach the new one [default: where they reached the old one].
+    /// Peer URLs of the new member [default: those of the old one].
     #[arg(long, value_delimiter = ',')]
     pub peer_urls: Vec<String>,
-    /// Name of the new one [default: that of the old one].
+    /// Name of the new member [default: that of the old one].
     #[arg(long)]
     pub name: Option<String>,
-    /// How long it may take until it joins; at most a week.
+    /// How long the invitation is valid; at most a week.
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = crate::text::time)]
     pub valid_for: Duration,
 }
@@ -113,35 +113,35 @@ pub struct ReplaceArgs {
 /// Arguments of `move-leader`.
 #[derive(Debug, Args)]
 pub struct MoveLeaderArgs {
-    /// Id or name of the member; without it whichever is most up to date.
+    /// Name or id of the new leader. Default: the most up-to-date member.
     pub member: Option<String>,
 }
 
 /// Arguments of `compact`.
 #[derive(Debug, Args)]
 pub struct CompactArgs {
-    /// Forget everything up to it; without it up to the current revision.
+    /// Delete the history up to this revision. Default: the current revision.
     pub revision: Option<u64>,
 }
 
 /// Verbs of `snapshot`.
 #[derive(Debug, Subcommand)]
 pub enum SnapshotVerb {
-    /// Save the state of a member to a file.
+    /// Save a backup of the cluster's data.
     Save {
-        /// The file; must not exist.
+        /// The file, which must not exist; `-` writes to standard output.
         file: PathBuf,
     },
-    /// Make the data directory of a new cluster's member from a file.
+    /// Restore a backup into the data directory of a new cluster's member.
     ///
     /// Run it on every member of the new cluster with that member's flags, then start them.
     #[command(
         override_usage = "oarlock snapshot restore <FILE> --data-dir <DIR> --name <NAME> --initial-cluster <NAME=URL>"
     )]
     Restore(RestoreArgs),
-    /// Check a file and say what is in it.
+    /// Verify a backup, and print its revision and size.
     Check {
-        /// The file.
+        /// The file; `-` reads standard input.
         file: PathBuf,
     },
 }
@@ -150,7 +150,7 @@ pub enum SnapshotVerb {
 #[derive(Debug, Args)]
 #[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the server can restore"))]
 pub struct RestoreArgs {
-    /// The file.
+    /// The file; `-` reads standard input.
     pub file: PathBuf,
     /// The data directory to fill; must be empty, or not exist.
     #[arg(long, value_name = "DIR")]
@@ -170,10 +170,10 @@ pub struct RestoreArgs {
 #[derive(Debug, Args)]
 #[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the server can be run"))]
 pub struct DevArgs {
-    /// Nodes.
+    /// Number of members.
     #[arg(long, default_value_t = 3)]
     pub nodes: u16,
-    /// Client port of the first node; the others follow at distances of 10.
+    /// Client port of the first member; the others follow in steps of 10.
     #[arg(long, default_value_t = 2379)]
     pub port: u16,
 }

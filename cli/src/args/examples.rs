@@ -8,14 +8,21 @@ use clap::builder::styling::Styles;
 #[cfg(test)]
 const WIDTH: usize = 78;
 
+/// Maximum number of examples in the help of a group of verbs.
+const GROUP_EXAMPLES_MAX: usize = 4;
+
 /// Examples of each verb. The comment `until interrupted` marks a command that does not end by itself, and
 /// `exit code N` one that ends with another code than 0.
 pub const EXAMPLES: &[(&str, &[&str])] = &[
     (
         "put",
-        &["oarlock put /greeting hello", "echo 8 | oarlock put /config/limit -      # from standard input"],
+        &[
+            "oarlock put /greeting hello",
+            "oarlock put /captcha 4711 --ttl 10m       # expires",
+            "echo 8 | oarlock put /config/limit -      # from standard input",
+        ],
     ),
-    ("get", &["oarlock get /greeting", "oarlock get /greeting --long"]),
+    ("get", &["oarlock get /greeting", "oarlock get /greeting --long", "oarlock get --prefix /config/"]),
     ("ls", &["oarlock ls /config/", "oarlock ls --count"]),
     ("delete", &["oarlock delete /greeting", "oarlock delete --prefix /config/"]),
     ("cas", &["oarlock cas /owner 0 anna         # only if the key does not exist"]),
@@ -57,6 +64,13 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
         &[
             "claim=$(oarlock lock why report | awk '$1 == \"holds\" {print $2}')",
             r#"oarlock lock revoke report "$claim""#,
+        ],
+    ),
+    (
+        "once",
+        &[
+            r#"oarlock once "report/$(date -u +%F)" -- echo 'one host does this today'"#,
+            "oarlock once migration-7 --attempts 1 --keep forever -- echo 'never twice'",
         ],
     ),
     ("semaphore", &["oarlock semaphore uploads 3 -- echo 'one of three at a time'"]),
@@ -280,10 +294,18 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
     ("certs make", &["oarlock certs make certs --member n1=10.0.0.1,n1.example --user app"]),
     ("certs show", &["oarlock certs show certs"]),
     ("certs revoke", &["oarlock certs revoke certs --user app"]),
-    ("move-leader", &["oarlock move-leader               # to whoever is most up to date"]),
+    (
+        "plan",
+        &["oarlock plan prod --user me --config-file prod.toml \\
+    --member n1=10.0.0.1 --member n2=10.0.0.2 --member n3=10.0.0.3"],
+    ),
+    ("move-leader", &["oarlock move-leader               # to the most up-to-date member"]),
     ("compact", &["oarlock compact"]),
-    ("snapshot save", &["oarlock snapshot save backup.oar"]),
-    ("snapshot check", &["oarlock snapshot check backup.oar"]),
+    ("snapshot save", &["oarlock snapshot save backup.oar", "oarlock snapshot save - | gzip >backup.oar.gz"]),
+    (
+        "snapshot check",
+        &["oarlock snapshot check backup.oar", "gunzip <backup.oar.gz | oarlock snapshot check -"],
+    ),
     (
         "snapshot restore",
         &["oarlock snapshot restore backup.oar --data-dir restored --name n1 \\
@@ -298,6 +320,7 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
         ],
     ),
     ("dev", &["oarlock dev --nodes 1 --port 0    # until interrupted"]),
+    ("version", &["oarlock version"]),
     ("completions", &["source <(oarlock completions bash)"]),
 ];
 
@@ -307,8 +330,23 @@ pub fn add_to(command: Command) -> Command {
         let name = verb.get_name().to_owned();
         with_examples(verb, &name)
     });
-    let more = "The help of each verb has examples. Options that all verbs take, such as --endpoints: --help";
-    command.after_help(more).after_long_help("The help of each verb has examples: oarlock lock -h")
+    let more = "For examples: oarlock COMMAND -h. For global options, such as --endpoints: oarlock --help";
+    command.after_help(more).after_long_help("For examples: oarlock COMMAND -h")
+}
+
+/// The examples in the help of a verb. A group of verbs without its own shows the first example of its first verbs,
+/// and a verb without its own shows those of its group.
+fn examples_of(words: &str) -> Vec<&'static str> {
+    let own = |words: &str| EXAMPLES.iter().find(|(verb, _)| *verb == words).map(|(_, all)| all.to_vec());
+    let inherited = || own(words.rsplit_once(' ')?.0);
+    own(words).or_else(inherited).unwrap_or_else(|| {
+        let group = format!("{words} ");
+        let below = EXAMPLES.iter().filter(|(verb, _)| verb.starts_with(&group));
+        // Examples with variables or helper programs need the lines around them.
+        let stands_alone = |example: &&str| example.starts_with("oarlock ") && !example.contains('$');
+        let first = below.filter_map(|(_, all)| all.first().copied());
+        first.filter(stands_alone).take(GROUP_EXAMPLES_MAX).collect()
+    })
 }
 
 fn with_examples(command: Command, words: &str) -> Command {
@@ -316,11 +354,8 @@ fn with_examples(command: Command, words: &str) -> Command {
         let words = format!("{words} {}", verb.get_name());
         with_examples(verb, &words)
     });
-    let examples = EXAMPLES.iter().find(|(verb, _)| *verb == words).map_or(&[][..], |(_, examples)| examples);
-    let more = "Options that all verbs take, such as --endpoints and --output: --help";
-    if examples.is_empty() {
-        return command.after_help(more);
-    }
+    let examples = examples_of(words);
+    let more = "For global options, such as --endpoints and --output: --help";
     let heading = Styles::styled();
     let heading = heading.get_header();
     let examples = format!("{heading}Examples:{heading:#}\n  {}", examples.join("\n  "));
@@ -330,6 +365,17 @@ fn with_examples(command: Command, words: &str) -> Command {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_verb_and_every_group_shows_an_example() {
+        let command = crate::args::command();
+        let mut left: Vec<&Command> = command.get_subcommands().collect();
+        while let Some(verb) = left.pop() {
+            let help = verb.get_after_help().map(ToString::to_string).unwrap_or_default();
+            assert!(help.contains("Examples:") && help.contains("oarlock "), "{}: {help}", verb.get_name());
+            left.extend(verb.get_subcommands());
+        }
+    }
 
     #[test]
     fn every_example_is_shown_on_lines_that_do_not_wrap() {

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// Arguments of `put`.
 #[derive(Debug, Args)]
@@ -10,19 +11,22 @@ pub struct PutArgs {
     pub key: String,
     /// The value; `-` reads it from standard input.
     pub value: String,
-    /// The key goes when this session ends.
-    #[arg(long, value_parser = crate::text::id)]
+    /// Delete the key after this time, such as 10s, unless it is written again.
+    #[arg(long, value_name = "TIME", value_parser = crate::text::time, conflicts_with = "owner")]
+    pub ttl: Option<Duration>,
+    /// Delete the key when this session ends.
+    #[arg(long, value_name = "SESSION", value_parser = crate::text::id)]
     pub owner: Option<u64>,
-    /// Only if the key does not exist.
+    /// Write only if the key does not exist.
     #[arg(long)]
     pub if_absent: bool,
-    /// Only while this token is current, such as lock:report=17. May be repeated.
+    /// Write only if this fencing token is still valid, such as lock:report=17. May be repeated.
     ///
-    /// It is NAME=TOKEN, where NAME may say what it is of, as in lock:NAME, election:NAME, shard:POOL/SHARD
-    /// or key:KEY. A command under a hold has it in OARLOCK_GUARD.
+    /// Write NAME=TOKEN. NAME may include the kind: lock:NAME, election:NAME, shard:POOL/SHARD or key:KEY.
+    /// A command that runs under a lock finds the whole value in OARLOCK_GUARD.
     #[arg(long)]
     pub guard: Vec<String>,
-    /// Print the record before.
+    /// Print the previous value.
     #[arg(long)]
     pub previous: bool,
 }
@@ -30,12 +34,15 @@ pub struct PutArgs {
 /// Arguments of `get`.
 #[derive(Debug, Args)]
 pub struct GetArgs {
-    /// The key.
+    /// The key, or the prefix with --prefix.
     pub key: String,
-    /// As of this revision.
+    /// List all keys that begin with KEY, with their values, as `oarlock ls` does.
+    #[arg(long)]
+    pub prefix: bool,
+    /// Read the state as it was at this revision.
     #[arg(long)]
     pub revision: Option<u64>,
-    /// Read what the member has; it may be stale.
+    /// Read from one member without asking the leader. This is faster, but may be stale.
     #[arg(long)]
     pub serializable: bool,
     /// Print revisions, version and owner too.
@@ -48,42 +55,45 @@ pub struct GetArgs {
 pub struct DeleteArgs {
     /// The key, or the prefix with --prefix.
     pub key: String,
-    /// All keys that begin with KEY. More than 10,000 go in several steps, each at once.
+    /// Delete all keys that begin with KEY. More than 10,000 keys are deleted in several steps.
     #[arg(long)]
     pub prefix: bool,
-    /// At most so many of them, the first ones.
+    /// Delete at most this many keys, in key order.
     #[arg(long, default_value_t = 0, hide_default_value = true)]
     pub limit: u64,
-    /// Only while this token is current, such as lock:report=17. May be repeated.
+    /// Write only if this fencing token is still valid, such as lock:report=17. May be repeated.
     ///
-    /// It is NAME=TOKEN, where NAME may say what it is of, as in lock:NAME, election:NAME, shard:POOL/SHARD
-    /// or key:KEY. A command under a hold has it in OARLOCK_GUARD.
+    /// Write NAME=TOKEN. NAME may include the kind: lock:NAME, election:NAME, shard:POOL/SHARD or key:KEY.
+    /// A command that runs under a lock finds the whole value in OARLOCK_GUARD.
     #[arg(long)]
     pub guard: Vec<String>,
-    /// Print the records before.
+    /// Print the deleted keys and their values.
     #[arg(long)]
     pub previous: bool,
 }
 
 /// Arguments of `ls`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct LsArgs {
-    /// What the keys begin with; all keys without it.
+    /// The prefix. Default: all keys.
     #[arg(default_value = "")]
     pub prefix: String,
-    /// At most this many.
+    /// List at most this many keys.
     #[arg(long)]
     pub limit: Option<u64>,
-    /// As of this revision.
+    /// Read the state as it was at this revision.
     #[arg(long)]
     pub revision: Option<u64>,
-    /// Only the keys.
+    /// Read from one member without asking the leader. This is faster, but may be stale.
+    #[arg(long)]
+    pub serializable: bool,
+    /// Print only the keys.
     #[arg(long)]
     pub keys_only: bool,
-    /// Only their number.
+    /// Print only the number of keys.
     #[arg(long)]
     pub count: bool,
-    /// From the last to the first.
+    /// List in descending order.
     #[arg(long)]
     pub reverse: bool,
     /// Print revisions, version and owner too.
@@ -96,7 +106,7 @@ pub struct LsArgs {
 pub struct CasArgs {
     /// The key.
     pub key: String,
-    /// Revision of its last change; 0: it must not exist.
+    /// The revision of the key's last change, or 0 if the key must not exist.
     pub mod_revision: u64,
     /// The new value.
     pub value: String,
@@ -107,7 +117,7 @@ pub struct CasArgs {
 pub struct AddArgs {
     /// The key.
     pub key: String,
-    /// What to add.
+    /// The number to add.
     #[arg(default_value_t = 1, allow_negative_numbers = true)]
     pub delta: i64,
 }
@@ -117,9 +127,9 @@ pub struct AddArgs {
 pub struct TxnArgs {
     /// The file; `-` or nothing reads standard input.
     ///
-    /// It has up to three parts with empty lines between them: conditions, what to do if all hold, and
-    /// what to do otherwise. A part that is empty has to be said, by the headings `if`, `then` and `else`
-    /// on lines of their own.
+    /// It has up to three parts, separated by empty lines: conditions, operations if all are true, and
+    /// operations otherwise. To leave a part empty, begin the parts with the lines `if`, `then` and
+    /// `else`.
     ///
     ///   mod("/k") = 7            also: create version owner count value, with = != < >
     ///   value("/k") != "x"
@@ -131,10 +141,10 @@ pub struct TxnArgs {
     ///   add KEY N                append KEY TEXT
     #[arg(verbatim_doc_comment)]
     pub file: Option<PathBuf>,
-    /// Only while this token is current, such as lock:report=17. May be repeated.
+    /// Write only if this fencing token is still valid, such as lock:report=17. May be repeated.
     ///
-    /// It is NAME=TOKEN, where NAME may say what it is of, as in lock:NAME, election:NAME, shard:POOL/SHARD
-    /// or key:KEY. A command under a hold has it in OARLOCK_GUARD.
+    /// Write NAME=TOKEN. NAME may include the kind: lock:NAME, election:NAME, shard:POOL/SHARD or key:KEY.
+    /// A command that runs under a lock finds the whole value in OARLOCK_GUARD.
     #[arg(long)]
     pub guard: Vec<String>,
 }
@@ -147,13 +157,13 @@ pub struct WatchArgs {
     /// All keys that begin with KEY.
     #[arg(long)]
     pub prefix: bool,
-    /// From this revision on; without it from the next change on.
+    /// Start at this revision. Default: the next change.
     #[arg(long)]
     pub revision: Option<u64>,
-    /// Print the values before, too.
+    /// Print the previous values, too.
     #[arg(long)]
     pub previous: bool,
-    /// When the history is compacted, print the records as they are and go on.
+    /// If the history was compacted, print the current values and continue.
     #[arg(long)]
     pub resync: bool,
     /// Stop after this many events.
@@ -166,10 +176,10 @@ pub struct WatchArgs {
 pub struct HistoryArgs {
     /// The key, or the prefix with --prefix.
     pub key: String,
-    /// All keys that begin with KEY, also those that are gone.
+    /// All keys that begin with KEY, including deleted ones.
     #[arg(long)]
     pub prefix: bool,
-    /// At most so many changes, the newest ones.
+    /// Show only this many of the newest changes.
     #[arg(long, default_value_t = 0, hide_default_value = true)]
     pub limit: usize,
 }

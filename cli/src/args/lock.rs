@@ -4,28 +4,50 @@ use clap::{Args, Subcommand};
 use oarlock_client::lock::Claim;
 use std::time::Duration;
 
-/// Options of a hold: how to wait for it, and the command to run under it.
-#[derive(Clone, Debug, Args)]
-pub struct HoldArgs {
-    /// Lifetime of the session that holds it.
-    #[arg(long, default_value = "10s", value_parser = crate::text::time)]
-    pub ttl: Duration,
+const TTL_DEFAULT: Duration = Duration::from_secs(10);
+
+/// Options for acquiring a lock. They have no defaults here, because `lock` must know whether one was typed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
+pub struct AcquireArgs {
+    /// Session timeout: others take over this long after a crash [default: 10s].
+    #[arg(long, value_parser = crate::text::time)]
+    ttl: Option<Duration>,
     /// Do not wait: fail with exit code 4 if it is taken.
     #[arg(long = "try", conflicts_with = "wait")]
     pub at_once: bool,
     /// Wait for at most this long, then fail with exit code 4.
     #[arg(long, value_parser = crate::text::time)]
     pub wait: Option<Duration>,
-    /// What others see of the holder; the host's name and the process id unless given.
+    /// Text that others see about you [default: host name and process id].
     #[arg(long)]
     pub metadata: Option<String>,
-    /// For how long nobody else is granted it if the session expires.
-    #[arg(long, default_value = "0s", value_parser = crate::text::time)]
-    pub lock_delay: Duration,
-    /// The command, which runs under the hold; without one it is held until interrupted.
+    /// Extra time that others must wait if your session expires [default: 0s].
+    #[arg(long, value_parser = crate::text::time)]
+    lock_delay: Option<Duration>,
+}
+
+impl AcquireArgs {
+    /// Timeout of the holder's session.
+    pub fn ttl(&self) -> Duration {
+        self.ttl.unwrap_or(TTL_DEFAULT)
+    }
+
+    /// Time for which nobody gets the lock after the holder's session has expired.
+    pub fn lock_delay(&self) -> Duration {
+        self.lock_delay.unwrap_or_default()
+    }
+}
+
+/// Options of a hold: how to wait for it, and the command to run under it.
+#[derive(Clone, Debug, Args)]
+pub struct HoldArgs {
+    /// Options for acquiring the lock.
+    #[command(flatten)]
+    pub acquire: AcquireArgs,
+    /// The command to run. Without one, oarlock holds on until you interrupt it.
     ///
-    /// It finds the token in OARLOCK_TOKEN, and in OARLOCK_GUARD as --guard takes it. It ends with the hold,
-    /// and so does what it started.
+    /// The command gets the fencing token in OARLOCK_TOKEN, and a value for --guard in OARLOCK_GUARD. If the
+    /// lock or the leadership is lost, oarlock stops the command and all processes that it started.
     #[arg(last = true)]
     pub command: Vec<String>,
 }
@@ -34,10 +56,10 @@ pub struct HoldArgs {
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct LockArgs {
-    /// Look at locks, or take one away.
+    /// A verb, unless a lock is to be held.
     #[command(subcommand)]
     pub verb: Option<LockVerb>,
-    /// Hold one.
+    /// The lock to hold.
     #[command(flatten)]
     pub run: LockRunArgs,
 }
@@ -45,13 +67,13 @@ pub struct LockArgs {
 /// Arguments of `lock NAME` and `lock run NAME`.
 #[derive(Clone, Debug, Args)]
 pub struct LockRunArgs {
-    /// The lock's name. Several names are locked together: all or none.
+    /// Name of the lock. With several names, you get all these locks or none.
     #[arg(value_name = "NAME")]
     pub names: Vec<String>,
-    /// As a read/write lock, to read beside others.
+    /// Take a read lock, which other readers can hold at the same time.
     #[arg(long, conflicts_with = "write")]
     pub read: bool,
-    /// As a read/write lock, to write alone.
+    /// Take a write lock, which excludes readers and other writers.
     #[arg(long)]
     pub write: bool,
     /// Options of the hold.
@@ -59,53 +81,55 @@ pub struct LockRunArgs {
     pub hold: HoldArgs,
 }
 
-/// Verbs of `lock`.
+/// Verbs of `lock`. Their synonyms are not aliases of clap, because `lock list -- COMMAND` holds a lock; see
+/// `commands::lock_intent`.
 #[derive(Debug, Subcommand)]
 pub enum LockVerb {
-    /// Hold a lock while a command runs, whatever its name is.
+    /// Hold a lock while a command runs, even if its name looks like a verb.
     Run(LockRunArgs),
-    /// List locks, semaphores and elections.
+    /// List locks, semaphores and elections [aliases: list].
     Ls {
-        /// What names begin with.
+        /// List only names that begin with this.
         #[arg(default_value = "")]
         prefix: String,
-        /// There is none; whoever writes one wants another verb.
+        /// Always refused, with a hint to `lock run`.
         #[arg(last = true, hide = true)]
         command: Vec<String>,
     },
-    /// Show holders and queue of one, and who waits for whom from there on.
+    /// Show who holds a lock, who waits, and for whom [aliases: get, show].
     Why {
-        /// Its name.
+        /// Name of the lock.
         name: String,
     },
-    /// Tell the holders that somebody wants it.
+    /// Ask the holders of a lock to release it. They may ignore the request.
     Ask {
-        /// Its name.
+        /// Name of the lock.
         name: String,
-        /// Why.
+        /// A reason that the holders see.
         #[arg(long, default_value = "")]
         reason: String,
     },
-    /// Take a hold, or a place in the queue, away.
+    /// Force a holder to lose a lock, or remove a waiter from its queue.
     ///
-    /// Its holder may not know yet; its token is refused from now on.
+    /// The cluster refuses the holder's fencing token from now on, even before the holder knows.
     Revoke {
-        /// Its name.
+        /// Name of the lock.
         name: String,
-        /// Whose, as `lock why` shows it: SESSION/REQUEST.
+        /// The holder or waiter, as `oarlock lock why NAME` shows it: SESSION/REQUEST.
         claim: Claim,
     },
 }
 
 /// Arguments of `semaphore`.
 #[derive(Debug, Args)]
+#[command(override_usage = "oarlock semaphore [OPTIONS] <NAME> <CAPACITY> [-- <COMMAND>...]")]
 pub struct SemaphoreArgs {
-    /// Its name.
+    /// Name of the semaphore.
     pub name: String,
-    /// The sum of weights that may be held at a time; the same for all that use it.
-    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
-    pub capacity: u64,
-    /// How much to take.
+    /// Number of permits, from 1. All users of the semaphore must give the same number.
+    // Text, and optional, so that `semaphore ls` and `semaphore release NAME` get a hint.
+    pub capacity: Option<String>,
+    /// Number of permits to take.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     pub weight: u64,
     /// Options of the hold.
@@ -116,38 +140,43 @@ pub struct SemaphoreArgs {
 /// Verbs of `elect`.
 #[derive(Debug, Subcommand)]
 pub enum ElectVerb {
-    /// Stand as a candidate, and run a command while leading.
+    /// Become a candidate, and run a command while you are the leader.
     Run {
-        /// The election's name.
+        /// Name of the election.
         name: String,
-        /// What others see of the leader, such as its address.
-        value: String,
-        /// Higher leads first.
+        /// What others see of the leader, such as its address [default: as for --metadata].
+        value: Option<String>,
+        /// Candidates with a higher priority are elected first.
         #[arg(long, default_value_t = 0)]
         priority: u32,
-        /// Take the lead from a leader of lower priority.
+        /// Replace a leader that has a lower priority.
         #[arg(long)]
         preempt: bool,
-        /// Stand again after a command that ended, or a lead that was lost, instead of exiting.
+        /// Become a candidate again when the command ends or the leadership is lost.
         #[arg(long)]
         again: bool,
         /// Options of the hold.
         #[command(flatten)]
         hold: HoldArgs,
     },
-    /// Print who leads; exit code 3 if nobody does.
+    /// Print the leader; exit code 3 if there is none.
+    #[command(visible_aliases = ["get", "show"])]
     Leader {
-        /// The election's name.
+        /// Name of the election.
         name: String,
     },
-    /// Print who leads, each time that changes; vacancies too.
+    /// Print the leader each time it changes, until interrupted.
+    #[command(visible_alias = "watch")]
     Observe {
-        /// The election's name.
+        /// Name of the election.
         name: String,
     },
-    /// List the leader and the candidates behind it.
+    /// List the elections, or the leader and the candidates of one.
+    ///
+    /// To remove a leader or a candidate, pass its claim to `oarlock lock revoke NAME CLAIM`.
+    #[command(visible_alias = "list")]
     Ls {
-        /// The election's name.
-        name: String,
+        /// Name of the election.
+        name: Option<String>,
     },
 }

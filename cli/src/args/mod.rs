@@ -6,16 +6,21 @@ mod call_outcome;
 mod certs;
 mod check_tls;
 mod cluster;
+mod connection;
 mod examples;
+mod hints;
 mod kv;
 mod lock;
 mod login;
+mod once;
 mod outbox;
+mod plan;
 mod pool;
 mod quota;
 mod recipes;
 mod service;
 mod session;
+mod settings_file;
 mod shim;
 mod tls;
 mod work;
@@ -31,18 +36,22 @@ pub use cluster::{
     CompactArgs, DevArgs, InviteArgs, MemberVerb, MoveLeaderArgs, ReplaceArgs, RestoreArgs, SnapshotVerb,
     StatusArgs, UpgradeArgs, UpgradeVerb,
 };
+pub use connection::{ChildVariable, SettingsFileArgs};
 pub use examples::EXAMPLES;
 pub use kv::{AddArgs, CasArgs, DeleteArgs, GetArgs, HistoryArgs, LsArgs, PutArgs, TxnArgs, WatchArgs};
-pub use lock::{ElectVerb, HoldArgs, LockArgs, LockRunArgs, LockVerb, SemaphoreArgs};
-pub use login::{LoginArgs, ask_secretly, login_hint};
+pub use lock::{AcquireArgs, ElectVerb, HoldArgs, LockArgs, LockRunArgs, LockVerb, SemaphoreArgs};
+pub use login::{LoginArgs, ask_secretly, login_hint, typed_password_variable};
+pub use once::OnceArgs;
 pub use outbox::OutboxArgs;
 #[cfg(feature = "atomic")]
 pub use outbox::{OutboxVerb, RelayArgs};
-pub use pool::{PoolJoinArgs, PoolPlanArgs, PoolVerb};
+pub use plan::ClusterPlanArgs;
+pub use pool::{PoolDrainArgs, PoolJoinArgs, PoolPlanArgs, PoolVerb};
 pub use quota::{QuotaKind, QuotaOfArgs, QuotaVerb, SetQuotaArgs};
 pub use recipes::{BarrierEnterArgs, BarrierVerb, QueueRunArgs, QueueVerb};
 pub use service::{AgentArgs, RegisterArgs, ResolveArgs, ServiceVerb};
 pub use session::{EphemeralArgs, SessionVerb};
+pub use settings_file::{ClientSettingsFile, ClusterSettings, user_settings_path};
 pub use shim::{ShimArgs, ShimRunArgs, ShimSettleArgs, ShimTlsArgs, ShimVerb, listen};
 pub use tls::TlsArgs;
 pub use work::{NamedRoot, SettleWorkArgs, WorkArgs, WorkRootsArgs, WorkState, WorkVerb};
@@ -62,7 +71,7 @@ const ENDPOINT_DEFAULT: &str = "127.0.0.1:2379";
 
 /// The command line of Oarlock, a coordination service.
 ///
-/// Exit codes: 0 done, 1 this machine failed, 2 wrong usage, 3 not found, 4 a condition did not hold,
+/// Exit codes: 0 done, 1 local error, 2 wrong usage, 3 not found, 4 a condition is false,
 /// 5 refused, 6 not done and may be retried, 7 unknown whether it was done, 8 the session is lost.
 #[derive(Debug, Parser)]
 #[command(name = "oarlock", version, verbatim_doc_comment)]
@@ -79,23 +88,26 @@ pub struct Arguments {
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Global options")]
 pub struct CommonArgs {
-    /// Client URLs of the cluster's members, with commas or spaces between them.
+    /// Client URLs of the cluster's members, with commas or spaces between them. Default: those of the settings
+    /// file, or else 127.0.0.1:2379.
     #[arg(
         long,
         short,
         global = true,
         hide_short_help = true,
         env = ENDPOINTS_VARIABLE,
-        value_delimiter = ',',
-        default_value = ENDPOINT_DEFAULT
+        value_delimiter = ','
     )]
     pub endpoints: Vec<String>,
-    /// How results are printed.
+    /// The output format.
     #[arg(long, short, global = true, hide_short_help = true, value_enum, default_value_t = OutputFormat::Text)]
     pub output: OutputFormat,
-    /// Time for each operation, retries included.
+    /// Timeout for each operation, including retries.
     #[arg(long, global = true, hide_short_help = true, default_value = "10s", value_parser = crate::text::time)]
     pub timeout: Duration,
+    /// The settings file and its context.
+    #[command(flatten)]
+    pub settings: SettingsFileArgs,
     /// The caller's login.
     #[command(flatten)]
     pub login: LoginArgs,
@@ -107,40 +119,24 @@ pub struct CommonArgs {
 /// Format of results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum OutputFormat {
-    /// For people.
+    /// Text and tables for people.
+    #[value(alias = "table")]
     Text,
-    /// One JSON document, or one on each line for streams; a failure on standard error, too.
+    /// JSON. A list is an array or one object on each line, depending on the command.
     ///
-    /// Keys and values are in `…_base64` too when they are not UTF-8. A failure has a `kind`, a `message` and
-    /// the `exit_code`, and `reason` if the cluster gave one.
+    /// Keys and values are in `…_base64` too when they are not UTF-8. An error goes to standard error. It has a
+    /// `kind`, a `message` and the `exit_code`, and `reason` if the cluster gave one.
     Json,
+    /// JSON Lines: like json, but every list has one object on each line, and an empty list has no line.
+    Jsonl,
+    /// Like jsonl, but each object is a YAML document.
+    Yaml,
 }
 
 impl CommonArgs {
-    /// Splits the lists that flags and variables contain. An empty variable counts as one that is not set.
-    ///
-    /// # Errors
-    /// `--endpoints` is empty.
-    pub fn read_lists(&mut self) -> Result<(), CommandError> {
-        let scheme = if self.tls.tls()?.is_some() { "https" } else { "http" };
-        let words = self.endpoints.iter().flat_map(|words| crate::text::list(words));
-        let url = |word: String| if word.contains("://") { word } else { format!("{scheme}://{word}") };
-        self.endpoints = words.map(url).collect();
-        if self.endpoints.is_empty() {
-            let variable = std::env::var(ENDPOINTS_VARIABLE);
-            if !variable.is_ok_and(|variable| crate::text::list(&variable).is_empty()) {
-                return Err(CommandError::Usage(
-                    "--endpoints is empty; leave it out for this machine's".into(),
-                ));
-            }
-            self.endpoints = vec![url(ENDPOINT_DEFAULT.to_owned())];
-        }
-        Ok(())
-    }
-
-    /// True if results are printed as JSON.
+    /// True if results are printed for programs: as JSON, or as YAML that is made from it.
     pub fn is_json(&self) -> bool {
-        self.output == OutputFormat::Json
+        self.output != OutputFormat::Text
     }
 
     /// Connects to the cluster.
@@ -173,88 +169,94 @@ pub enum Verb {
     Put(PutArgs),
     /// Read a key.
     Get(GetArgs),
-    /// Remove a key, or a range of keys.
+    /// Delete a key, or all keys with a prefix.
     #[command(visible_alias = "del")]
     Delete(DeleteArgs),
     /// List keys with their values.
-    #[command(visible_alias = "range")]
+    #[command(visible_aliases = ["list", "range"])]
     Ls(LsArgs),
-    /// Set a key only if it was not changed since a revision.
+    /// Set a key only if it has not changed since a revision (compare and swap).
     Cas(CasArgs),
     /// Add to a number in a key.
     Add(AddArgs),
     /// Run a transaction from a file or standard input.
     Txn(TxnArgs),
-    /// Follow changes.
+    /// Print the changes of keys as they happen.
     Watch(WatchArgs),
     /// Show how a key changed, and who changed it.
     History(HistoryArgs),
-    /// Open, list, look at and close sessions.
+    /// Open, list, inspect and close sessions (leases).
     #[command(subcommand)]
     Session(SessionVerb),
     /// Keep a key while a command runs.
     Ephemeral(EphemeralArgs),
-    /// Hold a lock while a command runs, or look at locks.
+    /// Hold a lock while a command runs, or inspect locks.
     Lock(LockArgs),
+    /// Run a job, such as a cron job, once for all hosts that start it.
+    Once(OnceArgs),
     /// Hold part of a semaphore while a command runs.
     Semaphore(SemaphoreArgs),
-    /// Lead while a command runs, or see who leads.
+    /// Run a command as the elected leader, or show the leader.
     #[command(subcommand)]
     Elect(ElectVerb),
-    /// Make, look at and change shard pools, and take part in one.
+    /// Create, inspect, change and join pools of shards.
     #[command(subcommand)]
     Pool(PoolVerb),
-    /// Register services, find them, and say how they are.
+    /// Register and discover services, and override their health.
     #[command(subcommand)]
     Service(ServiceVerb),
     /// Register and check the services of a machine, and decide transactions for its programs.
     Agent(AgentArgs),
-    /// Look after transactions over several databases.
+    /// Inspect and repair transactions over several databases.
     Atomic(AtomicArgs),
-    /// Send the messages that programs put into a database with their changes.
+    /// Relay the messages of a transactional outbox to a broker.
     Outbox(OutboxArgs),
-    /// List what is open, failing or in doubt beyond the cluster itself, and settle it.
+    /// List and settle unfinished calls, messages and transactions.
     Work(WorkArgs),
-    /// Stand before a service that speaks HTTP, so that no call to it is executed twice.
+    /// Run a proxy for an HTTP service, so that no call to it is executed twice.
     Shim(Box<ShimArgs>),
-    /// Put, work on and look at items of work queues.
+    /// Add, process and inspect the items of work queues.
     #[command(subcommand)]
     Queue(QueueVerb),
     /// Make processes wait for each other.
     #[command(subcommand)]
     Barrier(BarrierVerb),
-    /// Show the members and how they stand.
+    /// Show the status of each member.
     Status(StatusArgs),
     /// List, invite, add, replace, remove and promote members.
     #[command(subcommand)]
     Member(MemberVerb),
-    /// Show whether all members have the new release, and what is waited for.
+    /// Show the progress of a rolling upgrade.
     ///
-    /// It can be held, to be able to step back.
+    /// Hold the upgrade if you want to be able to roll back.
     Upgrade(UpgradeArgs),
-    /// Manage users and roles, and say who may do what.
+    /// Manage users, roles and permissions.
     #[command(subcommand)]
     Auth(AuthVerb),
-    /// Limit how much there may be below a prefix, or of a user's.
+    /// Limit the keys below a prefix, or the sessions of a user.
     #[command(subcommand)]
     Quota(QuotaVerb),
-    /// Make, look at and revoke certificates for TLS, without a cluster.
+    /// Create, inspect and revoke TLS certificates. Needs no cluster.
     #[command(subcommand)]
     Certs(CertsVerb),
+    /// Write the certificates and settings for a new cluster with TLS.
+    Plan(ClusterPlanArgs),
     /// Hand leadership to another member.
     MoveLeader(MoveLeaderArgs),
-    /// Forget history.
+    /// Delete old revisions from the history.
     Compact(CompactArgs),
-    /// Save the state to a file, or make a data directory from one.
+    /// Save, check and restore backups.
     #[command(subcommand)]
     Snapshot(SnapshotVerb),
-    /// Measure a running cluster.
+    /// Benchmark a running cluster.
     Bench(BenchArgs),
-    /// Run a throw-away three-node cluster in this process.
+    /// Run a temporary cluster of three members in this process.
     Dev(DevArgs),
-    /// Print a shell's completions.
+    /// Print the version of this program.
+    Version,
+    /// Print the completion script for a shell.
     Completions {
-        /// Which shell.
+        /// The shell.
         shell: clap_complete::Shell,
     },
 }
@@ -268,7 +270,10 @@ pub fn command() -> clap::Command {
 pub fn parse_command_line() -> Result<Arguments, ExitCode> {
     let words: Vec<OsString> = std::env::args_os().collect();
     let read = parse_words(command, &words).and_then(|matches| {
-        Arguments::from_arg_matches(&matches).map_err(|error| error.format(&mut command()))
+        let mut arguments =
+            Arguments::from_arg_matches(&matches).map_err(|error| error.format(&mut command()))?;
+        arguments.common.settings.note_flags(&matches);
+        Ok(arguments)
     });
     read.map_err(|error| {
         if error.use_stderr() && wants_json() {
@@ -278,17 +283,19 @@ pub fn parse_command_line() -> Result<Arguments, ExitCode> {
     })
 }
 
-/// Parses `words`. If the verb is missing, the error lists the verbs.
+/// Parses `words`. If the verb is missing, the error lists the verbs. If a word is unknown, it says what may
+/// be meant.
 fn parse_words<W: Clone + Into<OsString>>(
     command: impl Fn() -> clap::Command,
     words: &[W],
 ) -> Result<ArgMatches, clap::Error> {
     let read = |command: clap::Command| command.try_get_matches_from(words.iter().cloned());
-    match read(command()) {
-        // Clap counts a variable that is set as a typed flag, and complains about that instead.
-        Err(error) if error.kind() == ErrorKind::MissingSubcommand => read(without_variables(command())),
-        read => read,
-    }
+    let error = match read(command()) {
+        // Clap counts a variable that is set as a typed flag: it shows it in the usage line, and lists no verbs.
+        Err(error) if error.use_stderr() => read(without_variables(command())).err().unwrap_or(error),
+        read => return read,
+    };
+    Err(hints::improve(error, &command(), &words.iter().cloned().map(Into::into).collect::<Vec<_>>()))
 }
 
 /// The command without environment variables that are set. The help lists the others, so they stay.
@@ -309,9 +316,12 @@ fn asks_for_json(words: &[String]) -> bool {
     let own: Vec<&str> = words.iter().map(String::as_str).take_while(|word| *word != "--").collect();
     own.iter().enumerate().any(|(at, word)| {
         let given = word.strip_prefix("--output").or_else(|| word.strip_prefix("-o"));
-        given.is_some_and(|value| match value.trim_start_matches('=') {
-            "" => own.get(at + 1) == Some(&"json"),
-            value => value == "json",
+        given.is_some_and(|value| {
+            let format = match value.trim_start_matches('=') {
+                "" => own.get(at + 1).copied().unwrap_or_default(),
+                value => value,
+            };
+            ["json", "jsonl", "yaml"].contains(&format)
         })
     })
 }
@@ -332,6 +342,9 @@ fn message_of(error: &clap::Error) -> String {
 pub fn print_completions(shell: clap_complete::Shell) {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut command(), "oarlock", &mut script);
+    if shell == clap_complete::Shell::Bash {
+        script.extend(include_bytes!("complete_keys.bash"));
+    }
     crate::output::write(format_args!("{}", String::from_utf8_lossy(&script)));
 }
 
@@ -365,6 +378,15 @@ mod tests {
         let missing = of("oarlock get");
         assert!(missing.contains("<KEY>") && !missing.contains("Usage"), "{missing}");
         assert!(of("oarlock session").contains("--help"));
+    }
+
+    #[test]
+    fn a_usage_line_does_not_demand_what_a_variable_gives() {
+        let set = || without_variables(command()).mut_arg("endpoints", |arg| arg.env("PATH"));
+        for words in [&["oarlock", "get"][..], &["oarlock", "put", "k"], &["oarlock", "get", "k", "--x"]] {
+            let message = parse_words(set, words).expect_err("it is wrong").to_string();
+            assert!(message.contains("Usage: ") && !message.contains("--endpoints"), "{message}");
+        }
     }
 
     #[test]

@@ -12,11 +12,11 @@ pub struct OutboxArgs {
     /// A database with an outbox, as NAME=URL. May be repeated. A NAME alone chooses from those that are known.
     ///
     /// URLs are postgres://USER@HOST/DATABASE, mariadb://USER@HOST/DATABASE, mysql://USER@HOST/DATABASE or sqlite:FILE.
-    /// For the password, end them with ?password_file=FILE or ?password_env=VARIABLE. The variable OARLOCK_RESOURCES has
-    /// a list of NAME=URL.
+    /// For the password, end them with ?password_file=FILE or ?password_env=VARIABLE. The variable OARLOCK_RESOURCES
+    /// has a list of NAME=URL.
     #[arg(long = "resource", global = true, value_name = "NAME=URL")]
     pub resources: Vec<ResourceArg>,
-    /// The agent's file, whose databases are known then.
+    /// Read the databases from the agent's configuration file.
     #[arg(long, global = true, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// The verb with its arguments.
@@ -30,23 +30,24 @@ pub struct OutboxArgs {
 pub enum OutboxVerb {
     /// Create the table oarlock_outbox where it is missing.
     Init,
-    /// Look for what would go wrong later, such as missing rights.
+    /// Check the setup of the databases, such as tables and privileges.
     Check,
     /// Send the messages to a broker, until interrupted. Of several relays for one database, one works at a time.
     Relay(RelayArgs),
-    /// List messages that are not sent yet: what waits, and what was set aside and why.
+    /// List unsent messages: those that wait, and those that were set aside, with the reason.
+    #[command(visible_alias = "list")]
     Ls {
-        /// Only those that the broker has not taken so far, and those that were set aside.
+        /// Only messages that the broker has refused so far, or that were set aside.
         #[arg(long, conflicts_with = "aside")]
         failing: bool,
-        /// Only those that were set aside: the relay has given them up.
+        /// Only messages that were set aside after too many attempts (dead letters).
         #[arg(long)]
         aside: bool,
         /// At most this many of each database.
         #[arg(long, default_value_t = 100)]
         limit: usize,
     },
-    /// Have the relay try messages again that were set aside.
+    /// Retry messages that were set aside.
     #[command(visible_alias = "revive")]
     Retry {
         /// Their numbers, as `ls` shows them.
@@ -69,10 +70,10 @@ pub enum OutboxVerb {
 #[derive(Debug, Args)]
 #[cfg_attr(not(feature = "atomic"), allow(dead_code, reason = "only the databases' drivers can use them"))]
 pub struct RelayArgs {
-    /// Where to: amqp://USER@HOST/VHOST for RabbitMQ, http://HOST/PATH for a program that takes them by POST, or
+    /// The destination: amqp://USER@HOST/VHOST for RabbitMQ, http://HOST/PATH for a program that takes them by POST, or
     /// `oarlock` for queues of this cluster.
     ///
-    /// amqps:// and https:// do as well. Without this flag, the file of --config says where to.
+    /// amqps:// and https:// work, too. Default: the destination in the file of --config.
     #[arg(long, value_name = "URL")]
     pub to: Option<String>,
     /// RabbitMQ's exchange, with a message's topic as the routing key. Without it the topic is the name of a queue.
@@ -82,25 +83,25 @@ pub struct RelayArgs {
     /// hides it.
     #[arg(long = "header", value_name = "HEADER")]
     pub headers: Vec<String>,
-    /// How often a message is tried that is refused, before it is set aside. 20 takes a quarter of an hour.
+    /// Number of attempts before a refused message is set aside. 20 attempts take about 15 minutes.
     #[arg(long, default_value_t = 20)]
     pub attempts: u32,
-    /// Time for an answer of the broker.
+    /// Timeout for the broker's response.
     #[arg(long, default_value = "30s", value_parser = crate::text::time)]
     pub patience: Duration,
     /// The election that chooses one of several relays. Without it, it follows from the database's address.
     #[arg(long)]
     pub election: Option<String>,
-    /// The authorities to believe at the other end, and no others (PEM).
+    /// The CA certificates to trust for the destination (PEM).
     #[arg(long, value_name = "FILE")]
     pub to_cacert: Option<PathBuf>,
-    /// The certificate to show there (PEM).
+    /// The client certificate for the destination (PEM).
     #[arg(long, value_name = "FILE", requires = "to_cert_key")]
     pub to_cert: Option<PathBuf>,
     /// Its private key (PEM).
     #[arg(long, value_name = "FILE", requires = "to_cert")]
     pub to_cert_key: Option<PathBuf>,
-    /// Send what is there now, and end.
+    /// Send the current messages, and exit.
     #[arg(long)]
     pub once: bool,
 }

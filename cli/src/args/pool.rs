@@ -7,125 +7,128 @@ use std::time::Duration;
 /// Verbs of `pool`.
 #[derive(Debug, Subcommand)]
 pub enum PoolVerb {
-    /// Make a pool.
+    /// Create a pool.
     Create(PoolCreateArgs),
-    /// Change the policy of a pool; what is not given stays.
+    /// Change the policy of a pool. Settings that you leave out keep their values.
     Policy {
-        /// The pool.
+        /// Name of the pool.
         pool: String,
         /// Rules to change.
         #[command(flatten)]
         policy: PolicyArgs,
     },
-    /// Remove a pool.
+    /// Delete a pool.
+    #[command(visible_alias = "rm")]
     Delete {
-        /// The pool.
+        /// Name of the pool.
         pool: String,
-        /// Even if it has members: their shards are taken away.
+        /// Delete it even if it has members. They lose their shards.
         #[arg(long)]
         force: bool,
     },
     /// List pools.
+    #[command(visible_alias = "list")]
     Ls {
-        /// Only those whose name begins with this.
+        /// List only pools whose name begins with this.
         #[arg(default_value = "")]
         prefix: String,
     },
-    /// Show a pool: members with their shards and load, moves under way, and what is overdue.
+    /// Show the members of a pool, their load, and current moves.
+    #[command(visible_aliases = ["get", "show"])]
     Status {
-        /// The pool.
+        /// Name of the pool.
         pool: String,
-        /// Every shard, too.
+        /// Also list every shard.
         #[arg(long)]
         shards: bool,
     },
-    /// Take part as an instance while a command runs.
+    /// Join a pool as a member while a command runs.
     Join(PoolJoinArgs),
-    /// Move everything away from a member, each shard as its successor is warm.
-    Drain(MemberArgs),
-    /// Give a member nothing new; it keeps what it has.
+    /// Move all shards away from a member, each when its new owner is ready.
+    Drain(PoolDrainArgs),
+    /// Assign no new shards to a member. It keeps those that it has.
     Cordon(MemberArgs),
-    /// Give a member shards again.
+    /// Undo `drain` or `cordon`.
     Activate(MemberArgs),
-    /// Begin a planned move of a shard, whatever balance says.
+    /// Move a shard to a member, regardless of the load.
     Move {
-        /// The pool.
+        /// Name of the pool.
         pool: String,
-        /// The shard.
+        /// Name of the shard, or number of the slot.
         shard: String,
-        /// The member that is to have it.
+        /// The new owner.
         to: String,
     },
-    /// Say where a shard has to be, or that it need not be anywhere.
+    /// Pin a shard to a member, or unpin it.
     Pin {
-        /// The pool.
+        /// Name of the pool.
         pool: String,
-        /// The shard.
+        /// Name of the shard, or number of the slot.
         shard: String,
-        /// The instance; left out: anywhere.
+        /// The member. Leave it out to unpin the shard.
         to: Option<String>,
     },
-    /// Show what would be done next, or after changes that are only supposed. Changes nothing.
+    /// Dry run: show the next moves, or those after a change that you describe.
     Plan(PoolPlanArgs),
-    /// Show why a shard is where it is, and what stands against each member.
+    /// Show why a shard has its owner, and why not another member.
     Explain {
-        /// The pool.
+        /// Name of the pool.
         pool: String,
-        /// The shard.
+        /// Name of the shard, or number of the slot.
         shard: String,
     },
-    /// No planned moves and no reassignments for a time.
+    /// Pause rebalancing and reassignment for a time.
     Pause {
-        /// The pool.
+        /// Name of the pool.
         pool: String,
-        /// For how long; `0s` goes on at once.
+        /// Length of the pause; `0s` ends a pause.
         #[arg(value_parser = crate::text::time)]
         duration: Duration,
-        /// Why, for others.
+        /// A reason that `oarlock pool status` shows.
         #[arg(long, default_value = "")]
         reason: String,
     },
-    /// Take a shard away from whoever owns it or has it withheld, at once.
+    /// Take a shard from its owner at once, or end its lock delay.
     ///
-    /// The former owner may not know yet; its token is refused from now on.
+    /// The cluster refuses the old owner's fencing token from now on, even before that owner knows.
     Force {
-        /// The pool.
+        /// Name of the pool.
         pool: String,
-        /// The shard.
+        /// Name of the shard, or number of the slot.
         shard: String,
     },
-    /// Show who owns which shard, and where to reach them.
+    /// Show the owner of each shard, with its address.
     Routes {
-        /// The pool.
+        /// Name of the pool.
         pool: String,
-        /// Go on with what changes, until interrupted.
+        /// Then print each change, until interrupted.
         #[arg(long, short)]
         follow: bool,
-        /// Only the slot of this key.
+        /// Show only the slot of this key.
         #[arg(long, conflicts_with = "follow")]
         key: Option<String>,
     },
     /// Replace the weights of shards.
     Weights {
-        /// The pool.
+        /// Name of the pool.
         pool: String,
         /// As SHARD=WEIGHT.
         #[arg(required = true)]
         weights: Vec<String>,
     },
-    /// Add shards to a pool of named ones.
+    /// Add named shards to a pool.
     Add {
-        /// The pool.
+        /// Name of the pool.
         pool: String,
         /// As SHARD or SHARD=WEIGHT.
         #[arg(required = true)]
         shards: Vec<String>,
     },
-    /// Remove shards from a pool of named ones, once their owners have released them.
+    /// Remove named shards from a pool, once their owners have released them.
     Remove {
-        /// The pool.
+        /// Name of the pool.
         pool: String,
-        /// Their names.
+        /// Names of the shards.
         #[arg(required = true)]
         shards: Vec<String>,
     },
@@ -134,18 +137,29 @@ pub enum PoolVerb {
 /// A pool and a member of it.
 #[derive(Debug, Args)]
 pub struct MemberArgs {
-    /// The pool.
+    /// Name of the pool.
     pub pool: String,
-    /// The instance's name.
+    /// Name of the member, as given to `oarlock pool join --instance`.
     pub instance: String,
+}
+
+/// Arguments of `pool drain`.
+#[derive(Debug, Args)]
+pub struct PoolDrainArgs {
+    /// The member to drain.
+    #[command(flatten)]
+    pub member: MemberArgs,
+    /// Wait until the member owns no shards; fail with exit code 4 after this time.
+    #[arg(long, value_parser = crate::text::time)]
+    pub wait: Option<Duration>,
 }
 
 /// Arguments of `pool create`.
 #[derive(Debug, Args)]
 pub struct PoolCreateArgs {
-    /// Its name.
+    /// Name of the pool.
     pub pool: String,
-    /// This many slots, for ever. Without it the shards have names, and are added later.
+    /// Fixed number of hash slots. Without it, add named shards with `oarlock pool add`.
     #[arg(long)]
     pub slots: Option<u32>,
     /// Rules for the placement of shards.
@@ -156,31 +170,31 @@ pub struct PoolCreateArgs {
 /// Rules for the placement of shards.
 #[derive(Debug, Args)]
 pub struct PolicyArgs {
-    /// Further copies of each shard.
+    /// Number of secondary copies of each shard.
     #[arg(long)]
     pub secondaries: Option<u32>,
     /// How copies of one shard are spread over zones.
     #[arg(long, value_enum)]
     pub spread: Option<SpreadArg>,
-    /// For how long nobody is granted what an expired session owned.
+    /// Extra time before others get the shards of an expired session.
     #[arg(long, value_parser = crate::text::time)]
     pub lock_delay: Option<Duration>,
-    /// For how long an instance that is away keeps its claim to its shards.
+    /// Time for which the shards of a stopped member wait for it to come back.
     #[arg(long, value_parser = crate::text::time)]
     pub reassign_delay: Option<Duration>,
-    /// How long a target may prepare, and then an owner drain.
+    /// Time limit for each phase of a move: the new owner prepares, the old one drains.
     #[arg(long, value_parser = crate::text::time)]
     pub handoff: Option<Duration>,
-    /// Planned moves under way at a time.
+    /// Maximum number of planned moves at the same time.
     #[arg(long)]
     pub moves_max: Option<u32>,
-    /// Planned moves begun within one minute; 600 stands for as many as there are shards, if these are more.
+    /// Maximum number of planned moves per minute; 600 means at least one for each shard.
     #[arg(long)]
     pub moves_per_minute: Option<u32>,
-    /// How far above its fair share, in percent, a member's load may be.
+    /// How far a member's load may exceed its target, in percent.
     #[arg(long)]
     pub tolerance_percent: Option<u32>,
-    /// Whether an expired owner's shards stay withheld until it comes back or they are forced.
+    /// Reserve an expired owner's shards until it comes back, or until `oarlock pool force`.
     #[arg(long)]
     pub sticky: Option<bool>,
 }
@@ -188,7 +202,7 @@ pub struct PolicyArgs {
 /// Distribution of a shard's copies over zones.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum SpreadArg {
-    /// Zones are of no importance.
+    /// Ignore zones.
     Ignore,
     /// In different zones where that is possible.
     Prefer,
@@ -221,18 +235,18 @@ impl PolicyArgs {
 /// Arguments of `pool plan`.
 #[derive(Debug, Args)]
 pub struct PoolPlanArgs {
-    /// The pool.
+    /// Name of the pool.
     pub pool: String,
-    /// Suppose that this instance joined: NAME, NAME:CAPACITY or NAME:CAPACITY:ZONE.
+    /// Assume that this instance joins: NAME, NAME:CAPACITY or NAME:CAPACITY:ZONE.
     #[arg(long, value_name = "INSTANCE")]
     pub join: Vec<String>,
-    /// Suppose that this member is gone.
+    /// Assume that this member leaves.
     #[arg(long, value_name = "INSTANCE")]
     pub leave: Vec<String>,
-    /// Suppose that this member is drained.
+    /// Assume that this member is drained.
     #[arg(long, value_name = "INSTANCE")]
     pub drain: Vec<String>,
-    /// Suppose that this shard has another weight: SHARD=WEIGHT.
+    /// Assume that this shard has another weight.
     #[arg(long, value_name = "SHARD=WEIGHT")]
     pub weight: Vec<String>,
 }
@@ -240,33 +254,33 @@ pub struct PoolPlanArgs {
 /// Arguments of `pool join`.
 #[derive(Debug, Args)]
 pub struct PoolJoinArgs {
-    /// The pool.
+    /// Name of the pool.
     pub pool: String,
-    /// The instance's name: the same after a restart, and no other's.
+    /// Name of this member. It must be unique, and the same after a restart.
     #[arg(long)]
     pub instance: String,
-    /// Its failure domain.
+    /// Availability zone or other failure domain of this member.
     #[arg(long, default_value = "")]
     pub zone: String,
-    /// Its share of the load, in comparison with others.
+    /// Relative share of the load.
     #[arg(long, default_value_t = 1)]
     pub capacity: u32,
-    /// Where others reach it.
+    /// Address at which others reach this member.
     #[arg(long, default_value = "")]
     pub address: String,
-    /// Time without a sign of life after which its shards are lost.
+    /// Session timeout: the member loses its shards this long after a crash.
     #[arg(long, default_value = "10s", value_parser = crate::text::time)]
     pub ttl: Duration,
-    /// When interrupted: how long to wait until warm successors have everything.
+    /// After an interrupt, wait this long for other members to take over all shards.
     #[arg(long, default_value = "30s", value_parser = crate::text::time)]
     pub patience: Duration,
-    /// The command says itself when it is warm for a shard and when it has let one go.
+    /// The command itself reports when it is ready for a shard, and when it releases one.
     ///
-    /// It does so by the lines `ready SHARD` and `release SHARD` on its standard output. Otherwise that is
-    /// said for it as soon as it was told.
+    /// The command prints the lines `ready SHARD` and `release SHARD` on its standard output. Without this
+    /// flag, oarlock answers as soon as it has passed on the event.
     #[arg(long)]
     pub answers: bool,
-    /// The command, which is told of its shards by lines of JSON on its standard input.
+    /// The command. It reads events about its shards as JSON lines on standard input.
     ///
     /// It has OARLOCK_POOL, OARLOCK_INSTANCE, OARLOCK_SESSION and OARLOCK_ENDPOINTS in its environment, and
     /// is stopped if everything is lost. Without a command the lines go to standard output.

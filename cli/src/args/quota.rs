@@ -10,10 +10,10 @@ const UNLIMITED: &str = "unlimited";
 pub enum QuotaVerb {
     /// Limit the keys below a prefix, or the sessions of a user.
     ///
-    /// What is there is counted first, and nothing is refused until then. Limits that are not given stay as
-    /// they are.
+    /// The cluster first counts the current usage, and refuses nothing until then. Limits that you do not give
+    /// stay unchanged.
     Set(SetQuotaArgs),
-    /// List the quotas, with how much is used.
+    /// List the quotas and their usage.
     #[command(visible_alias = "list")]
     Ls,
     /// Remove a quota.
@@ -24,7 +24,7 @@ pub enum QuotaVerb {
 /// The prefix or user that a quota is for.
 #[derive(Debug, Args)]
 pub struct QuotaOfArgs {
-    /// What it is for.
+    /// The kind of quota.
     #[arg(value_enum)]
     pub kind: QuotaKind,
     /// The prefix, such as /app/, or the user's name.
@@ -34,9 +34,9 @@ pub struct QuotaOfArgs {
 /// Kinds of quotas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum QuotaKind {
-    /// All keys that begin with it.
+    /// Limits the keys that begin with the prefix.
     Prefix,
-    /// The sessions that it opened.
+    /// Limits the sessions that the user has opened.
     User,
 }
 
@@ -46,13 +46,13 @@ pub struct SetQuotaArgs {
     /// The prefix or user.
     #[command(flatten)]
     pub of: QuotaOfArgs,
-    /// Keys below the prefix; `unlimited` takes the limit away.
+    /// Maximum number of keys below the prefix; `unlimited` removes the limit.
     #[arg(long, value_name = "NUMBER", value_parser = number)]
     pub keys: Option<u64>,
-    /// Bytes of these keys and their values, such as 500000 or 64MiB.
+    /// Maximum size of these keys and their values, such as 500000 or 64MiB.
     #[arg(long, value_name = "SIZE", value_parser = size)]
     pub bytes: Option<u64>,
-    /// Sessions of the user.
+    /// Maximum number of the user's sessions.
     #[arg(long, value_name = "NUMBER", value_parser = number)]
     pub sessions: Option<u64>,
 }

@@ -6,50 +6,56 @@ use std::time::Duration;
 /// Verbs of `queue`.
 #[derive(Debug, Subcommand)]
 pub enum QueueVerb {
-    /// Put an item; prints its id.
+    /// Add an item to a queue, and print its id.
     Put {
         /// Path of the queue.
         path: String,
         /// The item; `-` reads it from standard input.
         payload: String,
-        /// Lower ones come first.
+        /// Items with a lower number are claimed first.
         #[arg(long, default_value_t = 100)]
         priority: u8,
-        /// Time before it can be claimed.
+        /// Time before a worker can claim the item. It then gets a new id.
         #[arg(long, default_value = "0s", value_parser = crate::text::time)]
         delay: Duration,
     },
-    /// Claim items and run a command for each: done if it succeeds, tried again if it fails.
+    /// Run a command for each item. If it fails, the item is retried.
     #[command(visible_alias = "claim-and-run")]
     Run(QueueRunArgs),
-    /// List the items in the order in which they are claimed.
+    /// List the items, in the order in which workers claim them.
+    #[command(visible_alias = "list")]
     Ls {
         /// Path of the queue.
         path: String,
-        /// At most this many.
+        /// List at most this many items.
         #[arg(long, default_value_t = 100)]
         limit: u64,
-        /// Those that were set aside instead.
+        /// List the dead items instead: those whose attempts have all failed.
         #[arg(long)]
         dead: bool,
+        /// List the delayed items instead.
+        #[arg(long, conflicts_with = "dead")]
+        delayed: bool,
     },
-    /// Show how many items there are.
+    /// Show how many items are waiting, claimed, delayed and dead.
+    #[command(visible_aliases = ["get", "show"])]
     Stats {
         /// Path of the queue.
         path: String,
     },
-    /// Put an item that was set aside back in its place.
+    /// Put a dead item back into the queue.
     Revive {
         /// Path of the queue.
         path: String,
-        /// The item's id.
+        /// Id of the item, as `oarlock queue ls` shows it.
         id: String,
     },
-    /// Remove an item that was set aside.
+    /// Delete an item that is waiting, delayed or dead.
+    #[command(visible_aliases = ["rm", "delete"])]
     Discard {
         /// Path of the queue.
         path: String,
-        /// The item's id.
+        /// Id of the item, as `oarlock queue ls` shows it.
         id: String,
     },
 }
@@ -59,28 +65,28 @@ pub enum QueueVerb {
 pub struct QueueRunArgs {
     /// Path of the queue.
     pub path: String,
-    /// How many items; 0: until interrupted.
+    /// Number of items to process; 0 continues until interrupted.
     #[arg(long, default_value_t = 1)]
     pub count: u64,
-    /// How long to wait for an item; without it as long as it takes.
+    /// Wait for an item for at most this long, then fail with exit code 3.
     #[arg(long, value_parser = crate::text::time)]
     pub wait: Option<Duration>,
-    /// How often an item is tried before it is set aside.
+    /// Number of attempts after which an item is set aside as dead.
     #[arg(long, default_value_t = 3)]
     pub attempts: u32,
-    /// Time before an item that failed is tried again.
+    /// Time before a failed item is retried.
     #[arg(long, default_value = "0s", value_parser = crate::text::time)]
     pub pause: Duration,
-    /// What others see of this worker; without it the process id.
+    /// Name that others see for this worker [default: the process id].
     #[arg(long)]
     pub name: Option<String>,
-    /// Time without a sign of life after which the item goes to another worker.
+    /// Session timeout: another worker gets the item this long after a crash.
     #[arg(long, default_value = "10s", value_parser = crate::text::time)]
     pub ttl: Duration,
     /// The command, whose standard input is the item.
     ///
     /// OARLOCK_ITEM, OARLOCK_ATTEMPT, OARLOCK_SESSION, OARLOCK_KEY and OARLOCK_TOKEN are in its environment.
-    /// It is stopped if the item is lost.
+    /// If the worker loses the item, oarlock stops the command.
     #[arg(last = true, required = true)]
     pub command: Vec<String>,
 }
@@ -88,44 +94,46 @@ pub struct QueueRunArgs {
 /// Verbs of `barrier`.
 #[derive(Debug, Subcommand)]
 pub enum BarrierVerb {
-    /// Put a barrier up, until it is lifted or, with a command, while that runs.
+    /// Raise a barrier until you lift it, or while a command runs.
     Raise {
-        /// Its key.
+        /// Key of the barrier.
         key: String,
-        /// Why, for people.
+        /// A reason, which is stored in the key.
         #[arg(long, default_value = "")]
         reason: String,
-        /// Time without a sign of life after which the barrier of a command comes down.
+        /// Session timeout: the barrier of a command is lifted this long after a crash.
         #[arg(long, default_value = "10s", value_parser = crate::text::time)]
         ttl: Duration,
-        /// The command.
+        /// The command to run while the barrier is up.
         #[arg(last = true)]
         command: Vec<String>,
     },
-    /// Take a barrier down.
+    /// Lift a barrier, so that all waiting processes continue.
+    #[command(visible_aliases = ["rm", "delete"])]
     Lift {
-        /// Its key.
+        /// Key of the barrier.
         key: String,
     },
-    /// Wait until a barrier is down.
+    /// Wait until a barrier is lifted.
     Wait {
-        /// Its key.
+        /// Key of the barrier.
         key: String,
-        /// For at most so long.
+        /// Wait for at most this long, then fail with exit code 4.
         #[arg(long = "for", value_parser = crate::text::time)]
         patience: Option<Duration>,
     },
-    /// Run a command together with others: it begins when all are there, and this ends when all are done.
+    /// Double barrier: start a command when all have arrived, and exit when all are done.
     Enter(BarrierEnterArgs),
-    /// Take a participant of a double barrier out, as if it had left.
+    /// Remove a participant from a double barrier.
     Leave {
         /// Path of the barrier.
         path: String,
-        /// The participant's session.
+        /// Session of the participant, as `oarlock barrier ls` shows it.
         #[arg(value_parser = crate::text::id)]
         session: u64,
     },
-    /// Show who waits at a double barrier or is inside.
+    /// List the participants of a double barrier.
+    #[command(visible_aliases = ["list", "get", "show"])]
     Ls {
         /// Path of the barrier.
         path: String,
@@ -137,16 +145,16 @@ pub enum BarrierVerb {
 pub struct BarrierEnterArgs {
     /// Path of the barrier.
     pub path: String,
-    /// How many begin together. All must name the same number.
+    /// Number of participants. All must give the same number.
     #[arg(long)]
     pub size: u64,
-    /// How long to wait for the others to come.
+    /// Wait for the others for at most this long, then fail with exit code 4.
     #[arg(long = "for", value_parser = crate::text::time)]
     pub patience: Option<Duration>,
-    /// Time without a sign of life after which the others go on without this one.
+    /// Session timeout: the others continue this long after a crash.
     #[arg(long, default_value = "10s", value_parser = crate::text::time)]
     pub ttl: Duration,
-    /// The command; without one this stays inside until interrupted or taken out.
+    /// The command to run. Without one, oarlock stays until it is interrupted or removed.
     ///
     /// It has OARLOCK_SESSION and OARLOCK_GENERATION in its environment.
     #[arg(last = true)]

@@ -10,40 +10,43 @@ use std::time::Duration;
 #[derive(Debug, Subcommand)]
 #[expect(clippy::large_enum_variant, reason = "a process makes one")]
 pub enum ServiceVerb {
-    /// Keep an instance registered until interrupted, or while a command runs.
+    /// Register an instance while a command runs, or until interrupted.
     Register(RegisterArgs),
-    /// List the instances of a service that may be used.
+    /// List the healthy instances of a service.
+    #[command(visible_aliases = ["get", "show"])]
     Resolve(ResolveArgs),
     /// List the services.
     #[command(visible_alias = "list")]
     Ls,
-    /// Follow the instances of a service.
+    /// Print the instances of a service, and then each change.
     Watch {
-        /// The service.
+        /// Name of the service.
         service: String,
-        /// Stop after this many changes; the instances that are there count.
+        /// Stop after this many lines, including those for existing instances.
         #[arg(long)]
         count: Option<u64>,
     },
-    /// Say how an instance stands, over its own word, until `passing` is said.
+    /// Override the health of an instance, until you set it back to `passing`.
     ///
-    /// Of an instance with a ttl check it is a report too.
+    /// The override cannot make the health better than the checks find it. It also counts as a report for a
+    /// ttl check.
     Health {
-        /// The service.
+        /// Name of the service.
         service: String,
-        /// The instance.
+        /// Name of the instance.
         instance: String,
-        /// How it stands.
+        /// The new health.
         state: HealthArg,
-        /// Why, for people.
+        /// A reason that `oarlock service resolve --all` shows.
         #[arg(long, default_value = "an operator said so")]
         reason: String,
     },
-    /// Take an instance out. Whoever keeps it registered gives up.
+    /// Remove an instance. Its process does not register it again.
+    #[command(visible_aliases = ["rm", "delete"])]
     Deregister {
-        /// The service.
+        /// Name of the service.
         service: String,
-        /// The instance.
+        /// Name of the instance.
         instance: String,
     },
 }
@@ -51,13 +54,13 @@ pub enum ServiceVerb {
 /// Health of an instance.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum HealthArg {
-    /// All is well.
+    /// Healthy.
     Passing,
-    /// It serves, but something is not as it should be.
+    /// Has a problem, but still gets requests.
     Warning,
-    /// No new work, please.
+    /// Finishes its work, and gets no new requests.
     Draining,
-    /// Do not use it.
+    /// Unhealthy; gets no requests.
     Critical,
 }
 
@@ -75,31 +78,34 @@ impl From<HealthArg> for Health {
 /// Arguments of `service register`.
 #[derive(Debug, Args)]
 pub struct RegisterArgs {
-    /// The service: a label of DNS.
+    /// Name of the service: letters a-z, digits and hyphens.
     pub service: String,
-    /// The instance: a label of DNS. Of two that register the same the later takes it over.
+    /// Name of the instance, in the same form. It replaces an instance of this name.
     pub instance: String,
-    /// Where it is reached: an IP address or host name.
-    #[arg(long, default_value = "127.0.0.1")]
-    pub address: String,
-    /// Its port.
+    /// IP address or host name for callers [default: this machine's address].
+    ///
+    /// The default is the address from which this machine reaches the cluster. It is 127.0.0.1 only if all
+    /// members are on loopback.
+    #[arg(long)]
+    pub address: Option<String>,
+    /// Port for callers.
     #[arg(long, default_value_t = 0)]
     pub port: u16,
-    /// The failure domain that it runs in.
+    /// Availability zone or other failure domain of the instance.
     #[arg(long, default_value = "")]
     pub zone: String,
-    /// Its share of the load, in comparison with others. 0: only if there is nobody else.
+    /// Relative share of the requests. With 0, it is used only if there is no other.
     #[arg(long, default_value_t = 100)]
     pub weight: u32,
-    /// A word to choose instances by. May be repeated.
+    /// A tag by which callers can filter instances. May be repeated.
     #[arg(long)]
     pub tag: Vec<String>,
-    /// Whatever else its clients want to know: KEY=VALUE. May be repeated.
+    /// Metadata for callers. May be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     pub meta: Vec<String>,
     /// A health check: http=URL, tcp=HOST:PORT, grpc=URL, ttl=TIME, or command=WORDS for a shell.
     ///
-    /// May be repeated; the worst counts.
+    /// May be repeated; the worst result is the health of the instance.
     #[arg(long, value_name = "KIND=TARGET")]
     pub check: Vec<String>,
     /// Interval, timeout and thresholds of the checks.
@@ -108,19 +114,19 @@ pub struct RegisterArgs {
     /// TLS settings of checks.
     #[command(flatten)]
     pub tls: CheckTlsArgs,
-    /// Takes the record out when it has been critical for so long, until its checks pass again.
+    /// Deregister the instance after it was critical for this long, until its checks pass.
     #[arg(long, value_parser = crate::text::time)]
     pub remove_after: Option<Duration>,
-    /// Time without a sign of life after which the instance is gone.
+    /// Session timeout: the instance disappears this long after a crash.
     #[arg(long, default_value = "10s", value_parser = crate::text::time)]
     pub ttl: Duration,
-    /// Time between asking for no new work and stopping, when interrupted.
+    /// Time for finishing requests after an interrupt, before the command is stopped.
     #[arg(long, default_value = "2s", value_parser = crate::text::time)]
     pub drain: Duration,
     /// The command; the instance is registered while it runs.
     ///
-    /// When this program is told to stop it drains, stops the command with SIGTERM, waits for it, and
-    /// deregisters.
+    /// When you stop oarlock, it drains the instance, sends SIGTERM to the command, waits for it, and
+    /// deregisters the instance.
     #[arg(last = true)]
     pub command: Vec<String>,
 }
@@ -128,16 +134,16 @@ pub struct RegisterArgs {
 /// Interval, timeout and thresholds of health checks.
 #[derive(Clone, Debug, Args)]
 pub struct CheckTimingArgs {
-    /// Time between the beginnings of two probes.
+    /// Interval of the health checks.
     #[arg(long, default_value = "5s", value_parser = crate::text::time)]
     pub check_every: Duration,
-    /// Time for one probe.
+    /// Timeout of one health check.
     #[arg(long, default_value = "1s", value_parser = crate::text::time)]
     pub check_timeout: Duration,
-    /// Worse results in a row before the instance stands worse.
+    /// Number of bad results in a row after which the health gets worse.
     #[arg(long, default_value_t = 2)]
     pub check_failures: u32,
-    /// Better results in a row before it stands better.
+    /// Number of good results in a row after which the health gets better.
     #[arg(long, default_value_t = 1)]
     pub check_successes: u32,
 }
@@ -156,12 +162,12 @@ impl CheckTimingArgs {
 /// Arguments of `service resolve`.
 #[derive(Debug, Args)]
 pub struct ResolveArgs {
-    /// The service.
+    /// Name of the service.
     pub service: String,
-    /// Prefer instances of this zone, as long as half of them are usable.
+    /// Prefer instances of this zone, as long as half of them are healthy.
     #[arg(long)]
     pub zone: Option<String>,
-    /// Only instances with this tag. May be repeated; all must be there.
+    /// List only instances with this tag. If repeated, they must have all tags.
     #[arg(long)]
     pub tag: Vec<String>,
     /// All instances, whatever their health, zone and tags.
@@ -172,7 +178,7 @@ pub struct ResolveArgs {
 /// Arguments of `agent`.
 #[derive(Debug, Args)]
 pub struct AgentArgs {
-    /// What to register and how to check it, in TOML. See docs/guides/discovery.md.
+    /// The agent's configuration file, in TOML. See docs/guides/discovery.md.
     #[arg(long)]
     pub config: PathBuf,
     /// Check the configuration and stop.

@@ -6,27 +6,28 @@ use std::time::Duration;
 /// Verbs of `session`.
 #[derive(Debug, Subcommand)]
 pub enum SessionVerb {
-    /// Open one and keep it alive until interrupted; prints its id.
+    /// Open a session, print its id, and keep it alive until interrupted.
     Open {
-        /// Time without a sign of life after which it ends.
+        /// The session's timeout: it expires this long after the last keep-alive.
         #[arg(long, default_value = "10s", value_parser = crate::text::time)]
         ttl: Duration,
     },
-    /// Show one, with the keys it owns.
+    /// Show a session and the keys that it owns.
     Get {
-        /// Its id.
+        /// The session's id.
         #[arg(value_parser = crate::text::id)]
         session: u64,
     },
-    /// List the live ones.
+    /// List the open sessions.
+    #[command(visible_alias = "list")]
     Ls {
-        /// At most this many.
+        /// List at most this many.
         #[arg(long, default_value_t = 1000)]
         limit: u64,
     },
-    /// End one; what it owns is removed.
+    /// Close a session. This deletes its keys and releases its locks.
     Close {
-        /// Its id.
+        /// The session's id.
         #[arg(value_parser = crate::text::id)]
         session: u64,
     },
@@ -37,15 +38,15 @@ pub enum SessionVerb {
 pub struct EphemeralArgs {
     /// The key.
     pub key: String,
-    /// Its value.
+    /// The value.
     pub value: String,
-    /// Time without a sign of life after which it goes.
+    /// The session's timeout: if this process dies, the key is deleted after this time.
     #[arg(long, default_value = "10s", value_parser = crate::text::time)]
     pub ttl: Duration,
-    /// Wait until nobody else has the key, and take it: leadership, or a simple lock.
+    /// Wait until the key does not exist, and then create it, like a simple lock.
     #[arg(long)]
     pub exclusive: bool,
-    /// The command, which runs while the key is there; without one it stays until interrupted.
+    /// The command to run while the key exists. Without one, the key stays until you interrupt oarlock.
     ///
     /// It has OARLOCK_SESSION, OARLOCK_KEY and OARLOCK_TOKEN in its environment, and is stopped if the key is
     /// lost.

@@ -26,10 +26,10 @@ pub struct ShimArgs {
 /// Arguments of `shim` without a verb.
 #[derive(Clone, Debug, Args)]
 pub struct ShimRunArgs {
-    /// Its name. Shims of one name stand before one service, and share what they know.
+    /// The shim's name. Shims with the same name are proxies for the same service, and share their records.
     #[arg(long)]
     pub name: String,
-    /// Where callers reach it: HOST:PORT, or :PORT for all addresses of this machine.
+    /// The address to listen on: HOST:PORT, or :PORT for all addresses of this machine.
     #[arg(long, value_name = "ADDRESS", value_parser = listen)]
     pub listen: String,
     /// The service, as http://HOST:PORT or https://HOST:PORT.
@@ -48,17 +48,17 @@ pub struct ShimRunArgs {
     /// methods such as GET are repeated, and nothing else.
     #[arg(long = "route", value_name = "ROUTE")]
     pub routes: Vec<Route>,
-    /// Time that the service has for a reply. Nobody knows what came of a call that takes longer, unless a route says
-    /// more. When the shim is stopped, it waits as long for calls that are under way.
+    /// Timeout for the service's reply. A slower call has an unknown outcome, unless a route resolves it. A shim that
+    /// is stopped waits equally long for running calls.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = crate::text::time)]
     pub reply_timeout: Duration,
-    /// For how long replies are kept. Nobody may repeat a call after that.
+    /// How long replies are kept. Callers must not retry a call after that.
     #[arg(long, value_name = "TIME", default_value = "24h", value_parser = crate::text::time)]
     pub keep: Duration,
     /// A status, such as 503, with which the service says that it did nothing. May be repeated.
     #[arg(long = "undone", value_name = "STATUS")]
     pub undone: Vec<StatusCode>,
-    /// Pass on requests that change something and have no name. They may happen twice.
+    /// Forward writes that have no idempotency key. They may be executed twice.
     #[arg(long)]
     pub allow_unnamed: bool,
     /// The header that tells callers apart: another caller cannot use the same Idempotency-Key.
@@ -72,7 +72,7 @@ pub struct ShimRunArgs {
     /// Write names of headers as they came, for programs that tell X-Id from x-id. All are in lower case otherwise.
     #[arg(long)]
     pub keep_header_case: bool,
-    /// Where /livez, /readyz and /metrics answer: HOST:PORT or :PORT. Nowhere, unless given.
+    /// Serve /livez, /readyz and /metrics at HOST:PORT or :PORT. Off by default.
     #[arg(long, value_name = "ADDRESS", value_parser = listen)]
     pub status: Option<String>,
     /// TLS with callers and with the service, copied from [`ShimArgs::tls`].
@@ -90,29 +90,29 @@ pub struct ShimRunArgs {
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "TLS with callers and the service")]
 pub struct ShimTlsArgs {
-    /// The certificate that callers see, followed by those that signed it (PEM). With it, callers use https://.
+    /// The server certificate, followed by its chain (PEM). With it, callers use https://.
     #[arg(long, value_name = "FILE", requires = "listen_cert_key")]
     pub listen_cert: Option<PathBuf>,
     /// Its private key (PEM).
     #[arg(long, value_name = "FILE", requires = "listen_cert")]
     pub listen_cert_key: Option<PathBuf>,
-    /// Serve only callers with a certificate of these authorities (PEM).
+    /// Require a client certificate from one of these CAs (PEM).
     #[arg(long, value_name = "FILE", requires = "listen_cert")]
     pub listen_client_cacert: Option<PathBuf>,
-    /// The authorities to believe when the service is at https://, and no others (PEM). Without it, those that this
+    /// The CA certificates to trust for a service at https:// (PEM). Default: those that this
     /// machine trusts.
     #[arg(long, value_name = "FILE")]
     pub backend_cacert: Option<PathBuf>,
-    /// The certificate to show to a service that asks for one (PEM).
+    /// The client certificate for a service that requires one (PEM).
     #[arg(long, value_name = "FILE", requires = "backend_cert_key")]
     pub backend_cert: Option<PathBuf>,
     /// Its private key (PEM).
     #[arg(long, value_name = "FILE", requires = "backend_cert")]
     pub backend_cert_key: Option<PathBuf>,
-    /// Believe whoever answers in the place of the service. Somebody on the way can read and change all.
+    /// Do not verify the service's certificate. An attacker on the network can then read and change everything.
     #[arg(long, conflicts_with = "backend_cacert")]
     pub backend_insecure_skip_tls_verify: bool,
-    /// The authorities of other shims of this name (PEM); needed only if replicas vote and callers use https://.
+    /// The CA certificates of other shims of this name (PEM); needed only if replicas vote and callers use https://.
     #[arg(long, value_name = "FILE")]
     pub peer_cacert: Option<PathBuf>,
 }
@@ -135,18 +135,18 @@ pub struct ShimSettleArgs {
 /// Verbs of `shim`.
 #[derive(Debug, Subcommand)]
 pub enum ShimVerb {
-    /// List calls of which nobody knows whether they were executed.
+    /// List calls whose outcome is unknown.
     Unknown {
         /// The shim's name; all below /shims, unless given.
         name: Option<String>,
-        /// Take this call off the list, or `all`: somebody has seen to it. May be repeated.
+        /// Remove this call, or `all`, from the list, after you have dealt with it. May be repeated.
         #[arg(long, value_name = "ID", requires = "name")]
         clear: Vec<String>,
         /// Prefix of its keys: /shims/NAME, unless given.
         #[arg(long, requires = "name")]
         root: Option<String>,
     },
-    /// Say what became of a call of which nobody knows, so that its caller gets an answer.
+    /// Record the outcome of a call that is listed as unknown, so that its caller gets a response.
     Settle(ShimSettleArgs),
 }
 

@@ -102,6 +102,7 @@ impl<'a> CommandSpec<'a> {
         let mut keeper = tokio::process::Command::new("/proc/self/exe");
         keeper.arg0(keeper::PROCESS_NAME).arg(keeper::KEEPER_FLAG).arg(theirs.as_raw_fd().to_string());
         keeper.args(self.command).envs(self.environment).stdin(self.stdin).stdout(self.stdout);
+        keeper.envs(crate::args::typed_password_variable());
         if self.own_process_group {
             keeper.process_group(0);
         }

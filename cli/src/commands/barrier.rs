@@ -1,5 +1,6 @@
 //! barrier: blocks processes until a barrier is lifted, or until enough of them have arrived.
 
+use super::listing::print_list;
 use super::lock;
 use crate::args::{BarrierEnterArgs, BarrierVerb, CommonArgs};
 use crate::child::{self, CommandEnd, CommandSpec};
@@ -198,6 +199,6 @@ async fn ls(common: &CommonArgs, path: String) -> ExitResult {
         Some(generation) => say!("generation {generation} is inside"),
         None => say!("waiting"),
     }
-    table::print(table, &[]);
+    print_list(table, &[], "there are no participants");
     Ok(ExitCode::SUCCESS)
 }

@@ -78,7 +78,7 @@ async fn serve(
     let work = async {
         wait_until_ready(endpoints).await?;
         say!("export OARLOCK_ENDPOINTS={}", endpoints.join(","));
-        eprintln!("{} nodes serve until you press ctrl-c; then everything is removed", endpoints.len());
+        eprintln!("the cluster runs until you press ctrl-c; then everything is removed");
         std::future::pending().await
     };
     tokio::select! {

@@ -8,13 +8,14 @@ use crate::guard;
 use crate::output::{self, insert_bytes, print_json, say};
 use crate::stop::StopSignal;
 use futures::StreamExt;
+use oarlock_client::lock::ObjectKind;
 use oarlock_client::{Error, Leader, Leadership, Observed, Session};
 use serde_json::{Map, Value, json};
 use std::process::ExitCode;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Shortest and longest pause before standing again. The pause doubles each time.
+/// Shortest and longest pause before the next candidacy. The pause doubles each time.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// Length of a term after which the next pause is short again.
@@ -24,11 +25,14 @@ const GOOD_TERM: Duration = Duration::from_secs(10);
 pub async fn run(common: &CommonArgs, verb: ElectVerb) -> Result<ExitCode, CommandError> {
     match verb {
         ElectVerb::Run { name, value, priority, preempt, again, hold } => {
+            lock::warn_if_no_command(&hold.command);
+            let value = value.unwrap_or_else(|| lock::metadata(&hold.acquire));
             Candidacy { common, name, value, priority, preempt, hold }.run(again).await
         }
         ElectVerb::Leader { name } => leader(common, name).await,
         ElectVerb::Observe { name } => observe(common, name).await,
-        ElectVerb::Ls { name } => ls(common, name).await,
+        ElectVerb::Ls { name: Some(name) } => ls(common, name).await,
+        ElectVerb::Ls { name: None } => ls_elections(common).await,
     }
 }
 
@@ -60,7 +64,7 @@ impl Candidacy<'_> {
             if begun.elapsed() >= GOOD_TERM {
                 pause = PAUSE_MIN;
             }
-            eprintln!("standing again in {pause:?}");
+            eprintln!("you will be a candidate again in {pause:?}");
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
                 () = stop.requested() => return Ok(ExitCode::SUCCESS),
@@ -71,7 +75,7 @@ impl Candidacy<'_> {
 
     /// Opens a session for one term. Returns the exit code of the command.
     async fn session(&self, stop: &StopSignal) -> Result<u8, CommandError> {
-        let session = lock::open(self.common, self.hold.ttl, stop).await?;
+        let session = lock::open(self.common, self.hold.acquire.ttl(), stop).await?;
         let ended = self.term(&session, stop).await;
         let code = ended.and_then(|ended| ended.code(&session));
         lock::close_quickly(session).await;
@@ -80,15 +84,16 @@ impl Candidacy<'_> {
 
     /// Waits until elected, and runs the command.
     async fn term(&self, session: &Session, stop: &StopSignal) -> Result<CommandEnd, CommandError> {
-        session
-            .on_jeopardy(|left| eprintln!("no word from the cluster; the lead is safe for another {left:?}"));
+        session.on_jeopardy(|left| {
+            eprintln!("the cluster does not answer; your session lasts for another {left:?}")
+        });
         lock_admin::warn_of_etcd_queue(session.client(), &self.name).await;
         let leadership = tokio::select! {
             elected = self.elected(session) => elected?,
             () = stop.requested() => return Ok(CommandEnd::Interrupted(0)),
         };
         let (name, token) = (&self.name, leadership.guard().revision);
-        eprintln!("{} leads {name}, token {token}", leadership.claim());
+        eprintln!("you are the leader of {name}: claim {}, fencing token {token}", leadership.claim());
         let variables = vec![
             ("OARLOCK_ELECTION", name.clone()),
             ("OARLOCK_TOKEN", token.to_string()),
@@ -107,21 +112,28 @@ impl Candidacy<'_> {
 
     async fn elected(&self, session: &Session) -> Result<Leadership, CommandError> {
         let mut campaign = session.election(self.name.clone()).campaign(self.value.clone());
-        campaign = campaign.priority(self.priority).lock_delay(self.hold.lock_delay);
+        campaign = campaign.priority(self.priority).lock_delay(self.hold.acquire.lock_delay());
         if self.preempt {
             campaign = campaign.preempt();
         }
-        if self.hold.at_once {
+        if self.hold.acquire.at_once {
             return campaign.try_lead().await?.map_err(|busy| {
-                let holders: Vec<String> = busy.holders.iter().map(lock_admin::holder_text).collect();
-                CommandError::ConditionFailed(format!("{} is led by {}", self.name, holders.join(", ")))
+                let reason = match busy.holders.as_slice() {
+                    [] => "is not free: the lock delay of its last leader may not be over".to_owned(),
+                    leaders => format!("has another leader: {}", lock_admin::holders_text(leaders)),
+                };
+                CommandError::ConditionFailed(format!("{} {reason}", self.name))
             });
         }
         let candidate = campaign.stand().await?;
-        eprintln!("{} stands in {}", candidate.claim(), self.name);
-        let Some(patience) = self.hold.wait else { return Ok(candidate.elected().await?) };
-        let late =
-            || CommandError::ConditionFailed(format!("{} was not vacant within {patience:?}", self.name));
+        eprintln!("you are a candidate in {}: claim {}", self.name, candidate.claim());
+        let Some(patience) = self.hold.acquire.wait else { return Ok(candidate.elected().await?) };
+        let late = || {
+            CommandError::ConditionFailed(format!(
+                "you were not elected in {} within {patience:?}",
+                self.name
+            ))
+        };
         tokio::time::timeout(patience, candidate.elected())
             .await
             .map_err(|_| late())?
@@ -149,8 +161,15 @@ async fn observe(common: &CommonArgs, name: String) -> Result<ExitCode, CommandE
     Ok(ExitCode::SUCCESS)
 }
 
+async fn ls_elections(common: &CommonArgs) -> Result<ExitCode, CommandError> {
+    let client = common.connect().await?;
+    let mut elections = client.locks().list("").await?;
+    elections.retain(|object| object.kind == ObjectKind::Election);
+    lock_admin::print_objects(common, &client, &elections, "there are no elections").await
+}
+
 async fn ls(common: &CommonArgs, name: String) -> Result<ExitCode, CommandError> {
-    let nobody = || CommandError::NotFound(format!("nobody stands in {name:?}"));
+    let nobody = || CommandError::NotFound(format!("the election {name:?} has no leader and no candidates"));
     let object = common.connect().await?.locks().describe(name.clone()).await?.ok_or_else(nobody)?;
     if common.is_json() {
         let all = object.holders.iter().chain(&object.withheld).chain(&object.queue);

@@ -6,16 +6,35 @@ use crate::child::{self, CommandSpec};
 use crate::error::CommandError;
 use crate::guard;
 use crate::stop::StopSignal;
+use crate::text::shell_word;
 use futures::TryStreamExt;
 use oarlock_client::{Client, Session, Token, WatchItem};
 use std::process::ExitCode;
 
 /// Keeps the key, runs the command, and ends with the command's exit code.
 pub async fn run(common: &CommonArgs, args: EphemeralArgs) -> Result<ExitCode, CommandError> {
+    refuse_verb(&args)?;
     let stop = StopSignal::listen()?;
     let session = lock::open(common, args.ttl, &stop).await?;
     let outcome = run_with_key(&session, &args, &stop).await;
     lock::close(session, outcome).await
+}
+
+/// Refuses `ephemeral rm /x`, which would set the key `rm` and wait for ever. With a command, any word is a key.
+fn refuse_verb(args: &EphemeralArgs) -> Result<(), CommandError> {
+    let other = shell_word(&args.value);
+    let meant = match args.key.as_str() {
+        _ if !args.command.is_empty() || args.exclusive => return Ok(()),
+        "rm" | "del" | "delete" | "remove" => format!("To delete a key, type: oarlock delete {other}"),
+        "ls" | "list" => format!("To list keys, type: oarlock ls {other}"),
+        "get" | "show" => format!("To read a key, type: oarlock get {other}"),
+        _ => return Ok(()),
+    };
+    let word = &args.key;
+    Err(CommandError::Usage(format!(
+        "`oarlock ephemeral` has no verb `{word}`. {meant}\nIf `{word}` is the key, type: oarlock ephemeral {word} \
+         {other} -- sleep infinity"
+    )))
 }
 
 async fn run_with_key(
@@ -26,7 +45,7 @@ async fn run_with_key(
     let taking = take(session.client(), session, args);
     let token = stop.run_unless_stopped(&format!("waiting for {}", args.key), taking).await?;
     eprintln!("{} is kept by session {}, token {}", args.key, session.id(), token.revision);
-    session.on_jeopardy(|left| eprintln!("no word from the cluster; the key is safe for another {left:?}"));
+    session.on_jeopardy(|left| eprintln!("the cluster does not answer; the key stays for another {left:?}"));
     let environment = vec![
         ("OARLOCK_SESSION", session.id().to_string()),
         ("OARLOCK_KEY", args.key.clone()),

@@ -60,7 +60,7 @@ pub async fn withdraw(common: &CommonArgs, client: &Client, name: String) -> Res
     if common.is_json() {
         output::print_json(&json!({ "withdrawn": name }));
     } else {
-        say!("the invitation of {name} admits nobody any more");
+        say!("the invitation of {name} is withdrawn");
     }
     Ok(())
 }
@@ -122,7 +122,7 @@ fn advice(invitation: &Invitation, invited: &NewInvitation, members: &[Member]) 
              {name} must trust it already, or be told with --trusted-ca-file"
         ));
     }
-    let is_near = |url: &String| matches!(self::host(url), "localhost" | "127.0.0.1" | "[::1]");
+    let is_near = |url: &String| matches!(self::host(url), "localhost" | "127.0.0.1" | "::1");
     if invited.client_urls.iter().all(is_near) && !peer_urls.iter().any(is_near) {
         parts.push(format!(
             "{name} will not reach the cluster from another machine: members tell {} as their client URLs. Start them \
@@ -133,10 +133,10 @@ fn advice(invitation: &Invitation, invited: &NewInvitation, members: &[Member]) 
     parts.join("\n\n") + "\n"
 }
 
-/// The host of a URL.
+/// The host of a URL, without the brackets of an IPv6 address.
 fn host(url: &str) -> &str {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
-    rest.rsplit_once(':').map_or(rest, |(host, _)| host)
+    rest.rsplit_once(':').map_or(rest, |(host, _)| host).trim_matches(['[', ']'])
 }
 
 #[cfg(test)]
@@ -156,6 +156,8 @@ mod tests {
         assert!(plain.contains("within 1h") && !plain.contains("TLS"), "{plain}");
         let secure = advised("https://10.0.0.4:2380", "https://10.0.0.1:2380", "https://10.0.0.1:2379");
         assert!(secure.contains("oarlock certs make DIRECTORY --member n4=10.0.0.4"), "{secure}");
+        let six = advised("https://[fd00::4]:2380", "https://[fd00::1]:2380", "https://[fd00::1]:2379");
+        assert!(six.contains("--member n4=fd00::4\n"), "{six}");
         let mixed = advised("http://10.0.0.4:2380", "https://10.0.0.1:2380", "https://10.0.0.1:2379");
         assert!(mixed.contains("invite it again with https://"), "{mixed}");
         let near = advised("http://10.0.0.4:2380", "http://10.0.0.1:2380", "http://localhost:2379");

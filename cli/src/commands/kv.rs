@@ -6,9 +6,10 @@ use crate::guard;
 use crate::output::{self, say};
 use crate::text;
 use futures::TryStreamExt;
-use oarlock_client::{key, prefix};
+use oarlock_client::{Client, Error, Session, key, prefix};
 use serde_json::json;
 use std::process::ExitCode;
+use std::time::Duration;
 
 /// Sets a key.
 pub async fn put(common: &CommonArgs, args: PutArgs) -> ExitResult {
@@ -27,7 +28,21 @@ pub async fn put(common: &CommonArgs, args: PutArgs) -> ExitResult {
     for token in guard::parse_tokens(&client, &args.guard).await? {
         put = put.guard(token);
     }
-    let written = put.await?;
+    let written = match args.ttl {
+        None => put.await?,
+        Some(ttl) => {
+            let session = expiring_session(&client, ttl).await?;
+            let written = put.owner_id(session.id()).await;
+            if matches!(written, Err(Error::Rejected { .. })) {
+                // If this fails, the session expires by itself.
+                let _ = session.close().await;
+            } else {
+                // The session stays open without keep-alives once this process has ended, and takes the key with it.
+                std::mem::forget(session);
+            }
+            written?
+        }
+    };
     if common.is_json() {
         let previous = written.previous.as_ref().map(output::record_json);
         output::print_json(&json!({ "revision": written.revision, "previous": previous }));
@@ -40,8 +55,24 @@ pub async fn put(common: &CommonArgs, args: PutArgs) -> ExitResult {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Reads a key.
+/// Opens a session with exactly this timeout.
+async fn expiring_session(client: &Client, ttl: Duration) -> Result<Session, CommandError> {
+    let session = client.session().timeout(ttl.max(Duration::from_millis(1))).open().await?;
+    let granted = session.timeout();
+    if granted.abs_diff(ttl) < Duration::from_millis(1) {
+        return Ok(session);
+    }
+    session.close().await?;
+    let limit = if granted > ttl { "at least" } else { "at most" };
+    Err(CommandError::Usage(format!("--ttl must be {limit} {granted:?}; the key was not written")))
+}
+
+/// Reads a key, or with `--prefix` lists keys.
 pub async fn get(common: &CommonArgs, args: GetArgs) -> ExitResult {
+    if args.prefix {
+        let GetArgs { key, revision, serializable, long, .. } = args;
+        return ls(common, LsArgs { prefix: key, revision, serializable, long, ..LsArgs::default() }).await;
+    }
     let mut get = common.connect().await?.get(args.key.clone());
     if let Some(revision) = args.revision {
         get = get.at(revision);
@@ -94,6 +125,9 @@ pub async fn ls(common: &CommonArgs, args: LsArgs) -> ExitResult {
     let mut range = common.connect().await?.range(prefix(args.prefix));
     if let Some(revision) = args.revision {
         range = range.at(revision);
+    }
+    if args.serializable {
+        range = range.serializable();
     }
     if args.count {
         let count = range.count().await?;

@@ -1,36 +1,38 @@
 //! lock and semaphore: run a command while holding one.
 
-use super::lock_admin;
-use crate::args::{CommonArgs, HoldArgs, LockArgs, LockRunArgs, LockVerb, SemaphoreArgs};
+use super::{lock_admin, lock_intent};
+use crate::args::{AcquireArgs, CommonArgs, HoldArgs, LockArgs, LockRunArgs, LockVerb, SemaphoreArgs};
 use crate::child::{self, CommandSpec};
 use crate::error::CommandError;
 use crate::guard;
+use crate::output::escaped_line;
 use crate::stop::StopSignal;
 use crate::text;
 use futures::StreamExt;
 use oarlock_client::Session;
-use oarlock_client::lock::{Hold, Lock, Waiting};
+use oarlock_client::lock::{Busy, Hold, Lock, ObjectInfo, Waiting};
 use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Duration;
 
 /// Time limit for closing a session that is no longer needed.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
+/// Time in the queue after which the user is told whom this process waits for.
+const WAIT_NOTICE_AFTER: Duration = Duration::from_millis(200);
 
 /// Runs a verb on locks, or holds one.
 pub async fn run(common: &CommonArgs, args: LockArgs) -> Result<ExitCode, CommandError> {
-    match args.verb {
-        None => hold(common, args.run).await,
-        Some(LockVerb::Run(run)) => hold(common, run).await,
-        Some(LockVerb::Ls { prefix, command }) if command.is_empty() => lock_admin::ls(common, prefix).await,
-        Some(LockVerb::Ls { .. }) => {
+    match args.verb.map_or_else(|| lock_intent::verb_of(args.run), Ok)? {
+        LockVerb::Run(run) => hold(common, run).await,
+        LockVerb::Ls { prefix, command } if command.is_empty() => lock_admin::ls(common, prefix).await,
+        LockVerb::Ls { .. } => {
             let what = "`oarlock lock ls` lists locks and runs nothing; to hold a lock of that name write \
                         `oarlock lock run ls -- COMMAND`";
             Err(CommandError::Usage(what.into()))
         }
-        Some(LockVerb::Why { name }) => lock_admin::why(common, name).await,
-        Some(LockVerb::Ask { name, reason }) => lock_admin::ask(common, name, reason).await,
-        Some(LockVerb::Revoke { name, claim }) => lock_admin::revoke(common, name, claim).await,
+        LockVerb::Why { name } => lock_admin::why(common, name).await,
+        LockVerb::Ask { name, reason } => lock_admin::ask(common, name, reason).await,
+        LockVerb::Revoke { name, claim } => lock_admin::revoke(common, name, claim).await,
     }
 }
 
@@ -42,7 +44,7 @@ async fn hold(common: &CommonArgs, args: LockRunArgs) -> Result<ExitCode, Comman
         check_names(&args.names)?;
     }
     let stop = StopSignal::listen()?;
-    let session = open(common, args.hold.ttl, &stop).await?;
+    let session = open(common, args.hold.acquire.ttl(), &stop).await?;
     for name in &args.names {
         lock_admin::warn_of_etcd_queue(session.client(), name).await;
     }
@@ -53,7 +55,7 @@ async fn hold(common: &CommonArgs, args: LockRunArgs) -> Result<ExitCode, Comman
     };
     let together = args.names.iter().map(one).reduce(Lock::and);
     let lock = together.ok_or_else(|| CommandError::Usage("name a lock".into()))?;
-    run_with_lock(session, lock, &args.names.join(" "), &args.hold, &stop).await
+    run_with_lock(session, lock, &args.names, &args.hold, &stop).await
 }
 
 /// Refuses names that look like a lock and a command without the `--` between them. All of them would be
@@ -61,23 +63,35 @@ async fn hold(common: &CommonArgs, args: LockRunArgs) -> Result<ExitCode, Comman
 fn check_names(names: &[String]) -> Result<(), CommandError> {
     let Some((first, rest)) = names.split_first() else { return Ok(()) };
     if rest.first().is_some_and(|word| text::is_program(word)) {
-        let command = rest.join(" ");
+        let (first, command) = (text::shell_word(first), lock_intent::shell_words(rest));
         return Err(CommandError::Usage(format!(
             "{} is a program, and would be locked, not run. To run it write -- before it: oarlock lock {first} -- \
              {command}. To hold locks of these names write: oarlock lock {first} {command} -- sleep infinity",
             rest[0]
         )));
     }
-    eprintln!("no command is given (it goes behind --), so this holds until it is interrupted");
     Ok(())
 }
 
 /// Holds part of a semaphore.
 pub async fn semaphore(common: &CommonArgs, args: SemaphoreArgs) -> Result<ExitCode, CommandError> {
+    let capacity = capacity(&args.name, args.capacity.as_deref())?;
     let stop = StopSignal::listen()?;
-    let session = open(common, args.hold.ttl, &stop).await?;
-    let lock = session.semaphore(args.name.clone(), args.capacity).weight(args.weight);
-    run_with_lock(session, lock, &args.name, &args.hold, &stop).await
+    let session = open(common, args.hold.acquire.ttl(), &stop).await?;
+    let lock = session.semaphore(args.name.clone(), capacity).weight(args.weight);
+    run_with_lock(session, lock, &[args.name], &args.hold, &stop).await
+}
+
+/// Parses the capacity of a semaphore. If there is none, the name may be meant as a verb.
+fn capacity(name: &str, word: Option<&str>) -> Result<u64, CommandError> {
+    word.and_then(|word| word.parse().ok()).filter(|capacity| *capacity > 0).ok_or_else(|| {
+        CommandError::Usage(match lock_intent::advice_for_verb(name, word) {
+            Some(advice) => {
+                format!("`oarlock semaphore` has no verbs; those of `oarlock lock` apply. {advice}")
+            }
+            None => "the capacity must be a number from 1: oarlock semaphore NAME CAPACITY -- COMMAND".into(),
+        })
+    })
 }
 
 /// Opens the session for a hold.
@@ -91,17 +105,28 @@ pub fn whoami() -> String {
     format!("{} pid {}", text::host_name(), std::process::id())
 }
 
+/// The text that others see about a holder.
+pub fn metadata(args: &AcquireArgs) -> String {
+    args.metadata.clone().unwrap_or_else(whoami)
+}
+
+/// Explains why this program does not end, if it has no command to run.
+pub fn warn_if_no_command(command: &[String]) {
+    if command.is_empty() {
+        eprintln!("there is no command (write it after --), so oarlock holds on until you interrupt it");
+    }
+}
+
 async fn run_with_lock(
     session: Session,
     lock: Lock,
-    name: &str,
+    names: &[String],
     args: &HoldArgs,
     stop: &StopSignal,
 ) -> Result<ExitCode, CommandError> {
-    let lock = lock.metadata(args.metadata.clone().unwrap_or_else(whoami)).lock_delay(args.lock_delay);
-    let outcome = match stop.run_unless_stopped(&format!("waiting for {name}"), take(&lock, name, args)).await
-    {
-        Ok(hold) => run_under(&session, hold, name, args, stop).await,
+    warn_if_no_command(&args.command);
+    let outcome = match acquire(&session, lock, names, &args.acquire, stop).await {
+        Ok(hold) => run_under(&session, hold, names, &args.command, stop).await,
         Err(failure) => Err(failure),
     };
     // Closing the session also takes a waiting request out of the queue. Otherwise it would stay there until
@@ -113,26 +138,35 @@ async fn run_with_lock(
 async fn run_under(
     session: &Session,
     hold: Hold,
-    name: &str,
-    args: &HoldArgs,
+    names: &[String],
+    command: &[String],
     stop: &StopSignal,
 ) -> Result<ExitCode, CommandError> {
-    let token = hold.guard().revision;
-    eprintln!("{name} is held by {}, token {token}", hold.claim());
-    session.on_jeopardy(|left| eprintln!("no word from the cluster; the hold is safe for another {left:?}"));
-    print_revocation_requests(&hold, name);
-    let variables = vec![
-        ("OARLOCK_LOCK", name.to_owned()),
-        ("OARLOCK_TOKEN", token.to_string()),
-        ("OARLOCK_GUARD", guard::format_token(&hold.guard())),
-        ("OARLOCK_SESSION", session.id().to_string()),
-    ];
+    eprintln!(
+        "you hold {}: claim {}, fencing token {}",
+        names.join(" and "),
+        hold.claim(),
+        hold.guard().revision
+    );
     let lost = hold.lost();
-    let start = CommandSpec::new(&args.command, variables);
+    let start = CommandSpec::new(command, prepare_command(session, &hold, &names.join(" ")));
     let ended = child::run(start, session, stop, async { lost.await.cause.to_string() }).await?;
     let code = ended.code(session)?;
     hold.release().await?;
     Ok(ExitCode::from(code))
+}
+
+/// Begins to print warnings about a hold, and returns the environment variables for the command under it.
+pub fn prepare_command(session: &Session, hold: &Hold, name: &str) -> Vec<(&'static str, String)> {
+    session
+        .on_jeopardy(|left| eprintln!("the cluster does not answer; you hold the lock for another {left:?}"));
+    print_revocation_requests(hold);
+    vec![
+        ("OARLOCK_LOCK", name.to_owned()),
+        ("OARLOCK_TOKEN", hold.guard().revision.to_string()),
+        ("OARLOCK_GUARD", guard::format_token(&hold.guard())),
+        ("OARLOCK_SESSION", session.id().to_string()),
+    ]
 }
 
 /// Closes a session after the work under it, and returns the outcome.
@@ -154,12 +188,31 @@ pub async fn close_quickly(session: Session) {
     let _ = tokio::time::timeout(CLOSE_MAX, session.close()).await;
 }
 
-async fn take(lock: &Lock, name: &str, args: &HoldArgs) -> Result<Hold, CommandError> {
+/// Acquires the locks with these names as the options say, and tells the user if that takes time.
+pub async fn acquire(
+    session: &Session,
+    lock: Lock,
+    names: &[String],
+    args: &AcquireArgs,
+    stop: &StopSignal,
+) -> Result<Hold, CommandError> {
+    let lock = lock.metadata(metadata(args)).lock_delay(args.lock_delay());
+    let name = names.join(" and ");
+    let doing = format!("waiting for {name}");
+    let notice = async {
+        tokio::time::sleep(WAIT_NOTICE_AFTER).await;
+        print_blockers(session, names).await;
+        std::future::pending().await
+    };
+    tokio::select! {
+        taken = stop.run_unless_stopped(&doing, take(&lock, &name, args)) => taken,
+        never = notice => never,
+    }
+}
+
+async fn take(lock: &Lock, name: &str, args: &AcquireArgs) -> Result<Hold, CommandError> {
     if args.at_once {
-        return lock.try_acquire().await?.map_err(|busy| {
-            let holders: Vec<String> = busy.holders.iter().map(lock_admin::holder_text).collect();
-            CommandError::ConditionFailed(format!("{name} is held by {}", holders.join(", ")))
-        });
+        return lock.try_acquire().await?.map_err(|busy| CommandError::ConditionFailed(busy_text(&busy)));
     }
     if let Some(patience) = args.wait {
         let late = || CommandError::ConditionFailed(format!("{name} was not free within {patience:?}"));
@@ -174,20 +227,56 @@ async fn take(lock: &Lock, name: &str, args: &HoldArgs) -> Result<Hold, CommandE
     Ok(waiting.granted().await?)
 }
 
+fn busy_text(busy: &Busy) -> String {
+    let name = escaped_line(&busy.name);
+    if busy.holders.is_empty() {
+        return format!(
+            "{name} is not free: others wait for it, or the lock delay of its last holder is not over"
+        );
+    }
+    format!("{name} is held by somebody else: {}", lock_admin::holders_text(&busy.holders))
+}
+
+/// Says once for each lock whom this process waits for, so that a log explains the delay.
+async fn print_blockers(session: &Session, names: &[String]) {
+    for name in names {
+        // The note is not essential, so errors are left to the request for the lock.
+        let Ok(Some(lock)) = session.client().locks().describe(name.clone()).await else { continue };
+        if let Some(reason) = blockers_text(&lock, session.id()) {
+            eprintln!("waiting for {name}, {reason}");
+        }
+    }
+}
+
+/// Says what keeps a session from getting a lock; `None` if it does not wait for this lock.
+fn blockers_text(lock: &ObjectInfo, session: u64) -> Option<String> {
+    let is_holder = lock.holders.iter().any(|holder| holder.claim.session == session);
+    let is_queued = lock.more || lock.queue.iter().any(|waiter| waiter.claim.session == session);
+    if is_holder || !is_queued {
+        return None;
+    }
+    if !lock.holders.is_empty() {
+        return Some(format!("which is held by {}", lock_admin::holders_text(&lock.holders)));
+    }
+    (!lock.withheld.is_empty()).then(|| "until the lock delay of its last holder is over".to_owned())
+}
+
 fn print_positions(waiting: &Waiting, name: &str) {
     let (mut positions, name) = (waiting.positions(), name.to_owned());
     tokio::spawn(async move {
         while let Some(ahead) = positions.next().await {
-            eprintln!("waiting for {name}; {ahead} before this one");
+            eprintln!("you are number {} in the queue for {name}", ahead + 1);
         }
     });
 }
 
-fn print_revocation_requests(hold: &Hold, name: &str) {
-    let (mut requests, name) = (hold.revocation_requested(), name.to_owned());
+fn print_revocation_requests(hold: &Hold) {
+    let mut requests = hold.revocation_requested();
     tokio::spawn(async move {
         while let Some(request) = requests.next().await {
-            eprintln!("{name} is wanted by {}: {}", request.by, request.reason);
+            let (by, name) = (escaped_line(request.by.as_bytes()), escaped_line(&request.name));
+            let colon = if request.reason.is_empty() { "" } else { ": " };
+            eprintln!("{by} asks you to release {name}{colon}{}", escaped_line(request.reason.as_bytes()));
         }
     });
 }

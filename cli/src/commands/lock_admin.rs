@@ -1,14 +1,16 @@
 //! Shows locks, semaphores and elections, and lets an operator take holds away.
 
+use super::listing::print_list;
 use super::lock;
 use crate::args::CommonArgs;
 use crate::error::CommandError;
-use crate::output::{escaped, insert_bytes, print_json, say, session_id, unix_ms};
+use crate::output::{escaped, escaped_line, insert_bytes, print_json, say, session_id, unix_ms};
 use crate::table;
+use futures::{StreamExt, TryStreamExt};
 use oarlock_client::lock::{
     Claim, Mode, ObjectInfo, ObjectKind, ObjectSummary, Place, PlaceState, Wait, WaitGraph,
 };
-use oarlock_client::{Client, KeyValue, prefix};
+use oarlock_client::{Client, Error, KeyValue, prefix};
 use serde_json::{Map, Value, json};
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
@@ -16,16 +18,39 @@ use std::time::{Duration, SystemTime};
 /// Most keys under a lock's name that are searched for etcd's queue, and the time for that.
 const ETCD_KEYS_MAX: u64 = 100;
 const ETCD_TIMEOUT: Duration = Duration::from_secs(1);
+/// Number of locks whose holders are read at the same time.
+const CONCURRENT_READS: usize = 16;
+/// Most holders that a message names.
+const HOLDERS_NAMED_MAX: usize = 3;
 
 /// Lists locks, semaphores and elections.
 pub async fn ls(common: &CommonArgs, prefix: String) -> Result<ExitCode, CommandError> {
-    let objects = common.connect().await?.locks().list(prefix).await?;
+    let client = common.connect().await?;
+    let if_empty = match prefix.as_str() {
+        "" => "no lock is held".to_owned(),
+        prefix => format!("no lock whose name begins with {prefix:?} is held"),
+    };
+    let objects = client.locks().list(prefix).await?;
+    print_objects(common, &client, &objects, &if_empty).await
+}
+
+/// Prints a list of locks, semaphores or elections. In JSON, each has the claims of its holders.
+pub async fn print_objects(
+    common: &CommonArgs,
+    client: &Client,
+    objects: &[ObjectSummary],
+    if_empty: &str,
+) -> Result<ExitCode, CommandError> {
     if common.is_json() {
-        objects.iter().for_each(|object| print_json(&summary_json(object)));
+        let documents = futures::stream::iter(objects).map(|object| summary_with_claims(client, object));
+        let mut documents = documents.buffered(CONCURRENT_READS);
+        while let Some(document) = documents.try_next().await? {
+            print_json(&document);
+        }
         return Ok(ExitCode::SUCCESS);
     }
-    let mut rows = table::with_header(&["NAME", "KIND", "HOLDERS", "USED", "WITHHELD", "WAITING"]);
-    for object in &objects {
+    let mut rows = table::with_header(&["NAME", "KIND", "HOLDERS", "USED", "IN LOCK DELAY", "WAITING"]);
+    for object in objects {
         rows.add_row(vec![
             escaped(&object.name),
             object.kind.to_string(),
@@ -35,8 +60,16 @@ pub async fn ls(common: &CommonArgs, prefix: String) -> Result<ExitCode, Command
             object.waiters.to_string(),
         ]);
     }
-    table::print(rows, &["WITHHELD", "USED"]);
+    print_list(rows, &["IN LOCK DELAY", "USED"], if_empty);
     Ok(ExitCode::SUCCESS)
+}
+
+async fn summary_with_claims(client: &Client, object: &ObjectSummary) -> Result<Value, Error> {
+    let details = client.locks().describe(object.name.clone()).await?;
+    let holders = details.iter().flat_map(|details| &details.holders);
+    let mut document = summary_json(object);
+    document["claims"] = holders.map(|holder| holder.claim.to_string()).collect();
+    Ok(document)
 }
 
 fn used(object: &ObjectSummary) -> String {
@@ -77,7 +110,7 @@ fn row(place: &Place) -> Vec<String> {
     let (state, token, since) = match place.state {
         PlaceState::Holding { token, since } => ("holds".to_owned(), token.to_string(), ago(since)),
         PlaceState::Withheld { until } => {
-            ("withheld".to_owned(), "-".into(), format!("{} more", left(until)))
+            ("lock delay".to_owned(), "-".into(), format!("{} more", left(until)))
         }
         PlaceState::Waiting { position } => {
             (format!("waits, {position} ahead"), "-".into(), ago(place.since))
@@ -121,25 +154,40 @@ fn print_wait_graph(graph: &WaitGraph) {
         say!("DEADLOCK? sessions {} wait for each other in a circle", sessions.join(" -> "));
     }
     if graph.more {
-        say!("(there is more than one answer carries)");
+        say!("(the list is incomplete: there are too many waiters)");
     }
 }
 
-/// Describes a holder on one line.
-pub fn holder_text(place: &Place) -> String {
-    format!("{} ({})", place.claim, escaped(&place.metadata))
+/// Describes the holders of a lock on one line.
+pub fn holders_text(holders: &[Place]) -> String {
+    let describe = |holder: &Place| format!("{} (claim {})", escaped_line(&holder.metadata), holder.claim);
+    let named = holders.iter().take(HOLDERS_NAMED_MAX).map(describe).collect::<Vec<_>>().join(", ");
+    match holders.len().saturating_sub(HOLDERS_NAMED_MAX) {
+        0 => named,
+        others => format!("{named} and {others} more"),
+    }
 }
 
 /// Asks the holders of a lock to release it.
 pub async fn ask(common: &CommonArgs, name: String, reason: String) -> Result<ExitCode, CommandError> {
     let by = lock::whoami();
-    common.connect().await?.locks().request_revocation(name, by, reason).await?;
+    common.connect().await?.locks().request_revocation(name.clone(), by, reason).await?;
+    if common.is_json() {
+        print_json(&json!({ "asked": name }));
+    } else {
+        say!("asked the holders of {name} to release it");
+    }
     Ok(ExitCode::SUCCESS)
 }
 
 /// Revokes a hold, or removes a waiter from the queue.
 pub async fn revoke(common: &CommonArgs, name: String, claim: Claim) -> Result<ExitCode, CommandError> {
-    common.connect().await?.locks().revoke(name, claim).await?;
+    common.connect().await?.locks().revoke(name.clone(), claim).await?;
+    if common.is_json() {
+        print_json(&json!({ "revoked": claim.to_string(), "name": name }));
+    } else {
+        say!("revoked claim {claim} on {name}");
+    }
     Ok(ExitCode::SUCCESS)
 }
 
@@ -250,6 +298,7 @@ mod tests {
         assert_eq!(row(&waits)[0], "waits, 4 ahead");
         assert_eq!(place_json(&held)["state"]["holding"]["token"], 9);
         assert_eq!(place_json(&waits)["state"]["waiting"]["position"], 4);
-        assert_eq!(holder_text(&held), "7/3 (host 7)");
+        assert_eq!(holders_text(std::slice::from_ref(&held)), "host 7 (claim 7/3)");
+        assert!(holders_text(&vec![held; 5]).ends_with("(claim 7/3) and 2 more"));
     }
 }

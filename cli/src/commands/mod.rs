@@ -15,12 +15,16 @@ pub mod ephemeral;
 pub mod history;
 mod invite;
 pub mod kv;
+mod listing;
 pub mod lock;
 pub mod lock_admin;
+mod lock_intent;
 #[cfg(not(all(feature = "server", feature = "atomic")))]
 mod missing_features;
+pub mod once;
 #[cfg(feature = "atomic")]
 pub mod outbox;
+pub mod plan;
 pub mod pool;
 pub mod queue;
 pub mod quota;

@@ -1,5 +1,6 @@
 //! queue: puts items into queues, runs a command for each item, and manages items that failed.
 
+use super::listing::print_list;
 use super::lock;
 use crate::args::{CommonArgs, QueueRunArgs, QueueVerb};
 use crate::child::{self, CommandEnd, CommandSpec};
@@ -7,12 +8,14 @@ use crate::error::{CommandError, ExitResult};
 use crate::guard;
 use crate::output::{self, say};
 use crate::stop::StopSignal;
+use crate::text::shell_word;
 use crate::{table, text};
 use oarlock_client::Session;
 use oarlock_client::recipes::Queue;
-use oarlock_client::recipes::queue::{Claim, DeadItem, Fate, PendingItem, PutOptions, Worker};
+use oarlock_client::recipes::queue::{Claim, DeadItem, DelayedItem, Fate, PendingItem, PutOptions, Worker};
 use serde_json::{Map, Value, json};
 use std::process::{ExitCode, Stdio};
+use std::time::{Duration, SystemTime};
 use tokio::io::AsyncWriteExt;
 
 /// Runs a verb on queues.
@@ -30,24 +33,36 @@ pub async fn run(common: &CommonArgs, verb: QueueVerb) -> ExitResult {
             Ok(ExitCode::SUCCESS)
         }
         QueueVerb::Run(args) => run_worker(common, args).await,
-        QueueVerb::Ls { path, limit, dead: false } => ls(common, path, limit).await,
-        QueueVerb::Ls { path, limit, dead: true } => ls_dead(common, path, limit).await,
+        QueueVerb::Ls { path, limit, dead: true, .. } => ls_dead(common, path, limit).await,
+        QueueVerb::Ls { path, limit, delayed: true, .. } => ls_delayed(common, path, limit).await,
+        QueueVerb::Ls { path, limit, .. } => ls(common, path, limit).await,
         QueueVerb::Stats { path } => stats(common, path).await,
-        QueueVerb::Revive { path, id } => {
-            let is_done = Queue::new(&common.connect().await?, path).revive(&id).await?;
-            print_change(common, "revived", &id, is_done)
-        }
-        QueueVerb::Discard { path, id } => {
-            let is_done = Queue::new(&common.connect().await?, path).discard(&id).await?;
-            print_change(common, "discarded", &id, is_done)
-        }
+        QueueVerb::Revive { path, id } => revive(common, &path, &id).await,
+        QueueVerb::Discard { path, id } => discard(common, &path, &id).await,
     }
 }
 
-fn print_change(common: &CommonArgs, what: &str, id: &str, is_done: bool) -> ExitResult {
-    if !is_done {
-        return Err(CommandError::NotFound(format!("no item {id:?} was set aside; see `queue ls --dead`")));
+async fn revive(common: &CommonArgs, path: &str, id: &str) -> ExitResult {
+    if !Queue::new(&common.connect().await?, path).revive(id).await? {
+        let list = format!("oarlock queue ls {} --dead", shell_word(path));
+        return Err(CommandError::NotFound(format!("{path} has no dead item {id:?}; see `{list}`")));
     }
+    print_change(common, "revived", id)
+}
+
+async fn discard(common: &CommonArgs, path: &str, id: &str) -> ExitResult {
+    let queue = Queue::new(&common.connect().await?, path);
+    if !queue.discard(id).await? && !queue.cancel(id).await? {
+        return Err(CommandError::NotFound(format!(
+            "{path} has no item {id:?}, or a worker has claimed it. A delayed item gets a new id when it is due; \
+             see `oarlock queue ls {}`",
+            shell_word(path)
+        )));
+    }
+    print_change(common, "discarded", id)
+}
+
+fn print_change(common: &CommonArgs, what: &str, id: &str) -> ExitResult {
     if common.is_json() {
         output::print_json(&json!({ what: id }));
     } else {
@@ -156,7 +171,8 @@ async fn process_item(
 }
 
 async fn ls(common: &CommonArgs, path: String, limit: u64) -> ExitResult {
-    let items = Queue::new(&common.connect().await?, path).peek(limit).await?;
+    let queue = Queue::new(&common.connect().await?, path.clone());
+    let items = queue.peek(limit).await?;
     if common.is_json() {
         items.iter().map(pending).for_each(|item| output::print_json(&item));
         return Ok(ExitCode::SUCCESS);
@@ -168,7 +184,13 @@ async fn ls(common: &CommonArgs, path: String, limit: u64) -> ExitResult {
         let reason = item.reason.unwrap_or_default();
         table.add_row([item.id, item.attempts.to_string(), by, payload, reason]);
     }
-    table::print(table, &[]);
+    print_list(table, &[], "no item is waiting or claimed");
+    let stats = queue.stats().await?;
+    for (count, kind) in [(stats.delayed, "delayed"), (stats.dead, "dead")] {
+        if count > 0 {
+            eprintln!("not listed: {count} {kind}; see `oarlock queue ls {} --{kind}`", shell_word(&path));
+        }
+    }
     Ok(ExitCode::SUCCESS)
 }
 
@@ -186,6 +208,31 @@ fn pending(item: &PendingItem) -> Value {
     Value::Object(object)
 }
 
+async fn ls_delayed(common: &CommonArgs, path: String, limit: u64) -> ExitResult {
+    let items = Queue::new(&common.connect().await?, path).delayed(limit).await?;
+    if common.is_json() {
+        items.iter().map(delayed).for_each(|item| output::print_json(&item));
+        return Ok(ExitCode::SUCCESS);
+    }
+    let mut table = table::with_header(&["item", "due in", "priority", "payload"]);
+    for item in items {
+        let left = item.due.duration_since(SystemTime::now()).unwrap_or_default();
+        let left = humantime::format_duration(Duration::from_secs(left.as_secs())).to_string();
+        table.add_row([item.id, left, item.priority.to_string(), output::escaped(&item.payload)]);
+    }
+    print_list(table, &["priority"], "no item is delayed");
+    Ok(ExitCode::SUCCESS)
+}
+
+fn delayed(item: &DelayedItem) -> Value {
+    let mut object = Map::new();
+    object.insert("item".into(), json!(item.id));
+    output::insert_bytes(&mut object, "payload", &item.payload);
+    object.insert("priority".into(), json!(item.priority));
+    object.insert("due_unix_ms".into(), json!(output::unix_ms(item.due)));
+    Value::Object(object)
+}
+
 async fn ls_dead(common: &CommonArgs, path: String, limit: u64) -> ExitResult {
     let items = Queue::new(&common.connect().await?, path).dead(limit).await?;
     if common.is_json() {
@@ -197,7 +244,7 @@ async fn ls_dead(common: &CommonArgs, path: String, limit: u64) -> ExitResult {
         let payload = output::escaped(&item.payload);
         table.add_row([item.id, item.attempts.to_string(), payload, item.reason]);
     }
-    table::print(table, &[]);
+    print_list(table, &[], "no item is dead");
     Ok(ExitCode::SUCCESS)
 }
 

@@ -10,7 +10,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use oarlock_client::wire;
 use serde_json::json;
 use std::fs::File;
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::path::Path;
 use std::process::ExitCode;
 use tempfile::NamedTempFile;
@@ -18,6 +18,7 @@ use tempfile::NamedTempFile;
 /// Runs a verb on snapshots.
 pub async fn run(common: &CommonArgs, verb: SnapshotVerb) -> Result<ExitCode, CommandError> {
     match verb {
+        SnapshotVerb::Save { file } if file.as_os_str() == "-" => save_to_stdout(common).await?,
         SnapshotVerb::Save { file } => save(common, &file).await?,
         SnapshotVerb::Check { file } => snapshot_files::check(common, &file)?,
         SnapshotVerb::Restore(args) => snapshot_files::restore(common, args)?,
@@ -31,11 +32,12 @@ async fn save(common: &CommonArgs, file: &Path) -> Result<(), CommandError> {
         return Err(exists(file));
     }
     let stop = StopSignal::listen_without_exit()?;
-    let unfinished = UnfinishedSnapshot::beside(file)?;
+    let mut unfinished = UnfinishedSnapshot::beside(file)?;
     let info = tokio::select! {
-        saved = receive(common, unfinished, file) => saved?,
+        saved = receive(common, |data| unfinished.write(data)) => saved?,
         () = stop.requested() => return Err(stopped(file)),
     };
+    unfinished.finish(file)?;
     let size = std::fs::metadata(file).map_or(0, |meta| meta.len());
     if common.is_json() {
         let file = file.display().to_string();
@@ -47,11 +49,35 @@ async fn save(common: &CommonArgs, file: &Path) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Receives the snapshot into a temporary file, which gets its final name when it is complete.
+/// Writes a snapshot to standard output. Unlike with other results, a reader that goes away is an error, because
+/// the backup is then incomplete.
+async fn save_to_stdout(common: &CommonArgs) -> Result<(), CommandError> {
+    let mut out = io::stdout();
+    if out.is_terminal() {
+        let message = "a snapshot cannot be written to a terminal; redirect the output, or name a file";
+        return Err(CommandError::Usage(message.into()));
+    }
+    let mut size = 0;
+    let write = |data: &[u8]| {
+        size += data.len() as u64;
+        let written = out.write_all(data).and_then(|()| out.flush());
+        written.map_err(|error| {
+            CommandError::Local(format!("the snapshot is incomplete: cannot write it: {error}"))
+        })
+    };
+    let wire::SnapshotInfo { revision, index, .. } = receive(common, write).await?;
+    if common.is_json() {
+        eprintln!("{}", json!({ "file": "-", "revision": revision, "index": index, "bytes": size }));
+    } else {
+        eprintln!("saved to standard output: revision {revision}, {}", output::human_bytes(size));
+    }
+    Ok(())
+}
+
+/// Receives the snapshot, and passes each checked chunk to `write`.
 async fn receive(
     common: &CommonArgs,
-    mut unfinished: UnfinishedSnapshot,
-    file: &Path,
+    mut write: impl FnMut(&[u8]) -> Result<(), CommandError>,
 ) -> Result<wire::SnapshotInfo, CommandError> {
     let client = common.connect().await?;
     let mut chunks = std::pin::pin!(client.snapshot().await?);
@@ -66,10 +92,9 @@ async fn receive(
             let message = "a chunk was damaged on its way; save it again".to_owned();
             return Err(CommandError::Local(message));
         }
-        unfinished.write(&chunk.data)?;
+        write(&chunk.data)?;
         bar.inc(chunk.data.len() as u64);
     }
-    unfinished.finish(file)?;
     bar.finish_and_clear();
     Ok(info.unwrap_or_default())
 }

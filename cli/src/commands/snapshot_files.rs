@@ -28,14 +28,18 @@ pub fn restore(common: &CommonArgs, args: RestoreArgs) -> Result<(), CommandErro
     Ok(())
 }
 
-/// Reads a file with the server's code, and shows the progress.
+/// Reads a file, or standard input for `-`, with the server's code, and shows the progress.
 fn read(
     file: &Path,
     work: impl FnOnce(&mut dyn Read) -> Result<SnapshotSummary, RestoreError>,
 ) -> Result<SnapshotSummary, CommandError> {
-    let size = std::fs::metadata(file).map_err(|error| CommandError::local("read", file, error))?.len();
-    let bar = progress_bar(size);
-    let input = File::open(file).map_err(|error| CommandError::local("open", file, error))?;
+    let (input, bar): (Box<dyn Read>, _) = if file.as_os_str() == "-" {
+        (Box::new(io::stdin()), indicatif::ProgressBar::hidden())
+    } else {
+        let size = std::fs::metadata(file).map_err(|error| CommandError::local("read", file, error))?.len();
+        let input = File::open(file).map_err(|error| CommandError::local("open", file, error))?;
+        (Box::new(input), progress_bar(size))
+    };
     let input = Interruptible { input, stop: StopSignal::listen()? };
     let summary = work(&mut bar.wrap_read(input)).map_err(|error| unusable(file, error))?;
     bar.finish_and_clear();
@@ -76,7 +80,7 @@ fn print(common: &CommonArgs, summary: &SnapshotSummary, place: &Path) {
         output::print_json(&json!({ "path": place, "revision": revision, "index": index, "bytes": bytes }));
     } else {
         say!(
-            "{}: sound; revision {revision}, index {index}, {}",
+            "{}: OK, the snapshot is intact; revision {revision}, index {index}, {}",
             place.display(),
             output::human_bytes(*bytes)
         );

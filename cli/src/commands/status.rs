@@ -2,7 +2,7 @@
 
 use crate::args::{CommonArgs, StatusArgs};
 use crate::error::CommandError;
-use crate::output;
+use crate::output::{self, say};
 use crate::table;
 use futures::stream::{FuturesUnordered, StreamExt};
 use oarlock_client::wire::{StatusResponse, status_response::Role};
@@ -113,10 +113,36 @@ fn one_per_member(answers: Vec<StatusAnswer>, places: Vec<Vec<SocketAddr>>) -> V
 }
 
 fn print(common: &CommonArgs, answers: &[StatusAnswer]) {
+    let clusters: BTreeSet<u64> = answers.iter().filter_map(cluster_of).collect();
     if common.is_json() {
         output::print_json(&Value::Array(answers.iter().map(as_json).collect()));
-        return;
+    } else if clusters.len() > 1 {
+        // Members that did not answer come last, because their cluster is unknown.
+        for cluster in clusters.iter().copied().map(Some).chain([None]) {
+            let members: Vec<_> = answers.iter().filter(|answer| cluster_of(answer) == cluster).collect();
+            if !members.is_empty() {
+                say!("cluster {}", cluster.map_or("unknown".to_owned(), |id| format!("{id:x}")));
+                print_table(&members);
+            }
+        }
+    } else {
+        print_table(&answers.iter().collect::<Vec<_>>());
     }
+    if clusters.len() > 1 {
+        eprintln!(
+            "warning: the endpoints belong to {} different clusters, so a write may go to any of them; \
+             list the members of one cluster only",
+            clusters.len()
+        );
+    }
+}
+
+fn cluster_of((_, status): &StatusAnswer) -> Option<u64> {
+    status.as_ref().ok().map(|status| status.header.unwrap_or_default().cluster_id)
+}
+
+/// Prints the members of one cluster, each with its lag behind the newest of them.
+fn print_table(answers: &[&StatusAnswer]) {
     let mut table = table::with_header(&HEADER);
     // A terminal has no room for the ids, which `member ls` shows, too.
     let has_ids = table.width().is_none();

@@ -28,10 +28,12 @@ impl Oarlock {
         Self { endpoints: endpoints.join(",") }
     }
 
-    /// Returns a command that is not started yet.
+    /// Returns a command that is not started yet. It neither reads nor writes the settings file of whoever runs the
+    /// tests, unless the caller changes `OARLOCK_CONFIG`.
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(binary("oarlock"));
         command.args(arguments).env("OARLOCK_ENDPOINTS", &self.endpoints).stdin(Stdio::null());
+        command.env("OARLOCK_CONFIG", "/dev/null").env_remove("OARLOCK_CONTEXT");
         command
     }
 

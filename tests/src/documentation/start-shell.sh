@@ -21,6 +21,8 @@ for place in /etc /var/lib /var/cache /usr/local "$checkout"; do
   mount -t overlay overlay -o "lowerdir=$place,upperdir=$layer,workdir=$layer-work" "$place" ||
     { echo "lacks overlays of directories for $place"; exit; }
 done
+# The settings of an Oarlock that is installed on this machine are hidden. The home directory is a new one anyway.
+if [ -d /etc/oarlock ]; then mount -t tmpfs -o mode=755 settings /etc/oarlock; fi
 # In a container, /etc/hosts is a mount, which the copy of /etc does not contain.
 grep -q localhost /etc/hosts || echo "127.0.0.1 localhost" >/etc/hosts
 

@@ -42,6 +42,7 @@ async fn keys() {
     ranges(&oarlock);
     conditions(&oarlock);
     transactions(&oarlock);
+    expiry(&oarlock).await;
     assert!(oarlock.fails(REFUSED, &["move-leader"]).contains("no other member has a vote"));
 }
 
@@ -81,8 +82,21 @@ fn ranges(oarlock: &Oarlock) {
     assert_eq!(number(&oarlock.json(&["ls", "/r/", "--count"]), "count"), 5);
     assert_eq!(oarlock.json_lines(&["ls", "/r/"]).len(), 5);
     assert_eq!(oarlock.text(&["ls", "/nothing/"]), "");
+    assert_eq!(oarlock.text(&["get", "--prefix", "/r/", "--serializable"]), oarlock.text(&["ls", "/r/"]));
     assert!(oarlock.text(&["ls"]).lines().count() > 5);
     assert_eq!(number(&oarlock.json(&["delete", "/r/", "--prefix"]), "deleted"), 5);
+}
+
+async fn expiry(oarlock: &Oarlock) {
+    oarlock.text(&["put", "/long", "v", "--ttl", "1h"]);
+    oarlock.fails(REFUSED, &["put", "/long", "other", "--ttl", "1h", "--if-absent"]);
+    assert!(oarlock.fails(USAGE, &["put", "/long", "other", "--ttl", "1ms"]).contains("at least 500ms"));
+    let session = oarlock.json(&["session", "list"]);
+    assert_eq!(number(&session, "timeout_ms"), 3_600_000);
+    assert_eq!(oarlock.json(&["get", "/long"])["owner"], session["session"]);
+    oarlock.text(&["put", "/short", "v", "--ttl", "1s"]);
+    eventually("the key expires", || oarlock.run(&["get", "/short"]).code == NOT_FOUND).await;
+    assert_eq!(oarlock.text(&["get", "/long"]), "v");
 }
 
 fn conditions(oarlock: &Oarlock) {
@@ -233,8 +247,9 @@ async fn a_snapshot_founds_another_cluster() {
     assert!(before.fails(USAGE, &["snapshot", "save", &path]).contains("exists"));
     let checked = before.json(&["snapshot", "check", &path]);
     assert_eq!(number(&checked, "revision"), number(&saved, "revision"));
-    assert!(before.text(&["snapshot", "check", &path]).contains("sound"));
+    assert!(before.text(&["snapshot", "check", &path]).contains(": OK"));
     damaged_files_are_refused(&before, &file);
+    snapshots_go_through_pipes(&before, number(&saved, "revision"));
     interrupt(&session);
     session.wait_with_output().expect("it ends");
 
@@ -260,6 +275,19 @@ async fn a_snapshot_founds_another_cluster() {
     assert!(written > number(&saved, "revision") + 1_000_000_000);
     assert!(after.fails(REFUSED, &["watch", "/k/", "--prefix", "--revision", "2"]).contains("compacted"));
     assert_eq!(after.json(&["member", "ls"]).as_array().map(Vec::len), Some(3));
+}
+
+fn snapshots_go_through_pipes(oarlock: &Oarlock, revision: u64) {
+    let mut save = oarlock.start(&mut oarlock.command(&["snapshot", "save", "-"]));
+    let pipe = save.stdout.take().expect("it was asked for");
+    let check: CommandOutput =
+        oarlock.command(&["snapshot", "check", "-"]).stdin(pipe).output().expect("it runs").into();
+    assert!(check.code == 0 && check.out.contains(&format!("revision {revision},")), "{check:?}");
+    assert!(save.wait().expect("it ends").success());
+    let full = std::fs::File::options().write(true).open("/dev/full").expect("Linux has it");
+    let cut: CommandOutput =
+        oarlock.command(&["snapshot", "save", "-"]).stdout(full).output().expect("it runs").into();
+    assert!(cut.code == 1 && cut.err.contains("incomplete"), "{cut:?}");
 }
 
 fn damaged_files_are_refused(oarlock: &Oarlock, file: &std::path::Path) {
@@ -289,11 +317,34 @@ fn nobody_there_is_said_and_wrong_usage_too() {
     oarlock.fails(USAGE, &["get"]);
     oarlock.fails(USAGE, &["--timeout", "soon", "get", "/a"]);
     oarlock.fails(USAGE, &["--endpoints", "ftp://x", "get", "/a"]);
+    oarlock.fails(USAGE, &["--endpoints", "127.0.0.1:99999", "get", "/a"]);
     for shell in ["bash", "zsh", "fish"] {
         assert!(oarlock.text(&["completions", shell]).contains("oarlock"));
     }
     assert!(oarlock.text(&["--help"]).contains("Exit codes"));
     assert!(oarlock.text(&["--version"]).starts_with("oarlock "));
+    assert_eq!(oarlock.text(&["version"]), oarlock.text(&["--version"]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bash_completes_keys_and_runs_nothing_else() {
+    let cluster = Cluster::start(1, &[]).await;
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    for key in ["/greeting", "/gr $(x)", "/other"] {
+        oarlock.text(&["put", key, "v"]);
+    }
+    let completed = |line: &str| {
+        let script = r#"source <("$0" completions bash); COMP_WORDS=("$0" "$@") COMP_CWORD=$#
+            _oarlock_with_keys "$0" "${COMP_WORDS[-1]}" "${COMP_WORDS[-2]}"; printf '%s\n' "${COMPREPLY[@]}""#;
+        let template = oarlock.command(&[]);
+        let mut bash = std::process::Command::new("bash");
+        bash.args(["-c", script]).arg(template.get_program()).args(line.split(' '));
+        bash.envs(template.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        CommandOutput::from(bash.output().expect("bash runs")).out
+    };
+    assert_eq!(completed("get /gr"), "/gr\\ \\$\\(x\\)\n/greeting\n");
+    assert_eq!(completed("get --seri"), "--serializable\n");
+    assert!(!completed("lock a -- program get /gr").contains("/greeting"));
 }
 
 #[test]

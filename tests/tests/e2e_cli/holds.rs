@@ -84,8 +84,9 @@ async fn whatever_ends_it_ends_what_it_started() {
     let oarlock = Oarlock::new(&cluster.endpoints());
     oarlock.text(&["pool", "create", "p", "--slots", "2"]);
     oarlock.text(&["queue", "put", "/q", "x"]);
-    let verbs: [&[&str]; 9] = [
+    let verbs: [&[&str]; 10] = [
         &["lock", "l"],
+        &["once", "o"],
         &["semaphore", "s", "1"],
         &["elect", "run", "e", "v"],
         &["ephemeral", "/e", "v"],

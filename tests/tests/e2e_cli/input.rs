@@ -131,7 +131,7 @@ async fn a_command_without_its_dashes_is_told_about_them() {
     let why = oarlock.fails(USAGE, &["lock", "report", "echo", "hello"]);
     assert!(why.contains("oarlock lock report -- echo hello"), "{why}");
     assert!(oarlock.fails(USAGE, &["lock", "ls", "--", "echo", "hello"]).contains("lock run ls -- "));
-    assert!(oarlock.text(&["lock", "ls"]).contains("NAME"), "nothing was locked");
+    assert!(oarlock.text(&["lock", "ls"]).is_empty(), "nothing was locked");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

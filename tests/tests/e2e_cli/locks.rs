@@ -3,6 +3,7 @@
 
 use oarlock_test_cluster::{Cluster, Oarlock};
 use serde_json::Value;
+use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -21,6 +22,11 @@ impl Running {
     fn start(oarlock: &Oarlock, arguments: &[&str]) -> Self {
         let command: &mut Command = &mut oarlock.command(arguments);
         Self(oarlock.start(command.stdin(Stdio::null())))
+    }
+
+    /// Returns the lines of standard error. They end at the latest with the `sleep` of a command.
+    fn messages(&mut self) -> impl Iterator<Item = String> + use<> {
+        BufReader::new(self.0.stderr.take().expect("it is a pipe")).lines().map_while(Result::ok)
     }
 
     /// Waits until the command ends, and returns its exit code.
@@ -76,16 +82,25 @@ async fn a_lock_goes_with_its_command() {
     assert!(oarlock.fails(NOT_FOUND, &["lock", "why", "a"]).contains("nobody"));
     assert!(oarlock.text(&["lock", "run", "ls", "--", "echo", "named like a verb"]).contains("named"));
 
-    let holder = Running::start(&oarlock, &["lock", "a", "b", "--metadata", "first", "--", "sleep", "60"]);
+    let mut holder =
+        Running::start(&oarlock, &["lock", "a", "b", "--metadata", "first", "--", "sleep", "60"]);
     eventually("both are held", || holders(&oarlock, "a") == 1 && holders(&oarlock, "b") == 1);
     assert!(oarlock.fails(CONDITION, &["lock", "--try", "b", "--", "true"]).contains("first"));
     assert!(oarlock.fails(CONDITION, &["lock", "--wait", "100ms", "b", "--", "true"]).contains("100ms"));
-    let waiter = Running::start(&oarlock, &["lock", "b", "--metadata", "second", "--", "sleep", "60"]);
+    let mut waiter = Running::start(&oarlock, &["lock", "b", "--metadata", "second", "--", "sleep", "60"]);
     eventually("one waits", || oarlock.text(&["lock", "why", "b"]).contains("second"));
+    let notice = waiter.messages().next().unwrap_or_default();
+    assert!(notice.starts_with("waiting for b, which is held by first (claim "), "{notice}");
     let table = oarlock.text(&["lock", "ls"]);
     assert!(table.contains("NAME") && table.contains("mutex"), "{table}");
     assert_eq!(oarlock.json_lines(&["lock", "ls", "b"])[0]["waiters"], 1);
-    oarlock.text(&["lock", "ask", "b", "--reason", "please"]);
+    assert_eq!(oarlock.text(&["lock", "list"]), table);
+    assert!(oarlock.text(&["lock", "show", "b"]).contains("second"));
+    assert!(oarlock.fails(USAGE, &["lock", "release", "b"]).contains("oarlock lock revoke b CLAIM"));
+    let mut messages = holder.messages();
+    assert!(messages.any(|line| line.starts_with("you hold a and b: ")));
+    assert!(oarlock.text(&["lock", "ask", "b"]).starts_with("asked"));
+    assert!(messages.any(|line| line.ends_with(" asks you to release b")));
     holder.signal(libc::SIGTERM);
     eventually("the next holds", || {
         oarlock.json(&["lock", "why", "b"])["holders"][0]["metadata"] == "second"
@@ -99,12 +114,13 @@ async fn a_command_whose_lock_is_revoked_is_stopped() {
     let oarlock = Oarlock::new(&cluster.endpoints());
     let mut holder = Running::start(&oarlock, &["lock", "a", "--", "sleep", "60"]);
     eventually("it is held", || holders(&oarlock, "a") == 1);
-    let claim =
-        oarlock.json(&["lock", "why", "a"])["holders"][0]["claim"].as_str().expect("a claim").to_owned();
+    let claim = oarlock.json(&["lock", "ls"])["claims"][0].as_str().expect("a claim").to_owned();
     assert!(oarlock.fails(USAGE, &["lock", "revoke", "a", "nonsense"]).contains("SESSION/REQUEST"));
     assert!(oarlock.fails(REFUSED, &["lock", "revoke", "a", "1/1"]).contains("neither waits"));
-    oarlock.text(&["lock", "revoke", "a", &claim]);
+    assert_eq!(oarlock.text(&["lock", "revoke", "a", &claim]), format!("revoked claim {claim} on a"));
     assert_eq!(holder.code(), LOST);
+    let empty = oarlock.run(&["lock", "ls"]);
+    assert_eq!((empty.out.as_str(), empty.err.as_str()), ("", "no lock is held\n"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -120,6 +136,9 @@ async fn semaphores_and_bad_input() {
     assert!(oarlock.fails(REFUSED, &["semaphore", "s", "4", "--", "true"]).contains("capacity 3"));
     assert!(oarlock.fails(REFUSED, &["lock", "s", "--", "true"]).contains("semaphore"));
     assert_eq!(oarlock.run(&["lock"]).code, USAGE);
+    assert!(oarlock.fails(USAGE, &["semaphore", "release", "s"]).contains("oarlock lock revoke s CLAIM"));
+    assert!(oarlock.fails(USAGE, &["ephemeral", "rm", "/x"]).contains("oarlock delete /x"));
+    assert!(oarlock.fails(USAGE, &["semaphore", "s", "0", "--", "true"]).contains("a number from 1"));
     assert!(oarlock.fails(1, &["lock", "x", "--", "/no/such/program"]).contains("/no/such/program"));
     assert_eq!(holders(&oarlock, "x"), 0, "what could not be run leaves nothing behind");
     drop(two);
@@ -142,5 +161,9 @@ async fn elections() {
     assert!(busy.contains("two"), "{busy}");
     let value = oarlock.text(&["elect", "run", "other", "v", "--", "sh", "-c", "echo $OARLOCK_ELECTION"]);
     assert_eq!(value, "other");
+    assert_eq!(oarlock.json(&["elect", "list"])["name"], "e");
+    let program = oarlock_test_cluster::binary("oarlock").display().to_string();
+    let leader = oarlock.text(&["elect", "run", "unnamed", "--", &program, "elect", "get", "unnamed"]);
+    assert!(leader.contains(" pid "), "{leader}");
     drop(second);
 }

@@ -3,9 +3,13 @@
 mod answers;
 mod atomic;
 mod bench;
+mod groups;
 mod holds;
 mod input;
 mod locks;
+mod once;
 mod outbox;
 mod output;
+mod plan;
 mod recipes;
+mod settings_file;

@@ -37,16 +37,28 @@ async fn programs_can_read_what_went_wrong_and_terminals_have_room() {
     for (verb, all) in
         [("status", ["n1", "leader", "lag"]), ("member ls", ["n1", "voter", "http://127.0.0.1:"])]
     {
-        let typed = format!("stty cols 80; oarlock {verb}");
-        let mut command = Command::new("script");
-        let program = binary("oarlock");
-        let path = [program.parent().expect("a directory").to_owned(), "/bin".into(), "/usr/bin".into()];
-        let path = std::env::join_paths(path).expect("they have no colon");
-        command.args(["-qec", &typed, "/dev/null"]).env("PATH", path).stdin(Stdio::null());
-        let ran = command.env("OARLOCK_ENDPOINTS", cluster.endpoints().join(",")).output();
-        let shown = String::from_utf8(ran.expect("bsdutils has it").stdout).expect("text");
+        let shown = on_terminal(&cluster, &format!("stty cols 80; oarlock {verb}"));
         assert!(all.iter().all(|word| shown.contains(word)), "{shown}");
         let table = shown.lines().filter(|line| !line.starts_with("(no room "));
         table.for_each(|line| assert!(line.trim_end().chars().count() <= 80, "{line}"));
+        let without_size = on_terminal(&cluster, &format!("stty cols 0 rows 0; oarlock {verb}"));
+        assert!(all.iter().all(|word| without_size.contains(word)), "{without_size}");
+        assert_eq!(without_size.lines().count(), 2, "{without_size}");
     }
+    assert!(on_terminal(&cluster, "oarlock snapshot save -").contains("cannot be written to a terminal"));
+    assert_eq!(oarlock.json_lines(&["member", "ls"])[0][0]["name"], "n1");
+    assert!(oarlock.text(&["member", "ls", "-o", "jsonl"]).starts_with('{'));
+    assert!(oarlock.text(&["get", "/a", "-o", "yaml"]).contains("\nvalue: \"1\"\n"));
+    assert!(oarlock.text(&["status", "-o", "table"]).contains("leader"));
+}
+
+/// Runs a line of shell on a terminal, and returns what the terminal shows.
+fn on_terminal(cluster: &Cluster, typed: &str) -> String {
+    let mut command = Command::new("script");
+    let program = binary("oarlock");
+    let path = [program.parent().expect("a directory").to_owned(), "/bin".into(), "/usr/bin".into()];
+    let path = std::env::join_paths(path).expect("they have no colon");
+    command.args(["-qec", typed, "/dev/null"]).env("PATH", path).stdin(Stdio::null());
+    command.env("OARLOCK_ENDPOINTS", cluster.endpoints().join(",")).env("OARLOCK_CONFIG", "/dev/null");
+    String::from_utf8(command.output().expect("bsdutils has it").stdout).expect("text")
 }

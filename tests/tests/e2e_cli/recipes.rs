@@ -77,7 +77,23 @@ async fn queues() {
     oarlock.text(&["queue", "put", "/q", "x"]);
     assert!(oarlock.fails(1, &["queue", "run", "/q", "--", "/no/such/program"]).contains("/no/such"));
     assert_eq!(oarlock.text(&["queue", "run", "/q", "--", "cat"]), "x", "it was given back");
+    delayed_items(&oarlock);
     killed_workers(&oarlock).await;
+}
+
+/// Lists and deletes the delayed item of /q, and an item that waits.
+fn delayed_items(oarlock: &Oarlock) {
+    assert!(oarlock.run(&["queue", "list", "/q"]).err.contains("`oarlock queue ls /q --delayed`"));
+    let delayed = oarlock.json(&["queue", "ls", "/q", "--delayed"]);
+    assert_eq!((&delayed["payload"], &delayed["priority"]), (&"later".into(), &100.into()));
+    let id = delayed["item"].as_str().expect("an id");
+    assert!(oarlock.text(&["queue", "ls", "/q", "--delayed"]).contains(id));
+    oarlock.text(&["queue", "discard", "/q", id]);
+    oarlock.fails(NOT_FOUND, &["queue", "discard", "/q", id]);
+    let failing = oarlock.text(&["queue", "put", "/q", "x"]);
+    assert_eq!(oarlock.run(&["queue", "run", "/q", "--pause", "1h", "--", "false"]).code, 1);
+    oarlock.text(&["queue", "rm", "/q", &failing]);
+    assert_eq!(oarlock.text(&["ls", "/q/"]), "", "no key of the items is left");
 }
 
 /// Tests two workers that lose their item: one is killed by SIGKILL, and an operator closes the session of the other.
@@ -92,9 +108,10 @@ async fn killed_workers(oarlock: &Oarlock) {
     let attempt = oarlock.text(&["queue", "run", "/k", "--", "sh", "-c", "echo $OARLOCK_ATTEMPT"]);
     assert_eq!(attempt, "2", "the item came back by itself");
 
-    oarlock.text(&["queue", "put", "/k", "x"]);
+    let item = oarlock.text(&["queue", "put", "/k", "x"]);
     let losing = oarlock.start(&mut oarlock.command(&["queue", "run", "/k", "--", "sleep", "10"]));
     eventually("it is claimed", || !claimed().is_null()).await;
+    assert!(oarlock.fails(NOT_FOUND, &["queue", "discard", "/k", &item]).contains("has claimed it"));
     oarlock.text(&["session", "close", claimed()["session"].as_str().expect("an id")]);
     let losing = ended(losing);
     assert_eq!(losing.code, SESSION_LOST, "{losing:?}");

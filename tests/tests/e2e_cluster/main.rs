@@ -3,6 +3,7 @@
 mod deploy;
 mod faults;
 mod figures;
+mod first_start;
 mod input;
 mod invite;
 mod kept;

@@ -49,7 +49,7 @@ async fn saves_at_the_same_time_do_not_meet() {
         let file = place.path().join(name);
         let mode = std::fs::metadata(&file).expect("there").permissions().mode();
         assert_eq!(mode & 0o777, 0o600, "{name}");
-        assert!(oarlock.text(&["snapshot", "check", &file.to_string_lossy()]).contains("sound"));
+        assert!(oarlock.text(&["snapshot", "check", &file.to_string_lossy()]).contains(": OK"));
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests of authentication, permissions, quotas, and the records of users' actions.
 
 mod auth;
+mod certificates;
 mod history;
 mod login;
 mod rights;

@@ -387,7 +387,7 @@ async fn a_restored_cluster_knows_the_users_and_not_their_tokens() {
     let oarlock = Oarlock::new(&cluster.endpoints());
     let file = cluster.directory().join("saved").to_string_lossy().into_owned();
     oarlock.text(&["--user=root:root", "snapshot", "save", &file]);
-    assert!(oarlock.text(&["snapshot", "check", &file]).contains("sound"));
+    assert!(oarlock.text(&["snapshot", "check", &file]).contains(": OK"));
     range(&cluster.members[0], "/", &token).await.expect("nothing has changed here");
 
     let restored = cluster.directory().join("restored");

@@ -54,6 +54,7 @@ async fn a_cluster_serves_over_tls_alone() {
     assert!(clear.contains("https://"), "{clear}");
     let clear = Oarlock::new(&[url.replace("https", "http")]).run(&["get", "/k"]);
     assert!(clear.code != 0 && clear.err.contains("https://"), "{clear:?}");
+    assert!(!clear.err.contains("security properties"), "{clear:?}");
 
     let stranger = strangers.client("app", &cluster).await.err().expect("another authority");
     assert!(matches!(&stranger, Error::NotProposed { message, .. } if message.contains("not trusted")));

@@ -14,7 +14,7 @@ use super::agent_file::{Config, Service, check_replicas};
 #[cfg(feature = "atomic")]
 use super::outbox::OutboxRelays;
 use crate::args::{AgentArgs, CommonArgs};
-use crate::commands::service::drain_all;
+use crate::commands::service::{drain_all, is_same_state};
 use crate::error::CommandError;
 use crate::output::{self, say};
 use crate::stop::StopSignal;
@@ -49,7 +49,7 @@ pub async fn run(common: &CommonArgs, args: AgentArgs) -> Result<ExitCode, Comma
     let relays = OutboxRelays::of(&client, &config)?;
     check_replicas(&config.replica)?;
     if args.dry_run {
-        eprintln!("{} is well-formed", args.config.display());
+        eprintln!("{} is valid", args.config.display());
         return Ok(ExitCode::SUCCESS);
     }
     let shims = shims.start().await?;
@@ -125,17 +125,18 @@ fn prepare_registration(
     Ok(register)
 }
 
-/// Prints each state of a registration, until it has ended.
+/// Prints the states of a registration until it has ended. Only JSON has a line for each revision of its record.
 fn print_states(is_json: bool, registration: &Registration) -> impl Future<Output = ()> + use<> {
     let name = format!("{}/{}", registration.service(), registration.instance());
     let mut states = registration.states();
     async move {
+        let mut last = None;
         while let Some(state) = states.next().await {
             if is_json {
                 let mut document = state_json(&state);
                 document["registration"] = json!(name);
                 output::print_json(&document);
-            } else {
+            } else if last.replace(state.clone()).is_none_or(|last| !is_same_state(&last, &state)) {
                 let document = state_json(&state);
                 let why = document["cause"].as_str().map_or_else(String::new, |cause| format!(": {cause}"));
                 say!("{name} is {}{why}", document["state"].as_str().unwrap_or_default());

@@ -4,6 +4,7 @@ use super::{describe_target, kind, range};
 use crate::args::{CommonArgs, KindArg, PermissionTarget};
 use crate::error::CommandError;
 use crate::output::{self, say};
+use crate::text::shell_word;
 use clap::ValueEnum;
 use oarlock_client::wire::ExplainAccessResponse;
 use serde_json::json;
@@ -42,7 +43,7 @@ fn sentence(user: &str, target: &PermissionTarget, found: &ExplainAccessResponse
         several => format!("the roles {} permit it together", several.join(", ")),
     };
     let missing = |right: &str| {
-        let (name, flags) = (quoted(&target.key), flags(target));
+        let (name, flags) = (shell_word(&target.key), flags(target));
         let command = format!("oarlock auth grant ROLE {right} {name}{flags}");
         format!("none of {user}'s roles allows this. To allow it, run: {command}")
     };
@@ -69,15 +70,6 @@ fn flags(target: &PermissionTarget) -> String {
     format!("{kind}{}", if target.prefix { " --prefix" } else { "" })
 }
 
-/// Quotes a word for a shell if necessary.
-fn quoted(word: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "/._-:@%+=".contains(c);
-    if !word.is_empty() && !word.starts_with('-') && word.chars().all(is_plain) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -102,12 +94,5 @@ mod tests {
         assert!(one.contains("the roles x, y permit it together"), "{one}");
         let advice = "none of anna's roles allows this. To allow it, run: oarlock auth grant ROLE write /a";
         assert!(one.ends_with(advice), "{one}");
-    }
-
-    #[test]
-    fn a_shell_takes_what_is_quoted_as_it_was() {
-        for (word, expected) in [("/a", "/a"), ("", "''"), ("it's", r"'it'\''s'"), ("-x", "'-x'")] {
-            assert_eq!(quoted(word), expected);
-        }
     }
 }

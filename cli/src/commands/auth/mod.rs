@@ -49,7 +49,7 @@ pub async fn run(common: &CommonArgs, verb: AuthVerb) -> Result<ExitCode, Comman
         AuthVerb::Roles => show::roles(common, &common.connect().await?.roles().await?),
         AuthVerb::AddRole { role } => {
             common.connect().await?.add_role(&role).await?;
-            let text = format!("added {role}; oarlock auth grant {role} … has it permit something");
+            let text = format!("added {role}; to give it permissions, run: oarlock auth grant {role} …");
             print_result(common, &json!({ "added": role }), &text);
         }
         AuthVerb::RemoveRole { role } => {

@@ -99,7 +99,7 @@ fn text(session: &UserSession) -> String {
     ];
     let owned = lists.into_iter().flat_map(|(what, names)| names.iter().map(move |name| (what, name)));
     let owned = owned.map(|(what, name)| format!("\n  {what} {}", escaped(name))).collect::<String>();
-    format!("session {}, {timeout:?} after its last sign of life{owned}", session.id)
+    format!("session {}, {timeout:?} after its last keep-alive{owned}", session.id)
 }
 
 fn as_json(session: &UserSession) -> Value {

@@ -1,15 +1,15 @@
 //! A certificate authority in a directory, with the certificates and keys of members and users.
 
 use crate::error::CommandError;
-use oarlock_tls::facts::{self, Facts, is_for, is_signed_by};
-use oarlock_tls::files;
+use oarlock_tls::facts::{self, Facts, is_for, is_signed_by, names_issuer};
+use oarlock_tls::{files, keys};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, ExtendedKeyUsagePurpose,
     IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, RevokedCertParams,
     SerialNumber,
 };
 use std::fmt::Display;
-use std::io::{ErrorKind, Write};
+use std::io::Write;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -75,12 +75,21 @@ impl CertificateAuthority {
     /// Opens the authority in a directory.
     pub fn open(directory: &Path) -> Result<Self, CommandError> {
         let (certificate, key) = (directory.join("ca.crt"), directory.join("ca.key"));
-        let read = |path: &Path| {
-            std::fs::read_to_string(path).map_err(|error| CommandError::local("read", path, error))
-        };
-        let key = KeyPair::from_pem(&read(&key)?).map_err(|error| unusable(&key, error))?;
-        let issuer = Issuer::from_ca_cert_pem(&read(&certificate)?, key);
+        let chain =
+            files::certificates(&certificate).map_err(|error| CommandError::Local(error.to_string()))?;
+        let issuer = Issuer::from_ca_cert_der(&chain[0], read_key(&key)?);
         let issuer = issuer.map_err(|error| unusable(&certificate, error))?;
+        // A trial shows what would otherwise only fail in a handshake.
+        let trial = KeyPair::generate().and_then(|own| CertificateParams::default().signed_by(&own, &issuer));
+        let trial = trial.map_err(|error| unusable(&key, error))?;
+        if !is_signed_by(trial.der(), &chain[0]) {
+            return Err(unusable(&key, format!("it is not the key of {}", certificate.display())));
+        }
+        if !names_issuer(trial.der(), &chain[0]) {
+            let why = "its subject has a part twice, such as DC or OU, which `oarlock certs` cannot write; sign with \
+                       the CA's own tools, or with openssl";
+            return Err(unusable(&certificate, why));
+        }
         Ok(Self { directory: directory.to_owned(), issuer })
     }
 
@@ -111,7 +120,7 @@ impl CertificateAuthority {
     }
 
     /// Returns the owner's certificate if it is still good, and otherwise makes a new one. A renewed
-    /// certificate keeps its key, so that the two always match while files are being replaced.
+    /// certificate keeps its hosts, and its key, so that the two always match while files are being replaced.
     pub fn sign(&self, owner: &CertificateOwner, days: u32) -> Result<SignedCertificate, CommandError> {
         let certificate = self.directory.join(owner.file("crt"));
         let key = self.directory.join(owner.file("key"));
@@ -119,23 +128,26 @@ impl CertificateAuthority {
         if is_good && key.exists() {
             return Ok(SignedCertificate { certificate, key, is_new: false });
         }
-        let is_revoked = match facts {
-            Some(facts) => self.is_revoked(&facts)?,
+        let is_revoked = match &facts {
+            Some(facts) => self.is_revoked(facts)?,
             None => false,
         };
-        let own = match std::fs::read_to_string(&key) {
-            Ok(text) if !is_revoked => KeyPair::from_pem(&text).map_err(|error| unusable(&key, error))?,
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                return Err(CommandError::local("read", &key, error));
-            }
-            Ok(_) | Err(_) => {
-                let made =
-                    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| unusable(&key, error))?;
-                write(&key, &made.serialize_pem())?;
-                made
-            }
+        let has_key = key.try_exists().map_err(|error| CommandError::local("read", &key, error))?;
+        let own = if has_key && !is_revoked {
+            read_key(&key)?
+        } else {
+            let made =
+                KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| unusable(&key, error))?;
+            write(&key, &made.serialize_pem())?;
+            made
         };
-        let mut parameters = params(&owner.hosts, &owner.name, days)?;
+        let mut hosts = facts.map(|facts| facts.names).unwrap_or_default();
+        for host in &owner.hosts {
+            if !hosts.contains(host) {
+                hosts.push(host.clone());
+            }
+        }
+        let mut parameters = params(&hosts, &owner.name, days)?;
         parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         parameters.extended_key_usages = match owner.kind {
             OwnerKind::Member => {
@@ -158,7 +170,7 @@ impl CertificateAuthority {
         let Ok(own) = files::certificates(&self.certificate()) else { return Ok((Some(facts), false)) };
         let is_good = facts.until > SystemTime::now() + RENEWAL_PERIOD
             && is_signed_by(&chain[0], &own[0])
-            && owner.hosts.iter().all(|host| is_for(&chain[0], host))
+            && owner.hosts.iter().all(|host| facts.names.contains(host) || is_for(&chain[0], host))
             && !self.is_revoked(&facts)?;
         Ok((Some(facts), is_good))
     }
@@ -180,6 +192,17 @@ impl CertificateAuthority {
 
     fn is_revoked(&self, facts: &Facts) -> Result<bool, CommandError> {
         Ok(self.revoked_serials()?.contains(&facts.serial))
+    }
+
+    /// Writes an empty revocation list if there is none. Members need the file at their start, long before the first
+    /// revocation.
+    pub fn begin_revocation_list(&self) -> Result<(), CommandError> {
+        let usages = self.issuer.key_usages();
+        let may_sign = usages.is_empty() || usages.contains(&KeyUsagePurpose::CrlSign);
+        if may_sign && !self.revocation_list_path().exists() {
+            self.revoke(&[])?;
+        }
+        Ok(())
     }
 
     /// Adds the owners' certificates to the revocation list, and returns its path.
@@ -218,6 +241,13 @@ impl CertificateAuthority {
 
 fn unusable(path: &Path, why: impl Display) -> CommandError {
     CommandError::Local(format!("{}: {why}", path.display()))
+}
+
+/// Reads a private key in any common format.
+fn read_key(path: &Path) -> Result<KeyPair, CommandError> {
+    let key = files::key(path).map_err(|error| CommandError::Local(error.to_string()))?;
+    let der = keys::to_pkcs8(&key).ok_or_else(|| unusable(path, "the key is damaged"))?;
+    KeyPair::try_from(der).map_err(|error| unusable(path, error))
 }
 
 /// Parameters that all certificates share.
@@ -306,5 +336,18 @@ mod tests {
         for name in ["", "../ca", "a/b", ".hidden", &"a".repeat(65)] {
             assert!(CertificateOwner::new(OwnerKind::User, name, &[]).is_err(), "{name:?}");
         }
+    }
+
+    #[test]
+    fn a_member_keeps_its_hosts_and_a_new_authority_has_an_empty_list() {
+        let directory = tempfile::tempdir().expect("made");
+        let authority = CertificateAuthority::open_or_make(directory.path()).expect("an authority");
+        authority.begin_revocation_list().expect("written");
+        assert_eq!(files::revocations(&authority.revocation_list_path()).expect("a list").len(), 1);
+        let sign = |hosts: &[&str]| authority.sign(&owner(OwnerKind::Member, hosts), 365).expect("signed");
+        sign(&["n1.example", "*.pods.example"]);
+        assert!(!sign(&["*.pods.example"]).is_new);
+        let chain = files::certificates(&sign(&["fd00::6"]).certificate).expect("written");
+        assert!(["n1.example", "a.pods.example", "[fd00::6]"].iter().all(|host| is_for(&chain[0], host)));
     }
 }

@@ -38,15 +38,33 @@ pub fn run(common: &CommonArgs, verb: CertsVerb) -> Result<ExitCode, CommandErro
     Ok(ExitCode::SUCCESS)
 }
 
-fn make(common: &CommonArgs, args: &CertsMakeArgs) -> Result<(), CommandError> {
+/// Makes the certificates like `certs make`, and prints nothing.
+pub fn make_quietly(args: &CertsMakeArgs) -> Result<(), CommandError> {
+    sign_all(args, &owners_of(args)?).map(drop)
+}
+
+fn owners_of(args: &CertsMakeArgs) -> Result<Vec<CertificateOwner>, CommandError> {
     let members = args
         .members
         .iter()
         .map(|member| CertificateOwner::new(OwnerKind::Member, &member.name, &member.hosts));
     let users = args.users.iter().map(|name| CertificateOwner::new(OwnerKind::User, name, &[]));
-    let owners = members.chain(users).collect::<Result<Vec<_>, _>>()?;
+    members.chain(users).collect()
+}
+
+fn sign_all(
+    args: &CertsMakeArgs,
+    owners: &[CertificateOwner],
+) -> Result<(CertificateAuthority, Vec<SignedCertificate>), CommandError> {
     let authority = CertificateAuthority::open_or_make(&args.directory)?;
-    let all = owners.iter().map(|owner| authority.sign(owner, args.days)).collect::<Result<Vec<_>, _>>()?;
+    authority.begin_revocation_list()?;
+    let all = owners.iter().map(|owner| authority.sign(owner, args.days)).collect::<Result<_, _>>()?;
+    Ok((authority, all))
+}
+
+fn make(common: &CommonArgs, args: &CertsMakeArgs) -> Result<(), CommandError> {
+    let owners = owners_of(args)?;
+    let (authority, all) = sign_all(args, &owners)?;
     if common.is_json() {
         let all: Vec<Value> = all.iter().map(as_json).collect();
         output::print_json(
@@ -122,6 +140,14 @@ fn certificate_files(paths: &[PathBuf]) -> Result<Vec<PathBuf>, CommandError> {
     Ok(all)
 }
 
+/// Whole days until a certificate expires; negative once it has.
+fn days_left(until: SystemTime, now: SystemTime) -> i64 {
+    match until.duration_since(now) {
+        Ok(left) => (left.as_secs() / 86_400).cast_signed(),
+        Err(past) => -1 - (past.duration().as_secs() / 86_400).cast_signed(),
+    }
+}
+
 fn show(common: &CommonArgs, paths: &[PathBuf]) -> Result<(), CommandError> {
     let mut shown = table::with_header(&["FILE", "NAME", "HOSTS", "UNTIL", "DAYS"]);
     for path in paths {
@@ -129,8 +155,7 @@ fn show(common: &CommonArgs, paths: &[PathBuf]) -> Result<(), CommandError> {
         for certificate in files::certificates(path).map_err(unusable)? {
             let facts = Facts::of(&certificate).map_err(unusable)?;
             let until = humantime::format_rfc3339_seconds(facts.until).to_string();
-            let days =
-                facts.until.duration_since(SystemTime::now()).map_or(0, |left| left.as_secs() / 86_400);
+            let days = days_left(facts.until, SystemTime::now());
             let name = facts.common_name.unwrap_or_default();
             if common.is_json() {
                 output::print_json(&json!({
@@ -151,4 +176,16 @@ fn show(common: &CommonArgs, paths: &[PathBuf]) -> Result<(), CommandError> {
         table::print(shown, &["DAYS", "HOSTS"]);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    #[test]
+    fn an_expired_certificate_has_negative_days() {
+        let at = |hours: u64| SystemTime::UNIX_EPOCH + Duration::from_secs(hours * 3600);
+        assert_eq!([149, 101, 99, 0].map(|until| days_left(at(until), at(100))), [2, 0, -1, -5]);
+    }
 }

@@ -32,7 +32,7 @@ pub async fn run(common: &CommonArgs, args: PoolJoinArgs) -> Result<ExitCode, Co
         let join = join.zone(args.zone.clone()).capacity(args.capacity).address(args.address.clone());
         let join = async { join.start().await.map_err(|error| with_not_found(error.into())) };
         let mut member = stop.run_unless_stopped("joining the pool", join).await?;
-        eprintln!("{} takes part in {} by session {}", args.instance, args.pool, session.id());
+        eprintln!("{} has joined the pool {} with session {}", args.instance, args.pool, session.id());
         let outcome = match args.command.is_empty() {
             true => run_without_command(&args, &mut member, &stop).await,
             false => run_with_command(common, &args, session.id(), &mut member, &stop).await,
@@ -180,7 +180,7 @@ async fn ownership_expires(valid: &Owned, owned: &CommandShards, notice: Duratio
 
 /// Begins to leave the pool by handing everything over.
 fn hand_over(handle: MemberHandle, patience: Duration) {
-    eprintln!("handing everything over, for at most {}", humantime::format_duration(patience));
+    eprintln!("handing over all shards, for at most {}", humantime::format_duration(patience));
     tokio::spawn(async move {
         match handle.drain(patience).await {
             Ok(left) if left.is_empty() => {}

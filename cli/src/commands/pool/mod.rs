@@ -1,5 +1,6 @@
 //! pool: manages shard pools, and takes part in them.
 
+mod drain;
 mod join;
 mod plan;
 mod routes;
@@ -19,6 +20,7 @@ use std::process::ExitCode;
 pub async fn run(common: &CommonArgs, verb: PoolVerb) -> Result<ExitCode, CommandError> {
     match verb {
         PoolVerb::Join(args) => join::run(common, args).await,
+        PoolVerb::Drain(args) => drain::run(common, args).await,
         PoolVerb::Ls { prefix } => show::ls(common, prefix).await,
         PoolVerb::Status { pool, shards } => show::status(common, pool, shards).await,
         PoolVerb::Explain { pool, shard } => plan::explain(common, pool, shard).await,
@@ -27,13 +29,17 @@ pub async fn run(common: &CommonArgs, verb: PoolVerb) -> Result<ExitCode, Comman
         other => {
             let client = common.connect().await?;
             let revision = change(&client, other).await.map_err(with_not_found)?;
-            if common.is_json() {
-                output::print_json(&json!({ "revision": revision }));
-            } else {
-                say!("revision {revision}");
-            }
+            print_revision(common, revision);
             Ok(ExitCode::SUCCESS)
         }
+    }
+}
+
+fn print_revision(common: &CommonArgs, revision: u64) {
+    if common.is_json() {
+        output::print_json(&json!({ "revision": revision }));
+    } else {
+        say!("revision {revision}");
     }
 }
 
@@ -51,7 +57,6 @@ async fn change(client: &Client, verb: PoolVerb) -> Result<u64, CommandError> {
             pools.set_policy(pool, policy.apply_to(now)).await?
         }
         PoolVerb::Delete { pool, force } => pools.delete(pool, force).await?,
-        PoolVerb::Drain(args) => pools.drain(args.pool, args.instance.into()).await?,
         PoolVerb::Cordon(args) => pools.cordon(args.pool, args.instance.into()).await?,
         PoolVerb::Activate(args) => pools.activate(args.pool, args.instance.into()).await?,
         PoolVerb::Move { pool, shard, to } => pools.move_shard(pool, shard.into(), to.into()).await?,
@@ -64,6 +69,7 @@ async fn change(client: &Client, verb: PoolVerb) -> Result<u64, CommandError> {
             pools.remove_shards(pool, shards.into_iter().map(Into::into).collect()).await?
         }
         PoolVerb::Join(_)
+        | PoolVerb::Drain(_)
         | PoolVerb::Ls { .. }
         | PoolVerb::Status { .. }
         | PoolVerb::Explain { .. }

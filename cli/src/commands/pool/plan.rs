@@ -33,7 +33,7 @@ pub async fn plan(common: &CommonArgs, args: PoolPlanArgs) -> Result<ExitCode, C
     if !plan.steps.is_empty() {
         table::print(table, &[]);
     }
-    let mut table = table::with_header(&["member", "shards", "then", "load", "then", "fair"]);
+    let mut table = table::with_header(&["member", "shards", "shards after", "load", "load after", "target"]);
     for after in &plan.after {
         let before =
             plan.before.iter().find(|load| load.instance == after.instance).cloned().unwrap_or_default();
@@ -44,12 +44,12 @@ pub async fn plan(common: &CommonArgs, args: PoolPlanArgs) -> Result<ExitCode, C
         );
     }
     table::print(table, &[]);
-    say!("{} shards change hands", plan.transfers.len());
+    say!("{} shards get a new owner", plan.transfers.len());
     if plan.waiting {
-        say!("more moves are wanted, and wait for the budget of the pool's policy");
+        say!("more moves are needed, but must wait because of --moves-max or --moves-per-minute");
     }
     if plan.cut {
-        say!("there is more to do than one plan may say");
+        say!("the plan is incomplete: it has too many steps to show");
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -64,7 +64,7 @@ pub async fn explain(common: &CommonArgs, pool: String, shard: String) -> Result
     }
     let shard = answer.shard.clone().unwrap_or_default();
     let at = match answer.home.is_empty() {
-        true => "at nobody".to_owned(),
+        true => "without an owner".to_owned(),
         false => format!("at {}", name_text(&answer.home)),
     };
     say!("shard {}, work {}, {at}", name_text(&shard.shard), answer.work);
@@ -74,7 +74,7 @@ pub async fn explain(common: &CommonArgs, pool: String, shard: String) -> Result
     for obstacle in &answer.obstacles {
         say!("but: {}", obstacle_words(obstacle));
     }
-    let mut table = table::with_header(&["member", "fair", "load without", "load with", "against it"]);
+    let mut table = table::with_header(&["member", "target", "load without", "load with", "objections"]);
     for candidate in &answer.candidates {
         let numbers = [candidate.fair, candidate.without, candidate.with].map(|number| number.to_string());
         let words = [against(candidate).join(", ")];
@@ -133,7 +133,7 @@ fn obstacle_words(obstacle: &Obstacle) -> String {
         obstacle::Kind::Withheld => "its owner's session expired, and its delay is not over".into(),
         obstacle::Kind::Moving => "it is moving already".into(),
         obstacle::Kind::PinUnavailable => "it is pinned to an instance that cannot have it".into(),
-        obstacle::Kind::NoMember => "no member can be given anything".into(),
+        obstacle::Kind::NoMember => "no member can take shards".into(),
         obstacle::Kind::NoBudget => "as many moves as the policy allows are under way or were begun".into(),
         obstacle::Kind::Unspecified => "a reason that this version does not know".into(),
     }
@@ -142,7 +142,7 @@ fn obstacle_words(obstacle: &Obstacle) -> String {
 fn against(candidate: &Candidate) -> Vec<&'static str> {
     let mut against: Vec<&'static str> = candidate.excluded_by().map(exclusion).collect();
     if candidate.over {
-        against.push("above its share");
+        against.push("above its target load");
     }
     if candidate.shares_zone {
         against.push("a copy in its zone");

@@ -2,6 +2,7 @@
 
 use super::{name_text, with_not_found};
 use crate::args::CommonArgs;
+use crate::commands::listing::print_list;
 use crate::error::CommandError;
 use crate::output::{self, say};
 use crate::table;
@@ -27,7 +28,7 @@ pub async fn ls(common: &CommonArgs, prefix: String) -> Result<ExitCode, Command
             [pool.owned, pool.moving, pool.member_count, pool.changed].map(|number| number.to_string());
         table.add_row([name_text(&pool.pool), shards].into_iter().chain(numbers));
     }
-    table::print(table, &["changed"]);
+    print_list(table, &["changed"], "no pool was found");
     Ok(ExitCode::SUCCESS)
 }
 
@@ -47,16 +48,24 @@ pub async fn status(common: &CommonArgs, pool: String, shards: bool) -> Result<E
         say!("paused for another {}: {}", humantime::format_duration(left), info.pause_reason);
     }
     let mut table = table::with_header(&[
-        "member", "zone", "state", "shards", "copies", "load", "fair", "of fair", "address",
+        "member",
+        "zone",
+        "state",
+        "shards",
+        "copies",
+        "load",
+        "target",
+        "load/target",
+        "address",
     ]);
     for line in &members {
-        let of_fair = (line.load * 100).checked_div(line.fair);
-        let of_fair = of_fair.map_or(String::new(), |percent| format!("{percent}%"));
+        let of_target = (line.load * 100).checked_div(line.fair);
+        let of_target = of_target.map_or(String::new(), |percent| format!("{percent}%"));
         let numbers = [line.primaries, line.copies, line.load, line.fair].map(|number| number.to_string());
         let words = [name_text(&line.member.instance), line.member.zone.clone(), line.state.to_owned()];
-        table.add_row(words.into_iter().chain(numbers).chain([of_fair, line.member.address.clone()]));
+        table.add_row(words.into_iter().chain(numbers).chain([of_target, line.member.address.clone()]));
     }
-    table::print(table, &["fair", "copies", "zone", "load"]);
+    table::print(table, &["target", "copies", "zone", "load"]);
     let moves = rows(&info, |shard| move_row(&info, shard));
     print_rows("moves", &["shard", "from", "to", "phase", "time left"], moves);
     let waiting = rows(&info, |shard| waiting_row(&info, shard));
@@ -155,9 +164,12 @@ fn waiting_row(info: &PoolInfo, shard: &PoolShard) -> Option<[String; 2]> {
                     format!("for another {}", humantime::format_duration(left))
                 }
             };
-            format!("withheld from others after {} expired, {until}", name_text(&withheld.instance))
+            format!(
+                "the session of {} expired; no other member gets the shard {until}",
+                name_text(&withheld.instance)
+            )
         }
-        Some(State::Unassigned(_)) | None => "nobody was given it yet".to_owned(),
+        Some(State::Unassigned(_)) | None => "not assigned yet".to_owned(),
     };
     Some([name_text(&shard.shard), why])
 }
@@ -166,7 +178,7 @@ fn shard_row(shard: &PoolShard) -> Option<[String; 6]> {
     let (instance, epoch) =
         owner(shard).map(|owner| (name_text(&owner.instance), owner.epoch.to_string())).unwrap_or_default();
     let copies: Vec<String> = (shard.secondaries.iter())
-        .map(|copy| format!("{}{}", name_text(&copy.instance), if copy.ready { "" } else { " (not warm)" }))
+        .map(|copy| format!("{}{}", name_text(&copy.instance), if copy.ready { "" } else { " (not ready)" }))
         .collect();
     let name = format!("{}{}", name_text(&shard.shard), if shard.retired { " (to be removed)" } else { "" });
     Some([name, work(shard).to_string(), instance, epoch, copies.join(", "), name_text(&shard.pin)])

@@ -1,11 +1,13 @@
 //! service: registers, finds and manages instances of services.
 
+mod own_address;
 mod register;
 mod register_args;
 mod resolve;
 
-pub(super) use register::drain_all;
+pub(super) use register::{drain_all, is_same_state};
 
+use super::listing::print_list;
 use crate::args::{CommonArgs, ServiceVerb};
 use crate::error::CommandError;
 use crate::output::{self, say};
@@ -43,7 +45,7 @@ async fn ls(common: &CommonArgs) -> Result<ExitCode, CommandError> {
         }
     }
     if !common.is_json() {
-        table::print(table, &[]);
+        print_list(table, &[], "no service is registered");
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -81,7 +83,7 @@ async fn deregister(common: &CommonArgs, service: &str, instance: &str) -> Resul
 
 fn no_such(service: &str, instance: &str) -> CommandError {
     CommandError::NotFound(format!(
-        "{service} has no instance {instance}; see `oarlock service resolve --all`"
+        "{service} has no instance {instance}; see `oarlock service resolve {service} --all`"
     ))
 }
 

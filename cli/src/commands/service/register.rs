@@ -1,6 +1,6 @@
 //! service register: keeps an instance registered until this program ends, or while a command runs.
 
-use super::register_args;
+use super::{own_address, register_args};
 use crate::args::{CommonArgs, RegisterArgs};
 use crate::child::{CommandSpec, RunningCommand};
 use crate::error::CommandError;
@@ -17,11 +17,14 @@ const GRACE: Duration = Duration::from_secs(10);
 
 /// Registers the instance, and keeps it registered.
 pub(super) async fn run(common: &CommonArgs, args: RegisterArgs) -> Result<ExitCode, CommandError> {
-    let record = register_args::record(&args)?;
+    let mut record = register_args::record(&args)?;
     let checks = register_args::checks(&args)?;
     let stop = StopSignal::listen()?;
-    let connect = async { common.connect().await };
-    let registry = stop.run_unless_stopped("connecting", connect).await?.registry();
+    let client = stop.run_unless_stopped("connecting", common.connect()).await?;
+    if args.address.is_none() {
+        record.address = stop.run_unless_stopped("connecting", own_address::find(&client)).await?.to_string();
+    }
+    let registry = client.registry();
     let mut register = registry.register(&args.service, &args.instance, record).timeout(args.ttl);
     for check in checks {
         register = register.check(check);
@@ -32,7 +35,7 @@ pub(super) async fn run(common: &CommonArgs, args: RegisterArgs) -> Result<ExitC
     let start = async { Ok(register.start().await?) };
     let registration = stop.run_unless_stopped("registering", start).await?;
     print_registration(common, &registration);
-    let mut states = registration.states().skip(1);
+    let mut states = changes(registration.states());
     if args.command.is_empty() {
         let kept = wait_registered(&mut states, &stop).await;
         if kept.is_ok() {
@@ -53,15 +56,40 @@ pub(super) async fn run(common: &CommonArgs, args: RegisterArgs) -> Result<ExitC
 
 fn print_registration(common: &CommonArgs, registration: &Registration) {
     let (service, instance) = (registration.service(), registration.instance());
+    let record = registration.record();
     if let RegistrationState::Registered { session, revision } = registration.state() {
         if common.is_json() {
             output::print_json(&json!({
                 "service": service, "instance": instance, "session": output::session_id(session), "revision": revision,
+                "address": record.address,
             }));
         } else {
-            say!("{service}/{instance} is registered by session {session}");
+            say!("{service}/{instance} is registered at {} by session {session}", record.authority());
         }
     }
+}
+
+/// True if two states are the same to a reader. Each change of an instance's health gives its record a new revision.
+pub(crate) fn is_same_state(one: &RegistrationState, other: &RegistrationState) -> bool {
+    use RegistrationState::Registered;
+    match (one, other) {
+        (Registered { session: one, .. }, Registered { session: other, .. }) => one == other,
+        _ => one == other,
+    }
+}
+
+/// Leaves out the first state if it is `Registered`, which was printed, and states that repeat the one before.
+fn changes(
+    states: impl Stream<Item = RegistrationState> + Unpin,
+) -> impl Stream<Item = RegistrationState> + Unpin {
+    let mut last: Option<RegistrationState> = None;
+    states.filter(move |state| {
+        let is_known = match last.replace(state.clone()) {
+            Some(last) => is_same_state(&last, state),
+            None => matches!(state, RegistrationState::Registered { .. }),
+        };
+        futures::future::ready(!is_known)
+    })
 }
 
 /// Drains instances, and waits until their callers had time to notice. A second signal ends the wait.
@@ -103,8 +131,10 @@ async fn wait_registered(
 fn print_state(state: &RegistrationState) {
     match state {
         RegistrationState::Pending { cause } => eprintln!("not registered: {cause}. Trying again"),
-        RegistrationState::Registered { session, .. } => eprintln!("registered by session {session}"),
-        RegistrationState::Withdrawn => eprintln!("taken out: it was critical for too long"),
+        RegistrationState::Registered { session, .. } => eprintln!("registered again, by session {session}"),
+        RegistrationState::Withdrawn => {
+            eprintln!("deregistered until its checks pass: it was critical for too long")
+        }
         RegistrationState::Ended { cause } => eprintln!("not registered any more: {cause}"),
     }
 }
@@ -131,4 +161,18 @@ async fn supervise(
         () = drain_all(&draining, drain, stop) => {}
     }
     running.end(GRACE, stop.requested_twice()).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_change_of_health_is_not_a_new_registration() {
+        let by = |session, revision| RegistrationState::Registered { session, revision };
+        let states =
+            [by(1, 1), by(1, 2), by(1, 3), by(2, 4), RegistrationState::Withdrawn, by(2, 6), by(2, 7)];
+        let printed: Vec<_> = changes(futures::stream::iter(states)).collect().await;
+        assert_eq!(printed, [by(2, 4), RegistrationState::Withdrawn, by(2, 6)]);
+    }
 }

@@ -5,7 +5,7 @@ use crate::error::CommandError;
 use oarlock_client::registry::{Check, Instance};
 use std::collections::BTreeMap;
 
-/// The record that the arguments describe.
+/// The record that the arguments describe. Its address is empty without `--address`.
 pub(super) fn record(args: &RegisterArgs) -> Result<Instance, CommandError> {
     let metadata = args.meta.iter().map(|word| pair(word)).collect::<Result<BTreeMap<_, _>, _>>()?;
     Ok(Instance {
@@ -13,7 +13,7 @@ pub(super) fn record(args: &RegisterArgs) -> Result<Instance, CommandError> {
         weight: args.weight,
         tags: args.tag.clone(),
         metadata,
-        ..Instance::new(args.address.clone(), args.port)
+        ..Instance::new(args.address.clone().unwrap_or_default(), args.port)
     })
 }
 
@@ -50,7 +50,7 @@ fn check(args: &RegisterArgs, word: &str) -> Result<Check, CommandError> {
         "command" => Check::command(["sh", "-c", target]),
         "ttl" => {
             let time = crate::text::time(target);
-            Check::ttl(time.map_err(|error| bad(&format!("has a time that is none ({error})")))?)
+            Check::ttl(time.map_err(|error| bad(&format!("has an invalid time ({error})")))?)
         }
         _ => return Err(bad("is of no known kind")),
     };

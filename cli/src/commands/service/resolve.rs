@@ -16,15 +16,14 @@ pub(super) async fn run(common: &CommonArgs, args: ResolveArgs) -> Result<ExitCo
     let instances = if args.all {
         registry.instances(&args.service).await?
     } else {
-        let mut resolver = registry.resolver(&args.service).zone(args.zone.unwrap_or_default());
-        for tag in args.tag {
-            resolver = resolver.tag(tag);
+        let mut resolver = registry.resolver(&args.service).zone(args.zone.clone().unwrap_or_default());
+        for tag in &args.tag {
+            resolver = resolver.tag(tag.clone());
         }
         resolver.start().await?.usable()
     };
     if instances.is_empty() {
-        let what = if args.all { "instance" } else { "usable instance" };
-        return Err(CommandError::NotFound(format!("{} has no {what}", args.service)));
+        return Err(CommandError::NotFound(why_none(&args, &registry.instances(&args.service).await?)));
     }
     if common.is_json() {
         instances.iter().map(as_json).for_each(|document| output::print_json(&document));
@@ -39,6 +38,22 @@ pub(super) async fn run(common: &CommonArgs, args: ResolveArgs) -> Result<ExitCo
     }
     table::print(table, &["weight", "zone"]);
     Ok(ExitCode::SUCCESS)
+}
+
+/// Says why no instance was found, given all instances of the service.
+fn why_none(args: &ResolveArgs, all: &[Listed]) -> String {
+    let service = &args.service;
+    if all.is_empty() {
+        return format!("no instance of {service} is registered; `oarlock service ls` lists the services");
+    }
+    let has_tags = |listed: &Listed| args.tag.iter().all(|tag| listed.record.tags.contains(tag));
+    let missing = if all.iter().any(has_tags) { "healthy instance" } else { "instance" };
+    let tags =
+        if args.tag.is_empty() { String::new() } else { format!(" tagged {}", args.tag.join(" and ")) };
+    format!(
+        "{service} has no {missing}{tags} ({} registered); see `oarlock service resolve {service} --all`",
+        all.len()
+    )
 }
 
 /// Prints the present instances and then changes, until interrupted or until `count` lines were printed.

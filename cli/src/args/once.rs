@@ -1,0 +1,41 @@
+//! Flags of `once`.
+
+use super::lock::AcquireArgs;
+use clap::Args;
+use std::time::Duration;
+
+/// Arguments of `once`.
+#[derive(Debug, Args)]
+#[command(override_usage = "oarlock once [OPTIONS] <NAME> -- <COMMAND>...")]
+pub struct OnceArgs {
+    /// Name of this run, the same on all hosts, such as report/2026-12-22.
+    ///
+    /// Its record is the key /oarlock/once/NAME. Delete that key to let the job run again.
+    pub name: String,
+    /// Start the command at most this often, on all hosts together [default: no limit].
+    ///
+    /// After a failure or a crash, the next host starts the command again. With 1, it is never repeated.
+    /// When no attempt is left, the exit code is 4.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    pub attempts: Option<u32>,
+    /// How long to remember the run: a time, or `forever`. After that, it can run again.
+    #[arg(long, default_value = "90days", value_parser = retention)]
+    pub keep: Duration,
+    /// Options for the lock that is held while the command runs.
+    #[command(flatten)]
+    pub acquire: AcquireArgs,
+    /// The command. The job is done when it ends with exit code 0.
+    ///
+    /// The command gets the number of the attempt in OARLOCK_ATTEMPT, the fencing token in OARLOCK_TOKEN, and
+    /// a value for --guard in OARLOCK_GUARD.
+    #[arg(last = true)]
+    pub command: Vec<String>,
+}
+
+fn retention(word: &str) -> Result<Duration, String> {
+    if word == "forever" {
+        return Ok(Duration::MAX);
+    }
+    let time = crate::text::time(word).ok().filter(|time| !time.is_zero());
+    time.ok_or_else(|| "write a time above 0, such as 12h or 7days, or `forever`".into())
+}

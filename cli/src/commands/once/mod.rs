@@ -1,0 +1,221 @@
+//! once: runs a job on one of the hosts that start it, and remembers that it is done.
+//!
+//! A job has a lock and a [`record`], both named `/oarlock/once/NAME`, so one permission covers both. The
+//! holder of the lock reads the record, counts its attempt there, runs the command, and writes the result. Both
+//! writes are guarded by the lock's token, so a runner that has lost the lock changes nothing.
+//!
+//! The command and the last write cannot be one atomic step. If the runner dies between them, the next host runs
+//! the command again, unless `--attempts` forbids it.
+
+mod record;
+
+use super::lock;
+use crate::args::{CommonArgs, OnceArgs};
+use crate::child::{self, CommandEnd, CommandSpec};
+use crate::error::{CommandError, ExitResult};
+use crate::output;
+use crate::stop::StopSignal;
+use crate::text::shell_word;
+use oarlock_client::lock::{Hold, PlaceState};
+use oarlock_client::{Client, Error, Session, key};
+use record::{JobRecord, JobState, PREFIX};
+use serde_json::json;
+use std::process::ExitCode;
+use std::time::{Duration, Instant, SystemTime};
+
+/// The cluster's limit on the name of a lock.
+const LOCK_NAME_BYTES_MAX: usize = 1024;
+/// Time in which a signal that this process has received reaches [`StopSignal`].
+const SIGNAL_DELAY_MAX: Duration = Duration::from_millis(100);
+
+/// Runs the command unless the job is done. Ends with the command's exit code, or with 0 if it was done before.
+pub async fn run(common: &CommonArgs, args: OnceArgs) -> ExitResult {
+    check(&args)?;
+    let stop = StopSignal::listen()?;
+    let session = lock::open(common, args.acquire.ttl(), &stop).await?;
+    let job = OnceJob {
+        common,
+        session: &session,
+        key: format!("{PREFIX}{}", args.name),
+        args: &args,
+        stop: &stop,
+    };
+    let outcome = job.run().await;
+    // The result is stored, so a failure to close the session must not change the exit code.
+    lock::close_quickly(session).await;
+    outcome
+}
+
+fn check(args: &OnceArgs) -> Result<(), CommandError> {
+    if args.command.is_empty() {
+        return Err(CommandError::Usage(format!(
+            "the command is missing: oarlock once NAME -- COMMAND\n`oarlock ls {PREFIX}` lists the jobs, and \
+             `oarlock delete {PREFIX}NAME` lets one run again"
+        )));
+    }
+    // `report/$DAY` without the variable would run on the first day only.
+    if args.name.is_empty() || args.name.ends_with('/') {
+        let name = &args.name;
+        let why = "is a variable or the date missing? Write a name such as report/2026-12-22";
+        return Err(CommandError::Usage(format!("the name {name:?} is empty or ends with a slash; {why}")));
+    }
+    let limit = LOCK_NAME_BYTES_MAX - PREFIX.len();
+    if args.name.len() > limit {
+        return Err(CommandError::Usage(format!(
+            "the name has {} bytes, and the limit is {limit}",
+            args.name.len()
+        )));
+    }
+    Ok(())
+}
+
+struct OnceJob<'a> {
+    common: &'a CommonArgs,
+    session: &'a Session,
+    /// Key of the record, and name of the lock.
+    key: String,
+    args: &'a OnceArgs,
+    stop: &'a StopSignal,
+}
+
+impl OnceJob<'_> {
+    async fn run(&self) -> ExitResult {
+        let client = self.session.client();
+        // Hosts that come after the job's end need no lock, so they cannot block each other under `--try`.
+        let known = record::read(client, &self.key, output::unix_ms(SystemTime::now())).await?;
+        if let Some(done) = known.filter(|record| record.state == JobState::Done) {
+            return Ok(self.skip(&done));
+        }
+        let mutex = self.session.mutex(self.key.clone());
+        let names = std::slice::from_ref(&self.key);
+        let hold = lock::acquire(self.session, mutex, names, &self.args.acquire, self.stop).await?;
+        let clock = ClusterClock::read(client, &self.key, &hold).await?;
+        let previous = record::read(client, &self.key, clock.now_ms()).await?;
+        if let Some(previous) = &previous {
+            if previous.state == JobState::Done {
+                return Ok(self.skip(previous));
+            }
+            self.check_attempts(previous)?;
+        }
+        let code = self.attempt(&hold, &clock, previous).await?;
+        // If this fails, the lock is released with the session.
+        let _ = hold.release().await;
+        tokio::select! {
+            () = record::remove_expired(client, clock.now_ms()) => {}
+            () = self.stop.requested() => {}
+        }
+        Ok(ExitCode::from(code))
+    }
+
+    fn skip(&self, done: &JobRecord) -> ExitCode {
+        self.report(done, false, &format!("is already done, {}; nothing to run", done.author()));
+        ExitCode::SUCCESS
+    }
+
+    fn check_attempts(&self, previous: &JobRecord) -> Result<(), CommandError> {
+        let (name, end) = (&self.args.name, previous.describe_failure());
+        if self.args.attempts.is_some_and(|limit| previous.attempt >= limit) {
+            return Err(CommandError::ConditionFailed(format!(
+                "{name} has not succeeded, and no attempts are left: {end}. To run it again, type: oarlock delete {}",
+                shell_word(&self.key)
+            )));
+        }
+        eprintln!("retrying {name}: {end}");
+        Ok(())
+    }
+
+    /// Runs the command between two writes of the record. Returns its exit code.
+    async fn attempt(
+        &self,
+        hold: &Hold,
+        clock: &ClusterClock,
+        previous: Option<JobRecord>,
+    ) -> Result<u8, CommandError> {
+        let name = &self.args.name;
+        let attempt = previous.as_ref().map_or(0, |previous| previous.attempt).saturating_add(1);
+        let by = lock::metadata(&self.args.acquire);
+        let record = |state| JobRecord::new(state, attempt, by.clone(), clock.now_ms(), self.args.keep);
+        self.write(hold, Some(&record(JobState::Started))).await?;
+        eprintln!("running {name}: attempt {attempt}, fencing token {}", hold.guard().revision);
+        let mut variables = lock::prepare_command(self.session, hold, &self.key);
+        variables.push(("OARLOCK_ATTEMPT", attempt.to_string()));
+        let running = match CommandSpec::new(&self.args.command, variables).spawn().await {
+            Ok(running) => running,
+            Err(failure) => {
+                // A host that lacks the program must not use up an attempt.
+                self.write(hold, previous.as_ref()).await?;
+                return Err(failure);
+            }
+        };
+        let lost = hold.lost();
+        let ended =
+            child::supervise(running, self.session, self.stop, async { lost.await.cause.to_string() });
+        let (state, code) = match ended.await? {
+            CommandEnd::Done(0) if self.is_signalled().await => (JobState::Interrupted, 0),
+            CommandEnd::Done(0) => (JobState::Done, 0),
+            CommandEnd::Done(exit_code) => (JobState::Failed { exit_code }, exit_code),
+            CommandEnd::Interrupted(code) => (JobState::Interrupted, code),
+            lost @ CommandEnd::Lost(_) => return lost.code(self.session),
+        };
+        let result = record(state);
+        self.write(hold, Some(&result)).await.inspect_err(|_| {
+            eprintln!(
+                "the command ended with exit code {code}, but that may not be recorded: {name} may run again"
+            );
+        })?;
+        let outcome = if state == JobState::Done { "is done" } else { "has not succeeded" };
+        self.report(&result, true, outcome);
+        if state == JobState::Interrupted && code == 0 {
+            // Many programs end with 0 after SIGTERM, although their work is not finished.
+            return Err(CommandError::ConditionFailed(format!("interrupted while running {name}")));
+        }
+        Ok(code)
+    }
+
+    /// Returns whether this process got a signal. If the command got it too, its exit can be noticed first.
+    async fn is_signalled(&self) -> bool {
+        tokio::time::timeout(SIGNAL_DELAY_MAX, self.stop.requested()).await.is_ok()
+    }
+
+    /// Writes or deletes the record, unless the lock is lost.
+    async fn write(&self, hold: &Hold, record: Option<&JobRecord>) -> Result<(), Error> {
+        let name = self.key.clone();
+        match record {
+            Some(record) => self.session.put(name, record.to_json()).guard(hold.guard()).await.map(drop),
+            None => self.session.delete(key(name)).guard(hold.guard()).await.map(drop),
+        }
+    }
+
+    fn report(&self, record: &JobRecord, ran_here: bool, outcome: &str) {
+        if self.common.is_json() {
+            output::print_json(&json!({ "name": self.args.name, "ran": ran_here, "record": record }));
+        } else {
+            eprintln!("{} {outcome}", self.args.name);
+        }
+    }
+}
+
+/// The cluster's time. A host whose own clock is wrong must not make the records of all jobs expire.
+struct ClusterClock {
+    granted: SystemTime,
+    read_at: Instant,
+}
+
+impl ClusterClock {
+    /// Reads the time at which the cluster granted this hold, which was a moment ago.
+    async fn read(client: &Client, name: &str, hold: &Hold) -> Result<Self, Error> {
+        let holders = client.locks().describe(name.to_owned()).await?.map(|lock| lock.holders);
+        let ours = holders.into_iter().flatten().find(|holder| holder.claim == hold.claim());
+        match ours.map(|holder| holder.state) {
+            Some(PlaceState::Holding { since, .. }) => Ok(Self { granted: since, read_at: Instant::now() }),
+            _ => Err(Error::NotHeld {
+                what: name.to_owned(),
+                cause: "it was lost before the job began".into(),
+            }),
+        }
+    }
+
+    fn now_ms(&self) -> u64 {
+        output::unix_ms(self.granted + self.read_at.elapsed())
+    }
+}

@@ -1,0 +1,182 @@
+//! The members of a planned cluster, and the settings files for their machines.
+
+use crate::error::CommandError;
+use std::net::IpAddr;
+use toml::Value;
+
+const CLIENT_PORT: u16 = 2379;
+const PEER_PORT: u16 = 2380;
+
+/// A member, and the host at which clients and other members reach it.
+#[derive(Debug)]
+pub struct PlannedMember {
+    pub name: String,
+    /// A host name, or an IP address without brackets.
+    pub host: String,
+}
+
+impl PlannedMember {
+    /// Checks name and host, which become parts of file names, URLs and shell commands.
+    pub fn new(name: &str, host: &str) -> Result<Self, CommandError> {
+        let usage = |cause: &str| Err(CommandError::Usage(format!("--member {name}={host}: {cause}")));
+        let is_word = |word: &str| {
+            word.starts_with(|c: char| c.is_ascii_alphanumeric())
+                && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+        };
+        if !is_word(name) {
+            return usage("a name begins with a letter or digit, and may also contain - _ and .");
+        }
+        let host = match host.trim_matches(['[', ']']).parse::<IpAddr>() {
+            Ok(address) if address.is_unspecified() => {
+                return usage("write the address at which other machines reach this member");
+            }
+            Ok(address) => address.to_string(),
+            Err(_) if is_word(host) && host.contains(|c: char| c.is_ascii_alphabetic()) => {
+                host.to_lowercase()
+            }
+            Err(_) => return usage("write an IP address or a host name, without a port"),
+        };
+        Ok(Self { name: name.to_owned(), host })
+    }
+
+    /// The host as it is written before a colon: an IPv6 address in brackets.
+    pub fn bracketed_host(&self) -> String {
+        if self.host.contains(':') { format!("[{}]", self.host) } else { self.host.clone() }
+    }
+
+    fn url(&self, port: u16) -> String {
+        format!("https://{}:{port}", self.bracketed_host())
+    }
+}
+
+/// All members of a planned cluster, ordered by name.
+#[derive(Debug)]
+pub struct PlannedCluster {
+    pub members: Vec<PlannedMember>,
+}
+
+impl PlannedCluster {
+    /// Checks that the members can form a cluster.
+    pub fn new(mut members: Vec<PlannedMember>) -> Result<Self, CommandError> {
+        members.sort_by(|one, other| one.name.cmp(&other.name));
+        let is_local = |member: &PlannedMember| {
+            member.host == "localhost"
+                || member.host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
+        };
+        for (at, one) in members.iter().enumerate() {
+            let cause = if members[..at].iter().any(|other| other.name == one.name) {
+                "is given twice; write further hosts as NAME=HOST,HOST"
+            } else if members[..at].iter().any(|other| other.host == one.host) {
+                "has the host of another member; for a cluster on one machine, use oarlock dev"
+            } else if members.len() > 1 && is_local(one) {
+                "has a loopback address, which the other members cannot reach"
+            } else {
+                continue;
+            };
+            return Err(CommandError::Usage(format!("the member {} {cause}", one.name)));
+        }
+        Ok(Self { members })
+    }
+
+    /// The value of `--initial-cluster`.
+    pub fn initial_cluster(&self) -> String {
+        let all = self.members.iter().map(|member| format!("{}={}", member.name, member.url(PEER_PORT)));
+        all.collect::<Vec<_>>().join(",")
+    }
+
+    /// The client URLs of all members.
+    pub fn endpoints(&self) -> Vec<String> {
+        self.members.iter().map(|member| member.url(CLIENT_PORT)).collect()
+    }
+
+    /// The text of `oarlockd.toml`. `token` tells this cluster from others with the same addresses.
+    pub fn server_settings(&self, member: &PlannedMember, token: &str) -> String {
+        // The host may be a name, or an address that a router translates, so the member listens on all addresses.
+        let any = if member.host.contains(':') { "[::]" } else { "0.0.0.0" };
+        let (name, initial_cluster) = (&member.name, self.initial_cluster());
+        let (client_url, peer_url) = (member.url(CLIENT_PORT), member.url(PEER_PORT));
+        format!(
+            r#"# Settings of the Oarlock member {name}, written by `oarlock plan`. `oarlockd --help` explains them.
+name = "{name}"
+data-dir = "/var/lib/oarlock"
+
+listen-client-urls = "https://{any}:{CLIENT_PORT}"
+advertise-client-urls = "{client_url}"
+listen-peer-urls = "https://{any}:{PEER_PORT}"
+initial-advertise-peer-urls = "{peer_url}"
+listen-metrics-urls = "http://127.0.0.1:2381"
+
+# Keeps one day of history.
+auto-compaction-retention = "24h"
+
+# Used only at the first start.
+initial-cluster = "{initial_cluster}"
+initial-cluster-token = "{token}"
+
+# Clients need a certificate of the cluster's CA.
+cert-file = "/etc/oarlock/member.crt"
+key-file = "/etc/oarlock/member.key"
+trusted-ca-file = "/etc/oarlock/ca.crt"
+client-cert-auth = true
+
+# So do the other members.
+peer-cert-file = "/etc/oarlock/member.crt"
+peer-key-file = "/etc/oarlock/member.key"
+peer-trusted-ca-file = "/etc/oarlock/ca.crt"
+peer-client-cert-auth = true
+"#
+        )
+    }
+
+    /// The text of `client.toml`.
+    pub fn client_settings(&self) -> String {
+        let endpoints = Value::from(self.endpoints());
+        format!(
+            r#"# Settings of the command `oarlock` on this machine, written by `oarlock plan`.
+endpoints = {endpoints}
+cacert = "/etc/oarlock/ca.crt"
+cert = "/etc/oarlock/member.crt"
+cert-key = "/etc/oarlock/member.key"
+"#
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn planned(members: &str) -> Result<PlannedCluster, CommandError> {
+        let pairs = members.split(' ').map(|member| member.split_once('=').expect("a pair"));
+        PlannedCluster::new(
+            pairs.map(|(name, host)| PlannedMember::new(name, host)).collect::<Result<_, _>>()?,
+        )
+    }
+
+    #[test]
+    fn members_that_cannot_form_a_cluster_are_refused() {
+        for (members, cause) in [
+            ("../a=10.0.0.1", "a name begins"),
+            ("a\"b=10.0.0.1", "a name begins"),
+            ("a=10.0.0.1:2379", "without a port"),
+            ("a=10.0.0", "an IP address or a host name"),
+            ("a=*.example", "an IP address or a host name"),
+            ("a=0.0.0.0", "other machines reach"),
+            ("a=10.0.0.1 a=10.0.0.2", "given twice"),
+            ("a=one.example b=ONE.example", "host of another member"),
+            ("a=10.0.0.1 b=localhost", "loopback"),
+        ] {
+            let message = planned(members).expect_err(members).to_string();
+            assert!(message.contains(cause), "{message}");
+        }
+    }
+
+    #[test]
+    fn the_order_of_flags_changes_nothing_and_ipv6_gets_brackets() {
+        let cluster = planned("b=fd00::2 a=[fd00::1]").expect("good");
+        assert_eq!(cluster.initial_cluster(), "a=https://[fd00::1]:2380,b=https://[fd00::2]:2380");
+        let settings: toml::Table = cluster.server_settings(&cluster.members[1], "t").parse().expect("TOML");
+        assert_eq!(settings["listen-peer-urls"].as_str(), Some("https://[::]:2380"));
+        assert_eq!(settings["advertise-client-urls"].as_str(), Some("https://[fd00::2]:2379"));
+    }
+}

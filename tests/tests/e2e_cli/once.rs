@@ -1,0 +1,121 @@
+//! Tests `oarlock once` with a real server: hosts that start together or late, failures, crashes, and old records.
+
+use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock};
+use std::io::{BufRead, BufReader};
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command};
+
+const USAGE: i32 = 2;
+const NOT_FOUND: i32 = 3;
+const CONDITION: i32 = 4;
+const LOST: i32 = 8;
+
+/// A job that prints the number of its attempt.
+const JOB: [&str; 4] = ["--", "sh", "-c", "echo $OARLOCK_ATTEMPT"];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_job_runs_until_it_has_succeeded_once() {
+    let cluster = Cluster::start(1, &[]).await;
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    hosts_that_start_together_or_late(&oarlock);
+    failures(&oarlock);
+    runners_that_do_not_finish(&oarlock);
+    old_records(&oarlock);
+}
+
+/// Runs [`JOB`], and returns its output, which is empty if it did not run.
+fn job(oarlock: &Oarlock, arguments: &[&str]) -> String {
+    oarlock.text(&[&["once"], arguments, &JOB].concat())
+}
+
+fn ended(child: Child) -> CommandOutput {
+    child.wait_with_output().expect("a child can be waited for").into()
+}
+
+fn hosts_that_start_together_or_late(oarlock: &Oarlock) {
+    let words = [&["once", "report/1"][..], &JOB].concat();
+    let hosts = [(); 3].map(|()| oarlock.start(&mut oarlock.command(&words))).map(ended);
+    assert!(hosts.iter().all(|host| host.code == 0), "{hosts:?}");
+    assert_eq!(hosts.iter().map(|host| host.out.as_str()).collect::<String>(), "1\n", "{hosts:?}");
+    let late = oarlock.json(&words);
+    assert_eq!((&late["ran"], &late["record"]["state"]), (&false.into(), &"done".into()), "{late}");
+    assert_eq!(job(oarlock, &["report/2"]), "1");
+    oarlock.text(&["delete", "/oarlock/once/report/1"]);
+    assert_eq!(job(oarlock, &["report/1"]), "1");
+    assert!(oarlock.fails(USAGE, &["once", "report/", "--", "true"]).contains("date missing"));
+    assert!(oarlock.fails(USAGE, &["once", "ls"]).contains("oarlock ls /oarlock/once/"));
+}
+
+fn failures(oarlock: &Oarlock) {
+    oarlock.fails(1, &["once", "fails", "--", "/no/such/program"]);
+    assert_eq!(oarlock.run(&["once", "fails", "--attempts", "1", "--", "sh", "-c", "exit 9"]).code, 9);
+    let refusal = oarlock.fails(CONDITION, &["once", "fails", "--attempts", "1", "--", "true"]);
+    assert!(refusal.contains("failed with exit code 9"), "{refusal}");
+    assert_eq!(job(oarlock, &["fails"]), "2");
+    assert_eq!(job(oarlock, &["fails"]), "");
+}
+
+/// A job that ends with exit code 0 when it is stopped.
+const ENDS_WELL: &str = "trap 'exit 0' TERM; echo begun; sleep 60 & wait";
+
+fn begin(oarlock: &Oarlock, name: &str) -> Child {
+    started(oarlock.start(&mut oarlock.command(&["once", name, "--", "sh", "-c", ENDS_WELL])))
+}
+
+/// Waits until the job runs.
+fn started(mut runner: Child) -> Child {
+    let mut line = String::new();
+    BufReader::new(runner.stdout.as_mut().expect("it is a pipe")).read_line(&mut line).expect("text");
+    assert_eq!(line, "begun\n");
+    runner
+}
+
+fn runners_that_do_not_finish(oarlock: &Oarlock) {
+    let claim = |lock| oarlock.json(&["lock", "ls", lock])["claims"][0].as_str().expect("a claim").to_owned();
+
+    let mut killed = begin(oarlock, "killed");
+    oarlock.fails(CONDITION, &["once", "killed", "--try", "--", "true"]);
+    let standby = oarlock.start(&mut oarlock.command(&[&["once", "killed"][..], &JOB].concat()));
+    let session = claim("/oarlock/once/killed").split_once('/').expect("two numbers").0.to_owned();
+    killed.kill().expect("it runs");
+    killed.wait().expect("it ends");
+    // This only saves the wait for the session's timeout.
+    oarlock.run(&["session", "close", &session]);
+    let standby = ended(standby);
+    assert!(standby.out == "2\n" && standby.err.contains("crashed"), "{standby:?}");
+
+    let revoked = begin(oarlock, "revoked");
+    oarlock.text(&["lock", "revoke", "/oarlock/once/revoked", &claim("/oarlock/once/revoked")]);
+    assert_eq!(ended(revoked).code, LOST);
+    assert_eq!(job(oarlock, &["revoked"]), "2");
+
+    let interrupted = begin(oarlock, "interrupted");
+    let signal = format!("kill -TERM {}", interrupted.id());
+    assert!(Command::new("sh").args(["-c", &signal]).status().expect("there is a shell").success());
+    assert_eq!(ended(interrupted).code, CONDITION);
+    assert_eq!(job(oarlock, &["interrupted"]), "2");
+
+    // The job has ended before its suspended runner sees the signal that both have got.
+    let mut command = oarlock.command(&["once", "suspended", "--ttl", "20s", "--", "sh", "-c", ENDS_WELL]);
+    let suspended = started(oarlock.start(command.process_group(0)));
+    let signals = format!("kill -STOP {0}; kill -TERM -{0}; sleep 0.5; kill -CONT {0}", suspended.id());
+    assert!(Command::new("sh").args(["-c", &signals]).status().expect("there is a shell").success());
+    assert_eq!(ended(suspended).code, CONDITION);
+    assert_eq!(job(oarlock, &["suspended"]), "2");
+}
+
+fn old_records(oarlock: &Oarlock) {
+    let done = |expires| {
+        format!(r#"{{"state":"done","attempt":1,"by":"a","at_unix_ms":1,"expires_unix_ms":{expires}}}"#)
+    };
+    for (name, value) in
+        [("old", done("2")), ("again", done("2")), ("kept", done("null")), ("other", "x".into())]
+    {
+        oarlock.text(&["put", &format!("/oarlock/once/{name}"), &value]);
+    }
+    assert_eq!(job(oarlock, &["again", "--keep", "forever"]), "1");
+    oarlock.fails(NOT_FOUND, &["get", "/oarlock/once/old"]);
+    assert!(oarlock.text(&["get", "/oarlock/once/again"]).ends_with(r#""expires_unix_ms":null}"#));
+    assert_eq!([job(oarlock, &["kept"]), job(oarlock, &["report/2"])], ["", ""]);
+    assert!(oarlock.fails(CONDITION, &["once", "other", "--", "true"]).contains("is not a record"));
+}

@@ -1,0 +1,103 @@
+//! Tests `oarlock plan`: its archives start a member with TLS, and its settings let `oarlock` reach that member.
+
+use oarlock_test_cluster::{CommandOutput, Oarlock, ServerProcess, binary, free_ports};
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Runs `oarlock` in `home`, as a user whose home directory that is and who has set no variable.
+fn run(home: &Path, arguments: &[&str]) -> CommandOutput {
+    let mut command = Oarlock::new(&[]).command(arguments);
+    command.env_clear().env("HOME", home).env("PATH", "/bin:/usr/bin").current_dir(home);
+    command.output().expect("it runs").into()
+}
+
+fn succeeds(home: &Path, line: &str) -> String {
+    let output = run(home, &line.split(' ').collect::<Vec<_>>());
+    assert_eq!(output.code, 0, "{line}: {output:?}");
+    output.out
+}
+
+/// Runs the system's `tar`, which must not complain, and returns its output.
+fn tar(home: &Path, arguments: &[&str]) -> String {
+    let output = Command::new("tar").args(arguments).current_dir(home).output();
+    let output = CommandOutput::from(output.expect("every system has tar"));
+    assert!(output.code == 0 && output.err.is_empty(), "{output:?}");
+    output.out
+}
+
+#[test]
+fn a_plan_can_be_repeated_but_not_with_other_members() {
+    let home = tempfile::tempdir().expect("made");
+    let home = home.path();
+    let plan = "plan prod --member n1=10.0.0.1 --member n2=10.0.0.2 --member n3=n3.example --user me";
+    let printed = succeeds(home, plan);
+    assert!(
+        printed.contains("prod/n3.tar root@n3.example:") && printed.ends_with("  oarlock status\n"),
+        "{printed}"
+    );
+    assert_eq!(
+        tar(home, &["-tf", "prod/n2.tar"]),
+        "oarlockd.toml\nca.crt\nmember.crt\nmember.key\nclient.toml\n"
+    );
+    for secret in ["prod/n2.tar", ".config/oarlock.toml"] {
+        assert_eq!(fs::metadata(home.join(secret)).expect(secret).permissions().mode() & 0o777, 0o600);
+    }
+    let settings = || fs::read_to_string(home.join(".config/oarlock.toml")).expect("written");
+    let state = || (tar(home, &["-xOf", "prod/n2.tar"]), settings());
+    let before = state();
+    succeeds(home, plan);
+    let other = run(home, &["plan", "prod", "--member", "n2=10.0.0.2", "--user", "me"]);
+    assert!(other.code == 2 && other.err.contains("other members"), "{other:?}");
+    assert_eq!(state(), before);
+
+    let printed = succeeds(home, "plan test --member n1=10.0.0.4 --user me");
+    assert!(printed.ends_with("  oarlock --context=test status\n"), "{printed}");
+    assert!(settings().starts_with(&before.1) && settings().contains("[contexts.test]"), "{}", settings());
+    let wrong = run(home, &["plan", "wrong", "--member", "n1=10.0.0", "--user", "me"]);
+    assert!(wrong.code == 2 && !home.join("wrong").exists(), "{wrong:?}");
+}
+
+#[test]
+fn a_planned_member_serves_its_users_and_nobody_else() {
+    let home = tempfile::tempdir().expect("made");
+    let home = home.path();
+    succeeds(home, "plan prod --member n1=127.0.0.1 --user me");
+    tar(home, &["-xf", "prod/n1.tar", "--no-same-owner"]);
+    // Move the member from the system's directories and ports to those of this test.
+    let ports = free_ports(3);
+    for name in ["oarlockd.toml", "client.toml", ".config/oarlock.toml"] {
+        let mut text = fs::read_to_string(home.join(name)).expect(name).replace("0.0.0.0", "127.0.0.1");
+        for (planned, port) in [2379, 2380, 2381].iter().zip(&ports) {
+            text = text.replace(&format!(":{planned}\""), &format!(":{port}\""));
+        }
+        let text = text.replace("/etc/oarlock", &home.to_string_lossy());
+        let text = text.replace("/var/lib/oarlock", &home.join("data").to_string_lossy());
+        fs::write(home.join(name), text).expect("written");
+    }
+    let mut member = ServerProcess::new(home.join("log"));
+    let mut command = Command::new(binary("oarlockd"));
+    command.arg("--config-file").arg(home.join("oarlockd.toml"));
+    member.start(command, |mut command| command.spawn()).expect("it starts");
+    let deadline = Instant::now() + PATIENCE;
+    while run(home, &["put", "/k", "v"]).code != 0 {
+        assert!(Instant::now() < deadline, "{}", member.log());
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    assert!(succeeds(home, "status").contains("leader"));
+    assert_eq!(succeeds(home, "--config-file client.toml get /k"), "v\n");
+
+    let flags = format!("--config-file /dev/null -e 127.0.0.1:{} --cacert ca.crt", ports[0]);
+    let stranger = run(home, &format!("{flags} --timeout 1s get /k").split(' ').collect::<Vec<_>>());
+    assert!(stranger.code != 0 && stranger.out.is_empty(), "{stranger:?}");
+    // A command under a lock gets the same TLS settings, even in another directory.
+    let lock = format!("{flags} --cert prod/user-me.crt --key prod/user-me.key lock x -- sh -c");
+    let program = binary("oarlock");
+    let child = [r#"cd / && "$0" get /k"#, program.to_str().expect("a path is text")];
+    let ran = run(home, &lock.split(' ').chain(child).collect::<Vec<_>>());
+    assert_eq!((ran.code, ran.out.as_str()), (0, "v\n"), "{ran:?}");
+}
