@@ -91,9 +91,13 @@ async fn a_request_waits_until_somebody_says_what_became_of_its_call() {
     })
     .await;
     let paid = CallSettlement::answered(200, "payment 7");
-    assert!(operator.settle("anna", "1", paid.clone()).await.expect("Oarlock answers"));
-    assert!(!operator.settle("anna", "1", paid).await.expect("Oarlock answers"), "it is settled");
-    assert!(operator.settle("berta", "1", CallSettlement::NotDone).await.expect("Oarlock answers"));
+    // While it takes a request over, the replica removes the record that the request waits, and writes it again.
+    let settle = async |key, outcome: &CallSettlement| {
+        operator.settle(key, "1", outcome.clone()).await.expect("Oarlock answers")
+    };
+    until("the first is settled", async || settle("anna", &paid).await).await;
+    assert!(!settle("anna", &paid).await, "it is settled");
+    until("the second is settled", async || settle("berta", &CallSettlement::NotDone).await).await;
     let (status, said) = client.reply(&[shop.address()], first, "1", "").await;
     assert_eq!((status, &*said), (200, r#"{"body":"payment 7","headers":[],"status":200}"#));
     let (status, said) = client.reply(&[shop.address()], second, "1", "").await;
