@@ -43,11 +43,13 @@ setup-tests: setup
 build: setup ## build oarlockd and oarlock
 	$(BUILD) $(SERVED)
 
-# Compiles everything but RocksDB again, and twice if there are no counts yet.
+# Compiles everything but RocksDB again, and twice if there are no counts yet. TOOLCHAIN is a command that runs cargo.
+TOOLCHAIN =
 fast: setup
 	@[ -e "$(COUNTS)" ] || { ./deploy/setup.sh --pgo && ./deploy/pgo.sh "$(CARGO_TARGET_DIR)" "$(COUNTS)"; }
 	RUSTFLAGS="$$RUSTFLAGS -Cprofile-use=$(COUNTS)" \
-	cargo build --profile speed --locked --workspace --example ask_member --target $(HOST) $(SERVED) $(MEASURED)
+	$(TOOLCHAIN) cargo build --profile speed --locked --workspace --example ask_member --target $(HOST) \
+	  $(SERVED) $(MEASURED)
 
 packages: build ## Debian packages, a tarball, a Dockerfile and Kubernetes manifests, in dist: docs/install.md
 	@./deploy/setup.sh --packages
@@ -58,10 +60,10 @@ check-packages: packages ## install, upgrade and remove them in containers, as r
 	./deploy/packages/check.sh "$(DIST)" $(ONLY)
 
 # Cargo does not notice new counts, so the old build is removed.
-release: ## the same as `make packages`, but compiled for speed: 40 minutes
+release: ## the same as `make packages`, but compiled for speed and for glibc 2.28
 	@./deploy/setup.sh --packages
 	rm -rf "$(COUNTS)" "$(FAST)"
-	$(MAKE) fast
+	$(MAKE) fast TOOLCHAIN='./deploy/old-glibc.sh "$(ROCKSDB)-glibc-2.28"'
 	./deploy/packages/build.sh $(FAST) "$(DIST)"
 
 # With TLS=1 members and clients use TLS and certificates.

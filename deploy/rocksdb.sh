@@ -21,11 +21,14 @@ exec {lock}>"$to/lock"
 flock "$lock"
 [ ! -e "$to/librocksdb.a" ] || exit 0
 
-# Without RocksDB this is the first build. The programs take 33 minutes of processor time, a quarter of it for RocksDB.
-cores=$(nproc)
-echo "This is the first build. On $cores idle cores the programs take about $((4 + 33 / cores)) minutes," \
-  "on busy or slow ones twice as long."
-echo "They need 2 GB in $(dirname "$to"). Later builds compile only what has changed."
+# Without any RocksDB this is the first build. It takes 33 minutes of processor time, a quarter of it for RocksDB.
+cores=$(nproc) first=
+compgen -G "$(dirname "$to")/rocksdb-*/librocksdb.a" >/dev/null || first=yes
+if [ "$first" ]; then
+  echo "This is the first build. On $cores idle cores the programs take about $((4 + 33 / cores)) minutes," \
+    "on busy or slow ones twice as long."
+  echo "They need 2 GB in $(dirname "$to"). Later builds compile only what has changed."
+fi
 
 # Cargo knows where the sources are, and gets them if they are missing.
 packages=$(cargo metadata --locked --format-version 1 --filter-platform "$(rustc -vV | sed -n 's/^host: //p')")
@@ -60,4 +63,4 @@ printf '%s\0' "$@" |
   while read -r; do echo "RocksDB: $((++compiled)) of $# pieces, after $((SECONDS / 60)) min $((SECONDS % 60)) s"; done
 ar crs "$pieces/librocksdb.a" "$pieces"/*.o
 mv "$pieces/librocksdb.a" "$to/" # whole or not at all
-echo "RocksDB is compiled. The Rust crates take about three times as long."
+echo "RocksDB is compiled.${first:+ The Rust crates take about three times as long.}"

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Installs the packages that a bare Debian with a Rust toolchain lacks to build Oarlock. With --tests also those that its
 # tests need, with --lint cargo-deny, with --pgo those for builds for speed, with --packages those for `make packages`,
-# and with --check-packages those for `make check-packages`. Does nothing, and asks for no rights, if nothing is
-# missing.
+# with --check-packages those for `make check-packages`, and with --old-glibc the compiler for `make release`. Does
+# nothing, and asks for no rights, if nothing is missing.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -90,21 +90,26 @@ if ! command -v cargo >/dev/null; then
 fi
 
 # Installs a version that Debian does not have from conda-forge. Without micromamba the tests that need it are skipped.
-newer() { # PACKAGE VERSION PROGRAM
+newer() { # PACKAGE VERSION PROGRAM [OTHER_PACKAGE=VERSION...]
   local folder="${OARLOCK_SERVERS:-$HOME/.cache/oarlock/servers}/$1-$2"
   if [ -e "$folder/$3" ] || ! command -v micromamba >/dev/null; then return; fi
   echo "installing $1 $2 in $folder"
   rm -rf "$folder"
-  micromamba create --yes --quiet --no-rc --override-channels --channel conda-forge --prefix "$folder" "$1=$2" >/dev/null ||
-    { rm -rf "$folder"; echo "$1 $2 cannot be installed; its tests are skipped" >&2; }
+  micromamba create --yes --quiet --no-rc --override-channels --channel conda-forge --prefix "$folder" \
+    "$1=$2" "${@:4}" >/dev/null ||
+    { rm -rf "$folder"; echo "$1 $2 cannot be installed; what needs it is skipped" >&2; }
 }
 if [ "${1:-}" = --lint ]; then
   newer cargo-deny 0.19 bin/cargo-deny
 fi
+if [ "${1:-}" = --old-glibc ] && [ "$(uname -m)" = x86_64 ]; then
+  newer gxx_linux-64 14 bin/x86_64-conda-linux-gnu-g++ sysroot_linux-64=2.28
+fi
 if [ "${1:-}" = --check-packages ]; then
   newer kubernetes 1.34 bin/kube-apiserver
-  newer sysroot_linux-64 2.34 x86_64-conda-linux-gnu/sysroot/lib64/libc.so.6 # an older glibc, for the tarball
-  newer libstdcxx-ng 12 lib/libstdc++.so.6 # and libraries that run on it
+  # The oldest glibc for the tarball of `make release`, and for that of `make packages` on Debian 12.
+  for glibc in 2.28 2.34; do newer sysroot_linux-64 $glibc x86_64-conda-linux-gnu/sysroot/lib64/libc.so.6; done
+  newer libstdcxx-ng 12 lib/libstdc++.so.6 # libraries that run on the latter
   newer libgcc-ng 12 lib/libgcc_s.so.1
 fi
 if [ "${1:-}" = --tests ]; then

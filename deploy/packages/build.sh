@@ -45,10 +45,14 @@ needed_version() { # prefix of the version
 }
 
 requirements() {
+  local files
+  files=$(objdump -p "$usr"/bin/* | awk '$1 == "NEEDED" { print $2 }' | sort -u | xargs)
   echo "Oarlock $version needs Linux on $(uname -m), with:"
   echo "glibc $(needed_version GLIBC) or later"
-  echo "libstdc++ with GLIBCXX_$(needed_version GLIBCXX) and CXXABI_$(needed_version CXXABI)"
-  echo "the files $(objdump -p "$usr"/bin/* | awk '$1 == "NEEDED" { print $2 }' | sort -u | xargs)"
+  if [[ $files == *libstdc++* ]]; then
+    echo "libstdc++ with GLIBCXX_$(needed_version GLIBCXX) and CXXABI_$(needed_version CXXABI)"
+  fi
+  echo "the files $files"
 }
 
 man_page() { # program, section, summary
