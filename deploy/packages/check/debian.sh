@@ -103,6 +103,13 @@ upgrades() {
   has_its_data
   ok "an upgrade restarts the member with its changed settings and its data"
 
+  mv one/root/etc/oarlock/client.toml client.toml
+  echo 'export OARLOCK_ENDPOINTS=http://127.0.0.1:2379' >one/root/etc/oarlock/client.env
+  succeeds on one oarlock-restart
+  says 'serves again'
+  mv client.toml one/root/etc/oarlock/
+  ok "the client.env of earlier packages still works"
+
   power_off one
   boot one
   has_its_data
