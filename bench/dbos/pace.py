@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A shop on DBOS whose orders have a bank paid: pace.py POSTGRES BANK SECONDS [ORDERS A SECOND]
+"""A shop on DBOS that calls a bank for each order: pace.py POSTGRES BANK SECONDS [ORDERS A SECOND]
 
 64 clients order, as fast as they can or at a rate. Prints a line of JSON with the figures of the example `pace`.
 """

@@ -21,9 +21,9 @@ def text(figures, about):
     parts = [
         "# Services that call others",
         header(about, in_rounds(settings)),
-        "64 clients order at a shop. For each order it has a bank paid, which takes 5 ms. A replicated shop has three"
-        " replicas, in one process with the clients and the bank. Requests of one key run one after another, so a key for"
-        " each client lets them run at the same time.",
+        "64 clients order at a shop. For each order, the shop calls a bank, which takes 5 ms. A replicated shop has"
+        " three replicas, in one process with the clients and the bank. Requests of one key run one after another, so a"
+        " key for each client lets them run at the same time.",
         peer(settings),
         "## As fast as they can",
         most_table(figures),
