@@ -183,7 +183,7 @@ impl LoginSettings {
         }
     }
 
-    /// These variables, with what the settings file adds. The file's password is only for the file's user.
+    /// Completes the login in the environment from the settings file. The file's password is only for the file's user.
     fn completed_from(self, file: &Self, flags: &Self) -> Self {
         let name_in = |source: &Self| source.name().map(|(name, _)| name);
         let named = name_in(flags).or_else(|| name_in(&self));

@@ -18,7 +18,7 @@ pub struct OnceArgs {
     /// When no attempt is left, the exit code is 4.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub attempts: Option<u32>,
-    /// How long to remember the run: a time, or `forever`. After that, it can run again.
+    /// Retention time of the run's record: a time, or `forever`. After that, the job can run again.
     #[arg(long, default_value = "90days", value_parser = retention)]
     pub keep: Duration,
     /// Options for the lock that is held while the command runs.

@@ -8,7 +8,7 @@ use crate::args::{AcquireArgs, LockRunArgs, LockVerb};
 use crate::error::CommandError;
 use crate::text::shell_word;
 
-/// What a user wants who types a verb.
+/// The action that a verb after `oarlock lock` stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LockIntent {
     Hold,

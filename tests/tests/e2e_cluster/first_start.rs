@@ -63,7 +63,7 @@ async fn wait_for_log(member: &MemberProcess, after: usize, words: &str) {
     }
 }
 
-/// All members have the same kind of settings at every start, as the pods of a StatefulSet do.
+/// Imitates the pods of a StatefulSet, which have the same settings at every start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_that_lost_their_disks_found_no_second_cluster_and_return_by_invitation() {
     let mut cluster = Cluster::prepare(3, &[]);

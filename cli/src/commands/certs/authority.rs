@@ -109,8 +109,8 @@ impl CertificateAuthority {
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let own = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| unusable(&key, error))?;
         let made = parameters.self_signed(&own).map_err(|error| unusable(&certificate, error))?;
-        write(&key, &own.serialize_pem())?;
-        write(&certificate, &made.pem())?;
+        write_private(&key, own.serialize_pem())?;
+        write_private(&certificate, made.pem())?;
         Self::open(directory)
     }
 
@@ -138,7 +138,7 @@ impl CertificateAuthority {
         } else {
             let made =
                 KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| unusable(&key, error))?;
-            write(&key, &made.serialize_pem())?;
+            write_private(&key, made.serialize_pem())?;
             made
         };
         let mut hosts = facts.map(|facts| facts.names).unwrap_or_default();
@@ -156,7 +156,7 @@ impl CertificateAuthority {
             OwnerKind::User => vec![ExtendedKeyUsagePurpose::ClientAuth],
         };
         let made = parameters.signed_by(&own, &self.issuer).map_err(|error| unusable(&certificate, error))?;
-        write(&certificate, &made.pem())?;
+        write_private(&certificate, made.pem())?;
         Ok(SignedCertificate { certificate, key, is_new: true })
     }
 
@@ -234,7 +234,7 @@ impl CertificateAuthority {
         };
         let path = self.revocation_list_path();
         let signed = list.signed_by(&self.issuer).and_then(|list| list.pem());
-        write(&path, &signed.map_err(|error| unusable(&path, error))?)?;
+        write_private(&path, &signed.map_err(|error| unusable(&path, error))?)?;
         Ok(path)
     }
 }
@@ -269,10 +269,10 @@ fn params(hosts: &[String], name: &str, days: u32) -> Result<CertificateParams, 
 }
 
 /// Writes a file that only its owner can read, completely or not at all.
-fn write(path: &Path, text: &str) -> Result<(), CommandError> {
+pub fn write_private(path: &Path, contents: impl AsRef<[u8]>) -> Result<(), CommandError> {
     let failed = |error| CommandError::local("write", path, error);
     let mut file = NamedTempFile::new_in(path.parent().unwrap_or(Path::new("."))).map_err(failed)?;
-    file.write_all(text.as_bytes()).and_then(|()| file.as_file().sync_all()).map_err(failed)?;
+    file.write_all(contents.as_ref()).and_then(|()| file.as_file().sync_all()).map_err(failed)?;
     file.persist(path).map_err(|error| failed(error.error)).map(drop)
 }
 

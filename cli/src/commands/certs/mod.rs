@@ -2,6 +2,8 @@
 
 mod authority;
 
+pub(super) use authority::write_private;
+
 use crate::args::{CertsMakeArgs, CertsVerb, CommonArgs};
 use crate::error::CommandError;
 use crate::output::{self, say};

@@ -9,13 +9,13 @@ const PEER_PORT: u16 = 2380;
 
 /// A member, and the host at which clients and other members reach it.
 #[derive(Debug)]
-pub struct PlannedMember {
+pub struct FoundingMember {
     pub name: String,
     /// A host name, or an IP address without brackets.
     pub host: String,
 }
 
-impl PlannedMember {
+impl FoundingMember {
     /// Checks name and host, which become parts of file names, URLs and shell commands.
     pub fn new(name: &str, host: &str) -> Result<Self, CommandError> {
         let usage = |cause: &str| Err(CommandError::Usage(format!("--member {name}={host}: {cause}")));
@@ -49,17 +49,17 @@ impl PlannedMember {
     }
 }
 
-/// All members of a planned cluster, ordered by name.
+/// A cluster that `oarlock plan` prepares. Its members are ordered by name.
 #[derive(Debug)]
 pub struct PlannedCluster {
-    pub members: Vec<PlannedMember>,
+    pub members: Vec<FoundingMember>,
 }
 
 impl PlannedCluster {
     /// Checks that the members can form a cluster.
-    pub fn new(mut members: Vec<PlannedMember>) -> Result<Self, CommandError> {
+    pub fn new(mut members: Vec<FoundingMember>) -> Result<Self, CommandError> {
         members.sort_by(|one, other| one.name.cmp(&other.name));
-        let is_local = |member: &PlannedMember| {
+        let is_local = |member: &FoundingMember| {
             member.host == "localhost"
                 || member.host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
         };
@@ -90,7 +90,7 @@ impl PlannedCluster {
     }
 
     /// The text of `oarlockd.toml`. `token` tells this cluster from others with the same addresses.
-    pub fn server_settings(&self, member: &PlannedMember, token: &str) -> String {
+    pub fn server_settings(&self, member: &FoundingMember, token: &str) -> String {
         // The host may be a name, or an address that a router translates, so the member listens on all addresses.
         let any = if member.host.contains(':') { "[::]" } else { "0.0.0.0" };
         let (name, initial_cluster) = (&member.name, self.initial_cluster());
@@ -149,7 +149,7 @@ mod tests {
     fn planned(members: &str) -> Result<PlannedCluster, CommandError> {
         let pairs = members.split(' ').map(|member| member.split_once('=').expect("a pair"));
         PlannedCluster::new(
-            pairs.map(|(name, host)| PlannedMember::new(name, host)).collect::<Result<_, _>>()?,
+            pairs.map(|(name, host)| FoundingMember::new(name, host)).collect::<Result<_, _>>()?,
         )
     }
 

@@ -5,15 +5,15 @@ mod archive;
 mod members;
 mod user_context;
 
-use super::certs;
+use super::certs::{self, write_private};
 use crate::args::{self, ClientSettingsFile, ClusterPlanArgs, CommonArgs};
 use crate::error::{CommandError, ExitResult};
 use crate::output::{self, say};
 use crate::text::shell_word;
 use archive::ArchivedFile;
-use members::{PlannedCluster, PlannedMember};
+use members::{FoundingMember, PlannedCluster};
 use serde_json::json;
-use std::io::{ErrorKind, Write};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::SystemTime;
@@ -25,12 +25,12 @@ const MEMBERS_FILE: &str = "initial-cluster.txt";
 /// Writes the plan, and prints the next steps.
 pub fn run(common: &CommonArgs, args: ClusterPlanArgs) -> ExitResult {
     let wanted = args.certificates;
-    let members = wanted.members.iter().map(|member| PlannedMember::new(&member.name, &member.hosts[0]));
+    let members = wanted.members.iter().map(|member| FoundingMember::new(&member.name, &member.hosts[0]));
     let cluster = PlannedCluster::new(members.collect::<Result<_, _>>()?)?;
     let (directory, user) = (wanted.directory.clone(), wanted.users[0].clone());
     check_same_members(&directory, &cluster)?;
     certs::make_quietly(&wanted)?;
-    write_private(&directory.join(MEMBERS_FILE), format!("{}\n", cluster.initial_cluster()).as_bytes())?;
+    write_private(&directory.join(MEMBERS_FILE), cluster.initial_cluster() + "\n")?;
     let archives = cluster.members.iter().map(|member| write_archive(&directory, &cluster, member));
     let archives = archives.collect::<Result<Vec<_>, _>>()?;
 
@@ -94,7 +94,7 @@ fn check_same_members(directory: &Path, cluster: &PlannedCluster) -> Result<(), 
 fn write_archive(
     directory: &Path,
     cluster: &PlannedCluster,
-    member: &PlannedMember,
+    member: &FoundingMember,
 ) -> Result<String, CommandError> {
     let read = |name: &str| {
         let path = directory.join(name);
@@ -112,7 +112,7 @@ fn write_archive(
         file("client.toml", 0o644, cluster.client_settings().into_bytes()),
     ];
     let path = directory.join(format!("{}.tar", member.name));
-    write_private(&path, &archive::tar(&files, output::unix_ms(SystemTime::now()) / 1000))?;
+    write_private(&path, archive::tar(&files, output::unix_ms(SystemTime::now()) / 1000))?;
     Ok(path.display().to_string())
 }
 
@@ -146,13 +146,4 @@ fn print_next_steps(cluster: &PlannedCluster, archives: &[String]) {
             member.name
         );
     }
-}
-
-/// Replaces a file with one that only its owner can read, completely or not at all.
-fn write_private(path: &Path, contents: &[u8]) -> Result<(), CommandError> {
-    let failed = |error| CommandError::local("write", path, error);
-    let mut file =
-        tempfile::NamedTempFile::new_in(path.parent().unwrap_or(Path::new("."))).map_err(failed)?;
-    file.write_all(contents).and_then(|()| file.as_file().sync_all()).map_err(failed)?;
-    file.persist(path).map(drop).map_err(|error| failed(error.error))
 }

@@ -23,7 +23,8 @@ pub(super) async fn run(common: &CommonArgs, args: ResolveArgs) -> Result<ExitCo
         resolver.start().await?.usable()
     };
     if instances.is_empty() {
-        return Err(CommandError::NotFound(why_none(&args, &registry.instances(&args.service).await?)));
+        let all = if args.all { Vec::new() } else { registry.instances(&args.service).await? };
+        return Err(CommandError::NotFound(why_none(&args, &all)));
     }
     if common.is_json() {
         instances.iter().map(as_json).for_each(|document| output::print_json(&document));

@@ -4,12 +4,9 @@
 
 use super::{AdminAction, Authenticator};
 use oarlock_node::request::{Consistency, MemberReply, MemberRequest, Refusal};
-use oarlock_types::auth::{AuthOp, AuthQuery, AuthReply, UserInfo};
+use oarlock_types::auth::{AuthOp, AuthQuery, AuthReply, ROOT_ROLE, ROOT_USER, UserInfo};
 use oarlock_types::command::QueryReply;
 use oarlock_types::{Caller, Query};
-
-/// Name of the user and of the role that may do everything.
-const ROOT: &str = "root";
 
 impl Authenticator {
     /// Checks that a user with the role `root` can still log in after this change.
@@ -21,7 +18,7 @@ impl Authenticator {
         let loser = match op {
             AuthOp::Enable { .. } if !is_enabled => None,
             AuthOp::DeleteUser { name } if is_enabled => Some(name.as_str()),
-            AuthOp::RevokeRole { user, role } if is_enabled && role == ROOT => Some(user.as_str()),
+            AuthOp::RevokeRole { user, role } if is_enabled && role == ROOT_ROLE => Some(user.as_str()),
             _ => return Ok(()),
         };
         // Certificates, and JSON web tokens of another issuer, need no password.
@@ -45,9 +42,9 @@ impl Authenticator {
 
 /// Explains why nobody with the role `root` could log in with a password, if that is so once `loser` has lost the role.
 fn lockout(users: &[UserInfo], loser: Option<&str>) -> Option<String> {
-    let roots = || users.iter().filter(|user| user.roles.iter().any(|role| role == ROOT));
+    let roots = || users.iter().filter(|user| user.roles.iter().any(|role| role == ROOT_ROLE));
     // The state has its own rejections for a cluster without the user root.
-    if loser == Some(ROOT) || roots().all(|user| user.name != ROOT) {
+    if loser == Some(ROOT_USER) || roots().all(|user| user.name != ROOT_USER) {
         return None;
     }
     let with_password: Vec<&str> =
@@ -77,14 +74,15 @@ mod tests {
             has_password,
             roles: vec![role.into()],
         };
-        let (bare, ann, app) = (user("root", false, ROOT), user("ann", true, ROOT), user("app", true, "app"));
+        let (bare, ann, app) =
+            (user("root", false, ROOT_ROLE), user("ann", true, ROOT_ROLE), user("app", true, "app"));
         for (users, loser, is_refused) in [
             (vec![bare.clone(), app.clone()], None, true),
             (vec![bare.clone(), ann.clone()], None, false),
             (vec![bare.clone(), ann.clone()], Some("ann"), true),
             (vec![bare, ann.clone(), app.clone()], Some("app"), false),
-            (vec![user("root", true, ROOT), ann], Some("ann"), false),
-            (vec![user("root", true, ROOT)], Some("root"), false),
+            (vec![user("root", true, ROOT_ROLE), ann], Some("ann"), false),
+            (vec![user("root", true, ROOT_ROLE)], Some("root"), false),
             (vec![app], None, false),
         ] {
             assert_eq!(lockout(&users, loser).is_some(), is_refused, "{users:?} {loser:?}");
