@@ -2,6 +2,14 @@
 //!
 //! This is a library only so that tests can use [`command`], and the [`EXAMPLES`] in its help.
 
+/// Replaces the standard macro in this crate, which panics if standard error cannot be written. A full disk under a
+/// cron job's log must not stop the job.
+macro_rules! eprintln {
+    ($($part:tt)*) => {{
+        let _ = std::io::Write::write_fmt(&mut std::io::stderr(), format_args!("{}\n", format_args!($($part)*)));
+    }};
+}
+
 mod args;
 mod child;
 mod commands;

@@ -53,6 +53,17 @@ fn failures(oarlock: &Oarlock) {
     assert!(refusal.contains("failed with exit code 9"), "{refusal}");
     assert_eq!(job(oarlock, &["fails"]), "2");
     assert_eq!(job(oarlock, &["fails"]), "");
+
+    for verb in ["once", "lock"] {
+        let full = std::fs::File::create("/dev/full").expect("Linux has it");
+        let ran =
+            oarlock.command(&[verb, "no-log", "--", "echo", "ran"]).stderr(full).output().expect("it runs");
+        assert!(
+            ran.status.success() && ran.stdout == b"ran\n",
+            "{verb} with a full disk under its log: {ran:?}"
+        );
+    }
+    assert_eq!(job(oarlock, &["no-log"]), "");
 }
 
 /// A job that ends with exit code 0 when it is stopped.
