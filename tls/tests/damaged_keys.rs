@@ -1,7 +1,7 @@
 //! Tests that the parser of keys and certificates survives every value of every byte.
 
 use oarlock_tls::keys::KeyType;
-use rcgen::{CertificateParams, KeyPair};
+use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls_pki_types::PrivateKeyDer;
 
 /// Parses all copies of `der` that differ from it in at most one byte, and returns the types that were found.
@@ -20,7 +20,7 @@ fn types_after_damage(der: &[u8], parse: impl Fn(&[u8]) -> Option<KeyType>) -> V
 
 #[test]
 fn one_wrong_byte_causes_no_panic_and_gives_no_other_usable_type() {
-    let key = KeyPair::generate().expect("a key with the curve P-256");
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("a key");
     let certificate = CertificateParams::default().self_signed(&key).expect("made");
     let pkcs8 = key.serialize_der();
     // The key in SEC1 that the envelope contains lacks its curve, so this one is written out.
