@@ -11,6 +11,8 @@
 //! * The header of every segment repeats the hard state and the base, so the oldest segments can be deleted.
 //! * After a snapshot, the log is reset by a segment whose header declares all earlier segments obsolete. One rename
 //!   puts that segment in place.
+//! * Records that are appended during a sync stay in memory until the next one begins. On some file systems, a write
+//!   would wait for the running sync.
 //! * The first error closes the log for good: after a failed sync, the contents of the disk are unknown.
 //!
 //! Modules in reading order: `record`, `segment`, `spares`, `entry_index`, `recovery`, `writer`, this one.
@@ -70,7 +72,7 @@ pub struct SegmentedLog {
     /// Offset up to which the last segment is durable.
     durable: u64,
     /// The running sync: number of the segment, and the offset up to which it becomes durable.
-    syncing: (u64, u64),
+    syncing: Option<(u64, u64)>,
     /// Records that were not written yet.
     buffer: Vec<u8>,
     /// An operation has failed.
@@ -101,7 +103,7 @@ impl SegmentedLog {
             hard_state: recovered.hard_state,
             end: recovered.end,
             durable: recovered.end,
-            syncing: (0, 0),
+            syncing: None,
             buffer: Vec::new(),
             failed: false,
         };
@@ -136,7 +138,11 @@ impl SegmentedLog {
         let position = self.segments.partition_point(|segment| segment.sequence < slot.sequence);
         let segment = &self.segments[position];
         let mut bytes = vec![0; slot.bytes as usize];
-        segment.read(slot.offset.into(), &mut bytes)?;
+        let is_active = position + 1 == self.segments.len();
+        match u64::from(slot.offset).checked_sub(self.end).filter(|_| is_active) {
+            Some(start) => bytes.copy_from_slice(&self.buffer[start as usize..][..slot.bytes as usize]),
+            None => segment.read(slot.offset.into(), &mut bytes)?,
+        }
         match record::decode(segment.seed, &bytes) {
             Some((record, _)) if record.kind == LogRecordKind::Entry && record.index == index => {
                 Ok(record.to_entry())
@@ -225,13 +231,16 @@ impl LogStore for SegmentedLog {
     }
 
     fn begin_sync(&mut self) -> SyncWork {
+        if let Err(error) = self.guarded(Self::write_pending) {
+            return Box::new(move || Err(error));
+        }
         let active = active(&mut self.segments);
-        self.syncing = (active.sequence, self.end);
+        self.syncing = Some((active.sequence, self.end));
         active.sync_work()
     }
 
     fn end_sync(&mut self) {
-        let (sequence, end) = self.syncing;
+        let Some((sequence, end)) = self.syncing.take() else { return };
         // If another segment has begun since, this one was synced as a whole.
         if sequence == active(&mut self.segments).sequence {
             self.durable = self.durable.max(end);

@@ -9,6 +9,8 @@ use raft::eraftpb::{Entry, HardState};
 
 /// Size of a page in the system's cache, or a divisor of it.
 const PAGE_BYTES: u64 = 4096;
+/// Size of the buffered records above which they are written although a sync is running.
+const BUFFER_BYTES_MAX: usize = 8 << 20;
 
 impl SegmentedLog {
     /// Makes sure that the recovered records are durable, and that nothing after them can ever be read.
@@ -85,7 +87,13 @@ impl SegmentedLog {
         Ok(())
     }
 
+    /// Writes the buffered records, if there are any.
+    pub(super) fn write_pending(&mut self) -> StorageResult<()> {
+        if self.buffer.is_empty() { Ok(()) } else { self.write_buffer(true) }
+    }
+
     pub(super) fn sync_active(&mut self) -> StorageResult<()> {
+        self.write_pending()?;
         active(&mut self.segments).sync()?;
         self.durable = self.end;
         Ok(())
@@ -125,8 +133,8 @@ impl SegmentedLog {
             self.encoder().hard_state(state, &mut self.buffer);
             self.hard_state = state.clone();
         }
-        if !self.buffer.is_empty() {
-            self.write_buffer(true)?;
+        if self.syncing.is_none() || self.buffer.len() > BUFFER_BYTES_MAX {
+            self.write_pending()?;
         }
         if self.end > self.options.segment_bytes / 4 {
             self.spares.create_in_background(&*self.disk);
@@ -139,7 +147,6 @@ impl SegmentedLog {
         self.make_room(EMPTY_RECORD_BYTES)?;
         self.encoder().base(base, &mut self.buffer);
         self.base = base;
-        self.write_buffer(true)?;
         self.sync_active()?;
         self.entry_index.drop_to(base.0);
         self.recycle_through(base.0)
@@ -161,6 +168,8 @@ impl SegmentedLog {
     }
 
     pub(super) fn restart(&mut self, index: u64, term: u64, hard_state: &HardState) -> StorageResult<()> {
+        self.buffer.clear();
+        self.syncing = None;
         self.entry_index.restart(index + 1);
         self.base = (index, term);
         self.hard_state = hard_state.clone();

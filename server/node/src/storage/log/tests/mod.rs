@@ -194,3 +194,19 @@ fn a_full_disk_closes_the_log_and_loses_nothing_acknowledged() {
         assert_eq!(all(&log), run(1..=log.last_index(), 1));
     }
 }
+
+#[test]
+fn entries_that_arrive_during_a_sync_are_readable_and_written_with_the_next() {
+    let disk = FaultDisk::default();
+    let mut log = open(&disk);
+    log.append(&run(1..=1, 1), None).expect("append");
+    let (sync, end) = (log.begin_sync(), log.end);
+    log.append(&run(2..=9, 1), None).expect("append");
+    assert_eq!(log.end, end, "a write could wait for the sync");
+    assert!(log.entry_index.recent(2).is_none(), "the test is about entries outside of the window");
+    assert_eq!(all(&log), run(1..=9, 1));
+    sync().expect("sync");
+    log.end_sync();
+    log.begin_sync()().expect("sync");
+    assert_eq!(all(&open(&disk)), run(1..=9, 1));
+}
