@@ -72,6 +72,13 @@ pub enum CoreInput {
         /// may return with another program.
         level: Option<ReleaseLevel>,
     },
+    /// A member's handshake has shown whether its program answers pings.
+    AnswersPings {
+        /// The member.
+        node: MemberId,
+        /// False for programs of release 0.2.
+        answers: bool,
+    },
     /// The operating system has measured the duration of a network round trip, for a new connection to a member.
     RoundTrip {
         /// The member.
@@ -163,7 +170,7 @@ pub enum CoreOutput {
         /// The frame.
         frame: WatchFrame,
     },
-    /// Run this job at once on another thread, then return the result as [`CoreInput::Synced`]. All writes wait for it.
+    /// Run this job at once on another thread, then return the result as [`CoreInput::Synced`].
     Sync(SyncJob),
     /// Run this job on another thread, then return the result as [`CoreInput::Flushed`].
     Flush(FlushJob),

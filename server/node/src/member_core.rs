@@ -51,14 +51,16 @@ impl MemberCore {
         driver.take_messages(now, applier.to_driver.drain(..));
         let mut has_more = driver.round(now, &mut applier.outputs)?;
         has_more |= applier.round(now, driver.to_applier.drain(..), &mut driver.writes)?;
+        applier.start_flush(driver.durable_index());
+        driver.note_state_waits(now, applier.waits_for_disk());
         has_more |= driver.take_messages(now, applier.to_driver.drain(..));
         Ok(has_more || !driver.to_applier.is_empty())
     }
 
     /// Time at which another round has something to do even if no input arrives, in microseconds on the monotonic
-    /// clock; `None` if there is no such work. No request waits for this work.
+    /// clock; `None` if there is no such work.
     pub fn wants_round_us(&self) -> Option<u64> {
-        self.applier.wants_round_us()
+        self.applier.wants_round_us().into_iter().chain(self.driver.wants_round_us()).min()
     }
 
     /// Returns true while a snapshot replaces the state and the log does not match the new state yet.

@@ -111,7 +111,7 @@ impl Applier {
         }
         let Some((store, flush)) = self.store.branch() else { return };
         if let HeavyEntry::Waiting(entry) = std::mem::take(&mut self.heavy_entry) {
-            self.outputs.extend(flush.map(CoreOutput::Flush));
+            self.queue_flush(flush);
             self.heavy_entry = HeavyEntry::Running;
             let (machine, is_observed) = (self.machine.clone(), self.observer.is_some());
             self.outputs.push(CoreOutput::Apply(Box::new(ApplyJob { machine, store, entry, is_observed })));
@@ -144,6 +144,8 @@ impl Applier {
     pub(super) fn install(&mut self, index: u64) {
         self.installing = true;
         self.backlog.clear();
+        // The log will never be durable up to this flush, because it begins anew after the snapshot.
+        self.outputs.extend(self.waiting_flush.take().map(|job| CoreOutput::Drop(Box::new(job))));
         match std::mem::take(&mut self.heavy_entry) {
             HeavyEntry::Running | HeavyEntry::Superseded(_) => {
                 self.heavy_entry = HeavyEntry::Superseded(index);

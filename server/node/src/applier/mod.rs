@@ -22,7 +22,7 @@ use super::writes::PendingWrites;
 use crate::request::RaftRole;
 use crate::session::tracker::{TrackedSessionInfo, Tracker, TrackerOptions};
 use crate::storage::StorageResult;
-use crate::storage::state::StateStore;
+use crate::storage::state::{FlushJob, StateStore};
 use crate::watch::hub::{AddressedFrame, Hub, HubOptions};
 use heavy_entry::HeavyEntry;
 use long_reads::LongReads;
@@ -70,6 +70,8 @@ pub struct Applier {
     checkpoint_wanted: Option<u64>,
     /// The overlay must be written to disk even if it is small, because disk space is low.
     flush_wanted: bool,
+    /// The flush that waits until this member's log is durable up to its last entry.
+    waiting_flush: Option<FlushJob>,
     /// Time of the next step of reclaiming history, in microseconds on the monotonic clock.
     next_reclaim_us: u64,
     /// Number of applied events that no step of reclaiming history has made up for yet.
@@ -114,6 +116,7 @@ impl Applier {
             digest_proposed: 0,
             checkpoint_wanted: None,
             flush_wanted: false,
+            waiting_flush: None,
             next_reclaim_us: 0,
             unreclaimed_events: 0,
             reported_progress: None,
@@ -228,7 +231,26 @@ impl Applier {
         }
         let is_wanted = std::mem::take(&mut self.flush_wanted) || self.checkpoint_wanted.is_some();
         let job = if is_wanted { self.store.freeze_now() } else { self.store.maybe_freeze() };
-        self.outputs.extend(job.map(CoreOutput::Flush));
+        self.queue_flush(job);
+    }
+
+    fn queue_flush(&mut self, job: Option<FlushJob>) {
+        if let Some(job) = job {
+            assert!(self.waiting_flush.replace(job).is_none(), "there is one flush at a time");
+        }
+    }
+
+    /// Starts the waiting flush, if the log is durable up to the last entry in it. Entries are applied before that, and
+    /// a member cannot start with a state that is ahead of its log.
+    pub fn start_flush(&mut self, log_durable: u64) {
+        let may_start =
+            |job: &mut FlushJob| job.applied() <= log_durable || oarlock_state::planted("flush_before_log");
+        self.outputs.extend(self.waiting_flush.take_if(may_start).map(CoreOutput::Flush));
+    }
+
+    /// Returns true if committed entries wait because the disk of the state cannot keep up.
+    pub fn waits_for_disk(&self) -> bool {
+        !self.backlog.is_empty() && self.store.is_overfull()
     }
 
     /// Reports the applied and the durable index to the driver, if they have changed.

@@ -102,6 +102,7 @@ impl Applier {
             | CoreInput::Unreachable(_)
             | CoreInput::ProcessGone(_)
             | CoreInput::Handshake { .. }
+            | CoreInput::AnswersPings { .. }
             | CoreInput::RoundTrip { .. }
             | CoreInput::SnapshotSent { .. }
             | CoreInput::SnapshotStaged { .. }

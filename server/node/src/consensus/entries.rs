@@ -66,6 +66,8 @@ impl Replica {
 
     fn hand_out_one(&mut self, entry: eraftpb::Entry) -> StorageResult<LogEntry> {
         let index = entry.index;
+        assert_eq!(index, self.handed_out + 1, "entries are handed out in order, each once");
+        self.handed_out = index;
         let unreadable = |what: String| StorageError::Unreadable { index, what };
         let (term, kind) = (entry.term, EntryType::from_i32(entry.entry_type));
         // The type is checked first: a configuration change without data is not an empty entry.

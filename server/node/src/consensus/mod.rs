@@ -26,11 +26,12 @@
 //! `driver`, `applier` or the client APIs.
 //!
 //! Modules in reading order: [`options`], [`errors`], `status`, `replica`, `inbound`, `ready`, `sync`,
-//! `commit_notice`, `entries`, `proposal_cache`, `membership`, `transfer`, `reads`, `log_view`, `snapshot`,
-//! `truncate`, `election_timeout`, `early_election`, [`conf`], `start`.
+//! `early_apply`, `send_window`, `commit_notice`, `entries`, `proposal_cache`, `membership`, `transfer`, `takeover`,
+//! `reads`, `log_view`, `snapshot`, `truncate`, `election_timeout`, `early_election`, [`conf`], `start`.
 
 mod commit_notice;
 pub mod conf;
+mod early_apply;
 mod early_election;
 mod election_timeout;
 mod entries;
@@ -44,10 +45,12 @@ mod proposal_cache;
 mod reads;
 mod ready;
 mod replica;
+mod send_window;
 mod snapshot;
 mod start;
 mod status;
 mod sync;
+mod takeover;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]

@@ -29,7 +29,7 @@ pub struct Ready {
     /// A staged snapshot that must replace the state. Call [`Replica::installed`] afterwards, and no other method
     /// before.
     pub install: Option<SnapshotMeta>,
-    /// Committed entries to apply.
+    /// Committed entries to apply. They may not be on this replica's disk yet: see [`Replica::durable_index`].
     pub committed: Vec<LogEntry>,
 }
 
@@ -54,13 +54,14 @@ impl Replica {
         let mut failed_reads = take(&mut self.lost_reads);
         failed_reads.extend(self.reads.lost(self.leads(), self.raw.raft.term));
         let want_snapshot = self.raw.store().take_snapshot_wanted();
-        if !self.raw.has_ready() && failed_reads.is_empty() && !want_snapshot {
+        if !self.raw.has_ready() && !self.has_early_entries() && failed_reads.is_empty() && !want_snapshot {
             return Ok(None);
         }
         let mut ready = self.raw.ready();
         let (mut send, send_snapshots) = encode(ready.take_messages()); // 1: a leader sends before it writes
         let install = (!ready.snapshot().is_empty()).then(|| meta_of(ready.snapshot())); // 2
         let mut committed = ready.take_committed_entries(); // 3
+        self.drop_handed_out(&mut committed);
         self.held_back = committed.split_off(entries::count_before_conf_change(&committed));
         let reads = self.reads.confirmed(ready.take_read_states());
         if install.is_some() {
@@ -69,7 +70,11 @@ impl Replica {
         } else {
             send.append(&mut self.write(ready)?);
         }
-        let committed = self.hand_out(committed)?;
+        let mut committed = self.hand_out(committed)?;
+        if install.is_none() {
+            let early = self.early_entries()?;
+            committed.append(&mut self.hand_out(early)?);
+        }
         Ok(Some(Ready { send, send_snapshots, reads, failed_reads, want_snapshot, install, committed }))
     }
 
@@ -78,7 +83,10 @@ impl Replica {
         if self.is_installing() || !self.held_back.is_empty() {
             return !self.is_installing() && !self.awaits_disk();
         }
-        self.raw.has_ready() || self.raw.store().has_waiting_followers() || !self.lost_reads.is_empty()
+        self.raw.has_ready()
+            || self.has_early_entries()
+            || self.raw.store().has_waiting_followers()
+            || !self.lost_reads.is_empty()
     }
 
     /// Hands out the entries from a configuration change on. They wait until all writes are durable: a leader that
@@ -117,6 +125,7 @@ impl Replica {
             must_sync = false;
         }
         self.raw.advance_append_async(ready); // 7
+        super::planted_bugs::count_own_disk(&mut self.raw.raft);
         let send = self.hold_until_synced(number, must_sync, is_new_vote, promises); // 6
         self.advance_applied(); // 9
         self.pin_timeout();
@@ -148,6 +157,7 @@ impl Replica {
         self.raw.advance_append_async(ready);
         self.forget_promises(number);
         self.forget_removed_members();
+        self.handed_out = index;
         self.applied_to(index);
         self.pin_timeout();
         Ok(promises)
@@ -160,11 +170,11 @@ impl Replica {
         }
     }
 
-    /// Writes entries and hard state together. A commit index that changed alone is written at most once per tick, or
-    /// along with the next other write: it can be recovered from the other members.
+    /// Writes entries and hard state together. A commit index that changed alone is written at most once per tick and
+    /// not during a sync, or along with the next other write: it can be recovered from the other members.
     fn append(&mut self, ready: &raft::Ready) -> StorageResult<()> {
         self.note_hard_state(ready);
-        let is_due = ready.must_sync() || self.commit_written_tick != self.ticks;
+        let is_due = ready.must_sync() || self.commit_written_tick != self.ticks && !self.is_syncing();
         if ready.entries().is_empty() && !(self.hard_state_changed && is_due) {
             return Ok(());
         }

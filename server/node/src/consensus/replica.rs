@@ -6,6 +6,7 @@ use super::options::ENTRY_BYTES_MAX;
 use super::proposal_cache::ProposalCache;
 use super::reads::UnconfirmedReads;
 use super::ready::PendingInstall;
+use super::send_window::RecentEntries;
 use super::sync::UnsyncedRound;
 use super::{NotProposed, ReplicaOptions, ReplicaStartError, conf, election_timeout, start};
 use crate::log_format::encode_batch;
@@ -30,6 +31,11 @@ pub struct Replica {
     pub(super) commit_written_tick: u64,
     /// Proposals in this leader's uncommitted entries, in decoded form.
     pub(super) proposal_cache: ProposalCache,
+    pub(super) recent_entries: RecentEntries,
+    /// Index of the last entry that was handed out, or of the installed snapshot.
+    pub(super) handed_out: u64,
+    /// Index of the last committed configuration change that was found before it was durable.
+    pub(super) conf_change_index: u64,
     pub(super) installing: Option<PendingInstall>,
     /// Committed entries from the first configuration change on, kept until every write is durable.
     pub(super) held_back: Vec<eraftpb::Entry>,
@@ -39,7 +45,7 @@ pub struct Replica {
     pub(super) syncing: Option<u64>,
     /// Commit index that this leader has announced to its followers.
     pub(super) commit_announced: u64,
-    /// Last index that the caller has applied. Passed on to the raft crate when no snapshot is being installed.
+    /// Last index that the caller has applied. The raft crate learns it as far as the log is durable.
     pub(super) applied: u64,
     pub(super) reads: UnconfirmedReads,
     /// Contexts of failed reads that the next `Ready` reports.
@@ -93,6 +99,9 @@ impl Replica {
         let term = hard_state.term;
         let mut replica = Self {
             applied: options.applied,
+            handed_out: options.applied,
+            conf_change_index: 0,
+            recent_entries: RecentEntries::default(),
             options,
             logger,
             raw,
@@ -131,6 +140,7 @@ impl Replica {
         if !self.leads() {
             self.proposal_cache.clear();
         }
+        self.resize_send_windows();
         self.leave_joint_if_stuck();
         self.pin_timeout();
         self.campaign_after_start();
@@ -152,8 +162,10 @@ impl Replica {
             if data.len() > ENTRY_BYTES_MAX {
                 return Err(NotProposed::TooLarge { bytes: data.len() });
             }
+            let bytes = data.len();
             // With the size checked, the raft crate refuses a proposal only for the limit on uncommitted bytes.
             self.raw.propose(Vec::new(), data.into()).map_err(|_| NotProposed::Full)?;
+            self.recent_entries.add(self.raw.raft.raft_log.last_index(), bytes);
             self.commit_announced = self.raw.raft.raft_log.committed;
             Ok(())
         });
@@ -166,6 +178,12 @@ impl Replica {
             }
             Err(reason) => Err((proposals, reason)),
         }
+    }
+
+    /// Returns whether all entries in the log are committed.
+    pub fn is_all_committed(&self) -> bool {
+        let log = &self.raw.raft.raft_log;
+        log.committed == log.last_index()
     }
 
     /// Announces the commit index to the followers if no entry has carried it. Skip this call when an entry is about
@@ -233,11 +251,13 @@ impl Replica {
         }
     }
 
-    /// Tells the raft crate which entries are applied. After that, a leader may begin to leave a joint configuration.
+    /// Tells the raft crate which durable entries are applied. After that, a leader may begin to leave a joint
+    /// configuration.
     pub(super) fn advance_applied(&mut self) {
         let known = self.raw.raft.raft_log.applied;
-        if self.applied > known {
-            self.raw.advance_apply_to(self.applied);
+        let applied = self.applied.min(self.durable_index());
+        if applied > known {
+            self.raw.advance_apply_to(applied);
             self.pin_timeout();
         }
     }

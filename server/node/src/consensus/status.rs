@@ -105,7 +105,7 @@ impl Replica {
             first: raft_log.first_index(),
             last: raft_log.last_index(),
             committed: raft_log.committed,
-            applied: raft_log.applied,
+            applied: self.applied,
             bytes: self.log().size_bytes(),
         }
     }

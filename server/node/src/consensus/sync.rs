@@ -5,7 +5,6 @@
 //! everything that was written before it began.
 //!
 //! **Invariant:** a promise is sent only after the syncs of its own round and of all earlier rounds have succeeded.
-//! The same holds for handing out the entries as committed.
 
 use super::{Replica, ready};
 use crate::storage::{StorageResult, SyncWork};
@@ -79,7 +78,7 @@ impl Replica {
     }
 
     /// Reports the success of a sync. Returns the messages that had to wait for it. The next [`ready`](Self::ready)
-    /// returns the entries that it committed.
+    /// returns the entries that were committed by it.
     pub fn synced(&mut self, done: SyncDone) -> Vec<(MemberId, Bytes)> {
         self.assert_not_installing();
         let SyncDone { number } = done;

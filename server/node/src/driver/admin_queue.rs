@@ -93,6 +93,11 @@ impl AdminQueue {
         Self { node, queue: VecDeque::new(), active: None, proposed: first_number(boot) }
     }
 
+    /// Returns true while an operator's transfer of leadership is under way.
+    pub(super) fn is_moving_leader(&self) -> bool {
+        matches!(self.active, Some(ActiveOperation::TransferLeadership { .. }))
+    }
+
     /// Returns true if no operation waits or is in progress.
     pub(super) fn is_idle(&self) -> bool {
         self.active.is_none() && self.queue.is_empty()

@@ -49,7 +49,7 @@ impl RaftDriver {
     fn defer(&mut self, now: Now, input: CoreInput) {
         match input {
             // The log is durable when the installation ends.
-            CoreInput::Synced(_) => self.syncing_since_us = None,
+            CoreInput::Synced(_) => self.running_sync = None,
             CoreInput::Peer { .. }
             | CoreInput::Unreachable(_)
             | CoreInput::ProcessGone(_)
@@ -75,6 +75,7 @@ impl RaftDriver {
             CoreInput::SnapshotSent { .. } | CoreInput::Checkpointed { .. } => self.deferred.push_back(input),
             CoreInput::WatchCredit { .. }
             | CoreInput::Handshake { .. }
+            | CoreInput::AnswersPings { .. }
             | CoreInput::RoundTrip { .. }
             | CoreInput::Flushed(_)
             | CoreInput::Applied(_)
@@ -115,6 +116,7 @@ impl RaftDriver {
                 self.levels.handshake(node, level);
                 self.replica.report_connection(node, level.is_some());
             }
+            CoreInput::AnswersPings { node, answers } => self.takeover.handshake(node, answers),
             CoreInput::RoundTrip { node, us } => {
                 self.latencies.measured(node, us);
                 self.update_write_latency();
@@ -183,6 +185,9 @@ impl RaftDriver {
         (caller, from): (Caller, Option<IpAddr>),
         (request, bytes): (MemberRequest, usize),
     ) {
+        if !matches!(request, MemberRequest::Status) {
+            self.note_in_use(now);
+        }
         let admitted = match request {
             // The applier checks the permissions for all other requests.
             MemberRequest::Status

@@ -10,7 +10,7 @@ const MOVE_ELECTIONS: u64 = 2;
 
 impl RaftDriver {
     /// Reacts to a new leader, term or role.
-    pub(super) fn follow_leader_changes(&mut self) {
+    pub(super) fn follow_leader_changes(&mut self, now: Now) {
         let leadership = self.replica.leadership();
         let leader_term =
             LeaderTerm { role: leadership.role, term: leadership.term, leader: leadership.leader };
@@ -27,6 +27,7 @@ impl RaftDriver {
             let answers = self.admin_queue.end();
             self.send_admin_responses(answers);
         }
+        self.reset_takeover(now);
         self.read_index.give_up(leader_term, 0);
         self.keep_alives.take_back(leader_term, 0);
         self.to_applier.push(ToApplier::Leader(leader_term));
@@ -50,7 +51,11 @@ impl RaftDriver {
             are_invitations_settled: self.knows_invitations(),
             now,
         };
+        let was_moving = self.admin_queue.is_moving_leader();
         let answer = self.admin_queue.work(&mut self.replica, &context, move_max_us);
+        if !was_moving && self.admin_queue.is_moving_leader() {
+            self.announce_chosen_leader();
+        }
         self.send_admin_responses(answer);
     }
 }

@@ -7,6 +7,7 @@
 //! | [`peer_messages`] | messages from and to other members |
 //! | [`propose`] | log entries, made of collected writes |
 //! | [`ticks`], [`leadership`], [`snapshot_install`], [`shutdown`] | reactions to these events |
+//! | [`takeover`] | replacement of a slow leader |
 //! | [`range_deletes`] | writes that wait until the keys that they remove are counted |
 //! | [`forwarded_writes`] | followers' writes that wait for the leader's next entry |
 //! | [`forward`] | forwarding to the leader, exactly once in each term |
@@ -35,6 +36,7 @@ mod read_index;
 mod release_level;
 mod shutdown;
 mod snapshot_install;
+mod takeover;
 mod ticks;
 
 use super::cluster_view::ClusterView;
@@ -57,12 +59,14 @@ use latency::MemberLatencies;
 use oarlock_proto::internal::peer::Envelope;
 use oarlock_proto::internal::peer::envelope::Body;
 use oarlock_types::{Command, MemberId};
+use propose::RunningSync;
 use range_deletes::RangeDeleteQueue;
 use read_index::{PendingReadIndex, ReadIndexCaller, ReadIndexRounds};
 use release_level::ReleaseLevels;
 use shutdown::PendingShutdown;
 use std::collections::VecDeque;
 use std::sync::Arc;
+use takeover::Takeover;
 
 /// Returns the number after which a process of this member counts its requests to the leader, and its changes of the
 /// members. A late reply to an earlier process must not be taken for the reply to a request of this one, nor an earlier
@@ -88,6 +92,8 @@ pub struct RaftDriver {
     sender: ForwardSender,
     receiver: ForwardReceiver,
     forwarded_writes: ForwardedWrites,
+    /// This leader has writes for the next entry, which waits for the running sync.
+    is_collecting: bool,
     /// The last entry was too large. Writes are proposed one by one until the one that is too large is found.
     proposes_one_by_one: bool,
     /// Commands that this leader proposes on its own behalf.
@@ -116,8 +122,8 @@ pub struct RaftDriver {
     disk_left: u64,
     disk_space: DiskSpaceRecovery,
     stopping: Option<PendingShutdown>,
-    /// Time at which the running sync of the log began.
-    syncing_since_us: Option<u64>,
+    running_sync: Option<RunningSync>,
+    takeover: Takeover,
     ids_drawn: u64,
     /// Error because of which this member must stop.
     fatal: Option<StorageError>,
@@ -143,6 +149,7 @@ impl RaftDriver {
             sender: ForwardSender::default(),
             receiver: ForwardReceiver::default(),
             forwarded_writes: ForwardedWrites::default(),
+            is_collecting: false,
             proposes_one_by_one: false,
             own_commands: VecDeque::new(),
             read_index: ReadIndexRounds::new(options.boot, room),
@@ -161,7 +168,8 @@ impl RaftDriver {
             disk_left: u64::MAX,
             disk_space: DiskSpaceRecovery::default(),
             stopping: None,
-            syncing_since_us: None,
+            running_sync: None,
+            takeover: Takeover::new(options.election_us()),
             ids_drawn: 0,
             fatal: None,
             to_applier: Vec::new(),
@@ -216,7 +224,7 @@ impl RaftDriver {
             self.fatal = self.replica.durable_to(durable).err().or(self.fatal.take());
         }
         // Some writes may have waited until the outcome of earlier ones was known.
-        self.writes.has_queued() && !self.replica.is_syncing()
+        self.writes.has_queued() && !self.waits_for_sync(now)
             || self.replica.has_ready()
             || self.fatal.is_some()
     }
@@ -238,10 +246,12 @@ impl RaftDriver {
         self.finish_install(now)?;
         if self.installing.is_none() {
             self.ended_processes.drain(..).for_each(|node| self.replica.report_process_ended(node));
-            self.follow_leader_changes();
+            self.follow_leader_changes(now);
+            self.monitor_leader(now);
+            self.follow_leader_changes(now);
             self.send_requests(now);
             self.propose(now);
-            if !self.will_propose() {
+            if !self.is_collecting {
                 self.replica.announce_commit();
             }
             self.begin_round(now);
@@ -250,9 +260,9 @@ impl RaftDriver {
         }
         let mut has_more = false;
         if self.installing.is_none() {
-            has_more = self.advance(outputs)?;
+            has_more = self.advance(now, outputs)?;
             self.begin_sync(now, outputs);
-            self.follow_leader_changes();
+            self.follow_leader_changes(now);
         }
         self.send_messages(outputs);
         self.recover_disk_space(now, outputs);
@@ -263,9 +273,21 @@ impl RaftDriver {
         }
     }
 
+    /// Time at which another round has something to do even if no input arrives, in microseconds on the monotonic
+    /// clock; `None` if there is no such work.
+    pub fn wants_round_us(&self) -> Option<u64> {
+        let due = self.takeover.wants_round_us().into_iter().chain(self.next_entry_us());
+        due.min().filter(|_| self.installing.is_none())
+    }
+
+    /// Index up to which this member's own log is durable.
+    pub fn durable_index(&self) -> u64 {
+        self.replica.durable_index()
+    }
+
     /// Carries out the work that the replica requests, after the replica has written to its log. Returns true if
     /// another round at once would have something to do.
-    fn advance(&mut self, outputs: &mut Vec<CoreOutput>) -> StorageResult<bool> {
+    fn advance(&mut self, now: Now, outputs: &mut Vec<CoreOutput>) -> StorageResult<bool> {
         let Some(ready) = self.replica.ready()? else {
             return Ok(false);
         };
@@ -279,6 +301,7 @@ impl RaftDriver {
             }),
         );
         if !committed.is_empty() {
+            self.note_in_use(now);
             self.to_applier.push(ToApplier::Committed(committed));
         }
         // Requests that arrived later wait for the next confirmation, which the next round begins.
@@ -302,14 +325,14 @@ impl RaftDriver {
 
     fn begin_sync(&mut self, now: Now, outputs: &mut Vec<CoreOutput>) {
         if let Some(job) = self.replica.begin_sync() {
-            self.syncing_since_us = Some(now.mono_us);
+            self.running_sync = Some(RunningSync::new(now, &self.options));
             outputs.push(CoreOutput::Sync(job));
         }
     }
 
     /// Reports a successful sync: the log is durable up to its end at the time when the sync began.
     fn synced(&mut self, done: SyncDone) {
-        self.syncing_since_us = None;
+        self.running_sync = None;
         let promises = self.replica.synced(done);
         self.send_raft(promises);
     }

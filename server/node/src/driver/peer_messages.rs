@@ -31,6 +31,9 @@ impl RaftDriver {
             slog::warn!(self.logger, "message of an unknown kind dropped"; "from" => %from);
             return;
         };
+        if !matches!(body, Body::Ping(_) | Body::Pong(_)) {
+            self.note_message(now, from);
+        }
         match body {
             Body::Raft(message) => {
                 let stepped = self.replica.step(message);
@@ -46,6 +49,9 @@ impl RaftDriver {
                 let batch = reply.batch;
                 self.send_keep_alive_reply(self.options.node, batch, reply_from_proto(reply));
             }
+            Body::Ping(ping) => self.receive_ping(now, from, ping),
+            Body::Pong(pong) => self.receive_pong(now, from, pong),
+            Body::ChosenForTerm(term) => self.takeover.chosen_for(term),
             Body::Admin(admin) => self.receive_admin(from, admin),
             Body::AdminReply(reply) => {
                 let refused = ChangeRefused {

@@ -4,6 +4,7 @@ use super::RaftDriver;
 use crate::consensus::NotProposed;
 use crate::io::Now;
 use crate::messages::LEADER_PROPOSAL;
+use crate::options::CoreOptions;
 use crate::request::Refusal;
 use oarlock_types::{Caller, Command, Proposal, ProposalId};
 
@@ -11,6 +12,22 @@ use oarlock_types::{Caller, Command, Proposal, ProposalId};
 const BATCHES_PER_ROUND: usize = 16;
 /// Limit on the leader's own commands in one entry.
 const OWN_PER_ENTRY: usize = 64;
+/// Microseconds after which a sync of the leader's log counts as slow, so that the next entry does not wait for it.
+const SLOW_SYNC_US: u64 = 2_000;
+
+/// The sync of the log that is running. Times are microseconds on the monotonic clock.
+#[derive(Debug)]
+pub(super) struct RunningSync {
+    pub(super) began_us: u64,
+    /// Time after which a leader transfers its leadership, because the disk hangs.
+    pub(super) hand_over_us: u64,
+}
+
+impl RunningSync {
+    pub(super) fn new(now: Now, options: &CoreOptions) -> Self {
+        Self { began_us: now.mono_us, hand_over_us: now.mono_us + options.election_us() }
+    }
+}
 
 /// Number of proposals of each kind in an entry: first the leader's own commands, then forwarded writes, then local
 /// ones.
@@ -22,11 +39,11 @@ struct EntryParts {
 }
 
 impl RaftDriver {
-    /// Proposes the collected writes on the leader, or forwards them to the leader. While the leader's disk is busy,
-    /// writes are collected for the next entry, so there is one entry for each sync, however many writes arrive.
+    /// Proposes the collected writes on the leader, or forwards them to the leader.
     pub(super) fn propose(&mut self, now: Now) {
         let leads = self.leads();
-        let must_wait = if leads { self.replica.is_syncing() } else { self.leader_term.leader.get() == 0 };
+        let must_wait = if leads { self.waits_for_sync(now) } else { self.leader_term.leader.get() == 0 };
+        self.is_collecting = leads && must_wait && self.has_writes_to_propose();
         if must_wait {
             return;
         }
@@ -41,11 +58,23 @@ impl RaftDriver {
         }
     }
 
-    /// Returns true if another entry follows as soon as the running sync is done.
-    pub(super) fn will_propose(&self) -> bool {
-        let is_empty =
-            self.own_commands.is_empty() && self.forwarded_writes.is_empty() && !self.writes.has_queued();
-        self.replica.is_syncing() && !is_empty
+    /// Returns true while a leader collects writes for the next entry. With a fast disk, there is one entry for each
+    /// sync, however many writes arrive. With a slow one, the next entry follows as soon as the last is committed.
+    pub(super) fn waits_for_sync(&self, now: Now) -> bool {
+        self.running_sync.as_ref().is_some_and(|sync| {
+            now.mono_us < sync.began_us + SLOW_SYNC_US || !self.replica.is_all_committed()
+        })
+    }
+
+    /// Time at which the next entry stops waiting for the running sync; `None` if it waits for something else.
+    pub(super) fn next_entry_us(&self) -> Option<u64> {
+        let sync = self.running_sync.as_ref()?;
+        let waits = self.is_collecting && self.replica.is_all_committed();
+        waits.then_some(sync.began_us + SLOW_SYNC_US)
+    }
+
+    fn has_writes_to_propose(&self) -> bool {
+        !self.own_commands.is_empty() || !self.forwarded_writes.is_empty() || self.writes.has_queued()
     }
 
     /// Proposes one entry. Returns true if another may follow.

@@ -31,7 +31,7 @@ impl RaftDriver {
         };
         slog::info!(self.logger, "snapshot installed"; "index" => installed, "expected" => index);
         let promises = self.replica.installed(installed)?;
-        self.syncing_since_us = None;
+        self.running_sync = None;
         self.send_raft(promises);
         self.deferred_bytes = 0;
         for input in std::mem::take(&mut self.deferred) {

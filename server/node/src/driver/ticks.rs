@@ -8,7 +8,8 @@ use crate::messages::ToApplier;
 impl RaftDriver {
     pub(super) fn tick(&mut self, now: Now) {
         self.replica.tick();
-        self.follow_leader_changes();
+        self.follow_leader_changes(now);
+        self.reset_message_count();
         self.expire_requests(now);
         if self.leads() {
             // Sessions expire only while a quorum responds, so the leader requests a confirmation at every tick.
@@ -56,24 +57,6 @@ impl RaftDriver {
             slog::info!(self.logger, "learner has caught up and becomes a voter"; "learner" => %learner);
             // No member waits for a response. After a refusal, the next tick tries again.
             self.admin_queue.add(None, promotion(learner));
-        }
-    }
-
-    /// Transfers leadership if one sync of the log takes longer than an election timeout, because all members wait for
-    /// the leader's disk.
-    pub(super) fn hand_over_if_disk_stalls(&mut self, now: Now) {
-        let took_us = self.syncing_since_us.map_or(0, |since_us| now.mono_us.saturating_sub(since_us));
-        if took_us <= self.options.election_us() || !self.leads() || self.installing.is_some() {
-            return;
-        }
-        // If no member can take over, the leader tries again after the same time.
-        self.syncing_since_us = Some(now.mono_us);
-        let took_ms = took_us / 1_000;
-        match self.replica.abdicate() {
-            Ok(to) => slog::warn!(self.logger, "the disk stalled, leadership is handed over";
-                "took_ms" => took_ms, "to" => %to),
-            Err(reason) => slog::warn!(self.logger, "the disk stalled, and nobody can take over";
-                "took_ms" => took_ms, "reason" => %reason),
         }
     }
 }

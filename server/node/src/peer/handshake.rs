@@ -166,6 +166,7 @@ impl HandshakeIdentity {
             member_id: self.node.get(),
             version: self.version.into(),
             level: ReleaseLevel::KNOWN.get(),
+            answers_pings: true,
         };
         let mut out = Vec::new();
         put_message(&mut out, &reply);

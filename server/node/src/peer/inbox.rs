@@ -23,6 +23,8 @@ pub trait PeerInbox: Send + Sync + 'static {
     /// Highest release level that this member's program supports, according to its handshake. `None` after the
     /// connection has ended, because the member may restart with another program.
     fn release_level(&self, peer: MemberId, level: Option<ReleaseLevel>);
+    /// Reports whether this member's program answers pings, according to its handshake.
+    fn answers_pings(&self, peer: MemberId, answers: bool);
     /// Measured duration of a network round trip to this member.
     fn round_trip(&self, peer: MemberId, took: Duration);
     /// Reports whether a snapshot was delivered to the receiver's consensus.

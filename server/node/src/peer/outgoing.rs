@@ -204,6 +204,7 @@ impl PeerConnection {
             self.shared.local.send_handshake(self.peer, Purpose::Messages, &mut reader, &mut write).await?;
         let level = ReleaseLevel(reply.level);
         self.shared.check_level(self.peer, level)?;
+        self.shared.inbox.answers_pings(self.peer, reply.answers_pings);
         *connected = Some(Instant::now());
         if urls != self.urls {
             self.shared.inbox.address_changed(self.peer, texts(urls));

@@ -37,6 +37,7 @@ impl PeerInbox for RecordingInbox {
         let _ = self.0.send(peer);
     }
     fn address_changed(&self, _: MemberId, _: Vec<String>) {}
+    fn answers_pings(&self, _: MemberId, _: bool) {}
     fn release_level(&self, _: MemberId, _: Option<ReleaseLevel>) {}
     fn round_trip(&self, _: MemberId, _: Duration) {}
     fn snapshot_sent(&self, _: MemberId, _: bool) {}

@@ -81,6 +81,10 @@ impl PeerInbox for MemberInbox {
         self.handle.mailbox().put_own(CoreInput::Handshake { node: peer, level });
     }
 
+    fn answers_pings(&self, peer: MemberId, answers: bool) {
+        self.handle.mailbox().put_own(CoreInput::AnswersPings { node: peer, answers });
+    }
+
     fn round_trip(&self, peer: MemberId, took: Duration) {
         self.handle.mailbox().put_own(CoreInput::RoundTrip { node: peer, us: took.as_micros() as u64 });
     }

@@ -2,7 +2,7 @@
 
 use crate::applier::heavy_entry::ApplyJob;
 use crate::consensus::testing::MemoryLog;
-use crate::consensus::{Replica, ReplicaOptions, conf};
+use crate::consensus::{Replica, ReplicaOptions, SyncJob, conf};
 use crate::io::{CoreInput, CoreOutput, Now};
 use crate::member_core::{CoreOptions, MemberCore};
 use crate::request::{
@@ -13,7 +13,7 @@ use crate::storage::BaseStore;
 use crate::storage::memory::MemoryBase;
 use crate::storage::state::{FlushJob, StateOptions, StateStore};
 use bytes::Bytes;
-use oarlock_proto::internal::peer::Envelope;
+use oarlock_proto::internal::peer::{Envelope, envelope::Body};
 use oarlock_state::Machine;
 use oarlock_types::command::{
     ClusterMember, KeyRange, KvOp, KvPut, KvTxn, OpenSession, QueryReply, RangeQuery, ReplyBody,
@@ -51,6 +51,9 @@ pub(crate) struct SimulatedMember {
     /// Flushes of the state are only done when [`SimulatedCluster::flush`] is called.
     pub(crate) flushes_slowly: bool,
     flush: Option<FlushJob>,
+    /// Syncs of the log are only done when [`SimulatedCluster::sync`] is called.
+    pub(crate) syncs_slowly: bool,
+    sync: Option<SyncJob>,
     pub(crate) checkpoint: Option<Arc<MemoryBase>>,
     staged: Option<Arc<MemoryBase>>,
     /// The member is stalled, and all its inputs are lost.
@@ -68,6 +71,8 @@ pub(crate) struct SimulatedCluster {
     pub(crate) cut: BTreeSet<(u64, u64)>,
     /// Size of the largest message between members, in bytes.
     pub(crate) largest: usize,
+    /// Number of pings between members.
+    pub(crate) pings: usize,
     next_tag: u64,
     /// The caller of all requests.
     pub(crate) caller: Caller,
@@ -129,6 +134,7 @@ impl SimulatedCluster {
             snapshots: VecDeque::new(),
             cut: BTreeSet::new(),
             largest: 0,
+            pings: 0,
             next_tag: 0,
             caller: Caller::Anonymous,
             boots: 0,
@@ -151,9 +157,11 @@ impl SimulatedCluster {
     fn start(&mut self, id: u64, log: MemoryLog, base: Arc<MemoryBase>) {
         self.boots += 1;
         let shared: Arc<dyn BaseStore> = base.clone();
-        let store = StateStore::open(shared, StateOptions::default()).expect("readable");
+        let mut options = CoreOptions::new(MemberId(id), self.boots, 5);
+        (self.adjust)(&mut options);
+        let store = StateStore::open(shared, options.state).expect("readable");
         let machine = Machine::load(&store).expect("readable");
-        let options = ReplicaOptions {
+        let replica_options = ReplicaOptions {
             seed: 5,
             boot: self.boots,
             applied: machine.applied().get(),
@@ -161,9 +169,8 @@ impl SimulatedCluster {
             ..ReplicaOptions::of(MemberId(id))
         };
         let logger = slog::Logger::root(slog::Discard, slog::o!());
-        let replica = Replica::new(options, Box::new(log.clone()), logger.clone()).expect("a sound log");
-        let mut options = CoreOptions::new(MemberId(id), self.boots, 5);
-        (self.adjust)(&mut options);
+        let replica =
+            Replica::new(replica_options, Box::new(log.clone()), logger.clone()).expect("a sound log");
         let level = options.level;
         let core = MemberCore::new(options, replica, store, logger).expect("a sound state");
         let (role, seen) = (RaftRole::Follower, Vec::new());
@@ -180,6 +187,8 @@ impl SimulatedCluster {
             applies: None,
             flushes_slowly: false,
             flush: None,
+            syncs_slowly: false,
+            sync: None,
             checkpoint: None,
             staged: None,
             paused: false,
@@ -197,6 +206,8 @@ impl SimulatedCluster {
         for (other, known) in levels.into_iter().filter(|(other, _)| *other != id) {
             self.input(id, CoreInput::Handshake { node: MemberId(other), level: Some(known) });
             self.input(other, CoreInput::Handshake { node: MemberId(id), level: Some(level) });
+            self.input(id, CoreInput::AnswersPings { node: MemberId(other), answers: true });
+            self.input(other, CoreInput::AnswersPings { node: MemberId(id), answers: true });
         }
     }
 
@@ -404,6 +415,14 @@ impl SimulatedCluster {
         self.settle();
     }
 
+    /// Ends the running sync of a member.
+    pub(crate) fn sync(&mut self, id: u64) {
+        if let Some(job) = self.nodes.get_mut(&id).and_then(|node| node.sync.take()) {
+            self.input(id, CoreInput::Synced(job.run().expect("in memory")));
+        }
+        self.settle();
+    }
+
     fn deliver_mail(&mut self) {
         for (from, to, envelope) in std::mem::take(&mut self.mail) {
             if !self.cut.contains(&(from, to)) {
@@ -439,13 +458,14 @@ impl SimulatedCluster {
             match output {
                 CoreOutput::Send { to, envelope } => {
                     self.largest = self.largest.max(envelope.encoded_len());
+                    self.pings += usize::from(matches!(envelope.body, Some(Body::Ping(_))));
                     self.mail.push_back((id, to.get(), envelope));
                 }
                 CoreOutput::Reply { origin, result } => node.seen.push(DoorOutput::Reply(origin, result)),
                 CoreOutput::Watch { origin, frame } => node.seen.push(DoorOutput::Frame(origin, frame)),
+                CoreOutput::Sync(job) if node.syncs_slowly => node.sync = Some(job),
                 CoreOutput::Sync(job) => {
-                    let done = job.run().expect("in memory");
-                    node.core.input(now, CoreInput::Synced(done));
+                    node.core.input(now, CoreInput::Synced(job.run().expect("in memory")))
                 }
                 CoreOutput::Flush(job) if node.flushes_slowly => node.flush = Some(job),
                 CoreOutput::Flush(job) => {

@@ -6,6 +6,7 @@ mod failover;
 mod heavy;
 mod reads;
 mod sessions;
+mod slow_members;
 mod upgrade;
 mod watches;
 mod writes;

@@ -13,6 +13,8 @@ use oarlock_proto::internal::peer::Envelope;
 pub enum SimEvent {
     /// The clock of a member ticks.
     Tick(ProcessId),
+    /// The time has come for which a member has requested a round.
+    Timer(ProcessId),
     /// A member runs a round if it has inputs.
     Work(ProcessId),
     /// A member's round ends, and its outputs take effect.

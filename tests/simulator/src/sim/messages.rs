@@ -12,8 +12,8 @@ use oarlock_node::io::{CoreInput, CoreOutput};
 use oarlock_node::request::{MemberRequest, Origin, RaftRole, WatchFrame};
 use oarlock_node::watch::subscription::frame_bytes;
 use oarlock_proto::internal::peer::{Envelope, envelope::Body};
-use oarlock_types::MemberId;
 use oarlock_types::command::ClusterMember;
+use oarlock_types::{MemberId, ReleaseLevel};
 
 impl World {
     /// Carries out one output of a member's round.
@@ -188,6 +188,8 @@ impl World {
         let process = self.nodes.get_mut(&to).and_then(|node| node.process.as_mut());
         if process.is_some_and(|process| process.greeted.insert(from, life) != Some(life)) {
             self.input(to, CoreInput::Handshake { node: MemberId(from), level: Some(level) });
+            let answers = level == ReleaseLevel::KNOWN;
+            self.input(to, CoreInput::AnswersPings { node: MemberId(from), answers });
         }
     }
 
@@ -342,6 +344,9 @@ fn kind(envelope: &Envelope) -> &'static str {
         Some(Body::KeepAliveReplies(_)) => "message: keep-alive replies",
         Some(Body::Admin(_)) => "message: admin",
         Some(Body::AdminReply(_)) => "message: admin reply",
+        Some(Body::Ping(_)) => "message: ping",
+        Some(Body::Pong(_)) => "message: pong",
+        Some(Body::ChosenForTerm(_)) => "message: chosen for term",
         None => "message: empty",
     }
 }

@@ -69,6 +69,8 @@ pub struct Network {
     pub link_quality: LinkQuality,
     blocked: BTreeSet<(PacketEndpoint, PacketEndpoint)>,
     clogged: BTreeMap<(PacketEndpoint, PacketEndpoint), Time>,
+    /// Additional delay of single links, in microseconds.
+    delays: BTreeMap<(PacketEndpoint, PacketEndpoint), Time>,
     latest: BTreeMap<(PacketEndpoint, PacketEndpoint), Time>,
 }
 
@@ -118,6 +120,7 @@ impl Network {
         chance: &mut Chance,
     ) -> Time {
         let mut at = now + self.link_quality.delay_us + chance.exponential(self.link_quality.jitter_us);
+        at += self.delays.get(&(from, to)).copied().unwrap_or(0);
         if let Some(until) = self.clogged.get(&(from, to)) {
             at = at.max(*until);
         }
@@ -150,16 +153,23 @@ impl Network {
         self.clogged.insert((from, to), until);
     }
 
+    /// Delays all messages of a link by this time, in both directions.
+    pub fn delay(&mut self, one: PacketEndpoint, other: PacketEndpoint, delay: Time) {
+        self.delays.extend([((one, other), delay), ((other, one), delay)]);
+    }
+
     /// Restores all links between members. Links of clients do not change.
     pub fn heal_members(&mut self) {
         self.blocked.retain(|link| !matches!(link, (PacketEndpoint::Node(_), PacketEndpoint::Node(_))));
         self.clogged.clear();
+        self.delays.clear();
     }
 
     /// Restores all links and their quality.
     pub fn heal(&mut self) {
         self.blocked.clear();
         self.clogged.clear();
+        self.delays.clear();
         self.link_quality = LinkQuality::default();
     }
 

@@ -161,6 +161,8 @@ pub struct Process {
     pub held: Vec<CoreOutput>,
     /// True if a round is scheduled.
     pub planned: bool,
+    /// Time of the last scheduled [`Timer`](super::event::SimEvent::Timer).
+    timer_at: Time,
     /// Number of ticks.
     ticks: u64,
     /// Requests that have arrived since the last call of `answer_notes`, and requests that were answered.
@@ -319,6 +321,7 @@ impl Node {
             no_ticks_until: 0,
             held: Vec::new(),
             planned: false,
+            timer_at: 0,
             ticks: 0,
             asked: Vec::new(),
             gone: Vec::new(),
@@ -375,6 +378,19 @@ impl Node {
         process.answered.extend(outputs.iter().filter_map(origin));
         process.held.extend(outputs);
         more.map_err(|error| error.to_string())
+    }
+
+    /// Returns the time for which the core has requested a round, unless a timer is set for that time or before.
+    pub fn next_timer(&mut self, now: Time) -> Option<Time> {
+        let process = self.process.as_mut()?;
+        let left_us = process.core.wants_round_us()?.saturating_sub(self.clock.mono_us(now));
+        // The conversion rounds down.
+        let at = now + self.clock.true_duration(left_us) + 2;
+        if (now + 1..=at).contains(&process.timer_at) {
+            return None;
+        }
+        process.timer_at = at;
+        Some(at)
     }
 
     /// Runs one round of a member whose disk is damaged. The consensus panics if it reads damaged entries, which ends

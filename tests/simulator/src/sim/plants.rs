@@ -40,7 +40,7 @@ const fn found_by_scenario(
 }
 
 /// List of all deliberate bugs.
-pub const ALL: [PlantedBug; 47] = [
+pub const ALL: [PlantedBug; 53] = [
     found_by_seeds("skip_sync", "storage", "the log is not synced"),
     found_by_seeds(
         "answer_before_persist",
@@ -228,6 +228,37 @@ pub const ALL: [PlantedBug; 47] = [
         "exactly once",
         "forwarded writes enter the log in reverse order",
         "pipelined_writes_keep_their_order",
+    ),
+    found_by_seeds("apply_uncommitted", "slow members", "entries are applied before they are committed"),
+    found_by_scenario(
+        "count_own_disk_early",
+        "slow members",
+        "a leader counts its own disk before the sync has ended",
+        "one_disk_is_no_majority",
+    ),
+    found_by_scenario(
+        "flush_before_log",
+        "slow members",
+        "the state reaches the disk before the log",
+        "power_cut_while_ahead_of_disk",
+    ),
+    found_by_scenario(
+        "take_over_alone",
+        "slow members",
+        "a follower takes over although no majority suspects the leader",
+        "one_slow_link_keeps_the_leader",
+    ),
+    found_by_scenario(
+        "suspect_without_comparing",
+        "slow members",
+        "a follower suspects the leader although no other member is faster",
+        "busy_cluster_keeps_the_leader",
+    ),
+    found_by_scenario(
+        "patience_never_grows",
+        "slow members",
+        "a takeover does not raise the limits for the next one",
+        "every_leader_is_a_little_slow",
     ),
 ];
 

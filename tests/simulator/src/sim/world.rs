@@ -215,6 +215,8 @@ impl World {
     fn run_event(&mut self, event: SimEvent) -> Checked {
         match event {
             SimEvent::Tick(alive) => self.tick(alive),
+            SimEvent::Timer(alive) if self.lives(alive) => self.plan(alive, 0),
+            SimEvent::Timer(_) => {}
             SimEvent::Work(alive) => return self.work(alive),
             SimEvent::Release(alive) => return self.release(alive),
             SimEvent::Job(alive, job) => return self.job(alive, job),
@@ -362,6 +364,9 @@ impl World {
         }
         let is_damaged = self.rotten.contains_key(&alive.node);
         let round = if is_damaged { node.round_on_damage(now) } else { node.round(now) };
+        if let Some(at) = node.next_timer(now) {
+            self.queue.at(at, SimEvent::Timer(alive));
+        }
         self.take_notes(alive.node)?;
         match round {
             Ok(more) => {

@@ -65,10 +65,6 @@ impl Replica {
     }
 
     fn is_next_after(&self, old_leader: MemberId) -> bool {
-        let old_leader = old_leader.get();
-        let voters = self.raw.raft.prs().conf().voters().ids();
-        let others = voters.iter().filter(|id| *id != old_leader);
-        // Ids above the leader's come first, then the order starts again at the lowest.
-        others.min_by_key(|id| (*id < old_leader, *id)) == Some(self.raw.raft.id)
+        self.successors_of(old_leader).first() == Some(&self.options.node)
     }
 }

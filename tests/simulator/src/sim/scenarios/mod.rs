@@ -11,6 +11,7 @@ mod membership;
 mod reads;
 pub mod scenario_world;
 mod sessions;
+mod slow_members;
 mod snapshots;
 mod transactions;
 mod watches;
@@ -66,7 +67,7 @@ fn short_log(thresholds: &mut Thresholds) {
 
 /// Returns all scenarios, by group.
 pub fn all() -> impl Iterator<Item = &'static Scenario> {
-    let groups: [&[Scenario]; 8] = [
+    let groups: [&[Scenario]; 9] = [
         &durability::ALL,
         &reads::ALL,
         &membership::ALL,
@@ -75,6 +76,7 @@ pub fn all() -> impl Iterator<Item = &'static Scenario> {
         &sessions::ALL,
         &locks::ALL,
         &transactions::ALL,
+        &slow_members::ALL,
     ];
     groups.into_iter().flatten()
 }

@@ -1,0 +1,70 @@
+//! Number of messages with entries that a leader sends to a follower without an acknowledgement.
+//!
+//! A follower with a slow disk acknowledges late, but should get and apply new entries at once. In a sync of 0.4 s, a
+//! leader can create thousands of small entries. The raft crate limits only the number of messages, and a high limit
+//! would let a follower that catches up be sent gigabytes. So a follower gets the wide window only while the entries
+//! that it lacks are recent and small.
+
+use super::Replica;
+use std::collections::VecDeque;
+
+/// Limit on unacknowledged messages in the wide window.
+const WIDE_MESSAGES: usize = 8192;
+/// Size of the entries that a follower with the wide window may lack, in bytes.
+const WIDE_BYTES: usize = 16 << 20;
+
+/// The newest entries of this leader, as many as fit into the wide window.
+#[derive(Debug, Default)]
+pub(super) struct RecentEntries {
+    /// Index and size in bytes of each entry, oldest first.
+    sizes: VecDeque<(u64, usize)>,
+    bytes: usize,
+}
+
+impl RecentEntries {
+    /// Adds the entry that was just proposed.
+    pub(super) fn add(&mut self, index: u64, bytes: usize) {
+        self.sizes.push_back((index, bytes));
+        self.bytes += bytes;
+        while self.sizes.len() > WIDE_MESSAGES || self.bytes > WIDE_BYTES {
+            self.bytes -= self.sizes.pop_front().map_or(0, |(_, bytes)| bytes);
+        }
+    }
+
+    /// Returns whether all entries after `matched` are among the recent ones.
+    fn include_all_after(&self, matched: u64) -> bool {
+        self.sizes.front().is_some_and(|(first, _)| *first <= matched + 1)
+    }
+}
+
+impl Replica {
+    /// Chooses the window of each follower. Must be called at each tick.
+    pub(super) fn resize_send_windows(&mut self) {
+        if !self.leads() {
+            self.recent_entries = RecentEntries::default();
+            return;
+        }
+        let narrow = self.options.max_inflight;
+        for (_, progress) in self.raw.raft.mut_prs().iter_mut() {
+            let is_close = self.recent_entries.include_all_after(progress.matched);
+            progress.ins.set_cap(if is_close { WIDE_MESSAGES.max(narrow) } else { narrow });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_wide_window_is_limited_in_entries_and_in_bytes() {
+        let mut recent = RecentEntries::default();
+        assert!(!recent.include_all_after(5), "the sizes of earlier entries are unknown");
+        (1..=10_000).for_each(|index| recent.add(index, 100));
+        assert!(recent.include_all_after(10_000 - 8192));
+        assert!(!recent.include_all_after(10_000 - 8193));
+        (10_001..=10_020).for_each(|index| recent.add(index, 1 << 20));
+        assert!(recent.include_all_after(10_004));
+        assert!(!recent.include_all_after(10_003));
+    }
+}

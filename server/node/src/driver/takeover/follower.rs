@@ -1,0 +1,133 @@
+//! The follower's part of a takeover: it sends pings, tells the others of its suspicion, and campaigns.
+
+use super::TakeoverElection;
+use super::detector::Lateness;
+use super::response_times::SAMPLES;
+use crate::driver::RaftDriver;
+use crate::io::Now;
+use crate::request::RaftRole;
+use oarlock_proto::internal::peer::Ping;
+use oarlock_proto::internal::peer::envelope::Body;
+use oarlock_types::MemberId;
+
+/// Number of ping intervals for which another member's suspicion counts. That member repeats it in each interval.
+const SUSPICION_INTERVALS: u64 = 2;
+
+impl RaftDriver {
+    /// Does the follower's part of a takeover. Must be called in each round, and is cheap unless something is due.
+    pub(in crate::driver) fn monitor_leader(&mut self, now: Now) {
+        if let Some(election) = self.takeover.election {
+            self.replace_refused_candidate(now, election);
+        } else if !self.should_ping(now) {
+            self.takeover.stop_pinging();
+        } else if self.takeover.next_check_us.is_none_or(|at_us| at_us <= now.mono_us) {
+            self.check_leader(now);
+        }
+    }
+
+    /// Time between two pings: 33 ms by default.
+    fn ping_interval_us(&self) -> u64 {
+        self.options.election_us() / SAMPLES as u64
+    }
+
+    /// Returns true if this member could take over, and the cluster is in use or a heartbeat is missing.
+    fn should_ping(&self, now: Now) -> bool {
+        let takeover = &self.takeover;
+        let heartbeat_due_us = takeover.leader_heard_us + self.options.tick_us() + self.ping_interval_us();
+        (now.mono_us < takeover.in_use_until_us || now.mono_us > heartbeat_due_us)
+            && self.leader_term.role == RaftRole::Follower
+            && self.stopping.is_none()
+            && takeover.answering.contains(&self.leader_term.leader)
+    }
+
+    /// Sends the pings that are due, judges the leader, and takes over if it is this member's turn.
+    fn check_leader(&mut self, now: Now) {
+        let (leader, now_us) = (self.leader_term.leader, now.mono_us);
+        let successors = self.replica.successors_of(leader);
+        let lateness = self.takeover.detector.lateness(leader, &self.takeover.patience, now_us);
+        let reason = lateness.iter().copied().find(|late| self.is_majority_faster(now, &successors, *late));
+        let has_changed =
+            std::mem::replace(&mut self.takeover.suspects, reason.is_some()) != reason.is_some();
+        if has_changed || self.takeover.next_ping_us.is_none_or(|at_us| at_us <= now_us) {
+            self.takeover.next_ping_us = Some(now_us + self.ping_interval_us());
+            self.takeover.has_pinged_others = false;
+            self.ping(now, leader);
+        }
+        if (has_changed || !lateness.is_empty()) && !self.takeover.has_pinged_others {
+            self.takeover.has_pinged_others = true;
+            successors.iter().for_each(|voter| self.ping(now, *voter));
+        }
+        let overdue_us = self.takeover.detector.overdue_at_us(leader, &self.takeover.patience, now_us);
+        let due = self.takeover.next_ping_us.into_iter().chain(overdue_us.filter(|at_us| *at_us > now_us));
+        self.takeover.next_check_us = due.min();
+        if let Some(reason) = reason {
+            self.takeover.suspected = Some((self.leader_term, now_us));
+            self.take_over_if_first(now, &successors, reason);
+        }
+    }
+
+    /// Pings another member, if its program answers pings.
+    fn ping(&mut self, now: Now, to: MemberId) {
+        if to == self.options.node || !self.takeover.answering.contains(&to) {
+            return;
+        }
+        self.takeover.detector.sent(to, now.mono_us);
+        let ping = Ping {
+            sent_us: now.mono_us,
+            suspected_term: if self.takeover.suspects { self.leader_term.term } else { 0 },
+            state_waits: self.takeover.state_waits_since_us.is_some(),
+        };
+        self.outgoing.push((to, Body::Ping(ping)));
+    }
+
+    /// Returns whether this member and the voters that answer it much faster than the leader are a majority.
+    fn is_majority_faster(&self, now: Now, successors: &[MemberId], lateness: Lateness) -> bool {
+        let recent_us = now.mono_us.saturating_sub(self.options.election_us());
+        let is_faster = |voter: &MemberId| {
+            *voter == self.options.node || self.takeover.detector.is_faster(*voter, lateness, recent_us)
+        };
+        self.replica.is_majority(successors.iter().copied().filter(is_faster))
+    }
+
+    /// Campaigns if a majority suspects the leader, and this member is the first of them. If all of them campaigned,
+    /// they would split the votes.
+    fn take_over_if_first(&mut self, now: Now, successors: &[MemberId], reason: Lateness) {
+        let (node, term) = (self.options.node, self.leader_term.term);
+        let since_us = now.mono_us.saturating_sub(SUSPICION_INTERVALS * self.ping_interval_us());
+        let suspects = |voter: &MemberId| {
+            let last = self.takeover.received.get(voter);
+            *voter == node
+                || last.is_some_and(|(at_us, ping)| *at_us >= since_us && ping.suspected_term == term)
+        };
+        let suspecting = successors.iter().copied().filter(suspects);
+        let is_majority =
+            self.replica.is_majority(suspecting.clone()) || oarlock_state::planted("take_over_alone");
+        if !is_majority || suspecting.clone().next() != Some(node) {
+            return;
+        }
+        self.replica.take_over();
+        if self.replica.leadership().term != term {
+            slog::warn!(self.logger, "the leader is slow, this member takes over";
+                "leader" => %self.leader_term.leader, "reason" => reason.describe());
+        }
+    }
+
+    /// Campaigns if this member has refused the candidate of a takeover because of its shorter log. In a cluster of
+    /// five, several members may have refused it; they campaign one after the other.
+    fn replace_refused_candidate(&mut self, now: Now, election: TakeoverElection) {
+        let successors = self.replica.successors_of(election.old.leader);
+        let position = successors.iter().position(|voter| *voter == self.options.node);
+        let Some(position) = position.filter(|_| self.replica.has_refused_candidate()) else {
+            (self.takeover.election, self.takeover.next_check_us) = (None, None);
+            return;
+        };
+        // The first successor is usually the refused candidate.
+        let turn_us = election.began_us + position.saturating_sub(1) as u64 * self.ping_interval_us();
+        self.takeover.next_check_us = Some(turn_us).filter(|turn_us| *turn_us > now.mono_us);
+        if self.takeover.next_check_us.is_none() {
+            self.takeover.election = None;
+            slog::info!(self.logger, "the candidate has a shorter log, this member takes over instead");
+            self.replica.take_over();
+        }
+    }
+}

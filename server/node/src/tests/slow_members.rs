@@ -1,0 +1,103 @@
+//! Tests of members with slow disks, and of the pings that find a slow leader. The simulator has the takeovers.
+
+use super::cluster::{SimulatedCluster, put};
+use crate::io::CoreInput;
+use crate::request::{AdminRequest, MemberReply, MemberRequest, RequestResult};
+use oarlock_types::MemberId;
+
+fn is_written(result: Option<RequestResult>) -> bool {
+    matches!(result, Some(Ok(MemberReply::Written(_))))
+}
+
+/// A cluster of three in which no sync of this member ends.
+fn with_slow_disk(id: u64) -> SimulatedCluster {
+    let mut cluster = SimulatedCluster::new(3);
+    cluster.nodes.get_mut(&id).expect("it runs").syncs_slowly = true;
+    cluster
+}
+
+#[test]
+fn a_leader_with_a_slow_disk_waits_2_ms_for_it_once() {
+    let mut cluster = with_slow_disk(1);
+    assert!(is_written(cluster.write(1, put("a", "1"))), "the followers are a majority");
+    assert_eq!(cluster.write(1, put("b", "2")), None, "the sync may end at any moment");
+    assert_eq!(cluster.nodes[&1].core.wants_round_us(), Some(cluster.now.mono_us + 2_000));
+    cluster.sleep_us(2_000);
+    cluster.settle();
+    assert_eq!(cluster.get(1, "b").as_deref(), Some("2"));
+    assert!(is_written(cluster.write(1, put("c", "3"))));
+}
+
+#[test]
+fn a_follower_with_a_slow_disk_answers_a_thousand_writes_during_one_sync() {
+    let mut cluster = with_slow_disk(2);
+    cluster.write(2, put("a", "first"));
+    cluster.tick();
+    for number in 0..1_000 {
+        assert!(is_written(cluster.write(2, put("a", "next"))), "write {number}");
+    }
+}
+
+#[test]
+fn the_state_reaches_the_disk_after_the_log() {
+    let mut cluster = with_slow_disk(2);
+    assert!(is_written(cluster.write(2, put("a", "1"))));
+    cluster.input(2, CoreInput::Checkpoint);
+    cluster.settle();
+    assert!(cluster.nodes[&2].checkpoint.is_none());
+    cluster.sync(2);
+    assert!(cluster.nodes[&2].checkpoint.is_some());
+}
+
+#[test]
+fn a_change_of_the_members_and_later_writes_wait_for_the_own_disk() {
+    let mut cluster = with_slow_disk(2);
+    let (peer_urls, name) = (vec!["http://10.0.0.9:2380".to_owned()], String::new());
+    let add = AdminRequest::AddMember { peer_urls, name, stay_learner: true };
+    assert!(matches!(cluster.call(1, MemberRequest::Admin(add)), Some(Ok(_))));
+    assert!(is_written(cluster.write(1, put("a", "1"))));
+    assert!(cluster.revision(2) < cluster.revision(1));
+    cluster.sync(2);
+    cluster.sync(2);
+    assert_eq!(cluster.revision(2), cluster.revision(1));
+}
+
+#[test]
+fn a_leader_whose_state_falls_behind_hands_over_to_a_member_that_keeps_up() {
+    for (slow, leader) in [(&[1, 2][..], 3), (&[1, 2, 3], 1)] {
+        let mut cluster = SimulatedCluster::with(3, |options| options.state.freeze_bytes = 1_000);
+        slow.iter().for_each(|id| cluster.nodes.get_mut(id).expect("it runs").flushes_slowly = true);
+        for number in 0..10 {
+            cluster.write(1, put(&format!("k{number}"), &"x".repeat(1_000)));
+        }
+        cluster.run_ms(100);
+        assert_eq!(cluster.leader(), Some(1));
+        cluster.run_ms(200);
+        assert_eq!(cluster.leader(), Some(leader), "the disks of {slow:?} are slow");
+    }
+}
+
+#[test]
+fn an_idle_cluster_sends_no_pings() {
+    let mut cluster = SimulatedCluster::new(3);
+    cluster.write(1, put("a", "1"));
+    cluster.run_ms(1_200);
+    assert!(cluster.pings > 0);
+    cluster.pings = 0;
+    cluster.run_ms(5_000);
+    assert_eq!(cluster.pings, 0);
+}
+
+#[test]
+fn a_silent_leader_of_an_idle_cluster_is_replaced_unless_it_cannot_answer_pings() {
+    for answers in [true, false] {
+        let mut cluster = SimulatedCluster::new(3);
+        for id in [2, 3] {
+            cluster.input(id, CoreInput::AnswersPings { node: MemberId(1), answers });
+        }
+        cluster.run_ms(2_000);
+        cluster.nodes.get_mut(&1).expect("it runs").paused = true;
+        cluster.run_ms(300);
+        assert_eq!(cluster.leader(), answers.then_some(2));
+    }
+}

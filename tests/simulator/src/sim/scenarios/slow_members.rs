@@ -1,0 +1,237 @@
+//! Scenarios with a slow member. Clients of the other members must hardly feel it, and the leadership must come to
+//! rest.
+
+use super::scenario_world::{ScenarioStepResult, ScenarioWorld, newest_leader};
+use super::{ALONE, LOADED, Scenario, ScenarioSetup, short_log};
+use crate::history::SimulatedOutcome;
+use crate::sim::network::PacketEndpoint;
+use crate::sim::queue::{MS, Time};
+use oarlock_types::ReleaseLevel;
+
+/// Scenarios of this file.
+pub(super) const ALL: [Scenario; 9] = [
+    Scenario {
+        name: "slow_disk_delays_no_write",
+        source: "etcd #15247; TiKV rfcs#112",
+        recreates: "the syncs of the leader, and then of a follower, are slow while its clients write",
+        judged_by: "slow_member",
+        participants: ALONE,
+        script: slow_disk_delays_no_write,
+    },
+    Scenario {
+        name: "power_cut_while_ahead_of_disk",
+        source: "TiKV rfcs#112",
+        recreates: "a member with a slow disk has applied entries that it has not synced, and loses power",
+        judged_by: "starts_again, state_agreement",
+        participants: ScenarioSetup { tune: short_log, ..LOADED },
+        script: power_cut_while_ahead_of_disk,
+    },
+    Scenario {
+        name: "one_disk_is_no_majority",
+        source: "Raft thesis, section 10.2.1",
+        recreates: "a leader with a slow disk reaches one follower, and loses power as soon as it has answered",
+        judged_by: "state_agreement, committed_never_changes",
+        participants: ALONE,
+        script: one_disk_is_no_majority,
+    },
+    Scenario {
+        name: "slow_leader_is_replaced",
+        source: "TiKV #13357",
+        recreates: "the leader is frozen, cut off, 200 ms away, or stopped for 90 of each 100 ms",
+        judged_by: "slow_member",
+        participants: ALONE,
+        script: slow_leader_is_replaced,
+    },
+    Scenario {
+        name: "slow_leader_of_five_is_replaced",
+        source: "TiKV #13357",
+        recreates: "the same in a cluster of five, whose followers have logs of different lengths",
+        judged_by: "slow_member",
+        participants: ScenarioSetup { members: 5, ..LOADED },
+        script: slow_leader_is_replaced,
+    },
+    Scenario {
+        name: "one_slow_link_keeps_the_leader",
+        source: "TiKV #18605",
+        recreates: "only the link between the leader and one follower is slow",
+        judged_by: "stable_leader",
+        participants: ALONE,
+        script: one_slow_link_keeps_the_leader,
+    },
+    Scenario {
+        name: "busy_cluster_keeps_the_leader",
+        source: "TiKV #18605",
+        recreates: "all members answer late",
+        judged_by: "stable_leader",
+        participants: ALONE,
+        script: busy_cluster_keeps_the_leader,
+    },
+    Scenario {
+        name: "every_leader_is_a_little_slow",
+        source: "TiKV #18605",
+        recreates: "whichever member leads answers after 8 ms",
+        judged_by: "stable_leader",
+        participants: ALONE,
+        script: every_leader_is_a_little_slow,
+    },
+    Scenario {
+        name: "chosen_leader_may_be_far_away",
+        source: "TiKV #18605",
+        recreates: "an operator moves the leadership to a member that answers after 20 ms",
+        judged_by: "stable_leader, slow_member",
+        participants: ALONE,
+        script: chosen_leader_may_be_far_away,
+    },
+];
+
+/// Starts a cluster of the current release, and returns its leader once the cluster is in use.
+fn leader_in_use(scenario: &mut ScenarioWorld) -> ScenarioStepResult<u64> {
+    scenario.world.nodes.values_mut().for_each(|node| node.program = ReleaseLevel::KNOWN);
+    let leader = scenario.leader()?;
+    write_for(scenario, leader, 300)?;
+    Ok(leader)
+}
+
+/// Writes through a member for this time. Returns the duration of the slowest write.
+fn write_for(scenario: &mut ScenarioWorld, node: u64, ms: u64) -> ScenarioStepResult<Time> {
+    let (end, mut slowest) = (scenario.now() + ms * MS, 0);
+    while scenario.now() < end {
+        let began = scenario.now();
+        let asked = scenario.put(node, "busy");
+        scenario.written(asked)?;
+        slowest = slowest.max(scenario.now() - began);
+        scenario.pass(20)?;
+    }
+    Ok(slowest)
+}
+
+/// Delays all messages between one member and some others, in both directions.
+fn delay_links(scenario: &mut ScenarioWorld, node: u64, others: &[u64], ms: u64) {
+    for other in others {
+        scenario.world.network.delay(PacketEndpoint::Node(node), PacketEndpoint::Node(*other), ms * MS);
+    }
+}
+
+fn newest_term(scenario: &ScenarioWorld) -> u64 {
+    scenario.world.leaders.values().copied().max().unwrap_or(0)
+}
+
+/// Checks that the leader stays while clients write for some seconds.
+fn must_keep_leader(scenario: &mut ScenarioWorld, leader: u64) -> ScenarioStepResult {
+    let term = newest_term(scenario);
+    write_for(scenario, leader, 3_000)?;
+    scenario.promised("stable_leader", "the leader stays", newest_term(scenario) == term)
+}
+
+fn slow_disk_delays_no_write(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
+    let leader = leader_in_use(scenario)?;
+    for node in [leader, scenario.others(leader)[0]] {
+        scenario.world.slow.insert(node, Time::MAX);
+        let slowest = write_for(scenario, node, 900)?;
+        scenario.promised("slow_member", "each write takes less than 20 ms", slowest < 20 * MS)?;
+        scenario.world.slow.clear();
+        scenario.pass(3_000)?;
+    }
+    Ok(())
+}
+
+fn power_cut_while_ahead_of_disk(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
+    for _ in 0..4 {
+        scenario.leader()?;
+        let victim = *scenario.chance.pick(&[1, 2, 3]);
+        scenario.must_catch_up(victim)?;
+        scenario.world.slow.insert(victim, Time::MAX);
+        scenario.burst(victim, 30)?;
+        scenario.pass(50)?;
+        scenario.cut_power(victim)?;
+        scenario.world.slow.clear();
+        scenario.start(victim)?;
+    }
+    Ok(())
+}
+
+fn one_disk_is_no_majority(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
+    let leader = leader_in_use(scenario)?;
+    let [near, far] = scenario.others(leader)[..] else { unreachable!("there are three members") };
+    scenario.isolate(far);
+    scenario.world.slow.insert(leader, Time::MAX);
+    scenario.burst(leader, 2)?;
+    scenario.cut_power(leader)?;
+    scenario.cut_power(near)?;
+    scenario.world.slow.clear();
+    scenario.mend();
+    scenario.start(leader)?;
+    let next = scenario.leader()?;
+    scenario.burst(next, 2)
+}
+
+fn slow_leader_is_replaced(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
+    let leader = leader_in_use(scenario)?;
+    let others = scenario.others(leader);
+    // The member that would be the first candidate lacks an entry.
+    let next = others.iter().copied().find(|id| *id > leader).unwrap_or(others[0]);
+    if scenario.chance.one_in(2) {
+        scenario.part(&[leader], &[next]);
+        scenario.burst(leader, 1)?;
+    }
+    let fault = scenario.chance.below(4);
+    match fault {
+        0 => scenario.freeze(leader, 2_000),
+        1 => scenario.isolate(leader),
+        2 => delay_links(scenario, leader, &others, 200),
+        _ => {}
+    }
+    let through = *scenario.chance.pick(&others);
+    let asked = scenario.put(through, "during");
+    for _ in 0..2 {
+        if fault == 3 {
+            scenario.freeze(leader, 90);
+        }
+        scenario.pass(100)?;
+    }
+    let is_replaced = newest_leader(&scenario.world).is_some_and(|newest| newest != leader);
+    scenario.promised("slow_member", "another member leads after 0.2 s", is_replaced)?;
+    let is_written = matches!(scenario.fate(asked), SimulatedOutcome::Done(_));
+    scenario.promised("slow_member", "a write through a follower is done after 0.2 s", is_written)
+}
+
+fn one_slow_link_keeps_the_leader(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
+    let leader = leader_in_use(scenario)?;
+    let follower = *scenario.chance.pick(&scenario.others(leader));
+    delay_links(scenario, leader, &[follower], 200);
+    must_keep_leader(scenario, leader)
+}
+
+fn busy_cluster_keeps_the_leader(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
+    let leader = leader_in_use(scenario)?;
+    let ms = scenario.chance.between(5, 80);
+    delay_links(scenario, 1, &[2, 3], ms);
+    delay_links(scenario, 2, &[3], ms);
+    must_keep_leader(scenario, leader)
+}
+
+fn every_leader_is_a_little_slow(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
+    leader_in_use(scenario)?;
+    let mut leaders = Vec::new();
+    for _ in 0..12 {
+        let leader = scenario.leader()?;
+        leaders.push(leader);
+        scenario.mend();
+        delay_links(scenario, leader, &scenario.others(leader), 4);
+        write_for(scenario, leader, 500)?;
+    }
+    leaders.dedup();
+    scenario.happened("the first leader was replaced", leaders.len() > 1)?;
+    scenario.promised("stable_leader", "the leader changes at most twice", leaders.len() <= 3)
+}
+
+fn chosen_leader_may_be_far_away(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
+    let first = leader_in_use(scenario)?;
+    let chosen = scenario.move_lead(first)?;
+    scenario.happened("the leadership was moved", chosen != first)?;
+    delay_links(scenario, chosen, &scenario.others(chosen), 10);
+    must_keep_leader(scenario, chosen)?;
+    scenario.freeze(chosen, 2_000);
+    let is_replaced = |world: &_| newest_leader(world).is_some_and(|newest| newest != chosen);
+    scenario.must("slow_member", "a chosen leader that is silent is replaced", 200, is_replaced)
+}
