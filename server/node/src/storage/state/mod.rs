@@ -263,6 +263,14 @@ impl StateStore {
         self.flushing
     }
 
+    /// Sorts up to `most` of the records that the next scan of a space would have to sort first, in each overlay.
+    /// Returns true if none are left.
+    pub fn sort_step(&mut self, space: Space, most: usize) -> bool {
+        let is_active_sorted = self.active_order.get_mut().update_some(&self.active, space, most);
+        let is_frozen_sorted = self.frozen_order.get_mut().update_some(&self.frozen, space, most);
+        is_active_sorted && is_frozen_sorted
+    }
+
     /// The store on disk.
     pub fn base(&self) -> &Arc<dyn BaseStore> {
         &self.base

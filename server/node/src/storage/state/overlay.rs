@@ -289,12 +289,33 @@ impl KeyOrder {
 
     /// Adds new records in `[from, to)`, and removes those that no longer affect scans.
     pub(super) fn update(&mut self, overlay: &Overlay, from: &[u8], to: &[u8]) {
-        let asked = spaces(from, to);
+        self.update_spaces(overlay, spaces(from, to), SortProgress::all(overlay));
+        if keys::overlaps_space(from, to, Space::Versions) {
+            let events = &overlay.events[self.events..];
+            let mut new = Vec::with_capacity(events.len());
+            new.extend(events.iter().filter_map(oarlock_state::codec::event::version_record));
+            merge_into(&mut self.versions, &mut new);
+            self.events = overlay.events.len();
+        }
+    }
+
+    /// Processes up to `most` new records, and as many changes, for one space. Returns true if none are left.
+    pub(super) fn update_some(&mut self, overlay: &Overlay, space: Space, most: usize) -> bool {
+        let (seen, all) = (self.seen(space.byte()), SortProgress::all(overlay));
+        let until = SortProgress {
+            records: all.records.min(seen.records + most),
+            toggled: all.toggled.min(seen.toggled + most),
+        };
+        self.update_spaces(overlay, space.byte()..=space.byte(), until);
+        until == all
+    }
+
+    fn update_spaces(&mut self, overlay: &Overlay, asked: RangeInclusive<u8>, until: SortProgress) {
         let least = |part: fn(SortProgress) -> usize| {
             asked.clone().map(|space| part(self.seen(space))).min().unwrap_or_default()
         };
-        let new = least(|seen| seen.records)..overlay.records.len();
-        let toggled = &overlay.scan_changes[least(|seen| seen.toggled)..];
+        let new = least(|seen| seen.records)..until.records;
+        let toggled = &overlay.scan_changes[least(|seen| seen.toggled)..until.toggled];
         for index in new.chain(toggled.iter().map(|index| *index as usize)) {
             let (key, slot) = overlay.records.get_index(index).expect("nothing is ever taken out");
             let space = key.first().copied().unwrap_or(0);
@@ -312,14 +333,7 @@ impl KeyOrder {
         for space in asked {
             let of = self.spaces.entry(space).or_default();
             merge_into(&mut of.indexes, &mut of.new);
-            of.seen = SortProgress::all(overlay);
-        }
-        if keys::overlaps_space(from, to, Space::Versions) {
-            let events = &overlay.events[self.events..];
-            let mut new = Vec::with_capacity(events.len());
-            new.extend(events.iter().filter_map(oarlock_state::codec::event::version_record));
-            merge_into(&mut self.versions, &mut new);
-            self.events = overlay.events.len();
+            of.seen = until;
         }
     }
 }

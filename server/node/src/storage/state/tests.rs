@@ -157,6 +157,14 @@ fn entries_without_mutations_advance_the_durable_index() {
 }
 
 #[test]
+fn new_records_are_sorted_in_steps() {
+    let mut store = StateStore::open(Arc::new(MemoryBase::new()), options()).expect("open");
+    store.write((0..25).map(|number| mutation(&format!("k{number}"), Some("v"))).collect(), 1);
+    assert_eq!([(); 4].map(|()| store.sort_step(Space::Kv, 10)), [false, false, true, true]);
+    assert!(store.active_order.borrow().is_current(&store.active, b"k", b"l"));
+}
+
+#[test]
 fn agrees_with_a_map_over_flushes_and_crashes() {
     for seed in 0..150 {
         RandomRun::new(seed).run();
@@ -186,9 +194,18 @@ impl RandomRun {
                 1..=3 => self.finish_flush(),
                 4 if self.job.is_none() => self.job = self.store.freeze_now(),
                 5..=7 if self.job.is_none() => self.job = self.store.maybe_freeze(),
+                8..=10 => self.sort_partly(),
                 _ => self.write(),
             }
             self.compare();
+        }
+    }
+
+    /// Writes several times without a scan, and sorts only some of the new records in between.
+    fn sort_partly(&mut self) {
+        for _ in 0..4 {
+            self.write();
+            self.store.sort_step(Space::Kv, self.chance.below(4) as usize);
         }
     }
 
