@@ -22,8 +22,8 @@ const PAGE_KEYS: usize = 256;
 const PAGE_VERSIONS: usize = 4_096;
 /// Number of versions of one key in a row after which the right one is looked up directly.
 const VERSIONS_IN_A_ROW_MAX: usize = 32;
-/// Largest value that stays in memory while other keys are searched, in bytes. Larger ones are read again.
-const SMALL_BYTES: usize = 1_024;
+/// Size of a page's values that stay in memory while other keys are searched, in bytes. Further ones are read again.
+const PAGE_VALUE_BYTES: usize = 2 << 20;
 /// Cost of a key that has changed since the revision, as a number of records of unchanged keys.
 const CHAIN_RECORDS: usize = 8;
 
@@ -156,9 +156,10 @@ struct CurrentKeys {
 impl CurrentKeys {
     fn read(view: &dyn View, range: &KeyRange, reverse: bool, at: Revision) -> Self {
         let mut present = Self::default();
-        let start = |key: Bytes, record: KeyRecord| {
-            let is_same = record.changed.0 <= at && record.value.len() <= SMALL_BYTES;
-            if is_same {
+        let mut bytes_left = PAGE_VALUE_BYTES;
+        let mut start = |key: Bytes, record: KeyRecord| {
+            if record.changed.0 <= at && record.value.len() <= bytes_left {
+                bytes_left -= record.value.len();
                 PastLookup::Same(record.into_key_value(key))
             } else {
                 PastLookup::Event(record.changed)
