@@ -1,6 +1,7 @@
 //! Settings of a core, fixed at its start.
 
 use crate::storage::state::StateOptions;
+use oarlock_state::CountIndexOptions;
 use oarlock_types::{MemberId, ReleaseLevel};
 
 /// Limits and intervals of a [`MemberCore`](crate::member_core::MemberCore), including the limits of all its queues.
@@ -50,6 +51,8 @@ pub struct CoreOptions {
     /// Number of events that one step of reclaiming compacted history examines, in addition to those applied since the
     /// last step. Too low: the disk keeps history that can no longer be read. Too high: writes wait.
     pub reclaim_events: usize,
+    /// Sizes of the index that counts keys.
+    pub count_index: CountIndexOptions,
     /// Milliseconds between two searches for expired container and TTL znodes.
     pub idle_check_ms: u64,
     /// Free disk space below which a warning is logged, in bytes.
@@ -85,6 +88,7 @@ impl CoreOptions {
             watch_progress_ms: 10 * 60 * 1000,
             round_records: 4_096,
             reclaim_events: 128,
+            count_index: CountIndexOptions::default(),
             idle_check_ms: 10_000,
             space_soft_bytes: 1 << 30,
             space_hard_bytes: 256 << 20,

@@ -41,6 +41,7 @@ pub mod tree;
 pub mod view;
 
 pub use entry::counters::LoadError;
+pub use kv::count_index::CountIndexOptions;
 pub use machine::{AppliedEntry, DigestCheck, Machine};
 pub use planted_bugs::planted;
 pub use view::{MemoryView, Mutation, View};

@@ -67,6 +67,7 @@ impl Applier {
         writes: &mut PendingWrites,
     ) {
         self.unreclaimed_events += self.store.latest_events().len();
+        self.count_index_pace.new_events += self.store.latest_events().len();
         self.update_session_tracker(now, entry, applied);
         let source = MachineReader { machine: &self.machine, view: &self.store };
         self.hub.publish(self.store.latest_events(), applied.revision, &source, &mut self.frames);
@@ -174,7 +175,7 @@ impl Applier {
             return Err(StorageError::State(what));
         }
         super::planted_bugs::installed(self.options.node, index);
-        (self.store, self.machine) = (store, machine);
+        (self.store, self.machine) = (store, machine.with_count_index(self.options.count_index));
         self.installing = false;
         self.tracker.reload(sessions(&self.machine, &self.store).into_iter());
         let source = MachineReader { machine: &self.machine, view: &self.store };

@@ -6,6 +6,7 @@
 
 mod apply;
 mod cluster;
+mod count_index;
 pub mod heavy_entry;
 mod long_reads;
 mod planted_bugs;
@@ -76,6 +77,7 @@ pub struct Applier {
     next_reclaim_us: u64,
     /// Number of applied events that no step of reclaiming history has made up for yet.
     unreclaimed_events: usize,
+    count_index_pace: count_index::CountIndexPace,
     /// Applied and durable index in the last report to the driver.
     reported_progress: Option<(u64, u64)>,
     cluster: Arc<ClusterView>,
@@ -100,7 +102,7 @@ impl Applier {
     /// # Errors
     /// The state is damaged, or has the format of another version.
     pub fn new(options: &CoreOptions, store: StateStore, logger: slog::Logger) -> Result<Self, LoadError> {
-        let machine = Machine::load(&store)?;
+        let machine = Machine::load(&store)?.with_count_index(options.count_index);
         let tracker = Tracker::new(tracker_options(options), sessions(&machine, &store).into_iter());
         let hub = Hub::new(hub_options(options), machine.revision());
         let mut applier = Self {
@@ -119,6 +121,7 @@ impl Applier {
             waiting_flush: None,
             next_reclaim_us: 0,
             unreclaimed_events: 0,
+            count_index_pace: count_index::CountIndexPace::default(),
             reported_progress: None,
             cluster: Arc::default(),
             was_member: false,
@@ -167,6 +170,7 @@ impl Applier {
         let sessions_left = self.serve_sessions(now);
         let watches_left = self.serve_watches();
         self.reclaim(now);
+        self.maintain_count_index(now);
         self.write_behind();
         self.report_progress();
         let entries_left = self.heavy_entry.is_done() || !self.backlog.is_empty() && self.may_apply();
@@ -176,6 +180,10 @@ impl Applier {
     /// Time at which another round has something to do even if no input arrives, in microseconds on the monotonic
     /// clock; `None` if there is no such work.
     pub fn wants_round_us(&self) -> Option<u64> {
+        self.reclaim_due_us().into_iter().chain(self.count_index_due_us()).min()
+    }
+
+    fn reclaim_due_us(&self) -> Option<u64> {
         let reclaims =
             !self.installing && !self.heavy_entry.blocks_state_writes() && !self.machine.is_reclaimed();
         reclaims.then_some(self.next_reclaim_us)
@@ -205,7 +213,7 @@ impl Applier {
 
     /// Does one step of reclaiming compacted history, if one is due.
     fn reclaim(&mut self, now: Now) {
-        let Some(due_us) = self.wants_round_us() else {
+        let Some(due_us) = self.reclaim_due_us() else {
             self.unreclaimed_events = 0;
             return;
         };

@@ -2,8 +2,8 @@
 
 use super::cluster::{SimulatedCluster, put, put_all, range, refusal, value_in};
 use crate::request::{Consistency, MemberReply, MemberRequest, Refusal, WriteRequest};
-use oarlock_types::Query;
-use oarlock_types::command::{KeyRange, QueryReply, RangeQuery};
+use oarlock_types::command::{KeyRange, KvOp, KvTxn, QueryReply, RangeQuery};
+use oarlock_types::{Command, Query, Revision};
 
 fn read(consistency: Consistency) -> MemberRequest {
     MemberRequest::Read { query: range("a"), consistency, timeout_ms: 0 }
@@ -75,7 +75,8 @@ fn a_follower_that_lost_its_question_asks_again() {
 #[test]
 fn a_count_takes_turns_with_everybody_else() {
     const KEYS: u64 = 80_000;
-    let mut cluster = SimulatedCluster::new(1);
+    // All keys are in one interval, so the count index does not help.
+    let mut cluster = SimulatedCluster::with(1, |options| options.count_index.interval_keys = KEYS);
     for first in (0..KEYS).step_by(1_000) {
         let written = cluster.write(1, put_all((first..first + 1_000).map(|key| format!("k{key:06}"))));
         assert!(matches!(written, Some(Ok(_))), "{written:?}");
@@ -101,4 +102,39 @@ fn a_count_takes_turns_with_everybody_else() {
         panic!("{:?}", cluster.reply(1, counted));
     };
     assert_eq!((reply.records.len(), reply.more, reply.count), (10, true, KEYS));
+}
+
+/// Returns the number of keys that a member reports within one round, which is too short to visit them.
+fn count_in_one_round(cluster: &mut SimulatedCluster, id: u64, revision: Revision) -> u64 {
+    let query = RangeQuery { count_only: true, revision, ..RangeQuery::of(KeyRange::prefix(b"k")) };
+    let (query, consistency) = (Query::Range(query), Consistency::Serializable);
+    let origin = cluster.ask(id, 1, MemberRequest::Read { query, consistency, timeout_ms: 0 });
+    cluster.round(id);
+    match cluster.reply(id, origin) {
+        Some(Ok(MemberReply::Answer { answer: QueryReply::Range(reply), .. })) => reply.count,
+        other => panic!("member {id} at revision {revision}: {other:?}"),
+    }
+}
+
+#[test]
+fn every_member_counts_with_its_index_after_a_heavy_entry_and_a_restart() {
+    let mut cluster = SimulatedCluster::with(3, |options| {
+        (options.round_records, options.count_index.interval_keys) = (200, 8);
+    });
+    for first in (0..900).step_by(100) {
+        cluster.write(1, put_all((first..first + 100).map(|key| format!("k{key:03}"))));
+    }
+    cluster.run_ms(3_000);
+    let before = cluster.revision(1);
+    let range = KeyRange::Span { start: "k2".into(), end: Some("k5".into()) };
+    let then = vec![KvOp::Delete { range, want_previous: false, limit: 0 }];
+    cluster.write(1, Command::Txn(KvTxn { then, ..KvTxn::default() }));
+    for id in 1..=3 {
+        assert_eq!(count_in_one_round(&mut cluster, id, Revision(0)), 600);
+        assert_eq!(count_in_one_round(&mut cluster, id, before), 900);
+    }
+    cluster.flush(3);
+    cluster.restart(3);
+    cluster.run_ms(3_000);
+    assert_eq!(count_in_one_round(&mut cluster, 3, Revision(0)), 600);
 }

@@ -13,6 +13,7 @@ use oarlock_types::limits::{DELETE_RANGE_KEYS_MAX, RANGE_BYTES_MAX};
 use std::ops::ControlFlow;
 
 pub(crate) mod branch_choice;
+pub(crate) mod count_index;
 pub(crate) mod key_history;
 pub(crate) mod range;
 pub(crate) mod txn;

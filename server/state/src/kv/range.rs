@@ -112,10 +112,15 @@ impl RangeRead {
         }
     }
 
-    /// Sets the number of keys in the range, which then need not be counted.
+    /// Returns true if the query asks for the number of keys, and this is not known yet.
+    pub(crate) fn needs_count(&self, query: &RangeQuery) -> bool {
+        (query.want_count || query.count_only) && self.known.is_none()
+    }
+
+    /// Sets the number of keys in the range, which then need not be counted. The read may have begun already.
     pub(crate) fn set_count(&mut self, count: u64, query: &RangeQuery) {
         self.known = Some(count);
-        if query.count_only {
+        if query.count_only || self.more {
             self.rest = RemainingRange::Nothing;
         }
     }

@@ -22,6 +22,7 @@ use crate::entry::digests::RecentDigests;
 use crate::entry::overlay::EntryOverlay;
 use crate::history::compaction;
 use crate::keys;
+use crate::kv::count_index::{CountIndex, CountIndexOptions};
 use crate::quota::Quotas;
 use crate::session::{exactly_once, window_cache};
 use crate::view::{MemoryView, Mutation, View, history_records};
@@ -49,7 +50,7 @@ pub mod stepped_read;
 mod subjects;
 pub mod weight;
 
-/// The replicated state's counters. Everything else is in the view.
+/// The replicated state's counters, and an index that counts its keys. Everything else is in the view.
 ///
 /// Invariant: the counters agree with the view that the next call is given. So the caller must write all mutations of
 /// an [`AppliedEntry`] before it applies the next entry or asks a query.
@@ -62,6 +63,7 @@ pub struct Machine {
     cluster_id: u64,
     auth: auth::AuthSettings,
     pub(crate) quotas: Quotas,
+    pub(crate) count_index: CountIndex,
 }
 
 /// The result of one entry.
@@ -130,6 +132,7 @@ impl Machine {
             cluster_id: membership::cluster_id(view),
             auth: auth::AuthSettings::load(view),
             quotas: Quotas::load(view),
+            count_index: CountIndex::new(CountIndexOptions::default(), counters.revision),
         })
     }
 
@@ -150,6 +153,7 @@ impl Machine {
             cluster_id: 0,
             auth: auth::AuthSettings::default(),
             quotas: Quotas::default(),
+            count_index: CountIndex::new(CountIndexOptions::default(), Counters::FRESH.revision),
         })
     }
 
@@ -236,6 +240,7 @@ impl Machine {
         self.quotas = quotas;
         let mut finished = overlay.finish();
         self.counters = finished.counters;
+        self.count_index.apply(&finished.events, self.counters.compacted);
         finished
             .mutations
             .push(Mutation::new(Bytes::from_static(keys::COUNTERS), Some(self.counters.encode())));
@@ -308,6 +313,23 @@ impl Machine {
     /// Returns true if [`reclaim`](Self::reclaim) has nothing left to do.
     pub fn is_reclaimed(&self) -> bool {
         self.reclaimed.is_done(self.counters.compacted)
+    }
+
+    /// Replaces the index that counts keys by an empty one with these options.
+    #[must_use]
+    pub fn with_count_index(self, options: CountIndexOptions) -> Self {
+        Self { count_index: CountIndex::new(options, self.counters.revision), ..self }
+    }
+
+    /// Executes one step of building the index that counts keys, or of splitting its intervals; reads about `budget`
+    /// records. The step is local to this replica. Without these steps, counts are right but visit every key.
+    pub fn maintain_count_index(&mut self, view: &dyn View, budget: usize) {
+        self.count_index.maintain(view, budget);
+    }
+
+    /// Returns true if [`maintain_count_index`](Self::maintain_count_index) has something to do.
+    pub fn count_index_needs_maintenance(&self) -> bool {
+        self.count_index.needs_maintenance()
     }
 
     /// Checks the invariants of the whole state and computes its digest anew. Reads all records, so only for tests and

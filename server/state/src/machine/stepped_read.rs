@@ -7,6 +7,7 @@ use crate::auth;
 use crate::auth::access::Access;
 use crate::entry::counters::Counters;
 use crate::kv::branch_choice::BranchChoice;
+use crate::kv::count_index::CountIndex;
 use crate::kv::range::{RangeRead, ReadableRevisions};
 use crate::kv::{txn, validate};
 use crate::machine::{Machine, query};
@@ -102,7 +103,7 @@ impl Machine {
                 read.progress = Some(self.begin(view, readable, &read.caller, &read.query)?);
             }
             let Some(progress) = &mut read.progress else { return Ok(None) };
-            match progress.step(view, readable, counts, left) {
+            match progress.step(view, readable, Some(&self.count_index), counts, left) {
                 Ok(false) => return Ok(None),
                 Ok(true) => return Ok(read.progress.take().map(ReadProgress::into_result)),
                 // A client that did not ask for a revision must not get an error about it.
@@ -153,7 +154,7 @@ pub(super) fn txn(view: &dyn View, counters: &Counters, txn: &KvTxn) -> Result<T
     let readable = ReadableRevisions::of_counters(counters);
     let (mut reply, asked) = txn::plan_reads(view, readable, txn)?;
     let mut progress = ReadProgress::new(counters, asked, RANGE_BYTES_MAX, PartialReply::Range);
-    while !progress.step(view, readable, &mut RangeCounts::default(), &mut { usize::MAX })? {}
+    while !progress.step(view, readable, None, &mut RangeCounts::default(), &mut { usize::MAX })? {}
     fill(&mut reply, &mut progress.replies);
     Ok(reply)
 }
@@ -186,6 +187,7 @@ impl ReadProgress {
         &mut self,
         view: &dyn View,
         readable: ReadableRevisions,
+        index: Option<&CountIndex>,
         counts: &mut RangeCounts,
         left: &mut usize,
     ) -> Result<bool, Rejection> {
@@ -206,6 +208,13 @@ impl ReadProgress {
                 }
                 gathered
             });
+            // Every step asks the index, because it may have been built since the last one.
+            if *left > 0
+                && gathered.needs_count(query)
+                && let Some(count) = index.and_then(|index| index.count(view, &query.range, at, left))
+            {
+                gathered.set_count(count, query);
+            }
             if *left == 0 || !gathered.step(view, query, readable.past(at), left) {
                 return Ok(false);
             }
@@ -248,7 +257,8 @@ fn fill(txn: &mut TxnReply, replies: &mut VecDeque<RangeReply>) {
 }
 
 /// Remembered numbers of keys, each of a range at a revision. These numbers never change. So if a client reads a range
-/// page by page, and asks each time how many keys are left, they are counted only once.
+/// page by page, and asks each time how many keys are left, they are counted only once, even
+/// at a revision for which the count index has no answer.
 #[derive(Debug, Default)]
 pub struct RangeCounts {
     /// Revision, range and number of keys, oldest first.

@@ -51,7 +51,7 @@ impl KvModel {
     /// Returns the result of a read at a revision, or `None` for a read that this model does not support.
     pub fn read(&self, query: &RangeQuery, at: u64) -> Option<RangeReply> {
         let plain = RangeQuery { revision: Revision(0), ..RangeQuery::of(query.range.clone()) };
-        if (RangeQuery { revision: Revision(0), ..query.clone() }) != plain {
+        if (RangeQuery { revision: Revision(0), want_count: false, ..query.clone() }) != plain {
             return None;
         }
         let records: Vec<KeyValue> = self.range(&query.range, at).cloned().collect();

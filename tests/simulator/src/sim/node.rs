@@ -16,7 +16,7 @@ use oarlock_node::storage::state::{StateOptions, StateStore};
 use oarlock_node::storage::{BaseStore, LogStore};
 use oarlock_state::codec::{RecordReader, RecordWriter};
 use oarlock_state::keys;
-use oarlock_state::{AppliedEntry, Machine};
+use oarlock_state::{AppliedEntry, CountIndexOptions, Machine};
 use oarlock_types::command::ClusterMember;
 use oarlock_types::{LogEntry, MemberId, ReleaseLevel};
 use raft::eraftpb::HardState;
@@ -476,6 +476,8 @@ fn adjust(options: &mut CoreOptions, thresholds: &Thresholds) {
     options.round_records = thresholds.round_records;
     options.writes_each_ms = thresholds.writes_each_ms;
     options.reclaim_events = thresholds.reclaim_events;
+    // The few keys of a run must fill several intervals and blocks, and exceed the memory for changes.
+    options.count_index = CountIndexOptions { interval_keys: 1, block_changes: 3, change_bytes: 1_000 };
     options.watch_progress_ms = 2_000;
     options.space_hard_bytes = 0;
     options.space_soft_bytes = 0;

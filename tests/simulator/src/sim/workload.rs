@@ -209,7 +209,7 @@ pub fn read(chance: &mut Chance, known: u64) -> (Query, Consistency) {
     } else {
         KeyRange::Key(register(chance))
     };
-    let mut query = RangeQuery::of(range);
+    let mut query = RangeQuery { want_count: true, ..RangeQuery::of(range) };
     if known > 2 && chance.one_in(8) {
         query.revision = Revision(known - chance.below(known.min(40)));
     }
