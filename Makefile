@@ -28,7 +28,7 @@ STORE ?= $(HOME)/.cache/oarlock/jepsen
 # The folder for Debian packages, tarball, Dockerfile and Kubernetes manifests.
 DIST ?= dist
 
-.PHONY: packages check-packages help setup setup-tests build fast release cluster stop test nightly env keep previous quick conformance jepsen atomic services outages controls fmt lint licenses advisories package doc sim planted soak bench micro compare scale tail tls transfers pace clean
+.PHONY: packages check-packages help setup setup-tests build fast release cluster stop test nightly env keep previous quick conformance jepsen atomic services outages controls fmt lint licenses advisories package doc sim planted soak bench micro compare scale lists tail tls transfers pace clean
 
 help: ## this list
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -185,6 +185,9 @@ compare: fast ## Oarlock, etcd and ZooKeeper in one run, for 20 minutes: docs/be
 
 scale: fast ## how Oarlock and etcd grow with keys, clients, watchers, sessions: docs/benchmarks/scale.md
 	@./bench/scale $(FAST)
+
+lists: fast ## what it costs to list many keys in pages, also through Kubernetes: docs/benchmarks/lists.md
+	@./bench/lists $(FAST)
 
 tail: fast ## the slowest writes under compaction, snapshots, catching up, session storms: docs/benchmarks/tail.md
 	@./bench/tail $(FAST)

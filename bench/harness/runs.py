@@ -40,6 +40,15 @@ class Bench:
             endpoints += ["--user", f"{cluster.user}:{cluster.user}"]
         return Running([self.program, *endpoints, "bench", *map(str, arguments), *accounts])
 
+    def fill(self, cluster, count):
+        """Writes keys in the fastest way that the server has."""
+        way = ["--mode", "stream", "--clients", 16, "--in-flight", 256]
+        if cluster.kind == "etcd":
+            way = ["--api", "etcd", "--clients", 256]
+        report = self.run(cluster, ["fill", "--keys", count, *way], patience=3600)
+        if "failed" in report:
+            raise Trouble(f"{cluster.kind} was not filled with {count} keys: {report['failed']}")
+
     def curator(self, cluster, arguments):
         """Measures ZooKeeper's locks with Curator, because `oarlock bench` cannot."""
         if not shutil.which("javac"):
@@ -68,8 +77,8 @@ class Bench:
 class Running:
     """A process that is killed at the end of its block."""
 
-    def __init__(self, command):
-        self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+    def __init__(self, command, output=subprocess.PIPE):
+        self.process = subprocess.Popen(command, stdout=output, stderr=output, text=True)
 
     def __enter__(self):
         return self.process
