@@ -6,8 +6,8 @@
 use super::chance::Chance;
 use super::client::ClientKind;
 use super::limits::Limits;
-use super::node::Thresholds;
 use super::queue::{MS, SECOND, Time};
+use super::thresholds::Thresholds;
 use super::workload::WriteMix;
 use std::fmt;
 

@@ -14,8 +14,8 @@
 //! must recover in bounded time. The same seed gives the same run, which the hash of its [`trace`] proves.
 //!
 //! Modules in reading order: [`chance`], [`queue`], [`trace`], [`clock`], [`disk`], [`base`], [`network`],
-//! [`observed_log`], [`node`], [`workload`], [`objects`], [`client_context`], [`client`], [`watcher`], [`limits`],
-//! [`faults`], [`ledger`], [`coverage`], [`event`], [`world`], `round_checks`, `messages`, `fault_events`,
+//! [`observed_log`], [`thresholds`], [`node`], [`workload`], [`objects`], [`client_context`], [`client`], [`watcher`],
+//! [`limits`], [`faults`], [`ledger`], [`coverage`], [`event`], [`world`], `round_checks`, `messages`, `fault_events`,
 //! `compound_faults`, `process_end`, [`run`], [`report`], [`shrink`]; then [`scenario_client`] and [`scenarios`]:
 //! directed schedules instead of random ones.
 
@@ -47,6 +47,7 @@ pub mod run;
 pub mod scenario_client;
 pub mod scenarios;
 pub mod shrink;
+pub mod thresholds;
 pub mod trace;
 pub mod watcher;
 pub mod workload;

@@ -6,6 +6,7 @@ use super::clock::Clock;
 use super::disk::SimDisk;
 use super::observed_log::{LogNote, LogObserver, ObservedLog, entry_hash};
 use super::queue::{MS, Time};
+use super::thresholds::{Thresholds, adjust, state_options};
 use bytes::Bytes;
 use oarlock_node::consensus::{self, Replica, ReplicaOptions, SnapshotMeta};
 use oarlock_node::io::{CoreInput, CoreOutput, Now};
@@ -16,7 +17,7 @@ use oarlock_node::storage::state::{StateOptions, StateStore};
 use oarlock_node::storage::{BaseStore, LogStore};
 use oarlock_state::codec::{RecordReader, RecordWriter};
 use oarlock_state::keys;
-use oarlock_state::{AppliedEntry, CountIndexOptions, Machine};
+use oarlock_state::{AppliedEntry, Machine};
 use oarlock_types::command::ClusterMember;
 use oarlock_types::{LogEntry, MemberId, ReleaseLevel};
 use raft::eraftpb::HardState;
@@ -28,31 +29,6 @@ use std::sync::{Arc, Mutex};
 pub const TICK_MS: u64 = 100;
 /// Id of the simulated cluster.
 const CLUSTER_ID: u64 = 0xc1;
-
-/// Thresholds of the servers. They are so low that rare events become frequent, and random for each run.
-#[derive(Clone, Debug)]
-pub struct Thresholds {
-    /// Size of a log file in bytes.
-    pub segment_bytes: u64,
-    /// Size of the part of the log that is kept in memory, in bytes.
-    pub window_bytes: usize,
-    /// Number of changed records in memory at which they are flushed to the base store.
-    pub freeze_records: usize,
-    /// Entries kept for followers that lag behind.
-    pub catch_up_entries: u64,
-    /// Size of the recent events that are kept for watches, in bytes.
-    pub watch_recent_bytes: usize,
-    /// Size of a page of events for watches that lag behind, in bytes.
-    pub watch_page_bytes: usize,
-    /// Number of records that entries may read in one round.
-    pub round_records: usize,
-    /// Writes that a client may have under way while others write.
-    pub writes_each_ms: usize,
-    /// Events that are removed in one step of a compaction.
-    pub reclaim_events: usize,
-    /// Timeout of a request in milliseconds.
-    pub request_timeout_ms: u64,
-}
 
 /// Numbers with which a cluster starts, such as the first term.
 #[derive(Clone, Copy, Debug)]
@@ -466,26 +442,6 @@ impl Node {
         let machine = Machine::load(&store).map_err(|error| error.to_string())?;
         machine.check(&store)
     }
-}
-
-fn adjust(options: &mut CoreOptions, thresholds: &Thresholds) {
-    options.tick_ms = TICK_MS;
-    options.request_timeout_ms = thresholds.request_timeout_ms;
-    options.watch_recent_bytes = thresholds.watch_recent_bytes;
-    options.watch_page_bytes = thresholds.watch_page_bytes;
-    options.round_records = thresholds.round_records;
-    options.writes_each_ms = thresholds.writes_each_ms;
-    options.reclaim_events = thresholds.reclaim_events;
-    // The few keys of a run must fill several intervals and blocks, and exceed the memory for changes.
-    options.count_index = CountIndexOptions { interval_keys: 1, block_changes: 3, change_bytes: 1_000 };
-    options.watch_progress_ms = 2_000;
-    options.space_hard_bytes = 0;
-    options.space_soft_bytes = 0;
-    options.state = state_options(thresholds);
-}
-
-fn state_options(thresholds: &Thresholds) -> StateOptions {
-    StateOptions { freeze_records: thresholds.freeze_records, ..StateOptions::default() }
 }
 
 /// Returns the description of a founding member.

@@ -1,7 +1,8 @@
 //! Checks the log, the state, and the answers of a member after each of its rounds.
 
-use super::node::{Node, Thresholds};
+use super::node::Node;
 use super::queue::{MS, SECOND, Time};
+use super::thresholds::Thresholds;
 use super::world::World;
 use crate::checks::{Checked, release_level};
 use oarlock_node::request::MemberRequest;

@@ -18,7 +18,7 @@ mod watches;
 
 use self::scenario_world::{ScenarioEnd, ScenarioStepResult, ScenarioWorld};
 use super::client::ClientKind;
-use super::node::Thresholds;
+use super::thresholds::Thresholds;
 use crate::checks::Violation;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
