@@ -10,6 +10,8 @@ const STOP_ELECTIONS: u64 = 2;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PendingShutdown {
     deadline_us: u64,
+    /// Index that was applied when the last request was answered.
+    answered_index: Option<u64>,
     is_reported: bool,
 }
 
@@ -20,7 +22,7 @@ impl RaftDriver {
             return;
         }
         let deadline_us = now.mono_us + STOP_ELECTIONS * self.options.election_us();
-        self.stopping = Some(PendingShutdown { deadline_us, is_reported: false });
+        self.stopping = Some(PendingShutdown { deadline_us, answered_index: None, is_reported: false });
         if self.leads() && self.installing.is_none() {
             match self.replica.abdicate() {
                 Ok(to) => slog::info!(self.logger, "stopping, leadership is handed over"; "to" => %to),
@@ -29,8 +31,8 @@ impl RaftDriver {
         }
     }
 
-    /// Reports, once, that the member may stop: it has no pending requests and does not lead, or it has waited long
-    /// enough. The only voter does not wait for a successor.
+    /// Reports, once, that the member may stop: it has no pending requests, does not lead, and has synced the entries
+    /// that it has answered; or it has waited long enough. The only voter does not wait for a successor.
     pub(super) fn report_stopped(&mut self, now: Now, outputs: &mut Vec<CoreOutput>) {
         let voters = self.cluster.members.iter().filter(|member| !member.learner).count();
         let is_free = !self.leads() || voters <= 1;
@@ -39,7 +41,9 @@ impl RaftDriver {
         let Some(stopping) = self.stopping.as_mut().filter(|stopping| !stopping.is_reported) else {
             return;
         };
-        if is_done || stopping.deadline_us <= now.mono_us {
+        let is_synced =
+            is_done && *stopping.answered_index.get_or_insert(self.applied) <= self.replica.durable_index();
+        if is_synced || stopping.deadline_us <= now.mono_us {
             stopping.is_reported = true;
             outputs.push(CoreOutput::Stopped);
         }

@@ -50,6 +50,17 @@ fn the_state_reaches_the_disk_after_the_log() {
 }
 
 #[test]
+fn a_member_stops_only_when_its_log_has_what_it_has_answered() {
+    let mut cluster = with_slow_disk(2);
+    assert!(is_written(cluster.write(2, put("a", "1"))));
+    cluster.input(2, CoreInput::Shutdown);
+    cluster.run_ms(500);
+    assert!(!cluster.nodes[&2].stopped);
+    cluster.sync(2);
+    assert!(cluster.nodes[&2].stopped);
+}
+
+#[test]
 fn a_change_of_the_members_and_later_writes_wait_for_the_own_disk() {
     let mut cluster = with_slow_disk(2);
     let (peer_urls, name) = (vec!["http://10.0.0.9:2380".to_owned()], String::new());

@@ -1,6 +1,5 @@
 //! The follower's part of a takeover: it sends pings, tells the others of its suspicion, and campaigns.
 
-use super::TakeoverElection;
 use super::detector::Lateness;
 use super::response_times::SAMPLES;
 use crate::driver::RaftDriver;
@@ -17,7 +16,7 @@ impl RaftDriver {
     /// Does the follower's part of a takeover. Must be called in each round, and is cheap unless something is due.
     pub(in crate::driver) fn monitor_leader(&mut self, now: Now) {
         if let Some(election) = self.takeover.election {
-            self.replace_refused_candidate(now, election);
+            self.continue_election(now, election);
         } else if !self.should_ping(now) {
             self.takeover.stop_pinging();
         } else if self.takeover.next_check_us.is_none_or(|at_us| at_us <= now.mono_us) {
@@ -26,18 +25,24 @@ impl RaftDriver {
     }
 
     /// Time between two pings: 33 ms by default.
-    fn ping_interval_us(&self) -> u64 {
+    pub(super) fn ping_interval_us(&self) -> u64 {
         self.options.election_us() / SAMPLES as u64
     }
 
-    /// Returns true if this member could take over, and the cluster is in use or a heartbeat is missing.
+    /// Returns true if clients use the cluster, or a heartbeat is missing.
+    fn needs_quick_leader(&self, now: Now) -> bool {
+        let heartbeat_due_us =
+            self.takeover.leader_heard_us + self.options.tick_us() + self.ping_interval_us();
+        now.mono_us < self.takeover.in_use_until_us || now.mono_us > heartbeat_due_us
+    }
+
+    /// Returns true if this member follows a leader that supports pings, and it or another follower needs the result.
     fn should_ping(&self, now: Now) -> bool {
         let takeover = &self.takeover;
-        let heartbeat_due_us = takeover.leader_heard_us + self.options.tick_us() + self.ping_interval_us();
-        (now.mono_us < takeover.in_use_until_us || now.mono_us > heartbeat_due_us)
+        (self.needs_quick_leader(now) || now.mono_us < takeover.asked_until_us)
             && self.leader_term.role == RaftRole::Follower
             && self.stopping.is_none()
-            && takeover.answering.contains(&self.leader_term.leader)
+            && takeover.supports_pings.contains(&self.leader_term.leader)
     }
 
     /// Sends the pings that are due, judges the leader, and takes over if it is this member's turn.
@@ -46,14 +51,14 @@ impl RaftDriver {
         let successors = self.replica.successors_of(leader);
         let lateness = self.takeover.detector.lateness(leader, &self.takeover.patience, now_us);
         let reason = lateness.iter().copied().find(|late| self.is_majority_faster(now, &successors, *late));
-        let has_changed =
+        let suspicion_changed =
             std::mem::replace(&mut self.takeover.suspects, reason.is_some()) != reason.is_some();
-        if has_changed || self.takeover.next_ping_us.is_none_or(|at_us| at_us <= now_us) {
+        if suspicion_changed || self.takeover.next_ping_us.is_none_or(|at_us| at_us <= now_us) {
             self.takeover.next_ping_us = Some(now_us + self.ping_interval_us());
             self.takeover.has_pinged_others = false;
             self.ping(now, leader);
         }
-        if (has_changed || !lateness.is_empty()) && !self.takeover.has_pinged_others {
+        if (suspicion_changed || !lateness.is_empty()) && !self.takeover.has_pinged_others {
             self.takeover.has_pinged_others = true;
             successors.iter().for_each(|voter| self.ping(now, *voter));
         }
@@ -68,13 +73,14 @@ impl RaftDriver {
 
     /// Pings another member, if its program answers pings.
     fn ping(&mut self, now: Now, to: MemberId) {
-        if to == self.options.node || !self.takeover.answering.contains(&to) {
+        if to == self.options.node || !self.takeover.supports_pings.contains(&to) {
             return;
         }
         self.takeover.detector.sent(to, now.mono_us);
         let ping = Ping {
             sent_us: now.mono_us,
             suspected_term: if self.takeover.suspects { self.leader_term.term } else { 0 },
+            wants_opinion: self.needs_quick_leader(now),
             state_waits: self.takeover.state_waits_since_us.is_some(),
         };
         self.outgoing.push((to, Body::Ping(ping)));
@@ -109,25 +115,6 @@ impl RaftDriver {
         if self.replica.leadership().term != term {
             slog::warn!(self.logger, "the leader is slow, this member takes over";
                 "leader" => %self.leader_term.leader, "reason" => reason.describe());
-        }
-    }
-
-    /// Campaigns if this member has refused the candidate of a takeover because of its shorter log. In a cluster of
-    /// five, several members may have refused it; they campaign one after the other.
-    fn replace_refused_candidate(&mut self, now: Now, election: TakeoverElection) {
-        let successors = self.replica.successors_of(election.old.leader);
-        let position = successors.iter().position(|voter| *voter == self.options.node);
-        let Some(position) = position.filter(|_| self.replica.has_refused_candidate()) else {
-            (self.takeover.election, self.takeover.next_check_us) = (None, None);
-            return;
-        };
-        // The first successor is usually the refused candidate.
-        let turn_us = election.began_us + position.saturating_sub(1) as u64 * self.ping_interval_us();
-        self.takeover.next_check_us = Some(turn_us).filter(|turn_us| *turn_us > now.mono_us);
-        if self.takeover.next_check_us.is_none() {
-            self.takeover.election = None;
-            slog::info!(self.logger, "the candidate has a shorter log, this member takes over instead");
-            self.replica.take_over();
         }
     }
 }

@@ -11,11 +11,13 @@
 //! | file | holds |
 //! | --- | --- |
 //! | `follower` | when a follower sends pings, and when it campaigns |
+//! | `election` | who campaigns if the first candidate does not win |
 //! | `detector`, `response_times` | whether a follower suspects the leader |
 //! | `patience` | the limits from which a leader counts as slow |
 //! | `slow_disk` | when a leader gives up the leadership because of its own disk |
 
 mod detector;
+mod election;
 mod follower;
 mod patience;
 mod response_times;
@@ -25,6 +27,7 @@ use super::RaftDriver;
 use crate::io::Now;
 use crate::messages::LeaderTerm;
 use detector::FailureDetector;
+use election::TakeoverElection;
 use oarlock_proto::internal::peer::envelope::Body;
 use oarlock_proto::internal::peer::{Ping, Pong};
 use oarlock_types::MemberId;
@@ -39,13 +42,15 @@ const IDLE_MESSAGES_MAX: usize = 4;
 #[derive(Debug)]
 pub(super) struct Takeover {
     /// Members whose programs answer pings.
-    answering: BTreeSet<MemberId>,
+    supports_pings: BTreeSet<MemberId>,
     patience: Patience,
     detector: FailureDetector,
     /// The last ping of each member, with the time of its arrival.
     received: BTreeMap<MemberId, (u64, Ping)>,
     /// Time until which the cluster counts as in use.
     in_use_until_us: u64,
+    /// Time until which this member pings the leader because another follower has asked for its opinion.
+    asked_until_us: u64,
     /// Time of the last message from the leader.
     leader_heard_us: u64,
     /// Number of messages from the leader since the last tick.
@@ -68,21 +73,15 @@ pub(super) struct Takeover {
     state_waits_since_us: Option<u64>,
 }
 
-/// An election that began because the leader was suspected.
-#[derive(Clone, Copy, Debug)]
-struct TakeoverElection {
-    old: LeaderTerm,
-    began_us: u64,
-}
-
 impl Takeover {
     pub(super) fn new(election_us: u64) -> Self {
         Self {
-            answering: BTreeSet::new(),
+            supports_pings: BTreeSet::new(),
             patience: Patience::new(election_us),
             detector: FailureDetector::default(),
             received: BTreeMap::new(),
             in_use_until_us: 0,
+            asked_until_us: 0,
             leader_heard_us: 0,
             leader_messages: 0,
             next_ping_us: None,
@@ -99,9 +98,9 @@ impl Takeover {
     /// Records whether a member's program answers pings. A leader that does not is never suspected.
     pub(super) fn handshake(&mut self, node: MemberId, answers_pings: bool) {
         if answers_pings {
-            self.answering.insert(node);
+            self.supports_pings.insert(node);
         } else {
-            self.answering.remove(&node);
+            self.supports_pings.remove(&node);
         }
     }
 
@@ -145,8 +144,8 @@ impl RaftDriver {
         self.takeover.leader_messages = 0;
     }
 
-    /// Answers a ping. On a follower, a ping means that another follower finds the leader late, so this one measures
-    /// the leader, too.
+    /// Answers a ping. On a follower, a ping means that another follower finds the leader late, so this one may have to
+    /// measure the leader, too.
     pub(super) fn receive_ping(&mut self, now: Now, from: MemberId, ping: Ping) {
         let is_chosen = self.leads() && self.takeover.chosen_term == self.leader_term.term;
         self.outgoing.push((from, Body::Pong(Pong { sent_us: ping.sent_us, is_chosen })));
@@ -154,10 +153,10 @@ impl RaftDriver {
         if ping.suspected_term == self.leader_term.term && self.leader_term.leader.get() != 0 {
             self.takeover.suspected = Some((self.leader_term, now.mono_us));
         }
-        if !self.leads() {
-            self.note_in_use(now);
-            self.takeover.next_check_us = Some(now.mono_us);
+        if ping.wants_opinion {
+            self.takeover.asked_until_us = now.mono_us + self.options.election_us();
         }
+        self.takeover.next_check_us = Some(now.mono_us);
     }
 
     pub(super) fn receive_pong(&mut self, now: Now, from: MemberId, pong: Pong) {
@@ -171,7 +170,7 @@ impl RaftDriver {
     /// Tells the member to which an operator moves the leadership that it was chosen.
     pub(super) fn announce_chosen_leader(&mut self) {
         let successor = self.replica.leadership().transferring;
-        if let Some(to) = successor.filter(|to| self.takeover.answering.contains(to)) {
+        if let Some(to) = successor.filter(|to| self.takeover.supports_pings.contains(to)) {
             self.outgoing.push((to, Body::ChosenForTerm(self.leader_term.term + 1)));
         }
     }
@@ -187,10 +186,7 @@ impl RaftDriver {
             && now.mono_us < at_us + self.options.election_us()
         {
             takeover.patience.double(now.mono_us);
-            takeover.election = Some(TakeoverElection { old, began_us: now.mono_us });
+            takeover.election = Some(TakeoverElection::new(old.leader, now));
         }
-        takeover
-            .election
-            .take_if(|election| current.leader.get() != 0 || current.term != election.old.term + 1);
     }
 }

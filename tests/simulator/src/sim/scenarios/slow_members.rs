@@ -9,7 +9,7 @@ use crate::sim::queue::{MS, Time};
 use oarlock_types::ReleaseLevel;
 
 /// Scenarios of this file.
-pub(super) const ALL: [Scenario; 9] = [
+pub(super) const ALL: [Scenario; 10] = [
     Scenario {
         name: "slow_disk_delays_no_write",
         source: "etcd #15247; TiKV rfcs#112",
@@ -49,6 +49,14 @@ pub(super) const ALL: [Scenario; 9] = [
         judged_by: "slow_member",
         participants: ScenarioSetup { members: 5, ..LOADED },
         script: slow_leader_is_replaced,
+    },
+    Scenario {
+        name: "several_candidates_have_short_logs",
+        source: "Raft paper, section 5.4.1",
+        recreates: "the leader of five freezes, and its first successors have the shortest logs",
+        judged_by: "slow_member",
+        participants: ScenarioSetup { members: 5, ..ALONE },
+        script: several_candidates_have_short_logs,
     },
     Scenario {
         name: "one_slow_link_keeps_the_leader",
@@ -183,16 +191,30 @@ fn slow_leader_is_replaced(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
     }
     let through = *scenario.chance.pick(&others);
     let asked = scenario.put(through, "during");
-    for _ in 0..2 {
+    // In a larger cluster, a member that has refused the first candidate waits for its turn.
+    for _ in 0..if others.len() > 2 { 3 } else { 2 } {
         if fault == 3 {
             scenario.freeze(leader, 90);
         }
         scenario.pass(100)?;
     }
     let is_replaced = newest_leader(&scenario.world).is_some_and(|newest| newest != leader);
-    scenario.promised("slow_member", "another member leads after 0.2 s", is_replaced)?;
+    scenario.promised("slow_member", "another member leads in time", is_replaced)?;
     let is_written = matches!(scenario.fate(asked), SimulatedOutcome::Done(_));
-    scenario.promised("slow_member", "a write through a follower is done after 0.2 s", is_written)
+    scenario.promised("slow_member", "a write through a follower is done in time", is_written)
+}
+
+fn several_candidates_have_short_logs(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
+    let leader = leader_in_use(scenario)?;
+    let mut successors = scenario.others(leader);
+    successors.sort_by_key(|id| (*id < leader, *id));
+    for behind in &successors[..2] {
+        scenario.part(&[leader], &[*behind]);
+        scenario.burst(leader, 1)?;
+    }
+    scenario.freeze(leader, 2_000);
+    let is_replaced = |world: &_| newest_leader(world).is_some_and(|newest| newest != leader);
+    scenario.must("slow_member", "another member leads after 0.3 s", 300, is_replaced)
 }
 
 fn one_slow_link_keeps_the_leader(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
@@ -207,7 +229,12 @@ fn busy_cluster_keeps_the_leader(scenario: &mut ScenarioWorld) -> ScenarioStepRe
     let ms = scenario.chance.between(5, 80);
     delay_links(scenario, 1, &[2, 3], ms);
     delay_links(scenario, 2, &[3], ms);
-    must_keep_leader(scenario, leader)
+    must_keep_leader(scenario, leader)?;
+    scenario.pass(3_000)?;
+    let pings = scenario.world.stats.get("message: ping");
+    scenario.pass(1_000)?;
+    let are_over = scenario.world.stats.get("message: ping") == pings;
+    scenario.promised("stable_leader", "the pings end when the cluster is idle", are_over)
 }
 
 fn every_leader_is_a_little_slow(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
