@@ -163,8 +163,9 @@ services: setup-tests ## shops that pay a bank through shims, with random kills:
 	$(BUILD) $(SERVED) --example shop_replica --test e2e_services
 	SHOPS_SECONDS=$$((60 * $(or $(MINUTES),10))) cargo test $(CARGO_FLAGS) --workspace --test e2e_services -- --nocapture whoever_dies
 
-outages: setup-tests ## how long nothing can be written under each fault, on Oarlock and on etcd
+outages: setup-tests ## how long nothing can be written: after 50 losses of the leader, and under each fault beside etcd
 	$(BUILD) $(SERVED) --bin oarlock-jepsen
+	$(BIN)/oarlock-jepsen failover --page docs/benchmarks/failover.md
 	./jepsen/outages.sh $(BIN)
 
 controls: setup-tests ## etcd, ZooKeeper and Oarlock's etcd API under the same faults, each for: make controls MINUTES=10
@@ -189,8 +190,10 @@ scale: fast ## how Oarlock and etcd grow with keys, clients, watchers, sessions:
 lists: fast ## what it costs to list many keys in pages, also through Kubernetes: docs/benchmarks/lists.md
 	@./bench/lists $(FAST)
 
-tail: fast ## the slowest writes under compaction, snapshots, catching up, session storms: docs/benchmarks/tail.md
+tail: MEASURED = --bin oarlock-jepsen
+tail: setup-tests fast ## the slowest calls beside other work, and with a slow member: tail.md and slow-member.md
 	@./bench/tail $(FAST)
+	$(FAST)/oarlock-jepsen slow-member --page docs/benchmarks/slow-member.md
 
 tls: fast ## what TLS costs Oarlock and etcd, 5 minutes: docs/benchmarks/tls.md
 	@./bench/tls $(FAST)

@@ -3,6 +3,7 @@
 use clap::{Args, Parser, Subcommand};
 use oarlock_jepsen::cluster::{Kind, Programs};
 use oarlock_jepsen::door::ClientApi;
+use oarlock_jepsen::measure::{Failover, LeaderChanges, SlowMember};
 use oarlock_jepsen::nemesis::FaultTiming;
 use oarlock_jepsen::run::Options;
 use std::path::PathBuf;
@@ -31,6 +32,12 @@ pub enum Verb {
         /// Directory of a run, or of many.
         directory: PathBuf,
     },
+    /// Measure latency while one member has a slow disk, a late link or little processor time.
+    SlowMember(SlowMember),
+    /// Measure how long writes fail after the leader was frozen, cut off, or lost its power.
+    Failover(Failover),
+    /// Count leader changes under light load and without faults. Run it beside other work, such as a compiler.
+    LeaderChanges(LeaderChanges),
     /// Name all workloads, faults and checks, and say what this machine cannot do.
     List,
 }

@@ -29,6 +29,9 @@ fn main() -> ExitCode {
         Verb::Tour(arguments) => tour(&arguments),
         Verb::Check(arguments) => check_again(&arguments),
         Verb::Report { directory } => report_again(&directory),
+        Verb::SlowMember(arguments) => arguments.run().map(|()| Judgement::Valid),
+        Verb::Failover(arguments) => arguments.run().map(|()| Judgement::Valid),
+        Verb::LeaderChanges(arguments) => arguments.run(),
         Verb::List => {
             list();
             Ok(Judgement::Valid)

@@ -54,6 +54,11 @@ fn appends_under_lost_power_and_pauses() {
 }
 
 #[test]
+fn appends_while_one_member_is_slow() {
+    keeps_its_promises("append", "slow-cpu-leader,late-leader,slow-disk-power-cut");
+}
+
+#[test]
 fn watches_while_history_is_compacted_and_members_need_snapshots() {
     keeps_its_promises("watch", "compaction,snapshots");
 }

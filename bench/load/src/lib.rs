@@ -49,6 +49,8 @@ mod work;
 
 pub use error::BenchError;
 pub use login::Caller;
+pub use precise_timer::PreciseTimer;
+pub use process_usage::{ResourceUsage, UsageSnapshot};
 
 use clap::{Args, Subcommand};
 use futures::future::LocalBoxFuture;

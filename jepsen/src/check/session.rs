@@ -7,11 +7,12 @@
 //!
 //! 1. No key of a session is gone, and no keep-alive is rejected, before the invocation of the last successful
 //!    keep-alive plus the time that it promised, unless the session was closed.
-//! 2. No key exists after its session was closed, nor after a quiet time, without faults or keep-alives, of the
-//!    timeout, an eighth of it for different clocks, and a bound.
+//! 2. No key exists after its session was closed, nor after a quiet time, without faults, elections or keep-alives,
+//!    of the timeout, an eighth of it for different clocks, and a bound.
 //! 3. Nothing succeeds in a session after it was closed or seen to be gone, and no key comes back.
 //! 4. The owner of a key is an open session that created it.
 
+use crate::run::ELECTION;
 use oarlock_faults::check::{Anomaly, CheckVerdict, HistoryCheck};
 use oarlock_faults::history::{FailureKind, History, Operation, SKIPPED};
 use serde_json::Value;
@@ -202,8 +203,11 @@ impl<'h> Judging<'h> {
         Some((promised.min(life.closing.unwrap_or(u64::MAX)), by))
     }
 
-    /// Returns whether there was no fault in this time.
+    /// Returns whether there was no fault and no election in this time.
     fn is_quiet(&self, from: u64, to: u64) -> bool {
+        if self.history.notes.iter().any(|note| note.name == ELECTION && (from..=to).contains(&note.at)) {
+            return false;
+        }
         let real = self.history.faults.iter().filter(|fault| fault.fault != SKIPPED);
         !real.into_iter().any(|fault| fault.began <= to && fault.ended.is_none_or(|ended| ended >= from))
     }
@@ -313,6 +317,7 @@ impl<'h> Judging<'h> {
 mod tests {
     use super::*;
     use oarlock_faults::check::Judgement;
+    use oarlock_faults::history::Note;
     use oarlock_faults::testing::HistoryBuilder;
     use serde_json::json;
 
@@ -395,6 +400,11 @@ mod tests {
         let mut faulty = story.clone();
         faulty.fault("kill", 2000 * MS, Some(2001 * MS));
         assert_eq!(judged(&faulty).judgement, Judgement::Valid, "a new leader begins anew");
+        for (at, judgement) in [(2000 * MS, Judgement::Valid), (4800 * MS, Judgement::Invalid)] {
+            let mut history = story.history();
+            history.notes.push(Note { name: ELECTION.into(), at, what: json!({"term": 3}) });
+            assert_eq!(SessionCheck::default().judge(&history).judgement, judgement, "election at {at}");
+        }
         story.info("keepalive", "", json!({"session": 7}));
         story.during(900 * MS, 2000 * MS);
         assert_eq!(judged(&story).judgement, Judgement::Valid, "it may have been kept alive");

@@ -3,6 +3,7 @@
 //! Every node has an address and a directory of its own, and one log file for all starts. Its process is stopped by its
 //! id.
 
+mod cpu_limit;
 mod files;
 mod kind;
 mod node;
@@ -15,7 +16,7 @@ pub use files::FileContents;
 pub use kind::{Kind, Programs};
 pub use node::{Exit, Life, Node};
 pub use operator::ListedMember;
-pub use status::{Role, Status};
+pub use status::{Role, Status, term_at};
 pub use tls::TlsStage;
 
 use std::io;
@@ -155,6 +156,30 @@ impl ClusterUnderTest {
                 return None;
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    /// Waits until all servers serve requests.
+    ///
+    /// # Errors
+    /// At once if a server exits, or else after `patience`. The message quotes the logs.
+    pub async fn wait_started(&mut self, patience: Duration) -> Result<(), String> {
+        let deadline = Instant::now() + patience;
+        loop {
+            let silent = self.wait_ready(Duration::from_secs(1)).await;
+            let ended: Vec<_> = self.nodes.iter_mut().filter_map(Node::take_exit).collect();
+            if let Some(exit) = ended.first() {
+                return Err(format!("{} ended instead of serving:\n{}", exit.node, exit.last_words));
+            }
+            if silent.is_empty() {
+                return Ok(());
+            }
+            if Instant::now() >= deadline {
+                let words: Vec<String> =
+                    self.nodes.iter().map(|node| format!("{}: {}", node.name, node.last_lines(3))).collect();
+                let (silent, words) = (silent.join(", "), words.join("\n"));
+                return Err(format!("{silent} did not serve within {patience:?}:\n{words}"));
+            }
         }
     }
 

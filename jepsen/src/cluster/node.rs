@@ -1,5 +1,6 @@
 //! A node: one server process with an address, a directory and perhaps a clock of its own.
 
+use super::cpu_limit::CpuLimit;
 use super::tls::TlsStage;
 use super::{CLIENT_PORT, PEER_PORT, Plan, Site};
 use nix::sys::signal::Signal;
@@ -64,6 +65,8 @@ pub struct Node {
     /// State of the node.
     pub life: Life,
     process: ServerProcess,
+    /// Ends before the process does, because another process may get its id.
+    cpu_limit: Option<CpuLimit>,
 }
 
 impl Node {
@@ -88,6 +91,7 @@ impl Node {
             joins: false,
             life: Life::Stopped,
             process: ServerProcess::new(log),
+            cpu_limit: None,
         }
     }
 
@@ -124,6 +128,7 @@ impl Node {
 
     /// Sends SIGKILL and waits for the end.
     pub fn kill(&mut self) {
+        self.cpu_limit = None;
         if let Some(process) = self.process.kill() {
             Clock::forget(process);
         }
@@ -134,6 +139,7 @@ impl Node {
 
     /// Sends SIGTERM, and SIGKILL after `timeout`. Returns whether SIGTERM was enough.
     pub async fn stop(&mut self, timeout: Duration) -> bool {
+        self.cpu_limit = None;
         self.process.signal(Signal::SIGTERM);
         let has_ended = self.pid().is_none() || self.process.wait(timeout).await.is_some();
         self.kill();
@@ -142,6 +148,7 @@ impl Node {
 
     /// Pauses the process by SIGSTOP until [`resume`](Self::resume).
     pub fn pause(&mut self) {
+        self.cpu_limit = None;
         self.process.signal(Signal::SIGSTOP);
         self.life = Life::Paused;
     }
@@ -152,6 +159,23 @@ impl Node {
         if self.life == Life::Paused {
             self.life = Life::Running;
         }
+    }
+
+    /// Stops the process for 90 of each 100 ms, until [`end_cpu_limit`](Self::end_cpu_limit) or until it is paused or
+    /// ended.
+    ///
+    /// # Errors
+    /// If the node does not run, or no thread can be started.
+    pub fn limit_cpu(&mut self) -> io::Result<()> {
+        let running = self.pid().filter(|_| self.life == Life::Running);
+        let pid = running.ok_or_else(|| io::Error::other(format!("{} does not run", self.name)))?;
+        self.cpu_limit = Some(CpuLimit::start(pid)?);
+        Ok(())
+    }
+
+    /// Lets the process run all the time again.
+    pub fn end_cpu_limit(&mut self) {
+        self.cpu_limit = None;
     }
 
     /// Returns how the process has ended, if the test did not end it. Returns each exit only once.

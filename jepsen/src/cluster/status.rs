@@ -43,7 +43,7 @@ impl Kind {
     pub(super) async fn status(self, node: &Node) -> Option<Status> {
         let ask = async {
             match self {
-                Self::Oarlock => oarlock(node).await,
+                Self::Oarlock => oarlock(node.listens_at()).await,
                 Self::Etcd => etcd(node).await,
                 Self::Zookeeper => zookeeper(node).await,
             }
@@ -64,12 +64,29 @@ impl Kind {
 }
 
 pub(super) async fn channel(node: &Node) -> Option<Channel> {
-    let endpoint = Endpoint::from_shared(node.listens_at()).ok()?;
+    connect(node.listens_at()).await
+}
+
+async fn connect(url: String) -> Option<Channel> {
+    let endpoint = Endpoint::from_shared(url).ok()?;
     endpoint.connect_timeout(PATIENCE).timeout(PATIENCE * 5).connect().await.ok()
 }
 
-async fn oarlock(node: &Node) -> Option<Status> {
-    let answer = MaintenanceClient::new(channel(node).await?).status(v1::StatusRequest {}).await;
+/// Returns the term of the Oarlock member at a client URL, or `None` without an answer.
+pub async fn term_at(url: String) -> Option<u64> {
+    Some(tokio::time::timeout(PATIENCE, oarlock(url)).await.ok()??.term)
+}
+
+impl Node {
+    /// Returns the value of a counter without labels from the node's metrics, or `None` without an answer.
+    pub async fn counter(&self, name: &str) -> Option<u64> {
+        let metrics = tokio::time::timeout(PATIENCE * 5, http_get(self, "/metrics")).await.ok()??;
+        metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+    }
+}
+
+async fn oarlock(url: String) -> Option<Status> {
+    let answer = MaintenanceClient::new(connect(url).await?).status(v1::StatusRequest {}).await;
     let status = answer.ok()?.into_inner();
     let role = match status.role() {
         v1::status_response::Role::Leader => Role::Leader,

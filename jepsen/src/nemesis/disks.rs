@@ -32,6 +32,10 @@ pub(super) fn fault_kinds() -> Vec<FaultKind> {
         kind("disk-full", "one node's disk is full", || disk_fault(true, |faults, _| faults.full = true)),
         kind("power-cut", "a node loses power, and what it had not synced", || cut(false)),
         kind("power-cut-all", "all nodes lose power at once, and what they had not synced", || cut(true)),
+        kind("slow-disk-power-cut", "one node's disk falls behind, and then all nodes lose power", || {
+            let slow = disk_fault(false, |faults, _| faults.sync_delay = Duration::from_millis(400));
+            Box::new(PowerCutAfter { slow })
+        }),
     ]
 }
 
@@ -158,6 +162,31 @@ impl Fault for PowerCut {
                 environment.start(number);
             }
             growth(&Loss::default(), &self.lost)
+        })
+    }
+}
+
+/// Power cut of all nodes at the end of a slow disk's fault. That node has then applied, and answered, writes that only
+/// the other nodes have on their disks.
+struct PowerCutAfter {
+    slow: Box<dyn Fault>,
+}
+
+impl Fault for PowerCutAfter {
+    fn begin<'f>(
+        &'f mut self,
+        environment: &'f mut FaultEnvironment,
+    ) -> LocalBoxFuture<'f, Result<Value, String>> {
+        self.slow.begin(environment)
+    }
+
+    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
+        Box::pin(async move {
+            let mut power = cut(true);
+            // If another fault has stopped all nodes, none loses power, and the effect shows no loss.
+            let _ = power.begin(environment).await;
+            let disk = self.slow.end(environment).await;
+            json!([disk, power.end(environment).await])
         })
     }
 }

@@ -118,6 +118,7 @@ impl FaultEnvironment {
         self.disks.iter().for_each(MountedDisk::heal);
         for number in self.cluster.members() {
             let node = &mut self.cluster.nodes[number];
+            node.end_cpu_limit();
             if node.life == Life::Paused {
                 node.resume();
             }

@@ -13,6 +13,7 @@ mod operator;
 mod process;
 mod schedule;
 mod secure;
+mod slow_member;
 mod upgrade;
 
 pub use environment::FaultEnvironment;
@@ -88,6 +89,7 @@ pub fn all() -> Vec<FaultKind> {
         process::fault_kinds(),
         links::fault_kinds(),
         disks::fault_kinds(),
+        slow_member::fault_kinds(),
         clocks::fault_kinds(),
         damage::fault_kinds(),
         operator::fault_kinds(),

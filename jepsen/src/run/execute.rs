@@ -2,8 +2,8 @@
 //! the result.
 
 use super::options::{Options, RunError};
-use super::stall;
-use crate::cluster::{ClusterUnderTest, Node, Plan, Site};
+use super::{elections, stall};
+use crate::cluster::{ClusterUnderTest, Kind, Node, Plan, Site};
 use crate::nemesis::{self, FaultEnvironment, Nemesis, Requirement};
 use crate::workload::{SharedRunSettings, Workload, WorkloadContext};
 use oarlock_faults::check::availability::Availability;
@@ -22,6 +22,7 @@ use std::process::{Child, Command};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::{oneshot, watch};
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 /// Time within which servers must serve requests, at the start and after the last fault.
@@ -78,7 +79,7 @@ pub async fn run(
     }
     let unstarted = |error: io::Error| RunError(format!("the servers cannot be started: {error}"));
     cluster.start_all().map_err(unstarted)?;
-    come_up(&mut cluster).await?;
+    cluster.wait_started(READY).await.map_err(RunError)?;
     let header = header_for(options, &faults, &cluster).await;
     let path = directory.join("history.jsonl");
     let journal =
@@ -114,27 +115,6 @@ pub async fn run(
     Ok(RunFiles { directory, history: path, logs })
 }
 
-/// Waits until all servers serve requests. Fails at once if one exits.
-async fn come_up(cluster: &mut ClusterUnderTest) -> Result<(), RunError> {
-    let deadline = Instant::now() + READY;
-    loop {
-        let silent = cluster.wait_ready(Duration::from_secs(1)).await;
-        let ended: Vec<_> = cluster.nodes.iter_mut().filter_map(Node::take_exit).collect();
-        if let Some(exit) = ended.first() {
-            return Err(RunError(format!("{} ended instead of serving:\n{}", exit.node, exit.last_words)));
-        }
-        if silent.is_empty() {
-            return Ok(());
-        }
-        if Instant::now() >= deadline {
-            let words: Vec<String> =
-                cluster.nodes.iter().map(|node| format!("{}: {}", node.name, node.last_lines(3))).collect();
-            let why = format!("{} did not serve within {READY:?}:\n{}", silent.join(", "), words.join("\n"));
-            return Err(RunError(why));
-        }
-    }
-}
-
 /// Runs the clients and the faults, and then ends all faults.
 async fn perform(
     options: &Options,
@@ -151,6 +131,8 @@ async fn perform(
     let end = Instant::now() + options.time;
     let progress = tokio::spawn(show(common.journal.clone(), nemesis.now(), options.time));
     let mut clients = tokio::task::JoinSet::new();
+    let elections = (options.kind == Kind::Oarlock)
+        .then(|| tokio::spawn(elections::watch(common.journal.clone(), common.addresses.clone())));
     for number in 0..options.clients {
         clients.spawn(workload.client(WorkloadContext::new(common.clone(), number)));
     }
@@ -178,6 +160,7 @@ async fn perform(
         clients.shutdown().await;
     }
     progress.abort();
+    elections.inspect(JoinHandle::abort);
     Ok(())
 }
 

@@ -205,6 +205,14 @@ impl Links {
         self.changed();
     }
 
+    /// Changes the links from a node to all other nodes and to all clients.
+    pub fn update_from_node(&self, node: usize, mut change: impl FnMut(&mut Link)) {
+        let from = LinkEndpoint::Node(node);
+        for to in self.endpoints().filter(|to| ![from, LinkEndpoint::Harness].contains(to)) {
+            self.update(from, to, &mut change);
+        }
+    }
+
     /// Cuts these links in one step, in addition to those that are cut already.
     pub fn cut(&self, cuts: &[(LinkEndpoint, LinkEndpoint)]) {
         let mut table = self.table();
@@ -318,6 +326,16 @@ mod tests {
             !changed(LinkEndpoint::Client(0), LinkEndpoint::Node(1))
                 && !changed(LinkEndpoint::Node(1), LinkEndpoint::Harness)
         );
+    }
+
+    #[test]
+    fn what_one_node_sends_is_changed_for_nodes_and_clients() {
+        let links = Links::new(2, 1);
+        links.update_from_node(0, |link| link.cut = true);
+        let pairs = links.endpoints().flat_map(|from| links.endpoints().map(move |to| (from, to)));
+        let changed: Vec<_> = pairs.filter(|(from, to)| links.get(*from, *to).cut).collect();
+        let node = LinkEndpoint::Node(0);
+        assert_eq!(changed, [(node, LinkEndpoint::Node(1)), (node, LinkEndpoint::Client(0))]);
     }
 
     #[test]

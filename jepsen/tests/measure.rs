@@ -1,0 +1,28 @@
+//! Short runs of the measurements. They assert only what holds on a machine of any speed.
+
+use std::process::{Command, Output};
+
+/// Runs `oarlock-jepsen`. Returns `None` if the test is skipped.
+fn measure(arguments: &str) -> Option<Output> {
+    if let Err(lacking) = oarlock_faults::net::probe() {
+        oarlock_skip::skip("namespaces", lacking);
+        return None;
+    }
+    let mut command = Command::new(env!("CARGO_BIN_EXE_oarlock-jepsen"));
+    Some(command.args(arguments.split(' ')).output().expect("the program of this crate can be started"))
+}
+
+#[test]
+fn a_cluster_under_light_load_is_measured_and_answers_every_call() {
+    let Some(output) = measure("leader-changes --seconds 2 --at-most 1000") else { return };
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && report.starts_with("leader changes in 2 s: "), "{output:?}");
+    assert!(report.ends_with(", 0 failed\n") && !report.contains("p99 failed"), "{report}");
+}
+
+#[test]
+fn a_server_that_does_not_start_is_an_error_with_its_message() {
+    let Some(output) = measure("leader-changes --seconds 1 --flag=--no-such-flag") else { return };
+    assert_eq!(output.status.code(), Some(2), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("n1 does not serve"), "{output:?}");
+}
