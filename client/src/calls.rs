@@ -2,7 +2,7 @@
 //!
 //! If a member is silent, or does not respond for a long time, the call is also sent to the next member, and the first
 //! response counts. That is only safe for repeatable calls. Other calls are sent to one member at a time, and first
-//! make sure that it is alive.
+//! make sure that it is alive. The module `hedging` asks a second member much sooner, for reads and writes of keys.
 
 use crate::client::Client;
 use crate::endpoints::EndpointConnection;
@@ -148,8 +148,7 @@ impl<'a> RetriedCall<'a> {
                 response.await
             }
         };
-        let late = |_| Err(Error::Unknown { message: "no answer in time; it may have happened".into() });
-        let outcome = responded.unwrap_or_else(late);
+        let outcome = responded.unwrap_or_else(|_| Err(too_late()));
         match &outcome {
             Err(error) if error.is_passing() => endpoints.give_up(generation),
             Ok(()) if !self.repeatable => endpoints.note_response(generation),
@@ -196,7 +195,7 @@ impl Client {
     }
 
     /// Runs a stream over the connection of this generation until it ends, or its member is found to be
-    /// silent.
+    /// silent or slow.
     pub(crate) async fn run_stream<T>(
         &self,
         generation: u64,
@@ -206,6 +205,9 @@ impl Client {
         let outcome = tokio::select! {
             outcome = stream => outcome,
             () = endpoints.silent.wait_for(generation) => Err(silent()),
+            () = endpoints.wait_until_left(generation) => {
+                Err(Error::Unknown { message: "the member is slower than others".into() })
+            }
         };
         if outcome.as_ref().is_err_and(Error::is_passing) {
             endpoints.give_up(generation);
@@ -233,6 +235,11 @@ impl Client {
             }
         }
     }
+}
+
+/// The error for a request that was sent, and has no response by the deadline.
+pub(crate) fn too_late() -> Error {
+    Error::Unknown { message: "no answer in time; it may have happened".into() }
 }
 
 fn silent() -> Error {

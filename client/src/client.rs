@@ -36,6 +36,7 @@ pub struct ClientBuilder {
     pub(crate) deadline: Duration,
     pub(crate) connect: ConnectOptions,
     pub(crate) retries: bool,
+    pub(crate) hedge_requests: bool,
     pub(crate) remember_writes: Option<Duration>,
     pub(crate) discover: bool,
     pub(crate) prefer_leader: bool,
@@ -65,6 +66,14 @@ impl ClientBuilder {
     /// failure.
     pub fn without_retries(mut self) -> Self {
         self.retries = false;
+        self
+    }
+
+    /// Sets whether a read or write of keys that takes unusually long is also sent to a second member, and whether
+    /// calls, sessions and watches leave a member that is slower than others. Writes are hedged only if
+    /// [`remember_writes`](Self::remember_writes) is 10 s or more. Default: yes.
+    pub fn hedge_requests(mut self, hedge_requests: bool) -> Self {
+        self.hedge_requests = hedge_requests;
         self
     }
 
@@ -165,6 +174,7 @@ impl Client {
             deadline: Duration::from_secs(10),
             connect: ConnectOptions { timeout: Duration::from_secs(2), from: None, tls: None },
             retries: true,
+            hedge_requests: true,
             remember_writes: Some(Duration::from_secs(60)),
             discover: true,
             prefer_leader: false,

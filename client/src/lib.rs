@@ -41,6 +41,7 @@ pub mod election;
 mod endpoints;
 pub mod error;
 pub mod fencing;
+mod hedging;
 pub mod history;
 pub mod kv;
 mod liveness_probe;

@@ -2,15 +2,20 @@
 
 use crate::client::Client;
 use crate::error::{Error, Result};
+use crate::hedging::requests::may_be_stale;
+use crate::hedging::{HedgeOptions, Repetition, RevisionFloor};
 use crate::rpc::{self, CallConnection};
 use crate::session::Session;
 use oarlock_proto::v1::{self, client_op::Op, server_item::Item};
+use std::time::Duration;
 
 /// Time limit that the server gets for one attempt. After it, the server reports that it could not finish, and the
 /// client repeats the request with the same name. The limit is short enough to recover from a leader's death long
 /// before the server's own time limit, and well above the latency of a busy cluster, because repetitions also cost
 /// time.
 const ATTEMPT_MS: u32 = 2_500;
+/// Time for which a read that may be stale waits for a revision that the caller has already seen.
+const CATCH_UP_TIME: Duration = Duration::from_secs(1);
 
 /// Way in which an operation is sent to the cluster.
 #[derive(Clone)]
@@ -27,31 +32,28 @@ fn mismatch() -> Error {
 macro_rules! write {
     ($name:ident, $request:ident, $response:ident, $op:ident, $method:ident) => {
         pub(crate) async fn $name(&self, mut request: v1::$request) -> Result<v1::$response> {
-            match self {
+            let response = match self {
                 Self::Client(client) => {
-                    let options = request.options.get_or_insert_default();
-                    if options.idempotency.is_none() {
-                        options.idempotency = client.new_idempotency_key();
-                    }
-                    let named = options.idempotency.is_some();
-                    client
-                        .call(named, |connection| {
-                            let mut request = request.clone();
-                            request.options.get_or_insert_default().timeout_ms =
-                                client.timeout_ms(&connection, named);
-                            rpc::kv::$method(connection, request)
-                        })
-                        .await
+                    let repetition = client.name_write(request.options.get_or_insert_default());
+                    let send = |connection| {
+                        let mut request = request.clone();
+                        request.options.get_or_insert_default().timeout_ms =
+                            client.timeout_ms(&connection, repetition != Repetition::Unnamed);
+                        rpc::kv::$method(connection, request)
+                    };
+                    client.hedged_call(HedgeOptions::of(&request, repetition), &send).await?
                 }
                 Self::Session(session) => {
                     let guards = request.options.take().map_or_else(Vec::new, |options| options.guards);
                     request.options = Some(v1::WriteOptions { timeout_ms: ATTEMPT_MS, ..Default::default() });
                     match session.write(Op::$op(request), guards).await? {
-                        Item::$op(response) => Ok(response),
-                        _ => Err(mismatch()),
+                        Item::$op(response) => response,
+                        _ => return Err(mismatch()),
                     }
                 }
-            }
+            };
+            self.floor().raise(response.header.as_ref());
+            Ok(response)
         }
     };
 }
@@ -61,17 +63,47 @@ impl OperationTarget {
     write!(delete, DeleteRequest, DeleteResponse, Delete, delete);
     write!(txn, TxnRequest, TxnResponse, Txn, txn);
 
-    pub(crate) async fn range(&self, mut request: v1::RangeRequest) -> Result<v1::RangeResponse> {
+    pub(crate) async fn range(&self, request: v1::RangeRequest) -> Result<v1::RangeResponse> {
+        let response = match may_be_stale(request.options.as_ref()) {
+            true => Box::pin(self.stale_range(request)).await?,
+            false => self.send_range(request).await?,
+        };
+        self.floor().raise(response.header.as_ref());
+        Ok(response)
+    }
+
+    /// Makes a read that may be stale. If the member has not reached a revision that another member has already
+    /// returned, reads again linearizably.
+    async fn stale_range(&self, request: v1::RangeRequest) -> Result<v1::RangeResponse> {
+        let floor = self.floor().get();
+        let stale = self.send_range(request.clone()).await;
+        let is_below_floor =
+            |read: &v1::RangeResponse| read.header.as_ref().is_some_and(|header| header.revision < floor);
+        let is_behind = match &stale {
+            Ok(response) => is_below_floor(response),
+            Err(error) => error.code() == Some(v1::ErrorCode::FutureRevision) && request.revision <= floor,
+        };
+        if !is_behind {
+            return stale;
+        }
+        let fresh = self.send_range(v1::RangeRequest { options: None, ..request });
+        let fresh = tokio::time::timeout(CATCH_UP_TIME, fresh).await.ok().and_then(Result::ok);
+        if fresh.as_ref().is_none_or(is_below_floor) {
+            // There is no quorum, or a new cluster at the same address. The next reads should not wait again.
+            self.floor().forget(floor);
+        }
+        fresh.map_or(stale, Ok)
+    }
+
+    async fn send_range(&self, mut request: v1::RangeRequest) -> Result<v1::RangeResponse> {
         match self {
             Self::Client(client) => {
-                client
-                    .call(true, |connection| {
-                        let mut request = request.clone();
-                        request.options.get_or_insert_default().timeout_ms =
-                            client.timeout_ms(&connection, true);
-                        rpc::kv::range(connection, request)
-                    })
-                    .await
+                let send = |connection| {
+                    let mut request = request.clone();
+                    request.options.get_or_insert_default().timeout_ms = client.timeout_ms(&connection, true);
+                    rpc::kv::range(connection, request)
+                };
+                client.hedged_call(HedgeOptions::of(&request, Repetition::Read), &send).await
             }
             Self::Session(session) => {
                 request.options.get_or_insert_default().timeout_ms = ATTEMPT_MS;
@@ -82,9 +114,25 @@ impl OperationTarget {
             }
         }
     }
+
+    fn floor(&self) -> &RevisionFloor {
+        match self {
+            Self::Client(client) => &client.inner.endpoints.floor,
+            Self::Session(session) => session.floor(),
+        }
+    }
 }
 
 impl Client {
+    /// Gives a write a name if it has none and the client's options permit it.
+    fn name_write(&self, options: &mut v1::WriteOptions) -> Repetition {
+        if options.idempotency.is_some() {
+            return Repetition::NamedByCaller;
+        }
+        options.idempotency = self.new_idempotency_key();
+        if options.idempotency.is_some() { Repetition::NamedByClient } else { Repetition::Unnamed }
+    }
+
     /// Returns the time limit that the server gets for one attempt, so that it can report a failure instead of staying
     /// silent. An attempt that will not be repeated gets all the time that is left.
     pub(crate) fn timeout_ms(&self, connection: &CallConnection, repeatable: bool) -> u32 {

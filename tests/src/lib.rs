@@ -8,6 +8,7 @@
 
 use std::path::PathBuf;
 
+mod delaying_proxy;
 pub mod documentation;
 mod endpoints;
 mod etcd_watch;
@@ -17,6 +18,7 @@ mod recording_proxy;
 pub mod shards;
 mod writer;
 
+pub use delaying_proxy::DelayingProxy;
 pub use endpoints::ClusterEndpoints;
 pub use etcd_watch::{EtcdWatch, describe};
 pub use load::Load;

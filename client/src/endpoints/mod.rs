@@ -1,20 +1,26 @@
 //! Endpoints of a cluster, and the connection to the one in use.
 //!
 //! All calls use one endpoint until it fails. Then the next call takes another one, and for some time avoids those that
-//! have failed recently. [`connect`] opens connections, [`silence`] detects members that do not respond.
+//! have failed recently. [`connect`] opens connections, [`silence`] detects members that do not respond,
+//! and [`slow`] leaves those that respond later than others.
 
 mod connect;
 mod silence;
+mod slow;
 
 pub(crate) use connect::{ConnectOptions, MESSAGE_BYTES_MAX};
+pub(crate) use slow::{MemberInUse, SecondMember};
 
 use crate::error::{Error, Result};
+use crate::hedging::{RevisionFloor, policy::HedgePolicy};
 use connect::is_secure;
 use futures::future::BoxFuture;
 use silence::SilentMembers;
+use slow::LeftMembers;
 use std::collections::HashMap;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
+use tokio::sync::watch;
 use tonic::transport::Channel;
 
 /// Time for which an endpoint is avoided after a failure.
@@ -26,6 +32,9 @@ const ALIVE: Duration = Duration::from_secs(1);
 pub(crate) struct Endpoints {
     list: Mutex<EndpointList>,
     pub(crate) silent: SilentMembers,
+    left: watch::Sender<LeftMembers>,
+    /// Highest revision in the responses to calls.
+    pub(crate) floor: RevisionFloor,
     /// The URLs from the caller. They always stay in the list.
     given: Vec<String>,
     /// Locked while a connection is set up, so that concurrent calls share one.
@@ -48,6 +57,9 @@ struct EndpointList {
     failed: HashMap<String, Instant>,
     /// Time of the latest check which member leads. The first check is part of connecting.
     leader_checked: Instant,
+    hedging: HedgePolicy,
+    /// The connection for hedged requests. The first one opens it.
+    second: Option<SecondMember>,
 }
 
 impl EndpointList {
@@ -71,6 +83,7 @@ impl EndpointList {
         self.at = self.order(self.at + 1)[0];
         self.channel = None;
         self.responded = None;
+        self.hedging.note_other_member();
     }
 }
 
@@ -108,9 +121,20 @@ impl Endpoints {
             responded: None,
             failed: HashMap::new(),
             leader_checked: Instant::now(),
+            hedging: HedgePolicy::new(),
+            second: None,
         };
         let connecting = tokio::sync::Mutex::new(());
-        Ok(Self { list: Mutex::new(list), silent: SilentMembers::new(), given, connecting, options })
+        let (left, floor) = (watch::Sender::default(), RevisionFloor::default());
+        Ok(Self {
+            list: Mutex::new(list),
+            silent: SilentMembers::new(),
+            left,
+            floor,
+            given,
+            connecting,
+            options,
+        })
     }
 
     /// Returns the time limit for connecting to one endpoint. If there is only one, it gets all the time that is left.
@@ -207,6 +231,7 @@ impl Endpoints {
         if let Some(at) = list.urls.iter().position(|known| known == url) {
             list.generation += 1;
             (list.at, list.channel, list.responded) = (at, None, None);
+            list.hedging.note_other_member();
         }
     }
 

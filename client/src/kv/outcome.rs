@@ -2,6 +2,7 @@
 
 use crate::client::Client;
 use crate::error::{Error, Result};
+use crate::hedging::{HedgeOptions, Repetition, requests::may_be_stale};
 use crate::rpc;
 use crate::types::Token;
 use oarlock_proto::v1;
@@ -47,9 +48,11 @@ impl Client {
     }
 
     async fn check(&self, token: &Token, options: Option<v1::ReadOptions>) -> Result<bool> {
+        let is_short = !may_be_stale(options.as_ref());
+        let hedging = HedgeOptions { repetition: Repetition::Read, is_short, lacks_results: |_| false };
         let request = v1::CheckTokenRequest { guard: Some(token.clone().into()), options };
-        let answer = self.call(true, |connection| rpc::kv::check_token(connection, request.clone())).await?;
-        Ok(answer.current)
+        let send = |connection| rpc::kv::check_token(connection, request.clone());
+        Ok(self.hedged_call(hedging, &send).await?.current)
     }
 
     /// Returns the outcome of write number `sequence` of a session, also after the session has ended.

@@ -2,6 +2,7 @@
 
 use crate::client::Client;
 use crate::error::Result;
+use crate::hedging::{HedgeOptions, Repetition};
 use crate::rpc;
 use crate::target::OperationTarget;
 use crate::types::KeyValue;
@@ -200,16 +201,16 @@ impl Client {
             v1::Op { op: Some(v1::op::Op::Range(read.request)) }
         };
         let then = reads.into_iter().map(op).collect();
-        let txn = Some(v1::Txn { then, ..v1::Txn::default() });
-        let response = self
-            .call(true, |connection| {
-                // A transaction without a name and without writes does not go through the log.
-                let timeout_ms = self.timeout_ms(&connection, true);
-                let read_options = Some(v1::ReadOptions { timeout_ms, ..v1::ReadOptions::default() });
-                let request = v1::TxnRequest { txn: txn.clone(), read_options, ..v1::TxnRequest::default() };
-                rpc::kv::txn(connection, request)
-            })
-            .await?;
+        let request =
+            v1::TxnRequest { txn: Some(v1::Txn { then, ..v1::Txn::default() }), ..Default::default() };
+        let send = |connection| {
+            // A transaction without a name and without writes does not go through the log.
+            let timeout_ms = self.timeout_ms(&connection, true);
+            let read_options = Some(v1::ReadOptions { timeout_ms, ..v1::ReadOptions::default() });
+            rpc::kv::txn(connection, v1::TxnRequest { read_options, ..request.clone() })
+        };
+        let response = self.hedged_call(HedgeOptions::of(&request, Repetition::Read), &send).await?;
+        self.inner.endpoints.floor.raise(response.header.as_ref());
         let v1::Header { cluster_id, revision, .. } = response.header.unwrap_or_default();
         let page = |result: v1::OpResult| {
             let Some(v1::op_result::Result::Range(range)) = result.result else { return Page::default() };

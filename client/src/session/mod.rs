@@ -1,8 +1,8 @@
 //! Sessions: the owners of locks, ephemeral keys and writes that happen exactly once.
 //!
-//! A session uses one bidirectional stream at a time. When the stream or its server fails, the session automatically
-//! attaches to another member. It repeats all operations without a response, with the same sequence numbers, and the
-//! servers execute each of them once.
+//! A session uses one bidirectional stream at a time. When the stream fails, or its server fails or is slow, the
+//! session automatically attaches to another member. It repeats all operations without a response, with the same
+//! sequence numbers, and the servers execute each of them once.
 //!
 //! ```no_run
 //! use oarlock_client::Client;
@@ -24,6 +24,7 @@ mod keep_alives;
 mod locks;
 mod pipeline;
 mod pools;
+mod slow_member;
 mod state;
 mod stream;
 mod task;
@@ -35,6 +36,7 @@ pub(crate) use watches::WatchMessage;
 
 use crate::client::Client;
 use crate::error::{Error, Result};
+use crate::hedging::RevisionFloor;
 use crate::kv::{Put, Written};
 use crate::milliseconds::whole_ms;
 use crate::rpc;
@@ -69,6 +71,7 @@ struct SessionInner {
     state: watch::Receiver<Validity>,
     next_claim: AtomicU64,
     next_watch: AtomicU64,
+    floor: RevisionFloor,
 }
 
 /// Builder of a session.
@@ -114,7 +117,9 @@ impl SessionBuilder {
         SessionTask::new(self.client, opened.session, opened.secret, timeout, receiver, validity).start();
         let id = opened.session;
         let (next_claim, next_watch) = (AtomicU64::new(1), AtomicU64::new(1));
-        let shared = SessionInner { id, timeout, deadline, commands, state, client, next_claim, next_watch };
+        let floor = RevisionFloor::default();
+        let shared =
+            SessionInner { id, timeout, deadline, commands, state, client, next_claim, next_watch, floor };
         Ok(Session { shared: Arc::new(shared) })
     }
 }
@@ -174,6 +179,11 @@ impl Session {
     /// Returns the client's time limit for a call.
     pub(crate) fn deadline(&self) -> Duration {
         self.shared.deadline
+    }
+
+    /// Returns the highest revision in the responses to the session's reads and writes of keys.
+    pub(crate) fn floor(&self) -> &RevisionFloor {
+        &self.shared.floor
     }
 
     /// Waits for the next change of the session's state.

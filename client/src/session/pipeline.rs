@@ -2,6 +2,7 @@
 
 use super::task::QueuedOperation;
 use crate::error::{Error, Result};
+use crate::hedging::requests::KvRequest;
 use oarlock_proto::v1::{self, client_op::Op, server_item::Item};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
@@ -116,6 +117,19 @@ impl Pipeline {
     /// Returns whether refused operations wait to be sent again.
     pub(super) fn has_refused(&self) -> bool {
         !self.refused.is_empty()
+    }
+
+    /// Returns whether a write without a response could lose its results if it were sent again.
+    pub(super) fn may_lose_results(&self) -> bool {
+        self.waiting.values().any(|waiting| match &waiting.op.op {
+            Some(Op::Put(put)) => put.may_lose_results(),
+            Some(Op::Delete(delete)) => delete.may_lose_results(),
+            Some(Op::Txn(txn)) => txn.may_lose_results(),
+            Some(Op::Pool(pool)) => matches!(pool.op, Some(v1::pool_op::Op::Join(_))),
+            // After the session has ended, it cannot attach to another member and get the responses there.
+            Some(Op::CloseSession(_)) => true,
+            _ => false,
+        })
     }
 
     /// Returns the sequence number up to which all writes have a response.

@@ -22,6 +22,8 @@ pub(super) struct SessionStream {
     /// of them for so long is replaced.
     frames: mpsc::UnboundedSender<v1::ClientFrame>,
     incoming: Streaming<v1::ServerFrame>,
+    /// Connection that carries the stream.
+    pub(super) channel: Channel,
 }
 
 /// Error: the stream has ended. Another stream may work.
@@ -39,7 +41,7 @@ impl SessionStream {
     ) -> Result<(Self, LivenessProbe, v1::Welcome)> {
         let channel = client.inner.endpoints.connect_stream(url).await?;
         let mut probe = LivenessProbe::new(channel.clone(), silence_limit);
-        let attached = Self::attach_over(channel, session, secret, token);
+        let attached = Self::attach_over(channel.clone(), session, secret, token);
         let (frames, incoming, welcome) = tokio::select! {
             attached = attached => attached?,
             () = probe.silence() => {
@@ -48,7 +50,7 @@ impl SessionStream {
             }
         };
         probe.reset();
-        Ok((Self { frames, incoming }, probe, welcome))
+        Ok((Self { frames, incoming, channel }, probe, welcome))
     }
 
     async fn attach_over(

@@ -3,6 +3,7 @@
 use super::expiry_warning;
 use super::keep_alives::KeepAlives;
 use super::pipeline::{PROBE_ID, Pipeline};
+use super::slow_member::SlowMemberCheck;
 use super::state::{SessionState, Validity};
 use super::stream::{SessionStream, StreamBroken};
 use super::watches::{NewWatches, SessionWatches};
@@ -51,6 +52,7 @@ pub(super) struct SessionTask {
     validity: Arc<watch::Sender<Validity>>,
     pipeline: Pipeline,
     watches: SessionWatches,
+    slow_member: SlowMemberCheck,
     /// True if all handles of the session were dropped.
     abandoned: bool,
     /// Id of the operation that closes the session, if closing was requested.
@@ -67,6 +69,8 @@ enum StreamEnd {
     Lost(String),
     /// The connection or the member failed: try another endpoint.
     Disconnected,
+    /// The member is slower than another one.
+    Slow,
     /// The servers require a login, or a new one. Contains their refusal.
     LoginRequired(Error),
 }
@@ -93,6 +97,7 @@ impl SessionTask {
         let (watches, abandoned, close_id, token) =
             (SessionWatches::default(), false, None, LoginToken::default());
         Self {
+            slow_member: SlowMemberCheck::new(client.clone()),
             client,
             session,
             secret,
@@ -117,12 +122,19 @@ impl SessionTask {
         tokio::spawn(expiry_warning::watch(Arc::downgrade(&self.validity), self.timeout));
         loop {
             let url = self.client.inner.endpoints.url_for_stream();
+            let chosen = Instant::now();
             let end = match self.attach(&url).await {
-                Ok((stream, probe)) => self.run_stream(stream, probe).await,
+                Ok((stream, probe)) => {
+                    self.slow_member.begin_stream(&url, stream.channel.clone(), chosen);
+                    let end = self.run_stream(stream, probe).await;
+                    self.slow_member.end_stream();
+                    end
+                }
                 Err(end) => end,
             };
             match end {
                 StreamEnd::Finished => return,
+                StreamEnd::Slow => {}
                 StreamEnd::LoginRequired(refused) => {
                     self.log_in(refused).await;
                     tokio::time::sleep(PAUSE.mul_f64(rand::random_range(0.5..1.5))).await;
@@ -195,11 +207,16 @@ impl SessionTask {
         let mut again = self.watches.resume();
         again.extend(self.pipeline.take_unanswered());
         let mut step = self.send(&stream, again);
+        let mut is_leaving = false;
         loop {
             if let Err(end) = step {
                 return end;
             }
-            let room = self.pipeline.free_slots();
+            // Results that only this member can return are worth waiting for. No new operations are sent meanwhile.
+            if is_leaving && !self.pipeline.may_lose_results() {
+                return StreamEnd::Slow;
+            }
+            let room = if is_leaving { 0 } else { self.pipeline.free_slots() };
             let again = self.pipeline.has_refused();
             step = tokio::select! {
                 frame = stream.receive() => match frame {
@@ -223,6 +240,10 @@ impl SessionTask {
                 () = probe.silence(), if !self.pipeline.is_empty() => {
                     self.client.inner.endpoints.silent.note_silence();
                     Err(StreamEnd::Disconnected)
+                }
+                () = self.slow_member.left(), if !is_leaving => {
+                    is_leaving = true;
+                    Ok(())
                 }
                 _ = ticks.tick() => self.send_keep_alive(&stream, &mut keep_alives),
             };
@@ -248,6 +269,7 @@ impl SessionTask {
                 SessionCommand::Unwatch(group) => ops.extend(self.watches.cancel(group)),
             }
         }
+        self.slow_member.note_sent(&ops);
         let closing = ops.iter().find(|op| matches!(op.op, Some(Op::CloseSession(_))));
         self.close_id = self.close_id.or(closing.map(|op| op.id));
         self.send(stream, ops)
@@ -330,6 +352,7 @@ impl SessionTask {
                 self.watches.end_by_server(id, error)
             }
             answer => {
+                self.slow_member.note_response(answer.id);
                 self.pipeline.take_response(answer);
                 return Ok(());
             }
