@@ -3,6 +3,7 @@
 //! [`Connector`] is for hyper's client. When a server closes a connection, hyper cannot know whether the
 //! server has read the request. [`refused_certificate`] recognizes a case in which it has not.
 
+use crate::refusal::RefusalReportingStream;
 use crate::{Tls, reasons};
 use http::Uri;
 use hyper::rt::{Read, ReadBufCursor, Write};
@@ -16,7 +17,6 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::net::TcpStream;
-use tokio_rustls::client::TlsStream;
 use tower_service::Service;
 
 /// Opens connections for HTTP/1.1: plain ones for `http://`, and ones over TLS for `https://`.
@@ -32,7 +32,7 @@ pub enum Stream {
     /// A plain connection, for `http://`.
     Plain(TokioIo<TcpStream>),
     /// A connection over TLS, for `https://`.
-    Tls(Box<TokioIo<TlsStream<TcpStream>>>),
+    Tls(Box<TokioIo<RefusalReportingStream>>),
 }
 
 impl Connector {
@@ -64,7 +64,7 @@ impl Service<Uri> for Connector {
             let socket = sockets.call(uri).await?;
             let Some(host) = host else { return Ok(Stream::Plain(socket)) };
             let secure = tls.connect(&host, socket.into_inner()).await?;
-            Ok(Stream::Tls(Box::new(TokioIo::new(secure))))
+            Ok(Stream::Tls(Box::new(TokioIo::new(RefusalReportingStream::new(secure)))))
         })
     }
 }
@@ -73,7 +73,7 @@ impl Connection for Stream {
     fn connected(&self) -> Connected {
         match self {
             Self::Plain(plain) => plain.connected(),
-            Self::Tls(secure) => secure.inner().get_ref().0.connected(),
+            Self::Tls(secure) => secure.inner().socket().connected(),
         }
     }
 }

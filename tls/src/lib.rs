@@ -9,6 +9,7 @@
 //! | [`reasons`] | explanations of failed connections |
 //! | `facts` | owner, names and expiry of a certificate |
 //! | `http` | connections of HTTP clients, with and without TLS |
+//! | `refusal` | a refused client certificate as the error of an HTTP request |
 //! | `listener` | ports that speak HTTP or HTTPS |
 
 mod any_name;
@@ -22,6 +23,8 @@ pub mod keys;
 #[cfg(feature = "listener")]
 pub mod listener;
 pub mod reasons;
+#[cfg(feature = "http")]
+mod refusal;
 
 pub use client::Tls;
 

@@ -5,7 +5,7 @@ use axum::body::Body;
 use axum::routing::get;
 use http::{Request, Uri};
 use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use oarlock_tls::Tls;
 use oarlock_tls::http::{Connector, refused_certificate};
 use oarlock_tls::listener::{HttpListener, ServerCertificate};
@@ -19,6 +19,7 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
+use tower_service::Service;
 
 /// A self-signed certificate for `localhost`, with its key.
 struct Identity {
@@ -83,6 +84,42 @@ async fn a_refused_client_certificate_is_distinguished_from_a_broken_connection(
     let error = ask(&tls, &url).await.expect_err("it shows no certificate");
     let reason = refused_certificate(&error).unwrap_or_else(|| panic!("{error:?}"));
     assert!(reason.contains("asks for a certificate"), "{reason}");
+}
+
+/// Sends a request without a client certificate, a moment after the server has refused the connection. Returns the
+/// reason that the client finds in the error.
+async fn refusal_of_late_request(is_read_first: bool) -> String {
+    let directory = tempfile::tempdir().expect("made");
+    let (own, friend) = (identity(&directory, "server"), identity(&directory, "friend"));
+    let certificate =
+        ServerCertificate::new(&own.certificate, &own.key).client_authorities(&friend.certificate);
+    let url = format!("https://localhost:{}/", serve(Some(certificate)).await);
+    let mut connector = Connector::new(&Tls::new().authorities(&own.certificate), None);
+    let stream =
+        connector.call(url.parse().expect("a URL")).await.expect("the client's handshake is complete");
+    let error: Box<dyn std::error::Error> = if is_read_first {
+        let (mut requests, connection) =
+            hyper::client::conn::http1::handshake(stream).await.expect("no I/O yet");
+        tokio::spawn(connection);
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        requests.send_request(Request::new(Body::empty())).await.expect_err("it was refused").into()
+    } else {
+        let mut stream = TokioIo::new(stream);
+        // Writes until the server has closed the connection.
+        let mut body = tokio::io::repeat(b'x');
+        tokio::io::copy(&mut body, &mut stream).await.expect_err("it was refused").into()
+    };
+    refused_certificate(&*error).unwrap_or_else(|| panic!("{error:?}"))
+}
+
+#[tokio::test]
+async fn a_refusal_that_arrives_before_the_request_is_its_error() {
+    assert!(refusal_of_late_request(true).await.contains("asks for a certificate"));
+}
+
+#[tokio::test]
+async fn a_refusal_that_arrives_while_the_request_is_written_is_its_error() {
+    assert!(refusal_of_late_request(false).await.contains("asks for a certificate"));
 }
 
 #[tokio::test]

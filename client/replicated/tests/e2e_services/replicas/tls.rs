@@ -71,7 +71,8 @@ async fn services_are_called_over_https_and_certificates_are_looked_at() {
     {
         let service = start(name, tls).await;
         let asked = HttpClient::new().ask(http::Method::POST, service.address(), "/buy/anna", "1", "").await;
-        assert_eq!(asked.expect("it listens").0, 202);
+        let asked = asked.expect("it listens");
+        assert_eq!(asked.0, 202, "{name}: {asked:?}");
         let told = told.lock().expect("whole").clone();
         assert!(told.iter().any(|what| what.contains(why)), "{name}: {told:?}");
     }
