@@ -203,7 +203,7 @@ impl<'s> FastPathReader<'s> {
     fn way_of_data(&mut self, frame: &FrameHeader, out: &mut Outgoing) -> FrameHandling {
         let stream = frame.stream;
         if self.place(stream).is_some() {
-            if frame.ends_stream() && !frame.has(PADDED) && frame.length <= MESSAGE_BYTES {
+            if !frame.has(PADDED) && frame.length <= MESSAGE_BYTES {
                 return FrameHandling::Whole;
             }
             self.leave_begun();
@@ -215,7 +215,7 @@ impl<'s> FastPathReader<'s> {
         if stream == 0 || stream > self.newest {
             return FrameHandling::Pass;
         }
-        // The client did not know yet that the stream had ended.
+        // The frame follows the message of a short call, or the client did not know yet that the stream had ended.
         out.came(frame.length);
         FrameHandling::Drop
     }
@@ -225,16 +225,23 @@ impl<'s> FastPathReader<'s> {
             HEADERS => self.take_headers(frame, payload, out),
             CONTINUATION => self.go_on_with_headers(frame, payload, out),
             SETTINGS => self.take_settings(frame, payload, out),
-            DATA => {
-                if let Some((stream, head)) =
-                    self.place(frame.stream).and_then(|place| self.begun.remove(place))
-                {
-                    out.open(stream);
-                    out.came(payload.len());
-                    self.arrived.push(ShortCall { stream, head, body: Bytes::copy_from_slice(payload) });
-                }
-            }
+            DATA => self.take_data(frame, payload, out),
             _ => self.take_control_frame(frame, payload, out),
+        }
+    }
+
+    /// Processes the first DATA frame of a call. The call begins as soon as its message is complete, because clients
+    /// that are built on tonic end the stream with a further, empty frame.
+    fn take_data(&mut self, frame: FrameHeader, payload: &[u8], out: &mut Outgoing) {
+        let is_complete = frame.ends_stream() || is_one_message(payload);
+        let place = self.place(frame.stream).filter(|_| is_complete);
+        if let Some((stream, head)) = place.and_then(|place| self.begun.remove(place)) {
+            out.open(stream);
+            out.came(payload.len());
+            self.arrived.push(ShortCall { stream, head, body: Bytes::copy_from_slice(payload) });
+        } else {
+            self.leave_begun();
+            put(&mut self.passed, DATA, frame.flags, frame.stream, payload);
         }
     }
 
@@ -409,6 +416,13 @@ impl<'s> FastPathReader<'s> {
         assert!(self.begun.len() <= BEGUN, "{} calls without their message", self.begun.len());
         assert!(self.others.len() <= others_max, "{} streams of h2", self.others.len());
     }
+}
+
+/// Returns true if the payload is exactly one gRPC message with its prefix.
+fn is_one_message(payload: &[u8]) -> bool {
+    payload
+        .split_first_chunk()
+        .is_some_and(|(&[_, a, b, c, d], message)| u32::from_be_bytes([a, b, c, d]) as usize == message.len())
 }
 
 /// Header block in the payload of a HEADERS frame. `None` if the payload is too short for its padding or priority.

@@ -7,9 +7,9 @@
 //!            └─► all other frames ─► h2 ─► tasks of their own ─► h2 ────────────┘
 //! ```
 //!
-//! A call is short if its message comes in a single DATA frame of at most 16 KiB. `h2` gets a socket on which the
-//! client seems to make no short calls. Streams, watches, large messages and violations of the protocol are left to
-//! `h2`.
+//! A call is short if its message comes in a single DATA frame of at most 16 KiB. Later frames of its stream are
+//! dropped. `h2` gets a socket on which the client seems to make no short calls. Streams, watches, large messages and
+//! violations of the protocol are left to `h2`.
 //!
 //! | file | purpose |
 //! | --- | --- |

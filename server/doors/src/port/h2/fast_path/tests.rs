@@ -101,6 +101,33 @@ fn only_what_is_usual_comes_by_the_short_way() {
     assert!(passed(&mut incoming).is_empty());
 }
 
+/// tonic sends the message in one frame, and ends the stream with another.
+#[test]
+fn a_whole_message_is_a_short_call_before_its_stream_ends() {
+    let calls = calls();
+    let call = block(Measure::PATH, &[]);
+    let message = [0, 0, 0, 0, 2, 8, 1];
+    let unended = |stream, body: &[u8]| {
+        let mut out = begun(stream, &call);
+        put(&mut out, DATA, 0, stream, body);
+        out
+    };
+    for piece_bytes in [1, 1000] {
+        let (mut incoming, mut outgoing) = connection(&calls);
+        let whole = [unended(1, &message), unended(3, &message), ended(1, &[]), ended(3, &[])].concat();
+        whole.chunks(piece_bytes).for_each(|piece| incoming.take(piece, &mut outgoing));
+        let arrived: Vec<_> = incoming.arrived.drain(..).map(|call| (call.stream, call.body)).collect();
+        assert_eq!(arrived, [1, 3].map(|stream| (stream, Bytes::copy_from_slice(&message))));
+        assert!(passed(&mut incoming).is_empty());
+        for (stream, cut) in (5..).step_by(2).zip(0..message.len()) {
+            let parts = [unended(stream, &message[..cut]), ended(stream, &message[cut..])].concat();
+            parts.chunks(piece_bytes).for_each(|piece| incoming.take(piece, &mut outgoing));
+            assert!(incoming.arrived.is_empty(), "{cut} bytes are no whole message");
+            assert_eq!(passed(&mut incoming), [(HEADERS, stream), (DATA, stream), (DATA, stream)]);
+        }
+    }
+}
+
 #[test]
 fn the_library_sees_its_streams_in_order() {
     let calls = calls();
