@@ -323,6 +323,11 @@ impl Mailbox {
         emptied
     }
 
+    /// Returns true if messages have arrived since the last [`take`](Self::take).
+    pub(super) fn is_woken(&self) -> bool {
+        self.lock().is_woken
+    }
+
     /// Refuses requests from now on. Messages from other members are still accepted, because leadership must be
     /// transferred.
     pub(super) fn close(&self) {

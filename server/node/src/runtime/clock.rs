@@ -1,7 +1,7 @@
 //! The clocks of this machine.
 
 use crate::io::Now;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Clock that returns the time since its creation, and the wall-clock time.
 pub(super) struct Clock {
@@ -11,6 +11,11 @@ pub(super) struct Clock {
 impl Clock {
     pub(super) fn new() -> Self {
         Self { begun: Instant::now() }
+    }
+
+    /// Converts a time of this clock, in microseconds.
+    pub(super) fn instant(&self, mono_us: u64) -> Instant {
+        self.begun + Duration::from_micros(mono_us)
     }
 
     pub(super) fn now(&self) -> Now {

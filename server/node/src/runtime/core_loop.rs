@@ -38,7 +38,7 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Duration in seconds above which a round counts as slow.
 const SLOW_ROUND: f64 = 0.1;
@@ -130,10 +130,10 @@ impl CoreLoop {
         }
     }
 
-    /// Returns the time until the next step has something to do, if no input arrives.
-    pub(super) fn until_due(&self) -> Duration {
+    /// Returns the time at which the next step has something to do, if no input arrives.
+    pub(super) fn due(&self) -> Instant {
         let due_us = self.core.wants_round_us().map_or(self.next_tick_us, |at| at.min(self.next_tick_us));
-        Duration::from_micros(due_us.saturating_sub(self.clock.now().mono_us))
+        self.clock.instant(due_us)
     }
 
     /// Takes all inputs and runs one round, if there is anything to do.

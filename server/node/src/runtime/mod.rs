@@ -14,6 +14,7 @@ mod background;
 mod clock;
 mod compaction;
 mod core_loop;
+mod core_task;
 mod moved_members;
 mod peer_events;
 mod peer_port;
@@ -48,7 +49,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 
 /// Number of election timeouts without a leader after which a member searches for the others.
 const SEARCH_ELECTIONS: u64 = 5;
@@ -153,8 +154,8 @@ impl MemberRuntime {
         let mut threads = vec![syncer, heavy, spawn_thread("oarlock-store", move || worker.run())?];
         let (end, ended) = oneshot::channel();
         match config.arrangement {
-            ThreadLayout::Compact => run_as_task(core_loop, &handle, &tasks, tick, end),
-            ThreadLayout::Spread => threads.push(run_on_thread(core_loop, &handle, tick, end)?),
+            ThreadLayout::Compact => core_task::spawn(core_loop, handle.clone(), &tasks, end),
+            ThreadLayout::Spread => threads.push(run_on_thread(core_loop, &handle, end)?),
         }
         port.serve(config, &transport, &tasks, &metrics, &logger);
         let ended = Some(ended);
@@ -272,42 +273,10 @@ fn core_options(
     }
 }
 
-/// Runs the core as a task. Between two rounds, all other tasks of the thread run, so a round processes everything that
-/// has arrived in the meantime.
-fn run_as_task(
-    mut core_loop: CoreLoop,
-    handle: &Handle,
-    tasks: &Tasks,
-    tick: Duration,
-    end: oneshot::Sender<ExitReason>,
-) {
-    let bell = Arc::new(Notify::new());
-    let rung = bell.clone();
-    handle.mailbox().set_waker(Box::new(move || bell.notify_one()));
-    tasks.spawn(async move {
-        loop {
-            match core_loop.step() {
-                StepResult::More => {}
-                StepResult::Idle => {
-                    // The timeout is for ticks, and for work that can wait.
-                    let _ = tokio::time::timeout(core_loop.until_due().min(tick), rung.notified()).await;
-                }
-                StepResult::Ended(exit_reason) => {
-                    let _ = end.send(exit_reason);
-                    return;
-                }
-            }
-            // Lets other tasks read their sockets, so that one round takes all that has arrived.
-            tokio::task::yield_now().await;
-        }
-    });
-}
-
 /// Runs the core on a thread of its own.
 fn run_on_thread(
     mut core_loop: CoreLoop,
     handle: &Handle,
-    tick: Duration,
     end: oneshot::Sender<ExitReason>,
 ) -> Result<thread::JoinHandle<()>, MemberStartError> {
     let parker = Parker::new();
@@ -317,7 +286,7 @@ fn run_on_thread(
         loop {
             match core_loop.step() {
                 StepResult::More => {}
-                StepResult::Idle => parker.park_timeout(core_loop.until_due().min(tick)),
+                StepResult::Idle => parker.park_deadline(core_loop.due()),
                 StepResult::Ended(exit_reason) => {
                     let _ = end.send(exit_reason);
                     return;

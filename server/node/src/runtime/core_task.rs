@@ -1,0 +1,141 @@
+//! Runs the core as a task, on the thread that also serves the sockets.
+//!
+//! Between two rounds all other tasks of the thread run, so a round processes everything that has arrived in the
+//! meantime. At ordinary load, each write wakes every member several times, so waiting must be cheap:
+//!
+//! * The task does not yield after it has waited. It was queued behind all tasks whose sockets were ready, and each
+//!   yield costs a system call.
+//! * One timer serves all waits. The runtime wakes itself through the system whenever it gets a new earliest timer.
+
+use super::core_loop::{CoreLoop, ExitReason, StepResult};
+use crate::handle::Handle;
+use crate::mailbox::Mailbox;
+use futures::task::AtomicWaker;
+use oarlock_base::tasks::Tasks;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Instant;
+use tokio::sync::oneshot;
+use tokio::task::yield_now;
+use tokio::time::{Sleep, sleep_until};
+
+/// Starts the task, which sends the reason to `end` when the member has ended.
+pub(super) fn spawn(
+    mut core_loop: CoreLoop,
+    handle: Handle,
+    tasks: &Tasks,
+    end: oneshot::Sender<ExitReason>,
+) {
+    let mut waiter = InputWaiter::new(handle.mailbox());
+    tasks.spawn(async move {
+        loop {
+            match core_loop.step() {
+                StepResult::More => yield_now().await,
+                StepResult::Idle => waiter.wait(handle.mailbox(), core_loop.due()).await,
+                StepResult::Ended(exit_reason) => {
+                    let _ = end.send(exit_reason);
+                    return;
+                }
+            }
+        }
+    });
+}
+
+/// Waits for the mailbox, and for ticks and other work that is due at a certain time.
+struct InputWaiter {
+    waker: Arc<AtomicWaker>,
+    timer: Pin<Box<Sleep>>,
+}
+
+impl InputWaiter {
+    /// Creates the waiter, and sets the waker of `mailbox`.
+    fn new(mailbox: &Mailbox) -> Self {
+        let waker = Arc::new(AtomicWaker::new());
+        let woken = waker.clone();
+        mailbox.set_waker(Box::new(move || woken.wake()));
+        Self { waker, timer: Box::pin(sleep_until(Instant::now().into())) }
+    }
+
+    /// Completes when the mailbox has messages, or at the time `due`. Other tasks run before that in any case.
+    async fn wait(&mut self, mailbox: &Mailbox, due: Instant) {
+        if self.timer.deadline() != due.into() {
+            self.timer.as_mut().reset(due.into());
+        }
+        let mut has_waited = false;
+        poll_fn(|context| {
+            self.waker.register(context.waker());
+            if mailbox.is_woken() || self.timer.as_mut().poll(context).is_ready() {
+                return Poll::Ready(());
+            }
+            has_waited = true;
+            Poll::Pending
+        })
+        .await;
+        if !has_waited {
+            yield_now().await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::CoreInput;
+    use crate::mailbox::{MailboxBatch, MailboxLimits};
+    use futures::FutureExt;
+    use std::time::Duration;
+
+    const HOUR: Duration = Duration::from_secs(3600);
+
+    /// Runs `waiting` in a task of its own, so that the timeout cannot make up for a lost wake-up.
+    async fn completes(waiting: impl Future<Output = ()> + Send + 'static) {
+        let ended = tokio::time::timeout(Duration::from_secs(60), tokio::spawn(waiting)).await;
+        ended.expect("it is woken").expect("no panic");
+    }
+
+    #[tokio::test]
+    async fn every_message_of_another_thread_ends_the_wait() {
+        let mailbox = Arc::new(Mailbox::new(MailboxLimits::default()));
+        let mut waiter = InputWaiter::new(&mailbox);
+        completes(async move {
+            let due = Instant::now() + HOUR;
+            for _ in 0..200 {
+                let sender = mailbox.clone();
+                std::thread::spawn(move || sender.put_own(CoreInput::Tick));
+                waiter.wait(&mailbox, due).await;
+                assert_eq!(mailbox.take(MailboxBatch::default(), 0).own.len(), 1);
+            }
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn the_wait_ends_at_the_time_that_was_given_last() {
+        let mailbox = Mailbox::new(MailboxLimits::default());
+        let mut waiter = InputWaiter::new(&mailbox);
+        completes(async move {
+            for _ in 0..2 {
+                assert!(waiter.wait(&mailbox, Instant::now() + HOUR).now_or_never().is_none());
+                let due = Instant::now() + Duration::from_millis(20);
+                waiter.wait(&mailbox, due).await;
+                assert!(Instant::now() >= due);
+            }
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn other_tasks_run_even_if_messages_are_waiting() {
+        let mailbox = Mailbox::new(MailboxLimits::default());
+        let mut waiter = InputWaiter::new(&mailbox);
+        mailbox.put_own(CoreInput::Tick);
+        completes(async move {
+            let other = tokio::spawn(async {});
+            waiter.wait(&mailbox, Instant::now() + HOUR).await;
+            assert!(other.is_finished());
+        })
+        .await;
+    }
+}
