@@ -28,7 +28,7 @@ STORE ?= $(HOME)/.cache/oarlock/jepsen
 # The folder for Debian packages, tarball, Dockerfile and Kubernetes manifests.
 DIST ?= dist
 
-.PHONY: packages check-packages help setup setup-tests build fast release cluster stop test nightly env keep previous quick conformance jepsen atomic services outages controls fmt lint licenses advisories package doc sim planted soak bench micro compare scale lists tail tls transfers pace clean
+.PHONY: packages check-packages help setup setup-tests build fast release cluster stop test nightly env keep previous quick conformance jepsen atomic services outages controls fmt lint licenses advisories package doc sim planted soak bench micro compare scale lists tail tls transfers pace clean clients
 
 help: ## this list
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -197,6 +197,10 @@ tail: setup-tests fast ## the slowest calls beside other work, and with a slow m
 
 tls: fast ## what TLS costs Oarlock and etcd, 5 minutes: docs/benchmarks/tls.md
 	@./bench/tls $(FAST)
+
+clients: MEASURED = --bin load-etcd-client
+clients: fast ## ordinary load, etcd-client and clientv3 on Oarlock and etcd, 4 minutes: docs/benchmarks/clients.md
+	@./bench/clients $(FAST)
 
 transfers: MEASURED = --bin transfers --bin pipeline
 transfers: setup-tests fast ## what it costs to change two databases at once, beside Narayana: docs/benchmarks/atomic.md

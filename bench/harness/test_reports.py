@@ -1,11 +1,16 @@
-"""Tests of the pages of bench/scale, bench/tail, bench/tls, bench/atomic and bench/services."""
+"""Tests of the pages of bench/scale, bench/tail, bench/tls, bench/clients, bench/atomic and bench/services."""
 
+import os
+import sys
 import threading
 import unittest
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from types import SimpleNamespace
 
 from harness import (
     atomic_report,
+    client_libraries,
+    clients_report,
     curves,
     deeds,
     dns,
@@ -44,6 +49,26 @@ class OfTls(unittest.TestCase):
         page = tls_report.text(Figures(runs), about)
         self.assertIn("| 85 (80..90) |", page)
         self.assertNotIn("1 client", page.replace("64 clients", ""))
+
+
+class OfClients(unittest.TestCase):
+    def test_goals_are_judged_and_failures_are_named(self):
+        runs = [run("rate/1000", "oarlock", cpu=201.0), run("put/64/clientv3", "oarlock"),
+                run("put/64/clientv3", "etcd", cpu=50.0), run("get/64/clientv3", "oarlock"),
+                {"cell": "get/64/clientv3", "server": "etcd", "round": 0, "report": {"failed": "refused"}}]
+        runs[1]["report"]["per_second"] = 100.0
+        page = clients_report.text(Figures(runs), ABOUT | {"settings": {"rounds": 1, "seconds": 3}})
+        self.assertIn("at 1,000 puts per second is missed", page)
+        self.assertIn("| put | 64 | `clientv3` | 2 | missed | 20 | met |", page)
+        self.assertNotIn("get, linearizable", page.split("## Compared with etcd")[1])
+        self.assertIn("* get/64/clientv3 on etcd: refused", page)
+        self.assertNotIn("| `etcd-client` |", page)
+
+    def test_a_program_that_fails_is_reported_with_its_last_words(self):
+        # Python takes the place of the program, and `-c` that of the endpoints.
+        cluster = SimpleNamespace(pids=lambda: str(os.getpid()), endpoints=lambda: "-c")
+        script = "import os; print(flush=True); os.write(2, b'first\\nrefused'); os._exit(1)"
+        self.assertEqual(client_libraries.run(sys.executable, cluster, [script]), {"failed": "refused"})
 
 
 class OfScale(unittest.TestCase):
