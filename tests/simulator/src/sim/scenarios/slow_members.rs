@@ -2,7 +2,7 @@
 //! rest.
 
 use super::scenario_world::{ScenarioStepResult, ScenarioWorld, newest_leader};
-use super::{ALONE, LOADED, Scenario, ScenarioSetup, short_log};
+use super::{ALONE, LOADED, Scenario, ScenarioSetup};
 use crate::history::SimulatedOutcome;
 use crate::sim::network::PacketEndpoint;
 use crate::sim::queue::{MS, Time};
@@ -23,7 +23,10 @@ pub(super) const ALL: [Scenario; 10] = [
         source: "TiKV rfcs#112",
         recreates: "a member with a slow disk has applied entries that it has not synced, and loses power",
         judged_by: "starts_again, state_agreement",
-        participants: ScenarioSetup { tune: short_log, ..LOADED },
+        participants: ScenarioSetup {
+            tune: |thresholds| (thresholds.freeze_records, thresholds.catch_up_entries) = (20, 10_000),
+            ..LOADED
+        },
         script: power_cut_while_ahead_of_disk,
     },
     Scenario {
