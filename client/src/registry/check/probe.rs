@@ -132,7 +132,7 @@ fn why(error: &(dyn std::error::Error + 'static)) -> String {
 mod tests {
     use super::*;
     use tokio::io::AsyncWriteExt;
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpSocket};
 
     const SOON: Duration = Duration::from_millis(300);
     const LONG: Duration = Duration::from_secs(20);
@@ -155,9 +155,13 @@ mod tests {
         address
     }
 
-    async fn free_address() -> String {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        listener.local_addr().expect("bound").to_string()
+    /// Returns an address that refuses connections while the socket exists. A closed listener would not do: a command
+    /// that another test is just starting can keep it open.
+    fn refusing() -> (TcpSocket, String) {
+        let socket = TcpSocket::new_v4().expect("a socket");
+        socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
+        let address = socket.local_addr().expect("bound").to_string();
+        (socket, address)
     }
 
     #[tokio::test]
@@ -168,7 +172,8 @@ mod tests {
         assert_eq!(probe_without_tls(&url(&good), LONG).await, CheckResult::new(Health::Passing, ""));
         let refused = probe_without_tls(&url(&bad), LONG).await;
         assert!(refused.health == Health::Critical && refused.reason.contains("503"), "{refused:?}");
-        let nobody = probe_without_tls(&url(&free_address().await), LONG).await;
+        let (_socket, closed) = refusing();
+        let nobody = probe_without_tls(&url(&closed), LONG).await;
         assert!(nobody.health == Health::Critical && nobody.reason.contains("refused"), "{nobody:?}");
     }
 
@@ -185,7 +190,8 @@ mod tests {
         }
         // The server listens, which is all that a TCP check needs.
         assert_eq!(probe_without_tls(&Probe::Tcp(address), LONG).await.health, Health::Passing);
-        assert_eq!(probe_without_tls(&Probe::Tcp(free_address().await), LONG).await.health, Health::Critical);
+        let (_socket, closed) = refusing();
+        assert_eq!(probe_without_tls(&Probe::Tcp(closed), LONG).await.health, Health::Critical);
     }
 
     #[tokio::test]
