@@ -3,7 +3,7 @@
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::hedging::requests::may_be_stale;
-use crate::hedging::{HedgeOptions, Repetition, RevisionFloor};
+use crate::hedging::{HedgeOptions, RepeatSafety, RevisionFloor};
 use crate::rpc::{self, CallConnection};
 use crate::session::Session;
 use oarlock_proto::v1::{self, client_op::Op, server_item::Item};
@@ -38,7 +38,7 @@ macro_rules! write {
                     let send = |connection| {
                         let mut request = request.clone();
                         request.options.get_or_insert_default().timeout_ms =
-                            client.timeout_ms(&connection, repetition != Repetition::Unnamed);
+                            client.timeout_ms(&connection, repetition != RepeatSafety::Unnamed);
                         rpc::kv::$method(connection, request)
                     };
                     client.hedged_call(HedgeOptions::of(&request, repetition), &send).await?
@@ -103,7 +103,7 @@ impl OperationTarget {
                     request.options.get_or_insert_default().timeout_ms = client.timeout_ms(&connection, true);
                     rpc::kv::range(connection, request)
                 };
-                client.hedged_call(HedgeOptions::of(&request, Repetition::Read), &send).await
+                client.hedged_call(HedgeOptions::of(&request, RepeatSafety::Read), &send).await
             }
             Self::Session(session) => {
                 request.options.get_or_insert_default().timeout_ms = ATTEMPT_MS;
@@ -125,12 +125,12 @@ impl OperationTarget {
 
 impl Client {
     /// Gives a write a name if it has none and the client's options permit it.
-    fn name_write(&self, options: &mut v1::WriteOptions) -> Repetition {
+    fn name_write(&self, options: &mut v1::WriteOptions) -> RepeatSafety {
         if options.idempotency.is_some() {
-            return Repetition::NamedByCaller;
+            return RepeatSafety::NamedByCaller;
         }
         options.idempotency = self.new_idempotency_key();
-        if options.idempotency.is_some() { Repetition::NamedByClient } else { Repetition::Unnamed }
+        if options.idempotency.is_some() { RepeatSafety::NamedByClient } else { RepeatSafety::Unnamed }
     }
 
     /// Returns the time limit that the server gets for one attempt, so that it can report a failure instead of staying

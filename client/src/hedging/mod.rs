@@ -31,7 +31,7 @@ type SendCopy<'a, T> = dyn Fn(CallConnection) -> ResponseFuture<T> + Sync + 'a;
 
 /// Reason why a request may be sent twice, or why not.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Repetition {
+pub(crate) enum RepeatSafety {
     /// The request changes nothing.
     Read,
     /// The client has named the write, so it is executed once.
@@ -44,7 +44,7 @@ pub(crate) enum Repetition {
 
 /// Properties of a call that may be hedged.
 pub(crate) struct HedgeOptions<T> {
-    pub(crate) repetition: Repetition,
+    pub(crate) repetition: RepeatSafety,
     /// See [`KvRequest::is_short`]. Other calls are not timed, and are sent again only if their member is left.
     pub(crate) is_short: bool,
     /// Returns whether a response lacks results that the response to the other copy may have.
@@ -52,7 +52,7 @@ pub(crate) struct HedgeOptions<T> {
 }
 
 impl<T> HedgeOptions<T> {
-    pub(crate) fn of<R: KvRequest<Response = T>>(request: &R, repetition: Repetition) -> Self {
+    pub(crate) fn of<R: KvRequest<Response = T>>(request: &R, repetition: RepeatSafety) -> Self {
         let lacks_results = if request.may_lose_results() { R::is_bare } else { |_: &T| false };
         Self { repetition, is_short: request.is_short(), lacks_results }
     }
@@ -85,7 +85,9 @@ impl<T> HedgeOptions<T> {
         }
         match (first, copy) {
             (Ok(response), _) | (_, Ok(response)) => Ok(response),
-            (Err(_), Err(lost)) if !lost.had_no_effect() && self.repetition != Repetition::Read => Err(lost),
+            (Err(_), Err(lost)) if !lost.had_no_effect() && self.repetition != RepeatSafety::Read => {
+                Err(lost)
+            }
             (Err(error), Err(_)) => Err(error),
         }
     }
@@ -143,7 +145,7 @@ impl<T: Send> LateCall<'_, T> {
 
     /// Returns whether the call can end with the outcome of its first copy, while another one is on its way.
     fn is_enough(&self, outcome: &Result<T>) -> bool {
-        self.options.repetition == Repetition::Read || self.options.is_final(outcome)
+        self.options.repetition == RepeatSafety::Read || self.options.is_final(outcome)
     }
 
     fn merge(&self, earlier: Option<Result<T>>, later: Result<T>) -> Result<T> {
@@ -199,7 +201,7 @@ impl Client {
         options: HedgeOptions<T>,
         send: &SendCopy<'_, T>,
     ) -> Result<T> {
-        let mut first = pin!(self.call(options.repetition != Repetition::Unnamed, send));
+        let mut first = pin!(self.call(options.repetition != RepeatSafety::Unnamed, send));
         if !self.may_hedge(options.repetition) {
             return first.await;
         }
@@ -218,12 +220,12 @@ impl Client {
     }
 
     /// Returns whether such a request may be sent to a second member while the first one is alive.
-    pub(crate) fn may_hedge(&self, repetition: Repetition) -> bool {
+    pub(crate) fn may_hedge(&self, repetition: RepeatSafety) -> bool {
         let options = &self.inner.options;
         let is_safe = match repetition {
-            Repetition::Read => true,
-            Repetition::NamedByClient => options.remember_writes.is_some_and(|time| time >= RETENTION_MIN),
-            Repetition::NamedByCaller | Repetition::Unnamed => false,
+            RepeatSafety::Read => true,
+            RepeatSafety::NamedByClient => options.remember_writes.is_some_and(|time| time >= RETENTION_MIN),
+            RepeatSafety::NamedByCaller | RepeatSafety::Unnamed => false,
         };
         options.hedge_requests && options.retries && is_safe
     }
@@ -235,7 +237,7 @@ mod tests {
     use crate::client::ClientBuilder;
 
     /// Options for responses that are numbers of results.
-    const fn options(repetition: Repetition) -> HedgeOptions<u32> {
+    const fn options(repetition: RepeatSafety) -> HedgeOptions<u32> {
         HedgeOptions { repetition, is_short: true, lacks_results: |results| *results == 0 }
     }
 
@@ -243,8 +245,13 @@ mod tests {
     fn only_reads_and_writes_whose_name_lasts_are_hedged() {
         let hedged = |builder: ClientBuilder| {
             let client = builder.connect_lazy(["a:1"]).expect("a URL");
-            [Repetition::Read, Repetition::NamedByClient, Repetition::NamedByCaller, Repetition::Unnamed]
-                .map(|repetition| client.may_hedge(repetition))
+            [
+                RepeatSafety::Read,
+                RepeatSafety::NamedByClient,
+                RepeatSafety::NamedByCaller,
+                RepeatSafety::Unnamed,
+            ]
+            .map(|repetition| client.may_hedge(repetition))
         };
         assert_eq!(hedged(Client::builder()), [true, true, false, false]);
         let briefly = Client::builder().remember_writes(Some(Duration::from_secs(1)));
@@ -255,20 +262,20 @@ mod tests {
 
     #[test]
     fn a_write_had_no_effect_only_if_neither_copy_had_one() {
-        let write = options(Repetition::NamedByClient);
+        let write = options(RepeatSafety::NamedByClient);
         let (denied, lost) = (|| Err(Error::denied("no")), || Err(crate::calls::too_late()));
         let had_no_effect = |outcome: Result<u32>| outcome.is_err_and(|error| error.had_no_effect());
         assert!(!write.is_final(&denied()));
         assert!(had_no_effect(write.combine(denied(), denied())));
         assert!(!had_no_effect(write.combine(denied(), lost())));
         assert!(!had_no_effect(write.combine(lost(), denied())));
-        assert!(had_no_effect(options(Repetition::Read).combine(denied(), lost())));
+        assert!(had_no_effect(options(RepeatSafety::Read).combine(denied(), lost())));
         assert_eq!(write.combine(denied(), Ok(1)).ok(), Some(1));
     }
 
     #[test]
     fn the_response_with_results_counts() {
-        let write = options(Repetition::NamedByClient);
+        let write = options(RepeatSafety::NamedByClient);
         assert_eq!(write.combine(Ok(0), Ok(2)).ok(), Some(2));
         assert_eq!(write.combine(Ok(2), Ok(0)).ok(), Some(2));
         assert_eq!(write.combine(Err(crate::calls::too_late()), Ok(0)).ok(), Some(0));

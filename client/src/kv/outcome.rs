@@ -2,7 +2,7 @@
 
 use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::hedging::{HedgeOptions, Repetition, requests::may_be_stale};
+use crate::hedging::{HedgeOptions, RepeatSafety, requests::may_be_stale};
 use crate::rpc;
 use crate::types::Token;
 use oarlock_proto::v1;
@@ -49,7 +49,7 @@ impl Client {
 
     async fn check(&self, token: &Token, options: Option<v1::ReadOptions>) -> Result<bool> {
         let is_short = !may_be_stale(options.as_ref());
-        let hedging = HedgeOptions { repetition: Repetition::Read, is_short, lacks_results: |_| false };
+        let hedging = HedgeOptions { repetition: RepeatSafety::Read, is_short, lacks_results: |_| false };
         let request = v1::CheckTokenRequest { guard: Some(token.clone().into()), options };
         let send = |connection| rpc::kv::check_token(connection, request.clone());
         Ok(self.hedged_call(hedging, &send).await?.current)

@@ -2,7 +2,7 @@
 
 use crate::client::Client;
 use crate::error::Result;
-use crate::hedging::{HedgeOptions, Repetition};
+use crate::hedging::{HedgeOptions, RepeatSafety};
 use crate::rpc;
 use crate::target::OperationTarget;
 use crate::types::KeyValue;
@@ -209,7 +209,7 @@ impl Client {
             let read_options = Some(v1::ReadOptions { timeout_ms, ..v1::ReadOptions::default() });
             rpc::kv::txn(connection, v1::TxnRequest { read_options, ..request.clone() })
         };
-        let response = self.hedged_call(HedgeOptions::of(&request, Repetition::Read), &send).await?;
+        let response = self.hedged_call(HedgeOptions::of(&request, RepeatSafety::Read), &send).await?;
         self.inner.endpoints.floor.raise(response.header.as_ref());
         let v1::Header { cluster_id, revision, .. } = response.header.unwrap_or_default();
         let page = |result: v1::OpResult| {

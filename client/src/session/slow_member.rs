@@ -7,7 +7,7 @@
 use crate::client::Client;
 use crate::endpoints::SecondMember;
 use crate::error::Error;
-use crate::hedging::Repetition;
+use crate::hedging::RepeatSafety;
 use crate::hedging::policy::{DELAY_MIN, HedgePolicy, LOSSES_MAX};
 use crate::hedging::requests::KvRequest;
 use crate::rpc::{self, CallConnection};
@@ -62,7 +62,7 @@ impl SlowMemberCheck {
         let (endpoints, own) = (self.client.inner.endpoints.clone(), url.to_owned());
         let left = Box::pin(async move { endpoints.wait_until_url_is_left(&own, chosen).await });
         let stream = CheckedStream { url: url.to_owned(), channel, left, timed: None, comparison: None };
-        self.stream = self.client.may_hedge(Repetition::Read).then_some(stream);
+        self.stream = self.client.may_hedge(RepeatSafety::Read).then_some(stream);
     }
 
     /// Lets go of the connection, so that it is closed.

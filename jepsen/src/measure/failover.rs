@@ -1,8 +1,8 @@
 //! `oarlock-jepsen failover`: the time until writes succeed again after the leader has fallen silent.
 
 use super::figures::{Durations, NEVER};
-use super::load::{CallKind, Load, Mix};
-use super::page::{Page, milliseconds, name_of, names_of};
+use super::load::{CallKind, Mix, OpenLoopLoad};
+use super::page::{BenchmarkPage, milliseconds, name_of, names_of};
 use super::testbed::{MEMBERS, Servers, Simulated, Testbed};
 use super::{ATTEMPTS_MAX, in_private, unsettled};
 use crate::run::RunError;
@@ -41,10 +41,10 @@ slowest of those that were due in the outage. Times are milliseconds.";
 /// Arguments of `failover`.
 #[derive(Args)]
 pub struct Failover {
-    /// How often each fault is made.
+    /// Number of times that each fault is made.
     #[arg(long, default_value_t = 50, value_parser = value_parser!(u32).range(1..))]
     times: u32,
-    /// What happens to the leader.
+    /// Faults of the leader.
     #[arg(long, value_enum, value_delimiter = ',', default_value = "freeze,partition,power-cut")]
     faults: Vec<LeaderLoss>,
     /// Also write the table to this file, with an explanation.
@@ -61,7 +61,7 @@ enum LeaderLoss {
     PowerCut,
 }
 
-/// What one client saw of one fault.
+/// Outage that one client saw during one fault.
 struct Recovery {
     outage: Duration,
     slowest_put: Duration,
@@ -76,7 +76,7 @@ impl Failover {
     pub fn run(&self) -> Result<(), RunError> {
         let command = format!("failover --times {} --faults {}", self.times, names_of(&self.faults));
         let mut page =
-            Page::new("Failover: the time until writes succeed again", &command, &self.servers, HOW);
+            BenchmarkPage::new("Failover: the time until writes succeed again", &command, &self.servers, HOW);
         let above = format!("outages above {}", GOAL.as_millis());
         let numbers = ["faults", "median outage", "p90", "longest", &above, "slowest put", "failed puts"];
         page.columns(&["fault", "client of"], &numbers);
@@ -107,8 +107,8 @@ async fn measure(testbed: &mut Testbed, fault: LeaderLoss) -> Result<[Recovery; 
     for _ in 0..ATTEMPTS_MAX {
         let (changes, leader) = (testbed.leader_changes().await?, testbed.leader().await?);
         let follower = (leader + rand::random_range(1..MEMBERS)) % MEMBERS;
-        let at_leader = Load::start(testbed.client_of(leader).await?, PUTS)?;
-        let at_follower = Load::start(testbed.client_of(follower).await?, PUTS)?;
+        let at_leader = OpenLoopLoad::start(testbed.client_of(leader).await?, PUTS)?;
+        let at_follower = OpenLoopLoad::start(testbed.client_of(follower).await?, PUTS)?;
         sleep(Duration::from_millis(rand::random_range(WARM_UP_MS))).await;
         if testbed.leader_changes().await?.since(&changes) == 0
             && testbed.is_used_by(leader, at_leader.client())
@@ -148,7 +148,7 @@ fn strike(testbed: &mut Testbed, leader: usize, fault: LeaderLoss) -> Instant {
 }
 
 /// Waits until a put succeeds again, and then for the puts that are still under way.
-async fn recovery(load: Load, began: Instant) -> Result<Recovery, RunError> {
+async fn recovery(load: OpenLoopLoad, began: Instant) -> Result<Recovery, RunError> {
     while load.first_success_after(began).is_none() && began.elapsed() < RECOVERY_MAX {
         sleep(Duration::from_millis(20)).await;
     }

@@ -2,7 +2,7 @@
 
 use super::figures::{Durations, longest_gap};
 use super::in_private;
-use super::load::{CallKind, Load, Mix};
+use super::load::{CallKind, Mix, OpenLoopLoad};
 use super::page::{load_average, milliseconds};
 use super::testbed::{Servers, Simulated, Testbed};
 use crate::run::RunError;
@@ -36,7 +36,7 @@ impl LeaderChanges {
         in_private(async |private| {
             let testbed =
                 Testbed::start(private, &self.servers, Simulated::Nothing, "leader-changes").await?;
-            let load = Load::start(testbed.client_of(0).await?, LIGHT_LOAD)?;
+            let load = OpenLoopLoad::start(testbed.client_of(0).await?, LIGHT_LOAD)?;
             let before = testbed.leader_changes().await?;
             let began = Instant::now();
             let window = began..began + Duration::from_secs(self.seconds);

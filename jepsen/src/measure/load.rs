@@ -62,12 +62,12 @@ struct Shared {
 }
 
 /// A client that sends calls. Dropping it cancels them.
-pub(super) struct Load {
+pub(super) struct OpenLoopLoad {
     shared: Arc<Shared>,
     sender: JoinHandle<()>,
 }
 
-impl Load {
+impl OpenLoopLoad {
     pub(super) fn start(client: Client, mix: Mix) -> Result<Self, RunError> {
         let timer = PreciseTimer::new().map_err(cannot("create a timer"))?;
         let keys =
@@ -93,7 +93,7 @@ impl Load {
     }
 }
 
-impl Drop for Load {
+impl Drop for OpenLoopLoad {
     fn drop(&mut self) {
         self.sender.abort();
     }

@@ -9,11 +9,11 @@ use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 /// A page with one table.
-pub(super) struct Page {
+pub(super) struct BenchmarkPage {
     lines: Vec<String>,
 }
 
-impl Page {
+impl BenchmarkPage {
     /// Begins a page. `command` repeats the measurement, and `how` describes it.
     pub(super) fn new(title: &str, command: &str, servers: &Servers, how: &str) -> Self {
         let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();

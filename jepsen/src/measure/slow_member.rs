@@ -1,8 +1,8 @@
 //! `oarlock-jepsen slow-member`: latency while one member is slow, compared with the same cluster without a fault.
 
 use super::figures::{Durations, NEVER, longest_gap};
-use super::load::{Call, CallKind, Load, Mix};
-use super::page::{Page, milliseconds, name_of, names_of};
+use super::load::{Call, CallKind, Mix, OpenLoopLoad};
+use super::page::{BenchmarkPage, milliseconds, name_of, names_of};
 use super::testbed::{MEMBERS, Servers, Simulated, Testbed};
 use super::{ATTEMPTS_MAX, cannot, in_private, unsettled};
 use crate::run::RunError;
@@ -46,7 +46,7 @@ pub struct SlowMember {
     /// Measured seconds of the quiet run before each fault.
     #[arg(long, default_value_t = 20, value_parser = value_parser!(u64).range(1..=3600))]
     quiet_seconds: u64,
-    /// What is slow.
+    /// Parts of the member that are made slow.
     #[arg(long, value_enum, value_delimiter = ',', default_value = "disk,link,cpu")]
     faults: Vec<Slowness>,
     /// Which member is slow.
@@ -78,7 +78,7 @@ enum SlowRole {
     Follower,
 }
 
-/// One run on a new cluster.
+/// Settings of one run on a new cluster.
 #[derive(Clone, Copy)]
 struct Scene {
     slowness: Slowness,
@@ -105,7 +105,8 @@ impl SlowMember {
         let kinds: Vec<String> =
             self.mix().kinds.iter().map(|kind| format!("{} {}", self.rate, kind.plural())).collect();
         let how = format!("{} are due in each second, for {} s.\n{HOW}", kinds.join(" and "), self.seconds);
-        let mut page = Page::new("Latency while one member is slow", &self.command(), &self.servers, &how);
+        let mut page =
+            BenchmarkPage::new("Latency while one member is slow", &self.command(), &self.servers, &how);
         let latencies = ["p50", "p99", "p99 / quiet", "later p99", "slowest", "gap"];
         let others = ["failed", "leader changes", "cores of members", "cores of the test"];
         page.columns(&["fault", "at", "calls"], &[&latencies[..], &others].concat());
@@ -166,7 +167,7 @@ impl SlowMember {
         &self,
         private: PrivateNamespaces,
         scene: Scene,
-    ) -> Result<(Testbed, usize, Load), RunError> {
+    ) -> Result<(Testbed, usize, OpenLoopLoad), RunError> {
         let run = if scene.is_quiet { "quiet" } else { "slow" };
         let name = format!("{}-{}-{run}", name_of(&scene.slowness), name_of(&scene.role));
         let simulated = match scene.slowness {
@@ -192,7 +193,7 @@ impl SlowMember {
                 continue;
             }
             let changes = testbed.leader_changes().await?;
-            let load = Load::start(testbed.client_of(member).await?, self.mix())?;
+            let load = OpenLoopLoad::start(testbed.client_of(member).await?, self.mix())?;
             sleep(WARM_UP).await;
             let is_unmoved = testbed.leader_changes().await?.since(&changes) == 0
                 && testbed.is_used_by(member, load.client());

@@ -46,7 +46,7 @@ impl Servers {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Simulated {
     Nothing,
-    /// All packets pass the software switch.
+    /// A software switch carries all packets.
     Network,
     /// The member with this number has a FUSE disk.
     Disk(usize),

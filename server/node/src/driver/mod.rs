@@ -92,7 +92,7 @@ pub struct RaftDriver {
     sender: ForwardSender,
     receiver: ForwardReceiver,
     forwarded_writes: ForwardedWrites,
-    /// This leader has writes for the next entry, which waits for the running sync.
+    /// True while this leader has writes for the next entry, which waits for the running sync.
     is_collecting: bool,
     /// The last entry was too large. Writes are proposed one by one until the one that is too large is found.
     proposes_one_by_one: bool,

@@ -38,7 +38,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// in each of its own ticks.
 const IDLE_MESSAGES_MAX: usize = 4;
 
-/// What a member needs for takeovers. Times are microseconds on its monotonic clock.
+/// State of a member for takeovers. Times are microseconds on its monotonic clock.
 #[derive(Debug)]
 pub(super) struct Takeover {
     /// Members whose programs answer pings.
@@ -61,7 +61,7 @@ pub(super) struct Takeover {
     has_pinged_others: bool,
     /// Time at which the leader is judged again; `None` if only an input can change the result.
     next_check_us: Option<u64>,
-    /// This member suspects the current leader.
+    /// True while this member suspects the current leader.
     suspects: bool,
     /// The last leader that any member has suspected, and the time of that.
     suspected: Option<(LeaderTerm, u64)>,
