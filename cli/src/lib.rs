@@ -15,6 +15,7 @@ mod child;
 mod commands;
 mod error;
 mod guard;
+pub mod moment;
 mod output;
 mod stop;
 mod table;
