@@ -20,6 +20,7 @@ use crate::watch::WatchEvent;
 use futures::future::BoxFuture;
 use oarlock_proto::v1;
 use std::future::IntoFuture;
+use std::time::{Duration, SystemTime};
 
 /// Stored changes of some keys.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -31,6 +32,79 @@ pub struct History {
     pub compacted_revision: u64,
     /// The changes, oldest first.
     pub changes: Vec<WatchEvent>,
+}
+
+/// A stored change with its time.
+#[derive(Clone, Debug, PartialEq)]
+pub struct TimedChange {
+    /// The change.
+    pub change: WatchEvent,
+    /// Time of the change by the leader's clock; `None` if it was made before all members had release 0.3.
+    pub time: Option<SystemTime>,
+}
+
+/// A page of stored changes.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct HistoryPage {
+    /// Revision at which history is compacted, as in [`History`].
+    pub compacted_revision: u64,
+    /// The changes, ordered by key, and for each key from new to old. May be empty although more pages follow.
+    pub changes: Vec<TimedChange>,
+}
+
+/// Result of [`HistoryOf::revision_at`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RevisionAt {
+    /// The revision that was current; `None` if the time is before the oldest change whose time is stored.
+    pub revision: Option<u64>,
+    /// Revision and time of the first stored change after the time, of any key.
+    pub next_change: Option<(u64, SystemTime)>,
+}
+
+/// Reader of a history, page by page.
+pub struct HistoryPages {
+    client: Client,
+    /// The next request; `None` after the last page.
+    request: Option<v1::HistoryRequest>,
+}
+
+impl HistoryPages {
+    /// Reads the next page; `None` after the last one.
+    pub async fn next(&mut self) -> Result<Option<HistoryPage>> {
+        let timed =
+            |change: v1::WatchEvent| TimedChange { time: time(change.time_ms), change: change.into() };
+        Ok(self.next_response().await?.map(|page| HistoryPage {
+            compacted_revision: page.compacted_revision,
+            changes: page.changes.into_iter().map(timed).collect(),
+        }))
+    }
+
+    /// Skips the older changes of the key with which the last page ended.
+    pub fn skip_rest_of_key(&mut self) {
+        if let Some(after) = self.request.as_mut().and_then(|request| request.after.as_mut()) {
+            after.revision = 0;
+        }
+    }
+
+    async fn next_response(&mut self) -> Result<Option<v1::HistoryResponse>> {
+        let Some(request) = &mut self.request else { return Ok(None) };
+        let ask = |connection| {
+            let mut request = request.clone();
+            request.options.get_or_insert_default().timeout_ms = self.client.timeout_ms(&connection, true);
+            rpc::kv::history(connection, request)
+        };
+        let mut page = self.client.call(true, ask).await?;
+        request.after = page.next.take();
+        if request.after.is_none() {
+            self.request = None;
+        }
+        Ok(Some(page))
+    }
+}
+
+/// Converts milliseconds since 1970, where 0 stands for an unknown time.
+fn time(unix_ms: u64) -> Option<SystemTime> {
+    SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(unix_ms)).filter(|_| unix_ms > 0)
 }
 
 /// A history request that is about to be sent.
@@ -56,29 +130,43 @@ impl HistoryOf {
         self
     }
 
-    async fn read(self) -> Result<History> {
+    /// Reads the changes with their times, page by page: for histories that do not fit into memory. A limit, if set,
+    /// applies to each page.
+    pub fn pages(self) -> HistoryPages {
         let Self { client, range, limit } = self;
-        let (mut history, mut newest) = (History::default(), Newest { limit, changes: Vec::new() });
-        let mut request =
-            v1::HistoryRequest { range: Some(range), limit: limit as u64, ..v1::HistoryRequest::default() };
-        loop {
-            let ask = |connection| {
-                let mut request = request.clone();
-                request.options.get_or_insert_default().timeout_ms = client.timeout_ms(&connection, true);
-                rpc::kv::history(connection, request)
-            };
-            let page = client.call(true, ask).await?;
+        let request = v1::HistoryRequest { range: Some(range), limit: limit as u64, ..Default::default() };
+        HistoryPages { client, request: Some(request) }
+    }
+
+    /// Finds the revision that was current at a time, by the leader's clock. [`Range::at`](crate::kv::Range::at) reads
+    /// the keys as they were then.
+    pub async fn revision_at(self, at: SystemTime) -> Result<RevisionAt> {
+        let since_1970 = at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let at_time_ms = u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX).max(1);
+        // A member of release 0.2 ignores the time and sends changes; the limit keeps its response small.
+        let request =
+            v1::HistoryRequest { range: Some(self.range), at_time_ms, limit: 1, ..Default::default() };
+        let page = HistoryPages { client: self.client, request: Some(request) }.next_response().await?;
+        let found = page.and_then(|page| page.revision_at).unwrap_or_default();
+        Ok(RevisionAt {
+            revision: (found.revision > 0).then_some(found.revision),
+            next_change: time(found.next_time_ms).map(|time| (found.next_revision, time)),
+        })
+    }
+
+    async fn read(self) -> Result<History> {
+        let (mut history, mut newest) =
+            (History::default(), Newest { limit: self.limit, changes: Vec::new() });
+        let mut pages = self.pages();
+        while let Some(page) = pages.next_response().await? {
             if history.revision == 0 {
                 history.revision = page.header.unwrap_or_default().revision;
             }
             history.compacted_revision = page.compacted_revision;
-            let is_wanted = newest.take(page.changes);
-            let Some(mut next) = page.next else { break };
-            if !is_wanted {
+            if !newest.take(page.changes) {
                 // The remaining changes of this key are older than all changes that are kept.
-                next.revision = 0;
+                pages.skip_rest_of_key();
             }
-            request.after = Some(next);
         }
         history.changes = newest.finish();
         Ok(history)

@@ -31,10 +31,13 @@ pub struct Event {
     pub previous: Option<(Revision, u32)>,
     /// Users who caused the change.
     pub users: EventUsers,
+    /// Stamp of the entry that made the change, in milliseconds since 1970. Zero below the release level that records
+    /// times.
+    pub stamp_ms: u64,
 }
 
 // Members keep many thousands of recent events in memory.
-const _: () = assert!(size_of::<Event>() <= 160);
+const _: () = assert!(size_of::<Event>() <= 168);
 
 /// Users who caused a change. Empty while authentication is off, and below the release level that records users.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

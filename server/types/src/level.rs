@@ -83,6 +83,8 @@ pub enum Gate {
     Quota,
     /// Invitations of members.
     Invitations,
+    /// Events with their time.
+    EventTimes,
 }
 
 impl Gate {
@@ -100,6 +102,7 @@ impl Gate {
             | Self::EventUsers
             | Self::Quota
             | Self::Invitations => ReleaseLevel(2),
+            Self::EventTimes => ReleaseLevel(3),
         }
     }
 
@@ -116,6 +119,7 @@ impl Gate {
             Self::PermissionKinds => "a permission for one kind of things",
             Self::BuiltInRoles => "the roles backup, operator and auditor",
             Self::EventUsers => "a history that names users",
+            Self::EventTimes => "a history with times",
             Self::Invitations => "an invitation of a member",
         }
     }

@@ -107,6 +107,7 @@ pub(crate) mod samples {
             session: SessionId(0),
             previous: None,
             users: EventUsers::default(),
+            stamp_ms: 0,
         }
     }
 

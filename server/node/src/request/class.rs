@@ -60,6 +60,7 @@ fn reads_many_keys(query: &Query) -> bool {
         | Query::Conditions
         | Query::Invitations
         | Query::Previous { .. }
+        | Query::RevisionAt { .. }
         | Query::Auth(_)
         | Query::Quota(_) => false,
     }

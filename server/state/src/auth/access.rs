@@ -199,6 +199,7 @@ impl<'v> Access<'v> {
             | Query::Conditions => Ok(()),
             Query::CheckToken(guard) => self.check_guard(guard),
             Query::KeyHistory(query) => self.check_read(ResourceKind::Key, &query.range),
+            Query::RevisionAt { range, .. } => self.check_read(ResourceKind::Key, range),
             Query::Invitations => self.check_duty(Duty::Operation),
             Query::History { .. } | Query::Previous { .. } => {
                 self.check_duty(Duty::Administration)

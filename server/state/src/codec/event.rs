@@ -7,8 +7,10 @@ use oarlock_types::event::{Cause, Event, EventKind, EventUsers, Keyspace, UserNa
 use oarlock_types::ids::{Revision, SessionId};
 
 const FORMAT: u8 = 1;
-/// Format of an event that names users. The other format has no bytes for them.
+/// Format of an event that names users. The first format has no bytes for them.
 const FORMAT_WITH_USERS: u8 = 2;
+/// Format of an event with a stamp, which follows the names of users.
+const FORMAT_WITH_STAMP: u8 = 3;
 /// Number of puts of a key for each version record. With a larger number, reads of past revisions follow longer chains
 /// of events. With a smaller one, there are more records to write, and to merge on disk.
 const VERSIONS_APART: u64 = 16;
@@ -59,19 +61,23 @@ fn encode(event: &Event) -> Bytes {
     let left_bytes = value.map_or(0, |value| value.len() + numbers_bytes(&left));
     let names = [&event.users.user, &event.users.session_owner];
     let names = names.map(|name| name.as_ref().map_or("", UserName::as_str));
-    let (format, names_bytes) = if event.users.is_empty() {
-        (FORMAT, 0)
-    } else {
-        (FORMAT_WITH_USERS, names.map(|name| number_bytes(name.len() as u64) + name.len()).iter().sum())
+    let names_bytes: usize = names.map(|name| number_bytes(name.len() as u64) + name.len()).iter().sum();
+    let (format, origin_bytes) = match event.stamp_ms {
+        0 if event.users.is_empty() => (FORMAT, 0),
+        0 => (FORMAT_WITH_USERS, names_bytes),
+        stamp_ms => (FORMAT_WITH_STAMP, names_bytes + number_bytes(stamp_ms)),
     };
-    let length = 3 + numbers_bytes(&numbers) + event.key.len() + names_bytes + left_bytes;
+    let length = 3 + numbers_bytes(&numbers) + event.key.len() + origin_bytes + left_bytes;
     let mut writer = RecordWriter::new(format, length);
     writer.byte(event.keyspace as u8);
     writer.byte(event.cause as u8);
     numbers.into_iter().for_each(|number| writer.number(number));
     writer.raw(&event.key);
-    if format == FORMAT_WITH_USERS {
+    if format != FORMAT {
         names.into_iter().for_each(|name| writer.text(name));
+    }
+    if format == FORMAT_WITH_STAMP {
+        writer.number(event.stamp_ms);
     }
     writer.byte(kind);
     if let Some(value) = value {
@@ -92,7 +98,10 @@ fn numbers_bytes(numbers: &[u64]) -> usize {
 
 /// Decodes an event.
 pub(crate) fn decode(revision: Revision, sub: u32, record: &Bytes) -> Event {
-    let format = if record.first() == Some(&FORMAT_WITH_USERS) { FORMAT_WITH_USERS } else { FORMAT };
+    let format = match record.first() {
+        Some(&format @ (FORMAT_WITH_USERS | FORMAT_WITH_STAMP)) => format,
+        _ => FORMAT,
+    };
     let mut reader = RecordReader::new("event", format, record);
     let Some(keyspace) = Keyspace::ALL.get(usize::from(reader.byte())).copied() else {
         reader.fail("unknown keyspace")
@@ -101,7 +110,8 @@ pub(crate) fn decode(revision: Revision, sub: u32, record: &Bytes) -> Event {
     let session = SessionId(reader.number());
     let previous = (Revision(reader.number()), reader.number32());
     let key = reader.bytes();
-    let users = if format == FORMAT_WITH_USERS { read_users(&mut reader) } else { EventUsers::default() };
+    let users = if format == FORMAT { EventUsers::default() } else { read_users(&mut reader) };
+    let stamp_ms = if format == FORMAT_WITH_STAMP { reader.number() } else { 0 };
     let kind = match reader.byte() {
         PUT => EventKind::Put {
             create_revision: Revision(reader.number()),
@@ -117,7 +127,7 @@ pub(crate) fn decode(revision: Revision, sub: u32, record: &Bytes) -> Event {
     };
     reader.end();
     let previous = (previous.0 != Revision(0)).then_some(previous);
-    Event { keyspace, revision, sub, key, kind, cause, session, previous, users }
+    Event { keyspace, revision, sub, key, kind, cause, session, previous, users, stamp_ms }
 }
 
 /// Reads the names of users. An empty name stands for none, because no user has one.
@@ -151,6 +161,7 @@ mod tests {
             session: SessionId(7),
             previous,
             users: EventUsers::default(),
+            stamp_ms: 0,
         }
     }
 
@@ -178,6 +189,18 @@ mod tests {
         }
         assert_eq!(encode_version(300), [1, 0xac, 2].as_slice());
         assert_eq!(decode_version(&encode_version(300)), 300);
+    }
+
+    #[test]
+    fn records_with_a_stamp_are_pinned() {
+        let anonymous = Event { stamp_ms: 300, ..event(EventKind::Delete, None) };
+        assert_eq!(encode(&anonymous), b"\x03\0\x01\x07\0\0\x03key\0\0\xac\x02\x01".as_slice());
+        let users = EventUsers { user: Some(UserName::from("app".to_owned())), session_owner: None };
+        let named = Event { users, ..anonymous.clone() };
+        assert_eq!(encode(&named), b"\x03\0\x01\x07\0\0\x03key\x03app\0\xac\x02\x01".as_slice());
+        for event in [anonymous, named] {
+            assert_eq!(decode(event.revision, event.sub, &encode(&event)), event);
+        }
     }
 
     #[test]

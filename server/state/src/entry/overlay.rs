@@ -18,6 +18,7 @@ use bytes::Bytes;
 use oarlock_types::event::SessionChange;
 use oarlock_types::event::{Cause, Event, EventKind, EventUsers, Keyspace, UserName};
 use oarlock_types::ids::{Revision, SessionId};
+use oarlock_types::level::Gate;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -194,7 +195,19 @@ impl<'v> EntryOverlay<'v> {
     ) {
         let ((revision, sub), cause, session) = (at, self.cause, self.actor);
         let users = self.users.clone();
-        self.events.push(Event { keyspace, revision, sub, key, kind, cause, session, previous, users });
+        let stamp_ms = if self.counters.level.allows(Gate::EventTimes) { self.stamp_ms() } else { 0 };
+        self.events.push(Event {
+            keyspace,
+            revision,
+            sub,
+            key,
+            kind,
+            cause,
+            session,
+            previous,
+            users,
+            stamp_ms,
+        });
     }
 
     /// Adds a session change, for the deadlines that the leader keeps.

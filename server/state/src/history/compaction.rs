@@ -158,6 +158,7 @@ mod tests {
                 session: SessionId(0),
                 previous: (revision > 1).then(|| (Revision(revision - 1), 0)),
                 users: oarlock_types::event::EventUsers::default(),
+                stamp_ms: 0,
             };
             let (key, record) = crate::codec::event::history_record(&event);
             view.write(&[Mutation::new(key, Some(record))]);

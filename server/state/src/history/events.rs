@@ -85,3 +85,77 @@ pub(crate) fn previous(
         None => Err(Rejection::Compacted { asked: at.0, oldest: counters.compacted }),
     }
 }
+
+/// Finds the revision that was current at a time, by a binary search: the stamps of events never fall, and events
+/// without a stamp are older than all others.
+pub(crate) fn revision_at(view: &dyn View, counters: &Counters, stamp_ms: u64) -> QueryReply {
+    let end = counters.revision.next();
+    // Older events are not searched, because each member reclaims them at its own pace.
+    let (mut low, mut high) = (counters.compacted, end);
+    let (mut is_known, mut next_change) = (false, None);
+    while low < high {
+        let middle = Revision(low.get().midpoint(high.get()));
+        match first_change(view, middle, end) {
+            Some((revision, stamp)) if stamp <= stamp_ms => (low, is_known) = (revision.next(), stamp > 0),
+            later => (high, next_change) = (middle, later),
+        }
+    }
+    let revision = Revision(next_change.map_or(end, |(revision, _)| revision).get() - 1);
+    QueryReply::RevisionAt { revision: is_known.then_some(revision), next_change }
+}
+
+/// Returns revision and stamp of the first event in `[from, end)`.
+fn first_change(view: &dyn View, from: Revision, end: Revision) -> Option<(Revision, u64)> {
+    let mut found = None;
+    view.scan(&keys::history(from, 0), &keys::history(end, 0), false, &mut |key, record| {
+        let (revision, sub) = position(key);
+        found = Some((revision, event::decode(revision, sub, record).stamp_ms));
+        ControlFlow::Break(())
+    });
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::entry::overlay::EntryOverlay;
+    use crate::view::{MemoryView, history_records};
+    use oarlock_types::event::{EventKind, Keyspace};
+    use oarlock_types::ids::SessionId;
+    use oarlock_types::level::{Gate, ReleaseLevel};
+
+    #[test]
+    fn a_time_leads_to_the_revision_that_was_current() {
+        let (mut view, mut counters) = (MemoryView::default(), Counters::FRESH);
+        // Revisions 2 to 8. The first two are made below the gate, and revision 7 has no event.
+        for stamp_ms in [10, 20, 30, 40, 40, 45, 50] {
+            let level = if stamp_ms < 30 { ReleaseLevel(2) } else { Gate::EventTimes.level() };
+            let mut overlay = EntryOverlay::new(&view, Counters { stamp_ms, level, ..counters });
+            overlay.begin(SessionId(0));
+            let at = overlay.change();
+            if stamp_ms != 45 {
+                overlay.record(at, Keyspace::Kv, "k".into(), EventKind::Delete, None);
+            }
+            let finished = overlay.finish();
+            counters = finished.counters;
+            view.write(&history_records(&finished.events).collect::<Vec<_>>());
+        }
+        for (compacted, stamp_ms, revision, next_change) in [
+            (0, 5, None, Some((4, 30))),
+            (0, 29, None, Some((4, 30))),
+            (0, 30, Some(4), Some((5, 40))),
+            (0, 40, Some(7), Some((8, 50))),
+            (0, 99, Some(8), None),
+            (5, 39, None, Some((5, 40))),
+            (6, 40, Some(7), Some((8, 50))),
+            (8, 50, Some(8), None),
+        ] {
+            let expected = QueryReply::RevisionAt {
+                revision: revision.map(Revision),
+                next_change: next_change.map(|(revision, stamp_ms)| (Revision(revision), stamp_ms)),
+            };
+            let counters = Counters { compacted: Revision(compacted), ..counters };
+            assert_eq!(revision_at(&view, &counters, stamp_ms), expected, "{compacted}, {stamp_ms}");
+        }
+    }
+}

@@ -43,6 +43,7 @@ pub(super) fn read(
             events::read(view, counters, (*from, *sub), *to, *byte_budget)
         }
         Query::KeyHistory(query) => key_history::read(view, counters, query),
+        Query::RevisionAt { stamp_ms, .. } => Ok(events::revision_at(view, counters, *stamp_ms)),
         Query::Previous { at } => events::previous(view, counters, *at),
     })
 }

@@ -229,6 +229,7 @@ pub fn answer(answer: &QueryReply) -> String {
             let events: String = events.iter().map(|one| format!("\n  {}", event(one))).collect();
             format!("through {through}{events}")
         }
+        QueryReply::RevisionAt { revision, next_change } => format!("{revision:?}, next {next_change:?}"),
         QueryReply::Previous(None) => "a deletion".to_owned(),
         QueryReply::Previous(Some(record)) => key_value(record),
         QueryReply::Auth(answer) => super::auth::show(answer),

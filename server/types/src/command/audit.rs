@@ -69,7 +69,7 @@ impl Query {
         let usage = |name| Some(AuditedOperation::usage(name));
         match_query!(self, query => query.audited_operation(), {
             Self::Range(_) | Self::ReadTxn(_) => usage("read"),
-            Self::KeyHistory(_) | Self::History { .. } | Self::Previous { .. } => usage("read_history"),
+            Self::KeyHistory(_) | Self::RevisionAt { .. } | Self::History { .. } | Self::Previous { .. } => usage("read_history"),
             Self::Session { .. } | Self::Sessions { .. } => usage("read_session"),
             Self::Outcome { .. } => usage("read_outcome"),
             Self::CheckToken(_) => usage("check_token"),
@@ -85,6 +85,7 @@ impl Query {
             Self::Range(query) => names.keys(&query.range),
             Self::ReadTxn(txn) => txn.add_audited_names(names),
             Self::KeyHistory(query) => names.keys(&query.range),
+            Self::RevisionAt { range, .. } => names.keys(range),
             Self::Session { session, .. } => names.session(*session),
             Self::CheckToken(guard) => guard.scope.add_audited_name(names),
             Self::Sessions { .. }

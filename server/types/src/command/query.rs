@@ -73,6 +73,13 @@ pub enum Query {
     },
     /// Read the remembered changes of keys.
     KeyHistory(KeyHistoryQuery),
+    /// Find the revision that was current at a time.
+    RevisionAt {
+        /// Keys that the caller wants to read at that revision. They decide only whether the caller may ask.
+        range: KeyRange,
+        /// The time, in milliseconds since 1970.
+        stamp_ms: u64,
+    },
     /// Read users and roles.
     Auth(AuthQuery),
     /// Read quotas.
@@ -123,6 +130,7 @@ impl Query {
     pub fn content_bytes(&self) -> usize {
         match_query!(self, query => query.content_bytes(), {
             Self::Range(query) => query.range.content_bytes(),
+            Self::RevisionAt { range, stamp_ms: _ } => range.content_bytes(),
             Self::ReadTxn(txn) => txn.content_bytes(),
             Self::Outcome { request: OutcomeKey::Idempotency { key } } => key.len(),
             Self::CheckToken(guard) => guard.content_bytes(),
@@ -210,6 +218,13 @@ pub enum QueryReply {
         /// The compacted revision. Of older changes, only those remain whose values were current at this revision.
         compacted: Revision,
     },
+    /// The revision that was current at a time.
+    RevisionAt {
+        /// The revision; `None` if the time is before the oldest change whose time is remembered.
+        revision: Option<Revision>,
+        /// Revision and stamp of the first remembered change after the time.
+        next_change: Option<(Revision, u64)>,
+    },
     /// Result of a query about users and roles.
     Auth(AuthReply),
     /// Quotas: first those of prefixes, then those of users.
@@ -237,7 +252,10 @@ impl QueryReply {
             }
             Self::Quotas(quotas) => records_bytes(quotas, |quota| quota.of.len()),
             Self::Previous(record) => records_bytes(record.as_slice(), KeyValue::content_bytes),
-            Self::Outcome(None | Some(Err(_))) | Self::TokenCurrent(_) | Self::Conditions(_) => 0,
+            Self::Outcome(None | Some(Err(_)))
+            | Self::TokenCurrent(_)
+            | Self::Conditions(_)
+            | Self::RevisionAt { revision: _, next_change: _ } => 0,
         }
     }
 }

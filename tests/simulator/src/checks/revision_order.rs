@@ -214,6 +214,7 @@ mod tests {
             session: SessionId(0),
             previous: None,
             users: EventUsers::default(),
+            stamp_ms: 0,
         }
     }
 

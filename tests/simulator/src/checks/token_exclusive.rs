@@ -151,6 +151,7 @@ mod tests {
             session,
             previous: None,
             users: EventUsers::default(),
+            stamp_ms: 0,
         }
     }
 

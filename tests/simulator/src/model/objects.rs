@@ -177,6 +177,7 @@ pub(crate) mod samples {
             session: SessionId(0),
             previous: None,
             users: EventUsers::default(),
+            stamp_ms: 0,
         }
     }
 

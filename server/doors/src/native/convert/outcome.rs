@@ -10,6 +10,7 @@ use oarlock_node::request::MemberReply;
 use oarlock_proto::v1;
 use oarlock_types::CommandReply;
 use oarlock_types::command::{CommandResult, KeyHistoryPosition, KvOpReply, QueryReply, ReplyBody, TxnReply};
+use oarlock_types::event::Event;
 
 /// A converted reply, or the error to be sent instead.
 pub type Out<T> = Result<T, v1::Error>;
@@ -106,15 +107,27 @@ pub fn history(response: MemberReply) -> Out<v1::HistoryResponse> {
     match answer {
         QueryReply::KeyHistory { events, next, compacted } => Ok(v1::HistoryResponse {
             header: Some(header),
-            changes: events.into_iter().filter_map(|event| watch::change(event, None)).collect(),
+            changes: events.into_iter().filter_map(timed_change).collect(),
             next: next.map(|KeyHistoryPosition { key, change }| {
                 let (revision, position) = change.unwrap_or_default();
                 v1::HistoryPlace { key, revision: revision.get(), position }
             }),
             compacted_revision: compacted.get(),
+            revision_at: None,
         }),
+        QueryReply::RevisionAt { revision, next_change } => {
+            let (next, next_time_ms) = next_change.unwrap_or_default();
+            let revision = revision.unwrap_or_default().get();
+            let revision_at = Some(v1::RevisionAt { revision, next_revision: next.get(), next_time_ms });
+            Ok(v1::HistoryResponse { header: Some(header), revision_at, ..v1::HistoryResponse::default() })
+        }
         _ => Err(errors::internal("a question for history was answered with something else")),
     }
+}
+
+fn timed_change(event: Event) -> Option<v1::WatchEvent> {
+    let time_ms = event.stamp_ms;
+    Some(v1::WatchEvent { time_ms, ..watch::change(event, None)? })
 }
 
 /// Converts the reply to a query for the outcome of a request.

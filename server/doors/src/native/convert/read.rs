@@ -47,6 +47,10 @@ pub fn check_token(request: v1::CheckTokenRequest) -> Form<MemberRequest> {
 
 /// Converts a query for the history of keys.
 pub fn history(request: v1::HistoryRequest) -> Form<MemberRequest> {
+    if request.at_time_ms > 0 {
+        let query = Query::RevisionAt { range: key::range(request.range)?, stamp_ms: request.at_time_ms };
+        return read(query, request.options.as_ref());
+    }
     let after = request.after.map(|v1::HistoryPlace { key, revision, position }| KeyHistoryPosition {
         key,
         change: (revision > 0).then_some((Revision(revision), position)),

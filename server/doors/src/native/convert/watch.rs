@@ -122,6 +122,7 @@ pub fn change(event: Event, previous: Option<KeyValue>) -> Option<v1::WatchEvent
         session: event.session.get(),
         user: name(event.users.user),
         session_owner: name(event.users.session_owner),
+        time_ms: 0,
     })
 }
 

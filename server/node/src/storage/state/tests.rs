@@ -276,7 +276,18 @@ fn event(index: u64, key: &str) -> Event {
     let (revision, sub) = (Revision(index - index % 3 / 2), (index % 3 / 2) as u32);
     let key = Bytes::copy_from_slice(key.as_bytes());
     let (keyspace, cause, session) = (Keyspace::Kv, Cause::Request, SessionId(0));
-    Event { keyspace, revision, sub, key, kind, cause, session, previous: None, users: EventUsers::default() }
+    Event {
+        keyspace,
+        revision,
+        sub,
+        key,
+        kind,
+        cause,
+        session,
+        previous: None,
+        users: EventUsers::default(),
+        stamp_ms: 0,
+    }
 }
 
 /// An overlay stores history as events, but reclaimed history is still removed from it.

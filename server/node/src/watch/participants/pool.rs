@@ -165,6 +165,7 @@ mod tests {
             session: SessionId(0),
             previous: None,
             users: EventUsers::default(),
+            stamp_ms: 0,
         };
         let view = MemoryView::default();
         let machine = Machine::load(&view).expect("an empty view");
