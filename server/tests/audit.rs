@@ -9,6 +9,7 @@ use oarlock_node::request::{
 use oarlock_types::auth::{AuthOp, AuthRejection, AuthSecret, Password, Permission, Right};
 use oarlock_types::command::{KeyRange, KvOp, KvPut, KvTxn, RangeQuery, ReplyBody};
 use oarlock_types::lock::{LockClaim, LockOp};
+use oarlock_types::site::SiteId;
 use oarlock_types::{Caller, Command, CommandReply, Index, Query, Revision, SessionId};
 use serde_json::{Value, json};
 use slog::Logger;
@@ -101,6 +102,7 @@ fn acts_are_recorded_with_their_names_and_without_secrets() {
         peer_urls: vec!["http://n4:2380".into()],
         name: "n4".into(),
         stay_learner: false,
+        site: SiteId(0),
     };
     log.ask(&root, true, &MemberRequest::Admin(add), &Err(Refusal::NoLeader));
     log.ask(&Caller::Server, true, &write(Command::Compact { revision: Revision(3) }), &done());

@@ -2,6 +2,7 @@
 
 use oarlock_state::auth::AuthSettings;
 use oarlock_types::command::{ClusterConditions, ClusterMember, Invitation};
+use oarlock_types::site::SiteRecord;
 use oarlock_types::{ProposalId, ReleaseLevel};
 use std::sync::Arc;
 
@@ -21,6 +22,8 @@ pub struct ClusterView {
     pub conditions: ClusterConditions,
     /// Invitations for new members.
     pub invitations: Vec<Invitation>,
+    /// Sites and timelines.
+    pub sites: Arc<SiteRecord>,
     /// Release level of the cluster. Members whose programs do not support it must not take part.
     pub level: ReleaseLevel,
     /// Settings of authentication.

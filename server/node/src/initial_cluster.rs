@@ -6,6 +6,7 @@ use oarlock_base::config::{Founders, texts};
 use oarlock_state::digest;
 use oarlock_types::MemberId;
 use oarlock_types::command::ClusterMember;
+use oarlock_types::site::SiteId;
 
 /// Ids and configuration of a new cluster. All members that are started with the same settings compute the same values.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +36,7 @@ impl InitialCluster {
                     learner: false,
                     stay_learner: false,
                     version: String::new(),
+                    site: SiteId(0),
                 }
             })
             .collect();

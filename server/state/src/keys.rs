@@ -29,6 +29,7 @@
 //! | | `r` | progress of reclaiming | no |
 //! | | `f` | configuration of the consensus | yes |
 //! | | `i` | cluster id | yes |
+//! | | `s` | site record, unless it is the default | yes |
 //! | | `a`, member u64, kind byte | empty: this alarm is raised | yes |
 //! | | `g` | the release that operators are about to return to | yes |
 //! | | `n`, member u64 | member | yes |
@@ -157,6 +158,8 @@ pub const RECLAIMED: &[u8] = b"mr";
 pub const CONF_STATE: &[u8] = b"mf";
 /// Key of the cluster's id.
 pub const CLUSTER_ID: &[u8] = b"mi";
+/// Key of the site record.
+pub const SITES: &[u8] = b"ms";
 
 /// Full key of a client's key.
 pub fn kv(key: &[u8]) -> Bytes {
@@ -515,7 +518,7 @@ mod tests {
         let outside = [history(Revision(1), 0), version(b"k", Revision(1))];
         assert!(outside.iter().all(|key| !in_digest(key)));
         assert!([COUNTERS, DIGESTS, RECLAIMED].iter().all(|key| !in_digest(key)));
-        assert!([CONF_STATE, CLUSTER_ID, b"kkey".as_slice()].iter().all(|key| in_digest(key)));
+        assert!([CONF_STATE, CLUSTER_ID, SITES, b"kkey".as_slice()].iter().all(|key| in_digest(key)));
         assert!(in_digest(&sequence(b"")));
     }
 

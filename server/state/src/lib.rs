@@ -40,6 +40,7 @@ mod session;
 pub mod tree;
 pub mod view;
 
+pub use cluster::sites::next_timeline;
 pub use entry::counters::LoadError;
 pub use kv::count_index::CountIndexOptions;
 pub use machine::{AppliedEntry, DigestCheck, Machine};

@@ -34,6 +34,7 @@ use oarlock_types::command::{
     Query, QueryReply, TokenScope,
 };
 use oarlock_types::pool::{PoolOp, PoolQuery, PoolReply};
+use oarlock_types::site::SiteId;
 use oarlock_types::{
     Caller, Command, EntryBody, Index, MemberId, Proposal, ProposalId, ReleaseLevel, RequestId, Revision,
     SessionId, Term,
@@ -480,6 +481,7 @@ fn member(node: u64, peer_url: &str, learner: bool) -> ClusterMember {
         learner,
         stay_learner: false,
         version: String::new(),
+        site: SiteId(0),
     }
 }
 

@@ -33,6 +33,7 @@ macro_rules! number {
         }
     };
 }
+pub(crate) use number;
 
 number!(
     /// Index: position of an entry in the replicated log. The first entry after the cluster's start has index 2.

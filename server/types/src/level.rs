@@ -34,7 +34,7 @@ pub struct ReleaseLevel(pub u32);
 
 impl ReleaseLevel {
     /// Highest level that this program knows.
-    pub const KNOWN: Self = Self(2);
+    pub const KNOWN: Self = Self(3);
     /// Highest level that the previous release knows. Members refuse connections from older releases.
     pub const PREVIOUS: Self = Self(2);
     /// Level of every new cluster.
@@ -85,6 +85,8 @@ pub enum Gate {
     Invitations,
     /// Events with their time.
     EventTimes,
+    /// Sites and timelines. A cluster that is founded from a saved state begins a timeline.
+    Sites,
 }
 
 impl Gate {
@@ -102,7 +104,7 @@ impl Gate {
             | Self::EventUsers
             | Self::Quota
             | Self::Invitations => ReleaseLevel(2),
-            Self::EventTimes => ReleaseLevel(3),
+            Self::EventTimes | Self::Sites => ReleaseLevel(3),
         }
     }
 
@@ -121,6 +123,7 @@ impl Gate {
             Self::EventUsers => "a history that names users",
             Self::EventTimes => "a history with times",
             Self::Invitations => "an invitation of a member",
+            Self::Sites => "a cluster with sites",
         }
     }
 }

@@ -18,6 +18,7 @@ pub mod limits;
 pub mod lock;
 pub mod pool;
 pub mod quota;
+pub mod site;
 pub mod size;
 pub mod tree;
 
@@ -26,3 +27,4 @@ pub use command::{Command, CommandReply, CommandResult, EntryBody, LogEntry, Pro
 pub use event::{Cause, Event, EventKind, SessionChange};
 pub use ids::{ClusterId, Index, MemberId, ProposalId, RequestId, Revision, SessionId, Term};
 pub use level::{Gate, ReleaseLevel};
+pub use site::{SiteId, Timeline};

@@ -71,12 +71,20 @@ pub const INVITATIONS_MAX: usize = 64;
 pub const INVITATION_MS_MAX: u64 = 7 * 86_400_000;
 /// Milliseconds for which an invitation is kept after its end, so that a late member gets the reason for the refusal.
 pub const INVITATION_KEPT_MS: u64 = 86_400_000;
+/// Sites that a cluster can have in its life. Timelines and session ids name their site in four bits.
+pub const SITES_MAX: usize = 16;
+/// Bytes in the name of a site.
+pub const SITE_NAME_BYTES_MAX: usize = 63;
+/// Members that the site record lists as removed by a failover. The oldest are dropped.
+pub const FORMER_MEMBERS_MAX: usize = 64;
+/// Timelines that a restore skips, because the old cluster may have begun them since the save.
+pub const RESTORE_TIMELINE_GAP: u64 = 256;
 /// Interval of indexes at which the state's digest is remembered.
 pub const DIGEST_EVERY: u64 = 1024;
 /// Number of remembered digests.
 pub const DIGESTS_KEPT: usize = 16;
-/// Increase of the revision when a saved state founds a new cluster. It must be larger than the number of revisions
-/// that the old cluster can have created since the save.
+/// Increase of the revision when a saved state founds a new cluster, at release levels without timelines. It must be
+/// larger than the number of revisions that the old cluster can have created since the save.
 pub const REVISION_JUMP: u64 = 1_000_000_000;
 /// Bytes in the name of a lock, an election, a pool or an instance.
 pub const NAME_BYTES_MAX: usize = 1024;

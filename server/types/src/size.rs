@@ -26,6 +26,7 @@ mod tests {
     };
     use crate::lock::{Acquire, LockClaim, LockHold, LockKind, LockMode, LockOp, LockQuery, LockSpec};
     use crate::pool::{PoolJoin, PoolOp, PoolQuery};
+    use crate::site::SiteOp;
     use crate::tree::{CreateZnode, TreeOp, TreeQuery, ZnodeKind};
     use crate::{Command, MemberId, Query, Revision, SessionId};
     use bytes::Bytes;
@@ -131,6 +132,7 @@ mod tests {
             Command::Auth(AuthOp::GrantPermission { role: String::new(), permission }),
             Command::UpdateMember { node: MemberId(1), peer_urls: vec![text()] },
             Command::SetDowngrade { target: text() },
+            Command::Site(SiteOp::Add { name: text() }),
             Command::Invitation(InvitationOp::Withdraw { name: text() }),
             Command::Invitation(InvitationOp::Invite(NewInvitation {
                 name: text(),

@@ -201,6 +201,9 @@ pub fn rejection_to_status(rejection: &Rejection) -> Status {
         Rejection::SessionNotFound { .. } => LEASE_NOT_FOUND,
         Rejection::SessionExists { .. } => LEASE_EXISTS,
         Rejection::MemberNotFound { .. } => MEMBER_NOT_FOUND,
+        Rejection::Paused | Rejection::Succeeded { .. } => {
+            return Status::unavailable(format!("etcdserver: {rejection}"));
+        }
         Rejection::MembershipRefused { obstacle, .. } => match membership_error(*obstacle) {
             Some(known) => known,
             None => return Status::failed_precondition(format!("etcdserver: {rejection}")),

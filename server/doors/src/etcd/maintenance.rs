@@ -176,6 +176,7 @@ fn not_moved(status: Status) -> Status {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use oarlock_types::site::SiteId;
 
     #[test]
     fn only_the_leader_hands_over_and_only_to_a_voter() {
@@ -187,6 +188,7 @@ mod tests {
             learner,
             stay_learner: learner,
             version: String::new(),
+            site: SiteId(0),
         };
         let members = vec![member(1, false), member(2, false), member(3, true)];
         let node =

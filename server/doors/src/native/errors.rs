@@ -88,6 +88,10 @@ pub fn rejection(rejection: &Rejection) -> v1::Error {
         }
         Rejection::MembershipRefused { .. } => v1::ErrorCode::MembershipRefused,
         Rejection::Auth(error) => of_auth(*error),
+        Rejection::Paused | Rejection::Succeeded { .. } => {
+            let error = v1::Error { code: v1::ErrorCode::Unavailable.into(), ..v1::Error::default() };
+            return v1::Error { certainty: v1::Certainty::NotProposed.into(), ..rejected(rejection, error) };
+        }
     });
     let (oldest_revision, current_revision) = match rejection {
         Rejection::Compacted { oldest, .. } => (oldest.get(), 0),

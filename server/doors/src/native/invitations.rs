@@ -10,6 +10,7 @@ use oarlock_node::request::{AdminRequest, Consistency, InvitedMember, MemberRequ
 use oarlock_proto::v1;
 use oarlock_types::command::{ClusterMember, InvitationOp, NewInvitation, QueryReply, SecretHash};
 use oarlock_types::limits::INVITATION_MS_MAX;
+use oarlock_types::site::SiteId;
 use oarlock_types::{Caller, Command, Query};
 use tonic::Status;
 
@@ -130,7 +131,10 @@ fn form(name: String, peer_urls: Vec<String>, valid_for_ms: u64) -> Form<(NewInv
     }
     let secret = JoinSecret::generate();
     let hash = SecretHash(secret.hash());
-    Ok((NewInvitation { name, peer_urls: texts(&peer_urls), secret: hash, valid_for_ms }, secret))
+    Ok((
+        NewInvitation { name, peer_urls: texts(&peer_urls), secret: hash, valid_for_ms, site: SiteId(0) },
+        secret,
+    ))
 }
 
 /// Client URLs at which a new member can join, and the hash of the certificate authority that it must trust
@@ -167,7 +171,7 @@ impl InvitingMember {
     }
 
     fn invitation(self, door: &NativeDoor, invite: NewInvitation, secret: JoinSecret) -> v1::NewInvitation {
-        let NewInvitation { name, peer_urls, secret: _, valid_for_ms } = invite;
+        let NewInvitation { name, peer_urls, secret: _, valid_for_ms, site: _ } = invite;
         let token = JoinToken {
             cluster_id: door.handle().local_member().cluster_id,
             name: name.clone(),

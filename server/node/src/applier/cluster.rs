@@ -19,6 +19,7 @@ impl Applier {
             conf_change: ProposalId::default(),
             conditions: self.conditions(),
             invitations: self.invitations(),
+            sites: Arc::new(self.machine.sites().clone()),
             level: self.machine.level(),
             auth: Arc::new(self.machine.auth().clone()),
         });
@@ -29,14 +30,17 @@ impl Applier {
 
     /// Publishes a new view if the entry has changed a fact in the view.
     pub(super) fn update_cluster_view(&mut self, entry: &LogEntry, applied: &mut AppliedEntry) {
-        let AppliedEntry { members, auth, conditions, invitations, .. } = applied;
+        let AppliedEntry { members, auth, conditions, invitations, sites, .. } = applied;
         let conf_change = match &entry.body {
             EntryBody::Membership(change) => Some(change.id),
             _ => None,
         };
         let level = self.machine.level();
-        let has_new_facts =
-            members.is_some() || auth.is_some() || conditions.is_some() || invitations.is_some();
+        let has_new_facts = members.is_some()
+            || auth.is_some()
+            || conditions.is_some()
+            || invitations.is_some()
+            || sites.is_some();
         if !has_new_facts && conf_change.is_none() && level == self.cluster.level {
             return;
         }
@@ -48,9 +52,10 @@ impl Applier {
         update_if_new(&mut view.members, members.take());
         update_if_new(&mut view.conditions, conditions.take());
         update_if_new(&mut view.invitations, invitations.take());
-        if let Some(id) = conf_change {
-            (view.conf_change, view.conf_state) = (id, self.machine.conf_state().clone());
-        }
+        update_if_new(&mut view.sites, sites.take().map(Arc::new));
+        update_if_new(&mut view.conf_change, conf_change);
+        // A failover changes the configuration, too.
+        view.conf_state = self.machine.conf_state().clone();
         if auth.is_some() {
             view.auth = Arc::new(self.machine.auth().clone());
         }

@@ -278,8 +278,14 @@ fn check_invitations(
                     Ok(ChangeStart::NothingToDo)
                 };
             }
+            if let Some(invitation) = invitations.iter().find(|one| one.secret == joining.secret) {
+                change.put[0].site = invitation.site;
+            }
         }
         InvitationEffect::InviteSuccessor { invite, stamp_ms } => {
+            if let Some(predecessor) = members.iter().find(|member| change.remove.contains(&member.node)) {
+                invite.site = predecessor.site;
+            }
             *stamp_ms = now.wall_ms;
             let stay = members.iter().filter(|member| !change.remove.contains(&member.node));
             let stay: Vec<ClusterMember> = stay.cloned().collect();

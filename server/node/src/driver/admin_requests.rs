@@ -8,6 +8,7 @@ use crate::messages::{LeaderTerm, LocalRead};
 use crate::request::{AdminRequest, InvitedMember, MemberReply, Origin, Refusal};
 use crate::time_limit::TimeLimit;
 use oarlock_types::command::{ClusterMember, InvitationEffect};
+use oarlock_types::site::SiteId;
 use oarlock_types::{MemberId, Rejection};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -193,13 +194,13 @@ pub(super) fn operation_for(admin: AdminRequest, new_id: MemberId) -> Result<Adm
         AdminOperation::ChangeMembers(MembershipProposal { put, remove, ..MembershipProposal::default() })
     };
     Ok(match admin {
-        AdminRequest::AddMember { peer_urls, name, stay_learner } => {
+        AdminRequest::AddMember { peer_urls, name, stay_learner, site } => {
             if peer_urls.is_empty() || peer_urls.iter().any(String::is_empty) {
                 let what = "a new member needs at least one peer URL, and none may be empty".to_owned();
                 return Err(Refusal::Invalid { what });
             }
             change(
-                vec![ClusterMember { name, peer_urls, stay_learner, ..unnamed_member(new_id, true) }],
+                vec![ClusterMember { name, peer_urls, stay_learner, site, ..unnamed_member(new_id, true) }],
                 Vec::new(),
             )
         }
@@ -241,5 +242,6 @@ fn unnamed_member(node: MemberId, learner: bool) -> ClusterMember {
         learner,
         stay_learner: false,
         version: String::new(),
+        site: SiteId(0),
     }
 }

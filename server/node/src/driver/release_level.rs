@@ -136,6 +136,7 @@ impl RaftDriver {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use oarlock_types::site::SiteId;
 
     fn members(nodes: &[u64]) -> Vec<ClusterMember> {
         let member = |node: &u64| ClusterMember {
@@ -146,6 +147,7 @@ mod tests {
             learner: false,
             stay_learner: false,
             version: "0.2.0".to_owned(),
+            site: SiteId(0),
         };
         nodes.iter().map(member).collect()
     }

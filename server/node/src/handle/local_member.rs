@@ -38,6 +38,7 @@ mod tests {
     use super::*;
     use oarlock_types::Revision;
     use oarlock_types::command::ClusterMember;
+    use oarlock_types::site::SiteId;
 
     #[test]
     fn a_member_knows_its_own_addresses_before_the_cluster_does() {
@@ -51,6 +52,7 @@ mod tests {
             learner: false,
             stay_learner: false,
             version: String::new(),
+            site: SiteId(0),
         };
         let answer = QueryReply::Members(vec![member(1), member(2)]);
         let read =

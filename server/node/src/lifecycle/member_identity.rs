@@ -18,6 +18,7 @@ use oarlock_proto::v1::cluster_client::ClusterClient;
 use oarlock_tls::Tls;
 use oarlock_types::MemberId;
 use oarlock_types::command::ClusterMember;
+use oarlock_types::site::SiteId;
 use prost::Message;
 use slog::{Logger, info, warn};
 use std::path::{Path, PathBuf};
@@ -327,5 +328,6 @@ pub(super) fn listed_member(member: &v1::Member) -> ClusterMember {
         // The reply does not contain this, and a member that joins does not need it.
         stay_learner: false,
         version: member.version.clone(),
+        site: SiteId(0),
     }
 }

@@ -1,6 +1,6 @@
 //! Conversion of commands. Each has a field in `Proposal`. A single put, the most common command, has a short form.
 
-use super::{FormatError, FormatResult, auth, invitation, kv, lock, pool, quota, tree};
+use super::{FormatError, FormatResult, auth, invitation, kv, lock, pool, quota, site, tree};
 use bytes::Bytes;
 use oarlock_proto::internal::log as pb;
 use oarlock_types::command::{Alarm, AlarmKind, KvOp, KvPut, KvTxn, OpenSession};
@@ -49,6 +49,7 @@ pub(super) fn to_proto(command: &Command) -> Proto {
         Command::Auth(op) => Proto::Auth(auth::to_proto(op)),
         Command::Quota(op) => Proto::Quota(quota::to_proto(op)),
         Command::Invitation(op) => Proto::Invitation(invitation::to_proto(op)),
+        Command::Site(op) => Proto::Site(site::to_proto(op)),
     }
 }
 
@@ -87,6 +88,7 @@ pub(super) fn from_proto(command: Proto) -> FormatResult<Command> {
         Proto::Auth(op) => Command::Auth(auth::from_proto(op)?),
         Proto::Quota(op) => Command::Quota(quota::from_proto(op)?),
         Proto::Invitation(op) => Command::Invitation(invitation::from_proto(op)?),
+        Proto::Site(op) => Command::Site(site::from_proto(op)?),
     })
 }
 

@@ -1,6 +1,6 @@
 //! Conversion of invitations, for the log and for messages between members.
 
-use super::{FormatError, FormatResult, required};
+use super::{FormatError, FormatResult, required, site_id_from_proto};
 use bytes::Bytes;
 use oarlock_proto::internal::log as pb;
 use oarlock_proto::internal::log::invitation::Op as Proto;
@@ -52,6 +52,7 @@ fn invite_to_proto(invite: &NewInvitation) -> pb::Invite {
         peer_urls: invite.peer_urls.clone(),
         secret_hash: Bytes::copy_from_slice(&invite.secret.0),
         valid_for_ms: invite.valid_for_ms,
+        site: invite.site.0.into(),
     }
 }
 
@@ -61,6 +62,7 @@ fn invite_from_proto(invite: pb::Invite) -> FormatResult<NewInvitation> {
         peer_urls: invite.peer_urls,
         secret: secret(&invite.secret_hash)?,
         valid_for_ms: invite.valid_for_ms,
+        site: site_id_from_proto(invite.site),
     })
 }
 

@@ -1,6 +1,6 @@
 //! Conversion of members, and of membership changes in configuration entries.
 
-use super::{FormatResult, id_from_proto, id_to_proto, invitation, required};
+use super::{FormatResult, id_from_proto, id_to_proto, invitation, required, site_id_from_proto};
 use bytes::Bytes;
 use oarlock_proto::internal::log as pb;
 use oarlock_types::command::{ClusterMember, InvitationEffect};
@@ -67,6 +67,7 @@ pub fn member_to_proto(member: &ClusterMember) -> pb::Member {
         learner: member.learner,
         stay_learner: member.stay_learner,
         version: member.version.clone(),
+        site: member.site.0.into(),
     }
 }
 
@@ -80,5 +81,6 @@ pub fn member_from_proto(member: pb::Member) -> ClusterMember {
         learner: member.learner,
         stay_learner: member.stay_learner,
         version: member.version,
+        site: site_id_from_proto(member.site),
     }
 }

@@ -29,6 +29,7 @@ mod proposal;
 mod quota;
 #[cfg(test)]
 pub(crate) mod samples;
+mod site;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -39,6 +40,7 @@ pub use member::{member_from_proto, member_to_proto, membership_from_proto, memb
 pub use proposal::{
     caller_from_proto, id_from_proto, id_to_proto, principal_to_proto, proposal_from_proto, proposal_to_proto,
 };
+pub use site::{site_id_from_proto, sites_from_proto, sites_to_proto};
 
 use thiserror::Error;
 

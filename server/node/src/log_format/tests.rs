@@ -1,7 +1,8 @@
 //! Compares the bytes of the format with stored ones, and checks that all commands can be decoded again.
 
 use super::samples::{
-    additions, commands, guarded_by_a_shard, guarded_put, invitation_effects, proposal, whole_read,
+    additions, commands, guarded_by_a_shard, guarded_put, invitation_effects, proposal, site_samples,
+    whole_read,
 };
 use super::*;
 use bytes::Bytes;
@@ -9,6 +10,7 @@ use oarlock_proto::internal::log as pb;
 use oarlock_types::command::{
     ClusterMember, CompareOp, InvitationEffect, KeyRange, KvOp, KvPut, KvTxn, Update,
 };
+use oarlock_types::site::SiteId;
 use oarlock_types::tree::{CreateZnode, TreeOp, ZnodeKind};
 use oarlock_types::{Caller, Command, Index, MemberId, Proposal, ProposalId, RequestId, Revision, SessionId};
 use proptest::collection::vec;
@@ -34,6 +36,7 @@ fn membership() -> MembershipProposal {
         learner: true,
         stay_learner: false,
         version: "0.1.0".to_owned(),
+        site: SiteId(0),
     };
     MembershipProposal {
         put: vec![member],
@@ -54,6 +57,10 @@ fn page() -> String {
     for (name, invited) in invitation_effects() {
         lines.push((name, encode_membership(&MembershipProposal { invited, ..membership() })));
     }
+    lines.extend(site_samples().into_iter().map(|(name, proposal)| (name, encode_batch(1000, &[proposal]))));
+    let mut remote = membership();
+    remote.put[0].site = SiteId(1);
+    lines.push(("membership at a site", encode_membership(&remote)));
     lines.iter().map(|(name, bytes)| format!("{name}: {}\n", hex(bytes))).collect()
 }
 
@@ -68,7 +75,7 @@ fn bytes_are_pinned() {
 fn every_command_is_read_back() {
     let mut proposals: Vec<_> = commands().into_iter().map(|(_, command)| proposal(command)).collect();
     proposals.push(guarded_put());
-    proposals.extend(additions().into_iter().map(|(_, proposal)| proposal));
+    proposals.extend(additions().into_iter().chain(site_samples()).map(|(_, proposal)| proposal));
     proposals.push(Proposal { caller: Caller::user("u", 300), ..guarded_put() });
     proposals.push(Proposal { caller: Caller::Server, ..guarded_put() });
     let payload = encode_batch(1000, &proposals);

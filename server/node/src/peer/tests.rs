@@ -9,6 +9,7 @@ use oarlock_base::net::listen::TransportSecurity;
 use oarlock_base::tasks::Tasks;
 use oarlock_proto::internal::peer::{Envelope, ProbeReply, handshake::Purpose};
 use oarlock_types::command::ClusterMember;
+use oarlock_types::site::SiteId;
 use oarlock_types::{MemberId, ReleaseLevel};
 use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
@@ -86,6 +87,7 @@ async fn near(far: SocketAddr) -> (PeerTransport, SocketAddr, UnboundedReceiver<
         learner: false,
         stay_learner: false,
         version: String::new(),
+        site: SiteId(0),
     };
     transport.set_members(&[member(NEAR, address), member(FAR, far)]);
     (transport, address, heard)

@@ -49,6 +49,7 @@ fn reads_many_keys(query: &Query) -> bool {
         Query::Tree(query) => reads_many_znodes(query),
         Query::Lock(LockQuery::List { .. } | LockQuery::WaitForGraph { .. })
         | Query::Pool(PoolQuery::List { .. } | PoolQuery::State { .. })
+        | Query::LongestHold
         | Query::History { .. } => true,
         Query::Lock(LockQuery::Describe { .. } | LockQuery::OfSession { .. } | LockQuery::NextDue)
         | Query::Pool(PoolQuery::Shard { .. } | PoolQuery::NextDue)
@@ -59,6 +60,7 @@ fn reads_many_keys(query: &Query) -> bool {
         | Query::Members
         | Query::Conditions
         | Query::Invitations
+        | Query::Sites
         | Query::Previous { .. }
         | Query::RevisionAt { .. }
         | Query::Auth(_)

@@ -111,6 +111,7 @@ fn are_same_urls(one: &[String], other: &[String]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use oarlock_types::site::SiteId;
     use std::slice::from_ref;
 
     fn joining(name: &str, url: &str) -> InvitedMember {
@@ -127,13 +128,15 @@ mod tests {
             learner,
             stay_learner: false,
             version: String::new(),
+            site: SiteId(0),
         }
     }
 
     #[test]
     fn each_refusal_has_its_own_sentence() {
         let InvitedMember { secret, name, peer_urls } = joining("n4", "http://a:1");
-        let open = Invitation { secret, name, peer_urls, until_ms: 60_000, used_by: MemberId(0) };
+        let open =
+            Invitation { secret, name, peer_urls, until_ms: 60_000, used_by: MemberId(0), site: SiteId(0) };
         let used = Invitation { used_by: MemberId(4), ..open.clone() };
         let right = joining("n4", "http://a:1");
         assert_eq!(right.find_invitation(from_ref(&open), &[], 59_999), Ok(InvitationMatch::New));

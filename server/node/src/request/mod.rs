@@ -7,6 +7,7 @@ use oarlock_types::command::{
 use oarlock_types::event::{Event, Keyspace};
 use oarlock_types::lock::LockClaim;
 use oarlock_types::quota::QuotaUsage;
+use oarlock_types::site::SiteId;
 use oarlock_types::{Command, CommandReply, Gate, MemberId, Query, RequestId, Revision, SessionId};
 
 pub use crate::consensus::{PeerProgress, RaftRole};
@@ -219,6 +220,8 @@ pub enum AdminRequest {
         name: String,
         /// Keep the member a learner after it has caught up, instead of making it a voter.
         stay_learner: bool,
+        /// Site of the new member.
+        site: SiteId,
     },
     /// Add a learner that presents an invitation, unless it was added before. The reply lists it among the members,
     /// with its peer URLs.
@@ -242,6 +245,7 @@ impl AdminRequest {
     /// Gate that must be open before the request is allowed.
     pub fn gate(&self) -> Option<Gate> {
         match self {
+            Self::AddMember { site, .. } if *site != SiteId(0) => Some(Gate::Sites),
             Self::Join(_) | Self::ReplaceMember { .. } => Some(Gate::Invitations),
             Self::AddMember { .. } | Self::RemoveMember(_) | Self::PromoteMember(_) | Self::MoveLeader(_) => {
                 None

@@ -137,9 +137,11 @@ impl Refusal {
         match self {
             // The request was refused before its exactly-once id was looked up, so an earlier attempt may have been
             // executed.
-            Self::Rejected(Rejection::Auth(AuthRejection::NoToken | AuthRejection::Stale)) => {
-                Certainty::NotProposed
-            }
+            Self::Rejected(
+                Rejection::Auth(AuthRejection::NoToken | AuthRejection::Stale)
+                | Rejection::Paused
+                | Rejection::Succeeded { .. },
+            ) => Certainty::NotProposed,
             Self::Rejected(_) => Certainty::Rejected,
             Self::Unknown { .. } => Certainty::Unknown,
             Self::NoLeader

@@ -55,7 +55,7 @@ fn write_bytes(write: &WriteRequest) -> usize {
 
 fn admin_bytes(admin: &AdminRequest) -> usize {
     match admin {
-        AdminRequest::AddMember { peer_urls, name, stay_learner: _ } => {
+        AdminRequest::AddMember { peer_urls, name, stay_learner: _, site: _ } => {
             name.len() + list_bytes(peer_urls, String::len)
         }
         AdminRequest::Join(InvitedMember { name, peer_urls, secret: _ }) => {
@@ -74,6 +74,7 @@ mod tests {
     use bytes::Bytes;
     use oarlock_types::command::{KeyRange, NewInvitation, SecretHash, TokenScope};
     use oarlock_types::event::Keyspace;
+    use oarlock_types::site::SiteId;
     use oarlock_types::{Command, MemberId, Query, Revision};
 
     const LONG: usize = 100_000;
@@ -120,6 +121,7 @@ mod tests {
             peer_urls: vec![text()],
             name,
             stay_learner: false,
+            site: SiteId(0),
         }));
         let successor = NewInvitation { name: text(), ..NewInvitation::default() };
         weighs(&MemberRequest::Admin(AdminRequest::ReplaceMember { node: MemberId(1), successor }));

@@ -23,6 +23,7 @@ use crate::storage::stream::StreamError;
 use crate::storage::{LogStore, StorageError};
 use oarlock_base::config::{self, ConfigError, ResourceLimits};
 use oarlock_state::LoadError;
+use oarlock_types::Timeline;
 use raft::eraftpb::HardState;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -149,7 +150,7 @@ fn write_initial_state(
     let machine = check::load(base.clone(), meta)?;
     let mut store = StateStore::open(base, StateOptions::default())?;
     let InitialCluster { cluster_id, members, conf_state } = founding;
-    let mutations = machine.refound(&store, members, conf_state.clone(), *cluster_id);
+    let mutations = machine.refound(&store, members, conf_state.clone(), *cluster_id, Timeline(0));
     store.write(mutations, meta.index);
     if let Some(job) = store.freeze_now() {
         drop(store.flushed(job.run()?));

@@ -3,6 +3,7 @@
 use super::cluster::{SimulatedCluster, put, refusal};
 use crate::request::{AdminRequest, InvitedMember, MemberReply, MemberRequest, Refusal, WriteRequest};
 use oarlock_types::command::{Alarm, AlarmKind, ClusterMember, InvitationOp, NewInvitation, SecretHash};
+use oarlock_types::site::SiteId;
 use oarlock_types::{Command, MemberId, Rejection};
 
 fn members(result: Option<crate::request::RequestResult>) -> (u64, Vec<ClusterMember>) {
@@ -14,7 +15,7 @@ fn members(result: Option<crate::request::RequestResult>) -> (u64, Vec<ClusterMe
 
 fn add(url: &str, stay_learner: bool) -> MemberRequest {
     let (peer_urls, name) = (vec![url.to_owned()], String::new());
-    MemberRequest::Admin(AdminRequest::AddMember { peer_urls, name, stay_learner })
+    MemberRequest::Admin(AdminRequest::AddMember { peer_urls, name, stay_learner, site: SiteId(0) })
 }
 
 #[test]
@@ -124,7 +125,7 @@ fn a_leader_that_is_removed_hands_over_first() {
 
 fn invite(name: &str, url: &str, secret: u8) -> NewInvitation {
     let (name, peer_urls) = (name.to_owned(), vec![url.to_owned()]);
-    NewInvitation { name, peer_urls, secret: SecretHash([secret; 32]), valid_for_ms: 60_000 }
+    NewInvitation { name, peer_urls, secret: SecretHash([secret; 32]), valid_for_ms: 60_000, site: SiteId(0) }
 }
 
 fn join(invite: &NewInvitation) -> MemberRequest {

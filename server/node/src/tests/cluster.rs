@@ -19,6 +19,7 @@ use oarlock_types::command::{
     ClusterMember, KeyRange, KvOp, KvPut, KvTxn, OpenSession, QueryReply, RangeQuery, ReplyBody,
 };
 use oarlock_types::event::Keyspace;
+use oarlock_types::site::SiteId;
 use oarlock_types::{Caller, Command, MemberId, Query, ReleaseLevel, Revision, SessionId};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -90,6 +91,7 @@ fn member(id: u64) -> ClusterMember {
         learner: false,
         stay_learner: false,
         version: String::new(),
+        site: SiteId(0),
     }
 }
 

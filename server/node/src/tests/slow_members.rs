@@ -4,6 +4,7 @@ use super::cluster::{SimulatedCluster, put};
 use crate::io::CoreInput;
 use crate::request::{AdminRequest, MemberReply, MemberRequest, RequestResult};
 use oarlock_types::MemberId;
+use oarlock_types::site::SiteId;
 
 fn is_written(result: Option<RequestResult>) -> bool {
     matches!(result, Some(Ok(MemberReply::Written(_))))
@@ -64,7 +65,7 @@ fn a_member_stops_only_when_its_log_has_what_it_has_answered() {
 fn a_change_of_the_members_and_later_writes_wait_for_the_own_disk() {
     let mut cluster = with_slow_disk(2);
     let (peer_urls, name) = (vec!["http://10.0.0.9:2380".to_owned()], String::new());
-    let add = AdminRequest::AddMember { peer_urls, name, stay_learner: true };
+    let add = AdminRequest::AddMember { peer_urls, name, stay_learner: true, site: SiteId(0) };
     assert!(matches!(cluster.call(1, MemberRequest::Admin(add)), Some(Ok(_))));
     assert!(is_written(cluster.write(1, put("a", "1"))));
     assert!(cluster.revision(2) < cluster.revision(1));

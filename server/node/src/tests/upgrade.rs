@@ -4,6 +4,7 @@ use super::cluster::{SimulatedCluster, refusal};
 use crate::request::{AdminRequest, MemberReply, MemberRequest, Refusal, UpgradeBlocker, UpgradeStatus};
 use oarlock_types::auth::{AuthOp, AuthSecret};
 use oarlock_types::command::{KeyRange, KvOp, KvTxn};
+use oarlock_types::site::SiteId;
 use oarlock_types::{Command, MemberId, ReleaseLevel};
 
 const KNOWN: u32 = ReleaseLevel::KNOWN.get();
@@ -120,7 +121,12 @@ fn a_member_that_is_being_added_counts() {
     let mut cluster = with_an_old_member();
     upgrade_the_last_while_the_leader_is_alone(&mut cluster);
     let (peer_urls, name) = (vec!["http://10.0.0.9:2380".to_owned()], String::new());
-    let add = MemberRequest::Admin(AdminRequest::AddMember { peer_urls, name, stay_learner: false });
+    let add = MemberRequest::Admin(AdminRequest::AddMember {
+        peer_urls,
+        name,
+        stay_learner: false,
+        site: SiteId(0),
+    });
     assert_eq!(cluster.call(1, add), None, "it waits for a majority");
     cluster.run_ms(300);
     cluster.cut.clear();

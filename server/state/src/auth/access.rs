@@ -196,11 +196,12 @@ impl<'v> Access<'v> {
             // Every user has a separate set of idempotency keys.
             Query::Outcome { request: OutcomeKey::Idempotency { .. } }
             | Query::Members
+            | Query::Sites
             | Query::Conditions => Ok(()),
             Query::CheckToken(guard) => self.check_guard(guard),
             Query::KeyHistory(query) => self.check_read(ResourceKind::Key, &query.range),
             Query::RevisionAt { range, .. } => self.check_read(ResourceKind::Key, range),
-            Query::Invitations => self.check_duty(Duty::Operation),
+            Query::Invitations | Query::LongestHold => self.check_duty(Duty::Operation),
             Query::History { .. } | Query::Previous { .. } => {
                 self.check_duty(Duty::Administration)
             }

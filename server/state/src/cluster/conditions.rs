@@ -6,6 +6,7 @@ use crate::keys;
 use crate::view::View;
 use bytes::Bytes;
 use oarlock_types::command::{Alarm, AlarmKind, ClusterConditions, Rejection};
+use oarlock_types::ids::MemberId;
 use oarlock_types::limits;
 use std::ops::ControlFlow;
 
@@ -21,6 +22,13 @@ pub(crate) fn set_alarm(overlay: &mut EntryOverlay<'_>, alarm: Alarm, raised: bo
         overlay.delete(key);
     }
     all(overlay)
+}
+
+/// Clears the alarms of a member.
+pub(crate) fn clear_alarms_of(overlay: &mut EntryOverlay<'_>, node: MemberId) {
+    for alarm in all(overlay).alarms.into_iter().filter(|alarm| alarm.node == node) {
+        overlay.delete(keys::alarm(node, alarm.kind as u8));
+    }
 }
 
 /// Stores or deletes the announced release.
@@ -63,7 +71,6 @@ mod tests {
     use super::*;
     use crate::entry::counters::Counters;
     use crate::view::MemoryView;
-    use oarlock_types::ids::MemberId;
 
     #[test]
     fn alarms_are_kept_until_they_are_lowered() {

@@ -1,7 +1,7 @@
 //! Stored invitations. The leader checks an invitation before it proposes the membership change, and the entry with
 //! that change marks the invitation as used.
 
-use super::membership;
+use super::{membership, sites};
 use crate::codec::{Codec, RecordReader, RecordWriter};
 use crate::entry::overlay::EntryOverlay;
 use crate::keys;
@@ -13,29 +13,40 @@ use oarlock_types::command::{
 };
 use oarlock_types::ids::MemberId;
 use oarlock_types::limits::INVITATIONS_MAX;
+use oarlock_types::site::SiteId;
 use std::ops::ControlFlow;
 
+/// Format of an invitation to the first site.
 const FORMAT: u8 = 1;
+/// Format of an invitation to another site, whose id ends the record.
+const FORMAT_WITH_SITE: u8 = 2;
 
 fn encode(invitation: &Invitation) -> Bytes {
-    let Invitation { name, peer_urls, secret, until_ms, used_by } = invitation;
-    let mut writer = RecordWriter::new(FORMAT, 128);
+    let Invitation { name, peer_urls, secret, until_ms, used_by, site } = invitation;
+    let has_site = *site != SiteId(0);
+    let mut writer = RecordWriter::new(if has_site { FORMAT_WITH_SITE } else { FORMAT }, 128);
     writer.text(name);
     peer_urls.write(&mut writer);
     writer.raw(&secret.0);
     writer.number(*until_ms);
     writer.number(used_by.get());
+    if has_site {
+        site.write(&mut writer);
+    }
     writer.finish()
 }
 
 fn decode(record: &Bytes) -> Invitation {
-    let mut reader = RecordReader::new("invitation", FORMAT, record);
+    let has_site = record.first() == Some(&FORMAT_WITH_SITE);
+    let mut reader =
+        RecordReader::new("invitation", if has_site { FORMAT_WITH_SITE } else { FORMAT }, record);
     let invitation = Invitation {
         name: reader.text(),
         peer_urls: Vec::read(&mut reader),
         secret: SecretHash(reader.array()),
         until_ms: reader.number(),
         used_by: MemberId(reader.number()),
+        site: if has_site { SiteId::read(&mut reader) } else { SiteId(0) },
     };
     reader.end();
     invitation
@@ -60,6 +71,7 @@ pub(crate) fn execute(
     let now_ms = overlay.counters.stamp_ms;
     match op {
         InvitationOp::Invite(invite) => {
+            sites::check_site_exists(&sites::load(overlay), invite.site)?;
             invite.check(&membership::all(overlay), &all(overlay), now_ms)?;
             store_invitation(overlay, invite);
         }
@@ -143,7 +155,7 @@ mod tests {
 
     fn invite(name: &str) -> NewInvitation {
         let (peer_urls, secret) = (vec![format!("http://{name}")], SecretHash([name.as_bytes()[0]; 32]));
-        NewInvitation { name: name.to_owned(), peer_urls, secret, valid_for_ms: 1000 }
+        NewInvitation { name: name.to_owned(), peer_urls, secret, valid_for_ms: 1000, site: SiteId(0) }
     }
 
     fn member(node: u64, name: &str) -> ClusterMember {
@@ -155,6 +167,7 @@ mod tests {
             learner: true,
             stay_learner: false,
             version: String::new(),
+            site: SiteId(0),
         }
     }
 
@@ -173,6 +186,10 @@ mod tests {
         let record = encode(&invitation);
         let expected = [b"\x01\x01n\x01\x08http://n".as_slice(), &[b's'; 32], b"\x94\x0a\x07"].concat();
         assert_eq!(record, expected);
+        assert_eq!(decode(&record), invitation);
+        invitation.site = SiteId(5);
+        let record = encode(&invitation);
+        assert_eq!(record, [b"\x02", &expected[1..], b"\x05"].concat());
         assert_eq!(decode(&record), invitation);
     }
 

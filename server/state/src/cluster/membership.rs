@@ -8,23 +8,32 @@ use bytes::Bytes;
 use oarlock_types::command::{ClusterMember, MembershipChange, MembershipObstacle, Rejection};
 use oarlock_types::ids::MemberId;
 use oarlock_types::limits::{self, MEMBER_BYTES_MAX};
+use oarlock_types::site::SiteId;
 use std::ops::ControlFlow;
 
+/// Format of a member of the first site.
 const FORMAT: u8 = 1;
+/// Format of a member of another site, whose id ends the record.
+const FORMAT_WITH_SITE: u8 = 2;
 
 fn encode(member: &ClusterMember) -> Bytes {
-    let mut writer = RecordWriter::new(FORMAT, 128);
+    let has_site = member.site != SiteId(0);
+    let mut writer = RecordWriter::new(if has_site { FORMAT_WITH_SITE } else { FORMAT }, 128);
     writer.number(member.node.get());
     writer.text(&member.name);
     member.peer_urls.write(&mut writer);
     member.client_urls.write(&mut writer);
     writer.number(u64::from(member.learner) | u64::from(member.stay_learner) << 1);
     writer.text(&member.version);
+    if has_site {
+        member.site.write(&mut writer);
+    }
     writer.finish()
 }
 
 fn decode(record: &Bytes) -> ClusterMember {
-    let mut reader = RecordReader::new("member", FORMAT, record);
+    let has_site = record.first() == Some(&FORMAT_WITH_SITE);
+    let mut reader = RecordReader::new("member", if has_site { FORMAT_WITH_SITE } else { FORMAT }, record);
     let (node, name) = (MemberId(reader.number()), reader.text());
     let (peer_urls, client_urls) = (Vec::read(&mut reader), Vec::read(&mut reader));
     let flags = reader.number();
@@ -36,9 +45,21 @@ fn decode(record: &Bytes) -> ClusterMember {
         learner: flags & 1 != 0,
         stay_learner: flags & 2 != 0,
         version: reader.text(),
+        site: if has_site { SiteId::read(&mut reader) } else { SiteId(0) },
     };
     reader.end();
     member
+}
+
+/// Encodes a member within another record.
+impl Codec for ClusterMember {
+    fn write(&self, writer: &mut RecordWriter) {
+        writer.bytes(&encode(self));
+    }
+
+    fn read(reader: &mut RecordReader<'_>) -> Self {
+        decode(&reader.bytes())
+    }
 }
 
 /// Stores the first members of a new cluster.
@@ -89,15 +110,22 @@ pub(crate) fn change(overlay: &mut EntryOverlay<'_>, change: &MembershipChange) 
         if let Some(record) = overlay.get(&keys::member(member.node)) {
             let before = decode(&record);
             crate::planted_bugs::promoted(&mut member, &before);
+            // A member never changes its site.
+            member.site = before.site;
             keep_published(&mut member, before);
         }
         overlay.put(keys::member(member.node), encode(&member));
     }
     for node in &change.remove {
-        overlay.delete(keys::member(*node));
-        overlay.put(keys::removed_member(*node), Bytes::new());
+        remove(overlay, *node);
     }
     all(overlay)
+}
+
+/// Removes a member. Its id is never used again.
+pub(crate) fn remove(overlay: &mut EntryOverlay<'_>, node: MemberId) {
+    overlay.delete(keys::member(node));
+    overlay.put(keys::removed_member(node), Bytes::new());
 }
 
 fn keep_published(member: &mut ClusterMember, before: ClusterMember) {
@@ -172,6 +200,7 @@ mod tests {
             learner: true,
             stay_learner: false,
             version: "v".to_owned(),
+            site: SiteId(0),
         };
         let record = encode(&member);
         assert_eq!(record, b"\x01\x01\x01n\x01\x01p\x02\x01c\x01d\x01\x01v".as_slice());
@@ -180,5 +209,9 @@ mod tests {
         let record = encode(&stays);
         assert_eq!(record, b"\x01\x01\x01n\x01\x01p\x02\x01c\x01d\x03\x01v".as_slice());
         assert_eq!(decode(&record), stays);
+        let remote = ClusterMember { site: SiteId(5), ..stays };
+        let record = encode(&remote);
+        assert_eq!(record, b"\x02\x01\x01n\x01\x01p\x02\x01c\x01d\x03\x01v\x05".as_slice());
+        assert_eq!(decode(&record), remote);
     }
 }

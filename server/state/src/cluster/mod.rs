@@ -1,5 +1,6 @@
-//! Data about the cluster itself: members, invitations and alarms.
+//! Data about the cluster itself: members, sites, invitations and alarms.
 
 pub(crate) mod conditions;
 pub(crate) mod invitations;
 pub(crate) mod membership;
+pub(crate) mod sites;

@@ -46,6 +46,9 @@ pub(super) fn holder(name: &[u8], token: Revision, ticket: Revision) -> Bytes {
     Space::Locks.key(&[b"h", name, END, &token.get().to_be_bytes(), &ticket.get().to_be_bytes()])
 }
 
+/// Span of the holders of all locks.
+pub(crate) const HOLDER_SPAN: (&[u8], &[u8]) = (b"oh", b"oi");
+
 /// Span of the holders of a lock.
 pub(super) fn holders(name: &[u8]) -> StoredSpan {
     (Space::Locks.key(&[b"h", name, END]), Space::Locks.key(&[b"h", name, BEYOND]))
@@ -84,6 +87,9 @@ pub(super) fn position(name: &[u8], claim: LockClaim) -> Bytes {
     let (session, request) = (claim.session.get().to_be_bytes(), claim.request.to_be_bytes());
     Space::Locks.key(&[b"c", name, END, &session, &request])
 }
+
+/// Span of the positions of all claims.
+pub(super) const POSITION_SPAN: (&[u8], &[u8]) = (b"oc", b"od");
 
 /// Span of the positions of a session's claims for a lock.
 pub(super) fn positions(name: &[u8], session: SessionId) -> StoredSpan {

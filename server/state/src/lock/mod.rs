@@ -25,12 +25,13 @@
 //! * A lock without holders, waiters and withheld holds is removed.
 //!
 //! Requests, replies and events are in `oarlock_types::lock`. Modules in reading order: `layout` and `records` (what is
-//! stored), `store`, `grants` (who gets a lock next), `acquire`, `execute`, `session_end`, `read`, `wait_for`,
-//! `outcome`, `history`, `check`.
+//! stored), `store`, `grants` (who gets a lock next), `acquire`, `execute`, `session_end`, `failover`, `read`,
+//! `wait_for`, `outcome`, `history`, `check`.
 
 mod acquire;
 mod check;
 mod execute;
+mod failover;
 mod grants;
 mod history;
 mod layout;
@@ -44,5 +45,7 @@ mod wait_for;
 
 pub(crate) use check::check;
 pub(crate) use execute::execute;
+pub(crate) use failover::{grant_again, sessions_with_claims};
+pub(crate) use layout::HOLDER_SPAN;
 pub(crate) use read::{LockTokenScope, is_current, kind, next_due, read};
 pub(crate) use session_end::end_session;

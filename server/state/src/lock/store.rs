@@ -107,8 +107,13 @@ pub(super) fn add_hold(overlay: &mut EntryOverlay<'_>, name: &[u8], record: &Cla
 
 /// Removes a claim from the holders.
 pub(super) fn remove_hold(overlay: &mut EntryOverlay<'_>, name: &[u8], record: &ClaimRecord) {
-    overlay.delete(layout::holder(name, record.token, record.ticket));
+    remove_holder_record(overlay, name, record);
     delete_position(overlay, name, record.claim);
+}
+
+/// Removes a claim from the holders but leaves its position, which [`add_hold`] must then replace.
+pub(super) fn remove_holder_record(overlay: &mut EntryOverlay<'_>, name: &[u8], record: &ClaimRecord) {
+    overlay.delete(layout::holder(name, record.token, record.ticket));
     update_counts(overlay, name, |lock| {
         lock.holders -= 1;
         lock.used -= record.weight(lock.kind);

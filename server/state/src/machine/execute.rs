@@ -2,7 +2,7 @@
 
 use crate::auth;
 use crate::auth::access::Access;
-use crate::cluster::{conditions, membership};
+use crate::cluster::{conditions, membership, sites};
 use crate::history::compaction;
 use crate::kv::txn;
 use crate::machine::subjects::SubjectOp;
@@ -19,6 +19,8 @@ use oarlock_types::match_command;
 
 /// Executes a proposal, or finds the outcome of its first execution. All changes of a rejected proposal are undone.
 pub(super) fn execute(execution: &mut EntryExecution<'_>, proposal: &Proposal) -> CommandResult {
+    // These two rejections end by themselves or at another site, so they must not become the outcome of the request.
+    sites::admit(&execution.sites, &proposal.command)?;
     // 0. The caller must exist, and may use only its own sessions and idempotency keys. Its other rights are determined
     //    here, too, but a repeated request gets its outcome even if the caller has lost them since.
     let access =
@@ -89,7 +91,7 @@ fn execute_command(
             compaction::compact(&mut overlay.counters, *revision)?;
             Ok(ReplyBody::Done)
         }
-        Command::OpenSession(open) => session::open(overlay, open, owner),
+        Command::OpenSession(open) => session::open(overlay, &execution.sites, open, owner),
         Command::CloseSession { session } => session::close(overlay, *session),
         Command::TouchSessions { sessions } => session::touch(overlay, sessions),
         Command::ExpireSessions { sessions } => session::expire(overlay, sessions),

@@ -7,6 +7,7 @@
 //! | `query`, [`stepped_read`] | reads, and those that take several steps |
 //! | `first_change` | the revision up to which a range has not changed |
 //! | `refound` | a new cluster, founded from a saved state or by a single member that is left |
+//! | `failover` | the first entry of a timeline |
 //! | `check` | invariants |
 //! | `subjects` | all subjects: how their operations are executed and their queries answered |
 //!
@@ -16,7 +17,7 @@
 
 use crate::auth::access::Access;
 use crate::auth::{self, AccessibleSessions, RequiredAccess};
-use crate::cluster::{invitations, membership};
+use crate::cluster::{invitations, membership, sites};
 use crate::entry::counters::{Counters, LoadError};
 use crate::entry::digests::RecentDigests;
 use crate::entry::overlay::EntryOverlay;
@@ -36,11 +37,14 @@ use oarlock_types::event::{Event, SessionChange};
 use oarlock_types::ids::{Index, ProposalId, Revision, Term};
 use oarlock_types::level::ReleaseLevel;
 use oarlock_types::quota::QuotaUsage;
-use refound::SessionsOnRefound;
+use oarlock_types::site::{SiteRecord, Timeline};
+use refound::RefoundKind;
+use std::sync::Arc;
 pub use subjects::DEADLINES;
 
 mod check;
 mod execute;
+mod failover;
 mod first_change;
 mod guard;
 mod query;
@@ -62,6 +66,7 @@ pub struct Machine {
     conf_state: Bytes,
     cluster_id: u64,
     auth: auth::AuthSettings,
+    sites: Arc<SiteRecord>,
     pub(crate) quotas: Quotas,
     pub(crate) count_index: CountIndex,
 }
@@ -89,6 +94,8 @@ pub struct AppliedEntry {
     pub conditions: Option<ClusterConditions>,
     /// Invitations, if the entry changed one.
     pub invitations: Option<Vec<Invitation>>,
+    /// The site record, if the entry changed it.
+    pub sites: Option<SiteRecord>,
     /// Comparison with the leader's digest, if the entry carried one; the last one if it carried several.
     pub digest_check: Option<DigestCheck>,
     /// The state's revision after the entry.
@@ -131,6 +138,7 @@ impl Machine {
             conf_state: view.get(keys::CONF_STATE).unwrap_or_default(),
             cluster_id: membership::cluster_id(view),
             auth: auth::AuthSettings::load(view),
+            sites: Arc::new(sites::load(view)),
             quotas: Quotas::load(view),
             count_index: CountIndex::new(CountIndexOptions::default(), counters.revision),
         })
@@ -152,6 +160,7 @@ impl Machine {
             conf_state: Bytes::new(),
             cluster_id: 0,
             auth: auth::AuthSettings::default(),
+            sites: Arc::default(),
             quotas: Quotas::default(),
             count_index: CountIndex::new(CountIndexOptions::default(), Counters::FRESH.revision),
         })
@@ -173,14 +182,18 @@ impl Machine {
     /// Returns the mutations that turn the state in `view` into the founding state of a new cluster, at the same
     /// applied index and term: other members, no sessions, a much higher revision, no history. Load the machine anew
     /// afterwards. Equal states and arguments give equal mutations, so every founding member computes its own.
+    ///
+    /// `above` is the highest timeline that the old cluster is known to have begun since the save, at most
+    /// [`Timeline::NAMED_MAX`]; zero for none.
     pub fn refound(
         &self,
         view: &dyn View,
         members: &[ClusterMember],
         conf_state: Bytes,
         cluster_id: u64,
+        above: Timeline,
     ) -> Vec<Mutation> {
-        refound::refound(view, self.counters, members, conf_state, cluster_id, SessionsOnRefound::End)
+        refound::refound(view, self.counters, members, conf_state, cluster_id, RefoundKind::Restore { above })
     }
 
     /// Returns the founding state like [`refound`](Self::refound), but keeps the sessions, with everything that they
@@ -192,7 +205,7 @@ impl Machine {
         conf_state: Bytes,
         cluster_id: u64,
     ) -> Vec<Mutation> {
-        refound::refound(view, self.counters, members, conf_state, cluster_id, SessionsOnRefound::Keep)
+        refound::refound(view, self.counters, members, conf_state, cluster_id, RefoundKind::KeepSessions)
     }
 
     /// Returns the mutations that remove secrets from a copy of the state that leaves the cluster: the key that signs
@@ -210,8 +223,12 @@ impl Machine {
         assert_eq!(entry.index, expected, "the log has a gap: expected {expected}");
         let counters = Counters { applied: entry.index, term: entry.term, ..self.counters };
         let quotas = std::mem::take(&mut self.quotas);
-        let mut execution =
-            EntryExecution::new(entry.index, EntryOverlay::new(view, counters), self.auth.clone(), quotas);
+        let mut execution = EntryExecution::new(
+            EntryOverlay::new(view, counters),
+            self.auth.clone(),
+            quotas,
+            self.sites.clone(),
+        );
         match &entry.body {
             EntryBody::Empty => {}
             EntryBody::Proposals { stamp_ms, proposals } => execution.proposals(*stamp_ms, proposals),
@@ -234,10 +251,19 @@ impl Machine {
             members,
             conditions,
             invitations,
+            sites,
+            new_identity,
             digest_check,
             ..
         } = execution;
         self.quotas = quotas;
+        if let Some(identity) = new_identity {
+            (self.cluster_id, self.conf_state) = identity;
+        }
+        let sites = (!Arc::ptr_eq(&sites, &self.sites)).then(|| {
+            self.sites = sites;
+            SiteRecord::clone(&self.sites)
+        });
         let mut finished = overlay.finish();
         self.counters = finished.counters;
         self.count_index.apply(&finished.events, self.counters.compacted);
@@ -261,6 +287,7 @@ impl Machine {
             conditions,
             invitations,
             auth,
+            sites,
             digest_check,
             revision: self.counters.revision,
         }
@@ -395,6 +422,11 @@ impl Machine {
         self.cluster_id
     }
 
+    /// The site record, as of the last entry.
+    pub fn sites(&self) -> &SiteRecord {
+        &self.sites
+    }
+
     /// Returns true if a removed member had this id, which must then never be used again.
     pub fn was_removed(&self, view: &dyn View, node: oarlock_types::ids::MemberId) -> bool {
         view.get(&keys::removed_member(node)).is_some()
@@ -413,12 +445,25 @@ struct EntryExecution<'v> {
     conditions: Option<ClusterConditions>,
     invitations: Option<Vec<Invitation>>,
     digest_check: Option<(Index, u128)>,
+    sites: Arc<SiteRecord>,
+    /// Cluster id and configuration of the consensus, if the entry began a timeline.
+    new_identity: Option<(u64, Bytes)>,
+    /// Highest stamp before this entry, in milliseconds since 1970.
+    previous_stamp_ms: u64,
 }
 
 impl<'v> EntryExecution<'v> {
-    fn new(index: Index, overlay: EntryOverlay<'v>, auth: auth::AuthSettings, quotas: Quotas) -> Self {
+    fn new(
+        overlay: EntryOverlay<'v>,
+        auth: auth::AuthSettings,
+        quotas: Quotas,
+        sites: Arc<SiteRecord>,
+    ) -> Self {
         Self {
-            index,
+            index: overlay.counters.applied,
+            previous_stamp_ms: overlay.stamp_ms(),
+            sites,
+            new_identity: None,
             overlay,
             window_cache: window_cache::WindowCache::default(),
             auth,
@@ -428,6 +473,14 @@ impl<'v> EntryExecution<'v> {
             conditions: None,
             invitations: None,
             digest_check: None,
+        }
+    }
+
+    /// Stores the site record, if it has changed.
+    fn set_sites(&mut self, record: SiteRecord) {
+        if record != *self.sites {
+            sites::store(&mut self.overlay, &record);
+            self.sites = Arc::new(record);
         }
     }
 
@@ -447,6 +500,9 @@ impl<'v> EntryExecution<'v> {
     fn membership(&mut self, change: &MembershipChange) {
         let members = membership::change(&mut self.overlay, change);
         self.members = Some(members.clone());
+        let mut record = SiteRecord::clone(&self.sites);
+        sites::follow_members(&mut record, &members, &change.put);
+        self.set_sites(record);
         self.invitations =
             invitations::apply_membership_change(&mut self.overlay, &change.invited, &change.put);
         let reply = execute::reply(self, oarlock_types::command::ReplyBody::Members(members));

@@ -1,6 +1,6 @@
 //! Queries of the state after the last entry. They change nothing.
 
-use crate::cluster::{conditions, invitations, membership};
+use crate::cluster::{conditions, invitations, membership, sites};
 use crate::entry::counters::Counters;
 use crate::history::events;
 use crate::kv::key_history;
@@ -39,6 +39,8 @@ pub(super) fn read(
         Query::Members => Ok(QueryReply::Members(membership::all(view))),
         Query::Conditions => Ok(QueryReply::Conditions(conditions::all(view))),
         Query::Invitations => Ok(QueryReply::Invitations(invitations::all(view))),
+        Query::Sites => Ok(QueryReply::Sites(sites::load(view))),
+        Query::LongestHold => Ok(QueryReply::LongestHold { timeout_ms: session::longest_hold_ms(view) }),
         Query::History { from, sub, to, byte_budget } => {
             events::read(view, counters, (*from, *sub), *to, *byte_budget)
         }

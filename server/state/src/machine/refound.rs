@@ -3,8 +3,8 @@
 //! The saved state is older than the last state of the old cluster. The new cluster does not know the changes in
 //! between, so nothing that the old cluster granted may be valid in the new one:
 //!
-//! * the revision rises by [`REVISION_JUMP`], beyond any revision that the old cluster may have reached since, so that
-//!   no revision is used twice;
+//! * the revision rises beyond any revision that the old cluster may have reached since, so that no revision is used
+//!   twice: to the first of a new timeline, or by [`REVISION_JUMP`] at release levels without timelines;
 //! * everything up to the founding revision is compacted, so that clients with an older watch learn that they must read
 //!   everything anew;
 //! * all sessions end, and their keys and locks are removed: their owners may hold the same ones in the old cluster;
@@ -19,7 +19,7 @@
 //! cluster, so the revision rises and history is removed here, too.
 
 use crate::auth;
-use crate::cluster::{invitations, membership};
+use crate::cluster::{invitations, membership, sites};
 use crate::entry::counters::Counters;
 use crate::entry::overlay::EntryOverlay;
 use crate::keys;
@@ -31,15 +31,19 @@ use oarlock_types::command::ClusterMember;
 use oarlock_types::event::Cause;
 use oarlock_types::ids::Revision;
 use oarlock_types::level::Gate;
-use oarlock_types::limits::REVISION_JUMP;
+use oarlock_types::limits::{RESTORE_TIMELINE_GAP, REVISION_JUMP};
+use oarlock_types::site::{SiteRecord, Timeline};
 
-/// Treatment of the sessions in the saved state, and of everything that they hold.
+/// Occasion on which a cluster is founded anew.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum SessionsOnRefound {
-    /// Ends all sessions.
-    End,
-    /// Keeps all sessions.
-    Keep,
+pub(super) enum RefoundKind {
+    /// A saved state is restored, and all sessions end.
+    Restore {
+        /// Highest timeline that the old cluster is known to have begun since the save.
+        above: Timeline,
+    },
+    /// A member continues alone, and all sessions stay.
+    KeepSessions,
 }
 
 /// The mutations that turn the state of `view` into the founding state of a cluster of these members.
@@ -49,19 +53,25 @@ pub(super) fn refound(
     members: &[ClusterMember],
     conf_state: Bytes,
     cluster_id: u64,
-    sessions: SessionsOnRefound,
+    kind: RefoundKind,
 ) -> Vec<Mutation> {
     let mut overlay = EntryOverlay::new(view, counters);
-    let ahead = counters.revision.get().saturating_add(REVISION_JUMP);
-    overlay.counters.revision = Revision(ahead);
-    match sessions {
-        SessionsOnRefound::End => {
+    let site = sites::load(view).leading;
+    let members: &[_] =
+        &Vec::from_iter(members.iter().map(|member| ClusterMember { site, ..member.clone() }));
+    if counters.level.allows(Gate::Sites) {
+        begin_timeline(&mut overlay, members, kind);
+    } else {
+        overlay.counters.revision = Revision(counters.revision.get().saturating_add(REVISION_JUMP));
+    }
+    match kind {
+        RefoundKind::Restore { .. } => {
             for session in session::ids(view) {
                 session::end(&mut overlay, session, Cause::Admin);
             }
             quota::restart_counting(&mut overlay);
         }
-        SessionsOnRefound::Keep => {}
+        RefoundKind::KeepSessions => {}
     }
     if counters.level.allows(Gate::TokenKey) {
         auth::forget_key(&mut overlay);
@@ -73,6 +83,26 @@ pub(super) fn refound(
     overlay.delete(Bytes::from_static(keys::DIGESTS));
     overlay.counters.compacted = overlay.counters.revision;
     into_mutations(overlay)
+}
+
+/// Begins a timeline of the leading site. It has no break, because the new cluster is no successor of the old one:
+/// it accepts none of its tokens, and its members do not stop the old ones.
+fn begin_timeline(overlay: &mut EntryOverlay<'_>, members: &[ClusterMember], kind: RefoundKind) {
+    let old = sites::load(overlay);
+    let known = old.succeeded_by.unwrap_or(old.timeline).max(Timeline::of(overlay.revision()));
+    let above = match kind {
+        RefoundKind::Restore { above } => {
+            assert!(above <= Timeline::NAMED_MAX, "timeline {above} leaves no room for later ones");
+            Timeline(known.max(above).get() + RESTORE_TIMELINE_GAP - 1)
+        }
+        RefoundKind::KeepSessions => known,
+    };
+    let timeline = Timeline::next_for(old.leading, above, overlay.revision());
+    let counted = if old.has_several_sites() { sites::voter_ids(members) } else { Vec::new() };
+    let new =
+        SiteRecord { names: old.names, leading: old.leading, timeline, counted, ..SiteRecord::default() };
+    sites::store(overlay, &new);
+    overlay.counters.revision = timeline.first_revision();
 }
 
 /// Returns the mutations that remove secrets from a copy of the state, and change nothing else.
@@ -98,8 +128,7 @@ fn into_mutations(overlay: EntryOverlay<'_>) -> Vec<Mutation> {
 /// Removes the old members. Their ids are never used again, unless new members already have them.
 fn replace_members(overlay: &mut EntryOverlay<'_>, members: &[ClusterMember]) {
     for old in membership::all(overlay) {
-        overlay.delete(keys::member(old.node));
-        overlay.put(keys::removed_member(old.node), Bytes::new());
+        membership::remove(overlay, old.node);
     }
     for member in members {
         overlay.delete(keys::removed_member(member.node));

@@ -1,9 +1,10 @@
 //! The subjects of the state, as the machine uses them: their operations, queries, deadlines and checks.
 
 use crate::auth;
-use crate::cluster::invitations;
+use crate::cluster::{invitations, sites};
 use crate::entry::counters::Counters;
 use crate::lock;
+use crate::machine::failover::{self, NewTimeline};
 use crate::machine::{EntryExecution, Machine};
 use crate::pool;
 use crate::quota::{self, Quotas};
@@ -15,6 +16,7 @@ use oarlock_types::limits::QUOTA_RECORDS_PER_ENTRY_MAX;
 use oarlock_types::lock::{LockOp, LockQuery};
 use oarlock_types::pool::{PoolOp, PoolQuery};
 use oarlock_types::quota::{QuotaOp, QuotaQuery};
+use oarlock_types::site::{SiteOp, SiteRecord};
 use oarlock_types::tree::{TreeOp, TreeQuery};
 
 /// An operation of a subject. [`match_command`](oarlock_types::match_command) finds it in a command.
@@ -74,6 +76,33 @@ impl SubjectOp for InvitationOp {
     }
 }
 
+impl SubjectOp for SiteOp {
+    fn execute(&self, execution: &mut EntryExecution<'_>) -> Result<ReplyBody, Rejection> {
+        let mut record = SiteRecord::clone(&execution.sites);
+        match *self {
+            Self::Add { ref name } => sites::add(&execution.overlay, &mut record, name)?,
+            Self::Rename { ref from, ref to } => sites::rename(&mut record, from, to)?,
+            Self::Count { node } => sites::count(&execution.overlay, &mut record, node)?,
+            Self::Failover {
+                timeline,
+                site,
+                cluster_id,
+                ref conf_state,
+                ref voters,
+                ref learners,
+                pause_ms,
+            } => {
+                let new = NewTimeline { timeline, site, cluster_id, conf_state, voters, learners, pause_ms };
+                failover::execute(execution, &mut record, &new)?;
+            }
+            Self::Resume => record.pause_ms = 0,
+            Self::Succeeded { by } => sites::note_successor(&mut record, by),
+        }
+        execution.set_sites(record);
+        Ok(ReplyBody::Done)
+    }
+}
+
 /// A query of a subject. [`match_query`](oarlock_types::match_query) finds it in a query.
 pub(super) trait SubjectQuery {
     /// Answers the query. The caller has checked the rights.
@@ -117,7 +146,8 @@ pub const DEADLINES: usize = 3;
 
 impl Machine {
     /// Returns for each subject with deadlines, always in the same order, the command that handles the deadlines that
-    /// have passed, and the time of the earliest one, in milliseconds since 1970.
+    /// have passed, and the time of the earliest one, in milliseconds since 1970. There is no time while the
+    /// command would be rejected, as in the pause after a failover.
     pub fn deadlines(&self, view: &dyn View) -> [(Command, Option<u64>); DEADLINES] {
         // A quota that is still counting has work to do immediately.
         let quota_ms = self.quotas.is_counting().then_some(0);
@@ -126,6 +156,10 @@ impl Machine {
             (Command::Pool(PoolOp::Elapse), pool::next_due(view)),
             (Command::Quota(QuotaOp::Count), quota_ms),
         ]
+        .map(|(command, due_ms)| {
+            let due_ms = due_ms.filter(|_| sites::admit(&self.sites, &command).is_ok());
+            (command, due_ms)
+        })
     }
 }
 
@@ -135,5 +169,6 @@ pub(super) fn check(machine: &Machine, view: &dyn View) -> Result<(), String> {
     lock::check(view)?;
     pool::check(view)?;
     auth::check(view)?;
+    sites::check(view, &machine.sites, machine.revision())?;
     quota::check(view, &machine.quotas)
 }

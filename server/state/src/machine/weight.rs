@@ -4,9 +4,10 @@
 //! with many keys: these are a few bytes in the log, and up to a million records in the state.
 
 use crate::keys;
+use crate::lock::HOLDER_SPAN;
 use crate::machine::Machine;
 use crate::machine::subjects::SubjectOp;
-use crate::pool::role_spans_of_session;
+use crate::pool::{SHARD_SPAN, role_spans_of_session};
 use crate::view::View;
 use bytes::Bytes;
 use oarlock_types::command::{
@@ -14,6 +15,7 @@ use oarlock_types::command::{
 };
 use oarlock_types::ids::SessionId;
 use oarlock_types::match_command;
+use oarlock_types::site::SiteOp;
 use std::ops::ControlFlow;
 
 /// Estimated cost of an entry. The sum of both numbers is an upper bound for the number of keys that the entry changes.
@@ -49,6 +51,12 @@ struct EntryWeighing<'v> {
 impl EntryWeighing<'_> {
     fn command(&mut self, command: &Command) {
         self.weight.plain += 1;
+        if let Command::Site(SiteOp::Failover { .. }) = command {
+            // A failover grants all holds again.
+            for (from, to) in [HOLDER_SPAN, SHARD_SPAN] {
+                self.span(from, to, usize::MAX, &mut |_| {});
+            }
+        }
         match_command!(command, op => self.weight.plain += op.weight(), {
             Command::Txn(txn) => self.txn(txn),
             Command::CloseSession { session } => self.session(*session),

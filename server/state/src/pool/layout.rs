@@ -97,6 +97,9 @@ pub(super) fn shard(pool: &[u8], shard: &[u8]) -> Bytes {
     Space::Pools.key(&[b"s", pool, END, shard])
 }
 
+/// Span of the shards of all pools.
+pub(crate) const SHARD_SPAN: (&[u8], &[u8]) = (b"ps", b"pt");
+
 /// Span of the shards of a pool.
 pub(super) fn shards(pool: &[u8]) -> StoredSpan {
     (shard(pool, b""), Space::Pools.key(&[b"s", pool, BEYOND]))
@@ -139,6 +142,9 @@ pub(super) fn parse_role_key(key: &[u8]) -> Option<(Bytes, Bytes, ShardRole, Byt
 pub(super) fn member_of_session(pool: &[u8], session: SessionId, instance: &[u8]) -> Bytes {
     Space::Pools.key(&[b"c", pool, END, &session.get().to_be_bytes(), instance])
 }
+
+/// Span of all keys of [`member_of_session`].
+pub(super) const MEMBER_OF_SESSION_SPAN: (&[u8], &[u8]) = (b"pc", b"pd");
 
 /// Span of the members of a pool that joined under a session.
 pub(super) fn members_of_session(pool: &[u8], session: SessionId) -> StoredSpan {

@@ -24,11 +24,12 @@
 //!
 //! Requests, replies and events are in `oarlock_types::pool`. Modules in reading order: `layout` and `records` (what is
 //! stored), `editor` (all writes), `transfer` (changes of ownership), `plan`, `members`, `execute`, `session_end`,
-//! `read`, `outcome`, `history`, `check`; and [`placement`].
+//! `failover`, `read`, `outcome`, `history`, `check`; and [`placement`].
 
 mod check;
 mod editor;
 mod execute;
+mod failover;
 mod history;
 mod layout;
 mod members;
@@ -42,5 +43,7 @@ mod transfer;
 
 pub(crate) use check::check;
 pub(crate) use execute::execute;
+pub(crate) use failover::{grant_again, sessions_of_members};
+pub(crate) use layout::SHARD_SPAN;
 pub(crate) use read::{epoch, next_due, read};
 pub(crate) use session_end::{end_session, role_spans_of_session};

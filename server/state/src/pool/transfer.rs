@@ -42,6 +42,19 @@ impl PoolEditor<'_, '_> {
         self.record_event(PoolEvent::Granted { shard: shard.clone(), instance, session, epoch });
     }
 
+    /// Grants an owned primary to its owner again. The transaction's revision is its epoch. A move goes on.
+    pub(super) fn renew_epoch(&mut self, shard: &Bytes) {
+        let Some(old) = self.find_shard(shard) else { return };
+        let mut new = old.clone();
+        let (ShardPrimary::Owned(owner) | ShardPrimary::Moving { from: owner, .. }) = &mut new.primary else {
+            return;
+        };
+        (owner.epoch, owner.granted_ms) = (self.new_epoch(), self.now_ms());
+        let ShardOwner { instance, session, epoch, .. } = owner.clone();
+        self.set_shard(shard, Some(&old), Some(&new));
+        self.record_event(PoolEvent::Granted { shard: shard.clone(), instance, session, epoch });
+    }
+
     /// Ends an epoch. With a delay the primary is withheld. Otherwise it is granted to the target of its move if that
     /// one is ready, or else becomes unassigned, and is removed if the shard is retired.
     pub(super) fn end_ownership(

@@ -18,8 +18,9 @@ use oarlock_types::event::{Cause, Keyspace, SessionChange};
 use oarlock_types::ids::{Index, SessionId};
 use oarlock_types::limits::{
     self, PRINCIPAL_BYTES_MAX, RANGE_BYTES_MAX, SESSION_TIMEOUT_MS_MAX, SESSION_TIMEOUT_MS_MIN,
-    SESSIONS_PER_ENTRY_MAX,
+    SESSIONS_PER_ENTRY_MAX, SITES_MAX,
 };
+use oarlock_types::site::SiteRecord;
 use std::ops::ControlFlow;
 
 pub(crate) mod exactly_once;
@@ -72,12 +73,14 @@ pub(crate) fn principal(view: &dyn View, session: SessionId) -> Option<String> {
 /// Opens a session. While authentication is on, `owner` owns it.
 pub(crate) fn open(
     overlay: &mut EntryOverlay<'_>,
+    sites: &SiteRecord,
     open: &OpenSession,
     owner: Option<&str>,
 ) -> Result<ReplyBody, Rejection> {
     let principal = owner.unwrap_or(&open.principal);
     limits::check_limit("bytes of the principal's name", principal.len(), PRINCIPAL_BYTES_MAX)?;
-    let session = if open.id == SessionId(0) { next_id(overlay) } else { requested_id(overlay, open.id)? };
+    let session =
+        if open.id == SessionId(0) { next_id(overlay, sites) } else { requested_id(overlay, open.id)? };
     let timeout_ms = open.timeout_ms.clamp(SESSION_TIMEOUT_MS_MIN, SESSION_TIMEOUT_MS_MAX);
     let record = SessionRecord {
         secret: open.secret,
@@ -106,11 +109,19 @@ fn requested_id(overlay: &mut EntryOverlay<'_>, id: SessionId) -> Result<Session
 
 /// Returns an id that was never assigned before. Ids grow with the stamp, so that a cluster restored from an old copy
 /// does not assign ids again that the original assigned after the copy.
-fn next_id(overlay: &mut EntryOverlay<'_>) -> SessionId {
+///
+/// With several sites, the lowest four bits name the leading one: two timelines may run in the same millisecond, and a
+/// lease has no secret that would keep its owner from using another's.
+fn next_id(overlay: &mut EntryOverlay<'_>, sites: &SiteRecord) -> SessionId {
     let stamp = overlay.stamp_ms().min(STAMP_MAX_MS);
     let mut id = overlay.counters.next_session.max(stamp << COUNTER_BITS).max(1);
-    // Skips ids that clients have chosen themselves.
-    while overlay.session_exists(SessionId(id)) || exactly_once::is_remembered(overlay, SessionId(id)) {
+    let is_of_other_site =
+        |id: u64| sites.has_several_sites() && id % SITES_MAX as u64 != u64::from(sites.leading.0);
+    // Also skips ids that clients have chosen themselves.
+    while is_of_other_site(id)
+        || overlay.session_exists(SessionId(id))
+        || exactly_once::is_remembered(overlay, SessionId(id))
+    {
         id += 1;
     }
     overlay.counters.next_session = id + 1;
@@ -158,6 +169,15 @@ pub(crate) fn expire(
         }
     }
     Ok(ReplyBody::Expired { ended })
+}
+
+/// Returns the longest timeout of a session that holds a lock, waits for one, or is in a pool; zero if there is none.
+/// Waiters count because they may have been granted their lock in entries that a failover loses.
+pub(crate) fn longest_hold_ms(view: &dyn View) -> u64 {
+    let mut sessions = lock::sessions_with_claims(view);
+    sessions.extend(pool::sessions_of_members(view));
+    let records = sessions.into_iter().filter_map(|session| get(view, session));
+    records.map(|record| record.timeout_ms).max().unwrap_or(0)
 }
 
 /// Returns the ids of all sessions, in order.

@@ -97,7 +97,8 @@ impl_codec! { enum Rejection: "refusal" {
     32 => Lock(error),
     33 => Pool(error),
     34 => Quota(error),
-    old 15 => read_refused_change
+    old 15 => read_refused_change,
+    never Paused | Succeeded
 } }
 
 /// A rejected change of the members, written by releases that did not tell the reasons apart.

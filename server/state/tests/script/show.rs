@@ -220,6 +220,8 @@ pub fn answer(answer: &QueryReply) -> String {
         QueryReply::Members(members) => self::members(members),
         QueryReply::Conditions(conditions) => format!("{conditions:?}"),
         QueryReply::Invitations(invitations) => format!("{invitations:?}"),
+        QueryReply::Sites(sites) => format!("{sites:?}"),
+        QueryReply::LongestHold { timeout_ms } => format!("{timeout_ms} ms"),
         QueryReply::Quotas(quotas) => format!("{quotas:?}"),
         QueryReply::KeyHistory { events, next, compacted } => {
             let events: String = events.iter().map(|one| format!("\n  {}", event(one))).collect();

@@ -75,7 +75,9 @@ impl World {
 
     /// Founds a new cluster from the state of both replicas.
     pub fn refound(&mut self, members: &[oarlock_types::command::ClusterMember]) {
-        self.refound_with(|machine, view| machine.refound(view, members, "refounded".into(), 100));
+        self.refound_with(|machine, view| {
+            machine.refound(view, members, "refounded".into(), 100, oarlock_types::Timeline(0))
+        });
     }
 
     /// Founds a new cluster from both replicas, with the records that `begin` returns.

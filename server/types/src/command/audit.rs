@@ -74,8 +74,9 @@ impl Query {
             Self::Outcome { .. } => usage("read_outcome"),
             Self::CheckToken(_) => usage("check_token"),
             Self::Invitations => usage("read_invitations"),
+            Self::LongestHold => usage("read_session"),
             // Clients read the members first, and log in only if a member asks for it.
-            Self::Members | Self::Conditions => None,
+            Self::Members | Self::Conditions | Self::Sites => None,
         })
     }
 
@@ -93,6 +94,8 @@ impl Query {
             | Self::Members
             | Self::Conditions
             | Self::Invitations
+            | Self::Sites
+            | Self::LongestHold
             | Self::History { .. }
             | Self::Previous { .. } => {}
         });

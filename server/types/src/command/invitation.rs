@@ -5,6 +5,7 @@ use crate::auth::{Duty, RequiredRight};
 use crate::ids::MemberId;
 use crate::level::Gate;
 use crate::limits::{self, INVITATION_KEPT_MS, INVITATION_MS_MAX, INVITATIONS_MAX, MEMBER_BYTES_MAX};
+use crate::site::SiteId;
 use crate::size;
 
 /// Hash of an invitation's secret. The state stores only the hash.
@@ -29,6 +30,8 @@ pub struct NewInvitation {
     pub secret: SecretHash,
     /// Validity of the invitation in milliseconds, from 1 to [`INVITATION_MS_MAX`](crate::limits::INVITATION_MS_MAX).
     pub valid_for_ms: u64,
+    /// Site that the member will belong to.
+    pub site: SiteId,
 }
 
 /// An invitation of a member.
@@ -44,6 +47,8 @@ pub struct Invitation {
     pub until_ms: u64,
     /// Member that joined with this invitation; zero if none has yet.
     pub used_by: MemberId,
+    /// Site that the member will belong to.
+    pub site: SiteId,
 }
 
 /// A change of invitations.
@@ -80,7 +85,10 @@ pub enum InvitationEffect {
 impl InvitationOp {
     /// Gate that must be open before this operation may be proposed.
     pub fn gate(&self) -> Option<Gate> {
-        Some(Gate::Invitations)
+        match self {
+            Self::Invite(invite) if invite.site != SiteId(0) => Some(Gate::Sites),
+            Self::Invite(_) | Self::Withdraw { .. } | Self::Forget => Some(Gate::Invitations),
+        }
     }
 
     /// Returns whether the operation does nothing but release what its caller holds.
@@ -111,7 +119,7 @@ impl InvitationOp {
 impl NewInvitation {
     /// Estimated heap memory in bytes; see [`size`](crate::size).
     pub fn content_bytes(&self) -> usize {
-        let Self { name, peer_urls, secret: _, valid_for_ms: _ } = self;
+        let Self { name, peer_urls, secret: _, valid_for_ms: _, site: _ } = self;
         name.len() + size::list_bytes(peer_urls, String::len)
     }
 
@@ -170,6 +178,7 @@ impl NewInvitation {
             secret: self.secret,
             until_ms: now_ms.saturating_add(self.valid_for_ms.clamp(1, INVITATION_MS_MAX)),
             used_by: MemberId(0),
+            site: self.site,
         }
     }
 }
@@ -177,7 +186,7 @@ impl NewInvitation {
 impl Invitation {
     /// Estimated heap memory in bytes; see [`size`](crate::size).
     pub fn content_bytes(&self) -> usize {
-        let Self { name, peer_urls, secret: _, until_ms: _, used_by: _ } = self;
+        let Self { name, peer_urls, secret: _, until_ms: _, used_by: _, site: _ } = self;
         name.len() + size::list_bytes(peer_urls, String::len)
     }
 

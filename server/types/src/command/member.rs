@@ -2,6 +2,7 @@
 
 use super::InvitationEffect;
 use crate::ids::{MemberId, ProposalId};
+use crate::site::SiteId;
 use crate::size;
 use bytes::Bytes;
 
@@ -37,12 +38,15 @@ pub struct ClusterMember {
     pub stay_learner: bool,
     /// Version of the member's program; empty until it has started once.
     pub version: String,
+    /// Site of the member.
+    pub site: SiteId,
 }
 
 impl ClusterMember {
     /// Estimated heap memory in bytes; see [`size`](crate::size).
     pub fn content_bytes(&self) -> usize {
-        let Self { node: _, name, peer_urls, client_urls, learner: _, stay_learner: _, version } = self;
+        let Self { node: _, name, peer_urls, client_urls, learner: _, stay_learner: _, version, site: _ } =
+            self;
         name.len()
             + version.len()
             + size::list_bytes(peer_urls, String::len)

@@ -30,6 +30,7 @@ use crate::level::{Gate, ReleaseLevel};
 use crate::lock::LockOp;
 use crate::pool::PoolOp;
 use crate::quota::QuotaOp;
+use crate::site::SiteOp;
 use crate::tree::TreeOp;
 use bytes::Bytes;
 
@@ -173,6 +174,8 @@ pub enum Command {
     Quota(QuotaOp),
     /// Change invitations.
     Invitation(InvitationOp),
+    /// Change sites and timelines.
+    Site(SiteOp),
 }
 
 /// Matches a [`Command`](crate::Command). An operation of a subject is bound to a name and handled by one expression.
@@ -198,6 +201,7 @@ macro_rules! match_command {
             $crate::Command::Auth($op) => $answer,
             $crate::Command::Quota($op) => $answer,
             $crate::Command::Invitation($op) => $answer,
+            $crate::Command::Site($op) => $answer,
             $($others)*
         }
     };

@@ -10,6 +10,7 @@ use crate::ids::{Index, Revision, SessionId};
 use crate::lock::{LockQuery, LockReply};
 use crate::pool::{PoolQuery, PoolReply};
 use crate::quota::{QuotaInfo, QuotaQuery};
+use crate::site::SiteRecord;
 use crate::size::records_bytes;
 use crate::tree::TreeReply;
 use bytes::Bytes;
@@ -54,6 +55,10 @@ pub enum Query {
     Conditions,
     /// List invitations, including those that ended recently.
     Invitations,
+    /// Read the site record.
+    Sites,
+    /// Find the longest timeout of a session that holds a lock, waits for one, or is in a pool.
+    LongestHold,
     /// Read the events of the revisions `[from, to]`, for watches that are behind. A reply contains whole revisions up
     /// to a byte budget; a revision with very many events is split.
     History {
@@ -143,6 +148,8 @@ impl Query {
             | Self::Members
             | Self::Conditions
             | Self::Invitations
+            | Self::Sites
+            | Self::LongestHold
             | Self::History { from: _, sub: _, to: _, byte_budget: _ }
             | Self::Previous { at: _ } => 0,
         })
@@ -199,6 +206,13 @@ pub enum QueryReply {
     Conditions(ClusterConditions),
     /// Invitations, ordered by name.
     Invitations(Vec<Invitation>),
+    /// The site record.
+    Sites(SiteRecord),
+    /// Longest timeout of a session that holds a lock, waits for one, or is in a pool.
+    LongestHold {
+        /// Timeout in milliseconds; zero if there is no such session.
+        timeout_ms: u64,
+    },
     /// Events, in order.
     History {
         /// The events.
@@ -246,6 +260,7 @@ impl QueryReply {
             Self::Outcome(Some(Ok(reply))) => reply.body.content_bytes(),
             Self::Members(members) => records_bytes(members, ClusterMember::content_bytes),
             Self::Invitations(all) => records_bytes(all, Invitation::content_bytes),
+            Self::Sites(sites) => sites.content_bytes(),
             Self::History { events, through: _ } => records_bytes(events, Event::content_bytes),
             Self::KeyHistory { events, next, compacted: _ } => {
                 records_bytes(events, Event::content_bytes) + next.as_ref().map_or(0, |place| place.key.len())
@@ -255,7 +270,8 @@ impl QueryReply {
             Self::Outcome(None | Some(Err(_)))
             | Self::TokenCurrent(_)
             | Self::Conditions(_)
-            | Self::RevisionAt { revision: _, next_change: _ } => 0,
+            | Self::RevisionAt { revision: _, next_change: _ }
+            | Self::LongestHold { .. } => 0,
         }
     }
 }

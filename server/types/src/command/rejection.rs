@@ -3,6 +3,7 @@
 use super::{MembershipObstacle, TokenScope, shown};
 use crate::auth::AuthRejection;
 use crate::ids::{MemberId, Revision, SessionId};
+use crate::site::Timeline;
 use bytes::Bytes;
 use thiserror::Error;
 
@@ -131,6 +132,18 @@ pub enum Rejection {
         obstacle: MembershipObstacle,
         /// Reason and remedy, for people.
         reason: String,
+    },
+    /// The pause after a failover forbids the command. A later retry succeeds.
+    #[error(
+        "locks, elections, pools and the ends of sessions are paused after a failover; nothing was done. Retry after \
+         a pause"
+    )]
+    Paused,
+    /// Another site has taken over, so this one accepts no more writes.
+    #[error("another site has taken over with timeline {by}; nothing was done. Ask a member of that site")]
+    Succeeded {
+        /// Timeline of the other site.
+        by: Timeline,
     },
 }
 

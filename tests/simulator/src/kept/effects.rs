@@ -15,6 +15,7 @@ use oarlock_types::command::{
 };
 use oarlock_types::lock::LockReply;
 use oarlock_types::pool::PoolReply;
+use oarlock_types::site::{SiteId, SiteRecord, TimelineBreak};
 use oarlock_types::tree::{TreeReply, ZnodeStat};
 use oarlock_types::{Event, SessionChange};
 
@@ -30,6 +31,7 @@ pub fn number(applied: &AppliedEntry) -> u64 {
         auth,
         conditions,
         invitations,
+        sites,
         digest_check,
         revision,
     } = applied;
@@ -57,6 +59,9 @@ pub fn number(applied: &AppliedEntry) -> u64 {
     }
     if let Some(invitations) = invitations {
         form.invitations(invitations);
+    }
+    if let Some(sites) = sites {
+        form.sites(sites);
     }
     if let Some(DigestCheck { index, theirs, ours }) = digest_check {
         form.word("digest");
@@ -142,7 +147,9 @@ impl EffectHasher {
 
     fn members(&mut self, members: &[ClusterMember]) {
         self.word("members");
-        for ClusterMember { node, name, peer_urls, client_urls, learner, stay_learner, version } in members {
+        for ClusterMember { node, name, peer_urls, client_urls, learner, stay_learner, version, site } in
+            members
+        {
             self.numbers([node.get(), u64::from(*learner), u64::from(*stay_learner)]);
             self.word(name);
             self.word(version);
@@ -150,16 +157,38 @@ impl EffectHasher {
                 self.numbers([urls.len() as u64]);
                 urls.iter().for_each(|url| self.word(url));
             }
+            self.site(*site);
         }
     }
 
     fn invitations(&mut self, invitations: &[Invitation]) {
         self.word("invitations");
-        for Invitation { name, peer_urls, secret, until_ms, used_by } in invitations {
+        for Invitation { name, peer_urls, secret, until_ms, used_by, site } in invitations {
             self.word(name);
             self.numbers([peer_urls.len() as u64, *until_ms, used_by.get()]);
             peer_urls.iter().for_each(|url| self.word(url));
             self.bytes(&secret.0);
+            self.site(*site);
+        }
+    }
+
+    fn site(&mut self, site: SiteId) {
+        if site != SiteId(0) {
+            self.word("site");
+            self.numbers([site.0.into()]);
+        }
+    }
+
+    fn sites(&mut self, sites: &SiteRecord) {
+        let SiteRecord { names, leading, timeline, counted, former_members, breaks, pause_ms, succeeded_by } =
+            sites;
+        self.word("sites");
+        names.iter().for_each(|name| self.word(name));
+        self.numbers([leading.0.into(), timeline.get(), *pause_ms, succeeded_by.unwrap_or_default().get()]);
+        counted.iter().for_each(|node| self.numbers([node.get()]));
+        self.members(former_members);
+        for TimelineBreak { timeline, next, index, revision, stamp_ms, cluster_id } in breaks {
+            self.numbers([timeline.get(), next.get(), index.get(), revision.get(), *stamp_ms, *cluster_id]);
         }
     }
 
@@ -348,6 +377,7 @@ mod tests {
             auth: None,
             conditions: None,
             invitations: None,
+            sites: None,
             digest_check: None,
             revision: Revision(5),
         }

@@ -10,6 +10,7 @@ use oarlock_types::command::{
 use oarlock_types::lock::LockOp;
 use oarlock_types::pool::{PlanStep, PoolOp};
 use oarlock_types::quota::QuotaOp;
+use oarlock_types::site::SiteOp;
 use oarlock_types::tree::{TreeOp, ZnodeKind};
 use oarlock_types::{Caller, Command, EntryBody, Proposal};
 use std::collections::BTreeSet;
@@ -44,6 +45,19 @@ names! {
         Command::Auth(_) => "auth",
         Command::Quota(_) => "quota",
         Command::Invitation(_) => "invitation",
+        Command::Site(_) => "site",
+    }
+}
+
+names! {
+    /// Returns the name of an operation on sites.
+    SITE_OPS, site_op(SiteOp) {
+        SiteOp::Add { .. } => "site: add",
+        SiteOp::Rename { .. } => "site: rename",
+        SiteOp::Count { .. } => "site: count",
+        SiteOp::Failover { .. } => "site: failover",
+        SiteOp::Resume => "site: resume",
+        SiteOp::Succeeded { .. } => "site: succeeded",
     }
 }
 
@@ -247,6 +261,7 @@ pub fn all() -> BTreeSet<&'static str> {
         &NAMED,
         INVITATION_OPS,
         INVITED,
+        SITE_OPS,
     ];
     lists.into_iter().flatten().copied().collect()
 }
@@ -271,6 +286,7 @@ pub fn note(proposal: &Proposal, found: &mut BTreeSet<&'static str>) {
         Command::Auth(op) => found.extend([auth_op(op)]),
         Command::Quota(op) => found.extend([quota_op(op)]),
         Command::Invitation(op) => found.extend([invitation_op(op)]),
+        Command::Site(op) => found.extend([site_op(op)]),
         _ => {}
     }
 }

@@ -35,6 +35,8 @@ names! {
         Rejection::Quota(_) => "quota",
         Rejection::MemberNotFound { .. } => "member not found",
         Rejection::MembershipRefused { .. } => "membership refused",
+        Rejection::Paused => "paused",
+        Rejection::Succeeded { .. } => "succeeded",
     }
 }
 
@@ -148,7 +150,8 @@ pub fn name(refusal: &Rejection) -> &'static str {
 pub(super) fn write(form: &mut EffectHasher, refusal: &Rejection) {
     form.word(name(refusal));
     match refusal {
-        Rejection::KeyEmpty | Rejection::Auth(_) => {}
+        Rejection::KeyEmpty | Rejection::Auth(_) | Rejection::Paused => {}
+        Rejection::Succeeded { by } => form.numbers([by.get()]),
         Rejection::TooLarge { what, size, limit } => {
             form.word(what);
             form.numbers([*size, *limit]);

@@ -12,6 +12,7 @@ use super::thresholds::Thresholds;
 use super::world::{ClientConnection, FaultEnd, ProcessId, SimEvent, World};
 use crate::checks::Checked;
 use oarlock_node::request::{AdminRequest, MemberRequest, WriteRequest};
+use oarlock_types::site::SiteId;
 use oarlock_types::{Command, MemberId, Revision};
 use std::collections::BTreeMap;
 
@@ -348,7 +349,7 @@ impl World {
     pub(super) fn add_member(&mut self, stay_learner: bool) {
         self.machines += 1;
         let peer_urls = vec![peer_url(self.machines)];
-        self.admin(AdminRequest::AddMember { peer_urls, name: String::new(), stay_learner });
+        self.admin(AdminRequest::AddMember { peer_urls, name: String::new(), stay_learner, site: SiteId(0) });
     }
 
     fn compact(&mut self) {

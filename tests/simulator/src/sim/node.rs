@@ -19,6 +19,7 @@ use oarlock_state::codec::{RecordReader, RecordWriter};
 use oarlock_state::keys;
 use oarlock_state::{AppliedEntry, Machine};
 use oarlock_types::command::ClusterMember;
+use oarlock_types::site::SiteId;
 use oarlock_types::{LogEntry, MemberId, ReleaseLevel};
 use raft::eraftpb::HardState;
 use std::collections::{BTreeMap, VecDeque};
@@ -454,6 +455,7 @@ pub fn member(id: u64) -> ClusterMember {
         learner: false,
         stay_learner: false,
         version: String::new(),
+        site: SiteId(0),
     }
 }
 

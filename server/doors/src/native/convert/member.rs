@@ -10,6 +10,7 @@ use oarlock_node::request::{
 use oarlock_proto::v1;
 use oarlock_types::MemberId;
 use oarlock_types::command::{ClusterMember, Invitation, QueryReply, ReplyBody};
+use oarlock_types::site::SiteId;
 
 /// Largest number of addresses of a member.
 const URLS_MAX: usize = 16;
@@ -33,6 +34,7 @@ pub fn add(request: v1::AddMemberRequest) -> Form<AdminRequest> {
         peer_urls: peer_urls(request.peer_urls)?,
         name: request.name,
         stay_learner: request.stay_learner,
+        site: SiteId(0),
     })
 }
 

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use oarlock_types::command::{ClusterMember, KvOp, KvPut, KvTxn};
+use oarlock_types::site::SiteId;
 use oarlock_types::{Command, MemberId, Proposal, ProposalId};
 
 /// A proposal that puts `key`.
@@ -27,6 +28,7 @@ pub(crate) fn voter(node: u64) -> ClusterMember {
         learner: false,
         stay_learner: false,
         version: String::new(),
+        site: SiteId(0),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::proposal;
 use oarlock_types::command::{InvitationEffect, InvitationOp, NewInvitation, SecretHash};
-use oarlock_types::{Command, Proposal};
+use oarlock_types::{Command, Proposal, SiteId};
 
 /// Samples of all changes of invitations, with their names.
 pub(super) fn samples() -> Vec<(&'static str, Proposal)> {
@@ -29,11 +29,12 @@ pub(crate) fn effects() -> Vec<(&'static str, InvitationEffect)> {
     ]
 }
 
-fn invite() -> NewInvitation {
+pub(super) fn invite() -> NewInvitation {
     NewInvitation {
         name: "n4".to_owned(),
         peer_urls: vec!["http://p".to_owned()],
         secret: SecretHash(*b"0123456789abcdef0123456789abcdef"),
         valid_for_ms: 300,
+        site: SiteId(0),
     }
 }

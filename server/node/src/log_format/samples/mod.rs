@@ -5,6 +5,7 @@ mod invitation;
 mod lock;
 mod pool;
 mod quota;
+mod site;
 mod tree;
 
 use bytes::Bytes;
@@ -19,6 +20,7 @@ use oarlock_types::{
 
 pub(crate) use invitation::effects as invitation_effects;
 pub(crate) use pool::guarded_by_a_shard;
+pub(crate) use site::samples as site_samples;
 
 fn bytes(text: &'static str) -> Bytes {
     Bytes::from_static(text.as_bytes())

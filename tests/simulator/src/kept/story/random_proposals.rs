@@ -12,6 +12,7 @@ use oarlock_types::command::{
     NewInvitation, OpenSession, QueryReply, RangeQuery, SecretHash, TokenScope,
 };
 use oarlock_types::limits::SESSION_WINDOW;
+use oarlock_types::site::SiteId;
 use oarlock_types::tree::{TreeQuery, TreeReply};
 use oarlock_types::{
     Caller, Command, EntryBody, Index, MemberId, Proposal, ProposalId, Query, ReleaseLevel, RequestId,
@@ -62,6 +63,7 @@ fn member(node: u64, learner: bool) -> ClusterMember {
         learner,
         stay_learner: learner && node.is_multiple_of(2),
         version: String::new(),
+        site: SiteId(0),
     }
 }
 
@@ -212,7 +214,7 @@ fn of_sessions(state_view: &mut StateView<'_>) -> Command {
 fn invite(state_view: &mut StateView<'_>) -> NewInvitation {
     let name = state_view.text(&["n7", "n8", "n9"]);
     let (peer_urls, secret) = (vec![format!("http://{name}")], SecretHash([name.as_bytes()[1]; 32]));
-    NewInvitation { name, peer_urls, secret, valid_for_ms: state_view.chance.below(100_000) }
+    NewInvitation { name, peer_urls, secret, valid_for_ms: state_view.chance.below(100_000), site: SiteId(0) }
 }
 
 fn of_invitations(state_view: &mut StateView<'_>) -> InvitationOp {

@@ -11,6 +11,7 @@ use crate::sim::world::World;
 use oarlock_node::consensus::conf;
 use oarlock_node::request::{AdminRequest, Consistency, MemberReply};
 use oarlock_types::command::{ClusterMember, QueryReply};
+use oarlock_types::site::SiteId;
 use oarlock_types::{MemberId, Query};
 
 /// Scenarios of this file.
@@ -100,7 +101,10 @@ pub(super) const ALL: [Scenario; 10] = [
 fn add(scenario: &mut ScenarioWorld, through: u64, stay_learner: bool) -> RequestIndex {
     scenario.world.machines += 1;
     let peer_urls = vec![peer_url(scenario.world.machines)];
-    scenario.admin(through, AdminRequest::AddMember { peer_urls, name: String::new(), stay_learner })
+    scenario.admin(
+        through,
+        AdminRequest::AddMember { peer_urls, name: String::new(), stay_learner, site: SiteId(0) },
+    )
 }
 
 /// Adds a member, with as many requests as necessary. Returns its id.

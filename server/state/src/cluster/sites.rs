@@ -1,0 +1,167 @@
+//! The stored site record, and the operations that change nothing else. `machine/failover.rs` executes a failover.
+//!
+//! A cluster with the default record stores none, so its state is the same as before sites were introduced.
+
+use super::membership;
+use crate::codec::{Codec, RecordReader, RecordWriter, impl_codec};
+use crate::entry::overlay::EntryOverlay;
+use crate::keys;
+use crate::view::View;
+use bytes::Bytes;
+use oarlock_types::command::{ClusterMember, Command, MembershipObstacle, Rejection};
+use oarlock_types::ids::{MemberId, Revision};
+use oarlock_types::limits::SITES_MAX;
+use oarlock_types::site::{SiteId, SiteRecord, Timeline, TimelineBreak, check_site_name};
+
+const FORMAT: u8 = 1;
+
+impl_codec! { struct SiteRecord {
+    names, leading, timeline, counted, former_members, breaks, pause_ms, succeeded_by,
+} }
+
+impl_codec! { struct TimelineBreak { timeline, next, index, revision, stamp_ms, cluster_id } }
+
+impl_codec! { struct Timeline(number) }
+
+impl Codec for SiteId {
+    fn write(&self, writer: &mut RecordWriter) {
+        writer.byte(self.0);
+    }
+
+    fn read(reader: &mut RecordReader<'_>) -> Self {
+        Self(reader.byte())
+    }
+}
+
+/// Loads the site record.
+pub(crate) fn load(view: &dyn View) -> SiteRecord {
+    view.get(keys::SITES).map(|record| SiteRecord::of_record("sites", FORMAT, &record)).unwrap_or_default()
+}
+
+/// Stores the site record.
+pub(crate) fn store(overlay: &mut EntryOverlay<'_>, sites: &SiteRecord) {
+    let key = Bytes::from_static(keys::SITES);
+    if *sites == SiteRecord::default() {
+        overlay.delete(key);
+    } else {
+        overlay.put(key, sites.to_record(FORMAT, 128));
+    }
+}
+
+/// Returns the timeline with which a site takes over: [`Timeline::next_for`], unless a bug is planted.
+pub fn next_timeline(site: SiteId, above: Timeline, revision: Revision) -> Timeline {
+    let site = if crate::planted("timeline_of_any_site") { above.next().site() } else { site };
+    Timeline::next_for(site, above, revision)
+}
+
+/// Rejects a command that the pause after a failover, or a later timeline of another site, forbids.
+pub(crate) fn admit(sites: &SiteRecord, command: &Command) -> Result<(), Rejection> {
+    if let Some(by) = sites.succeeded_by {
+        let keeps_members_running =
+            matches!(command, Command::Site(_) | Command::CheckDigest { .. } | Command::PublishMember { .. });
+        return if keeps_members_running { Ok(()) } else { Err(Rejection::Succeeded { by }) };
+    }
+    let may_pass_a_hold_on = matches!(
+        command,
+        Command::CloseSession { .. } | Command::ExpireSessions { .. } | Command::Lock(_) | Command::Pool(_)
+    );
+    if sites.is_paused() && may_pass_a_hold_on { Err(Rejection::Paused) } else { Ok(()) }
+}
+
+/// A rejection of an operation on sites.
+pub(crate) fn rejection(reason: String) -> Rejection {
+    Rejection::MembershipRefused { obstacle: MembershipObstacle::Other, reason }
+}
+
+/// Rejects an id that no site has.
+pub(crate) fn check_site_exists(sites: &SiteRecord, site: SiteId) -> Result<(), Rejection> {
+    if sites.has_site(site) { Ok(()) } else { Err(rejection(format!("no site has the id {site}"))) }
+}
+
+/// Adds a site, unless one has this name.
+pub(crate) fn add(view: &dyn View, sites: &mut SiteRecord, name: &str) -> Result<(), Rejection> {
+    check_site_name(name)?;
+    if sites.find(name).is_some() {
+        return Ok(());
+    }
+    if sites.names.len() >= SITES_MAX {
+        return Err(rejection(format!(
+            "a cluster has at most {SITES_MAX} sites; `oarlock site rename` gives an unused one a new name"
+        )));
+    }
+    if !sites.has_several_sites() {
+        sites.counted = voter_ids(&membership::all(view));
+    }
+    sites.names.push(name.to_owned());
+    Ok(())
+}
+
+/// Ids of the members that vote, in order.
+pub(crate) fn voter_ids(members: &[ClusterMember]) -> Vec<MemberId> {
+    let mut voters: Vec<_> = members.iter().filter(|one| !one.learner).map(|one| one.node).collect();
+    voters.sort_unstable();
+    voters
+}
+
+/// Renames a site.
+pub(crate) fn rename(sites: &mut SiteRecord, from: &str, to: &str) -> Result<(), Rejection> {
+    check_site_name(from)?;
+    check_site_name(to)?;
+    let Some(site) = sites.find(from) else {
+        return Err(rejection(format!("there is no site {from}; the sites are {}", sites.names.join(", "))));
+    };
+    if sites.find(to).is_some_and(|other| other != site) {
+        return Err(rejection(format!("there is a site {to} already; choose another name")));
+    }
+    to.clone_into(&mut sites.names[usize::from(site.0)]);
+    Ok(())
+}
+
+/// Makes a member count for the majority of its site.
+pub(crate) fn count(view: &dyn View, sites: &mut SiteRecord, node: MemberId) -> Result<(), Rejection> {
+    view.get(&keys::member(node)).ok_or(Rejection::MemberNotFound { node })?;
+    if let Err(position) = sites.counted.binary_search(&node) {
+        sites.counted.insert(position, node);
+    }
+    Ok(())
+}
+
+/// Records that another site has taken over, if its timeline is a later one.
+pub(crate) fn note_successor(sites: &mut SiteRecord, by: Timeline) {
+    if by > sites.timeline {
+        sites.succeeded_by = sites.succeeded_by.max(Some(by));
+    }
+}
+
+/// Adapts the record to a membership change. `members` are all members after it.
+pub(crate) fn follow_members(sites: &mut SiteRecord, members: &[ClusterMember], put: &[ClusterMember]) {
+    sites.counted.retain(|node| members.iter().any(|member| member.node == *node));
+    let is_taken = |url: &String| put.iter().any(|member| member.peer_urls.contains(url));
+    sites.former_members.retain(|former| !former.peer_urls.iter().any(is_taken));
+    let mut voting = members.iter().filter(|member| !member.learner).map(|member| member.site);
+    if let Some(first) = voting.next()
+        && voting.all(|site| site == first)
+    {
+        sites.leading = first;
+    }
+}
+
+/// Checks the site record against the members and the revision. `cached` is the machine's copy of the record.
+pub(crate) fn check(view: &dyn View, cached: &SiteRecord, revision: Revision) -> Result<(), String> {
+    let (sites, members) = (load(view), membership::all(view));
+    let ensure = |holds: bool, what: &str| if holds { Ok(()) } else { Err(format!("{what}: {sites:?}")) };
+    ensure(sites == *cached, "the machine has another site record than the stored one")?;
+    let is_unique = |(id, name): (u8, &String)| sites.find(name) == Some(SiteId(id));
+    ensure(sites.names.len() <= SITES_MAX && (0..).zip(&sites.names).all(is_unique), "bad names of sites")?;
+    let mut used = members.iter().chain(&sites.former_members).map(|member| member.site);
+    ensure(sites.has_site(sites.leading) && used.all(|site| sites.has_site(site)), "a site has no name")?;
+    let is_member = |node: &MemberId| members.iter().any(|member| member.node == *node);
+    ensure(sites.counted.is_sorted_by(|a, b| a < b), "counted members are out of order")?;
+    ensure(sites.counted.iter().all(is_member), "a counted member does not exist")?;
+    ensure(!sites.former_members.iter().any(|one| is_member(&one.node)), "a former member is a member")?;
+    let begun = sites.breaks.iter().skip(1).map(|one| one.timeline).chain([sites.timeline]);
+    let is_chain = sites.breaks.iter().zip(begun).all(|(one, next)| one.timeline < next && one.next == next);
+    ensure(is_chain, "the breaks do not lead to the present timeline")?;
+    ensure(revision >= sites.timeline.first_revision(), "the revision is below its timeline")?;
+    ensure(sites.succeeded_by.is_none_or(|by| by > sites.timeline), "the successor is not later")
+}
