@@ -51,6 +51,7 @@ fn run(config: &Config, logger: &Logger) -> u8 {
         match serve::run(config, logger) {
             // The next start replaces this member's state, which differs from that of the others, by another member's.
             Ok(ExitReason::Diverged) => warn!(logger, "starting again with another state"),
+            Ok(ExitReason::SiteOrder) => warn!(logger, "starting again to carry out an order for this site"),
             Ok(ending) => {
                 info!(logger, "ended"; "because" => format!("{ending:?}"));
                 return if ending == ExitReason::Removed { 3 } else { 0 };

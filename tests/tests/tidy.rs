@@ -171,7 +171,7 @@ const NODE: [&[&str]; 7] = [
     &["applier", "driver", "lifecycle", "runtime"],
     &["peer"],
     &["watch", "session"],
-    &["request"],
+    &["request", "sites"],
     &["consensus"],
     &["storage"],
 ];

@@ -4,8 +4,10 @@ use super::applier::heavy_entry::{ApplyDone, ApplyJob};
 use crate::cluster_view::ClusterView;
 use crate::consensus::{SyncDone, SyncJob};
 use crate::request::{MemberRequest, Origin, RaftRole, RequestResult, WatchFrame, request_bytes};
+use crate::sites::SiteStatus;
 use crate::storage::state::{DeferredDrop, FlushDone, FlushJob};
 use oarlock_proto::internal::peer::Envelope;
+use oarlock_types::site::Timeline;
 use oarlock_types::{Caller, MemberId, ReleaseLevel};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -86,6 +88,8 @@ pub enum CoreInput {
         /// Duration in microseconds.
         us: u64,
     },
+    /// Another site has begun this later timeline, so this one must take no more writes.
+    Successor(Timeline),
     /// The transfer of a snapshot to another member has ended.
     SnapshotSent {
         /// The receiver.
@@ -200,6 +204,8 @@ pub enum CoreOutput {
     /// Use the new view of the cluster: connect to new members, disconnect removed ones and those whose programs do not
     /// support the release level, and inform the doors. Also sent at the start.
     Cluster(Arc<ClusterView>),
+    /// Publish the status of the sites. Sent at the start, after changes, and every 50 ms while there are several.
+    Sites(Arc<SiteStatus>),
     /// Replace the state by the staged snapshot, then return the result as [`CoreInput::Installed`]. Until then, no
     /// entry is applied.
     Install {

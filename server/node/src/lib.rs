@@ -37,6 +37,7 @@
 //! | [`messages`], [`writes`], [`cluster_view`] | shared by both halves: messages, writes, facts about the cluster |
 //! | [`consensus`], [`storage`], [`log_format`] | agreement on the log; data on disk; entries as bytes |
 //! | [`session`], [`watch`] | lifetimes of sessions; events for watchers |
+//! | [`sites`] | status of sites; switchover, failover and return |
 //! | [`peer`] | connections between members |
 //! | [`runtime`] | the threads and tasks of a running member |
 //! | [`lifecycle`], [`initial_cluster`], [`restore`] | start of a member; a new cluster; a cluster from a saved state |
@@ -61,6 +62,7 @@ pub mod request;
 pub mod restore;
 pub mod runtime;
 pub mod session;
+pub mod sites;
 pub mod storage;
 pub mod time_limit;
 pub mod watch;

@@ -6,7 +6,7 @@ use super::io::CoreInput;
 use crate::request::{AdminRequest, Origin, RaftRole, RequestResult, WriteRequest};
 use crate::time_limit::TimeLimit;
 use oarlock_types::auth::AuthRejection;
-use oarlock_types::{Caller, Command, LogEntry, MemberId, Query, Rejection, SessionId};
+use oarlock_types::{Caller, Command, LogEntry, MemberId, Query, Rejection, Revision, SessionId};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -165,6 +165,8 @@ pub enum ToDriver {
     Progress {
         /// Index of the last applied entry.
         applied: u64,
+        /// Revision of the state after that entry.
+        revision: Revision,
         /// Term of that entry.
         term: u64,
         /// Last index whose effects are on disk as a part of the state. A restart does not need the log up to this

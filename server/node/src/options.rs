@@ -1,5 +1,6 @@
 //! Settings of a core, fixed at its start.
 
+use crate::consensus::FailoverOrder;
 use crate::storage::state::StateOptions;
 use oarlock_state::CountIndexOptions;
 use oarlock_types::{MemberId, ReleaseLevel};
@@ -63,6 +64,8 @@ pub struct CoreOptions {
     pub quota_bytes: u64,
     /// Options for the overlay of states that are installed from snapshots.
     pub state: StateOptions,
+    /// The last order to begin a timeline that this member has taken.
+    pub failover: Option<FailoverOrder>,
 }
 
 impl CoreOptions {
@@ -94,6 +97,7 @@ impl CoreOptions {
             space_hard_bytes: 256 << 20,
             quota_bytes: u64::MAX,
             state: StateOptions::default(),
+            failover: None,
         }
     }
 

@@ -68,6 +68,7 @@ impl ClientOperation {
             MemberRequest::Write(write) => Some(write),
             MemberRequest::Read { .. }
             | MemberRequest::KeepAlive { .. }
+            | MemberRequest::RenewLease { .. }
             | MemberRequest::SessionTimeLeft { .. }
             | MemberRequest::Watch(_)
             | MemberRequest::CancelWatch

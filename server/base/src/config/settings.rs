@@ -81,6 +81,8 @@ settings! {
     snapshot_count: u64, "ENTRIES";
     /// Bytes per second at which snapshots are sent to other members; 0 for no limit [default: 104857600]
     snapshot_rate_limit: u64, "BYTES";
+    /// Bytes of log kept for members at other sites; beyond it they get a snapshot [default: a quarter of the disk, at most 4294967296]
+    site_log_bytes: u64, "BYTES";
     /// Bytes of disk kept free: below it only what frees space is accepted [default: half of the disk, at most 268435456]
     reserve_disk_bytes: u64, "BYTES";
     /// How history is compacted: off, periodic or revision [default: off, unless a retention is given]

@@ -63,6 +63,8 @@ pub struct ResourceLimits {
     /// Bytes per second at which a snapshot is sent to a member; 0 for no limit. Too low: the member never catches up.
     /// Too high: requests get too little of the disk and network.
     pub snapshot_bytes_per_second: u64,
+    /// Log size in bytes up to which entries are kept for members at other sites. `None`: depends on the disk's size.
+    pub site_log_bytes: Option<u64>,
     /// Free disk space in bytes below which only requests that free space are accepted. `None`: depends on the disk's
     /// size.
     pub reserve_disk_bytes: Option<u64>,
@@ -129,6 +131,7 @@ impl ResourceLimits {
                 1 << 40,
             )?,
             snapshot_bytes_per_second: rate,
+            site_log_bytes: settings.site_log_bytes,
             reserve_disk_bytes: settings.reserve_disk_bytes,
             request_bytes: within("max-request-bytes", request, 1024, PROPOSAL_BYTES_MAX as u64)? as usize,
             txn_ops: within("max-txn-ops", txn_ops, 1, TXN_OPS_MAX as u64)? as usize,
@@ -166,6 +169,11 @@ impl ResourceLimits {
     /// Returns the size in bytes of the log that is kept for members that are behind, on a disk of this size.
     pub fn catch_up_bytes_on(disk_bytes: u64) -> u64 {
         (disk_bytes / 16).min(CATCH_UP_MAX)
+    }
+
+    /// Returns the log size in bytes up to which entries are kept for other sites, on a disk of this size.
+    pub fn site_log_bytes_on(&self, disk_bytes: u64) -> u64 {
+        self.site_log_bytes.unwrap_or((disk_bytes / 4).min(4 << 30))
     }
 
     /// Returns the size of a log file in bytes, on a disk of this size.

@@ -84,6 +84,8 @@ pub struct Applier {
     was_member: bool,
     frames: Vec<AddressedFrame>,
     ticked: bool,
+    /// Result of [`are_deadlines_suspended`](Self::are_deadlines_suspended) in the last round.
+    were_deadlines_suspended: bool,
     /// Time of the last tick, if a heavy entry was being applied then.
     heavy_entry_tick_us: Option<u64>,
     /// Users of the connections that have watches, by connection. Connections without an entry are anonymous.
@@ -127,6 +129,7 @@ impl Applier {
             was_member: false,
             frames: Vec::new(),
             ticked: false,
+            were_deadlines_suspended: false,
             heavy_entry_tick_us: None,
             watch_callers: BTreeMap::new(),
             timed_work: timed_work::TimedWork::default(),
@@ -198,6 +201,14 @@ impl Applier {
         self.leader_term.role == RaftRole::Leader
     }
 
+    /// Returns true while no session, delay or absence may end: from the order of a failover to the end of its pause,
+    /// and after another site has taken over.
+    fn are_deadlines_suspended(&self) -> bool {
+        let sites = &self.cluster.sites;
+        let is_ordered = self.options.failover.as_ref().is_some_and(|order| order.timeline > sites.timeline);
+        is_ordered || sites.is_paused() || sites.succeeded_by.is_some()
+    }
+
     /// Moves the frames of the watches to the outputs. Must be called before every reply.
     fn flush_frames(&mut self) {
         self.outputs.extend(self.frames.drain(..).map(|(origin, frame)| CoreOutput::Watch { origin, frame }));
@@ -266,7 +277,12 @@ impl Applier {
         let (applied, durable) = (self.machine.applied().get(), self.store.durable_applied());
         if self.reported_progress.replace((applied, durable)) != Some((applied, durable)) {
             let term = self.machine.applied_term().get();
-            self.to_driver.push(ToDriver::Progress { applied, term, durable });
+            self.to_driver.push(ToDriver::Progress {
+                applied,
+                revision: self.machine.revision(),
+                term,
+                durable,
+            });
         }
     }
 }

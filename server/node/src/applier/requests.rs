@@ -104,6 +104,7 @@ impl Applier {
             | CoreInput::Handshake { .. }
             | CoreInput::AnswersPings { .. }
             | CoreInput::RoundTrip { .. }
+            | CoreInput::Successor(_)
             | CoreInput::SnapshotSent { .. }
             | CoreInput::SnapshotStaged { .. }
             | CoreInput::Synced(_)
@@ -130,6 +131,7 @@ impl Applier {
             MemberRequest::Write(_)
             | MemberRequest::Read { .. }
             | MemberRequest::KeepAlive { .. }
+            | MemberRequest::RenewLease { .. }
             | MemberRequest::SessionTimeLeft { .. }
             | MemberRequest::Admin(_)
             | MemberRequest::Status => unreachable!("the driver makes messages of its own of these"),
@@ -255,6 +257,13 @@ impl Applier {
             self.to_driver.push(ToDriver::KeepAlives { to, batch, reply });
         }
         self.to_driver.extend(self.tracker.take_touches(now.mono_us).map(ToDriver::Propose));
+        let is_suspended = self.are_deadlines_suspended();
+        if std::mem::replace(&mut self.were_deadlines_suspended, is_suspended) && !is_suspended {
+            self.tracker.restart_timeouts();
+        }
+        if is_suspended {
+            return false;
+        }
         self.to_driver.extend(self.tracker.take_due(now.mono_us).map(ToDriver::Propose));
         if std::mem::take(&mut self.ticked) {
             self.remove_idle_znodes(now);

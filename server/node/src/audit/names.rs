@@ -16,7 +16,9 @@ pub(super) fn of(ask: &MemberRequest, listed: &Arc<[Bytes]>) -> AuditedNames {
     match ask {
         MemberRequest::Write(write) => write.command.add_audited_names(&mut names),
         MemberRequest::Read { query, .. } => query.add_audited_names(&mut names),
-        MemberRequest::KeepAlive { session } | MemberRequest::SessionTimeLeft { session } => {
+        MemberRequest::KeepAlive { session }
+        | MemberRequest::RenewLease { session }
+        | MemberRequest::SessionTimeLeft { session } => {
             names.session(*session);
         }
         MemberRequest::Watch(spec) => match (spec.keyspace.audited_kind(), &spec.range) {
@@ -38,6 +40,9 @@ pub(super) fn of(ask: &MemberRequest, listed: &Arc<[Bytes]>) -> AuditedNames {
             | AdminRequest::MoveLeader(node),
         ) => {
             names.member(*node);
+        }
+        MemberRequest::Admin(AdminRequest::Switchover { promote, demote: _ }) => {
+            promote.iter().for_each(|node| names.member(*node));
         }
         MemberRequest::CancelWatch
         | MemberRequest::WatchProgress

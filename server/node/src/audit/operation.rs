@@ -11,7 +11,9 @@ pub(super) fn of(ask: &MemberRequest) -> Option<AuditedOperation> {
     Some(match ask {
         MemberRequest::Write(write) => return write.command.audited_operation(),
         MemberRequest::Read { query, .. } => return query.audited_operation(),
-        MemberRequest::KeepAlive { .. } => AuditedOperation::usage("keep_session_alive"),
+        MemberRequest::KeepAlive { .. } | MemberRequest::RenewLease { .. } => {
+            AuditedOperation::usage("keep_session_alive")
+        }
         MemberRequest::SessionTimeLeft { .. } => AuditedOperation::usage("read_session"),
         MemberRequest::Watch(_) => AuditedOperation::usage("watch"),
         MemberRequest::Admin(admin) => AuditedOperation::administration(match admin {
@@ -19,6 +21,7 @@ pub(super) fn of(ask: &MemberRequest) -> Option<AuditedOperation> {
             AdminRequest::Join(_) => JOIN,
             AdminRequest::RemoveMember(_) => "remove_member",
             AdminRequest::ReplaceMember { .. } => "replace_member",
+            AdminRequest::Switchover { .. } => "move_votes",
             AdminRequest::PromoteMember(_) => "promote_member",
             AdminRequest::MoveLeader(_) => "move_leader",
         }),

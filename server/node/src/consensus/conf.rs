@@ -6,7 +6,9 @@
 use bytes::Bytes;
 use oarlock_types::MemberId;
 use prost_raft::Message;
-use raft::eraftpb::ConfState;
+use raft::eraftpb::{ConfChangeV2, ConfState};
+use raft::storage::MemStorage;
+use raft::{Config, RawNode};
 use thiserror::Error;
 
 /// The bytes are not a valid configuration.
@@ -47,6 +49,19 @@ pub fn contains(encoded: &Bytes, node: MemberId) -> Result<bool, BadConfiguratio
 /// The bytes are not a valid configuration.
 pub fn is_joint(encoded: &Bytes) -> Result<bool, BadConfiguration> {
     Ok(!decode(encoded)?.voters_outgoing.is_empty())
+}
+
+/// Returns the configuration after a change; `None` if Raft ignores the change.
+pub(super) fn after_change(
+    encoded: &Bytes,
+    change: &ConfChangeV2,
+) -> Result<Option<Bytes>, BadConfiguration> {
+    // The raft crate offers its rules only through a node. This one is no member, and is never run.
+    let storage = MemStorage::new_with_conf_state(decode(encoded)?);
+    let config = Config { id: u64::MAX, ..Config::default() };
+    let node = RawNode::new(&config, storage, &slog::Logger::root(slog::Discard, slog::o!()));
+    let mut node = node.map_err(|error| BadConfiguration(error.to_string()))?;
+    Ok(node.apply_conf_change(change).ok().map(|conf| encode(&conf)))
 }
 
 pub(super) fn contains_id(conf: &ConfState, id: u64) -> bool {

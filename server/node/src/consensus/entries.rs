@@ -20,16 +20,16 @@ pub(super) fn count_before_conf_change(entries: &[eraftpb::Entry]) -> usize {
 /// Bytes of the log that a replay reads at once.
 const REPLAY_BYTES: u64 = 4 << 20;
 
-/// Reads all entries after `applied`, for a member that continues without the others after the loss of a majority. It
-/// need not know whether the entries were committed, because no member is left that could have committed different
-/// ones. Configuration changes are passed on as empty entries, as the member is about to get a new configuration.
+/// Reads all entries after `applied`, committed or not, for a member that continues without the others after the loss
+/// of a majority. No member is left that could have committed different ones. `take` converts each entry with
+/// [`decode_entry`].
 ///
 /// # Errors
 /// The log does not continue the state, or cannot be read, or `take` failed.
 pub fn replay(
     log: &dyn LogStore,
     applied: Index,
-    take: &mut dyn FnMut(&LogEntry) -> StorageResult<()>,
+    take: &mut dyn FnMut(eraftpb::Entry) -> StorageResult<()>,
 ) -> Result<(), ReplicaStartError> {
     let (mut next, first, end) = (applied.get() + 1, log.first_index(), log.last_index() + 1);
     if next < first {
@@ -38,13 +38,49 @@ pub fn replay(
     while next < end {
         for entry in log.entries(next, end, REPLAY_BYTES)? {
             next = entry.index + 1;
-            let (index, term) = (Index(entry.index), Term(entry.term));
-            let is_normal = entry.entry_type == EntryType::EntryNormal as i32;
-            let body = if is_normal { proposals(entry.index, entry.data)? } else { EntryBody::Empty };
-            take(&LogEntry { index, term, body })?;
+            take(entry)?;
         }
     }
     Ok(())
+}
+
+/// Converts an entry without a replica. `conf_state` is the configuration before the entry. The result is the same as
+/// on the members, also for configuration changes, which the state's digest includes.
+///
+/// # Errors
+/// This program cannot read the entry.
+pub fn decode_entry(entry: eraftpb::Entry, conf_state: &Bytes) -> StorageResult<LogEntry> {
+    let (index, term) = (entry.index, entry.term);
+    let body = match conf_change_in(&entry)? {
+        None => proposals(index, entry.data)?,
+        Some((change, membership)) => match conf::after_change(conf_state, &change) {
+            Ok(after) => after.map_or(EntryBody::Empty, |after| membership_body(membership, after)),
+            Err(error) => return Err(StorageError::Unreadable { index, what: error.to_string() }),
+        },
+    };
+    Ok(LogEntry { index: Index(index), term: Term(term), body })
+}
+
+/// Decodes the configuration change in an entry; `None` for a normal entry.
+fn conf_change_in(entry: &eraftpb::Entry) -> StorageResult<Option<(ConfChangeV2, MembershipProposal)>> {
+    let unreadable = |what: String| StorageError::Unreadable { index: entry.index, what };
+    // The type decides: a configuration change without data is not an empty entry.
+    let change = match EntryType::from_i32(entry.entry_type) {
+        Some(EntryType::EntryNormal) => return Ok(None),
+        Some(EntryType::EntryConfChange) => {
+            ConfChange::decode(entry.data.as_slice()).map(ConfChange::into_v2)
+        }
+        Some(EntryType::EntryConfChangeV2) => ConfChangeV2::decode(entry.data.as_slice()),
+        None => return Err(unreadable(format!("its kind is {}", entry.entry_type))),
+    };
+    let mut change = change.map_err(|error| unreadable(error.to_string()))?;
+    let membership = membership_in(change.take_context()).map_err(|error| unreadable(error.to_string()))?;
+    Ok(Some((change, membership)))
+}
+
+fn membership_body(membership: MembershipProposal, conf_state: Bytes) -> EntryBody {
+    let MembershipProposal { put, remove, id, invited } = membership;
+    EntryBody::Membership(MembershipChange { conf_state, put, remove, id, invited })
 }
 
 /// Decodes the data of a normal entry.
@@ -68,38 +104,36 @@ impl Replica {
         let index = entry.index;
         assert_eq!(index, self.handed_out + 1, "entries are handed out in order, each once");
         self.handed_out = index;
-        let unreadable = |what: String| StorageError::Unreadable { index, what };
-        let (term, kind) = (entry.term, EntryType::from_i32(entry.entry_type));
-        // The type is checked first: a configuration change without data is not an empty entry.
-        let body = match kind {
-            Some(EntryType::EntryNormal) => match self.proposal_cache.take((index, term)) {
+        let term = entry.term;
+        if let Some(start) = self.timeline_start.as_mut().filter(|start| start.is_old(term)) {
+            let entry = decode_entry(entry, &start.old_conf_state)?;
+            start.note_old_entry(&entry.body);
+            return Ok(entry);
+        }
+        let body = match conf_change_in(&entry)? {
+            Some((change, membership)) => self.reconfigure(index, &change, membership),
+            None => match self.proposal_cache.take((index, term)) {
                 Some((stamp_ms, proposals)) => EntryBody::Proposals { stamp_ms, proposals },
                 None => proposals(index, entry.data)?,
             },
-            Some(EntryType::EntryConfChange) => {
-                let change = ConfChange::decode(entry.data.as_slice());
-                self.reconfigure(index, change.map_err(|error| unreadable(error.to_string()))?.into_v2())?
-            }
-            Some(EntryType::EntryConfChangeV2) => {
-                let change = ConfChangeV2::decode(entry.data.as_slice());
-                self.reconfigure(index, change.map_err(|error| unreadable(error.to_string()))?)?
-            }
-            None => return Err(unreadable(format!("its kind is {}", entry.entry_type))),
         };
         Ok(LogEntry { index: Index(index), term: Term(term), body })
     }
 
-    fn reconfigure(&mut self, index: u64, mut change: ConfChangeV2) -> StorageResult<EntryBody> {
-        let membership = membership_in(change.take_context())
-            .map_err(|error| StorageError::Unreadable { index, what: error.to_string() })?;
+    fn reconfigure(
+        &mut self,
+        index: u64,
+        change: &ConfChangeV2,
+        membership: MembershipProposal,
+    ) -> EntryBody {
         let was_member = self.is_member();
-        let conf_state = match self.raw.apply_conf_change(&change) {
+        let conf_state = match self.raw.apply_conf_change(change) {
             Ok(conf_state) => conf_state,
             // The result depends only on the current configuration, so it is the same on every replica. A second
             // request to leave a joint configuration fails here.
             Err(error) => {
                 warn!(self.logger, "configuration stays as it is"; "index" => index, "reason" => %error);
-                return Ok(EntryBody::Empty);
+                return EntryBody::Empty;
             }
         };
         info!(self.logger, "configuration changes"; "index" => index, "configuration" => conf::describe(&conf_state));
@@ -108,13 +142,7 @@ impl Replica {
             self.removed = true;
             info!(self.logger, "this member was removed from the cluster"; "index" => index);
         }
-        Ok(EntryBody::Membership(MembershipChange {
-            conf_state: conf::encode(&conf_state),
-            put: membership.put,
-            remove: membership.remove,
-            id: membership.id,
-            invited: membership.invited,
-        }))
+        membership_body(membership, conf::encode(&conf_state))
     }
 }
 

@@ -46,6 +46,10 @@ impl Replica {
         if message.msg_type() == MessageType::MsgTimeoutNow && self.would_win_too_early() {
             return;
         }
+        if self.step_before_cut(&message) {
+            return;
+        }
+        self.delay_campaign(&message);
         // The raft crate only refuses late replies from members that were removed.
         if let Err(error) = self.step_without_needless_reply(message) {
             slog::debug!(self.logger, "message dropped"; "reason" => %error);

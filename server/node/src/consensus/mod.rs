@@ -27,15 +27,18 @@
 //!
 //! Modules in reading order: [`options`], [`errors`], `status`, `replica`, `inbound`, `ready`, `sync`,
 //! `early_apply`, `send_window`, `commit_notice`, `entries`, `proposal_cache`, `membership`, `transfer`, `takeover`,
-//! `reads`, `log_view`, `snapshot`, `truncate`, `election_timeout`, `early_election`, [`conf`], `start`.
+//! `reads`, `log_view`, `snapshot`, `truncate`, `election_timeout`, `early_election`, [`conf`], `start`, `distant`,
+//! `failover`.
 
 mod commit_notice;
 pub mod conf;
+mod distant;
 mod early_apply;
 mod early_election;
 mod election_timeout;
 mod entries;
 pub mod errors;
+mod failover;
 mod inbound;
 mod log_view;
 mod membership;
@@ -59,8 +62,9 @@ mod transfer;
 mod truncate;
 
 pub use crate::log_format::MembershipProposal;
-pub use entries::replay;
+pub use entries::{decode_entry, replay};
 pub use errors::{NotProposed, ReadRefused, ReplicaStartError, StepError};
+pub use failover::FailoverOrder;
 pub use options::ReplicaOptions;
 pub use ready::Ready;
 pub use replica::Replica;

@@ -1,5 +1,6 @@
 //! Settings of a replica, fixed at its start.
 
+use super::FailoverOrder;
 use bytes::Bytes;
 use oarlock_types::MemberId;
 
@@ -48,6 +49,10 @@ pub struct ReplicaOptions {
     pub catch_up_entries: u64,
     /// Log size in bytes above which fewer of these entries are kept.
     pub catch_up_bytes: u64,
+    /// Log size in bytes up to which entries are kept for members at other sites.
+    pub site_log_bytes: u64,
+    /// The order that this member has taken, unless its timeline has begun in the state.
+    pub failover: Option<FailoverOrder>,
 }
 
 impl ReplicaOptions {
@@ -67,6 +72,8 @@ impl ReplicaOptions {
             conf_state: Bytes::new(),
             catch_up_entries: 10_000,
             catch_up_bytes: 256 << 20,
+            site_log_bytes: 4 << 30,
+            failover: None,
         }
     }
 }

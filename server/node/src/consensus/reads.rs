@@ -77,7 +77,12 @@ impl Replica {
         }
         self.reads.waiting.insert(self.reads.count, context);
         let parts = [self.options.node.get(), self.options.boot, term, self.reads.count];
+        let before = self.raw.raft.msgs.len();
         self.raw.read_index(parts.iter().flat_map(|part| part.to_be_bytes()).collect());
+        // The raft crate asks all members, but only the answers of voters count.
+        let mut asked = self.raw.raft.msgs.split_off(before);
+        asked.retain(|message| self.raw.raft.prs().conf().voters().contains(message.to));
+        self.raw.raft.msgs.append(&mut asked);
         self.pin_timeout();
         Ok(())
     }

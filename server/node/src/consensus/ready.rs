@@ -51,6 +51,7 @@ impl Replica {
             return self.hand_out_held_back();
         }
         self.resume_sending();
+        self.close_distant_windows();
         let mut failed_reads = take(&mut self.lost_reads);
         failed_reads.extend(self.reads.lost(self.leads(), self.raw.raft.term));
         let want_snapshot = self.raw.store().take_snapshot_wanted();
@@ -118,6 +119,7 @@ impl Replica {
         let promises = ready.take_persisted_messages();
         let (number, mut must_sync) = (ready.number(), ready.must_sync());
         self.append(&ready)?; // 4 and 5
+        self.written = number;
         if is_new_vote && self.leads() {
             // A single voter wins the election by its own vote, so that vote must be durable before it acts as
             // leader.
@@ -157,7 +159,8 @@ impl Replica {
         self.raw.advance_append_async(ready);
         self.forget_promises(number);
         self.forget_removed_members();
-        self.handed_out = index;
+        (self.handed_out, self.written) = (index, number);
+        self.durable_commit = self.log().hard_state().commit;
         self.applied_to(index);
         self.pin_timeout();
         Ok(promises)

@@ -1,6 +1,8 @@
 //! The Raft replica of one member: ticks, proposals, campaigns.
 
+use super::distant::DistantLearners;
 use super::early_election::{DeadLeader, FirstElection};
+use super::failover::TimelineStart;
 use super::log_view::LogView;
 use super::options::ENTRY_BYTES_MAX;
 use super::proposal_cache::ProposalCache;
@@ -43,6 +45,12 @@ pub struct Replica {
     pub(super) unsynced: Vec<UnsyncedRound>,
     /// Number of the last `Ready` that the running sync makes durable.
     pub(super) syncing: Option<u64>,
+    /// Number of the last `Ready` that was written.
+    pub(super) written: u64,
+    /// Commit index that the running sync makes durable.
+    pub(super) syncing_commit: u64,
+    /// Commit index on disk.
+    pub(super) durable_commit: u64,
     /// Commit index that this leader has announced to its followers.
     pub(super) commit_announced: u64,
     /// Last index that the caller has applied. The raft crate learns it as far as the log is durable.
@@ -63,6 +71,12 @@ pub struct Replica {
     pub(super) removed: bool,
     /// Truncation keeps only log entries that active followers lack.
     pub(super) keeps_minimal_log: bool,
+    /// Index up to which the members at other sites have the log.
+    pub(super) held_by_sites: u64,
+    pub(super) distant: DistantLearners,
+    pub(super) timeline_start: Option<TimelineStart>,
+    /// A leader's request to campaign, until the configuration changes before it are applied.
+    pub(super) delayed_campaign: Option<eraftpb::Message>,
 }
 
 /// Logger for the raft crate. Its informative messages (every step of each election attempt) only help with
@@ -102,6 +116,8 @@ impl Replica {
             handed_out: options.applied,
             conf_change_index: 0,
             recent_entries: RecentEntries::default(),
+            durable_commit: hard_state.commit,
+            timeline_start: TimelineStart::of(&options),
             options,
             logger,
             raw,
@@ -114,6 +130,8 @@ impl Replica {
             held_back: Vec::new(),
             unsynced: Vec::new(),
             syncing: None,
+            written: 0,
+            syncing_commit: 0,
             reads: UnconfirmedReads::default(),
             lost_reads: Vec::new(),
             ticks: 0,
@@ -123,6 +141,9 @@ impl Replica {
             joint_ticks: 0,
             removed: false,
             keeps_minimal_log: false,
+            held_by_sites: u64::MAX,
+            distant: DistantLearners::default(),
+            delayed_campaign: None,
         };
         replica.pin_timeout();
         Ok(replica)
@@ -141,6 +162,8 @@ impl Replica {
             self.proposal_cache.clear();
         }
         self.resize_send_windows();
+        self.probe_distant();
+        self.campaign_if_delayed();
         self.leave_joint_if_stuck();
         self.pin_timeout();
         self.campaign_after_start();
@@ -260,6 +283,7 @@ impl Replica {
             self.raw.advance_apply_to(applied);
             self.pin_timeout();
         }
+        self.campaign_if_delayed();
     }
 
     /// Replaces the random election timeout of the raft crate with our repeatable one. Must be called after each call

@@ -3,7 +3,7 @@
 //! The raft crate panics on inconsistent indexes, or does not notice them at all. This module checks every relation
 //! that the crate relies on, and names the violation in its error.
 
-use super::{ReplicaOptions, ReplicaStartError, SnapshotMeta, conf};
+use super::{ReplicaOptions, ReplicaStartError, SnapshotMeta, conf, failover};
 use crate::storage::{LogStore, StorageResult};
 use raft::eraftpb::{ConfState, HardState};
 use raft::{Config, ReadOnlyOption};
@@ -41,6 +41,9 @@ pub(super) fn check(
     if applied + 1 < first {
         return Err(ReplicaStartError::Gap { applied, first });
     }
+    if let Some(order) = &options.failover {
+        failover::cut_log(log, order, applied)?;
+    }
     let stored = log.hard_state();
     let mut hard_state = stored.clone();
     // A change of the commit index alone is not always synced. Applied entries were committed, so the index can be
@@ -55,8 +58,9 @@ pub(super) fn check(
         log.append(&[], Some(&hard_state))?;
         log.sync()?;
     }
-    let conf =
-        conf::decode(&options.conf_state).map_err(|error| ReplicaStartError::Options(error.to_string()))?;
+    let ordered = options.failover.as_ref().map(|order| order.conf_state());
+    let conf = conf::decode(ordered.as_ref().unwrap_or(&options.conf_state))
+        .map_err(|error| ReplicaStartError::Options(error.to_string()))?;
     Ok((hard_state, conf))
 }
 

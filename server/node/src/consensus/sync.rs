@@ -72,9 +72,32 @@ impl Replica {
         }
         let number = self.unsynced.last()?.number;
         self.syncing = Some(number);
+        self.syncing_commit = self.log().hard_state().commit;
         let work = self.raw.mut_store().log.begin_sync();
         let work = super::planted_bugs::sync(work);
         Some(SyncJob { number, work })
+    }
+
+    /// Highest index that this member would know to be committed after a power cut.
+    pub fn durable_commit(&self) -> u64 {
+        self.durable_commit
+    }
+
+    /// Makes the commit index durable with the next sync. Usually it only reaches the disk with the next entry, because
+    /// the other members know it, too. After the loss of a site they may be gone.
+    ///
+    /// # Errors
+    /// The disk failed. The member must stop.
+    pub fn persist_commit(&mut self) -> StorageResult<()> {
+        self.assert_not_installing();
+        if self.awaits_disk() || self.hard_state.commit <= self.durable_commit {
+            return Ok(());
+        }
+        if std::mem::take(&mut self.hard_state_changed) {
+            self.raw.mut_store().log.append(&[], Some(&self.hard_state))?;
+        }
+        self.unsynced.push(UnsyncedRound { number: self.written, is_new_vote: false, promises: Vec::new() });
+        Ok(())
     }
 
     /// Reports the success of a sync. Returns the messages that had to wait for it. The next [`ready`](Self::ready)
@@ -87,6 +110,7 @@ impl Replica {
             return Vec::new();
         }
         self.raw.mut_store().log.end_sync();
+        self.durable_commit = self.durable_commit.max(self.syncing_commit);
         let durable = self.unsynced.partition_point(|unsynced| unsynced.number <= number);
         let promises = self.unsynced.drain(..durable).flat_map(|unsynced| unsynced.promises).collect();
         self.raw.on_persist_ready(number);

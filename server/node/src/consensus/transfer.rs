@@ -3,6 +3,7 @@
 use super::options::CAUGHT_UP_ENTRIES;
 use super::{NotProposed, Replica};
 use oarlock_types::MemberId;
+use raft::eraftpb::{Message, MessageType};
 
 impl Replica {
     /// Transfers leadership to a voter. Nothing can be proposed until the transfer is done or an election timeout has
@@ -47,6 +48,25 @@ impl Replica {
         self.raw.raft.become_follower(term, raft::INVALID_ID);
         slog::info!(self.logger, "leader without a vote steps down"; "term" => term,
             "successor" => successor.map(|to| to.to_string()));
+    }
+
+    /// Keeps a leader's request to campaign while this member has not applied all committed entries. The raft crate
+    /// ignores the request if a configuration change is among them, as it is when a leader has just lost its vote.
+    pub(super) fn delay_campaign(&mut self, message: &Message) {
+        let log = &self.raw.raft.raft_log;
+        if message.msg_type() == MessageType::MsgTimeoutNow && log.applied < log.committed {
+            self.delayed_campaign = Some(message.clone());
+        }
+    }
+
+    /// Repeats a request to campaign that was ignored, once everything is applied.
+    pub(super) fn campaign_if_delayed(&mut self) {
+        let (term, log) = (self.raw.raft.term, &self.raw.raft.raft_log);
+        let is_ready = log.applied >= log.committed;
+        let request = self.delayed_campaign.take_if(|request| is_ready || request.term != term);
+        if let Some(request) = request.filter(|request| request.term == term) {
+            self.step_admitted(request);
+        }
     }
 
     /// The voter that lacks the fewest entries, among those that could take over.

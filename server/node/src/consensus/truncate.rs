@@ -54,7 +54,8 @@ impl Replica {
             keeps_minimal_log: self.keeps_minimal_log,
         };
         let lengths = super::planted_bugs::lengths(lengths, self.raw.raft.raft_log.applied);
-        let forget_to = lengths.truncate_to();
+        let has_room = log.size_bytes() <= self.options.site_log_bytes && !self.keeps_minimal_log;
+        let forget_to = lengths.truncate_to().min(if has_room { self.held_by_sites } else { u64::MAX });
         if forget_to > log.base().0 {
             self.raw.mut_store().log.truncate_front(forget_to)?;
         }
@@ -64,6 +65,11 @@ impl Replica {
     /// Sets whether truncation keeps only entries that active followers lack.
     pub fn keep_minimal_log(&mut self, keeps_little: bool) {
         self.keeps_minimal_log = keeps_little;
+    }
+
+    /// Keeps the entries after `index` for members at other sites, as long as the log has room for them.
+    pub fn keep_log_for_sites(&mut self, index: u64) {
+        self.held_by_sites = index;
     }
 
     /// Sets the number of durable entries to keep.

@@ -2,6 +2,7 @@
 
 use super::admin_requests::AdminOperation;
 use super::first_number;
+use crate::cluster_view::ClusterView;
 use crate::consensus::{NotProposed, Replica, conf};
 use crate::io::Now;
 use crate::log_format::MembershipProposal;
@@ -228,10 +229,12 @@ impl AdminQueue {
             .collect()
     }
 
-    /// Selects the learner that becomes a voter next.
-    pub(super) fn to_promote(&self, caught_up: Vec<MemberId>, members: &[ClusterMember]) -> Option<MemberId> {
-        let may = |node: &MemberId| members.iter().any(|member| member.node == *node && !member.stay_learner);
-        caught_up.into_iter().find(may)
+    /// Selects the learner that becomes a voter next. Only members of the leading site do.
+    pub(super) fn to_promote(&self, caught_up: Vec<MemberId>, cluster: &ClusterView) -> Option<MemberId> {
+        let may = |member: &&ClusterMember| !member.stay_learner && member.site == cluster.sites.leading;
+        caught_up
+            .into_iter()
+            .find(|node| cluster.members.iter().filter(may).any(|member| member.node == *node))
     }
 }
 

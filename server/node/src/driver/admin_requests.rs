@@ -221,6 +221,13 @@ pub(super) fn operation_for(admin: AdminRequest, new_id: MemberId) -> Result<Adm
             })
         }
         AdminRequest::PromoteMember(node) => promotion(node),
+        AdminRequest::Switchover { promote, demote } => {
+            let voters = promote.into_iter().map(|node| unnamed_member(node, false));
+            change(
+                voters.chain(demote.into_iter().map(|node| unnamed_member(node, true))).collect(),
+                Vec::new(),
+            )
+        }
         AdminRequest::MoveLeader(to) => AdminOperation::MoveLeader(to),
     })
 }

@@ -77,6 +77,7 @@ impl RaftDriver {
             | CoreInput::Handshake { .. }
             | CoreInput::AnswersPings { .. }
             | CoreInput::RoundTrip { .. }
+            | CoreInput::Successor(_)
             | CoreInput::Flushed(_)
             | CoreInput::Applied(_)
             | CoreInput::Checkpoint
@@ -121,6 +122,7 @@ impl RaftDriver {
                 self.latencies.measured(node, us);
                 self.update_write_latency();
             }
+            CoreInput::Successor(timeline) => self.hear_of_successor(timeline),
             CoreInput::SnapshotSent { .. } if oarlock_state::planted("snapshot_never_reported") => {}
             CoreInput::SnapshotSent { to, delivered } => self.replica.report_snapshot(to, delivered),
             CoreInput::SnapshotStaged { index: _, message } => {
@@ -153,7 +155,9 @@ impl RaftDriver {
 
     fn checkpointed(&mut self, index: u64, term: u64, conf_state: Bytes) {
         self.checkpointing = false;
-        if index != 0 {
+        // A state of an earlier timeline has other members, and the id of another cluster.
+        let timeline_start = self.cluster.sites.breaks.last().map_or(0, |last| last.index.get());
+        if index > timeline_start && self.pending_order().is_none() {
             offer(&mut self.replica, index, term, conf_state);
         }
     }
@@ -188,17 +192,21 @@ impl RaftDriver {
         if !matches!(request, MemberRequest::Status) {
             self.note_in_use(now);
         }
+        if let Err(refusal) = self.check_timeline(&request) {
+            return self.refuse([(origin, refusal)]);
+        }
         let admitted = match request {
             // The applier checks the permissions for all other requests.
             MemberRequest::Status
             | MemberRequest::KeepAlive { .. }
+            | MemberRequest::RenewLease { .. }
             | MemberRequest::SessionTimeLeft { .. }
                 if self.cluster.auth.enabled && caller == Caller::Anonymous =>
             {
                 Err(Refusal::Rejected(AuthRejection::NoToken.into()))
             }
             MemberRequest::Status => {
-                let result = Ok(MemberReply::Status(Box::new(self.status())));
+                let result = Ok(MemberReply::Status(Box::new(self.status(now))));
                 self.to_applier.push(ToApplier::Reply { origin, result });
                 Ok(())
             }
@@ -210,7 +218,9 @@ impl RaftDriver {
                 let caller = ReadIndexCaller::Own { origin, from, question: LocalRead::State(caller, query) };
                 self.read(now, caller, consistency, timeout_ms)
             }
-            MemberRequest::KeepAlive { session } | MemberRequest::SessionTimeLeft { session } => {
+            MemberRequest::KeepAlive { session }
+            | MemberRequest::RenewLease { session }
+            | MemberRequest::SessionTimeLeft { session } => {
                 let is_query = matches!(request, MemberRequest::SessionTimeLeft { .. });
                 let limit = self.time_limit(now, 0);
                 let request = PendingKeepAlive { session, origin, is_query, caller, from, limit };
@@ -342,6 +352,10 @@ impl RaftDriver {
             return Err(Refusal::Busy { queue: "administrative requests" });
         }
         self.check_gate(|| admin.gate())?;
+        if matches!(admin, AdminRequest::AddMember { site, .. } if !self.cluster.sites.has_site(site)) {
+            let reason = "this member does not know the new member's site yet".to_owned();
+            return Err(Refusal::NotProposed { reason });
+        }
         let id = self.draw_id();
         let operation = operation_for(admin, id)?;
         let timeout_ms = self.options.request_timeout_ms * ADMIN_TIMEOUTS;
@@ -369,7 +383,7 @@ impl RaftDriver {
         TimeLimit::new(now, timeout_ms)
     }
 
-    fn status(&self) -> MemberStatus {
+    fn status(&self, now: Now) -> MemberStatus {
         let numbers = self.replica.log_status();
         MemberStatus {
             node: self.options.node,
@@ -383,6 +397,7 @@ impl RaftDriver {
             peers: self.replica.progress(),
             is_full: self.is_full(),
             upgrade: self.upgrade_status(),
+            sites: self.site_status(now),
             ..MemberStatus::default()
         }
     }

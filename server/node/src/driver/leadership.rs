@@ -28,6 +28,7 @@ impl RaftDriver {
             self.send_admin_responses(answers);
         }
         self.reset_takeover(now);
+        self.reset_site_duties(now);
         self.read_index.give_up(leader_term, 0);
         self.keep_alives.take_back(leader_term, 0);
         self.to_applier.push(ToApplier::Leader(leader_term));
@@ -41,7 +42,7 @@ impl RaftDriver {
     }
 
     pub(super) fn work_on_admin_queue(&mut self, now: Now) {
-        if !self.leads() {
+        if !self.leads() || self.is_between_timelines() {
             return;
         }
         let move_max_us = MOVE_ELECTIONS * self.options.election_us();

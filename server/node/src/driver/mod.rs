@@ -17,6 +17,7 @@
 //! | [`admin_requests`], [`admin_queue`] | administrative requests on the receiving member, and on the leader |
 //! | [`invitations`] | invitations for new members |
 //! | [`release_level`] | the release level that all members support |
+//! | [`sites`] | lag of other sites, covered writes, and the start and end of a timeline |
 //! | [`disk_space`] | recovery of disk space |
 
 mod admin_queue;
@@ -35,6 +36,7 @@ mod range_deletes;
 mod read_index;
 mod release_level;
 mod shutdown;
+mod sites;
 mod snapshot_install;
 mod takeover;
 mod ticks;
@@ -47,6 +49,7 @@ use super::options::CoreOptions;
 use super::writes::PendingWrites;
 use crate::consensus::{Ready, Replica, SendSnapshot, SnapshotMeta, SyncDone};
 use crate::request::{Origin, RaftRole, Refusal};
+use crate::sites::SitePosition;
 use crate::storage::{StorageError, StorageResult};
 use admin_queue::AdminQueue;
 use admin_requests::PendingAdminRequests;
@@ -64,6 +67,7 @@ use range_deletes::RangeDeleteQueue;
 use read_index::{PendingReadIndex, ReadIndexCaller, ReadIndexRounds};
 use release_level::ReleaseLevels;
 use shutdown::PendingShutdown;
+use sites::SiteTracker;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use takeover::Takeover;
@@ -124,6 +128,7 @@ pub struct RaftDriver {
     stopping: Option<PendingShutdown>,
     running_sync: Option<RunningSync>,
     takeover: Takeover,
+    sites: SiteTracker,
     ids_drawn: u64,
     /// Error because of which this member must stop.
     fatal: Option<StorageError>,
@@ -170,6 +175,7 @@ impl RaftDriver {
             stopping: None,
             running_sync: None,
             takeover: Takeover::new(options.election_us()),
+            sites: SiteTracker::default(),
             ids_drawn: 0,
             fatal: None,
             to_applier: Vec::new(),
@@ -188,11 +194,12 @@ impl RaftDriver {
 
     fn take(&mut self, now: Now, message: ToDriver) -> bool {
         match message {
-            ToDriver::Progress { applied, term, durable } => {
+            ToDriver::Progress { applied, revision, term, durable } => {
+                self.note_applied_position(SitePosition { index: applied, revision });
                 return self.progressed(now, applied, term, durable);
             }
             ToDriver::Propose(command) => {
-                if self.leads() {
+                if self.leads() && !self.is_between_timelines() {
                     self.own_commands.push_back(command);
                 }
             }
@@ -225,6 +232,7 @@ impl RaftDriver {
         }
         // Some writes may have waited until the outcome of earlier ones was known.
         self.writes.has_queued() && !self.waits_for_sync(now)
+            || self.pending_order().is_some()
             || self.replica.has_ready()
             || self.fatal.is_some()
     }
@@ -233,6 +241,7 @@ impl RaftDriver {
         let response = self.admin_queue.applied(cluster.conf_change, &cluster.conf_state);
         self.send_admin_responses(response);
         self.cluster = cluster;
+        self.sites_changed();
         self.update_write_latency();
     }
 
@@ -257,6 +266,7 @@ impl RaftDriver {
             self.begin_round(now);
             self.confirm_early(now);
             self.work_on_admin_queue(now);
+            self.work_on_sites(now, outputs)?;
         }
         let mut has_more = false;
         if self.installing.is_none() {
@@ -276,7 +286,12 @@ impl RaftDriver {
     /// Time at which another round has something to do even if no input arrives, in microseconds on the monotonic
     /// clock; `None` if there is no such work.
     pub fn wants_round_us(&self) -> Option<u64> {
-        let due = self.takeover.wants_round_us().into_iter().chain(self.next_entry_us());
+        let due = self
+            .takeover
+            .wants_round_us()
+            .into_iter()
+            .chain(self.next_entry_us())
+            .chain(self.sites_want_round_us());
         due.min().filter(|_| self.installing.is_none())
     }
 
@@ -312,7 +327,7 @@ impl RaftDriver {
         for (context, index) in reads {
             self.confirm(context, index);
         }
-        if want_snapshot && !self.checkpointing {
+        if want_snapshot && !self.checkpointing && self.pending_order().is_none() {
             self.checkpointing = true;
             self.to_applier.push(ToApplier::Input(CoreInput::Checkpoint));
         }
@@ -347,7 +362,7 @@ impl RaftDriver {
             return;
         };
         if self.leads() {
-            if self.replica.read_index(context).is_ok() {
+            if !self.is_between_timelines() && self.replica.read_index(context).is_ok() {
                 self.read_index.begin(context, self.leader_term, now.mono_us);
             }
             return;

@@ -31,7 +31,7 @@ impl RaftDriver {
             slog::warn!(self.logger, "message of an unknown kind dropped"; "from" => %from);
             return;
         };
-        if !matches!(body, Body::Ping(_) | Body::Pong(_)) {
+        if !matches!(body, Body::Ping(_) | Body::Pong(_) | Body::SitesProgress(_)) {
             self.note_message(now, from);
         }
         match body {
@@ -52,6 +52,8 @@ impl RaftDriver {
             Body::Ping(ping) => self.receive_ping(now, from, ping),
             Body::Pong(pong) => self.receive_pong(now, from, pong),
             Body::ChosenForTerm(term) => self.takeover.chosen_for(term),
+            Body::KnownCommitted(report) => self.receive_known_committed(now, from, report),
+            Body::SitesProgress(reply) => self.receive_sites_progress(now, reply),
             Body::Admin(admin) => self.receive_admin(from, admin),
             Body::AdminReply(reply) => {
                 let refused = ChangeRefused {

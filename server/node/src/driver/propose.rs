@@ -47,6 +47,9 @@ impl RaftDriver {
         if must_wait {
             return;
         }
+        if leads && self.pending_order().is_some() {
+            return self.begin_timeline(now);
+        }
         if leads {
             self.raise_level();
         }
@@ -55,6 +58,15 @@ impl RaftDriver {
             if !more {
                 return;
             }
+        }
+    }
+
+    /// Proposes the first command of a new timeline. All other writes wait until it is applied.
+    fn begin_timeline(&mut self, now: Now) {
+        let Some(command) = self.take_failover_command() else { return };
+        let id = ProposalId { node: self.options.node, boot: LEADER_PROPOSAL, count: now.mono_us };
+        if self.replica.propose(now.wall_ms, vec![unnamed(id, command)]).is_err() {
+            self.reset_site_duties(now);
         }
     }
 

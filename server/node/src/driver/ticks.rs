@@ -16,9 +16,12 @@ impl RaftDriver {
             self.read_index.request_round();
             let answer = self.admin_queue.tick(now.mono_us);
             self.send_admin_responses(answer);
-            self.promote_learners();
-            self.forget_invitations(now);
-            self.levels.due = true;
+            self.do_site_duties(now);
+            if !self.is_between_timelines() {
+                self.promote_learners();
+                self.forget_invitations(now);
+                self.levels.due = true;
+            }
         } else if let Some(sent) = self.overdue_forward(now) {
             self.forward_again(sent);
         }
@@ -53,7 +56,7 @@ impl RaftDriver {
             return;
         }
         let caught_up = self.replica.caught_up_learners();
-        if let Some(learner) = self.admin_queue.to_promote(caught_up, &self.cluster.members) {
+        if let Some(learner) = self.admin_queue.to_promote(caught_up, &self.cluster) {
             slog::info!(self.logger, "learner has caught up and becomes a voter"; "learner" => %learner);
             // No member waits for a response. After a refusal, the next tick tries again.
             self.admin_queue.add(None, promotion(learner));

@@ -5,6 +5,7 @@
 //! | `connection` | connections of doors, whose replies and watch frames go to a [`ReplySink`] |
 //! | `calls` | single requests, whose replies complete a future: [`Handle::call`] |
 //! | `published` | facts that the core publishes, to be read without a request |
+//! | `sites` | status of the sites, and waiting until a write is covered |
 //! | `audited_sink` | records requests in the audit log |
 
 mod audited_sink;
@@ -12,6 +13,7 @@ mod calls;
 mod connection;
 mod local_member;
 mod published;
+mod sites;
 
 pub use self::connection::Conn;
 pub use self::local_member::LocalMember;
@@ -23,6 +25,7 @@ use crate::audit::{Audit, PendingRecord};
 use crate::cluster_view::ClusterView;
 use crate::mailbox::{Mailbox, MailboxLimits, MailboxMessage};
 use crate::request::{MemberReply, MemberRequest, MemberStatus, SINGLE_CALLS};
+use crate::sites::SiteStatus;
 use calls::PendingCalls;
 use oarlock_base::net::remote;
 use oarlock_types::{Caller, MemberId};
@@ -30,6 +33,7 @@ use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock};
+use tokio::sync::watch;
 
 /// Access to a member for doors.
 #[derive(Clone)]
@@ -47,6 +51,7 @@ struct HandleShared {
     /// Revision of the state after the last round.
     revision: AtomicU64,
     status: Mutex<Arc<MemberStatus>>,
+    sites: watch::Sender<Arc<SiteStatus>>,
     stopping: AtomicBool,
     audit: OnceLock<Arc<Audit>>,
 }
@@ -68,6 +73,7 @@ impl Handle {
             cluster: Mutex::default(),
             revision: AtomicU64::new(0),
             status: Mutex::new(Arc::new(status)),
+            sites: watch::Sender::default(),
             stopping: AtomicBool::new(false),
             audit: OnceLock::new(),
         };

@@ -188,7 +188,8 @@ fn copy_state(
     let mut state = StateStore::open(base, options)?;
     let mut machine = Machine::load(&state)?;
     consensus::replay(log, machine.applied(), &mut |entry| {
-        let applied = machine.apply(&state, entry);
+        let entry = consensus::decode_entry(entry, machine.conf_state())?;
+        let applied = machine.apply(&state, &entry);
         if applied.digest_check.is_some_and(|check| check.ours.is_some_and(|ours| ours != check.theirs)) {
             let what = "it differs from what the last leader had; go on with another member".to_owned();
             return Err(StorageError::State(what));

@@ -3,6 +3,7 @@
 use super::first_start::{refuse_etcd_directory, refuse_lost_data, refuse_reused_id};
 use super::force_new_cluster::force_new_cluster;
 use super::join_credentials::JoinCredentials;
+use super::site_orders::carry_out_orders;
 use super::{MemberStartError, local_without_identity};
 use crate::initial_cluster::InitialCluster;
 use crate::log_format::{member_from_proto, member_to_proto};
@@ -65,6 +66,7 @@ impl MemberIdentity {
         logger: &Logger,
     ) -> Result<Self, MemberStartError> {
         refuse_etcd_directory(&config.data_dir)?;
+        carry_out_orders(config, logger)?;
         force_new_cluster(config, version, logger).await?;
         if let Some(marker) = DataDir::read_marker(&config.data_dir)? {
             return Self::returning(config, &marker);

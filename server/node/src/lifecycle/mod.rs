@@ -16,12 +16,14 @@ mod join_credentials;
 mod member_identity;
 mod rebuild;
 mod replaceable_store;
+mod site_orders;
 mod stores;
 
 pub use self::first_start::refuse_etcd_directory;
 pub use self::member_identity::{IdentitySource, MemberIdentity};
 pub use self::rebuild::{note_diverged, rebuild};
 pub use self::replaceable_store::ReplaceableStore;
+pub use self::site_orders::{KEPT_UNTIL, read_failover_order, store_failover_order, store_return_order};
 pub use self::stores::{BackgroundStores, Stores, disk_bytes};
 
 use crate::consensus;

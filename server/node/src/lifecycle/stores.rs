@@ -2,7 +2,7 @@
 
 use super::member_identity::write_first_members;
 use super::{IdentitySource, MemberIdentity, MemberStartError, ReplaceableStore};
-use crate::consensus::{self, Replica, SnapshotMeta};
+use crate::consensus::{self, FailoverOrder, Replica, SnapshotMeta};
 use crate::initial_cluster::InitialCluster;
 use crate::storage::data_dir::DataDir;
 use crate::storage::disk::{BackgroundRunner, RealDisk};
@@ -102,6 +102,7 @@ impl Stores {
         self,
         config: &Config,
         boot: u64,
+        order: Option<&FailoverOrder>,
         logger: &Logger,
     ) -> Result<(Replica, StateStore, BackgroundStores), MemberStartError> {
         let base: Arc<dyn BaseStore> = self.base.clone();
@@ -117,6 +118,8 @@ impl Stores {
             conf_state: machine.conf_state().clone(),
             catch_up_entries: config.bounds.catch_up_entries,
             catch_up_bytes: ResourceLimits::catch_up_bytes_on(disk_bytes(&config.data_dir)),
+            site_log_bytes: config.bounds.site_log_bytes_on(disk_bytes(&config.data_dir)),
+            failover: order.and_then(|order| order.pending_for(machine.sites())),
             ..consensus::ReplicaOptions::of(node)
         };
         let replica = Replica::new(options, self.log, logger.clone())?;

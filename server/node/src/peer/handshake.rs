@@ -96,7 +96,7 @@ impl HandshakeIdentity {
         }
         let purpose = Purpose::try_from(handshake.purpose)
             .map_err(|_| format!("it has purpose {}, unknown to this member", handshake.purpose))?;
-        if purpose == Purpose::Probe {
+        if matches!(purpose, Purpose::Probe | Purpose::Sites) {
             return Ok(purpose);
         }
         if self.former_cluster != 0 && handshake.cluster_id == self.former_cluster {
@@ -109,7 +109,7 @@ impl HandshakeIdentity {
         if handshake.cluster_id != self.cluster_id {
             return Err(format!(
                 "it is of cluster {}, and this member is of cluster {}; \
-                 see --initial-cluster and --initial-cluster-token of both",
+                 see --initial-cluster and --initial-cluster-token of both, or `oarlock site status` after a failover",
                 ClusterId(handshake.cluster_id),
                 ClusterId(self.cluster_id)
             ));

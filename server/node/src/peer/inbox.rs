@@ -2,7 +2,8 @@
 
 use crate::storage::snapshot::SnapshotReader;
 use bytes::Bytes;
-use oarlock_proto::internal::peer::{Envelope, ProbeReply};
+use futures::future::BoxFuture;
+use oarlock_proto::internal::peer::{Envelope, ProbeReply, SiteReply, SiteRequest};
 use oarlock_types::{MemberId, ReleaseLevel};
 use std::io;
 use std::time::Duration;
@@ -38,6 +39,8 @@ pub trait PeerInbox: Send + Sync + 'static {
     fn removed_from_cluster(&self, by: MemberId, reason: &str);
     /// Information for a process that is not known to be a member.
     fn probe_reply(&self) -> ProbeReply;
+    /// Answers a request about sites. The sender may be of another timeline.
+    fn site_request(&self, request: SiteRequest) -> BoxFuture<'_, SiteReply>;
     /// Creates a snapshot that includes every entry applied before the call. Unlike the other methods, this one
     /// blocks.
     ///

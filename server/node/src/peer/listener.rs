@@ -86,7 +86,7 @@ async fn serve(
         .await;
     let (from, level, purpose) = match heard {
         Ok((handshake, purpose)) => {
-            if purpose != Purpose::Probe {
+            if !matches!(purpose, Purpose::Probe | Purpose::Sites) {
                 shared.add_address(MemberId(handshake.from), &handshake.peer_urls);
             }
             (MemberId(handshake.from), ReleaseLevel(handshake.level), purpose)
@@ -101,6 +101,7 @@ async fn serve(
             super::snapshot_receive::run(shared, from, &mut reader, &mut write, &logger).await
         }
         Purpose::Probe => answer_probe(shared, &mut write).await,
+        Purpose::Sites => super::site_request::answer(shared, &mut reader, &mut write).await,
         Purpose::Fetch => super::snapshot_send::serve(shared, from, &mut reader, &mut write, &logger).await,
     };
     match result {
@@ -118,6 +119,12 @@ fn refusal_reason(
     certificate: Option<&Certificate>,
 ) -> Option<String> {
     let (from, level) = (MemberId(handshake.from), ReleaseLevel(handshake.level));
+    if handshake.purpose() == Purpose::Sites {
+        let admit = |certificate| {
+            shared.hosts.admit(certificate, None).or_else(|_| shared.former_hosts.admit(certificate, None))
+        };
+        return certificate.and_then(|certificate| admit(certificate).err());
+    }
     let is_probe = handshake.purpose() == Purpose::Probe;
     if !is_probe && shared.is_removed(from) {
         return Some(REMOVED.to_owned());

@@ -11,7 +11,8 @@
 //! gets it as well. `docs/decisions/0002-peer-transport.md` explains why this is not gRPC.
 //!
 //! Modules in reading order: [`frame`], [`handshake`], [`inbox`], `outgoing`, `admission`, `listener`,
-//! `snapshot_send`, `snapshot_receive`, [`transport`], [`traffic`], [`probe`], [`empty_member`], `round_trips`.
+//! `snapshot_send`, `snapshot_receive`, [`transport`], [`traffic`], [`probe`], [`empty_member`], `round_trips`,
+//! [`site_request`].
 
 mod admission;
 pub mod empty_member;
@@ -22,6 +23,7 @@ mod listener;
 mod outgoing;
 pub mod probe;
 mod round_trips;
+pub mod site_request;
 pub mod snapshot_fetch;
 mod snapshot_receive;
 mod snapshot_send;

@@ -96,6 +96,10 @@ impl PeerQueue {
         self.drop_messages(stale.envelopes.len());
     }
 
+    pub(super) fn is_connected(&self) -> bool {
+        self.lock().connected
+    }
+
     fn drop_messages(&self, count: usize) {
         self.exchange.dropped.fetch_add(count as u64, Relaxed);
     }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use oarlock_base::net::listen::TransportSecurity;
 use oarlock_base::tasks::Tasks;
 use oarlock_proto::internal::peer::{Envelope, ProbeReply, handshake::Purpose};
+use oarlock_proto::internal::peer::{SiteReply, SiteRequest};
 use oarlock_types::command::ClusterMember;
 use oarlock_types::site::SiteId;
 use oarlock_types::{MemberId, ReleaseLevel};
@@ -50,6 +51,10 @@ impl PeerInbox for RecordingInbox {
     fn probe_reply(&self) -> ProbeReply {
         ProbeReply::default()
     }
+    fn site_request(&self, _: SiteRequest) -> futures::future::BoxFuture<'_, SiteReply> {
+        Box::pin(async { SiteReply::default() })
+    }
+
     fn create_snapshot(&self) -> io::Result<SnapshotReader> {
         Err(io::ErrorKind::Unsupported.into())
     }

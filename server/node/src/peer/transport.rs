@@ -61,6 +61,8 @@ pub(super) struct TransportContext {
     pub(super) options: TransportOptions,
     /// Hosts of the members, from the replicated state.
     pub(super) hosts: KnownHosts,
+    /// Hosts of the members that a failover has removed. They may ask about sites.
+    pub(super) former_hosts: KnownHosts,
     pub(super) tasks: Tasks,
     pub(super) inbox: Arc<dyn PeerInbox>,
     pub(super) snapshots: Arc<SnapshotStore>,
@@ -221,6 +223,7 @@ impl PeerTransport {
             local,
             options,
             hosts: KnownHosts::default(),
+            former_hosts: KnownHosts::default(),
             tasks,
             inbox,
             snapshots,
@@ -283,6 +286,16 @@ impl PeerTransport {
         for member in members.iter().filter(|member| member.node != own) {
             self.connect(&mut peers, member);
         }
+    }
+
+    /// Sets the members that a failover has removed.
+    pub fn set_former_members(&self, members: &[ClusterMember]) {
+        self.shared.former_hosts.set(members);
+    }
+
+    /// Returns whether this member has a connection for its messages to another one.
+    pub fn is_connected(&self, to: MemberId) -> bool {
+        self.lock().get(&to).is_some_and(|peer| peer.queue.is_connected())
     }
 
     /// Sends or drops a message. Never blocks, so a slow or failed peer does not affect others.

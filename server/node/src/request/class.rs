@@ -23,7 +23,9 @@ pub enum RequestClass {
 /// Returns the class of a request.
 pub fn class_of(request: &MemberRequest) -> RequestClass {
     match request {
-        MemberRequest::KeepAlive { .. } | MemberRequest::CancelWatch => RequestClass::Vital,
+        MemberRequest::KeepAlive { .. } | MemberRequest::RenewLease { .. } | MemberRequest::CancelWatch => {
+            RequestClass::Vital
+        }
         MemberRequest::Write(WriteRequest { command, .. }) if command.only_releases() => RequestClass::Vital,
         MemberRequest::Read { query: Query::Session { want_attached: false, .. }, .. } => RequestClass::Vital,
         MemberRequest::Read { query, .. } if reads_many_keys(query) => RequestClass::ManyKeys,

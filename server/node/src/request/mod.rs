@@ -1,5 +1,6 @@
 //! Requests of the APIs to a member, and its replies. These types are the same for all protocols.
 
+use crate::sites::SiteStatus;
 use bytes::Bytes;
 use oarlock_types::command::{
     ClusterConditions, ClusterMember, Guard, IdempotencyKey, KeyRange, KeyValue, NewInvitation, QueryReply,
@@ -53,6 +54,12 @@ pub enum MemberRequest {
     /// Keep a session alive. The reply [`MemberReply::Alive`] is sent once a quorum has confirmed the leader. Only
     /// confirmations after the arrival of the request count.
     KeepAlive {
+        /// The session.
+        session: SessionId,
+    },
+    /// Keep a lease alive, as [`KeepAlive`](Self::KeepAlive) does, but also during the pause after a failover. For
+    /// clients that give up a lease without an answer, and do not rely on the reply to hold a lock of the state.
+    RenewLease {
         /// The session.
         session: SessionId,
     },
@@ -237,6 +244,13 @@ pub enum AdminRequest {
     },
     /// Make a voter of a learner that has caught up.
     PromoteMember(MemberId),
+    /// Move the votes to another site, in one change.
+    Switchover {
+        /// Learners that become voters.
+        promote: Vec<MemberId>,
+        /// Voters that become learners.
+        demote: Vec<MemberId>,
+    },
     /// Hand leadership over to this member. Zero stands for the voter whose log is most complete.
     MoveLeader(MemberId),
 }
@@ -247,6 +261,7 @@ impl AdminRequest {
         match self {
             Self::AddMember { site, .. } if *site != SiteId(0) => Some(Gate::Sites),
             Self::Join(_) | Self::ReplaceMember { .. } => Some(Gate::Invitations),
+            Self::Switchover { .. } => Some(Gate::Sites),
             Self::AddMember { .. } | Self::RemoveMember(_) | Self::PromoteMember(_) | Self::MoveLeader(_) => {
                 None
             }
@@ -348,4 +363,6 @@ pub struct MemberStatus {
     pub upgrade: UpgradeStatus,
     /// Progress of the other members' logs. Only on the leader.
     pub peers: Vec<PeerProgress>,
+    /// Status of the sites.
+    pub sites: SiteStatus,
 }

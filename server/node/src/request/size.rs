@@ -20,6 +20,7 @@ pub fn request_bytes(request: &MemberRequest) -> usize {
             MemberRequest::Watch(WatchSpec { range, .. }) => range.content_bytes(),
             MemberRequest::Admin(admin) => admin_bytes(admin),
             MemberRequest::KeepAlive { session: _ }
+            | MemberRequest::RenewLease { session: _ }
             | MemberRequest::SessionTimeLeft { session: _ }
             | MemberRequest::CancelWatch
             | MemberRequest::WatchProgress
@@ -62,6 +63,7 @@ fn admin_bytes(admin: &AdminRequest) -> usize {
             name.len() + list_bytes(peer_urls, String::len)
         }
         AdminRequest::ReplaceMember { node: _, successor } => successor.content_bytes(),
+        AdminRequest::Switchover { promote, demote } => size_of_val(&promote[..]) + size_of_val(&demote[..]),
         AdminRequest::RemoveMember(_) | AdminRequest::PromoteMember(_) | AdminRequest::MoveLeader(_) => 0,
     }
 }

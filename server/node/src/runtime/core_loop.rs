@@ -52,6 +52,8 @@ pub enum ExitReason {
     Removed,
     /// The member's state differs from the leader's; see the log.
     Diverged,
+    /// The member has taken an operator's order for its site, which its next start carries out.
+    SiteOrder,
 }
 
 /// Next action of the loop.
@@ -161,6 +163,9 @@ impl CoreLoop {
         if self.targets.peer_events.is_told_removed() {
             self.removed();
         }
+        if self.targets.peer_events.sites.must_restart() {
+            self.end(ExitReason::SiteOrder);
+        }
         let seconds = (self.clock.now().mono_us - now.mono_us) as f64 / 1e6;
         self.targets.metrics.round_seconds.observe(seconds);
         if seconds > SLOW_ROUND {
@@ -268,9 +273,11 @@ impl CoreLoop {
             CoreOutput::Install { index } => self.install(index),
             CoreOutput::Cluster(cluster) => {
                 self.targets.transport.set_members(&cluster.members);
+                self.targets.transport.set_former_members(&cluster.sites.former_members);
                 self.targets.transport.set_level(cluster.level);
                 self.handle.publish_cluster(cluster);
             }
+            CoreOutput::Sites(status) => self.handle.publish_sites(status),
             CoreOutput::Role { role, term, leader } => self.role(role, term, leader),
             CoreOutput::Removed => self.removed(),
             CoreOutput::Stopped => self.end(ExitReason::Stopped),
@@ -356,6 +363,7 @@ impl OutputTargets {
                 MemberRequest::Write(_) => drop(self.metrics.writes.inc()),
                 MemberRequest::Read { .. } => drop(self.metrics.reads.inc()),
                 MemberRequest::KeepAlive { .. }
+                | MemberRequest::RenewLease { .. }
                 | MemberRequest::SessionTimeLeft { .. }
                 | MemberRequest::Watch(_)
                 | MemberRequest::CancelWatch

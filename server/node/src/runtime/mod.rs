@@ -18,24 +18,29 @@ mod core_task;
 mod moved_members;
 mod peer_events;
 mod peer_port;
+mod sites;
 mod sync_thread;
 mod upkeep;
 
 pub use self::background::Backup;
 pub use self::core_loop::ExitReason;
 pub use self::peer_port::{listen, open_peer_certificates};
+pub use self::sites::SiteOperations;
 
 use self::background::{BackgroundJob, BackgroundQueue, BackgroundWorker};
 use self::core_loop::{CoreLoop, OutputTargets, StepResult};
-use self::moved_members::{MemberSearch, MovedMembers};
+use self::moved_members::MemberSearch;
 use self::peer_events::MemberInbox;
 use self::peer_port::PeerPort;
 use super::handle::{Handle, LocalMember};
 use super::io::CoreInput;
-use super::lifecycle::{MemberStartError, Stores, disk_bytes, rebuild};
+use super::lifecycle::{
+    BackgroundStores, MemberIdentity, MemberStartError, Stores, disk_bytes, read_failover_order, rebuild,
+};
 use super::mailbox::MailboxLimits;
 use crate::member_core::{CoreOptions, MemberCore};
 use crate::peer::{HandshakeIdentity, PeerTransport, TransportOptions};
+use crate::sites::FailoverOrder;
 use crate::storage::snapshot::SnapshotStore;
 use crossbeam::sync::Parker;
 use oarlock_base::config::{Config, ThreadLayout, texts};
@@ -77,7 +82,7 @@ pub struct MemberRuntime {
     background: BackgroundQueue,
     ended: Option<oneshot::Receiver<ExitReason>>,
     threads: Vec<thread::JoinHandle<()>>,
-    moved_members: Arc<MovedMembers>,
+    inbox: Arc<MemberInbox>,
 }
 
 /// Creates the transport, which connects to the other members.
@@ -105,38 +110,28 @@ impl MemberRuntime {
         let identity = port.find_identity(config, VERSION, logger).await?;
         let logger = logger.new(o!("member" => config.name.clone()));
         let metrics = Metrics::default();
-        let (node, cluster_id) = (MemberId(identity.owner.member_id), identity.owner.cluster_id);
-        let urls = texts(&config.addresses.advertise_peer);
-        let dialer = Dialer::new(config.tls.outgoing_to_members());
-        let mut local =
-            HandshakeIdentity { cluster_id, node, version: VERSION, urls, former_cluster: 0, dialer };
+        let mut local = handshake_identity(config, &identity);
         rebuild(config, &identity, &local, &logger).await?;
         let (background, jobs) = BackgroundQueue::new();
         let stores = Stores::open(config, &identity, &metrics, background.helper(), &logger)?;
         local.former_cluster = stores.dir.marker().former_cluster;
         local.dialer = local.dialer.from(port.source);
-        info!(logger, "starting"; "version" => VERSION, "cluster" => %ClusterId(cluster_id),
-            "id" => %node, "runtime" => format!("{:?}", config.arrangement));
-        let boot = rand::random::<u64>().max(1);
-        let (replica, state, stores) = stores.into_replica(config, boot, &logger)?;
-        let options = core_options(config, node, boot, stores.state_options());
-        let core = MemberCore::new(options, replica, state, logger.clone())?;
+        info!(logger, "starting"; "version" => VERSION, "cluster" => %ClusterId(local.cluster_id),
+            "id" => %local.node, "runtime" => format!("{:?}", config.arrangement));
+        let order = read_failover_order(&config.data_dir)?;
+        let (core, stores) = start_core(config, stores, order.clone(), &logger)?;
 
-        let handle = Handle::new(
-            local_member(config, node, cluster_id),
-            MailboxLimits { rate: config.bounds.request_rate, ..MailboxLimits::default() },
-        );
+        let limits = MailboxLimits { rate: config.bounds.request_rate, ..MailboxLimits::default() };
+        let handle = Handle::new(local_member(config, local.node, local.cluster_id), limits);
         let tasks = Tasks::new(tokio::runtime::Handle::current());
         let stores = Arc::new(stores);
         let (flush, log) = (metrics.flush_seconds.clone(), logger.clone());
         let worker = BackgroundWorker::new(&background, jobs, handle.clone(), stores.clone(), flush, log);
         let backup = Arc::new(Backup::new(handle.clone(), stores.clone(), background.clone()));
-        let moved_members = Arc::<MovedMembers>::default();
-        let peer_events =
-            Arc::new(MemberInbox::new(handle.clone(), backup.clone(), moved_members.clone(), logger.clone()));
+        let sites = Arc::new(SiteOperations::new(&handle, &local, &config.data_dir, order, &logger));
+        let inbox = Arc::new(MemberInbox::new(handle.clone(), backup.clone(), sites, logger.clone()));
         let snapshots = stores.snapshots.clone();
-        let transport =
-            connect_members(config, local.clone(), &tasks, peer_events.clone(), snapshots, &logger);
+        let transport = connect_members(config, local.clone(), &tasks, inbox.clone(), snapshots, &logger);
         transport.set_members(&identity.members);
         let (sync_thread, syncer) = sync_thread::start(handle.clone())?;
         let (to_apply_thread, heavy) = apply_thread::start(handle.clone())?;
@@ -145,7 +140,7 @@ impl MemberRuntime {
             background: background.clone(),
             sync_thread,
             to_apply_thread,
-            peer_events,
+            peer_events: inbox.clone(),
             metrics: metrics.clone(),
             data_dir: config.data_dir.clone(),
         };
@@ -159,8 +154,7 @@ impl MemberRuntime {
         }
         port.serve(config, &transport, &tasks, &metrics, &logger);
         let ended = Some(ended);
-        let node =
-            Self { backup, background, handle, tasks, metrics, transport, ended, threads, moved_members };
+        let node = Self { backup, background, handle, tasks, metrics, transport, ended, threads, inbox };
         node.spawn_upkeep(config, local, &logger);
         Ok(node)
     }
@@ -188,6 +182,11 @@ impl MemberRuntime {
     /// Creates snapshots for operators.
     pub fn backup(&self) -> Arc<Backup> {
         self.backup.clone()
+    }
+
+    /// Carries out operators' orders on sites.
+    pub fn site_operations(&self) -> Arc<SiteOperations> {
+        self.inbox.sites.clone()
     }
 
     /// Refuses new requests, transfers leadership, and finishes pending requests. Then [`ended`](Self::ended)
@@ -228,7 +227,7 @@ impl MemberRuntime {
         self.tasks.spawn(upkeep::publish(self.handle.clone(), logger.clone()));
         self.tasks.spawn(compaction::run(self.handle.clone(), config.compaction, logger.clone()));
         let (moved_members, handle, to_log) =
-            (self.moved_members.clone(), self.handle.clone(), logger.clone());
+            (self.inbox.moved_members.clone(), self.handle.clone(), logger.clone());
         self.tasks.spawn(async move { moved_members.publish_addresses(&handle, &to_log).await });
         let search = MemberSearch {
             handle: self.handle.clone(),
@@ -239,6 +238,7 @@ impl MemberRuntime {
             logger: logger.clone(),
         };
         self.tasks.spawn(search.run());
+        self.tasks.spawn(self.inbox.sites.clone().search_timelines(self.transport.clone()));
     }
 }
 
@@ -251,6 +251,30 @@ fn local_member(config: &Config, node: MemberId, cluster_id: u64) -> LocalMember
         version: VERSION,
         client_urls: texts(&config.addresses.advertise_client),
     }
+}
+
+fn handshake_identity(config: &Config, identity: &MemberIdentity) -> HandshakeIdentity {
+    HandshakeIdentity {
+        cluster_id: identity.owner.cluster_id,
+        node: MemberId(identity.owner.member_id),
+        version: VERSION,
+        urls: texts(&config.addresses.advertise_peer),
+        former_cluster: 0,
+        dialer: Dialer::new(config.tls.outgoing_to_members()),
+    }
+}
+
+/// Starts the core from the data on disk.
+fn start_core(
+    config: &Config,
+    stores: Stores,
+    failover: Option<FailoverOrder>,
+    logger: &Logger,
+) -> Result<(MemberCore, BackgroundStores), MemberStartError> {
+    let (node, boot) = (MemberId(stores.dir.marker().member_id), rand::random::<u64>().max(1));
+    let (replica, state, stores) = stores.into_replica(config, boot, failover.as_ref(), logger)?;
+    let options = CoreOptions { failover, ..core_options(config, node, boot, stores.state_options()) };
+    Ok((MemberCore::new(options, replica, state, logger.clone())?, stores))
 }
 
 fn core_options(

@@ -2,6 +2,7 @@
 
 use super::background::Backup;
 use super::moved_members::MovedMembers;
+use super::sites::SiteOperations;
 use crate::handle::Handle;
 use crate::io::CoreInput;
 use crate::log_format::member_to_proto;
@@ -9,8 +10,9 @@ use crate::peer::PeerInbox;
 use crate::storage::StorageError;
 use crate::storage::snapshot::SnapshotReader;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use oarlock_base::fatal;
-use oarlock_proto::internal::peer::{Envelope, ProbeReply};
+use oarlock_proto::internal::peer::{Envelope, ProbeReply, SiteReply, SiteRequest};
 use oarlock_types::{MemberId, ReleaseLevel};
 use slog::{Logger, warn};
 use std::io;
@@ -23,7 +25,8 @@ pub(super) struct MemberInbox {
     handle: Handle,
     backup: Arc<Backup>,
     logger: Logger,
-    moved_members: Arc<MovedMembers>,
+    pub(super) moved_members: Arc<MovedMembers>,
+    pub(super) sites: Arc<SiteOperations>,
     /// Index and term of the last staged snapshot.
     staged: Mutex<Option<(u64, u64)>>,
     installing: AtomicBool,
@@ -34,11 +37,11 @@ impl MemberInbox {
     pub(super) fn new(
         handle: Handle,
         backup: Arc<Backup>,
-        moved_members: Arc<MovedMembers>,
+        sites: Arc<SiteOperations>,
         logger: Logger,
     ) -> Self {
-        let (staged, installing, told_removed) = Default::default();
-        Self { handle, backup, logger, moved_members, staged, installing, told_removed }
+        let (moved_members, staged, installing, told_removed) = Default::default();
+        Self { handle, backup, logger, moved_members, sites, staged, installing, told_removed }
     }
 
     /// Returns true if another member has reported that this one was removed. That member has applied the removal. This
@@ -119,6 +122,10 @@ impl PeerInbox for MemberInbox {
             // The transport adds the other fields.
             ..ProbeReply::default()
         }
+    }
+
+    fn site_request(&self, request: SiteRequest) -> BoxFuture<'_, SiteReply> {
+        Box::pin(self.sites.answer(request))
     }
 
     fn create_snapshot(&self) -> io::Result<SnapshotReader> {

@@ -161,6 +161,15 @@ impl Tracker {
         sessions.for_each(|known| self.insert(known));
     }
 
+    /// Gives every session its whole timeout from now on, after a time in which clients could not keep them alive.
+    pub fn restart_timeouts(&mut self) {
+        let now_us = self.clock.now_us();
+        for session in self.sessions.values_mut() {
+            session.seen_us = now_us;
+            session.extend(now_us);
+        }
+    }
+
     /// Number of sessions.
     pub fn len(&self) -> usize {
         self.sessions.len()

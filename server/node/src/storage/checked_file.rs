@@ -17,7 +17,7 @@ const TAIL: &str = "\"}\n";
 
 /// Writes `body` to `path` through a temporary file. Afterwards the new content is durable; after a crash, either the
 /// old or the new content is there.
-pub(super) fn write<T: Serialize>(path: &Path, body: &T) -> StorageResult<()> {
+pub(crate) fn write<T: Serialize>(path: &Path, body: &T) -> StorageResult<()> {
     let json = serde_json::to_string(body).expect("numbers, strings and lists always encode");
     let text = format!("{HEAD}{json}{MIDDLE}{:08x}{TAIL}", crc32fast::hash(json.as_bytes()));
     let temporary = path.with_extension("tmp");
@@ -32,7 +32,7 @@ pub(super) fn write<T: Serialize>(path: &Path, body: &T) -> StorageResult<()> {
 }
 
 /// Reads a file written by [`write`]; `None` if there is no file.
-pub(super) fn read<T: DeserializeOwned>(path: &Path) -> StorageResult<Option<T>> {
+pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> StorageResult<Option<T>> {
     let text = match fs::read(path) {
         Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -55,7 +55,7 @@ pub(super) fn read<T: DeserializeOwned>(path: &Path) -> StorageResult<Option<T>>
 }
 
 /// Removes a file durably, if it exists.
-pub(super) fn remove(path: &Path) -> StorageResult<()> {
+pub(crate) fn remove(path: &Path) -> StorageResult<()> {
     match fs::remove_file(path) {
         Ok(()) => sync_parent(path),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

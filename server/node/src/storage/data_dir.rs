@@ -6,6 +6,7 @@
 //! <data>/member/log/             the Raft log
 //! <data>/member/state/           the state
 //! <data>/member/snapshot/        snapshots
+//! <data>/member/*-order          orders of operators for the member's site
 //! <data>/successor/member/       a new member that will replace this one, during its setup
 //! <data>/member-of-<cluster>/    the previous member, after it was replaced
 //! ```
@@ -164,8 +165,16 @@ impl DataDir {
     ///
     /// # Errors
     /// As for [`open`](Self::open).
+    pub fn begin_replacement(&self, identity: &DirectoryOwner) -> StorageResult<Self> {
+        Self::open(&self.root().join(SUCCESSOR), identity)
+    }
+
+    /// Like [`begin_replacement`](Self::begin_replacement), for a member that continues alone.
+    ///
+    /// # Errors
+    /// As for [`open`](Self::open).
     pub fn begin_successor(&self, identity: &DirectoryOwner) -> StorageResult<Self> {
-        let mut successor = Self::open(&self.root().join(SUCCESSOR), identity)?;
+        let mut successor = self.begin_replacement(identity)?;
         successor.marker.former_cluster = self.marker.cluster_id;
         successor.marker.went_alone = true;
         Ok(successor)
@@ -177,7 +186,10 @@ impl DataDir {
     /// # Errors
     /// Errors of the file system.
     pub fn replace(self) -> StorageResult<PathBuf> {
-        let before = self.root().join(format!("member-of-{:016x}", self.marker.cluster_id));
+        let mut before = self.root().join(format!("member-of-{:016x}", self.marker.cluster_id));
+        if before.exists() {
+            before.as_mut_os_string().push(format!("-{}", MemberId(self.marker.member_id)));
+        }
         rename(&self.member, &before)?;
         finish_replacement(self.root())?;
         Ok(before)
@@ -194,7 +206,17 @@ impl DataDir {
         self.write_marker()
     }
 
-    fn root(&self) -> &Path {
+    /// Records that the member belongs to another cluster now, because its site has begun a new timeline.
+    ///
+    /// # Errors
+    /// Errors of the file system.
+    pub fn change_cluster(&mut self, cluster_id: u64) -> StorageResult<()> {
+        self.marker.cluster_id = cluster_id;
+        self.write_marker()
+    }
+
+    /// Path of the data directory.
+    pub fn root(&self) -> &Path {
         self.member.parent().expect("it was joined to a path")
     }
 

@@ -19,7 +19,7 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
 
-mod checked_file;
+pub(crate) mod checked_file;
 #[cfg(test)]
 mod conformance;
 pub mod data_dir;

@@ -43,6 +43,7 @@ impl World {
             // No scenario enables authentication, and the APIs that check it are not simulated. The first message of a
             // connection has the release level, and no member returns to an earlier release in the simulation.
             CoreOutput::Cluster(cluster) => self.members_told(id, cluster.members.clone()),
+            CoreOutput::Sites(_) => {}
             CoreOutput::Role { role, term, leader } => {
                 self.trace.note(format_args!("role {id} {role:?} term {term} leader {leader}"));
                 self.leaders.remove(&id);

@@ -86,6 +86,7 @@ fn answered_within(request: &MemberRequest, thresholds: &Thresholds) -> u64 {
         MemberRequest::Read { timeout_ms, .. } => of(*timeout_ms),
         MemberRequest::Admin(_) => of(0) * ADMIN_TIMEOUTS,
         MemberRequest::KeepAlive { .. }
+        | MemberRequest::RenewLease { .. }
         | MemberRequest::SessionTimeLeft { .. }
         | MemberRequest::CancelWatch
         | MemberRequest::WatchProgress

@@ -404,6 +404,7 @@ impl SimulatedClient {
             },
             MemberRequest::Read { .. } => true,
             MemberRequest::KeepAlive { .. }
+            | MemberRequest::RenewLease { .. }
             | MemberRequest::SessionTimeLeft { .. }
             | MemberRequest::Watch(_)
             | MemberRequest::CancelWatch

@@ -1,0 +1,67 @@
+//! Status of the sites for doors, and waiting until a write is covered.
+
+use super::Handle;
+use crate::sites::{Coverage, SiteStatus};
+use oarlock_types::Revision;
+use oarlock_types::site::Timeline;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Pause between two looks at the applied revision, which has no notification.
+const LOOK_EVERY: Duration = Duration::from_millis(10);
+
+impl Handle {
+    /// Returns the status of the sites without a request. With several sites it is at most 50 ms old. With one, its
+    /// revisions are those of the last change of the members.
+    pub fn site_status(&self) -> Arc<SiteStatus> {
+        self.shared.sites.borrow().clone()
+    }
+
+    /// Waits until the write with this revision survives the loss of a site, or is known to be lost, or the time is
+    /// over. With `give_up_if_silent`, does not wait for a site that is out of reach.
+    pub async fn wait_until_covered(
+        &self,
+        revision: Revision,
+        timeout: Duration,
+        give_up_if_silent: bool,
+    ) -> Coverage {
+        let (deadline, mut statuses) = (Instant::now() + timeout, self.shared.sites.subscribe());
+        loop {
+            // The status must be at least as new as the revision: an entry in between may have added a site.
+            let applied = self.revision_now();
+            let status = statuses.borrow_and_update().clone();
+            let coverage = status.coverage(revision, applied);
+            let waits =
+                coverage == Coverage::NotYet || coverage == Coverage::SiteSilent && !give_up_if_silent;
+            if !waits || Instant::now() >= deadline {
+                return coverage;
+            }
+            let until =
+                if status.sites.len() > 1 { deadline } else { deadline.min(Instant::now() + LOOK_EVERY) };
+            // The loop looks again in any case.
+            let _ = tokio::time::timeout_at(until, statuses.changed()).await;
+        }
+    }
+
+    /// Records that a client has seen a revision of this timeline. Operators see it in the status if it is a later one.
+    pub fn hear_of_timeline(&self, timeline: Timeline) {
+        self.shared.sites.send_if_modified(|status| {
+            let is_news = timeline > status.record.timeline && Some(timeline) > status.told_timeline;
+            if is_news {
+                Arc::make_mut(status).told_timeline = Some(timeline);
+            }
+            is_news
+        });
+    }
+
+    /// Publishes a new status of the sites.
+    pub(crate) fn publish_sites(&self, mut new: Arc<SiteStatus>) {
+        self.shared.sites.send_modify(|status| {
+            if let Some(told) = status.told_timeline.filter(|told| *told > new.record.timeline) {
+                Arc::make_mut(&mut new).told_timeline = Some(told);
+            }
+            *status = new;
+        });
+    }
+}

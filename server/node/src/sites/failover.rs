@@ -1,0 +1,245 @@
+//! Decides whether a site may take over, and makes the order.
+
+use super::{FailoverOrder, SiteReport, find_site, names};
+use oarlock_types::MemberId;
+use oarlock_types::site::{SiteId, Timeline};
+
+/// Shortest pause that is chosen without the operator, in milliseconds. It also covers sessions with the usual timeout
+/// that were opened in the lost tail.
+const PAUSE_MS_MIN: u64 = 10_000;
+/// Longest pause that is chosen without the operator, in milliseconds.
+const PAUSE_MS_MAX: u64 = 60_000;
+/// Time in milliseconds after which a silent leader counts as gone.
+const LEADER_SILENT_MS: u64 = 300;
+
+/// An operator's request that a site takes over.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FailoverRequest {
+    /// Name of the site.
+    pub site: String,
+    /// A timeline that the new one must be above.
+    pub above: Option<Timeline>,
+    /// Names of the members that continue, if a majority of the site is lost; otherwise empty.
+    pub members: Vec<String>,
+    /// Length of the pause in milliseconds; `None` for the longest timeout of a session that holds something.
+    pub pause_ms: Option<u64>,
+}
+
+/// Next step of a failover.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FailoverPlan {
+    /// Give this order to the members that it names.
+    Order(FailoverOrder),
+    /// The site leads and works. Report this timeline to it as its successor, and plan again when its members have
+    /// learned what is committed. Then nothing is lost.
+    StopWritesFirst(Timeline),
+}
+
+/// Plans a failover from the reports of all members that have answered. `longest_hold_ms` is the longest timeout of a
+/// session that holds something.
+///
+/// # Errors
+/// A message for the operator, with the command that would be right.
+pub fn plan_failover(
+    request: &FailoverRequest,
+    own: &SiteReport,
+    others: &[SiteReport],
+    longest_hold_ms: u64,
+) -> Result<FailoverPlan, String> {
+    let (name, site) = (&request.site, find_site(&own.record, &request.site)?);
+    let all: Vec<&SiteReport> =
+        [own].into_iter().chain(others.iter().filter(|other| own.is_related(other))).collect();
+    let at_site = || own.members.iter().filter(|member| member.site == site).map(|member| member.node);
+    if own.site() != Some(site) {
+        let there = names(&own.members, at_site());
+        return Err(format!("only a member of site {name} can take this order; send it to {there}"));
+    }
+    let local: Vec<&SiteReport> =
+        all.iter().copied().filter(|one| at_site().any(|node| node == one.node)).collect();
+    // With an older list of members, two groups could each take themselves for a majority.
+    let newest = local.iter().copied().max_by_key(|one| (one.record.timeline, one.applied)).unwrap_or(own);
+    let highest = highest_timeline(request, &all, newest)?;
+    let (voters, learners) = choose_members(request, site, newest, &local)?;
+    if let Some(above) = check_leading_site(request, site, newest, &all)? {
+        return Ok(FailoverPlan::StopWritesFirst(above));
+    }
+    let first_candidate = check_majority(name, newest, &local, &voters)?;
+    let same = |order: &&FailoverOrder| order.voters == voters && order.timeline == highest;
+    let under_way = local.iter().filter_map(|one| one.order.as_ref()).find(same);
+    if let Some(order) = under_way.filter(|_| request.above < Some(highest)) {
+        return Ok(FailoverPlan::Order(order.clone()));
+    }
+    let timeline = oarlock_state::next_timeline(site, highest, newest.known.revision);
+    Ok(FailoverPlan::Order(FailoverOrder {
+        timeline,
+        site,
+        origin: own.origin,
+        cluster_id: cluster_id(own.origin, timeline, &voters),
+        pause_ms: pause_ms(request, longest_hold_ms.max(newest.record.pause_ms))?,
+        voters,
+        learners,
+        first_candidate,
+    }))
+}
+
+/// Returns the timeline that the new one must be above.
+fn highest_timeline(
+    request: &FailoverRequest,
+    all: &[&SiteReport],
+    newest: &SiteReport,
+) -> Result<Timeline, String> {
+    let known = all.iter().flat_map(|one| [Some(one.timeline()), one.successor]).flatten().max();
+    let known = known.unwrap_or(newest.record.timeline);
+    let told = all.iter().filter_map(|one| one.told_timeline).max();
+    let command = |above: Timeline| format!("`oarlock site failover {} --above {}`", request.site, above.0);
+    match (request.above, told) {
+        (Some(above), _) if above > Timeline::NAMED_MAX => {
+            Err(format!("--above {} is too high: timelines end at {}", above.0, Timeline::NAMED_MAX.0))
+        }
+        (Some(above), _) if above < known => Err(format!(
+            "timeline {} is known, so --above {} is too low; run {}",
+            known.0,
+            above.0,
+            command(known)
+        )),
+        (Some(_), _) if oarlock_state::planted("failover_ignores_told") => Ok(known),
+        (Some(above), _) => Ok(above),
+        (None, Some(told)) if told > known => Err(format!(
+            "clients have seen timeline {}, which no member here knows; run {}",
+            told.0,
+            command(told)
+        )),
+        (None, _) => Ok(known),
+    }
+}
+
+/// Returns the voters and learners of the new timeline.
+fn choose_members(
+    request: &FailoverRequest,
+    site: SiteId,
+    newest: &SiteReport,
+    local: &[&SiteReport],
+) -> Result<(Vec<MemberId>, Vec<MemberId>), String> {
+    let at_site = || newest.members.iter().filter(|member| member.site == site);
+    let counts = |node: &MemberId| {
+        newest.record.counted.contains(node) || oarlock_state::planted("count_before_catching_up")
+    };
+    if request.members.is_empty() {
+        let (voters, learners): (Vec<_>, Vec<_>) = at_site().map(|member| member.node).partition(counts);
+        if voters.is_empty() && !newest.record.has_several_sites() {
+            return Err(
+                "the cluster has only one site; if a majority is lost, see --force-new-cluster".to_owned()
+            );
+        }
+        if voters.is_empty() {
+            return Err(format!("no member of site {} has caught up since it was added", request.site));
+        }
+        if oarlock_state::planted("failover_without_majority") {
+            let answers = |node: &MemberId| local.iter().any(|one| one.node == *node);
+            return Ok((voters.into_iter().filter(answers).collect(), learners));
+        }
+        return Ok((voters, learners));
+    }
+    let mut voters = Vec::new();
+    for name in &request.members {
+        let Some(member) = at_site().find(|member| member.name == *name) else {
+            let there = names(&newest.members, at_site().map(|member| member.node));
+            return Err(format!("site {} has no member {name:?}; it has {there}", request.site));
+        };
+        if !local.iter().any(|one| one.node == member.node) {
+            return Err(format!("{name} does not answer; leave it out of --members"));
+        }
+        voters.push(member.node);
+    }
+    voters.sort();
+    voters.dedup();
+    Ok((voters, Vec::new()))
+}
+
+/// Refuses a failover while the leading site works. Returns a timeline if the site leads itself, and must stop taking
+/// writes before it goes above that one.
+fn check_leading_site(
+    request: &FailoverRequest,
+    site: SiteId,
+    newest: &SiteReport,
+    all: &[&SiteReport],
+) -> Result<Option<Timeline>, String> {
+    let (name, record) = (&request.site, &newest.record);
+    let current = || all.iter().filter(|one| one.order.is_none() && one.record.timeline == record.timeline);
+    let voters: Vec<_> = newest.members.iter().filter(|member| !member.learner).collect();
+    let answering = || current().filter(|one| voters.iter().any(|voter| voter.node == one.node));
+    let is_majority = |count: usize| 2 * count > voters.len();
+    let hears_leader = current().any(|one| one.leader_silent_ms.is_some_and(|ms| ms < LEADER_SILENT_MS));
+    let successor = current().filter_map(|one| one.successor).max();
+    if !hears_leader && !is_majority(answering().count()) {
+        return Ok(None);
+    }
+    if site != record.leading && successor.is_none() {
+        let leading = record.name(record.leading);
+        return Err(format!(
+            "site {leading} leads and works, and a failover would lose writes; run `oarlock site switchover {name}`"
+        ));
+    }
+    let has_stopped =
+        |one: &&&SiteReport| one.record.succeeded_by.is_some() && one.known.index >= one.applied;
+    match successor.or(request.above.filter(|above| *above > record.timeline)) {
+        Some(_) if site != record.leading || is_majority(answering().filter(has_stopped).count()) => Ok(None),
+        Some(later) => Ok(Some(later)),
+        None => Err(format!("site {name} leads already, and timeline {} goes on", record.timeline.0)),
+    }
+}
+
+/// Checks that a majority of the voters can take the order. Returns the one that knows most.
+fn check_majority(
+    site: &str,
+    newest: &SiteReport,
+    local: &[&SiteReport],
+    voters: &[MemberId],
+) -> Result<MemberId, String> {
+    let answering = || local.iter().filter(|one| voters.contains(&one.node) && !one.is_stranded);
+    let best = answering().max_by_key(|one| (one.record.timeline, one.known.index));
+    // No snapshot can be sent before the timeline has begun.
+    let can_follow = |one: &&&SiteReport| best.is_some_and(|best| one.applied + 1 >= best.first);
+    let able: Vec<MemberId> = answering().filter(can_follow).map(|one| one.node).collect();
+    if let Some(best) = best.filter(|_| 2 * able.len() > voters.len()) {
+        return Ok(best.node);
+    }
+    let missing = names(&newest.members, voters.iter().copied().filter(|node| !able.contains(node)));
+    let refusal = format!(
+        "only {} of the {} members of site {site} can take over; silent or far behind: {missing}",
+        able.len(),
+        voters.len()
+    );
+    if able.is_empty() {
+        return Err(refusal);
+    }
+    let left = names(&newest.members, able).replace(", ", ",");
+    Err(format!(
+        "{refusal}. Start them, or, if they are lost for good, run `oarlock site failover {site} --members {left}`; \
+        covered writes may then be missing"
+    ))
+}
+
+fn pause_ms(request: &FailoverRequest, longest_hold_ms: u64) -> Result<u64, String> {
+    match request.pause_ms {
+        Some(pause_ms) => Ok(pause_ms),
+        None if longest_hold_ms <= PAUSE_MS_MAX => Ok(longest_hold_ms.max(PAUSE_MS_MIN)),
+        None => {
+            let (site, seconds) = (&request.site, longest_hold_ms.div_ceil(1_000));
+            Err(format!(
+                "a session with a timeout of {seconds} s holds something, so locks would pause that long; run \
+                `oarlock site failover {site} --pause {seconds}s`, or use --pause 0 if the old site's clients are dead"
+            ))
+        }
+    }
+}
+
+/// Derives the id of the new cluster. Two operators who give the same order get the same id, so their orders merge.
+fn cluster_id(origin: u64, timeline: Timeline, voters: &[MemberId]) -> u64 {
+    let parts = [origin, timeline.0].into_iter().chain(voters.iter().map(|node| node.get()));
+    let mixed = parts.fold(0_u64, |sum, part| {
+        let mixed = (sum ^ part).wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        mixed ^ (mixed >> 29)
+    });
+    (mixed >> 1).max(1)
+}
