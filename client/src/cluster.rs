@@ -154,6 +154,15 @@ impl Client {
         Ok(stream.map(|chunk| chunk.map_err(|status| Error::from_status(&status))))
     }
 
+    /// Streams the endpoint's committed log from the entry `next_index` on; 0 stands for the next new entry. Needs the
+    /// role `backup`. The stream is not resumed after a failure.
+    pub async fn follow_log(&self, next_index: u64) -> Result<impl Stream<Item = Result<v1::LogBatch>>> {
+        use futures::StreamExt;
+        let request = v1::FollowLogRequest { next_index };
+        let stream = self.call(true, |connection| rpc::archive::follow_log(connection, request)).await?;
+        Ok(stream.map(|batch| batch.map_err(|status| Error::from_status(&status))))
+    }
+
     /// Returns one live session, with the keys that it owns.
     pub async fn session_record(&self, session: u64) -> Result<Option<v1::SessionRecord>> {
         let request = v1::GetSessionRequest { session, want_attached: true, options: None };

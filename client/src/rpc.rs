@@ -139,6 +139,9 @@ services! {
         revoke_permission(RevokePermissionRequest) -> v1::AuthResponse;
         explain(ExplainAccessRequest) -> v1::ExplainAccessResponse;
     }
+    archive: archive_client::ArchiveClient {
+        follow_log(FollowLogRequest) -> Streaming<v1::LogBatch>;
+    }
     maintenance: maintenance_client::MaintenanceClient {
         status(StatusRequest) -> v1::StatusResponse;
         compact(CompactRequest) -> v1::CompactResponse;

@@ -13,12 +13,13 @@ pub(crate) struct MemberSnapshots(pub(crate) Arc<Backup>);
 struct TakenSnapshot {
     reader: SnapshotReader,
     revision: Revision,
+    stamp_ms: u64,
 }
 
 impl SnapshotSource for MemberSnapshots {
     fn snapshot(&self) -> io::Result<Box<dyn StateSnapshot>> {
-        let (reader, revision) = self.0.take()?;
-        Ok(Box::new(TakenSnapshot { reader, revision }))
+        let (reader, revision, stamp_ms) = self.0.take()?;
+        Ok(Box::new(TakenSnapshot { reader, revision, stamp_ms }))
     }
 }
 
@@ -28,6 +29,12 @@ impl StateSnapshot for TakenSnapshot {
     }
     fn index(&self) -> u64 {
         self.reader.manifest().meta.index
+    }
+    fn cluster_id(&self) -> u64 {
+        self.reader.manifest().meta.cluster_id
+    }
+    fn stamp_ms(&self) -> u64 {
+        self.stamp_ms
     }
     fn bytes(&self) -> u64 {
         self.reader.manifest().size_bytes()

@@ -41,6 +41,7 @@
 //! | [`peer`] | connections between members |
 //! | [`runtime`] | the threads and tasks of a running member |
 //! | [`lifecycle`], [`initial_cluster`], [`restore`] | start of a member; a new cluster; a cluster from a saved state |
+//! | [`log_feed`], [`archive`] | the committed log for archivers; their files, and restores from them |
 //! | [`audit`] | the audit log |
 
 pub mod applier;
@@ -52,6 +53,7 @@ pub mod handle;
 pub mod initial_cluster;
 pub mod io;
 pub mod lifecycle;
+pub mod log_feed;
 pub mod log_format;
 pub mod mailbox;
 pub mod member_core;

@@ -68,6 +68,11 @@ impl MemberCore {
         self.driver.is_installing()
     }
 
+    /// Answers an archiver's read of the log.
+    pub(crate) fn read_log(&mut self, read: crate::log_feed::PendingLogRead) {
+        read.answer(&mut self.driver.replica, &self.applier.machine);
+    }
+
     /// Calls `observer` for every entry that is applied from now on. Tests compare replicas with it.
     pub fn observe(&mut self, observer: ApplyObserver) {
         self.applier.observe(observer);

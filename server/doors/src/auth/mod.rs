@@ -57,6 +57,8 @@ pub struct InvalidToken;
 pub enum AdminAction {
     /// Takes a snapshot of the state.
     SaveState,
+    /// Follows the log, for an archive.
+    FollowLog,
     /// Defragments the disk.
     Defragment,
     /// Reads the hash of a member's state, to compare members.
@@ -74,7 +76,7 @@ pub enum AdminAction {
 impl AdminAction {
     const fn duty(self) -> Duty {
         match self {
-            Self::SaveState => Duty::Backup,
+            Self::SaveState | Self::FollowLog => Duty::Backup,
             Self::Defragment | Self::SetAlarm | Self::HoldUpgrade | Self::MoveLeader => Duty::Operation,
             Self::ReadHash | Self::SetPassword => Duty::Administration,
         }
@@ -85,6 +87,7 @@ impl AdminAction {
     const fn about(self) -> (&'static str, bool) {
         match self {
             Self::SaveState => ("save_state", true),
+            Self::FollowLog => ("follow_log", true),
             Self::Defragment => ("defragment", true),
             Self::ReadHash => ("read_hash", false),
             Self::SetAlarm => ("set_alarm", false),

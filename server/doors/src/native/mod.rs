@@ -5,10 +5,11 @@
 //!
 //! Modules in reading order: [`door`], [`convert`], [`errors`], [`subjects`]; [`calls`], the most frequent calls; the
 //! unary services [`kv`], [`session`], [`locks`], [`pools`], [`cluster`], [`maintenance`] and [`auth`]; then
-//! the streams: [`stream`] and [`frames`], which receive and send on a session stream, and [`watch`].
+//! the streams: [`stream`] and [`frames`], which receive and send on a session stream, [`watch`] and [`archive`].
 
 #![allow(clippy::result_large_err, reason = "tonic's services return `Status`, which is large, by value")]
 
+pub mod archive;
 pub mod auth;
 pub mod calls;
 pub mod cluster;
@@ -35,12 +36,14 @@ pub mod watch_ids;
 mod tests;
 
 use crate::port::h2::{CallTable, Limit};
+use archive::ArchiveService;
 use auth::AuthService;
 use cluster::ClusterService;
 use door::{NativeDoor, NativeLimits};
 use kv::KvService;
 use locks::LockService;
 use maintenance::MaintenanceService;
+use oarlock_proto::v1::archive_server::ArchiveServer;
 use oarlock_proto::v1::{
     auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer, locks_server::LocksServer,
     maintenance_server::MaintenanceServer, pools_server::PoolsServer, sessions_server::SessionsServer,
@@ -89,6 +92,7 @@ pub fn routes(door: Arc<NativeDoor>) -> Result<(Routes, HealthReporter), tonic_r
             PoolsServer::new(PoolService::new(door.clone())).max_decoding_message_size(message_bytes),
         )
         .add_service(ClusterServer::new(ClusterService::new(door.clone())))
+        .add_service(ArchiveServer::new(ArchiveService::new(door.clone())))
         .add_service(AuthServer::new(AuthService::new(door.clone())))
         .add_service(MaintenanceServer::new(MaintenanceService::new(door)));
     Ok((routes, reporter))

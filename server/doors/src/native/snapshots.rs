@@ -28,6 +28,8 @@ pub async fn chunks(
             index: snapshot.index(),
             total_bytes: snapshot.bytes(),
             version,
+            cluster_id: snapshot.cluster_id(),
+            stamp_ms: snapshot.stamp_ms(),
         };
         outlet.send(SnapshotChunk { info: Some(info), ..SnapshotChunk::default() })?;
         let rest =

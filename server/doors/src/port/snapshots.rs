@@ -23,6 +23,10 @@ pub trait StateSnapshot: Send {
     fn revision(&self) -> Revision;
     /// Index of the last log entry that the snapshot includes.
     fn index(&self) -> u64;
+    /// Id of the cluster, as the state has it.
+    fn cluster_id(&self) -> u64;
+    /// Time of the last write that the snapshot includes, in milliseconds since 1970.
+    fn stamp_ms(&self) -> u64;
     /// Approximate number of bytes that will be written, for a progress bar.
     fn bytes(&self) -> u64;
     /// Writes the snapshot to `out`. Called on a thread that may block.
@@ -132,6 +136,12 @@ pub(crate) mod testing {
         }
         fn index(&self) -> u64 {
             9
+        }
+        fn cluster_id(&self) -> u64 {
+            3
+        }
+        fn stamp_ms(&self) -> u64 {
+            1_000
         }
         fn bytes(&self) -> u64 {
             self.0.len() as u64

@@ -49,7 +49,7 @@ pub type ApplyObserver = Box<dyn FnMut(&LogEntry, &oarlock_state::AppliedEntry, 
 pub struct Applier {
     options: CoreOptions,
     logger: slog::Logger,
-    machine: Machine,
+    pub(crate) machine: Machine,
     store: StateStore,
     tracker: Tracker,
     reads: PendingReads,

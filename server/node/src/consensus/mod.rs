@@ -28,7 +28,7 @@
 //! Modules in reading order: [`options`], [`errors`], `status`, `replica`, `inbound`, `ready`, `sync`,
 //! `early_apply`, `send_window`, `commit_notice`, `entries`, `proposal_cache`, `membership`, `transfer`, `takeover`,
 //! `reads`, `log_view`, `snapshot`, `truncate`, `election_timeout`, `early_election`, [`conf`], `start`, `distant`,
-//! `failover`.
+//! `failover`, `raw_entries`.
 
 mod commit_notice;
 pub mod conf;
@@ -45,6 +45,7 @@ mod membership;
 pub mod options;
 mod planted_bugs;
 mod proposal_cache;
+mod raw_entries;
 mod reads;
 mod ready;
 mod replica;
@@ -66,6 +67,7 @@ pub use entries::{decode_entry, replay};
 pub use errors::{NotProposed, ReadRefused, ReplicaStartError, StepError};
 pub use failover::FailoverOrder;
 pub use options::ReplicaOptions;
+pub use raw_entries::RawEntry;
 pub use ready::Ready;
 pub use replica::Replica;
 pub use snapshot::{SendSnapshot, SnapshotMeta};

@@ -67,6 +67,8 @@ pub struct Replica {
     pub(super) first_election: Option<FirstElection>,
     /// Number of ticks for which this leader has been in a joint configuration without a change that leaves it.
     pub(super) joint_ticks: usize,
+    /// Last entry that an archiver is known to have. Truncation keeps the later ones if there is room.
+    pub(super) archived: Option<u64>,
     /// A committed entry has removed this member from the cluster.
     pub(super) removed: bool,
     /// Truncation keeps only log entries that active followers lack.
@@ -139,6 +141,7 @@ impl Replica {
             dead_leader: DeadLeader::default(),
             first_election: Some(FirstElection::new(term)),
             joint_ticks: 0,
+            archived: None,
             removed: false,
             keeps_minimal_log: false,
             held_by_sites: u64::MAX,

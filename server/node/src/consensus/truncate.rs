@@ -11,6 +11,8 @@ pub(super) struct TruncationLimits {
     pub(super) durable: u64,
     /// Last entry that every active follower has, or gets with a snapshot.
     followers: u64,
+    /// Last entry that an archiver has.
+    archived: u64,
     /// Number of durable entries to keep for followers that were briefly absent.
     pub(super) keep: u64,
     /// Size of the log, in bytes.
@@ -22,9 +24,9 @@ pub(super) struct TruncationLimits {
 }
 
 impl TruncationLimits {
-    /// Index of the last entry to truncate. Normally, the newest durable entries are kept. A log that is too large
-    /// keeps only entries that an active follower lacks. One that is more than four times too large keeps none: the
-    /// follower can get a snapshot, while a full disk would stop the member.
+    /// Index of the last entry to truncate. Normally, the newest durable entries are kept, and those that an archiver
+    /// lacks. A log that is too large keeps only entries that an active follower lacks. One that is more than four
+    /// times too large keeps none: the follower can get a snapshot, while a full disk would stop the member.
     fn truncate_to(self) -> u64 {
         let without_tail = self.durable.saturating_sub(self.keep);
         if self.bytes > self.bytes_max.saturating_mul(4) {
@@ -32,7 +34,7 @@ impl TruncationLimits {
         } else if self.bytes > self.bytes_max || self.keeps_minimal_log {
             without_tail.max(self.durable.min(self.followers))
         } else {
-            without_tail
+            without_tail.min(self.archived)
         }
     }
 }
@@ -48,6 +50,7 @@ impl Replica {
         let lengths = TruncationLimits {
             durable: index.min(self.raw.raft.raft_log.applied).min(log.last_index()),
             followers: self.held_by_followers(),
+            archived: self.archived.filter(|archived| *archived >= log.base().0).unwrap_or(u64::MAX),
             keep: self.options.catch_up_entries,
             bytes: log.size_bytes(),
             bytes_max: self.options.catch_up_bytes,
@@ -100,6 +103,7 @@ mod tests {
     const SMALL: TruncationLimits = TruncationLimits {
         durable: 1000,
         followers: 950,
+        archived: u64::MAX,
         keep: 100,
         bytes: 10,
         bytes_max: 10,
@@ -123,6 +127,14 @@ mod tests {
             900,
             "followers that far behind get a snapshot"
         );
+    }
+
+    #[test]
+    fn an_archiver_is_waited_for_while_there_is_room() {
+        let behind = TruncationLimits { archived: 300, ..SMALL };
+        assert_eq!(behind.truncate_to(), 300);
+        assert_eq!(TruncationLimits { bytes: 11, ..behind }.truncate_to(), 950);
+        assert_eq!(TruncationLimits { keeps_minimal_log: true, ..behind }.truncate_to(), 950);
     }
 
     #[test]

@@ -83,7 +83,7 @@ fn first_number(boot: u64) -> u64 {
 pub struct RaftDriver {
     options: CoreOptions,
     logger: slog::Logger,
-    replica: Replica,
+    pub(crate) replica: Replica,
     leader_term: LeaderTerm,
     cluster: Arc<ClusterView>,
     applied: u64,

@@ -150,11 +150,11 @@ impl BackgroundStores {
         self.options
     }
 
-    /// Takes a snapshot of the state on disk. Returns its index and revision.
+    /// Takes a snapshot of the state on disk. Returns its index, its revision and the time of its last write.
     ///
     /// # Errors
     /// Errors of the stores.
-    pub fn checkpoint(&self) -> StorageResult<(StateMeta, Revision)> {
+    pub fn checkpoint(&self) -> StorageResult<(StateMeta, Revision, u64)> {
         let base: Arc<dyn BaseStore> = self.base.clone();
         let store = StateStore::open(base, StateOptions { cache_bytes: 0, ..self.options })?;
         let machine = Machine::load(&store).map_err(|error| StorageError::State(error.to_string()))?;
@@ -165,7 +165,7 @@ impl BackgroundStores {
             cluster_id: machine.cluster_id(),
         };
         self.snapshots.create(&*self.base, &meta)?;
-        Ok((meta, machine.revision()))
+        Ok((meta, machine.revision(), machine.stamp_ms()))
     }
 
     /// Replaces the state with a received snapshot.

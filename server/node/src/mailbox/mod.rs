@@ -77,6 +77,8 @@ pub(super) enum MailboxMessage {
     Open { conn: u64, sink: Arc<dyn ReplySink> },
     /// A connection has ended.
     Close { conn: u64 },
+    /// An archiver's stream needs entries of the log.
+    ReadLog(crate::log_feed::PendingLogRead),
     /// The core must process an input.
     Input(CoreInput),
 }
@@ -221,7 +223,10 @@ fn waiting(batch: &MailboxBatch, vital: bool) -> impl Iterator<Item = (Tenant<'_
         {
             Some((Tenant { caller, from: *from }, *bytes))
         }
-        MailboxMessage::Input(_) | MailboxMessage::Open { .. } | MailboxMessage::Close { .. } => None,
+        MailboxMessage::Input(_)
+        | MailboxMessage::ReadLog(_)
+        | MailboxMessage::Open { .. }
+        | MailboxMessage::Close { .. } => None,
     })
 }
 

@@ -60,8 +60,8 @@ pub(super) struct BackgroundQueue {
     snapshot_callers: Arc<Mutex<Vec<Sender<SnapshotResult>>>>,
 }
 
-/// Metadata and revision of a new snapshot, or the reason why it could not be created.
-type SnapshotResult = Result<(StateMeta, Revision), String>;
+/// Metadata, revision and time of a new snapshot, or the reason why it could not be created.
+type SnapshotResult = Result<(StateMeta, Revision, u64), String>;
 
 /// Limit on the waiting jobs. The core requests one flush, checkpoint or installation at a time, and one snapshot per
 /// member, so the limit is never reached. If it were, the core would have to wait.
@@ -163,7 +163,7 @@ impl BackgroundWorker {
             let _ = caller.send(result);
         }
         match taken {
-            Ok((meta, _)) => {
+            Ok((meta, ..)) => {
                 info!(self.logger, "took a snapshot"; "index" => meta.index,
                     "ms" => begun.elapsed().as_millis() as u64);
                 CoreInput::Checkpointed {
@@ -192,11 +192,12 @@ impl Backup {
         Self { handle, stores, background }
     }
 
-    /// Creates a snapshot that includes everything applied before the call. Blocks.
+    /// Creates a snapshot that includes everything applied before the call. Blocks. Also returns its revision, and
+    /// the time of its last write in milliseconds since 1970.
     ///
     /// # Errors
     /// The disk failed, or the member is stopping.
-    pub fn take(&self) -> io::Result<(SnapshotReader, Revision)> {
+    pub fn take(&self) -> io::Result<(SnapshotReader, Revision, u64)> {
         let applied =
             match futures::executor::block_on(self.handle.call_as(&Caller::Server, MemberRequest::Status)) {
                 Ok(MemberReply::Status(status)) => status.applied,
@@ -205,11 +206,15 @@ impl Backup {
             };
         let begun = Instant::now();
         loop {
-            let (meta, revision) = self.take_next()?;
+            let (meta, revision, stamp_ms) = self.take_next()?;
             // A snapshot that another caller requested earlier may be too old.
             if meta.index >= applied {
                 let reader = self.stores.snapshots.reader(meta.index);
-                return Ok((reader.map_err(|error| io::Error::other(error.to_string()))?, revision));
+                return Ok((
+                    reader.map_err(|error| io::Error::other(error.to_string()))?,
+                    revision,
+                    stamp_ms,
+                ));
             }
             if begun.elapsed() > BACKUP_TIME {
                 return Err(io::Error::other("the state was not flushed in time; try again"));
@@ -217,7 +222,7 @@ impl Backup {
         }
     }
 
-    fn take_next(&self) -> io::Result<(StateMeta, Revision)> {
+    fn take_next(&self) -> io::Result<(StateMeta, Revision, u64)> {
         let (sender, receiver) = bounded(1);
         lock(&self.background.snapshot_callers).push(sender);
         self.handle.mailbox().put_own(CoreInput::Checkpoint);

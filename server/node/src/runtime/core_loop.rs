@@ -209,6 +209,7 @@ impl CoreLoop {
                     self.sinks.remove(&conn);
                     self.core.input(now, CoreInput::Disconnected { conn });
                 }
+                MailboxMessage::ReadLog(read) => self.core.read_log(read),
                 MailboxMessage::Input(input) => {
                     self.targets.count(&input);
                     self.core.input(now, input);

@@ -129,7 +129,7 @@ impl PeerInbox for MemberInbox {
     }
 
     fn create_snapshot(&self) -> io::Result<SnapshotReader> {
-        self.backup.take().map(|(reader, _)| reader)
+        self.backup.take().map(|(reader, ..)| reader)
     }
 
     fn storage_failed(&self, error: &StorageError) -> ! {

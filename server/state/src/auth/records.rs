@@ -2,6 +2,7 @@
 
 use super::duty;
 use crate::codec::{Codec, RecordReader, RecordWriter, damaged, impl_codec};
+use crate::entry::counters::Counters;
 use crate::entry::overlay::EntryOverlay;
 use crate::keys;
 use crate::view::View;
@@ -43,6 +44,15 @@ impl AuthSettings {
 
     pub(super) fn store(&self, overlay: &mut EntryOverlay<'_>) {
         overlay.put(Bytes::from_static(keys::AUTH_SETTINGS), self.encode());
+    }
+
+    /// Returns the digest of a state with these settings and counters, as if the key were removed.
+    pub(crate) fn digest_without_key(&self, mut counters: Counters) -> u128 {
+        if !self.secret.0.is_empty() {
+            counters.sum.remove(keys::AUTH_SETTINGS, &self.encode());
+            counters.sum.add(keys::AUTH_SETTINGS, &Self { secret: AuthSecret::default(), ..*self }.encode());
+        }
+        counters.digest()
     }
 
     fn encode(&self) -> Bytes {

@@ -214,6 +214,12 @@ impl Machine {
         refound::without_secrets(view, self.counters)
     }
 
+    /// Returns the digest that the state has [without its secrets](Self::without_secrets). Archives have no secrets, so
+    /// a replayed state is compared with a member's by this digest.
+    pub fn digest_without_secrets(&self) -> u128 {
+        self.auth.digest_without_key(self.counters)
+    }
+
     /// Applies the entry after the last one. Cannot fail: a rejection is a result, too.
     ///
     /// # Panics
