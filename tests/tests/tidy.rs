@@ -166,7 +166,8 @@ fn everything_is_built_in_one_selection() {
 
 /// Folders of `server/node` from top to bottom, as `docs/architecture.md` shows them. Each may use only lower ones. For
 /// the server's crates, the compiler checks this.
-const NODE: [&[&str]; 7] = [
+const NODE: [&[&str]; 8] = [
+    &["archive"],
     &["restore"],
     &["applier", "driver", "lifecycle", "runtime"],
     &["peer"],

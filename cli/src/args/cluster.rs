@@ -134,7 +134,8 @@ pub enum SnapshotVerb {
     },
     /// Restore a backup into the data directory of a new cluster's member.
     ///
-    /// Run it on every member of the new cluster with that member's flags, then start them.
+    /// Run it on every member of the new cluster with that member's flags, then start them. From an archive,
+    /// give all of them the same --at or --revision.
     #[command(
         override_usage = "oarlock snapshot restore <FILE> --data-dir <DIR> --name <NAME> --initial-cluster <NAME=URL>"
     )]
@@ -150,8 +151,18 @@ pub enum SnapshotVerb {
 #[derive(Debug, Args)]
 #[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the server can restore"))]
 pub struct RestoreArgs {
-    /// The file; `-` reads standard input.
+    /// The file, or the directory of an archive; `-` reads standard input.
     pub file: PathBuf,
+    /// With an archive: restore the state at this time, such as 10:41 or 2026-03-01T10:41Z. Without a zone it is local.
+    #[arg(long, value_name = "TIME", value_parser = crate::moment::Moment::parse)]
+    pub at: Option<crate::moment::Moment>,
+    /// With an archive: restore the state at this revision.
+    #[arg(long, value_name = "N", conflicts_with = "at")]
+    pub revision: Option<u64>,
+    /// The highest timeline that the old cluster has begun, if that is later than the backup. The new cluster's
+    /// revisions begin far above it.
+    #[arg(long, value_name = "TIMELINE")]
+    pub above: Option<u64>,
     /// The data directory to fill; must be empty, or not exist.
     #[arg(long, value_name = "DIR")]
     pub data_dir: PathBuf,

@@ -72,6 +72,7 @@ impl Verb {
                 | Self::Completions { .. }
                 | Self::Version
                 | Self::Snapshot(SnapshotVerb::Check { .. } | SnapshotVerb::Restore(_))
+                | Self::Archive(super::ArchiveVerb::Status { .. } | super::ArchiveVerb::Check { .. })
         )
     }
 }

@@ -306,10 +306,17 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
         "snapshot check",
         &["oarlock snapshot check backup.oar", "gunzip <backup.oar.gz | oarlock snapshot check -"],
     ),
+    ("archive run", &["oarlock archive run --to archive --keep 30d &"]),
+    ("archive status", &["oarlock archive status archive"]),
+    ("archive check", &["oarlock archive check archive --deep"]),
     (
         "snapshot restore",
-        &["oarlock snapshot restore backup.oar --data-dir restored --name n1 \\
-    --initial-cluster n1=http://127.0.0.1:2380"],
+        &[
+            "oarlock snapshot restore archive --at '5s ago' --data-dir earlier --name n1 \\
+    --initial-cluster n1=http://127.0.0.1:2380",
+            "oarlock snapshot restore backup.oar --data-dir restored --name n1 \\
+    --initial-cluster n1=http://127.0.0.1:2380",
+        ],
     ),
     (
         "bench",

@@ -1,5 +1,6 @@
 //! Command-line arguments: all verbs here, and the flags of each group of verbs in a file of its own.
 
+mod archive;
 mod atomic;
 mod auth;
 mod call_outcome;
@@ -25,6 +26,9 @@ mod shim;
 mod tls;
 mod work;
 
+#[cfg(feature = "server")]
+pub use archive::ArchiveRunArgs;
+pub use archive::ArchiveVerb;
 pub use atomic::AtomicArgs;
 #[cfg(feature = "atomic")]
 pub use atomic::{AtomicVerb, DatabasesArgs, ForceArgs, ResourceArg};
@@ -248,6 +252,9 @@ pub enum Verb {
     /// Save, check and restore backups.
     #[command(subcommand)]
     Snapshot(SnapshotVerb),
+    /// Archive every change continuously, for point-in-time recovery.
+    #[command(subcommand)]
+    Archive(ArchiveVerb),
     /// Benchmark a running cluster.
     Bench(BenchArgs),
     /// Run a temporary cluster of three members in this process.

@@ -67,7 +67,7 @@ fn number(word: &str) -> Result<u64, String> {
 }
 
 /// Parses a number of bytes, with or without a unit, or [`UNLIMITED`].
-fn size(word: &str) -> Result<u64, String> {
+pub(super) fn size(word: &str) -> Result<u64, String> {
     let word = word.trim();
     if word.eq_ignore_ascii_case(UNLIMITED) {
         return Ok(u64::MAX);

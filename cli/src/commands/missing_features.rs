@@ -34,6 +34,17 @@ pub mod dev {
     }
 }
 
+/// Replaces the verbs on archives.
+#[cfg(not(feature = "server"))]
+pub mod archive {
+    use crate::args::{ArchiveVerb, CommonArgs};
+
+    /// Reports the missing feature.
+    pub async fn run(_common: &CommonArgs, _verb: ArchiveVerb) -> crate::error::ExitResult {
+        Err(super::no_server("archive"))
+    }
+}
+
 /// Replaces the verbs that read snapshot files.
 #[cfg(not(feature = "server"))]
 pub mod snapshot_files {

@@ -2,6 +2,8 @@
 
 pub mod agent;
 mod agent_file;
+#[cfg(feature = "server")]
+pub mod archive;
 #[cfg(feature = "atomic")]
 pub mod atomic;
 pub mod auth;
@@ -40,7 +42,7 @@ pub mod upgrade;
 pub mod watch;
 pub mod work;
 
+#[cfg(not(feature = "server"))]
+pub use missing_features::{archive, dev, snapshot_files};
 #[cfg(not(feature = "atomic"))]
 pub use missing_features::{atomic, outbox};
-#[cfg(not(feature = "server"))]
-pub use missing_features::{dev, snapshot_files};

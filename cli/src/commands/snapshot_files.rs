@@ -13,17 +13,36 @@ use std::path::Path;
 
 /// Checks a file, and prints what is in it.
 pub fn check(common: &CommonArgs, file: &Path) -> Result<(), CommandError> {
+    if file.is_dir() {
+        let dir = file.display();
+        return Err(CommandError::Usage(format!(
+            "{dir} is a directory; for an archive, run: oarlock archive check {dir}"
+        )));
+    }
     let summary = read(file, restore::check)?;
     print(common, &summary, file);
     Ok(())
 }
 
-/// Creates a data directory from a snapshot file.
+/// Creates a data directory from a snapshot file or an archive.
 pub fn restore(common: &CommonArgs, args: RestoreArgs) -> Result<(), CommandError> {
-    let RestoreArgs { file, data_dir, name, initial_cluster, initial_cluster_token } = args;
-    let plan = RestoreOptions { data_dir: data_dir.clone(), name, initial_cluster, initial_cluster_token };
-    let summary = read(&file, |input| restore::restore(input, &plan))?;
-    print(common, &summary, &data_dir);
+    let RestoreArgs { file, at, revision, above, data_dir, name, initial_cluster, initial_cluster_token } =
+        args;
+    let plan =
+        RestoreOptions { data_dir: data_dir.clone(), name, initial_cluster, initial_cluster_token, above };
+    let has_target = at.is_some() || revision.is_some();
+    if has_target && (file.is_file() || file.as_os_str() == "-") {
+        let file = file.display();
+        let message =
+            format!("--at and --revision need the directory of an archive, and {file} is a single snapshot");
+        return Err(CommandError::Usage(message));
+    }
+    if has_target || file.is_dir() {
+        super::archive::restore(common, &file, at.as_ref(), revision, &plan)?;
+    } else {
+        let summary = read(&file, |input| restore::restore(input, &plan))?;
+        print(common, &summary, &data_dir);
+    }
     eprintln!("start the member with --data-dir {} and the same flags", data_dir.display());
     Ok(())
 }
@@ -46,10 +65,15 @@ fn read(
     Ok(summary)
 }
 
-fn unusable(file: &Path, error: RestoreError) -> CommandError {
+/// Converts an error of the restore or check of `file`.
+pub(super) fn unusable(file: &Path, error: RestoreError) -> CommandError {
     use RestoreError::{Contradiction, NotAMember, Occupied, Settings, Snapshot, State, Storage};
     match error {
-        Settings(_) | NotAMember { .. } | Occupied(_) => CommandError::Usage(error.to_string()),
+        Settings(_)
+        | NotAMember { .. }
+        | Occupied(_)
+        | RestoreError::TimelineTooHigh(_)
+        | RestoreError::NoTimelines => CommandError::Usage(error.to_string()),
         Snapshot(_) | State(_) | Contradiction(_) => {
             CommandError::Local(format!("{}: {error}", file.display()))
         }

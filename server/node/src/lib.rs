@@ -45,6 +45,7 @@
 //! | [`audit`] | the audit log |
 
 pub mod applier;
+pub mod archive;
 pub mod audit;
 pub mod cluster_view;
 pub mod consensus;

@@ -23,7 +23,7 @@ pub fn check(input: &mut dyn Read) -> Result<SnapshotSummary, RestoreError> {
     let imported = work_dir.path().join("import");
     let manifest = snapshot::import(input, &imported)?;
     let base = Arc::new(RocksBase::open(&imported.join("state"), &RocksOptions::default())?);
-    let machine = load(base, &manifest.meta)?;
+    let machine = load_verified(base, &manifest.meta)?;
     Ok(SnapshotSummary {
         revision: machine.revision().get(),
         index: manifest.meta.index,
@@ -32,7 +32,7 @@ pub fn check(input: &mut dyn Read) -> Result<SnapshotSummary, RestoreError> {
 }
 
 /// Loads the state machine from a state, after reading every record and checking the digest.
-pub(super) fn load(base: Arc<dyn BaseStore>, meta: &StateMeta) -> Result<Machine, RestoreError> {
+pub(crate) fn load_verified(base: Arc<dyn BaseStore>, meta: &StateMeta) -> Result<Machine, RestoreError> {
     let mut sum = DigestSum::default();
     base.scan(&keys::Space::ALL[0].start(), &[0xff], false, &mut |key, value| {
         if keys::in_digest(key) {

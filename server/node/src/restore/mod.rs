@@ -8,6 +8,8 @@ mod check;
 mod temporary_dir;
 
 pub use check::check;
+pub(crate) use check::load_verified;
+pub(crate) use temporary_dir::TemporaryDir;
 
 use crate::initial_cluster::InitialCluster;
 use crate::lifecycle::disk_bytes;
@@ -21,14 +23,13 @@ use crate::storage::snapshot;
 use crate::storage::state::{StateOptions, StateStore};
 use crate::storage::stream::StreamError;
 use crate::storage::{LogStore, StorageError};
-use oarlock_base::config::{self, ConfigError, ResourceLimits};
+use oarlock_base::config::{self, ConfigError, Founders, ResourceLimits};
 use oarlock_state::LoadError;
-use oarlock_types::Timeline;
+use oarlock_types::{Gate, Revision, Timeline};
 use raft::eraftpb::HardState;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use temporary_dir::TemporaryDir;
 use thiserror::Error;
 
 /// Settings for a member of a new cluster that begins with a saved state.
@@ -42,6 +43,8 @@ pub struct RestoreOptions {
     pub initial_cluster: String,
     /// Distinguishes clusters with the same addresses.
     pub initial_cluster_token: String,
+    /// Highest timeline that the old cluster is known to have begun. The new one begins far above it.
+    pub above: Option<u64>,
 }
 
 /// Information about a snapshot.
@@ -69,6 +72,12 @@ pub enum RestoreError {
         /// The names in `initial_cluster`.
         known: String,
     },
+    /// The timeline in `above` leaves no room for later ones.
+    #[error("--above {0} is too high; give the number of a timeline, at most {max}, not a revision", max = Timeline::NAMED_MAX.get())]
+    TimelineTooHigh(u64),
+    /// A timeline was named for a state from before timelines.
+    #[error("--above cannot be used: this state is of a release level without timelines")]
+    NoTimelines,
     /// The path of the data directory is in use.
     #[error(
         "{0} exists already and is not empty. A snapshot is restored into a new or empty directory only; name \
@@ -97,47 +106,86 @@ pub enum RestoreError {
 /// # Errors
 /// See [`RestoreError`]. No files remain after an error.
 pub fn restore(input: &mut dyn Read, plan: &RestoreOptions) -> Result<SnapshotSummary, RestoreError> {
-    let founders = config::founders(&plan.initial_cluster)?;
-    if !founders.contains_key(&plan.name) {
-        let known: Vec<&str> = founders.keys().map(String::as_str).collect();
-        return Err(RestoreError::NotAMember { name: plan.name.clone(), known: known.join(", ") });
-    }
-    let work_dir = TemporaryDir::within(&plan.data_dir)?;
-    let imported = work_dir.path().join("import");
-    let manifest = snapshot::import(input, &imported)?;
-    let meta = &manifest.meta;
-    let token = format!(
-        "{} restored from {:016x} at {}.{}",
-        plan.initial_cluster_token, meta.cluster_id, meta.term, meta.index
-    );
-    let founding = InitialCluster::new(&token, &founders);
-    let revision = set_up_member(&work_dir, &imported, meta, &founding, &plan.name)?;
-    work_dir.move_to_target("member")?;
-    Ok(SnapshotSummary { revision, index: meta.index, bytes: manifest.size_bytes() })
+    let pending = PendingRestore::begin(plan)?;
+    let manifest = snapshot::import(input, &pending.import_dir())?;
+    let revision = pending.finish(&manifest.meta, None)?;
+    Ok(SnapshotSummary { revision, index: manifest.meta.index, bytes: manifest.size_bytes() })
 }
 
-/// Sets up the data directory with the imported state. Returns the new revision.
+/// A restore whose settings are valid, and whose data directory is locked. Dropping it removes all its files.
+pub(crate) struct PendingRestore<'a> {
+    plan: &'a RestoreOptions,
+    founders: Founders,
+    work_dir: TemporaryDir,
+}
+
+impl<'a> PendingRestore<'a> {
+    pub(crate) fn begin(plan: &'a RestoreOptions) -> Result<Self, RestoreError> {
+        let founders = config::founders(&plan.initial_cluster)?;
+        if !founders.contains_key(&plan.name) {
+            let known: Vec<&str> = founders.keys().map(String::as_str).collect();
+            return Err(RestoreError::NotAMember { name: plan.name.clone(), known: known.join(", ") });
+        }
+        if let Some(above) = plan.above.filter(|above| Timeline(*above) > Timeline::NAMED_MAX) {
+            return Err(RestoreError::TimelineTooHigh(above));
+        }
+        Ok(Self { plan, founders, work_dir: TemporaryDir::within(&plan.data_dir)? })
+    }
+
+    /// The directory into which the caller imports a snapshot.
+    pub(crate) fn import_dir(&self) -> PathBuf {
+        self.work_dir.path().join("import")
+    }
+
+    /// Makes the data directory from the imported state, and returns the new revision. For a state from an archive,
+    /// `replayed` has its revision, which may lie within an entry, and the archive's highest timeline.
+    pub(crate) fn finish(
+        self,
+        meta: &StateMeta,
+        replayed: Option<(Revision, Timeline)>,
+    ) -> Result<u64, RestoreError> {
+        let RestoreOptions { initial_cluster_token, name, above, .. } = self.plan;
+        let above = above.map(Timeline).max(replayed.map(|(_, highest)| highest)).unwrap_or(Timeline(0));
+        // Everything that changes the founding state is part of the token.
+        let mut token = format!(
+            "{initial_cluster_token} restored from {:016x} at {}.{}",
+            meta.cluster_id, meta.term, meta.index
+        );
+        if let Some((revision, _)) = replayed {
+            token += &format!(" revision {}", revision.get());
+        }
+        if above > Timeline(0) {
+            token += &format!(" above {}", above.get());
+        }
+        let founding = InitialCluster::new(&token, &self.founders);
+        let state = self.import_dir().join("state");
+        let revision = write_initial_state(&state, meta, &founding, above, self.plan.above.is_some())?;
+        set_up_member(&self.work_dir, &self.import_dir(), meta, &founding, name)?;
+        self.work_dir.move_to_target("member")?;
+        Ok(revision)
+    }
+}
+
+/// Sets up the data directory with the founding state in `imported`.
 fn set_up_member(
     work_dir: &TemporaryDir,
     imported: &Path,
     meta: &StateMeta,
     founding: &InitialCluster,
     name: &str,
-) -> Result<u64, RestoreError> {
+) -> Result<(), RestoreError> {
     let member = founding.id_of(name).expect("the name was looked up among the founders");
     let identity =
         DirectoryOwner { cluster_id: founding.cluster_id, member_id: member.get(), name: name.to_owned() };
     let mut dir = DataDir::open(work_dir.path(), &identity)?;
     rename(&imported.join("state"), &dir.state())?;
     remove_dir(imported)?;
-    let revision = write_initial_state(&dir.state(), meta, founding)?;
     let segment_bytes = ResourceLimits::usual_segment_on(disk_bytes(work_dir.path()));
     let options = LogOptions { segment_bytes, salt: rand::random(), ..LogOptions::default() };
     let (mut log, _) = SegmentedLog::open(Box::new(RealDisk::default()), &dir.log(), options)?;
     let hard_state = HardState { term: meta.term, vote: 0, commit: meta.index };
     log.reset(meta.index, meta.term, &hard_state)?;
-    dir.finish_setup()?;
-    Ok(revision)
+    Ok(dir.finish_setup()?)
 }
 
 /// Converts the state in `path` durably into the initial state of the new cluster. Returns its revision.
@@ -145,12 +193,17 @@ fn write_initial_state(
     path: &Path,
     meta: &StateMeta,
     founding: &InitialCluster,
+    above: Timeline,
+    needs_timeline: bool,
 ) -> Result<u64, RestoreError> {
     let base = Arc::new(RocksBase::open(path, &RocksOptions::default())?);
-    let machine = check::load(base.clone(), meta)?;
+    let machine = load_verified(base.clone(), meta)?;
+    if needs_timeline && !machine.level().allows(Gate::Sites) {
+        return Err(RestoreError::NoTimelines);
+    }
     let mut store = StateStore::open(base, StateOptions::default())?;
     let InitialCluster { cluster_id, members, conf_state } = founding;
-    let mutations = machine.refound(&store, members, conf_state.clone(), *cluster_id, Timeline(0));
+    let mutations = machine.refound(&store, members, conf_state.clone(), *cluster_id, above);
     store.write(mutations, meta.index);
     if let Some(job) = store.freeze_now() {
         drop(store.flushed(job.run()?));

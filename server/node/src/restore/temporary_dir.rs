@@ -14,7 +14,7 @@ const LOST_AND_FOUND: &str = "lost+found";
 const UNFINISHED: &str = "member.restoring";
 
 /// A directory that only its owner can access. It is removed with its contents when dropped.
-pub(super) struct TemporaryDir {
+pub(crate) struct TemporaryDir {
     path: PathBuf,
     /// The directory that gets the result.
     target: Option<TargetDir>,
@@ -66,13 +66,13 @@ impl TemporaryDir {
     }
 
     /// Creates a directory among the system's temporary files.
-    pub(super) fn temporary() -> StorageResult<Self> {
+    pub(crate) fn temporary() -> StorageResult<Self> {
         let path = std::env::temp_dir().join(format!("oarlock-check-{:016x}", rand::random::<u64>()));
         make(&path)?;
         Ok(Self { path, target: None })
     }
 
-    pub(super) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 

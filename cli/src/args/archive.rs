@@ -1,0 +1,62 @@
+//! Arguments of `archive`.
+
+use clap::{Args, Subcommand};
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Verbs of `archive`.
+#[derive(Debug, Subcommand)]
+#[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the server's code knows archives"))]
+pub enum ArchiveVerb {
+    /// Copy every change of the cluster into a directory, until stopped.
+    ///
+    /// `oarlock snapshot restore DIR --at TIME` restores any moment from it. The archiver needs the role `backup`. It
+    /// begins at the first endpoint, and goes on at another member if that one fails.
+    Run(ArchiveRunArgs),
+    /// Show which moments an archive can restore, and its gaps.
+    Status {
+        /// The archive's directory.
+        dir: PathBuf,
+    },
+    /// Verify that no file of an archive is damaged, missing or from another archive.
+    Check {
+        /// The archive's directory.
+        dir: PathBuf,
+        /// Also replay all changes in a temporary directory, and compare the result with the cluster's digests.
+        #[arg(long)]
+        deep: bool,
+    },
+}
+
+/// Arguments of `archive run`.
+#[derive(Debug, Args)]
+#[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the server's code knows archives"))]
+pub struct ArchiveRunArgs {
+    /// The archive's directory; it is created if it does not exist.
+    #[arg(long, value_name = "DIR")]
+    pub to: PathBuf,
+    /// How far back moments can be restored, at least. Files that these moments do not need are deleted.
+    #[arg(long, value_name = "TIME", default_value = "7d", value_parser = positive_time)]
+    pub keep: Duration,
+    /// Time between two snapshots.
+    #[arg(long, value_name = "TIME", default_value = "1d", value_parser = positive_time)]
+    pub snapshot_every: Duration,
+    /// Take a snapshot earlier after this much log, or as much as the last snapshot had if that is more. Limits the
+    /// time of a restore.
+    #[arg(long, value_name = "SIZE", default_value = "512MiB", value_parser = super::quota::size)]
+    pub snapshot_after: u64,
+    /// Time between two files of changes. The archive is about this much behind the cluster.
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = positive_time)]
+    pub file_every: Duration,
+    /// Serve /metrics at HOST:PORT or :PORT. Off by default.
+    #[arg(long, value_name = "ADDRESS", value_parser = super::listen)]
+    pub metrics_listen: Option<String>,
+}
+
+/// Parses a duration that is not zero.
+fn positive_time(word: &str) -> Result<Duration, String> {
+    match crate::text::time(word)? {
+        Duration::ZERO => Err("the time must be longer than 0".to_owned()),
+        time => Ok(time),
+    }
+}

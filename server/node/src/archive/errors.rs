@@ -1,0 +1,94 @@
+//! Errors of archives, and problems of their files.
+
+use super::{ArchivePoint, RestoreTarget};
+use crate::restore::RestoreError;
+use crate::storage::StorageError;
+use oarlock_types::ClusterId;
+use std::fmt::Display;
+use std::path::PathBuf;
+use thiserror::Error;
+
+/// A file of an archive that is damaged, missing or foreign.
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
+#[error("{file} {what}")]
+pub struct FileProblem {
+    /// Name of the file, with `*` for the parts of a missing file's name that are unknown.
+    pub file: String,
+    /// The rest of a sentence that begins with the name.
+    pub what: String,
+}
+
+impl FileProblem {
+    pub(super) fn damaged(file: String, how: impl Display) -> Self {
+        Self { file, what: format!("is damaged: {how}") }
+    }
+
+    pub(super) fn missing(file: String, evidence: &str) -> Self {
+        Self { file, what: format!("is missing: {evidence}") }
+    }
+
+    pub(super) fn foreign(file: String, cluster_id: u64) -> Self {
+        Self { file, what: format!("belongs to another archive, of cluster {}", ClusterId(cluster_id)) }
+    }
+}
+
+/// Reason why a moment or revision cannot be restored.
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
+pub enum OutOfReach {
+    /// The archiver has not finished its first snapshot.
+    #[error("the archive has no snapshot yet")]
+    NoSnapshot,
+    /// The target is older than the archive.
+    #[error("it is before the archive's first snapshot")]
+    BeforeStart,
+    /// The target is newer than the archive.
+    #[error("it is after the end of the archive")]
+    AfterEnd,
+    /// The archiver recorded a gap.
+    #[error("it lies in a gap: the members had removed these entries before the archiver asked for them")]
+    InGap,
+    /// A file that the restore needs is unusable.
+    #[error("{0}")]
+    File(FileProblem),
+    /// A failover went on from an earlier revision.
+    #[error("a failover has discarded it")]
+    LostInFailover,
+    /// One write, or a failover, led from an earlier revision to a later one.
+    #[error("the cluster never had this revision between two writes")]
+    Skipped,
+}
+
+/// An archive cannot be read, written or restored.
+#[derive(Debug, Error)]
+pub enum ArchiveError {
+    /// The directory has no file of an archive.
+    #[error("{0} is not an archive: it has no file that `oarlock archive run` wrote")]
+    NotAnArchive(PathBuf),
+    /// Another process writes to the directory.
+    #[error("another archiver is writing to {0}. Stop it, or give this one a directory of its own")]
+    Locked(PathBuf),
+    /// The target cannot be restored.
+    #[error("{target} cannot be restored: {reason}")]
+    Unrestorable {
+        /// The moment or revision.
+        target: RestoreTarget,
+        /// The reason.
+        reason: OutOfReach,
+        /// The nearest earlier moment that can be restored.
+        earlier: Option<ArchivePoint>,
+        /// The nearest later moment that can be restored.
+        later: Option<ArchivePoint>,
+    },
+    /// The content of a file is unusable.
+    #[error(transparent)]
+    File(#[from] FileProblem),
+    /// The caller has asked to stop.
+    #[error("interrupted")]
+    Interrupted,
+    /// The new data directory cannot be made.
+    #[error(transparent)]
+    Restore(#[from] RestoreError),
+    /// The local disk failed, or is full.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+}

@@ -1,0 +1,211 @@
+//! States and changes at a moment or a revision, and new clusters that begin with such a state.
+
+use super::chain::{ChainLink, ChainRun};
+use super::replay::{EventVisitor, ReplayEnd, ReplayedState};
+use super::{Archive, ArchiveError, ArchivePoint, FileProblem, Interruption, OutOfReach};
+use crate::restore::{PendingRestore, RestoreOptions, TemporaryDir};
+use crate::storage::dir_changes::remove_dir;
+use oarlock_types::Revision;
+use oarlock_types::site::Timeline;
+use std::fmt;
+use std::path::Path;
+
+/// The state to restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestoreTarget {
+    /// The state after all writes up to this time, in milliseconds since 1970 on the leader's clock.
+    Time(u64),
+    /// The state after the write that made this revision.
+    Revision(u64),
+}
+
+impl RestoreTarget {
+    /// Compares a moment with the target.
+    fn order_of(self, point: ArchivePoint) -> std::cmp::Ordering {
+        match self {
+            Self::Time(time_ms) => point.time_ms.cmp(&time_ms),
+            Self::Revision(revision) => point.revision.cmp(&revision),
+        }
+    }
+}
+
+impl fmt::Display for RestoreTarget {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Time(time_ms) => write!(out, "the state at {time_ms} ms since 1970"),
+            Self::Revision(revision) => write!(out, "revision {revision}"),
+        }
+    }
+}
+
+impl Archive {
+    /// Replays the archive to `target`, in the directory for temporary files.
+    ///
+    /// # Errors
+    /// [`ArchiveError::Unrestorable`], or the local disk failed.
+    pub fn state_at(
+        &self,
+        target: RestoreTarget,
+        is_stopped: Interruption<'_>,
+    ) -> Result<ReplayedState, ArchiveError> {
+        let work_dir = TemporaryDir::temporary()?;
+        let mut state = self.clone().replay_to(target, &work_dir.path().join("import"), is_stopped)?;
+        state.work_dir = Some(work_dir);
+        Ok(state)
+    }
+
+    /// Creates the data directory for a member of a new cluster that begins with the state at `target`. Returns the
+    /// last write that was restored, and the new cluster's revision. Damaged files that it could do without are among
+    /// the [`problems`](Self::problems) afterwards.
+    ///
+    /// # Errors
+    /// See [`ArchiveError`]. No files remain after an error.
+    pub fn restore(
+        &mut self,
+        target: RestoreTarget,
+        options: &RestoreOptions,
+        is_stopped: Interruption<'_>,
+    ) -> Result<(ArchivePoint, u64), ArchiveError> {
+        let highest = Timeline(self.timeline());
+        self.start_for(target)?;
+        let pending = PendingRestore::begin(options)?;
+        let state = self.replay_to(target, &pending.import_dir(), is_stopped)?;
+        let point = state.point();
+        let meta = state.close()?;
+        Ok((point, pending.finish(&meta, Some((Revision(point.revision), highest)))?))
+    }
+
+    /// Calls `visit` for every event from `from_ms` to `to_ms` that the archive has, in order, with its time. Gaps are
+    /// skipped.
+    ///
+    /// # Errors
+    /// A file is damaged, or the local disk failed.
+    pub fn changes(
+        &self,
+        from_ms: u64,
+        to_ms: u64,
+        is_stopped: Interruption<'_>,
+        visit: EventVisitor<'_>,
+    ) -> Result<(), ArchiveError> {
+        let overlaps = |run: &&ChainRun| run.range.from.time_ms <= to_ms && from_ms <= run.range.to.time_ms;
+        for run in self.chain.runs.iter().filter(overlaps) {
+            let before = run.snapshots.iter().rfind(|snapshot| snapshot.end.time_ms < from_ms);
+            let work_dir = TemporaryDir::temporary()?;
+            let into = work_dir.path().join("import");
+            let mut state =
+                ReplayedState::load(&self.dir, before.unwrap_or(&run.snapshots[0]), &into, is_stopped)?;
+            state.replay(&self.dir, run, ReplayEnd::Time(to_ms), is_stopped, &mut |event, stamp_ms| {
+                if stamp_ms >= from_ms {
+                    visit(event, stamp_ms);
+                }
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Replays to `target` in the new directory `into`. After a damaged file it begins again without that file, because
+    /// an older snapshot may lead to the target, too.
+    fn replay_to(
+        &mut self,
+        target: RestoreTarget,
+        into: &Path,
+        is_stopped: Interruption<'_>,
+    ) -> Result<ReplayedState, ArchiveError> {
+        loop {
+            match self.replay_once(target, into, is_stopped) {
+                Err(ArchiveError::File(problem)) => self.exclude(vec![problem]),
+                result => return result,
+            }
+            remove_dir(into)?;
+        }
+    }
+
+    fn replay_once(
+        &self,
+        target: RestoreTarget,
+        into: &Path,
+        is_stopped: Interruption<'_>,
+    ) -> Result<ReplayedState, ArchiveError> {
+        let (run, snapshot) = self.start_for(target)?;
+        let mut state = ReplayedState::load(&self.dir, snapshot, into, is_stopped)?;
+        let end = match target {
+            RestoreTarget::Time(time_ms) => ReplayEnd::Time(time_ms),
+            RestoreTarget::Revision(revision) => ReplayEnd::Revision(revision),
+        };
+        state.replay(&self.dir, run, end, is_stopped, &mut |_, _| ())?;
+        if matches!(target, RestoreTarget::Time(_)) || target.order_of(state.point()).is_eq() {
+            return Ok(state);
+        }
+        Err(match state.beyond {
+            Some(later) => unrestorable(target, OutOfReach::Skipped, Some(state.point()), Some(later)),
+            None => self.after_run(target, run),
+        })
+    }
+
+    /// Finds the newest snapshot from which the entries lead to `target`.
+    fn start_for(&self, target: RestoreTarget) -> Result<(&ChainRun, &ChainLink), ArchiveError> {
+        if let RestoreTarget::Revision(revision) = target {
+            let timeline = Timeline::of(Revision(revision)).0;
+            let mut forks = self.chain.forks.iter();
+            if let Some(fork) = forks.find(|fork| fork.timeline == timeline && fork.revision < revision) {
+                let kept = ArchivePoint { time_ms: fork.time_ms, revision: fork.revision };
+                let ends = self.chain.runs.iter().rfind(|run| run.range.from.revision <= kept.revision);
+                let earlier =
+                    ends.map(|run| if run.range.to.revision < kept.revision { run.range.to } else { kept });
+                return Err(unrestorable(target, OutOfReach::LostInFailover, earlier, None));
+            }
+        }
+        let is_before = |snapshot: &&ChainLink| target.order_of(snapshot.end).is_le();
+        let start =
+            self.chain.runs.iter().rev().find_map(|run| Some((run, run.snapshots.iter().rfind(is_before)?)));
+        let Some((run, snapshot)) = start else {
+            let first = self.chain.runs.first().map(|run| run.range.from);
+            let reason = if first.is_some() { OutOfReach::BeforeStart } else { OutOfReach::NoSnapshot };
+            let reason = self.unusable_snapshot(first).map_or(reason, OutOfReach::File);
+            return Err(unrestorable(target, reason, None, first));
+        };
+        // A file that was written while the archiver caught up does not know its last revision.
+        let is_end_known =
+            |link: &ChainLink| link.file.mark.as_ref().is_some_and(|mark| mark.index == link.last_index);
+        let may_go_further =
+            matches!(target, RestoreTarget::Revision(_)) && !run.entries.last().is_none_or(is_end_known);
+        if target.order_of(run.range.to).is_lt() && !may_go_further {
+            return Err(self.after_run(target, run));
+        }
+        Ok((run, snapshot))
+    }
+
+    /// A damaged or missing snapshot that is older than all usable ones.
+    fn unusable_snapshot(&self, first: Option<ArchivePoint>) -> Option<FileProblem> {
+        let oldest = first.map_or(u64::MAX, |_| self.chain.runs[0].snapshots[0].last_index);
+        self.problems().into_iter().find(|problem| {
+            super::file::parse_name(&problem.file).is_some_and(|name| {
+                name.kind == super::file::ArchiveFileKind::Snapshot && name.index < oldest
+            })
+        })
+    }
+
+    /// The error for a target after the end of `run`, and before the next run.
+    fn after_run(&self, target: RestoreTarget, run: &ChainRun) -> ArchiveError {
+        let gap = self.chain.gaps.iter().find(|gap| gap.after == run.range.to);
+        let is_next = |problem: &&FileProblem| {
+            super::file::parse_name(&problem.file).is_some_and(|name| name.index >= run.last_index)
+        };
+        let reason = match gap {
+            Some(gap) => gap.problem.clone().map_or(OutOfReach::InGap, OutOfReach::File),
+            None => {
+                self.unusable.iter().find(is_next).cloned().map_or(OutOfReach::AfterEnd, OutOfReach::File)
+            }
+        };
+        unrestorable(target, reason, Some(run.range.to), gap.and_then(|gap| gap.before))
+    }
+}
+
+fn unrestorable(
+    target: RestoreTarget,
+    reason: OutOfReach,
+    earlier: Option<ArchivePoint>,
+    later: Option<ArchivePoint>,
+) -> ArchiveError {
+    ArchiveError::Unrestorable { target, reason, earlier, later }
+}
