@@ -13,9 +13,10 @@ macro_rules! eprintln {
 mod args;
 mod child;
 mod commands;
+mod confirm;
 mod error;
 mod guard;
-pub mod moment;
+mod moment;
 mod output;
 mod stop;
 mod table;
@@ -91,6 +92,7 @@ async fn run(arguments: Arguments) -> Result<ExitCode, CommandError> {
         Verb::Txn(txn) => txn::run(&common, txn).await,
         Verb::Watch(watch) => watch::run(&common, watch).await,
         Verb::History(of) => history::run(&common, of).await,
+        Verb::Restore(restore) => commands::restore::run(&common, restore).await,
         Verb::Session(verb) => session::run(&common, verb).await,
         Verb::Ephemeral(ephemeral) => ephemeral::run(&common, ephemeral).await,
         Verb::Lock(lock) => lock::run(&common, lock).await,

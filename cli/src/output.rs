@@ -7,6 +7,7 @@ use oarlock_client::{KeyValue, WatchEvent};
 use serde_json::{Map, Value, json};
 use std::io::{IsTerminal, Write};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
 /// The format that `--output` chose.
@@ -15,6 +16,14 @@ static FORMAT: OnceLock<OutputFormat> = OnceLock::new();
 /// Sets the format in which [`print_json`] prints.
 pub fn set_format(format: OutputFormat) {
     FORMAT.get_or_init(|| format);
+}
+
+/// True if this program goes on when the reader of its output has gone.
+static CONTINUES_WITHOUT_READER: AtomicBool = AtomicBool::new(false);
+
+/// Makes this program discard its output, instead of ending, when the reader has gone.
+pub fn continue_without_reader() {
+    CONTINUES_WITHOUT_READER.store(true, Ordering::Relaxed);
 }
 
 /// Like `println!`, but ends this program quietly when the reader of its output has gone, as `head` does.
@@ -38,6 +47,9 @@ pub fn write(text: std::fmt::Arguments<'_>) {
 fn end_if_unwritable(written: std::io::Result<()>) {
     if let Err(error) = written {
         if error.kind() == std::io::ErrorKind::BrokenPipe {
+            if CONTINUES_WITHOUT_READER.load(Ordering::Relaxed) {
+                return;
+            }
             std::process::exit(0);
         }
         // The same exit code as for other failures of this machine.

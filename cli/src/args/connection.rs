@@ -71,6 +71,7 @@ impl Verb {
                 | Self::Dev(_)
                 | Self::Completions { .. }
                 | Self::Version
+                | Self::History(super::HistoryArgs { archive: Some(_), .. })
                 | Self::Snapshot(SnapshotVerb::Check { .. } | SnapshotVerb::Restore(_))
                 | Self::Archive(super::ArchiveVerb::Status { .. } | super::ArchiveVerb::Check { .. })
         )

@@ -35,7 +35,21 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
             "oarlock watch --prefix / --revision 1 --count 2",
         ],
     ),
-    ("history", &["oarlock history /visits", "oarlock history --prefix /config/ --limit 5"]),
+    (
+        "history",
+        &[
+            "oarlock history /visits",
+            "oarlock history --prefix /config/ --limit 5",
+            "oarlock history --prefix / --deleted --since '1h ago' --summary",
+        ],
+    ),
+    (
+        "restore",
+        &[
+            "oarlock restore /config/ --at now --dry-run   # or 10:41, or '10m ago'",
+            "oarlock restore /greeting --revision 2 --only-deleted --yes",
+        ],
+    ),
     ("session open", &["oarlock session open >session &"]),
     ("session get", &[r#"oarlock session get "$(cat session)""#]),
     ("session ls", &["oarlock session ls"]),

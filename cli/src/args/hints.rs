@@ -19,7 +19,11 @@ const COMMANDS: &[(&[&str], &str)] = &[
     (&["members"], "to list the members: oarlock member ls"),
     (&["user", "role", "acl"], "for users and roles: oarlock auth"),
     (&["compaction"], "to delete old revisions: oarlock compact"),
-    (&["backup", "restore"], "for backups: oarlock snapshot save, oarlock snapshot restore"),
+    (&["backup"], "for backups: oarlock snapshot save, oarlock snapshot restore"),
+    (
+        &["undo", "undelete", "revert", "rollback"],
+        "to undo changes of keys: oarlock restore PREFIX --at TIME",
+    ),
     (&["unlock"], "a lock is released when its holder ends; to take it away: oarlock lock revoke"),
     (&["config", "context"], "list clusters in ~/.config/oarlock.toml, and choose one with --context NAME"),
 ];

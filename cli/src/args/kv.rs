@@ -1,5 +1,6 @@
 //! Flags of the verbs on keys: put, get, delete, ls, cas, add, txn, watch, history.
 
+use crate::moment::Moment;
 use clap::Args;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -182,4 +183,16 @@ pub struct HistoryArgs {
     /// Show only this many of the newest changes.
     #[arg(long, default_value_t = 0, hide_default_value = true)]
     pub limit: usize,
+    /// Show only deletions.
+    #[arg(long)]
+    pub deleted: bool,
+    /// Show only changes from this time on, such as 10:41, 'yesterday 18:00' or '2h ago'.
+    #[arg(long, value_name = "TIME", value_parser = Moment::parse)]
+    pub since: Option<Moment>,
+    /// Print one line for each revision, with the numbers of its keys.
+    #[arg(long)]
+    pub summary: bool,
+    /// Read the changes from this archive instead of the cluster.
+    #[arg(long, value_name = "DIR")]
+    pub archive: Option<PathBuf>,
 }

@@ -19,6 +19,7 @@ mod plan;
 mod pool;
 mod quota;
 mod recipes;
+mod restore;
 mod service;
 mod session;
 mod settings_file;
@@ -53,6 +54,7 @@ pub use plan::ClusterPlanArgs;
 pub use pool::{PoolDrainArgs, PoolJoinArgs, PoolPlanArgs, PoolVerb};
 pub use quota::{QuotaKind, QuotaOfArgs, QuotaVerb, SetQuotaArgs};
 pub use recipes::{BarrierEnterArgs, BarrierVerb, QueueRunArgs, QueueVerb};
+pub use restore::PrefixRestoreArgs;
 pub use service::{AgentArgs, RegisterArgs, ResolveArgs, ServiceVerb};
 pub use session::{EphemeralArgs, SessionVerb};
 pub use settings_file::{ClientSettingsFile, ClusterSettings, user_settings_path};
@@ -187,8 +189,14 @@ pub enum Verb {
     Txn(TxnArgs),
     /// Print the changes of keys as they happen.
     Watch(WatchArgs),
-    /// Show how a key changed, and who changed it.
+    /// Show how keys changed, when, and who changed them.
     History(HistoryArgs),
+    /// Undo changes: put the keys below a prefix back to an earlier time.
+    ///
+    /// Shows what would change, and asks. Other clients can write meanwhile; a key that changes after it was shown
+    /// is listed and left alone. Keys of sessions are never restored. To restore a whole cluster from a backup, use
+    /// `oarlock snapshot restore`.
+    Restore(PrefixRestoreArgs),
     /// Open, list, inspect and close sessions (leases).
     #[command(subcommand)]
     Session(SessionVerb),

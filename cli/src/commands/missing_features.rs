@@ -64,6 +64,33 @@ pub mod snapshot_files {
     }
 }
 
+/// Replaces the flag `--archive` of the verbs on keys.
+#[cfg(not(feature = "server"))]
+pub mod archived_keys {
+    use super::no_server;
+    use crate::args::{HistoryArgs, PrefixRestoreArgs};
+    use crate::commands::restore::EarlierKeys;
+    use crate::error::CommandError;
+    use crate::stop::StopSignal;
+    use oarlock_client::history::TimedChange;
+    use std::path::Path;
+
+    /// Reports the missing feature.
+    pub fn earlier_keys(
+        _: &Path,
+        _: &PrefixRestoreArgs,
+        _: u64,
+        _: &StopSignal,
+    ) -> Result<EarlierKeys, CommandError> {
+        Err(no_server("restore --archive"))
+    }
+
+    /// Reports the missing feature.
+    pub fn changes(_: &Path, _: &HistoryArgs, _: &mut dyn FnMut(TimedChange)) -> Result<(), CommandError> {
+        Err(no_server("history --archive"))
+    }
+}
+
 /// Replaces transactions over several databases.
 #[cfg(not(feature = "atomic"))]
 pub mod atomic {

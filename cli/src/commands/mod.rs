@@ -4,6 +4,8 @@ pub mod agent;
 mod agent_file;
 #[cfg(feature = "server")]
 pub mod archive;
+#[cfg(feature = "server")]
+mod archived_keys;
 #[cfg(feature = "atomic")]
 pub mod atomic;
 pub mod auth;
@@ -30,6 +32,7 @@ pub mod plan;
 pub mod pool;
 pub mod queue;
 pub mod quota;
+pub mod restore;
 pub mod service;
 pub mod session;
 pub mod shim;
@@ -42,6 +45,8 @@ pub mod upgrade;
 pub mod watch;
 pub mod work;
 
+#[cfg(not(feature = "server"))]
+use missing_features::archived_keys;
 #[cfg(not(feature = "server"))]
 pub use missing_features::{archive, dev, snapshot_files};
 #[cfg(not(feature = "atomic"))]

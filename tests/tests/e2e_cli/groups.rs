@@ -8,7 +8,7 @@ const NOT_FOUND: i32 = 3;
 const CONDITION: i32 = 4;
 
 /// A command that does not end by itself. Dropping it kills the process.
-struct Background(Child);
+pub struct Background(pub Child);
 
 impl Background {
     /// Starts the command, and returns it with the first line of its output.

@@ -12,4 +12,5 @@ mod outbox;
 mod output;
 mod plan;
 mod recipes;
+mod restore;
 mod settings_file;

@@ -53,7 +53,7 @@ async fn programs_can_read_what_went_wrong_and_terminals_have_room() {
 }
 
 /// Runs a line of shell on a terminal, and returns what the terminal shows.
-fn on_terminal(cluster: &Cluster, typed: &str) -> String {
+pub fn on_terminal(cluster: &Cluster, typed: &str) -> String {
     let mut command = Command::new("script");
     let program = binary("oarlock");
     let path = [program.parent().expect("a directory").to_owned(), "/bin".into(), "/usr/bin".into()];

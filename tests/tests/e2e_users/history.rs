@@ -85,7 +85,7 @@ async fn every_change_of_a_key_names_its_user() {
     assert_eq!(who(&["/app/limit", "--limit", "2"]), all[3..]);
     let table = oarlock.text(&[APP, "history", "/app/limit"]);
     let last = table.lines().last().expect("a line").split_whitespace().collect::<Vec<_>>();
-    assert_eq!(last[1..], ["/app/limit", "created", "7", "root"], "{table}");
+    assert_eq!(last[last.len() - 4..], ["/app/limit", "created", "7", "root"], "{table}");
 
     // End sessions in three ways: by their owner, by root, and by expiry.
     let client = |name: &str| {

@@ -2,6 +2,7 @@
 
 use super::{KnownDatabases, show};
 use crate::args::{CommonArgs, ForceArgs};
+use crate::confirm::confirm;
 use crate::error::{CommandError, ExitResult};
 use crate::output::{self, say};
 use oarlock_atomic::operator::{Forced, Shown};
@@ -82,21 +83,6 @@ fn past_tense(decision: Decision) -> &'static str {
     match decision {
         Decision::Commit => "committed",
         Decision::Abort => "rolled back",
-    }
-}
-
-/// Asks at the terminal, and fails unless the answer is yes.
-fn confirm(question: &str) -> Result<(), CommandError> {
-    let terminal = console::Term::stderr();
-    if !terminal.is_term() {
-        return Err(CommandError::Usage(format!("{question} There is no terminal to ask at; --yes does it")));
-    }
-    let asked =
-        terminal.write_str(&format!("{question} Type yes to do it: ")).and_then(|()| terminal.read_line());
-    let answer = asked.map_err(|error| CommandError::Local(format!("cannot ask: {error}")))?;
-    match answer.trim() {
-        "yes" => Ok(()),
-        _ => Err(CommandError::ConditionFailed("nothing was done".into())),
     }
 }
 

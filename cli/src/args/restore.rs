@@ -1,0 +1,36 @@
+//! Flags of `restore`, which puts the keys below a prefix back to an earlier state.
+
+use crate::moment::Moment;
+use clap::{ArgGroup, Args};
+use std::path::PathBuf;
+
+/// Arguments of `restore`.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("past").required(true).args(["at", "revision"])))]
+pub struct PrefixRestoreArgs {
+    /// Restore the keys that begin with this prefix.
+    pub prefix: String,
+    /// The time to go back to, such as 10:41, 'yesterday 23:10', 2026-03-01T10:41Z or '10m ago'.
+    ///
+    /// A time without a zone is local, and one without a date is today's.
+    #[arg(long, value_name = "TIME", value_parser = Moment::parse)]
+    pub at: Option<Moment>,
+    /// The revision to go back to.
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
+    pub revision: Option<u64>,
+    /// Read the earlier keys from this archive instead of the cluster's history.
+    #[arg(long, value_name = "DIR")]
+    pub archive: Option<PathBuf>,
+    /// Only bring back deleted keys; change no key that exists.
+    #[arg(long)]
+    pub only_deleted: bool,
+    /// Do not delete keys that were created since.
+    #[arg(long)]
+    pub keep_new: bool,
+    /// Show what would change, and change nothing.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    pub yes: bool,
+}
