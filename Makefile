@@ -28,7 +28,7 @@ STORE ?= $(HOME)/.cache/oarlock/jepsen
 # The folder for Debian packages, tarball, Dockerfile and Kubernetes manifests.
 DIST ?= dist
 
-.PHONY: packages check-packages help setup setup-tests build fast release cluster stop test nightly env keep previous quick conformance jepsen atomic services outages controls fmt lint licenses advisories package doc sim planted soak bench micro compare scale lists tail tls transfers pace clean clients
+.PHONY: packages check-packages help setup setup-tests build fast release cluster stop test nightly env keep previous quick conformance jepsen atomic services outages controls fmt lint licenses advisories package doc sim planted soak bench micro compare scale lists archive tail tls transfers pace clean clients
 
 help: ## this list
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -189,6 +189,10 @@ scale: fast ## how Oarlock and etcd grow with keys, clients, watchers, sessions:
 
 lists: fast ## what it costs to list many keys in pages, also through Kubernetes: docs/benchmarks/lists.md
 	@./bench/lists $(FAST)
+
+archive: MEASURED = --example power_cut
+archive: setup-tests fast ## age and cost of an archive, kills, time of a restore, 25 minutes: docs/benchmarks/archive.md
+	@./bench/archive $(FAST)
 
 tail: MEASURED = --bin oarlock-jepsen
 tail: setup-tests fast ## the slowest calls beside other work, and with a slow member: tail.md and slow-member.md
