@@ -5,8 +5,7 @@ use crate::error::CommandError;
 use crate::output::{self, say};
 use crate::stop::StopSignal;
 use indicatif::ProgressBar;
-use oarlock_client::wire::ErrorCode;
-use oarlock_client::{Client, Page, compare, key, op};
+use oarlock_client::{Client, Error, Page, compare, key, op};
 use serde_json::{Map, Value, json};
 
 /// Maximum number of keys in a transaction. With more, other clients wait longer for each one.
@@ -56,7 +55,8 @@ pub async fn write(
                 }
                 waiting.extend((!step.is_empty()).then_some(step));
             }
-            Err(error) if step.len() > 1 && error.code() == Some(ErrorCode::TooLarge) => {
+            // The request is larger than the member allows.
+            Err(Error::Invalid { .. }) if step.len() > 1 => {
                 let second_half = step.split_off(step.len() / 2);
                 waiting.extend([second_half, step]);
             }
