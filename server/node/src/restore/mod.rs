@@ -1,14 +1,16 @@
-//! Verification of saved snapshots, and creation of a new cluster from a saved state.
+//! Verification of saved snapshots, creation of a new cluster from a saved state, and the list of [`lost_writes()`].
 //!
 //! Every founding member runs [`restore`] on a copy of the same file with the same settings, and computes the same
 //! state. The directory becomes a member's data directory in a single last step, so an interrupted restore never
 //! looks like a member.
 
 mod check;
+mod lost_writes;
 mod temporary_dir;
 
 pub use check::check;
 pub(crate) use check::load_verified;
+pub use lost_writes::{LostChange, LostWrite, LostWrites, LostWritesError, lost_writes};
 pub(crate) use temporary_dir::TemporaryDir;
 
 use crate::initial_cluster::InitialCluster;

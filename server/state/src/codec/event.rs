@@ -97,7 +97,7 @@ fn numbers_bytes(numbers: &[u64]) -> usize {
 }
 
 /// Decodes an event.
-pub(crate) fn decode(revision: Revision, sub: u32, record: &Bytes) -> Event {
+pub fn decode(revision: Revision, sub: u32, record: &Bytes) -> Event {
     let format = match record.first() {
         Some(&format @ (FORMAT_WITH_USERS | FORMAT_WITH_STAMP)) => format,
         _ => FORMAT,
