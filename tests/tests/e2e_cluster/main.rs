@@ -4,6 +4,7 @@ mod deploy;
 mod faults;
 mod figures;
 mod first_start;
+mod force_new_cluster;
 mod hedging;
 mod input;
 mod invite;

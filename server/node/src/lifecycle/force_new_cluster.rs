@@ -25,7 +25,7 @@ use oarlock_base::config::{Config, Founders, Url};
 use oarlock_base::observe::Metrics;
 use oarlock_state::Machine;
 use oarlock_types::command::{ClusterMember, QueryReply};
-use oarlock_types::{MemberId, Query};
+use oarlock_types::{EntryBody, MemberId, Query};
 use slog::{Logger, info, warn};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -62,12 +62,13 @@ pub async fn force_new_cluster(
     }
     let identity = MemberIdentity::returning(config, &marker)?;
     let (to_open, to_log) = (config.clone(), logger.clone());
-    let (stores, members) = blocking(move || open(&to_open, &identity, &to_log)).await?;
+    let (stores, ListedMembers { in_state, in_log: members }) =
+        blocking(move || open(&to_open, &identity, &to_log)).await?;
     let own = MemberId(marker.member_id);
     if members.is_empty() {
         return Err(refused("this member has received nothing yet; go on with another one"));
     }
-    if members.iter().all(|member| member.node == own) {
+    if members.iter().chain(&in_state).all(|member| member.node == own) {
         info!(logger, "--force-new-cluster changes nothing: this member is the only one already");
         return Ok(());
     }
@@ -76,7 +77,12 @@ pub async fn force_new_cluster(
         node: own,
         ..local_without_identity(config, version)
     };
-    require_lost_majority(&local, &members).await?;
+    // The last changes in the log may never be committed, so the cluster works only if both lists have a majority.
+    if let Some(why) = majority_that_responds(&local, &members).await
+        && (in_state.is_empty() || majority_that_responds(&local, &in_state).await.is_some())
+    {
+        return Err(refused(why));
+    }
     let to_make = config.clone();
     let before = blocking(move || create_successor(&to_make, stores, &members)).await?;
     warn!(logger, "this member goes on alone, as a new cluster with all its data. Take --force-new-cluster \
@@ -95,36 +101,52 @@ async fn blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.map_err(|error| refused(error.to_string()))?
 }
 
+/// Members of the old cluster. The state on disk may be far behind the log.
+struct ListedMembers {
+    in_state: Vec<ClusterMember>,
+    /// Members after all changes in the log.
+    in_log: Vec<ClusterMember>,
+}
+
 fn open(
     config: &Config,
     identity: &MemberIdentity,
     logger: &Logger,
-) -> Result<(Stores, Vec<ClusterMember>), MemberStartError> {
+) -> Result<(Stores, ListedMembers), MemberStartError> {
     let stores = Stores::open(config, identity, &Metrics::default(), Arc::new(|chore| chore()), logger)?;
     let state = StateStore::open(stores.base.clone(), stores.state_options)?;
-    let members = match Machine::load(&state)?.read(&state, &Query::Members) {
+    let machine = Machine::load(&state)?;
+    let in_state = match machine.read(&state, &Query::Members) {
         Ok(QueryReply::Members(members)) => members,
         Ok(_) | Err(_) => Vec::new(),
     };
-    Ok((stores, members))
+    let (mut in_log, mut conf_state) = (in_state.clone(), machine.conf_state().clone());
+    consensus::replay(&*stores.log, machine.applied(), &mut |entry| {
+        if let EntryBody::Membership(change) = consensus::decode_entry(entry, &conf_state)?.body {
+            let is_changed =
+                |node| change.remove.contains(&node) || change.put.iter().any(|put| put.node == node);
+            in_log.retain(|member| !is_changed(member.node));
+            in_log.extend(change.put);
+            conf_state = change.conf_state;
+        }
+        Ok(())
+    })?;
+    Ok((stores, ListedMembers { in_state, in_log }))
 }
 
-/// Refuses to continue if a majority responds. The operator may not know that the other members work, and would split
-/// the cluster in two.
-async fn require_lost_majority(
-    local: &HandshakeIdentity,
-    members: &[ClusterMember],
-) -> Result<(), MemberStartError> {
+/// Returns a reason to refuse if a majority of these members responds. The operator may not know that the other members
+/// work, and would split the cluster in two.
+async fn majority_that_responds(local: &HandshakeIdentity, members: &[ClusterMember]) -> Option<String> {
     let voters: Vec<&ClusterMember> = members.iter().filter(|member| !member.learner).collect();
     let answers = join_all(voters.iter().map(|member| is_reachable(local, member))).await;
     let alive = answers.into_iter().filter(|answers| *answers).count();
     if 2 * alive <= voters.len() {
-        return Ok(());
+        return None;
     }
-    Err(refused(format!(
+    Some(format!(
         "{alive} of {} members are there, this one included, and can go on together. Start it without the flag",
         voters.len()
-    )))
+    ))
 }
 
 async fn is_reachable(local: &HandshakeIdentity, member: &ClusterMember) -> bool {

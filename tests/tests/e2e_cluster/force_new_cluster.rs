@@ -1,0 +1,91 @@
+//! Tests `--force-new-cluster` on members whose state on disk does not have the last change of the members yet.
+//! `members.rs` tests the flag on a cluster whose members never changed.
+
+use oarlock_client::Client;
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, free_ports};
+use oarlock_tests::{DIGEST_EVERY, put, read};
+use std::time::{Duration, Instant};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+async fn applied(member: &MemberProcess) -> u64 {
+    member.status().await.expect("it answers").applied_index
+}
+
+/// Writes one entry after the other, until the member has applied this index.
+async fn write_until(client: &Client, member: &MemberProcess, index: u64) {
+    loop {
+        let left = index.saturating_sub(applied(member).await);
+        if left == 0 {
+            return;
+        }
+        for _ in 0..left {
+            client.put("/filler", "v").await.expect("written");
+        }
+    }
+}
+
+/// Kills all members, and lets one continue alone. It must have the key `/last`, and accept writes.
+async fn go_on_alone(cluster: &mut Cluster, left: usize) {
+    cluster.members.iter_mut().for_each(MemberProcess::kill);
+    cluster.members[left].options.flags = vec!["--force-new-cluster".into()];
+    cluster.members[left].start();
+    cluster.wait_ready(PATIENCE).await;
+    let member = &cluster.members[left];
+    assert!(member.log().contains("goes on alone"), "{}", member.last_words());
+    assert!(read(member, "/last").await.expect("it serves").is_some());
+    put(member, "/after", b"1", 0).await.expect("it accepts writes");
+    let members = cluster.list_members(left).await;
+    assert!(members.len() == 1 && !members[0].learner, "{members:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_digest_after_a_change_of_the_members_is_no_sign_of_damage() {
+    let mut cluster = Cluster::start(3, &[]).await;
+    let leader = cluster.leader().await;
+    let client = Client::connect([cluster.members[leader].client_url()]).await.expect("it serves");
+    write_until(&client, &cluster.members[leader], DIGEST_EVERY - 8).await;
+    cluster.admit("n4").await;
+    write_until(&client, &cluster.members[leader], DIGEST_EVERY + 4).await;
+    // Only the log of the leader is certain to have everything.
+    client.put("/last", "v").await.expect("written");
+    client.put("/filler", "v").await.expect("written");
+    go_on_alone(&mut cluster, leader).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_has_just_got_a_second_voter_is_not_taken_for_the_only_one() {
+    let mut cluster = Cluster::start(1, &[]).await;
+    cluster.join("n2").await;
+    let deadline = Instant::now() + PATIENCE;
+    while cluster.list_members(0).await.iter().any(|member| member.learner) {
+        assert!(Instant::now() < deadline, "the learner was not promoted");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    put(&cluster.members[0], "/last", b"1", 0).await.expect("written");
+    go_on_alone(&mut cluster, 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_learner_goes_on_when_all_voters_are_lost() {
+    let mut cluster = Cluster::start(1, &[]).await;
+    let mut options = cluster.members[0].options.clone();
+    let ports = free_ports(2);
+    let peer_url = format!("http://127.0.0.1:{}", ports[1]);
+    let add = ["member", "add", "far", "--learner", "--peer-urls", &peer_url];
+    let added = Oarlock::new(&cluster.endpoints()).run(&add);
+    assert_eq!(added.code, 0, "{added:?}");
+    (options.name, options.data_dir) = ("far".into(), cluster.directory().join("far"));
+    (options.client_port, options.peer_port) = (ports[0], ports[1]);
+    options.initial_cluster += &format!(",far={peer_url}");
+    options.initial_state = "existing".into();
+    cluster.members.push(MemberProcess::new(options));
+    cluster.members[1].start();
+    cluster.wait_ready(PATIENCE).await;
+    put(&cluster.members[0], "/last", b"1", 0).await.expect("written");
+    assert!(read(&cluster.members[1], "/last").await.expect("the learner serves").is_some());
+    assert!(cluster.list_members(1).await.iter().any(|member| member.learner));
+    // No write waits for a learner's disk, so only an orderly stop makes sure that its log has the key.
+    assert!(cluster.members[1].stop(PATIENCE).await);
+    go_on_alone(&mut cluster, 1).await;
+}
