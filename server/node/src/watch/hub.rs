@@ -9,7 +9,7 @@ use super::recent::RecentEvents;
 use super::subscription::{Subscription, WatchState, frame_bytes};
 use super::{StateReader, WatchId};
 use crate::request::{Origin, Refusal, WatchFrame, WatchSpec};
-use oarlock_types::{Event, Rejection, Revision};
+use oarlock_types::{Event, Rejection, Revision, Timeline};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Limits of a hub.
@@ -228,6 +228,11 @@ impl Hub {
         source: &dyn StateReader,
         out: &mut Vec<AddressedFrame>,
     ) {
+        if Timeline::of(through) != Timeline::of(self.through) {
+            // A watch may have come from another member with revisions that the failover has lost. It is waiting for
+            // later ones, and must learn that its history is gone.
+            return self.state_replaced(source);
+        }
         let mut matches = self.take_matches(events, source);
         self.through = through;
         self.recent.push(events);

@@ -3,6 +3,7 @@
 mod large_revisions;
 mod lock_watches;
 mod pool_watches;
+mod timelines;
 
 use super::MachineReader;
 use super::frame::FRAME_BYTES;
