@@ -545,6 +545,6 @@ fn a_refounded_state_forgets_its_digests() {
         world.apply(oarlock_types::EntryBody::Empty);
     }
     assert_eq!(world.replica.machine.recent_digests().len(), 1);
-    world.refound(&[]);
+    world.refound(&[], oarlock_types::Timeline(0));
     assert!(world.replica.machine.recent_digests().is_empty());
 }

@@ -12,15 +12,17 @@
 //! history FROM..TO [budget=N]   previous REV.SUB   outcome ID/SEQ | outcome NAME   token KEY@REV
 //! time MS | time +MS   term N   empty [N]   hold … go (several proposals in one entry)
 //! found NODE…   refound NODE…   go-on NODE…    publish NODE NAME URL VERSION   update NODE URL
-//! join NODE URL [learner]   leave NODE         members        spent NODE
+//! join NODE URL [learner] [site=N]   leave NODE   members     spent NODE
+//! votes voters=NODE,… learners=NODE,…          refound NODE… above=TIMELINE
+//! sites   lost REV   longest-hold   conditions   invitations   deadlines
 //! status             kept (all events that are stored)
 //! keep-alive ID      (whether the caller may)       token-key   (what tokens are signed with)
 //! save               (a copy as it may leave the cluster, and the key in it)
 //! many touch N | many expire N | many write N | many guard N
 //! ```
 //!
-//! Users and roles: [`script::auth`]. Any line takes `as=USER[@PROVEN_AT]` or `as=nobody`; without it
-//! the server itself asks, which may do everything.
+//! Sites: [`script::sites`]. Users and roles: [`script::auth`]. Any line takes `as=USER[@PROVEN_AT]` or
+//! `as=nobody`; without it the server itself asks, which may do everything.
 //!
 //! Any proposal takes `by=ID/SEQ/ACKED`, `once=NAME/MS`, and guards: `guard=KEY@REV`,
 //! `guard=node:PATH@REV`, `guard=lock:NAME@REV`, `guard=election:NAME@REV`,
@@ -34,14 +36,14 @@ use oarlock_types::command::{
     Query, QueryReply, TokenScope,
 };
 use oarlock_types::pool::{PoolOp, PoolQuery, PoolReply};
-use oarlock_types::site::SiteId;
+use oarlock_types::site::{SiteId, Timeline};
 use oarlock_types::{
     Caller, Command, EntryBody, Index, MemberId, Proposal, ProposalId, ReleaseLevel, RequestId, Revision,
     SessionId, Term,
 };
 use script::words::{Fault, Words};
 use script::world::{ScriptReplica, World};
-use script::{auth, locks, ops, pools, show};
+use script::{auth, locks, ops, pools, show, sites};
 use std::ops::ControlFlow;
 use std::path::Path;
 
@@ -143,6 +145,9 @@ impl Story {
         if let Some(op) = pools::op(verb, words)? {
             return Ok(Some(Command::Pool(self.based(op))));
         }
+        if let Some(command) = sites::command(verb, words)? {
+            return Ok(Some(command));
+        }
         if ops::is_op(verb) {
             let then = vec![ops::op(verb, words)?];
             return Ok(Some(Command::Txn(KvTxn { then, ..KvTxn::default() })));
@@ -225,7 +230,7 @@ impl Story {
                 self.world.replica.restart();
                 Ok("same digest, same invariants".to_owned())
             }
-            "found" | "refound" | "go-on" | "join" | "leave" => self.membership(verb, words),
+            "found" | "refound" | "go-on" | "join" | "leave" | "votes" => self.membership(verb, words),
             "many" => self.many(&words.text()?, words.value()?),
             "spent" => {
                 let node = MemberId(words.value()?);
@@ -233,6 +238,11 @@ impl Story {
                 Ok(if spent { "its id is spent" } else { "never removed" }.to_owned())
             }
             "status" => Ok(self.status()),
+            "lost" => Ok(self.world.replica.machine.sites().is_lost(Revision(words.value()?)).to_string()),
+            "deadlines" => {
+                let ScriptReplica { machine, view } = &self.world.replica;
+                Ok(format!("{:?}", machine.deadlines(view).map(|(_, due_ms)| due_ms)))
+            }
             "kept" => Ok(self.kept()),
             "token-key" => Ok(token_key(&self.world.replica.machine)),
             "save" => {
@@ -298,6 +308,7 @@ impl Story {
         };
         match verb {
             "found" | "refound" | "go-on" => {
+                let above = Timeline(words.option_value("above")?.unwrap_or(0));
                 while let Some(word) = words.next() {
                     change.put.push(member(text(&word)?.parse()?, "http://first", false));
                 }
@@ -306,7 +317,7 @@ impl Story {
                         let records = Machine::bootstrap(&change.put, change.conf_state, 99);
                         self.world.found(&records);
                     }
-                    "refound" => self.world.refound(&change.put),
+                    "refound" => self.world.refound(&change.put, above),
                     _ => self.world.refound_with(|machine, view| {
                         machine.refound_keeping_sessions(view, &change.put, "alone".into(), 100)
                     }),
@@ -314,8 +325,16 @@ impl Story {
                 return Ok(self.status());
             }
             "join" => {
-                let learner = words.flag("learner");
-                change.put.push(member(words.value()?, &words.text()?, learner));
+                let (learner, site) = (words.flag("learner"), sites::site(words)?);
+                change.put.push(ClusterMember { site, ..member(words.value()?, &words.text()?, learner) });
+            }
+            "votes" => {
+                for (option, learner) in [("voters", false), ("learners", true)] {
+                    let nodes = sites::members(words, option)?.into_iter();
+                    change
+                        .put
+                        .extend(nodes.map(|node| member(node.get(), &format!("http://{node}"), learner)));
+                }
             }
             _ => change.remove.push(MemberId(words.value()?)),
         }
@@ -444,6 +463,10 @@ fn parse_query(verb: &str, words: &mut Words) -> Result<Option<Query>, Fault> {
         }
         "token" => Query::CheckToken(guard(&words.text()?)?),
         "members" => Query::Members,
+        "sites" => Query::Sites,
+        "longest-hold" => Query::LongestHold,
+        "conditions" => Query::Conditions,
+        "invitations" => Query::Invitations,
         _ => return Ok(auth::parse_query(verb, words)?.map(Query::Auth)),
     }))
 }
@@ -560,4 +583,9 @@ fn cluster() {
 #[test]
 fn auth() {
     run_all("auth");
+}
+
+#[test]
+fn sites() {
+    run_all("sites");
 }

@@ -10,7 +10,7 @@ use oarlock_proto::internal::log as pb;
 use oarlock_types::command::{
     ClusterMember, CompareOp, InvitationEffect, KeyRange, KvOp, KvPut, KvTxn, Update,
 };
-use oarlock_types::site::SiteId;
+use oarlock_types::site::{SiteId, SiteRecord, Timeline, TimelineBreak};
 use oarlock_types::tree::{CreateZnode, TreeOp, ZnodeKind};
 use oarlock_types::{Caller, Command, Index, MemberId, Proposal, ProposalId, RequestId, Revision, SessionId};
 use proptest::collection::vec;
@@ -86,6 +86,25 @@ fn every_command_is_read_back() {
         let membership = MembershipProposal { invited, ..membership() };
         assert_eq!(decode_membership(encode_membership(&membership)), Ok(membership));
     }
+}
+
+#[test]
+fn the_site_record_is_read_back() {
+    let (timeline, next) = (Timeline(1), Timeline(18));
+    let ended =
+        TimelineBreak { timeline, next, index: Index(3), revision: Revision(4), stamp_ms: 5, cluster_id: 6 };
+    let sites = SiteRecord {
+        names: vec!["a".to_owned(), "b".to_owned(), "c".to_owned()],
+        leading: SiteId(2),
+        timeline: next,
+        counted: vec![MemberId(7)],
+        former_members: vec![ClusterMember { site: SiteId(1), ..membership().put.remove(0) }],
+        breaks: vec![ended],
+        pause_ms: 8,
+        succeeded_by: Some(Timeline(32)),
+    };
+    assert_eq!(sites_from_proto(sites_to_proto(&sites)), sites);
+    assert_eq!(sites_from_proto(pb::SiteRecord::default()), SiteRecord::default());
 }
 
 /// Decodes a batch as a single message, as the schema defines it.

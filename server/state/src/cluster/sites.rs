@@ -165,3 +165,66 @@ pub(crate) fn check(view: &dyn View, cached: &SiteRecord, revision: Revision) ->
     ensure(revision >= sites.timeline.first_revision(), "the revision is below its timeline")?;
     ensure(sites.succeeded_by.is_none_or(|by| by > sites.timeline), "the successor is not later")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::entry::counters::Counters;
+    use crate::view::MemoryView;
+    use oarlock_types::ids::Index;
+
+    #[test]
+    fn the_record_is_pinned() {
+        let former = ClusterMember {
+            node: MemberId(1),
+            name: "n".to_owned(),
+            peer_urls: Vec::new(),
+            client_urls: Vec::new(),
+            learner: false,
+            stay_learner: false,
+            version: String::new(),
+            site: SiteId(0),
+        };
+        let (timeline, next) = (Timeline(0), Timeline(17));
+        let sites = SiteRecord {
+            names: vec!["a".to_owned(), "b".to_owned()],
+            leading: SiteId(1),
+            timeline: next,
+            counted: vec![MemberId(4)],
+            former_members: vec![former],
+            breaks: vec![TimelineBreak {
+                timeline,
+                next,
+                index: Index(5),
+                revision: Revision(6),
+                stamp_ms: 7,
+                cluster_id: 8,
+            }],
+            pause_ms: 300,
+            succeeded_by: Some(Timeline(32)),
+        };
+        let view = MemoryView::default();
+        let mut overlay = EntryOverlay::new(&view, Counters::FRESH);
+        store(&mut overlay, &sites);
+        let expected: [&[u8]; 4] = [
+            b"\x01\x02\x01a\x01b\x01\x11\x01\x04",
+            b"\x01\x08\x01\x01\x01n\0\0\0\0",
+            b"\x01\0\x11\x05\x06\x07\x08",
+            b"\xac\x02\x01\x20",
+        ];
+        assert_eq!(overlay.get(b"ms"), Some(expected.concat().into()));
+        assert_eq!(load(&overlay), sites);
+        store(&mut overlay, &SiteRecord::default());
+        assert_eq!(overlay.finish().mutations, [], "the default is not stored");
+    }
+
+    #[test]
+    fn a_cluster_has_sixteen_sites_at_most() {
+        let (view, mut sites) = (MemoryView::default(), SiteRecord::default());
+        (1..SITES_MAX)
+            .for_each(|number| add(&view, &mut sites, &format!("s{number}")).expect("there is room"));
+        let refused = add(&view, &mut sites, "more").expect_err("all ids are taken");
+        assert!(refused.to_string().contains("at most 16 sites"), "{refused}");
+        assert_eq!((add(&view, &mut sites, "s15"), sites.find("s15")), (Ok(()), Some(SiteId(15))));
+    }
+}

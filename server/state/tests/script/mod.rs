@@ -5,5 +5,6 @@ pub mod locks;
 pub mod ops;
 pub mod pools;
 pub mod show;
+pub mod sites;
 pub mod words;
 pub mod world;

@@ -220,7 +220,7 @@ pub fn answer(answer: &QueryReply) -> String {
         QueryReply::Members(members) => self::members(members),
         QueryReply::Conditions(conditions) => format!("{conditions:?}"),
         QueryReply::Invitations(invitations) => format!("{invitations:?}"),
-        QueryReply::Sites(sites) => format!("{sites:?}"),
+        QueryReply::Sites(sites) => super::sites::show(sites),
         QueryReply::LongestHold { timeout_ms } => format!("{timeout_ms} ms"),
         QueryReply::Quotas(quotas) => format!("{quotas:?}"),
         QueryReply::KeyHistory { events, next, compacted } => {

@@ -6,7 +6,9 @@
 use oarlock_state::{AppliedEntry, Machine, MemoryView};
 use oarlock_types::command::{Query, QueryReply};
 use oarlock_types::event::Keyspace;
-use oarlock_types::{Caller, Command, EntryBody, Index, LogEntry, Proposal, ProposalId, Rejection, Term};
+use oarlock_types::{
+    Caller, Command, EntryBody, Index, LogEntry, Proposal, ProposalId, Rejection, Term, Timeline,
+};
 
 /// A state with its machine.
 pub struct ScriptReplica {
@@ -74,10 +76,8 @@ impl World {
     }
 
     /// Founds a new cluster from the state of both replicas.
-    pub fn refound(&mut self, members: &[oarlock_types::command::ClusterMember]) {
-        self.refound_with(|machine, view| {
-            machine.refound(view, members, "refounded".into(), 100, oarlock_types::Timeline(0))
-        });
+    pub fn refound(&mut self, members: &[oarlock_types::command::ClusterMember], above: Timeline) {
+        self.refound_with(|machine, view| machine.refound(view, members, "refounded".into(), 100, above));
     }
 
     /// Founds a new cluster from both replicas, with the records that `begin` returns.

@@ -12,6 +12,7 @@ mod pools;
 mod quotas;
 pub mod random_proposals;
 pub mod simulated;
+mod sites;
 mod state_view;
 mod tree;
 mod users;

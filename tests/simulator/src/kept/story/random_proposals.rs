@@ -1,7 +1,7 @@
 //! Generates a story of random proposals of every kind.
 
 use super::state_view::{SESSIONS, StateView};
-use super::{keys, objects, pools, quotas, tree, users};
+use super::{keys, objects, pools, quotas, sites, tree, users};
 use crate::kept::log::{Recorder, Story};
 use crate::sim::chance::Chance;
 use bytes::Bytes;
@@ -165,7 +165,7 @@ impl StoryWriter {
             (learner.learner, learner.stay_learner) = (false, false);
             put.push(learner.clone());
         } else {
-            put.push(member(newest + 1, true));
+            put.push(ClusterMember { site: sites::site(&mut self.state_view()), ..member(newest + 1, true) });
             members.extend(put.clone());
             if self.chance.one_in(2) {
                 invited = InvitationEffect::Used(invite(&mut self.state_view()).secret);
@@ -184,6 +184,9 @@ fn open(id: SessionId, timeout_ms: u64) -> Command {
 }
 
 fn command(state_view: &mut StateView<'_>) -> Command {
+    if let Some(op) = sites::recovery(state_view) {
+        return Command::Site(op);
+    }
     match state_view.chance.below(100) {
         0..26 => Command::Txn(keys::txn(state_view, 0)),
         26..40 => Command::Tree(tree::op(state_view, true)),
@@ -191,6 +194,7 @@ fn command(state_view: &mut StateView<'_>) -> Command {
         58..76 => Command::Pool(pools::op(state_view)),
         76..84 => Command::Auth(users::op(state_view)),
         84..94 => of_sessions(state_view),
+        94 => sites::op(state_view).map_or_else(|| of_the_cluster(state_view), Command::Site),
         _ => of_the_cluster(state_view),
     }
 }
@@ -214,7 +218,13 @@ fn of_sessions(state_view: &mut StateView<'_>) -> Command {
 fn invite(state_view: &mut StateView<'_>) -> NewInvitation {
     let name = state_view.text(&["n7", "n8", "n9"]);
     let (peer_urls, secret) = (vec![format!("http://{name}")], SecretHash([name.as_bytes()[1]; 32]));
-    NewInvitation { name, peer_urls, secret, valid_for_ms: state_view.chance.below(100_000), site: SiteId(0) }
+    NewInvitation {
+        name,
+        peer_urls,
+        secret,
+        valid_for_ms: state_view.chance.below(100_000),
+        site: sites::site(state_view),
+    }
 }
 
 fn of_invitations(state_view: &mut StateView<'_>) -> InvitationOp {
