@@ -11,6 +11,7 @@ mod ports;
 mod process;
 mod programs;
 mod retry;
+mod sites;
 
 pub use certificates::Certificates;
 pub use cluster::{Cluster, turn};
@@ -20,3 +21,4 @@ pub use ports::free_ports;
 pub use process::ServerProcess;
 pub use programs::{binary, previous};
 pub use retry::call;
+pub use sites::TwoSites;

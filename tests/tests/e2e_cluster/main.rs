@@ -13,6 +13,7 @@ mod member_facts;
 mod members;
 mod probes;
 mod silent;
+mod sites;
 mod snapshots;
 mod system;
 mod upgrade;

@@ -50,6 +50,8 @@ mod reads;
 mod ready;
 mod replica;
 mod send_window;
+#[cfg(test)]
+mod site_tests;
 mod snapshot;
 mod start;
 mod status;

@@ -13,21 +13,21 @@ use raft::eraftpb::{
 };
 use slog::{Discard, Logger, o};
 
-fn logger() -> Logger {
+pub(super) fn logger() -> Logger {
     Logger::root(Discard, o!())
 }
 
-fn options(voters: &[u64]) -> ReplicaOptions {
+pub(super) fn options(voters: &[u64]) -> ReplicaOptions {
     let voters: Vec<MemberId> = voters.iter().copied().map(MemberId).collect();
     ReplicaOptions { applied: 1, conf_state: conf::initial(&voters, &[]), ..ReplicaOptions::of(MemberId(1)) }
 }
 
-fn start(voters: &[u64], log: &MemoryLog) -> Replica {
+pub(super) fn start(voters: &[u64], log: &MemoryLog) -> Replica {
     Replica::new(options(voters), Box::new(log.clone()), logger()).expect("the log is in order")
 }
 
 /// Runs the replica until no work is left. Drops the messages that it sends. Returns the entries that it hands out.
-fn settle(replica: &mut Replica) -> Vec<oarlock_types::LogEntry> {
+pub(super) fn settle(replica: &mut Replica) -> Vec<oarlock_types::LogEntry> {
     let mut entries = Vec::new();
     loop {
         if let Some(ready) = replica.ready().expect("entries are readable") {
@@ -42,7 +42,7 @@ fn settle(replica: &mut Replica) -> Vec<oarlock_types::LogEntry> {
 }
 
 /// Runs the next sync, if one is needed. Returns the messages that had waited for it.
-fn sync(replica: &mut Replica) -> Option<Vec<(MemberId, Bytes)>> {
+pub(super) fn sync(replica: &mut Replica) -> Option<Vec<(MemberId, Bytes)>> {
     let done = replica.begin_sync()?.run().expect("the log takes everything");
     Some(replica.synced(done))
 }
@@ -68,20 +68,20 @@ fn leader_of_two(log: &MemoryLog) -> Replica {
     replica
 }
 
-fn message(kind: MessageType, term: u64) -> Bytes {
+pub(super) fn message(kind: MessageType, term: u64) -> Bytes {
     let mut message = Message { from: 2, to: 1, term, ..Message::default() };
     message.set_msg_type(kind);
     message.encode_to_vec().into()
 }
 
-fn entry(index: u64, kind: EntryType, data: Vec<u8>) -> Entry {
+pub(super) fn entry(index: u64, kind: EntryType, data: Vec<u8>) -> Entry {
     let mut entry = Entry { index, term: 2, data, ..Entry::default() };
     entry.set_entry_type(kind);
     entry
 }
 
 /// A log in which all `entries` are committed.
-fn log_of(entries: &[Entry]) -> MemoryLog {
+pub(super) fn log_of(entries: &[Entry]) -> MemoryLog {
     let mut log = MemoryLog::new((1, 1));
     let hard_state = HardState { term: 2, commit: 1 + entries.len() as u64, ..HardState::default() };
     log.append(entries, Some(&hard_state)).and_then(|()| log.sync()).expect("memory takes everything");
@@ -89,7 +89,7 @@ fn log_of(entries: &[Entry]) -> MemoryLog {
 }
 
 /// Acknowledges every entry up to `index` for the other member.
-fn acknowledge(replica: &mut Replica, index: u64) {
+pub(super) fn acknowledge(replica: &mut Replica, index: u64) {
     let mut reply = Message { from: 2, to: 1, term: 2, index, ..Message::default() };
     reply.set_msg_type(MessageType::MsgAppendResponse);
     replica.step(reply.encode_to_vec().into()).expect("the answer is well-formed");

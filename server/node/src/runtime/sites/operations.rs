@@ -13,7 +13,7 @@ use futures::future::join_all;
 use oarlock_proto::internal::peer::site_request::Body;
 use oarlock_proto::internal::peer::{ReturnOrder, SiteRequest};
 use oarlock_types::command::{ClusterMember, QueryReply};
-use oarlock_types::{Caller, MemberId, Query};
+use oarlock_types::{Caller, Gate, MemberId, Query};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -37,6 +37,12 @@ impl SiteOperations {
     /// The site is unknown, behind or out of reach, and nothing was changed; or the outcome is unknown.
     pub async fn switchover(&self, name: &str) -> Result<(), Refusal> {
         let status = self.member_status().await?;
+        if !status.upgrade.level.allows(Gate::Sites) {
+            return Err(Refusal::TooEarly {
+                what: Gate::Sites.description(),
+                blockers: status.upgrade.blockers,
+            });
+        }
         let site = find_site(&status.sites.record, name).map_err(refused)?;
         let request = switchover_request(&status.sites, &status.members, name).map_err(refused)?;
         let deadline = Instant::now() + CHANGE_TIMEOUT;

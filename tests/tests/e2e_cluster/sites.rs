@@ -1,0 +1,157 @@
+//! Tests two sites of real members: following, switchover, failover and return.
+
+use oarlock_client::Client;
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, TwoSites, previous};
+use serde_json::Value;
+use std::time::{Duration, Instant};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+/// Exit code of the command line for a refused order.
+const REFUSED: i32 = 5;
+/// First revision of timeline 1.
+const TIMELINE_ONE: u64 = 1 << 40;
+
+/// Repeats a command until it succeeds, and returns its output.
+async fn eventually(oarlock: &Oarlock, arguments: &[&str]) -> String {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let output = oarlock.run(arguments);
+        if output.code == 0 {
+            return output.out.trim_end().to_owned();
+        }
+        assert!(Instant::now() < deadline, "{arguments:?}: {output:?}");
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+}
+
+fn has_begun(timeline: u64) -> impl Fn(&Value) -> bool {
+    move |status| status["timeline"] == timeline && status["has_leader"] == true
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_switchover_keeps_locks_and_is_refused_for_a_silent_site() {
+    let mut sites = TwoSites::start(3, 3, &[]).await;
+    let client = Client::connect(sites.endpoints("a")).await.expect("connected");
+    let session = client.session().timeout(PATIENCE).open().await.expect("opened");
+    let lock = session.mutex("deploy").acquire().await.expect("granted");
+    let oarlock = sites.oarlock("a");
+    assert!(oarlock.fails(REFUSED, &["site", "switchover", "c"]).contains("the cluster has a, b"));
+    assert!(oarlock.fails(REFUSED, &["site", "switchover", "a"]).contains("leads already"));
+    assert!(oarlock.fails(REFUSED, &["site", "failover", "b"]).contains("`oarlock site switchover b`"));
+
+    for site in ["b", "a"] {
+        assert_eq!(eventually(&oarlock, &["site", "switchover", site]).await, format!("site {site} leads"));
+        client.put("/leads", site).guard(lock.guard()).await.expect("the token is still valid");
+        let status = sites.wait_until_whole().await;
+        assert_eq!((status["leading"].as_str(), status["timeline"].as_u64()), (Some(site), Some(0)));
+        let members = sites.cluster.list_members(0).await;
+        assert!(members.iter().all(|member| member.learner == (member.site != site)), "{members:?}");
+    }
+    sites.cluster.wait_equal_digests(PATIENCE).await;
+
+    sites.kill("b");
+    client.put("/leads", "still a").await.expect("the loss of the second site stops nothing");
+    sites.wait_for_status("a", |status| status["sites"][1]["silent"][2].is_string()).await;
+    let refusal = oarlock.fails(REFUSED, &["site", "switchover", "b"]);
+    assert!(["b1", "b2", "b3"].iter().all(|name| refusal.contains(name)), "{refusal}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failover_keeps_covered_writes_and_the_old_site_returns_with_a_list_of_the_others() {
+    let mut sites = TwoSites::start(3, 3, &[]).await;
+    let (at_a, at_b) = (sites.oarlock("a"), sites.oarlock("b"));
+    at_a.text(&["put", "/covered", "1", "--covered"]);
+    sites.kill("b");
+    at_a.text(&["put", "/lost", "2"]);
+    sites.kill("a");
+    sites.members("b")[0].start();
+    sites.wait_for_status("b", |status| status["has_leader"] == false).await;
+    let refusal = at_b.fails(REFUSED, &["site", "failover", "b"]);
+    assert!(refusal.contains("`oarlock site failover b --members b1`"), "{refusal}");
+
+    // The third member misses the order, and hears of it from the others.
+    sites.members("b")[1].start();
+    eventually(&at_b, &["site", "failover", "b", "--pause", "0"]).await;
+    sites.wait_for_status("b", has_begun(1)).await;
+    assert!(at_b.fails(REFUSED, &["site", "failover", "b"]).contains("timeline 1 goes on"));
+    sites.members("b")[2].start();
+    let client = Client::connect(sites.endpoints("b")).await.expect("connected");
+    assert!(client.put("/new", "3").await.expect("written").revision > TIMELINE_ONE);
+    assert_eq!(at_b.text(&["get", "/covered"]), "1");
+    assert!(client.get("/lost").await.expect("read").is_none());
+
+    sites.restart("a");
+    let deadline = Instant::now() + PATIENCE;
+    while !at_a.run(&["--timeout", "1s", "put", "/late", "4"]).err.contains("taken over with timeline 1") {
+        assert!(Instant::now() < deadline, "the old site goes on");
+    }
+    eventually(&at_a, &["site", "return", "a"]).await;
+    sites.wait_until_whole().await;
+    sites.cluster.wait_equal_digests(PATIENCE).await;
+    let old_data = |member: &MemberProcess| {
+        let paths = std::fs::read_dir(&member.options.data_dir)
+            .expect("listed")
+            .map(|entry| entry.expect("read").path());
+        paths
+            .map(|path| path.display().to_string())
+            .find(|path| path.contains("member-of-"))
+            .expect("it is kept")
+    };
+    let directories: Vec<String> = sites.members("a").iter().map(old_data).collect();
+    let lost = at_a.text(&[vec!["site", "lost"], directories.iter().map(String::as_str).collect()].concat());
+    assert!(lost.contains("/lost") && !lost.contains("/covered"), "{lost}");
+    eventually(&at_a, &["site", "switchover", "a"]).await;
+    assert_eq!(at_a.text(&["get", "/new"]), "3");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_old_history_can_be_chosen_after_a_mistaken_failover() {
+    let mut sites = TwoSites::start(1, 1, &[]).await;
+    let (at_a, at_b) = (sites.oarlock("a"), sites.oarlock("b"));
+    sites.kill("b");
+    at_a.text(&["put", "/only-a", "1"]);
+    sites.members("a")[0].pause();
+    sites.restart("b");
+    eventually(&at_b, &["site", "failover", "b", "--pause", "0"]).await;
+    at_b.text(&["put", "/only-b", "2"]);
+    sites.members("a")[0].resume();
+    let deadline = Instant::now() + PATIENCE;
+    while !sites.members("a")[0].log().contains("a later timeline has begun") {
+        assert!(Instant::now() < deadline, "site a does not hear of timeline 1");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+
+    let refusal = at_a.fails(REFUSED, &["site", "failover", "a", "--above", "0"]);
+    assert!(refusal.contains("`oarlock site failover a --above 1`"), "{refusal}");
+    eventually(&at_a, &["site", "failover", "a", "--pause", "0"]).await;
+    sites.wait_for_status("a", has_begun(16)).await;
+    eventually(&at_a, &["site", "return", "b"]).await;
+    sites.wait_until_whole().await;
+    sites.cluster.wait_equal_digests(PATIENCE).await;
+    assert_eq!(at_b.text(&["get", "/only-a"]), "1");
+    assert_ne!(at_b.run(&["get", "/only-b"]).code, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_of_the_previous_release_is_named_until_it_is_upgraded() {
+    let Some(old) = previous() else { return };
+    let mut cluster = Cluster::prepare(3, &[]);
+    cluster.members[2].options.program = Some(old);
+    cluster.members.iter_mut().for_each(MemberProcess::start);
+    cluster.wait_ready(PATIENCE).await;
+    let oarlock = Oarlock::new(&cluster.endpoints()[..1]);
+    let add = ["member", "add", "b1", "--peer-urls", "http://127.0.0.1:9", "--site", "b"];
+    for arguments in [&add[..], &["site", "rename", "main", "a"], &["site", "switchover", "b"]] {
+        let refusal = oarlock.run(&[&["--timeout", "2s"], arguments].concat());
+        assert!(refusal.code != 0 && refusal.err.contains("n3"), "{arguments:?}: {refusal:?}");
+    }
+
+    cluster.members[2].replace(None, PATIENCE).await;
+    let mut sites = TwoSites::with_first_site(cluster, &[]).await;
+    sites.add_to_b();
+    sites.wait_until_whole().await;
+    for site in ["b", "a"] {
+        eventually(&oarlock, &["site", "switchover", site]).await;
+    }
+    sites.cluster.wait_equal_digests(PATIENCE).await;
+}
