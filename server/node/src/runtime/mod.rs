@@ -40,6 +40,7 @@ use super::lifecycle::{
 use super::mailbox::MailboxLimits;
 use crate::member_core::{CoreOptions, MemberCore};
 use crate::peer::{HandshakeIdentity, PeerTransport, TransportOptions};
+use crate::request::MemberRequest;
 use crate::sites::FailoverOrder;
 use crate::storage::snapshot::SnapshotStore;
 use crossbeam::sync::Parker;
@@ -47,7 +48,7 @@ use oarlock_base::config::{Config, ThreadLayout, texts};
 use oarlock_base::net::dial::Dialer;
 use oarlock_base::observe::Metrics;
 use oarlock_base::tasks::Tasks;
-use oarlock_types::{ClusterId, MemberId};
+use oarlock_types::{Caller, ClusterId, MemberId};
 use slog::{Logger, info, o};
 use std::io;
 use std::sync::Arc;
@@ -156,6 +157,8 @@ impl MemberRuntime {
         let ended = Some(ended);
         let node = Self { backup, background, handle, tasks, metrics, transport, ended, threads, inbox };
         node.spawn_upkeep(config, local, &logger);
+        // The first round publishes the members and the sites, which doors need from their start.
+        drop(node.handle.call_as(&Caller::Server, MemberRequest::Status).await);
         Ok(node)
     }
 
