@@ -131,9 +131,10 @@ package: ## the client library and the schemas as packages, for programs that ha
 doc: setup ## the API documentation
 	cargo doc $(CARGO_FLAGS) --workspace --no-deps
 
-sim: setup ## two thousand fresh seeds of the simulator
+sim: setup ## two thousand fresh seeds of the simulator, and a thousand with several sites
 	$(BUILD) --bin sim
 	base=$$(date +%s); $(BIN)/sim --seeds $$base..$$((base + 2000)) --jobs 2 --keep-going
+	base=$$(date +%s); $(BIN)/sim --only sites --seeds $$base..$$((base + 1000)) --jobs 2 --keep-going
 
 # Compiles the crates that have planted bugs, and what depends on them, once more. Hardly optimised, that takes a third of
 # the time, and the simulator is fast enough.

@@ -6,6 +6,7 @@
 //! | [`checks`] | one property per file, which judges plain data |
 //! | [`model`] | executable specifications |
 //! | [`history`], [`watch_record`] | results that clients and watches got |
+//! | [`timeline_tree`] | entries that the members of several sites applied |
 //! | [`kept`] | logs that earlier releases recorded |
 
 pub mod checks;
@@ -13,4 +14,5 @@ pub mod history;
 pub mod kept;
 pub mod model;
 pub mod sim;
+pub mod timeline_tree;
 pub mod watch_record;

@@ -61,6 +61,32 @@ fn no_wake_up_is_lost_in_short_runs() {
     assert!(stats.get("lock: queued") > 1_000 && stats.get("lock: heard of the grant") > 500, "{stats}");
 }
 
+#[test]
+fn sites_keep_every_promise() {
+    let seeds: Vec<u64> = (0..40).collect();
+    let (stats, _) = check_all(Profile::Sites, &seeds);
+    let things = [
+        "site: coordinators that died half-way",
+        "site: members returned",
+        "site: orders learned from other members",
+        "site: orders with --above",
+        "site: runs that went on without the leading site",
+        "site: successors heard of",
+        "site: switchovers ordered",
+        "site: timelines begun",
+        "site: two operators at once",
+        "site client: covered",
+        "site client: granted a lock",
+        "site client: met the pause",
+        "site client: rewound",
+        "site client: writes lost in a break",
+    ];
+    for thing in things {
+        assert!(stats.get(thing) > 0, "never happened: {thing}");
+    }
+    assert_eq!(run(1, Profile::Sites, false).trace_hash, run(1, Profile::Sites, false).trace_hash);
+}
+
 /// Fails if a rare event never happened in many runs, because the simulator would then test less than it seems to.
 fn sometimes(stats: &Stats) {
     let things = [

@@ -115,7 +115,9 @@ fn main() -> ExitCode {
     if args.coverage {
         print!("{coverage}");
     }
-    println!("{}", coverage.summary());
+    if args.only != Profile::Sites {
+        println!("{}", coverage.summary());
+    }
     println!("{} seeds, {} failures", stats.get("run: seeds"), failures.len());
     if failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

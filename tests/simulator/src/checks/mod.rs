@@ -12,6 +12,7 @@
 //! | locks and elections | [`lock_exclusive`], [`lock_fifo`], [`lock_no_lost_wakeup`], [`lock_delay_kept`] |
 //! | watches | [`watch_ordered`], [`watch_no_gap`], [`watch_no_duplicate`], [`watch_atomic`], [`watch_resumable`],
 //!   [`watch_bookmarkable`] |
+//! | several sites | the modules of [`sites`] |
 //!
 //! The checks do not depend on the simulator. They judge plain data, which real processes can produce, too.
 
@@ -37,6 +38,7 @@ pub mod revision_order;
 pub mod session_eventually;
 pub mod session_not_early;
 pub mod session_stays_gone;
+pub mod sites;
 pub mod state_agreement;
 pub mod token_exclusive;
 pub mod watch_atomic;

@@ -27,6 +27,8 @@ pub enum SimEvent {
         from: u64,
         /// The receiver.
         to: u64,
+        /// Cluster id of the sender.
+        cluster_id: u64,
         /// The message.
         envelope: Envelope,
     },

@@ -140,6 +140,8 @@ pub enum Profile {
     Everything,
     /// Only locks and elections, in short runs: many schedules in little time.
     Locks,
+    /// Several sites, with switchovers, failovers and returns.
+    Sites,
 }
 
 impl Profile {
@@ -155,6 +157,7 @@ impl Profile {
                 ]
             }
             Self::Locks => vec![(ClientKind::Claimant, 5)],
+            Self::Sites => Vec::new(),
         }
     }
 }
@@ -200,6 +203,10 @@ impl RunSettings {
                 (*chance.pick(&[1, 2, 3, 3, 3, 3, 3, 3, 4, 5, 5]), chance.between(10, 30) * SECOND, 200)
             }
             Profile::Locks => (*chance.pick(&[1, 1, 3]), chance.between(3, 8) * SECOND, 60),
+            Profile::Sites => {
+                enabled.retain(|fault| super::sites::MEMBER_FAULTS.contains(fault));
+                (*chance.pick(&[1, 1, 2, 3, 3]), chance.between(10, 25) * SECOND, 200)
+            }
         };
         Self {
             profile,
@@ -239,10 +246,10 @@ impl RunSettings {
     }
 }
 
-/// Draws kinds and numbers of clients. At least one client writes, unless the run is about locks.
+/// Draws kinds and numbers of clients. At least one client writes, unless the run is about a single subject.
 fn draw_clients(profile: Profile, chance: &mut Chance) -> Vec<(ClientKind, usize)> {
     let most = profile.clients();
-    if profile == Profile::Locks {
+    if profile != Profile::Everything {
         return most;
     }
     let drawn = |(kind, most): (ClientKind, usize)| {

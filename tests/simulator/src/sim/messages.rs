@@ -19,6 +19,9 @@ impl World {
     /// Carries out one output of a member's round.
     pub(super) fn effect(&mut self, alive: ProcessId, output: CoreOutput) -> Checked {
         let id = alive.node;
+        if self.take_site_output(id, &output)? {
+            return Ok(());
+        }
         match output {
             CoreOutput::Send { to, envelope } => self.send_to_peer(id, to.get(), envelope),
             CoreOutput::Reply { origin, result } => {
@@ -51,6 +54,9 @@ impl World {
                     self.leaders.insert(id, term);
                     self.stats.count("consensus: elections");
                     self.coverage.met(Feature::LeaderChange, self.queue.now());
+                    if self.sites.is_some() {
+                        return self.ledger.elections.leads(id, term);
+                    }
                     let voters = self.members.iter().filter(|member| !member.learner).count();
                     self.ledger.elections.elected(id, term, voters)?;
                     return self.ledger.elections.leads(id, term);
@@ -122,6 +128,7 @@ impl World {
                 self.coverage.met(Feature::SnapshotInstall, self.queue.now());
                 self.trace.note(format_args!("installed {id} {index}"));
                 self.applied.insert(id, index);
+                self.note_loaded_state(id);
                 if self.chance.one_in(8) {
                     // The power fails after the state was replaced and before the log is reset, which is the worst
                     // moment.
@@ -147,19 +154,26 @@ impl World {
             loose,
             &mut self.chance,
         );
-        let down = self.alive(to).is_none();
+        let cluster_id = self.nodes[&from].cluster_id;
+        let down = !self.runs_in(to, cluster_id);
         if (arrivals.is_empty() || down) && self.chance.one_in(4) {
             self.input(from, CoreInput::Unreachable(MemberId(to)));
         }
         for at in arrivals {
-            self.queue.at(at, SimEvent::Peer { from, to, envelope: envelope.clone() });
+            self.queue.at(at, SimEvent::Peer { from, to, cluster_id, envelope: envelope.clone() });
         }
     }
 
+    /// Returns whether a member runs, and accepts connections of this cluster.
+    fn runs_in(&self, id: u64, cluster_id: u64) -> bool {
+        let accepts = |own: u64| own == cluster_id || oarlock_state::planted("order_without_seal");
+        self.nodes.get(&id).is_some_and(|node| node.process.is_some() && accepts(node.cluster_id))
+    }
+
     /// Delivers a message to a member.
-    pub(super) fn peer_arrives(&mut self, from: u64, to: u64, envelope: Envelope) {
+    pub(super) fn peer_arrives(&mut self, from: u64, to: u64, cluster_id: u64, envelope: Envelope) {
         if self.network.is_open(PacketEndpoint::Node(from), PacketEndpoint::Node(to))
-            && self.alive(to).is_some()
+            && self.runs_in(to, cluster_id)
         {
             self.trace.note(format_args!("{from} -> {to} {}", kind(&envelope)));
             if let Some(Body::Forward(_)) = envelope.body {
@@ -176,7 +190,7 @@ impl World {
         for other in others {
             let (here, there) = (PacketEndpoint::Node(id), PacketEndpoint::Node(other));
             let is_open = self.network.is_open(here, there) && self.network.is_open(there, here);
-            if is_open && self.alive(other).is_some() {
+            if is_open && self.runs_in(other, self.nodes[&id].cluster_id) {
                 self.greet(other, id);
                 self.greet(id, other);
             }
@@ -227,7 +241,7 @@ impl World {
         message: Bytes,
     ) {
         let open = self.network.is_open(PacketEndpoint::Node(from.node), PacketEndpoint::Node(to));
-        let delivered = self.lives(from) && self.alive(to).is_some() && open;
+        let delivered = self.lives(from) && self.runs_in(to, self.nodes[&from.node].cluster_id) && open;
         let index = checkpoint.meta.index;
         self.trace.note(format_args!("snapshot {} -> {to} {index} {delivered}", from.node));
         if delivered && let Some(node) = self.nodes.get_mut(&to) {
@@ -348,6 +362,8 @@ fn kind(envelope: &Envelope) -> &'static str {
         Some(Body::Ping(_)) => "message: ping",
         Some(Body::Pong(_)) => "message: pong",
         Some(Body::ChosenForTerm(_)) => "message: chosen for term",
+        Some(Body::KnownCommitted(_)) => "message: known committed",
+        Some(Body::SitesProgress(_)) => "message: progress of sites",
         None => "message: empty",
     }
 }

@@ -17,7 +17,7 @@
 //! [`observed_log`], [`thresholds`], [`node`], [`workload`], [`objects`], [`client_context`], [`client`], [`watcher`],
 //! [`limits`], [`faults`], [`ledger`], [`coverage`], [`event`], [`world`], `round_checks`, `messages`, `fault_events`,
 //! `compound_faults`, `process_end`, [`run`], [`report`], [`shrink`]; then [`scenario_client`] and [`scenarios`]:
-//! directed schedules instead of random ones.
+//! directed schedules instead of random ones; and [`sites`]: clusters with several sites.
 
 pub mod base;
 pub mod chance;
@@ -47,6 +47,7 @@ pub mod run;
 pub mod scenario_client;
 pub mod scenarios;
 pub mod shrink;
+pub mod sites;
 pub mod thresholds;
 pub mod trace;
 pub mod watcher;

@@ -12,6 +12,7 @@ use oarlock_node::consensus::{self, Replica, ReplicaOptions, SnapshotMeta};
 use oarlock_node::io::{CoreInput, CoreOutput, Now};
 use oarlock_node::member_core::{CoreOptions, MemberCore};
 use oarlock_node::request::{MemberRequest, Origin};
+use oarlock_node::sites::FailoverOrder;
 use oarlock_node::storage::log::{LogOptions, SegmentedLog, TornTail};
 use oarlock_node::storage::state::{StateOptions, StateStore};
 use oarlock_node::storage::{BaseStore, LogStore};
@@ -117,6 +118,14 @@ pub struct Node {
     pub process: Option<Process>,
     /// True if the member was removed from the cluster, or its disk is lost. It never starts again.
     pub retired: bool,
+    /// True while the member's site has no power.
+    pub is_off: bool,
+    /// Id of the member's cluster. Members with different ids exchange no messages.
+    pub cluster_id: u64,
+    /// The last failover order that the member took.
+    pub order: Option<FailoverOrder>,
+    /// Index and term of the state that the process loaded last, at its start or from a snapshot.
+    pub loaded: (u64, u64),
     /// Release level that the member's program knows. Some founding members begin with an earlier release, and have the
     /// current one from their first restart on.
     pub program: ReleaseLevel,
@@ -190,6 +199,10 @@ impl Node {
             life: 0,
             process: None,
             retired: false,
+            is_off: false,
+            cluster_id: CLUSTER_ID,
+            order: None,
+            loaded: (0, 0),
             program: ReleaseLevel::KNOWN,
             log_changes: LogObserver::default(),
         }
@@ -269,6 +282,8 @@ impl Node {
         let mut options = CoreOptions::new(MemberId(self.id), chance.number() | 1, chance.number());
         adjust(&mut options, thresholds);
         options.level = self.program;
+        options.failover = self.order.clone();
+        self.loaded = (applied, machine.applied_term().get());
         let replica_options = ReplicaOptions {
             seed: options.seed,
             boot: options.boot,
@@ -278,6 +293,7 @@ impl Node {
             // The limit is low, because entries are small here, and followers must receive missing entries in several
             // rounds.
             max_message_bytes: 4 << 10,
+            failover: self.order.as_ref().and_then(|order| order.pending_for(machine.sites())),
             ..ReplicaOptions::of(MemberId(self.id))
         };
         let replica =
@@ -429,6 +445,7 @@ impl Node {
     pub fn install(&mut self, index: u64) -> Option<Arc<dyn BaseStore>> {
         let staged = self.staged.remove(&index)?;
         self.base = SimBase::holding(&staged.records);
+        self.loaded = (index, staged.meta.term);
         self.came_from = Some(staged.meta);
         Some(Arc::new(self.base.clone()))
     }

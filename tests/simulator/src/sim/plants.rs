@@ -39,8 +39,11 @@ const fn found_by_scenario(
     PlantedBug { name, area, what, scenario_name }
 }
 
+/// Area of the bugs that only runs with several sites can find.
+const SITES: &str = "sites";
+
 /// List of all deliberate bugs.
-pub const ALL: [PlantedBug; 53] = [
+pub const ALL: [PlantedBug; 70] = [
     found_by_seeds("skip_sync", "storage", "the log is not synced"),
     found_by_seeds(
         "answer_before_persist",
@@ -260,6 +263,43 @@ pub const ALL: [PlantedBug; 53] = [
         "a takeover does not raise the limits for the next one",
         "every_leader_is_a_little_slow",
     ),
+    found_by_seeds(
+        "failover_keeps_all",
+        SITES,
+        "a failover keeps entries that are not known to be committed",
+    ),
+    found_by_seeds(
+        "failover_without_majority",
+        SITES,
+        "the members that answer take over, although they are no majority of their site",
+    ),
+    found_by_seeds("order_without_seal", SITES, "members that took an order still talk to the old timeline"),
+    found_by_seeds("timeline_of_any_site", SITES, "two sites may begin timelines with the same number"),
+    found_by_seeds(
+        "failover_relative_jump",
+        SITES,
+        "a timeline's revisions begin at a fixed distance from the last kept one",
+    ),
+    found_by_seeds("failover_keeps_tokens", SITES, "locks are not granted anew after a failover"),
+    found_by_seeds("covered_by_one", SITES, "a write is covered when one member of each site knows it"),
+    found_by_seeds(
+        "failover_ignores_told",
+        SITES,
+        "a failover does not go above the timeline that clients tell of",
+    ),
+    found_by_seeds("return_keeps_log", SITES, "a returning member keeps its log and its state"),
+    found_by_seeds("count_before_catching_up", SITES, "a new member counts for its site at once"),
+    found_by_seeds("failover_without_jump", SITES, "revisions go on after a failover as if nothing was lost"),
+    found_by_seeds("failover_without_pause", SITES, "locks change hands right after a failover"),
+    found_by_seeds("return_keeps_id", SITES, "a returning member starts empty under its old id"),
+    found_by_seeds("only_last_break", SITES, "only the last failover's revisions count as lost"),
+    found_by_seeds("lag_without_quorum", SITES, "a leader that was replaced still reports a small lag"),
+    found_by_seeds("known_before_disk", SITES, "a member reports a commit index that is not on its disk"),
+    found_by_seeds(
+        "covered_without_leading_site",
+        SITES,
+        "a write is covered before the leading site knows that it is committed",
+    ),
 ];
 
 /// Result of a successful search for a deliberate bug.
@@ -294,7 +334,8 @@ pub fn hunt(plant: &PlantedBug, first_seed: u64, seeds_max: u64, print: bool) ->
                 ScenarioResult::Passed | ScenarioResult::Invalid(_) => return None,
             },
             None => {
-                let violation = run(seed, Profile::Everything, print).verdict.err()?;
+                let profile = if plant.area == SITES { Profile::Sites } else { Profile::Everything };
+                let violation = run(seed, profile, print).verdict.err()?;
                 (violation.check.to_owned(), violation)
             }
         };

@@ -17,6 +17,9 @@ const ADMIN_TIMEOUTS: u64 = 4;
 impl World {
     /// Checks the effects of a member's round on its log and state.
     pub fn take_notes(&mut self, id: u64) -> Checked {
+        if self.sites.is_some() {
+            return self.take_site_notes(id);
+        }
         let Some(node) = self.nodes.get(&id) else { return Ok(()) };
         for note in node.log_notes() {
             self.ledger.log_note(id, note)?;

@@ -69,6 +69,7 @@ impl SimulationResult {
         let only = match self.profile {
             Profile::Everything => "",
             Profile::Locks => "--only locks ",
+            Profile::Sites => "--only sites ",
         };
         let (seed, limits) = (self.seed, &self.limits);
         format!("cargo run --release --bin sim -- {only}--seed {seed} {limits}--trace")
@@ -86,7 +87,8 @@ pub fn run(seed: u64, profile: Profile, print: bool) -> SimulationResult {
 pub fn run_within(seed: u64, profile: Profile, limits: &Limits, print: bool) -> SimulationResult {
     let mut world = World::new(seed, profile, limits, print);
     let clients = world.clients.len() as u64;
-    let lived = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| world.live()));
+    let live = || if profile == Profile::Sites { super::sites::live(&mut world) } else { world.live() };
+    let lived = std::panic::catch_unwind(std::panic::AssertUnwindSafe(live));
     let verdict = lived.unwrap_or_else(|reason| {
         let text = reason.downcast_ref::<String>().map(String::as_str);
         let text = text.or(reason.downcast_ref::<&str>().copied()).unwrap_or("no message");
@@ -155,7 +157,7 @@ impl World {
     }
 
     /// Ends all faults, starts all members that may start, and makes clients stop new operations.
-    fn heal(&mut self) {
+    pub(super) fn heal(&mut self) {
         self.healing = true;
         self.coverage.calm();
         self.trace.note(format_args!("heal"));
@@ -408,7 +410,7 @@ impl World {
     }
 
     /// Checks the invariants of every member's state on disk.
-    fn judge_states(&self) -> Checked {
+    pub(super) fn judge_states(&self) -> Checked {
         for node in self.nodes.values().filter(|node| !node.retired) {
             if let Err(reason) = node.check_state() {
                 return Err(Violation::new("state_invariants", format!("member {}: {reason}", node.id)));

@@ -13,6 +13,7 @@ use super::node::{ApplyNote, Node, StartResult};
 use super::queue::{MS, Queue, Time};
 use super::report::Stats;
 use super::scenario_client::ScenarioClient;
+use super::sites::SiteLedger;
 use super::trace::Trace;
 use crate::checks::lock_exclusive::ObservedHold;
 use crate::checks::session_not_early::Promise;
@@ -58,6 +59,8 @@ pub struct World {
     pub signs: BTreeMap<String, Time>,
     /// Record of all entries that members have logged, committed and applied.
     pub ledger: Ledger,
+    /// Record of a cluster with several sites. It replaces `ledger`, whose checks assume a single history.
+    pub sites: Option<SiteLedger>,
     /// Release level of the cluster.
     pub level: ReleaseLevel,
     /// Applied entries, if the run is to keep them.
@@ -118,6 +121,7 @@ impl World {
             tenures: Vec::new(),
             signs: BTreeMap::new(),
             ledger: Ledger::default(),
+            sites: (settings.profile == Profile::Sites).then(SiteLedger::default),
             level: ReleaseLevel::default(),
             committed: None,
             applied: BTreeMap::new(),
@@ -147,7 +151,7 @@ impl World {
         for id in &ids {
             let mut node = Node::new(*id, self.draw_clock());
             node.found(&ids, &self.settings.thresholds);
-            if self.chance.one_in(3) {
+            if self.chance.one_in(3) && self.sites.is_none() {
                 node.program = ReleaseLevel::FIRST;
             }
             self.nodes.insert(*id, node);
@@ -220,7 +224,9 @@ impl World {
             SimEvent::Work(alive) => return self.work(alive),
             SimEvent::Release(alive) => return self.release(alive),
             SimEvent::Job(alive, job) => return self.job(alive, job),
-            SimEvent::Peer { from, to, envelope } => self.peer_arrives(from, to, envelope),
+            SimEvent::Peer { from, to, cluster_id, envelope } => {
+                self.peer_arrives(from, to, cluster_id, envelope);
+            }
             SimEvent::Snapshot { from, to, checkpoint, message } => {
                 self.snapshot_arrives(from, to, checkpoint, message);
             }
@@ -271,7 +277,7 @@ impl World {
     fn start(&mut self, id: u64) -> Checked {
         let now = self.queue.now();
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
-        if node.process.is_some() || node.retired {
+        if node.process.is_some() || node.retired || node.is_off {
             return Ok(());
         }
         if let Some(lost) =
@@ -281,7 +287,9 @@ impl World {
             self.stats.count(lost);
             return Ok(());
         }
-        if let Some(log) = node.log_on_disk(&self.settings.thresholds) {
+        if self.sites.is_none()
+            && let Some(log) = node.log_on_disk(&self.settings.thresholds)
+        {
             self.stats.add("process: torn tail cut off", u64::from(log.torn));
             self.ledger.restarted(id, &log)?;
         }
@@ -302,6 +310,7 @@ impl World {
             }
         }
         self.trace.note(format_args!("start {id}"));
+        self.note_loaded_state(id);
         let node = &self.nodes[&id];
         let tick = node.clock.true_duration(super::node::TICK_MS * MS);
         self.queue.at(now + self.chance.below(tick), SimEvent::Tick(alive));

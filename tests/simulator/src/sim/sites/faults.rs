@@ -1,0 +1,201 @@
+//! Random schedule of the faults of sites, and of the operators' orders.
+
+use super::failover::FailoverCommand;
+use super::links::LinkFault;
+use super::{SiteEvent, SiteMachine, SiteRun};
+use crate::checks::Checked;
+use crate::sim::chance::Chance;
+use crate::sim::queue::{MS, SECOND, Time};
+use crate::sim::world::SimEvent;
+
+/// Maximum number of machines at a site.
+const MACHINES_MAX: usize = 4;
+
+/// A kind of fault or order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SiteFault {
+    /// A site is cut off.
+    CutLink,
+    /// Messages between two sites pass in only one direction.
+    OneWayLink,
+    /// The links of a site are slow.
+    SlowLink,
+    /// A machine is cut off.
+    IsolateMachine,
+    /// All members of a site are killed, or lose power.
+    Outage,
+    Switchover,
+    /// A failover of any site, which is refused while the leading site works.
+    Failover,
+    Return,
+    /// A site gets more members, while an old one may be cut off and then be told to take over.
+    Grow,
+    /// The leading site is lost, and another one takes over.
+    Disaster,
+    /// A disaster after the leader has sent entries to another site that its own site never commits.
+    StrayEntries,
+}
+
+impl SiteFault {
+    /// Draws the kinds of a run. Disasters are always among them.
+    pub(super) fn draw(chance: &mut Chance) -> Vec<Self> {
+        let links = [Self::CutLink, Self::OneWayLink, Self::SlowLink, Self::IsolateMachine, Self::Outage];
+        let orders = [Self::Switchover, Self::Switchover, Self::Failover, Self::Return, Self::Grow];
+        let optional = links.into_iter().chain(orders).chain([Self::StrayEntries]);
+        optional.filter(|_| chance.one_in(2)).chain([Self::Disaster]).collect()
+    }
+}
+
+impl SiteRun<'_> {
+    /// Schedules the steps of a random fault, and the next fault.
+    pub(super) fn next_fault(&mut self) {
+        self.add_new_machines();
+        let fault = *self.chance.pick(&self.enabled);
+        self.world.stats.count(&format!("site fault: {fault:?}"));
+        let site = self.chance.below(self.site_count as u64) as usize;
+        let (machine, lasts) = (self.any_machine(site), self.chance.exponential(2 * SECOND) + 50 * MS);
+        let mut busy = 0;
+        match fault {
+            SiteFault::CutLink => self.break_links(0, LinkFault::Cut { site }, lasts),
+            SiteFault::OneWayLink => {
+                let to = self.other_site(site);
+                self.break_links(0, LinkFault::OneWay { from: site, to }, lasts);
+            }
+            SiteFault::SlowLink => self.slow_down(site, lasts),
+            SiteFault::IsolateMachine => self.break_links(0, LinkFault::Isolated { machine }, lasts),
+            SiteFault::Outage => self.outage(0, site, lasts),
+            SiteFault::Switchover => self.after(0, SiteEvent::Switchover { site }),
+            SiteFault::Failover => self.order_failover(0, machine),
+            SiteFault::Return => self.after(0, SiteEvent::Return { site }),
+            SiteFault::Grow => busy = self.grow(site, machine),
+            SiteFault::Disaster => busy = self.disaster(),
+            SiteFault::StrayEntries => busy = self.stray_entries(),
+        }
+        // The next fault may begin in the middle of this one.
+        let pause = self.chance.between(busy / 3, busy) + self.chance.exponential(600 * MS);
+        self.after(pause, SiteEvent::NextFault);
+    }
+
+    fn any_machine(&mut self, site: usize) -> usize {
+        let machines = self.machines_at(site);
+        *self.chance.pick(&machines)
+    }
+
+    fn other_site(&mut self, site: usize) -> usize {
+        (site + self.chance.between(1, self.site_count as u64 - 1) as usize) % self.site_count
+    }
+
+    fn break_links(&mut self, delay: Time, fault: LinkFault, lasts: Time) {
+        self.after(delay, SiteEvent::BreakLinks { fault, lasts });
+    }
+
+    fn slow_down(&mut self, site: usize, lasts: Time) {
+        let delay = self.chance.between(50, 600) * MS;
+        self.break_links(0, LinkFault::Slow { site, delay }, lasts);
+    }
+
+    fn outage(&mut self, delay: Time, site: usize, lasts: Time) {
+        let kill = self.chance.one_in(3);
+        self.after(delay, SiteEvent::PowerOff { site, kill, lasts });
+    }
+
+    /// Schedules a failover. Sometimes a second operator orders one at nearly the same time, at any site.
+    fn order_failover(&mut self, delay: Time, coordinator: usize) {
+        let (goes_above, dies) = (self.chance.one_in(2), self.chance.one_in(5));
+        let command = FailoverCommand { coordinator, goes_above, dies, retries: 4 };
+        self.after(delay, SiteEvent::Failover(command));
+        if self.chance.one_in(3) {
+            self.world.stats.count("site: two operators at once");
+            let coordinator = self.chance.below(self.machines.len() as u64) as usize;
+            let delay = delay + self.chance.exponential(100 * MS);
+            self.after(delay, SiteEvent::Failover(FailoverCommand { coordinator, dies: false, ..command }));
+        }
+    }
+
+    /// Adds machines to a site. Returns the duration of the fault.
+    fn grow(&mut self, site: usize, old: usize) -> Time {
+        let room = MACHINES_MAX.saturating_sub(self.machines_at(site).len());
+        self.machines.extend((0..room.min(2)).map(|_| SiteMachine::empty(site)));
+        self.add_new_machines();
+        if self.chance.one_in(3) {
+            return 0;
+        }
+        let lasts = self.chance.between(1_500, 4_000) * MS;
+        self.break_links(0, LinkFault::Isolated { machine: old }, lasts + SECOND);
+        self.order_failover(lasts, old);
+        lasts
+    }
+
+    /// Takes the leading site away, orders a failover, and reunites the sites. Returns the duration of all that.
+    fn disaster(&mut self) -> Time {
+        let lost = self.leader().map_or(0, |machine| self.machines[machine].site);
+        let heir = self.other_site(lost);
+        let begins = self.chance.between(100, 1_500) * MS;
+        let ordered = begins + self.chance.between(300, 3_000) * MS;
+        let ends = ordered + self.chance.between(300, 4_000) * MS;
+        // The members that take over should differ in what they know.
+        match self.chance.below(5) {
+            0 => self.slow_down(heir, begins),
+            1 | 2 => {
+                let (machine, lasts) = (self.any_machine(heir), *self.chance.pick(&[begins, ends]));
+                self.break_links(0, LinkFault::Isolated { machine }, lasts);
+            }
+            3 => self.outage(begins, heir, 100 * MS),
+            _ => {}
+        }
+        if self.chance.one_in(2) {
+            self.break_links(begins, LinkFault::Cut { site: lost }, ends - begins);
+        } else {
+            // The last writes and grants may not have left the site.
+            let early = self.chance.below(begins);
+            self.break_links(begins - early, LinkFault::OneWay { from: lost, to: heir }, early);
+            self.outage(begins, lost, ends - begins);
+        }
+        let coordinator = self.any_machine(heir);
+        self.order_failover(ordered, coordinator);
+        self.reunite(ends, lost, heir)
+    }
+
+    /// Schedules the return of one of two sites that meet again. Returns the time by which it should be done.
+    fn reunite(&mut self, meet: Time, old: usize, new: usize) -> Time {
+        let at = meet + self.chance.between(200, 1_500) * MS;
+        if self.chance.one_in(4) {
+            // The operator prefers the old site's history.
+            let coordinator = self.any_machine(old);
+            self.order_failover(at, coordinator);
+            self.after(at + 1_500 * MS, SiteEvent::Return { site: new });
+        }
+        (0..self.site_count).for_each(|site| self.after(at + 500 * MS, SiteEvent::Return { site }));
+        at + 3 * SECOND
+    }
+
+    /// Cuts the leader off from its own site first, and then its site from the others.
+    fn stray_entries(&mut self) -> Time {
+        let Some(machine) = self.leader() else { return 0 };
+        let (lost, lasts) = (self.machines[machine].site, self.chance.between(3, 5) * SECOND);
+        let (heir, cut) = (self.other_site(lost), self.chance.between(100, 400) * MS);
+        self.break_links(0, LinkFault::CutAtHome { machine }, lasts);
+        self.break_links(cut, LinkFault::Cut { site: lost }, lasts);
+        let coordinator = self.any_machine(heir);
+        self.order_failover(cut + SECOND, coordinator);
+        self.reunite(cut + lasts, lost, heir)
+    }
+
+    /// Stops all members of a site until [`power_on`](Self::power_on).
+    pub(super) fn power_off(&mut self, site: usize, kill: bool) -> Checked {
+        self.is_off[site] = true;
+        for (member, _) in self.members().into_iter().filter(|(_, at)| *at == site) {
+            self.world.stop_process(member, kill)?;
+            self.world.nodes.entry(member).and_modify(|node| node.is_off = true);
+        }
+        Ok(())
+    }
+
+    pub(super) fn power_on(&mut self, site: usize) {
+        self.is_off[site] = false;
+        for (member, _) in self.members().into_iter().filter(|(_, at)| *at == site) {
+            self.world.nodes.entry(member).and_modify(|node| node.is_off = false);
+            self.world.queue.after(self.chance.below(300 * MS), SimEvent::Start(member));
+        }
+    }
+}
