@@ -139,6 +139,10 @@ impl RaftDriver {
         self.sites.leader_heard_us = Some(now.mono_us);
         self.sites.leader_revision = newest.revision;
         self.sites.commit_times.add(self.replica.log_status().committed, now.mono_us);
+        // Since a quorum last confirmed this leader, another one may have committed more.
+        let confirmed_us = self.read_index.last.map(|(began_us, _)| began_us);
+        let confirmed_us =
+            confirmed_us.max(oarlock_state::planted("lag_without_quorum").then_some(now.mono_us));
         // The members that count are those in this leader's state, so nothing later may be called covered.
         let mut covered = newest;
         for site in self.sites_with_members() {
@@ -146,7 +150,8 @@ impl RaftDriver {
             if site != self.cluster.sites.leading || !oarlock_state::planted("covered_without_leading_site") {
                 covered = covered.min(known);
             }
-            let complete_us = self.sites.commit_times.last_time_within(known.index).map(|at_us| at_us as i64);
+            let complete_us = self.sites.commit_times.last_time_within(known.index).min(confirmed_us);
+            let complete_us = complete_us.map(|at_us| at_us as i64);
             self.sites.lags.entry(site).or_default().advance(known.revision, complete_us);
         }
         self.sites.covered = self.sites.covered.max(covered.revision);
