@@ -14,8 +14,11 @@ use bytes::Bytes;
 use oarlock_state::{Machine, MemoryView};
 use oarlock_types::command::{KeyRange, KvOp, KvPut, KvTxn, OpenSession};
 use oarlock_types::event::Keyspace;
+use oarlock_types::level::ReleaseLevel;
+use oarlock_types::site::SiteOp;
 use oarlock_types::{
-    Command, EntryBody, Event, LogEntry, Proposal, ProposalId, Rejection, Revision, SessionId, Term,
+    Command, EntryBody, Event, LogEntry, MemberId, Proposal, ProposalId, Rejection, Revision, SessionId,
+    SiteId, Term, Timeline,
 };
 use std::collections::BTreeMap;
 
@@ -321,6 +324,30 @@ fn a_replaced_state_never_sends_a_watch_back_in_time() {
     assert_eq!(world.texts(2), ["created 6", "6=a 7=a through 7"]);
     world.apply(vec![put("a", "z")]);
     assert_eq!(world.texts(1), ["8=a through 8"]);
+}
+
+#[test]
+fn a_watch_that_waits_for_lost_revisions_ends_with_the_failover() {
+    let mut world = TestHub::new(KEEP_ALL);
+    world.apply(vec![Command::RaiseReleaseLevel { level: ReleaseLevel::KNOWN }]);
+    world.apply(vec![Command::Site(SiteOp::Add { name: "b".into() })]);
+    world.watch(1, spec(span("a", "b"), 9));
+    assert_eq!(world.texts(1), ["created 9"]);
+    world.apply(vec![Command::Site(SiteOp::Failover {
+        timeline: Timeline(1),
+        site: SiteId(1),
+        cluster_id: 2,
+        conf_state: Bytes::new(),
+        voters: vec![MemberId(1)],
+        learners: Vec::new(),
+        pause_ms: 0,
+    })]);
+    assert_eq!(world.state.machine.revision(), Timeline(1).first_revision());
+    world.catch_up();
+    let frames = world.frames(1);
+    let is_compacted =
+        matches!(frames[..], [WatchFrame::Cancelled(Refusal::Rejected(Rejection::Compacted { .. }))]);
+    assert!(is_compacted, "{frames:?}");
 }
 
 #[test]
