@@ -110,6 +110,7 @@ async fn run(arguments: Arguments) -> Result<ExitCode, CommandError> {
         Verb::Barrier(verb) => barrier::run(&common, verb).await,
         Verb::Status(status) => status::run(&common, status).await,
         Verb::Member(verb) => cluster::member(&common, verb).await,
+        Verb::Site(verb) => commands::site::run(&common, verb).await,
         Verb::Upgrade(upgrade) => upgrade::run(&common, upgrade).await,
         Verb::Auth(verb) => auth::run(&common, verb).await,
         Verb::Quota(verb) => quota::run(&common, verb).await,

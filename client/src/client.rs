@@ -40,6 +40,8 @@ pub struct ClientBuilder {
     pub(crate) remember_writes: Option<Duration>,
     pub(crate) discover: bool,
     pub(crate) prefer_leader: bool,
+    pub(crate) site: Option<String>,
+    pub(crate) covered_wait: Duration,
     credentials: Option<Credentials>,
 }
 
@@ -97,6 +99,20 @@ impl ClientBuilder {
     /// within seconds of its next call; sessions and watches stay at their member. Default: no.
     pub fn prefer_leader(mut self, prefer_leader: bool) -> Self {
         self.prefer_leader = prefer_leader;
+        self
+    }
+
+    /// Sets the client's own [site](crate::site). The client uses members of other sites only while those of its own
+    /// fail. Default: the sites of the endpoints that you pass to [`connect`](Self::connect).
+    pub fn site(mut self, site: impl Into<String>) -> Self {
+        self.site = Some(site.into());
+        self
+    }
+
+    /// Sets how long [`Client::cover_before_acting`] waits, which transactions over databases, replicated services and
+    /// shims call before they act outside of the cluster. Zero turns it off. Default: 1 s.
+    pub fn covered_wait(mut self, wait: Duration) -> Self {
+        self.covered_wait = wait;
         self
     }
 
@@ -178,6 +194,8 @@ impl Client {
             remember_writes: Some(Duration::from_secs(60)),
             discover: true,
             prefer_leader: false,
+            site: None,
+            covered_wait: Duration::from_secs(1),
             credentials: None,
         }
     }

@@ -1,9 +1,9 @@
 //! Administration of a cluster: members, invitations, quotas, sessions and snapshots.
 
 use crate::client::Client;
-use crate::endpoints::{ConnectOptions, Endpoints};
 use crate::error::{Error, Result};
-use crate::rpc::{self, CallConnection};
+use crate::member_discovery::SERIALIZABLE_MEMBERS;
+use crate::rpc;
 use futures::Stream;
 use oarlock_proto::v1;
 use std::time::Duration;
@@ -37,7 +37,7 @@ impl Client {
         /// Adds a learner that its peers reach at `peer_urls`. The learner becomes a voter by itself once it
         /// has caught up, unless `stay_learner` is set. Returns the new member and all members.
         add_member(name: String, peer_urls: Vec<String>, stay_learner: bool) -> (v1::Member, Vec<v1::Member>),
-        add_member, v1::AddMemberRequest { peer_urls, stay_learner, name },
+        add_member, v1::AddMemberRequest { peer_urls, stay_learner, name, site: String::new() },
         |answer| (answer.member.unwrap_or_default(), answer.members)
     );
     administer!(
@@ -49,9 +49,43 @@ impl Client {
         /// Invites a member that its peers will reach at `peer_urls`. The new member joins with the line in
         /// the result and needs no user. That line is a secret; it is valid for `valid_for` (zero: an hour).
         invite_member(name: String, peer_urls: Vec<String>, valid_for: Duration) -> v1::NewInvitation,
-        invite_member, v1::InviteMemberRequest { name, peer_urls, valid_for_ms: millis(valid_for) },
+        invite_member,
+        v1::InviteMemberRequest { name, peer_urls, valid_for_ms: millis(valid_for), site: String::new() },
         |answer| answer.invited.unwrap_or_default()
     );
+
+    /// Adds a member to a [site](crate::site), like [`add_member`](Self::add_member). Creates the site if necessary.
+    /// Only members of the leading site become voters.
+    pub async fn add_member_at(
+        &self,
+        site: String,
+        name: String,
+        peer_urls: Vec<String>,
+        stay_learner: bool,
+    ) -> Result<(v1::Member, Vec<v1::Member>)> {
+        self.add_site(site.clone()).await?;
+        let request = v1::AddMemberRequest { peer_urls, stay_learner, name, site };
+        let answer =
+            self.call(false, |connection| rpc::cluster::add_member(connection, request.clone())).await?;
+        Ok((answer.member.unwrap_or_default(), answer.members))
+    }
+
+    /// Invites a member to a [site](crate::site), like [`invite_member`](Self::invite_member). Creates the site if
+    /// necessary.
+    pub async fn invite_member_at(
+        &self,
+        site: String,
+        name: String,
+        peer_urls: Vec<String>,
+        valid_for: Duration,
+    ) -> Result<v1::NewInvitation> {
+        self.add_site(site.clone()).await?;
+        let request = v1::InviteMemberRequest { name, peer_urls, valid_for_ms: millis(valid_for), site };
+        let answer =
+            self.call(false, |connection| rpc::cluster::invite_member(connection, request.clone())).await?;
+        Ok(answer.invited.unwrap_or_default())
+    }
+
     administer!(
         /// Removes a member for good and invites its successor, in one step. An empty name and empty
         /// `peer_urls` mean those of the removed member.
@@ -88,26 +122,14 @@ impl Client {
     );
 
     /// Returns the members, as the responding member knows them.
-    pub(crate) async fn serializable_members(&self) -> Result<Vec<v1::Member>> {
-        let options =
-            v1::ReadOptions { consistency: v1::Consistency::Serializable.into(), ..Default::default() };
-        let request = v1::ListMembersRequest { options: Some(options) };
-        let ask = |connection| rpc::cluster::list_members(connection, request);
-        Ok(self.call(true, ask).await?.members)
+    pub(crate) async fn serializable_members(&self) -> Result<v1::ListMembersResponse> {
+        self.call(true, |connection| rpc::cluster::list_members(connection, SERIALIZABLE_MEMBERS)).await
     }
 
     /// Returns the status of one endpoint. Makes only one attempt, without failover.
     pub async fn status_of(&self, endpoint: &str, timeout: Duration) -> Result<v1::StatusResponse> {
-        let ask = async {
-            let options = ConnectOptions { timeout, ..self.inner.options.connect.clone() };
-            let single = Endpoints::new(vec![endpoint.to_owned()], 0, options)?;
-            let channel = single.connection(timeout).await?.channel;
-            let call = CallConnection { channel, login: self.inner.login.clone(), time_left: timeout };
-            let answer = rpc::maintenance::status(call, v1::StatusRequest {}).await;
-            answer.map(tonic::Response::into_inner).map_err(|status| Error::from_status(&status))
-        };
-        let late = |_| Error::Unknown { message: format!("{endpoint} did not answer within {timeout:?}") };
-        tokio::time::timeout(timeout, ask).await.map_err(late)?
+        let ask = |connection| rpc::maintenance::status(connection, v1::StatusRequest {});
+        self.call_endpoint(endpoint, timeout, ask).await
     }
 
     /// Compacts the history up to `revision` (0: up to the current one). Returns the current revision.

@@ -140,6 +140,12 @@ impl Error {
         }
     }
 
+    /// Returns whether a failover has lost the write, or something that the session had seen. See [`crate::site`].
+    pub fn is_rewound(&self) -> bool {
+        matches!(self, Self::Unknown { message: text } | Self::SessionLost { cause: text, .. }
+            if text.starts_with(crate::site::REWOUND))
+    }
+
     /// Returns whether a fencing token was refused.
     pub fn is_fenced(&self) -> bool {
         self.code() == Some(v1::ErrorCode::Fenced)

@@ -28,7 +28,7 @@
 //!
 //! Modules in reading order: [`error`], [`types`], [`client`], [`credentials`], [`kv`], [`txn`],
 //! [`session`], [`watch`], [`history`], [`lock`], [`election`], [`fencing`], [`pool`], [`cluster`], [`auth`],
-//! [`upgrade`], [`recipes`], [`registry`], [`secure`].
+//! [`upgrade`], [`site`], [`recipes`], [`registry`], [`secure`].
 
 mod atomic_file;
 pub mod auth;
@@ -54,6 +54,7 @@ pub mod registry;
 mod rpc;
 pub mod secure;
 pub mod session;
+pub mod site;
 mod target;
 pub mod txn;
 pub mod types;

@@ -1,4 +1,4 @@
-//! Discovery of the cluster's members, and of the leader for clients that prefer it.
+//! Discovery of the cluster's members, of those at the client's own site, and of the leader for clients that prefer it.
 
 use crate::client::{Client, ClientBuilder};
 use crate::endpoints::EndpointConnection;
@@ -12,6 +12,17 @@ use std::time::Duration;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval at which a client that prefers the leader checks which member leads, while it makes calls.
 const LEADER_CHECK: Duration = Duration::from_secs(5);
+/// Interval at which a client that uses a member of another site tries its own site again, while it makes calls.
+const SITE_CHECK: Duration = Duration::from_secs(5);
+
+/// Request for the members as the responding member knows them. It needs no leader.
+pub(crate) const SERIALIZABLE_MEMBERS: v1::ListMembersRequest = v1::ListMembersRequest {
+    options: Some(v1::ReadOptions {
+        consistency: v1::Consistency::Serializable as i32,
+        max_staleness_ms: 0,
+        timeout_ms: 0,
+    }),
+};
 
 impl Client {
     /// Asks the cluster for its members, and from now on also uses their client URLs.
@@ -24,9 +35,11 @@ impl Client {
         Ok(())
     }
 
-    fn use_members(&self, members: &[v1::Member]) {
-        let urls = members.iter().flat_map(|member| member.client_urls.clone()).collect();
+    fn use_members(&self, list: &v1::ListMembersResponse) {
+        let urls = list.members.iter().flat_map(|member| member.client_urls.clone()).collect();
         self.inner.endpoints.add_reported(urls);
+        let asked = list.header.unwrap_or_default().member_id;
+        self.inner.endpoints.note_sites(&list.members, asked, self.inner.options.site.as_deref());
     }
 
     /// Updates the members and the leader if necessary: after a failover the cluster may have changed, and
@@ -34,7 +47,11 @@ impl Client {
     pub(crate) fn update_members(&self, connection: &EndpointConnection) {
         let ClientBuilder { discover, prefer_leader, .. } = self.inner.options;
         let has_moved = connection.is_first_use && connection.generation > 0 && discover;
-        if has_moved || (prefer_leader && self.inner.endpoints.is_leader_check_due(LEADER_CHECK)) {
+        let is_check_due = || match prefer_leader {
+            true => self.inner.endpoints.is_leader_check_due(LEADER_CHECK),
+            false => self.inner.endpoints.is_site_check_due(SITE_CHECK),
+        };
+        if has_moved || is_check_due() {
             self.inner.discovery_client.as_ref().unwrap_or(self).start_member_update();
         }
     }
@@ -50,9 +67,21 @@ impl Client {
             }
             if client.inner.options.prefer_leader {
                 // Any member can serve calls, so an error changes nothing.
-                let _ = client.go_to_leader(&members).await;
+                let _ = client.go_to_leader(&members.members).await;
+            } else {
+                client.go_to_own_site(members.header.unwrap_or_default().cluster_id).await;
             }
         })
+    }
+
+    /// Switches from another site to a member of the own one, if it has a leader and is in the same timeline.
+    async fn go_to_own_site(&self, cluster_id: u64) {
+        for url in self.inner.endpoints.nearer_urls() {
+            let Ok(status) = self.status_of(&url, LEADER_TIMEOUT).await else { continue };
+            if status.leader_id != 0 && status.header.unwrap_or_default().cluster_id == cluster_id {
+                return self.inner.endpoints.move_to(&url);
+            }
+        }
     }
 
     /// Switches to the leader's endpoint, if that is another one and responds.

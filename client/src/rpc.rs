@@ -39,7 +39,7 @@ impl CallConnection {
 }
 
 macro_rules! services {
-    ($api:ident; $($service:ident: $module:ident::$client:ident {
+    ($api:ident, $authenticated:ident; $($service:ident: $module:ident::$client:ident {
         $($method:ident($request:ident) -> $answer:ty;)*
     })*) => {$(
         pub(crate) mod $service {
@@ -47,7 +47,7 @@ macro_rules! services {
 
             $(pub(crate) fn $method(connection: CallConnection, request: $api::$request) -> ResponseFuture<$answer> {
                 let CallConnection { channel, login, .. } = connection;
-                let call = login.map(|login| AuthenticatedCall::new(login, channel.clone()));
+                let call = login.map(|login| AuthenticatedCall::$authenticated(login, channel.clone()));
                 let mut service = $api::$module::$client::new(channel)
                     .max_decoding_message_size(MESSAGE_BYTES_MAX)
                     .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -68,7 +68,7 @@ macro_rules! services {
 }
 
 services! {
-    v1;
+    v1, new;
     kv: kv_client::KvClient {
         range(RangeRequest) -> v1::RangeResponse;
         put(PutRequest) -> v1::PutResponse;
@@ -151,11 +151,27 @@ services! {
         remove_quota(RemoveQuotaRequest) -> v1::RemoveQuotaResponse;
         list_quotas(ListQuotasRequest) -> v1::ListQuotasResponse;
     }
+    coverage: sites_client::SitesClient {
+        wait_until_covered(WaitUntilCoveredRequest) -> v1::WaitUntilCoveredResponse;
+    }
+}
+
+// Calls that must work while there is no leader, and so no login.
+services! {
+    v1, with_password;
+    sites: sites_client::SitesClient {
+        status(SiteStatusRequest) -> v1::SiteStatusResponse;
+        add(AddSiteRequest) -> v1::AddSiteResponse;
+        rename(RenameSiteRequest) -> v1::RenameSiteResponse;
+        switchover(SwitchoverRequest) -> v1::SwitchoverResponse;
+        failover(FailoverRequest) -> v1::FailoverResponse;
+        r#return(ReturnSiteRequest) -> v1::ReturnSiteResponse;
+    }
 }
 
 // Calls of etcd's API, which members of every release support.
 services! {
-    pb;
+    pb, new;
     etcd: maintenance_client::MaintenanceClient {
         status(StatusRequest) -> pb::StatusResponse;
         downgrade(DowngradeRequest) -> pb::DowngradeResponse;

@@ -52,7 +52,7 @@ macro_rules! write {
                     }
                 }
             };
-            self.floor().raise(response.header.as_ref());
+            self.note_response(response.header.as_ref());
             Ok(response)
         }
     };
@@ -68,7 +68,7 @@ impl OperationTarget {
             true => Box::pin(self.stale_range(request)).await?,
             false => self.send_range(request).await?,
         };
-        self.floor().raise(response.header.as_ref());
+        self.note_response(response.header.as_ref());
         Ok(response)
     }
 
@@ -112,6 +112,20 @@ impl OperationTarget {
                     _ => Err(mismatch()),
                 }
             }
+        }
+    }
+
+    pub(crate) fn client(&self) -> &Client {
+        match self {
+            Self::Client(client) => client,
+            Self::Session(session) => session.client(),
+        }
+    }
+
+    fn note_response(&self, header: Option<&v1::Header>) {
+        self.floor().raise(header);
+        if let Some(header) = header {
+            self.client().inner.endpoints.coverage.note_response(header.revision, header.several_sites);
         }
     }
 

@@ -20,6 +20,7 @@
 
 use crate::error::{Error, Result};
 use crate::milliseconds::whole_ms;
+use crate::site::Covered;
 use crate::target::OperationTarget;
 use crate::types::{KeyValue, Token};
 use bytes::Bytes;
@@ -76,6 +77,12 @@ impl Txn {
         let name = v1::IdempotencyKey { key: name.into(), retain_ms: whole_ms(retain) };
         self.request.options.get_or_insert_default().idempotency = Some(name);
         self
+    }
+
+    /// Completes only when the transaction survives the loss of a [site](crate::site). Call it last.
+    pub fn covered(self) -> Covered<TxnOutcome> {
+        let client = self.target.client().clone();
+        Covered { client, write: self.into_future(), revision_of: |result| result.revision }
     }
 }
 

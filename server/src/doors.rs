@@ -66,7 +66,8 @@ impl RunningServer {
                 MemberStartError::System { what: "cannot sign tokens", source: io::Error::other(error) }
             })?;
         let door = NativeDoor::new(handle.clone(), limits, Some(snapshots.clone()), gate.clone())
-            .certified(authorities);
+            .certified(authorities)
+            .with_sites(self.node.site_operations());
         let unreadable = |error: &dyn std::fmt::Display| MemberStartError::System {
             what: "the schemas do not read",
             source: io::Error::other(error.to_string()),
@@ -83,7 +84,11 @@ impl RunningServer {
         let etcd_door = etcd::door::EtcdDoor::new(handle.clone(), etcd_limits, gate.clone());
         let kv = etcd::kv::EtcdKvService::new(etcd_door.clone());
         let grpc = etcd::add_to(grpc, &etcd_door, &kv, &setup);
-        let gateway = json::routes(&etcd::gateway::API, &grpc, request_bytes);
+        let gateway = json::routes(&etcd::gateway::API, &grpc, request_bytes).merge(json::routes(
+            &native::gateway::SITES_API,
+            &grpc,
+            request_bytes,
+        ));
         let discovery = self.discovery(gate, dns, config, logger);
         let exposition = Exposition::new(
             self.node.metrics(),

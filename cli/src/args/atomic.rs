@@ -106,7 +106,7 @@ pub enum AtomicVerb {
         #[arg(long)]
         once: bool,
     },
-    /// Confirm that a cluster that was restored from a backup replaces the old one.
+    /// Confirm that a cluster that has failed over, or was restored from a backup, replaces the old one.
     ///
     /// Stop the old cluster and all programs that used it first. From then on, what has neither a decision nor a
     /// receipt is rolled back.

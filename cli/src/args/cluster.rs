@@ -45,6 +45,9 @@ pub enum MemberVerb {
         /// Do not promote it to a voter.
         #[arg(long)]
         learner: bool,
+        /// The site of the new member, which is created if necessary. Default: the leading site.
+        #[arg(long)]
+        site: Option<String>,
     },
     /// Invite a new member: print a join token, with which it joins without a user's password.
     ///
@@ -89,6 +92,9 @@ pub struct InviteArgs {
     /// The URLs at which other members will reach it.
     #[arg(long, value_delimiter = ',', required = true)]
     pub peer_urls: Vec<String>,
+    /// The site of the new member, which is created if necessary. Default: the leading site.
+    #[arg(long)]
+    pub site: Option<String>,
     /// How long the invitation is valid; at most a week.
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = crate::text::time)]
     pub valid_for: Duration,

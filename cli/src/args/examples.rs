@@ -255,6 +255,17 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
     ("member replace", &["oarlock member replace n5 >n5.join"]),
     ("member invitations", &["oarlock member invitations"]),
     ("member uninvite", &["oarlock member uninvite n4"]),
+    ("site status", &["oarlock site status"]),
+    ("site rename", &["oarlock site rename main a"]),
+    ("site switchover", &["oarlock site switchover b         # exit code 5"]),
+    (
+        "site failover",
+        &[
+            "oarlock site failover b           # exit code 5",
+            "oarlock site failover b --members b1 --pause 30s --yes   # exit code 5",
+        ],
+    ),
+    ("site return", &["oarlock site return b             # exit code 5"]),
     ("upgrade", &["oarlock upgrade"]),
     ("upgrade hold", &["oarlock upgrade hold"]),
     ("upgrade resume", &["oarlock upgrade resume"]),

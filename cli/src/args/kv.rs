@@ -30,6 +30,9 @@ pub struct PutArgs {
     /// Print the previous value.
     #[arg(long)]
     pub previous: bool,
+    /// With several sites: wait until the write survives the loss of a site.
+    #[arg(long)]
+    pub covered: bool,
 }
 
 /// Arguments of `get`.

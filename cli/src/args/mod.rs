@@ -24,6 +24,7 @@ mod service;
 mod session;
 mod settings_file;
 mod shim;
+mod site;
 mod tls;
 mod work;
 
@@ -59,6 +60,7 @@ pub use service::{AgentArgs, RegisterArgs, ResolveArgs, ServiceVerb};
 pub use session::{EphemeralArgs, SessionVerb};
 pub use settings_file::{ClientSettingsFile, ClusterSettings, user_settings_path};
 pub use shim::{ShimArgs, ShimRunArgs, ShimSettleArgs, ShimTlsArgs, ShimVerb, listen};
+pub use site::{FailoverArgs, SiteVerb};
 pub use tls::TlsArgs;
 pub use work::{NamedRoot, SettleWorkArgs, WorkArgs, WorkRootsArgs, WorkState, WorkVerb};
 
@@ -111,6 +113,18 @@ pub struct CommonArgs {
     /// Timeout for each operation, including retries.
     #[arg(long, global = true, hide_short_help = true, default_value = "10s", value_parser = crate::text::time)]
     pub timeout: Duration,
+    /// With several sites: how long transactions, replicated services and shims wait until a step survives the loss
+    /// of a site. 0 turns that off.
+    #[arg(
+        long,
+        global = true,
+        hide_short_help = true,
+        value_name = "TIME",
+        default_value = "1s",
+        env = "OARLOCK_COVERED_WAIT",
+        value_parser = crate::text::time
+    )]
+    pub covered_wait: Duration,
     /// The settings file and its context.
     #[command(flatten)]
     pub settings: SettingsFileArgs,
@@ -156,7 +170,7 @@ impl CommonArgs {
 
     /// Settings for a client of the cluster that is not connected yet.
     pub fn builder(&self) -> Result<ClientBuilder, CommandError> {
-        let builder = Client::builder().deadline(self.timeout);
+        let builder = Client::builder().deadline(self.timeout).covered_wait(self.covered_wait);
         let builder = match self.tls.tls()? {
             Some(tls) => builder.tls(tls),
             None => builder,
@@ -238,6 +252,9 @@ pub enum Verb {
     /// List, invite, add, replace, remove and promote members.
     #[command(subcommand)]
     Member(MemberVerb),
+    /// Show the sites of the cluster, switch over to another one, or fail over.
+    #[command(subcommand)]
+    Site(SiteVerb),
     /// Show the progress of a rolling upgrade.
     ///
     /// Hold the upgrade if you want to be able to roll back.

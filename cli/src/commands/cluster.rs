@@ -14,8 +14,12 @@ pub async fn member(common: &CommonArgs, verb: MemberVerb) -> Result<ExitCode, C
     let client = common.connect().await?;
     let members = match verb {
         MemberVerb::Ls => client.members().await?,
-        MemberVerb::Add { name, peer_urls, learner } => {
-            let (added, members) = client.add_member(name, text::list(&peer_urls.join(",")), learner).await?;
+        MemberVerb::Add { name, peer_urls, learner, site } => {
+            let peer_urls = text::list(&peer_urls.join(","));
+            let (added, members) = match site {
+                Some(site) => client.add_member_at(site, name, peer_urls, learner).await?,
+                None => client.add_member(name, peer_urls, learner).await?,
+            };
             eprintln!("added {:x}; start it with --initial-cluster-state existing", added.id);
             members
         }
@@ -49,18 +53,28 @@ fn print(common: &CommonArgs, members: &[Member]) {
         output::print_json(&Value::Array(members.iter().map(as_json).collect()));
         return;
     }
-    let mut table = table::with_header(&["id", "name", "kind", "peers at", "clients at", "version"]);
+    let has_sites = members.iter().any(|member| is_named_site(&member.site));
+    let header = ["id", "name", "kind", "peers at", "clients at", "version", "site"];
+    let columns = header.len() - usize::from(!has_sites);
+    let mut table = table::with_header(&header[..columns]);
     for member in members {
-        table.add_row([
+        let row = [
             format!("{:x}", member.id),
             member.name.clone(),
             kind(member).to_owned(),
             member.peer_urls.join("\n"),
             member.client_urls.join("\n"),
             member.version.clone(),
-        ]);
+            member.site.clone(),
+        ];
+        table.add_row(&row[..columns]);
     }
     table::print(table, &["version", "clients at"]);
+}
+
+/// Returns whether an operator has named the site. Tables have no column for sites until then.
+pub(super) fn is_named_site(site: &str) -> bool {
+    !["", "main"].contains(&site)
 }
 
 fn kind(member: &Member) -> &'static str {
@@ -75,6 +89,7 @@ fn as_json(member: &Member) -> Value {
         "peer_urls": member.peer_urls,
         "client_urls": member.client_urls,
         "version": member.version,
+        "site": member.site,
     })
 }
 

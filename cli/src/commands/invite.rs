@@ -1,5 +1,6 @@
 //! member invite, replace, invitations, uninvite: manage invitations of new members.
 
+use super::cluster::is_named_site;
 use crate::args::{CommonArgs, InviteArgs, ReplaceArgs};
 use crate::error::CommandError;
 use crate::output::{self, say};
@@ -21,7 +22,11 @@ fn check_validity(valid_for: Duration) -> Result<Duration, CommandError> {
 /// Invites a member.
 pub async fn invite(common: &CommonArgs, client: &Client, args: InviteArgs) -> Result<(), CommandError> {
     let peer_urls = text::list(&args.peer_urls.join(","));
-    let invited = client.invite_member(args.name, peer_urls, check_validity(args.valid_for)?).await?;
+    let valid_for = check_validity(args.valid_for)?;
+    let invited = match args.site {
+        Some(site) => client.invite_member_at(site, args.name, peer_urls, valid_for).await?,
+        None => client.invite_member(args.name, peer_urls, valid_for).await?,
+    };
     print_invitation(common, &invited, &client.members().await?);
     Ok(())
 }
@@ -46,9 +51,13 @@ pub async fn list(common: &CommonArgs, client: &Client) -> Result<(), CommandErr
         output::print_json(&Value::Array(all.iter().map(as_json).collect()));
         return Ok(());
     }
-    let mut table = table::with_header(&["name", "peers at", "ends in"]);
+    let header = ["name", "peers at", "ends in", "site"];
+    let columns = header.len() - usize::from(!all.iter().any(|one| is_named_site(&one.site)));
+    let mut table = table::with_header(&header[..columns]);
     for one in &all {
-        table.add_row([one.name.clone(), one.peer_urls.join("\n"), time_left(one)]);
+        table.add_row(
+            &[one.name.clone(), one.peer_urls.join("\n"), time_left(one), one.site.clone()][..columns],
+        );
     }
     table::print(table, &[]);
     Ok(())
@@ -73,6 +82,7 @@ fn as_json(invitation: &Invitation) -> Value {
     json!({
         "name": invitation.name,
         "peer_urls": invitation.peer_urls,
+        "site": invitation.site,
         "valid_for_s": invitation.valid_for_ms.div_ceil(1000),
     })
 }
@@ -144,8 +154,8 @@ mod tests {
     use super::*;
 
     fn advised(peer_url: &str, members_at: &str, client_url: &str) -> String {
-        let invitation =
-            Invitation { name: "n4".into(), peer_urls: vec![peer_url.into()], valid_for_ms: 3_600_000 };
+        let (name, peer_urls) = ("n4".into(), vec![peer_url.into()]);
+        let invitation = Invitation { name, peer_urls, valid_for_ms: 3_600_000, ..Default::default() };
         let invited = NewInvitation { client_urls: vec![client_url.into()], ..Default::default() };
         advice(&invitation, &invited, &[Member { peer_urls: vec![members_at.into()], ..Default::default() }])
     }

@@ -43,6 +43,9 @@ pub async fn put(common: &CommonArgs, args: PutArgs) -> ExitResult {
             written?
         }
     };
+    if args.covered && client.is_at_risk(written.revision) {
+        client.wait_until_covered(written.revision).await?;
+    }
     if common.is_json() {
         let previous = written.previous.as_ref().map(output::record_json);
         output::print_json(&json!({ "revision": written.revision, "previous": previous }));

@@ -36,6 +36,7 @@ pub mod restore;
 pub mod service;
 pub mod session;
 pub mod shim;
+pub mod site;
 pub mod snapshot;
 #[cfg(feature = "server")]
 mod snapshot_files;

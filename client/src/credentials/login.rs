@@ -232,17 +232,29 @@ pub(crate) struct AuthenticatedCall {
     channel: Channel,
     token: LoginToken,
     refused: u32,
+    /// True if the call may carry the password in place of a token.
+    accepts_password: bool,
+    /// Header with the password, once the call was refused without it.
+    password: Option<AsciiMetadataValue>,
 }
 
 impl AuthenticatedCall {
     pub(crate) fn new(login: Arc<Login>, channel: Channel) -> Self {
         let token = login.token();
-        Self { login, channel, token, refused: 0 }
+        Self { login, channel, token, refused: 0, accepts_password: false, password: None }
+    }
+
+    /// Creates a call that sends the password itself if it is refused, because a login needs a leader.
+    pub(crate) fn with_password(login: Arc<Login>, channel: Channel) -> Self {
+        Self { accepts_password: true, ..Self::new(login, channel) }
     }
 
     /// Creates a request that carries the token.
     pub(crate) fn authorize<T>(&self, message: T) -> tonic::Request<T> {
-        self.token.authorize(message)
+        let Some(password) = &self.password else { return self.token.authorize(message) };
+        let mut request = tonic::Request::new(message);
+        request.metadata_mut().insert("authorization", password.clone());
+        request
     }
 
     /// Gets another token after the call was refused.
@@ -255,6 +267,13 @@ impl AuthenticatedCall {
             return Err(refused);
         }
         self.refused += 1;
+        if self.accepts_password {
+            let header = self.login.credentials.password_header();
+            self.password = header.map_err(|message| status_of(&Error::denied(message)))?;
+            if self.password.is_some() {
+                return Ok(());
+            }
+        }
         self.login
             .renew(&self.channel, &self.token, error.says_no_token())
             .await

@@ -19,6 +19,7 @@ mod login;
 
 pub(crate) use login::{AuthenticatedCall, Login, LoginToken, unavailable};
 
+use base64::Engine;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use tonic::metadata::AsciiMetadataValue;
@@ -58,6 +59,21 @@ impl Credentials {
     /// Uses a file with a token. The file is read again when the cluster refuses the previous token.
     pub fn token_file(path: impl Into<PathBuf>) -> Self {
         Self { source: CredentialSource::TokenFile(path.into()) }
+    }
+
+    /// Returns name and password as in HTTP's basic authentication, or `None` for a token.
+    fn password_header(&self) -> Result<Option<AsciiMetadataValue>, String> {
+        let (user, password) = match &self.source {
+            CredentialSource::Password { user, password } => (user, password.clone()),
+            CredentialSource::PasswordFile { user, path } => (user, read_secret(path, "password")?),
+            CredentialSource::Token(_) | CredentialSource::TokenFile(_) => return Ok(None),
+        };
+        // The first colon ends the name.
+        let user = user.replace('%', "%25").replace(':', "%3A");
+        let encoded = base64::engine::general_purpose::STANDARD.encode(format!("{user}:{password}"));
+        let mut header: AsciiMetadataValue = format!("Basic {encoded}").parse().expect("base64 is ASCII");
+        header.set_sensitive(true);
+        Ok(Some(header))
     }
 }
 

@@ -2,9 +2,10 @@
 //!
 //! All calls use one endpoint until it fails. Then the next call takes another one, and for some time avoids those that
 //! have failed recently. [`connect`] opens connections, [`silence`] detects members that do not respond,
-//! and [`slow`] leaves those that respond later than others.
+//! [`slow`] leaves those that respond later than others, and [`own_site`] prefers those of the client's site.
 
 mod connect;
+mod own_site;
 mod silence;
 mod slow;
 
@@ -13,8 +14,10 @@ pub(crate) use slow::{MemberInUse, SecondMember};
 
 use crate::error::{Error, Result};
 use crate::hedging::{RevisionFloor, policy::HedgePolicy};
+use crate::site::KnownCoverage;
 use connect::is_secure;
 use futures::future::BoxFuture;
+use own_site::SitePreference;
 use silence::SilentMembers;
 use slow::LeftMembers;
 use std::collections::HashMap;
@@ -35,6 +38,7 @@ pub(crate) struct Endpoints {
     left: watch::Sender<LeftMembers>,
     /// Highest revision in the responses to calls.
     pub(crate) floor: RevisionFloor,
+    pub(crate) coverage: KnownCoverage,
     /// The URLs from the caller. They always stay in the list.
     given: Vec<String>,
     /// Locked while a connection is set up, so that concurrent calls share one.
@@ -60,11 +64,13 @@ struct EndpointList {
     hedging: HedgePolicy,
     /// The connection for hedged requests. The first one opens it.
     second: Option<SecondMember>,
+    sites: SitePreference,
 }
 
 impl EndpointList {
     /// Returns the positions of the endpoints in the order in which to try them: from `first` on, but endpoints that
-    /// have failed recently come after the others, the latest failure last.
+    /// have failed recently come after the others, the latest failure last. Before them come those of other
+    /// sites.
     fn order(&self, first: usize) -> Vec<usize> {
         let count = self.urls.len();
         let mut order: Vec<usize> = (0..count).map(|turn| (first + turn) % count).collect();
@@ -72,7 +78,7 @@ impl EndpointList {
             let failed = self.failed.get(&self.urls[at]).copied();
             failed.filter(|at| at.elapsed() < AVOIDED)
         };
-        order.sort_by_key(failed);
+        order.sort_by_key(|at| (failed(at), self.sites.far.contains(&self.urls[*at])));
         order
     }
 
@@ -123,6 +129,7 @@ impl Endpoints {
             leader_checked: Instant::now(),
             hedging: HedgePolicy::new(),
             second: None,
+            sites: SitePreference::default(),
         };
         let connecting = tokio::sync::Mutex::new(());
         let (left, floor) = (watch::Sender::default(), RevisionFloor::default());
@@ -131,6 +138,7 @@ impl Endpoints {
             silent: SilentMembers::new(),
             left,
             floor,
+            coverage: KnownCoverage::default(),
             given,
             connecting,
             options,
@@ -276,14 +284,11 @@ impl Endpoints {
     }
 
     /// Adds the URLs that the cluster reports to those from the caller, and keeps the endpoint in use. The caller's
-    /// URLs are not replaced, because a member's own URL may not be reachable from here. If all of the caller's URLs
-    /// use TLS, others are ignored: passwords and tokens are sent there, too.
+    /// URLs are not replaced, because a member's own URL may not be reachable from here.
     pub(crate) fn add_reported(&self, urls: Vec<String>) {
         let mut valid = self.given.clone();
-        let must_be_secure = valid.iter().all(|url| is_secure(url));
-        for url in self.options.urls(&urls) {
-            let is_good = self.options.endpoint(&url).is_ok() && (is_secure(&url) || !must_be_secure);
-            if is_good && !valid.contains(&url) {
+        for url in self.acceptable(&urls) {
+            if !valid.contains(&url) {
                 valid.push(url);
             }
         }
@@ -299,6 +304,15 @@ impl Endpoints {
                 list.at = list.urls.len() - 1;
             }
         }
+    }
+
+    /// Returns those of the reported URLs that may be used. If all of the caller's URLs use TLS, others are left out:
+    /// passwords and tokens are sent there, too.
+    pub(crate) fn acceptable(&self, reported: &[String]) -> Vec<String> {
+        let must_be_secure = self.given.iter().all(|url| is_secure(url));
+        let mut urls = self.options.urls(reported);
+        urls.retain(|url| self.options.endpoint(url).is_ok() && (is_secure(url) || !must_be_secure));
+        urls
     }
 
     pub(crate) fn urls(&self) -> Vec<String> {

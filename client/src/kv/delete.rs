@@ -1,6 +1,7 @@
 //! Deletes of one key or many.
 
 use crate::error::{Error, Result};
+use crate::site::Covered;
 use crate::target::OperationTarget;
 use crate::types::{KeyValue, Token};
 use futures::future::BoxFuture;
@@ -57,6 +58,12 @@ impl Delete {
     pub fn previous(mut self) -> Self {
         self.request.want_previous = true;
         self
+    }
+
+    /// Completes only when the delete survives the loss of a [site](crate::site). Call it last.
+    pub fn covered(self) -> Covered<Deleted> {
+        let client = self.target.client().clone();
+        Covered { client, write: self.into_future(), revision_of: |result| result.revision }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::error::Result;
 use crate::session::Session;
+use crate::site::Covered;
 use crate::target::OperationTarget;
 use crate::types::{KeyValue, Token};
 use futures::future::BoxFuture;
@@ -53,6 +54,12 @@ impl Put {
     pub fn previous(mut self) -> Self {
         self.request.want_previous = true;
         self
+    }
+
+    /// Completes only when the put survives the loss of a [site](crate::site). Call it last.
+    pub fn covered(self) -> Covered<Written> {
+        let client = self.target.client().clone();
+        Covered { client, write: self.into_future(), revision_of: |result| result.revision }
     }
 }
 

@@ -6,6 +6,7 @@
 
 use super::claim::{Claim, LossCause, Lost, RevocationRequest};
 use crate::error::Error;
+use crate::site::timeline_of;
 use crate::types::{Scope, Token};
 use bytes::Bytes;
 use oarlock_proto::v1::{self, object_event::Event, place_state::State};
@@ -17,6 +18,8 @@ pub(crate) struct ClaimStatus {
     pub(crate) phase: ClaimPhase,
     /// Number of times that the claim was granted.
     pub(crate) grants: u64,
+    /// Number of times that a failover has replaced the tokens of a grant.
+    pub(crate) renewals: u64,
     /// The tokens of the locks that are held, or were held last, ordered by name.
     pub(crate) tokens: Vec<Token>,
     /// The number of the latest lost grant, and the reason.
@@ -45,6 +48,7 @@ impl ClaimStatus {
         Self {
             phase: ClaimPhase::Requested,
             grants: 0,
+            renewals: 0,
             tokens: Vec::new(),
             lost: None,
             revocation: (0, None),
@@ -256,9 +260,17 @@ impl ClaimTracker {
                     ClaimAtLock::Waiting { ticket, priority, ahead }
                 }
                 (Some(_), Some(State::Holding(holding))) => {
-                    // The lock was lost and granted again in the meantime, so this is another grant.
-                    if matches!(at_lock, ClaimAtLock::Holding { token } if *token != holding.token) {
-                        status.set_phase(ClaimPhase::Ended(Lost::of(LossCause::Unobserved)));
+                    match *at_lock {
+                        // A failover gives every holder a new token.
+                        ClaimAtLock::Holding { token } if timeline_of(token) < timeline_of(holding.token) => {
+                            status.renewals += 1;
+                        }
+                        // The lock was lost and granted again in the meantime, so this is another grant.
+                        ClaimAtLock::Holding { token } if token != holding.token => {
+                            status.set_phase(ClaimPhase::Ended(Lost::of(LossCause::Unobserved)));
+                        }
+                        ClaimAtLock::Holding { .. } | ClaimAtLock::Waiting { .. } | ClaimAtLock::Ended(_) => {
+                        }
                     }
                     ClaimAtLock::Holding { token: holding.token }
                 }

@@ -67,17 +67,20 @@ impl Hold {
 
     /// Completes with the cause when the lock is lost, or when its validity ends because the session was not confirmed.
     /// A session in jeopardy alone does not complete this future.
+    ///
+    /// A failover to another [site](crate::site) completes it with [`LossCause::Unconfirmed`], because work that uses
+    /// the old token must stop. After the failover's pause, [`token`](Self::token) returns the new one.
     pub fn lost(&self) -> impl Future<Output = Lost> + Send + 'static {
         let mut status = self.handle.status.subscribe();
         let mut validity = self.handle.session.validity();
-        let grant = self.grant;
+        let (grant, renewals) = (self.grant, status.borrow().renewals);
         async move {
             loop {
                 if let Some(lost) = status.borrow_and_update().loss_of(grant) {
                     return lost.clone();
                 }
                 let until = validity.borrow_and_update().until;
-                if until <= Instant::now() {
+                if until <= Instant::now() || status.borrow().renewals != renewals {
                     return Lost::of(LossCause::Unconfirmed);
                 }
                 tokio::select! {

@@ -24,6 +24,7 @@ mod keep_alives;
 mod locks;
 mod pipeline;
 mod pools;
+mod seen;
 mod slow_member;
 mod state;
 mod stream;
@@ -44,9 +45,10 @@ use crate::types::{KeyValue, Token};
 use bytes::Bytes;
 use futures::Stream;
 use oarlock_proto::v1::{self, client_op::Op, server_item::Item};
+use seen::SeenHistory;
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use task::{QueuedOperation, SessionCommand, SessionTask};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -72,6 +74,7 @@ struct SessionInner {
     next_claim: AtomicU64,
     next_watch: AtomicU64,
     floor: RevisionFloor,
+    ends_at_failover: Arc<AtomicBool>,
 }
 
 /// Builder of a session.
@@ -114,12 +117,25 @@ impl SessionBuilder {
         let (validity, state) = watch::channel(Validity::healthy(sent + timeout));
         let deadline = self.client.inner.options.deadline;
         let client = self.client.clone();
-        SessionTask::new(self.client, opened.session, opened.secret, timeout, receiver, validity).start();
+        let ends_at_failover = Arc::<AtomicBool>::default();
+        let seen = SeenHistory::new(&opened.header.unwrap_or_default(), ends_at_failover.clone());
+        SessionTask::new(self.client, opened.session, opened.secret, timeout, seen, receiver, validity)
+            .start();
         let id = opened.session;
         let (next_claim, next_watch) = (AtomicU64::new(1), AtomicU64::new(1));
         let floor = RevisionFloor::default();
-        let shared =
-            SessionInner { id, timeout, deadline, commands, state, client, next_claim, next_watch, floor };
+        let shared = SessionInner {
+            id,
+            timeout,
+            deadline,
+            commands,
+            state,
+            client,
+            next_claim,
+            next_watch,
+            floor,
+            ends_at_failover,
+        };
         Ok(Session { shared: Arc::new(shared) })
     }
 }
@@ -138,6 +154,12 @@ impl Session {
     /// Returns the timeout that the servers have granted.
     pub fn timeout(&self) -> Duration {
         self.shared.timeout
+    }
+
+    /// Makes the next failover to another [site](crate::site) end the session, before it writes in the new timeline.
+    /// Otherwise the session goes on, unless the failover has lost something that the session has seen.
+    pub fn end_at_failover(&self) {
+        self.shared.ends_at_failover.store(true, Ordering::SeqCst);
     }
 
     /// Returns the current state of the session.

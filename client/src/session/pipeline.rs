@@ -132,6 +132,11 @@ impl Pipeline {
         })
     }
 
+    /// Returns whether an id is the sequence number of a write without a response.
+    pub(super) fn is_write(&self, id: u64) -> bool {
+        id & NOT_A_WRITE == 0 && self.waiting.contains_key(&id)
+    }
+
     /// Returns the sequence number up to which all writes have a response.
     pub(super) fn acked_up_to(&self) -> u64 {
         let oldest = self.waiting.keys().next().filter(|id| **id & NOT_A_WRITE == 0);

@@ -5,7 +5,6 @@ use crate::credentials::LoginToken;
 use crate::endpoints::MESSAGE_BYTES_MAX;
 use crate::error::{Error, Result};
 use crate::liveness_probe::LivenessProbe;
-use bytes::Bytes;
 use oarlock_proto::v1::{self, sessions_client::SessionsClient};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -35,13 +34,12 @@ impl SessionStream {
     pub(super) async fn attach(
         client: &Client,
         (url, silence_limit): (&str, Duration),
-        session: u64,
-        secret: Bytes,
+        hello: v1::Hello,
         token: &LoginToken,
     ) -> Result<(Self, LivenessProbe, v1::Welcome)> {
         let channel = client.inner.endpoints.connect_stream(url).await?;
         let mut probe = LivenessProbe::new(channel.clone(), silence_limit);
-        let attached = Self::attach_over(channel.clone(), session, secret, token);
+        let attached = Self::attach_over(channel.clone(), hello, token);
         let (frames, incoming, welcome) = tokio::select! {
             attached = attached => attached?,
             () = probe.silence() => {
@@ -55,12 +53,10 @@ impl SessionStream {
 
     async fn attach_over(
         channel: Channel,
-        session: u64,
-        secret: Bytes,
+        hello: v1::Hello,
         token: &LoginToken,
     ) -> Result<(mpsc::UnboundedSender<v1::ClientFrame>, Streaming<v1::ServerFrame>, v1::Welcome)> {
         let (frames, outgoing) = mpsc::unbounded_channel();
-        let hello = v1::Hello { attach: session, secret, open: None };
         let first = v1::ClientFrame { hello: Some(hello), ..Default::default() };
         let hung_up = || Error::Unknown { message: "the stream ended".into() };
         let wire = |status: Status| Error::from_status(&status);

@@ -3,6 +3,7 @@
 use super::expiry_warning;
 use super::keep_alives::KeepAlives;
 use super::pipeline::{PROBE_ID, Pipeline};
+use super::seen::SeenHistory;
 use super::slow_member::SlowMemberCheck;
 use super::state::{SessionState, Validity};
 use super::stream::{SessionStream, StreamBroken};
@@ -48,6 +49,7 @@ pub(super) struct SessionTask {
     session: u64,
     secret: Bytes,
     timeout: Duration,
+    seen: SeenHistory,
     commands: mpsc::Receiver<SessionCommand>,
     validity: Arc<watch::Sender<Validity>>,
     pipeline: Pipeline,
@@ -89,6 +91,7 @@ impl SessionTask {
         session: u64,
         secret: Bytes,
         timeout: Duration,
+        seen: SeenHistory,
         commands: mpsc::Receiver<SessionCommand>,
         validity: watch::Sender<Validity>,
     ) -> Self {
@@ -102,6 +105,7 @@ impl SessionTask {
             session,
             secret,
             timeout,
+            seen,
             commands,
             validity,
             pipeline,
@@ -184,10 +188,11 @@ impl SessionTask {
         let sent = Instant::now();
         self.token = self.client.login_token();
         let place = (url, self.client.inner.endpoints.silent.limit(self.timeout));
-        let attached =
-            SessionStream::attach(&self.client, place, self.session, self.secret.clone(), &self.token);
+        let hello = self.seen.hello(self.session, self.secret.clone());
+        let attached = SessionStream::attach(&self.client, place, hello, &self.token);
         match tokio::time::timeout(timeout, attached).await {
             Ok(Ok((stream, probe, welcome))) => {
+                self.seen.attach(&welcome).map_err(StreamEnd::Lost)?;
                 self.confirm(sent, welcome.valid_for_ms);
                 Ok((stream, probe))
             }
@@ -294,6 +299,8 @@ impl SessionTask {
             self.client.inner.endpoints.silent.note_response();
         }
         for item in frame.items {
+            let revision = self.seen.note(&item, self.pipeline.is_write(item.id));
+            self.client.inner.endpoints.coverage.note_response(revision, frame.several_sites);
             closed |= self.close_id == Some(item.id) && means_closed(&item);
             match self.login_refusal(&item) {
                 Some(refused) => refused_login = Some(refused),

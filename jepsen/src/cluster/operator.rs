@@ -204,7 +204,7 @@ async fn add(kind: Kind, node: &Node, name: &str, url: &str) -> OperatorResult<(
     let peer_urls = vec![url.to_owned()];
     match kind {
         Kind::Oarlock => {
-            let request = v1::AddMemberRequest { peer_urls, stay_learner: false, name: name.to_owned() };
+            let request = v1::AddMemberRequest { peer_urls, name: name.to_owned(), ..Default::default() };
             ClusterClient::new(channel).add_member(request).await.map(drop)
         }
         Kind::Etcd => {

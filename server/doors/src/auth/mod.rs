@@ -7,6 +7,7 @@
 //! [`passwords`] hashes and compares passwords on threads of their own, in the order of the queues in `login_queue`.
 //! [`tokens`] issues and checks tokens of two kinds, `simple` and `jwt`. `jwt_key` reads the keys of the second kind.
 //! `token_cache` keeps tokens that were checked. `lockout` refuses changes that would lock all administrators out.
+//! `site_login` checks passwords while no leader exists.
 
 mod jwt;
 mod jwt_key;
@@ -15,6 +16,7 @@ mod login_queue;
 pub mod passwords;
 pub mod secrets;
 mod simple;
+mod site_login;
 mod token_cache;
 pub mod tokens;
 
@@ -71,6 +73,14 @@ pub enum AdminAction {
     MoveLeader,
     /// Sets a password, which has to be hashed first.
     SetPassword,
+    /// Names a site for new members.
+    AddSite,
+    /// Lets another site lead.
+    Switchover,
+    /// Lets a site take over.
+    Failover,
+    /// Lets a site follow again after a failover.
+    ReturnSite,
 }
 
 impl AdminAction {
@@ -78,6 +88,7 @@ impl AdminAction {
         match self {
             Self::SaveState | Self::FollowLog => Duty::Backup,
             Self::Defragment | Self::SetAlarm | Self::HoldUpgrade | Self::MoveLeader => Duty::Operation,
+            Self::AddSite | Self::Switchover | Self::Failover | Self::ReturnSite => Duty::Operation,
             Self::ReadHash | Self::SetPassword => Duty::Administration,
         }
     }
@@ -94,7 +105,16 @@ impl AdminAction {
             Self::HoldUpgrade => ("hold_upgrade", false),
             Self::MoveLeader => ("move_leader", false),
             Self::SetPassword => ("set_password", false),
+            Self::AddSite => ("add_site", false),
+            Self::Switchover => ("switchover", false),
+            Self::Failover => ("failover", false),
+            Self::ReturnSite => ("return_site", false),
         }
+    }
+
+    /// Name of the action in the audit log.
+    pub const fn name(self) -> &'static str {
+        self.about().0
     }
 }
 
@@ -147,7 +167,7 @@ impl Authenticator {
             remote::note_token();
         }
         let settings = self.handle.auth();
-        match self.tokens.check(token, &settings, self.handle.local_member().cluster_id) {
+        match self.tokens.check(token, &settings, self.origin()) {
             Some(caller) => Ok(caller),
             None if settings.enabled => {
                 if let Some(audit) = self.handle.audit_log() {
@@ -156,6 +176,15 @@ impl Authenticator {
                 Err(InvalidToken)
             }
             None => Ok(Caller::Anonymous),
+        }
+    }
+
+    /// Returns the cluster's id before its first failover. Tokens are signed with it, so that a failover ends none.
+    pub fn origin(&self) -> u64 {
+        let status = self.handle.site_status();
+        match &status.order {
+            Some(order) => order.origin,
+            None => status.record.origin(self.handle.local_member().cluster_id),
         }
     }
 
@@ -209,9 +238,24 @@ impl Authenticator {
         password: String,
         is_user: &mut bool,
     ) -> Result<String, Refusal> {
+        let revision = self.verify_password(from, name, password, Consistency::Linearizable, is_user).await?;
+        let settings = self.settings().await?;
+        let token = self.tokens.issue(name, revision, &settings, self.origin());
+        token.ok_or(Refusal::Rejected(AuthRejection::Failed.into()))
+    }
+
+    /// Checks a password. Returns the auth revision of the state that has it.
+    async fn verify_password(
+        &self,
+        from: Option<IpAddr>,
+        name: &str,
+        password: String,
+        consistency: Consistency,
+        is_user: &mut bool,
+    ) -> Result<u64, Refusal> {
         // The login queues before it asks the node. Otherwise a flood of logins would keep the node from other work.
         let waiting = self.queue_login(from)?;
-        let (known, revision) = self.password_hash(name.to_owned()).await?;
+        let (known, revision) = self.password_hash(name.to_owned(), consistency).await?;
         *is_user = known.is_some();
         if !self.passwords.verify(waiting, password, known).await? {
             // A name that is not a user's may be a password in the wrong field, and must not get into the log.
@@ -220,9 +264,7 @@ impl Authenticator {
             warn!(self.logger, "login refused"; "user" => user, "address" => from);
             return Err(Refusal::Rejected(AuthRejection::Failed.into()));
         }
-        let settings = self.settings().await?;
-        let token = self.tokens.issue(name, revision, &settings, self.handle.local_member().cluster_id);
-        token.ok_or(Refusal::Rejected(AuthRejection::Failed.into()))
+        Ok(revision)
     }
 
     /// Returns the settings with the key that tokens are signed with. They are at least as new as the state that the
@@ -240,9 +282,13 @@ impl Authenticator {
 
     /// Reads the hash of a user's password, and the auth revision of the state that has it. The hash is `None` if there
     /// is no such user or the user has no password.
-    async fn password_hash(&self, name: String) -> Result<(Option<AuthSecret>, u64), Refusal> {
+    async fn password_hash(
+        &self,
+        name: String,
+        consistency: Consistency,
+    ) -> Result<(Option<AuthSecret>, u64), Refusal> {
         let query = Query::Auth(AuthQuery::Login { name });
-        let read = MemberRequest::Read { query, consistency: Consistency::Linearizable, timeout_ms: 0 };
+        let read = MemberRequest::Read { query, consistency, timeout_ms: 0 };
         match self.handle.call_as(&Caller::Server, read).await {
             Ok(MemberReply::Answer {
                 answer: QueryReply::Auth(AuthReply::Login { password, revision }),

@@ -11,7 +11,6 @@ use oarlock_node::request::{AdminRequest, Consistency, MemberReply, MemberReques
 use oarlock_proto::etcd::etcdserverpb::cluster_server::Cluster;
 use oarlock_proto::etcd::etcdserverpb::{self as pb, ResponseHeader};
 use oarlock_types::command::{ClusterMember, CommandReply, QueryReply, ReplyBody};
-use oarlock_types::site::SiteId;
 use oarlock_types::{Command, MemberId, Query};
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
@@ -76,7 +75,7 @@ impl Cluster for EtcdClusterService {
         let client = self.door.identify_caller(request.metadata())?;
         let pb::MemberAddRequest { peer_ur_ls, is_learner } = request.into_inner();
         let peer_urls = self.check_tls_reachable(urls(peer_ur_ls)?).await?;
-        let site = SiteId(0);
+        let site = self.door.handle().site_status().record.leading;
         let add = AdminRequest::AddMember { peer_urls, name: String::new(), stay_learner: is_learner, site };
         let (added, members) = self.change(&client, add).await?;
         let members: Vec<pb::Member> = members.into_iter().map(member_to_proto).collect();
@@ -182,7 +181,7 @@ mod tests {
             learner: true,
             stay_learner: false,
             version: String::new(),
-            site: SiteId(0),
+            site: oarlock_types::SiteId(0),
         }
     }
 

@@ -213,7 +213,7 @@ fn keep_alive(
     let header = Some(door.header_now());
     async move {
         let id = asked?.id;
-        let ttl = match door.ask(&client, MemberRequest::KeepAlive { session: session(id) }).await {
+        let ttl = match door.ask(&client, MemberRequest::RenewLease { session: session(id) }).await {
             Ok(MemberReply::Alive { valid_for_ms }) => seconds_of(valid_for_ms),
             Ok(other) => return Err(errors::unexpected(&other)),
             // A client keeps all its leases alive on one stream, and an error would end the stream for all of them. So

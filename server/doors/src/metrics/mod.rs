@@ -2,6 +2,7 @@
 //! `oarlock_base::observe`; all other values are read at each scrape.
 
 mod etcd_names;
+mod sites;
 
 use oarlock_base::config::Emulation;
 use oarlock_base::observe::calls::Calls;
@@ -100,6 +101,7 @@ impl Collector for MemberMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         self.encode_status(&mut encoder)?;
         self.encode_upgrade(&mut encoder)?;
+        sites::encode(&self.handle.site_status(), &mut encoder)?;
         self.encode_traffic(&mut encoder)?;
         self.encode_process(&mut encoder)
     }

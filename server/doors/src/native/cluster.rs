@@ -4,6 +4,7 @@ use super::convert::{Form, invalid, member, outcome, read};
 use super::door::{NativeDoor, Signed};
 use super::errors::{self, status};
 use super::invitations;
+use super::sites::site_of_new_member;
 use crate::auth::AdminAction;
 use oarlock_node::request::{AdminRequest, MemberRequest, MemberStatus, Refusal, WriteRequest};
 use oarlock_proto::v1::{self, cluster_server::Cluster};
@@ -29,7 +30,7 @@ impl ClusterService {
         admin: Form<AdminRequest>,
     ) -> Result<(MemberId, Vec<v1::Member>), Status> {
         let admin = admin.map_err(|refusal| door.refuse(refusal))?;
-        door.ask(MemberRequest::Admin(admin)).await.and_then(member::changed).map_err(status)
+        door.ask_with_sites(MemberRequest::Admin(admin), member::changed).await.map_err(status)
     }
 
     /// Refuses peer URLs at which members could not reach each other.
@@ -52,8 +53,9 @@ impl Cluster for ClusterService {
         let door = self.door.admit(request.metadata())?;
         let ask = read::read(Query::Members, request.get_ref().options.as_ref());
         let ask = ask.map_err(|refusal| door.refuse(refusal))?;
-        let read = door.ask(ask).await.map(|read| door.handle().local_member().add_own_addresses(read));
-        let answer = read.and_then(member::list).map_err(status)?;
+        let own = door.handle().local_member();
+        let read = door.ask_with_sites(ask, |read, sites| member::list(own.add_own_addresses(read), sites));
+        let answer = read.await.map_err(status)?;
         Ok(Response::new(answer.signed(&door)))
     }
 
@@ -63,7 +65,8 @@ impl Cluster for ClusterService {
     ) -> Result<Response<v1::AddMemberResponse>, Status> {
         let door = self.door.admit(request.metadata())?;
         let found = Self::check_peer_urls(&door, &request.get_ref().peer_urls).await;
-        let add = found.and_then(|()| member::add(request.into_inner()));
+        let site = site_of_new_member(&door, &request.get_ref().site).await.map_err(status)?;
+        let add = found.and_then(|()| member::add(request.into_inner(), site));
         let (added, members) = Self::change(&door, add).await?;
         let Some(member) = members.iter().find(|member| member.id == added.get()).cloned() else {
             return Err(status(errors::internal("the added member is not among the members")));
@@ -105,7 +108,7 @@ impl Cluster for ClusterService {
             Ok(WriteRequest::of(Command::UpdateMember { node, peer_urls }))
         });
         let write = form.map_err(|refusal| door.refuse(refusal))?;
-        let changed = door.ask(MemberRequest::Write(write)).await.and_then(member::changed);
+        let changed = door.ask_with_sites(MemberRequest::Write(write), member::changed).await;
         let (_, members) = changed.map_err(status)?;
         Ok(Response::new(v1::UpdateMemberResponse { header: self.header(), members }))
     }
@@ -153,7 +156,7 @@ impl Cluster for ClusterService {
         let door = self.door.admit(request.metadata())?;
         let ask = read::read(Query::Invitations, request.get_ref().options.as_ref());
         let ask = ask.map_err(|refusal| door.refuse(refusal))?;
-        let answer = door.ask(ask).await.and_then(member::open_invitations).map_err(status)?;
+        let answer = door.ask_with_sites(ask, member::open_invitations).await.map_err(status)?;
         Ok(Response::new(answer.signed(&door)))
     }
 

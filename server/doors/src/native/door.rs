@@ -1,6 +1,6 @@
 //! Shared parts of the native API's services: access to the node, the caller, and limits.
 
-use super::convert::Form;
+use super::convert::{Form, outcome};
 use super::errors;
 use crate::ask::outbox::StreamLimits;
 use crate::auth::{AdminAction, Authenticator, QueuedLogin};
@@ -9,11 +9,14 @@ use oarlock_base::net::remote;
 use oarlock_base::tls::Authorities;
 use oarlock_base::tls::authority::IssuingAuthority;
 use oarlock_node::handle::{Conn, Handle, ReplySink};
-use oarlock_node::request::{MemberReply, MemberRequest, Refusal, WriteRequest};
+use oarlock_node::request::{Consistency, MemberReply, MemberRequest, MemberStatus, Refusal, WriteRequest};
+use oarlock_node::runtime::SiteOperations;
 use oarlock_proto::v1;
 use oarlock_types::auth::{AuthOp, AuthSecret};
+use oarlock_types::command::QueryReply;
 use oarlock_types::limits::{PROPOSAL_BYTES_MAX, SESSION_WINDOW};
-use oarlock_types::{Caller, MemberId};
+use oarlock_types::site::SiteRecord;
+use oarlock_types::{Caller, MemberId, Query};
 use std::sync::Arc;
 use std::time::Instant;
 use tonic::metadata::MetadataMap;
@@ -64,6 +67,7 @@ pub struct NativeDoor {
     limits: NativeLimits,
     snapshots: Option<Arc<dyn SnapshotSource>>,
     authorities: Option<Authorities>,
+    site_operations: Option<Arc<SiteOperations>>,
     started: Instant,
     gate: Arc<Authenticator>,
     caller: Caller,
@@ -79,12 +83,38 @@ impl NativeDoor {
         gate: Arc<Authenticator>,
     ) -> Arc<Self> {
         let (started, caller) = (Instant::now(), Caller::Anonymous);
-        Arc::new(Self { handle, limits, snapshots, authorities: None, started, gate, caller })
+        Arc::new(Self {
+            handle,
+            limits,
+            snapshots,
+            authorities: None,
+            site_operations: None,
+            started,
+            gate,
+            caller,
+        })
     }
 
     /// Adds the certificate authorities among which [`authority`](Self::authority) searches.
     pub fn certified(self: Arc<Self>, authorities: Option<Authorities>) -> Arc<Self> {
         Arc::new(Self { authorities, ..Self::clone(&self) })
+    }
+
+    /// Adds the operations on sites. Without them, orders for sites are refused as not offered.
+    pub fn with_sites(self: Arc<Self>, operations: Arc<SiteOperations>) -> Arc<Self> {
+        Arc::new(Self { site_operations: Some(operations), ..Self::clone(&self) })
+    }
+
+    /// Returns the access for the caller of a request to the `Sites` service, which may have a password in place of a
+    /// token.
+    ///
+    /// # Errors
+    /// The request's password or token is not valid.
+    pub async fn admit_without_leader(self: &Arc<Self>, metadata: &MetadataMap) -> Result<Arc<Self>, Status> {
+        match self.gate.caller_with_password(metadata).await.map_err(|refusal| self.refuse(refusal))? {
+            Some(caller) => Ok(Arc::new(Self { caller, ..Self::clone(self) })),
+            None => self.admit(metadata),
+        }
     }
 
     /// Returns the access for the caller of a request with this metadata.
@@ -110,6 +140,40 @@ impl NativeDoor {
     /// does not check.
     pub async fn check(&self, act: AdminAction) -> Result<(), v1::Error> {
         self.gate.permits(&self.caller, act).await.map_err(|refusal| self.error(&refusal))
+    }
+
+    /// Checks in this member's state that the caller is a user, if authentication is on.
+    pub async fn check_login(&self) -> Result<(), v1::Error> {
+        if !self.handle.auth_enabled() {
+            return Ok(());
+        }
+        let (query, consistency) = (Query::Members, Consistency::Serializable);
+        self.ask(MemberRequest::Read { query, consistency, timeout_ms: 0 }).await.map(drop)
+    }
+
+    /// Reads the sites from this member's state. The result is at least as new as all earlier replies of the member.
+    pub async fn site_record(&self) -> Result<Arc<SiteRecord>, v1::Error> {
+        self.read_site_record(Consistency::Serializable).await
+    }
+
+    /// Reads the sites linearizably.
+    pub async fn current_site_record(&self) -> Result<Arc<SiteRecord>, v1::Error> {
+        self.read_site_record(Consistency::Linearizable).await
+    }
+
+    async fn read_site_record(&self, consistency: Consistency) -> Result<Arc<SiteRecord>, v1::Error> {
+        let read = MemberRequest::Read { query: Query::Sites, consistency, timeout_ms: 0 };
+        let reply =
+            self.handle.call_as(&Caller::Server, read).await.map_err(|refusal| self.error(&refusal))?;
+        match outcome::answer(reply, "a question about sites")? {
+            (_, QueryReply::Sites(record)) => Ok(record.into()),
+            _ => Err(errors::internal("a question about sites was answered with something else")),
+        }
+    }
+
+    /// Operations on sites, if they are offered.
+    pub fn site_operations(&self) -> Option<Arc<SiteOperations>> {
+        self.site_operations.clone()
     }
 
     /// Checks that a change of users or roles does not lock all administrators out.
@@ -179,13 +243,14 @@ impl NativeDoor {
         (leader.get(), url.unwrap_or_default())
     }
 
-    /// Adds the cluster's id, this member's id and the term to a header.
+    /// Adds the cluster's id, this member's id, the term, and whether there are several sites to a header.
     pub fn sign(&self, header: v1::Header) -> v1::Header {
-        let identity = self.handle.local_member();
+        let (identity, status) = (self.handle.local_member(), self.handle.status_now());
         v1::Header {
             cluster_id: identity.cluster_id,
             member_id: identity.node.get(),
-            term: self.handle.status_now().term,
+            term: status.term,
+            several_sites: has_several_sites(&status),
             ..header
         }
     }
@@ -203,6 +268,28 @@ impl NativeDoor {
     /// Sends a request to the node and waits for the reply.
     pub async fn ask(&self, request: MemberRequest) -> Result<MemberReply, v1::Error> {
         self.handle.call_as(&self.caller, request).await.map_err(|refusal| self.error(&refusal))
+    }
+
+    /// Sends a request whose reply has members or invitations. `convert` gets the names of their sites, too.
+    pub async fn ask_with_sites<T>(
+        &self,
+        request: MemberRequest,
+        convert: impl FnOnce(MemberReply, &SiteRecord) -> Result<T, v1::Error>,
+    ) -> Result<T, v1::Error> {
+        let reply = self.ask(request).await?;
+        // The request has happened, so it must not fail now. A member that has removed itself answers no more reads.
+        let sites = self.site_record().await.unwrap_or_else(|_| self.handle.site_status().record.clone());
+        convert(reply, &sites)
+    }
+
+    /// Returns whether the cluster has members at several sites.
+    pub fn has_several_sites(&self) -> bool {
+        has_several_sites(&self.handle.status_now())
+    }
+
+    /// Returns the cluster's id before its first failover.
+    pub fn origin(&self) -> u64 {
+        self.gate.origin()
     }
 
     /// Executes a unary call for a write. `convert` converts the request, and `written` the node's reply.
@@ -253,6 +340,10 @@ impl NativeDoor {
     pub fn refuse(&self, refusal: Refusal) -> Status {
         errors::status(self.error(&refusal))
     }
+}
+
+fn has_several_sites(status: &MemberStatus) -> bool {
+    status.members.windows(2).any(|pair| pair[0].site != pair[1].site)
 }
 
 /// A response whose header can be completed.

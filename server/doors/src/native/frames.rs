@@ -67,8 +67,11 @@ impl SessionFrames {
     }
 
     fn frame(&self, items: Vec<OutboxItem<SessionMessage>>) -> v1::ServerFrame {
-        let mut frame =
-            v1::ServerFrame { items: Vec::with_capacity(items.len()), ..v1::ServerFrame::default() };
+        let mut frame = v1::ServerFrame {
+            items: Vec::with_capacity(items.len()),
+            several_sites: self.door.has_several_sites(),
+            ..v1::ServerFrame::default()
+        };
         for item in items {
             match item {
                 OutboxItem::Reply { tag, result } => self.reply(&mut frame, tag, result),

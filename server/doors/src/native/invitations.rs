@@ -3,6 +3,7 @@
 use super::convert::{Form, invalid, member, outcome};
 use super::door::NativeDoor;
 use super::errors::{self, status};
+use super::sites::site_of_new_member;
 use crate::auth::tokens::now_ms;
 use oarlock_base::config::{JoinSecret, JoinToken, Url, sha256, texts};
 use oarlock_base::net::remote;
@@ -24,15 +25,17 @@ pub async fn invite(
     door: &NativeDoor,
     request: v1::InviteMemberRequest,
 ) -> Result<v1::NewInvitation, Status> {
-    let v1::InviteMemberRequest { name, peer_urls, valid_for_ms } = request;
+    let v1::InviteMemberRequest { name, peer_urls, valid_for_ms, site } = request;
     let host = InvitingMember::find(door).await.map_err(|refusal| door.refuse(refusal))?;
-    let (invite, secret) = form(name, peer_urls, valid_for_ms).map_err(|refusal| door.refuse(refusal))?;
+    let site = site_of_new_member(door, &site).await.map_err(status)?;
+    let (invite, secret) =
+        form(name, peer_urls, valid_for_ms, site).map_err(|refusal| door.refuse(refusal))?;
     let command = Command::Invitation(InvitationOp::Invite(invite.clone()));
     door.ask(MemberRequest::Write(WriteRequest::of(command)))
         .await
         .and_then(outcome::done)
         .map_err(status)?;
-    Ok(host.invitation(door, invite, secret))
+    Ok(host.invitation(door, invite, secret).await)
 }
 
 /// Removes a member and creates an invitation for its successor. Also returns the remaining members.
@@ -43,7 +46,9 @@ pub async fn replace(
     let v1::ReplaceMemberRequest { id, mut name, mut peer_urls, valid_for_ms } = request;
     let node = member::id(id).map_err(|refusal| door.refuse(refusal))?;
     let host = InvitingMember::find(door).await.map_err(|refusal| door.refuse(refusal))?;
+    let mut site = SiteId::default();
     if let Some(former) = door.handle().status_now().members.iter().find(|member| member.node == node) {
+        site = former.site;
         if name.is_empty() {
             name.clone_from(&former.name);
         }
@@ -51,11 +56,12 @@ pub async fn replace(
             peer_urls.clone_from(&former.peer_urls);
         }
     }
-    let (successor, secret) = form(name, peer_urls, valid_for_ms).map_err(|refusal| door.refuse(refusal))?;
+    let (successor, secret) =
+        form(name, peer_urls, valid_for_ms, site).map_err(|refusal| door.refuse(refusal))?;
     let admin = AdminRequest::ReplaceMember { node, successor: successor.clone() };
     let (_, members) =
-        door.ask(MemberRequest::Admin(admin)).await.and_then(member::changed).map_err(status)?;
-    Ok((host.invitation(door, successor, secret), members))
+        door.ask_with_sites(MemberRequest::Admin(admin), member::changed).await.map_err(status)?;
+    Ok((host.invitation(door, successor, secret).await, members))
 }
 
 /// Adds an invited member. The request needs no user, because the invitation's secret authorizes it. Returns
@@ -81,7 +87,8 @@ pub async fn join(
         .find_invitation(&invitations, &members, now_ms())
         .map_err(|reason| refuse_invitation(door, &joining, reason))?;
     let peer_urls = joining.peer_urls.clone();
-    let joined = door.ask(MemberRequest::Admin(AdminRequest::Join(joining))).await.and_then(member::changed);
+    let joined =
+        door.ask_with_sites(MemberRequest::Admin(AdminRequest::Join(joining)), member::changed).await;
     let (_, members) = joined.map_err(status)?;
     let is_it = |member: &&v1::Member| peer_urls.iter().all(|url| member.peer_urls.contains(url));
     match members.iter().find(is_it).cloned() {
@@ -114,7 +121,12 @@ async fn read_invitations_and_members(
 }
 
 /// Creates an invitation from the fields of a request, with a new secret.
-fn form(name: String, peer_urls: Vec<String>, valid_for_ms: u64) -> Form<(NewInvitation, JoinSecret)> {
+fn form(
+    name: String,
+    peer_urls: Vec<String>,
+    valid_for_ms: u64,
+    site: SiteId,
+) -> Form<(NewInvitation, JoinSecret)> {
     let name = name.trim().to_owned();
     if name.is_empty() || name.contains(['=', ',']) || name.contains(char::is_control) {
         return Err(invalid(format!(
@@ -131,10 +143,7 @@ fn form(name: String, peer_urls: Vec<String>, valid_for_ms: u64) -> Form<(NewInv
     }
     let secret = JoinSecret::generate();
     let hash = SecretHash(secret.hash());
-    Ok((
-        NewInvitation { name, peer_urls: texts(&peer_urls), secret: hash, valid_for_ms, site: SiteId(0) },
-        secret,
-    ))
+    Ok((NewInvitation { name, peer_urls: texts(&peer_urls), secret: hash, valid_for_ms, site }, secret))
 }
 
 /// Client URLs at which a new member can join, and the hash of the certificate authority that it must trust
@@ -170,8 +179,14 @@ impl InvitingMember {
         Ok(Self { client_urls, authority })
     }
 
-    fn invitation(self, door: &NativeDoor, invite: NewInvitation, secret: JoinSecret) -> v1::NewInvitation {
-        let NewInvitation { name, peer_urls, secret: _, valid_for_ms, site: _ } = invite;
+    async fn invitation(
+        self,
+        door: &NativeDoor,
+        invite: NewInvitation,
+        secret: JoinSecret,
+    ) -> v1::NewInvitation {
+        let NewInvitation { name, peer_urls, secret: _, valid_for_ms, site } = invite;
+        let site = door.site_record().await.map(|sites| sites.name(site).to_owned()).unwrap_or_default();
         let token = JoinToken {
             cluster_id: door.handle().local_member().cluster_id,
             name: name.clone(),
@@ -184,7 +199,7 @@ impl InvitingMember {
             join_token: token.to_text(),
             client_urls: texts(&token.client_urls),
             unknown_authority: token.authority.is_none() && token.client_urls[0].is_secure(),
-            invitation: Some(v1::Invitation { name, peer_urls, valid_for_ms }),
+            invitation: Some(v1::Invitation { name, peer_urls, valid_for_ms, site }),
         }
     }
 }

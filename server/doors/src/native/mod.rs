@@ -4,12 +4,14 @@
 //! converted back. This module does not depend on Raft.
 //!
 //! Modules in reading order: [`door`], [`convert`], [`errors`], [`subjects`]; [`calls`], the most frequent calls; the
-//! unary services [`kv`], [`session`], [`locks`], [`pools`], [`cluster`], [`maintenance`] and [`auth`]; then
-//! the streams: [`stream`] and [`frames`], which receive and send on a session stream, [`watch`] and [`archive`].
+//! unary services [`kv`], [`session`], [`locks`], [`pools`], [`cluster`], [`sites`], [`maintenance`] and [`auth`];
+//! then the streams: [`stream`] and [`frames`], which receive and send on a session stream, [`attach`], [`watch`]
+//! and [`archive`].
 
 #![allow(clippy::result_large_err, reason = "tonic's services return `Status`, which is large, by value")]
 
 pub mod archive;
+pub mod attach;
 pub mod auth;
 pub mod calls;
 pub mod cluster;
@@ -17,6 +19,7 @@ pub mod convert;
 pub mod door;
 pub mod errors;
 pub mod frames;
+pub mod gateway;
 pub mod invitations;
 pub mod kv;
 pub mod locks;
@@ -25,6 +28,7 @@ pub mod ops;
 pub mod pages;
 pub mod pools;
 pub mod session;
+pub mod sites;
 pub mod snapshots;
 pub mod stream;
 pub mod subjects;
@@ -47,10 +51,11 @@ use oarlock_proto::v1::archive_server::ArchiveServer;
 use oarlock_proto::v1::{
     auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer, locks_server::LocksServer,
     maintenance_server::MaintenanceServer, pools_server::PoolsServer, sessions_server::SessionsServer,
-    watch_server::WatchServer,
+    sites_server::SitesServer, watch_server::WatchServer,
 };
 use pools::PoolService;
 use session::SessionService;
+use sites::SiteService;
 use std::sync::Arc;
 use tonic::service::Routes;
 use tonic_health::server::HealthReporter;
@@ -93,6 +98,7 @@ pub fn routes(door: Arc<NativeDoor>) -> Result<(Routes, HealthReporter), tonic_r
         )
         .add_service(ClusterServer::new(ClusterService::new(door.clone())))
         .add_service(ArchiveServer::new(ArchiveService::new(door.clone())))
+        .add_service(SitesServer::new(SiteService::new(door.clone())))
         .add_service(AuthServer::new(AuthService::new(door.clone())))
         .add_service(MaintenanceServer::new(MaintenanceService::new(door)));
     Ok((routes, reporter))

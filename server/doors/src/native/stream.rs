@@ -4,12 +4,13 @@
 //! which they were sent. The server stops reading while too many operations are unanswered, or too many bytes
 //! of responses wait for the client. Flow control then stops the client, too.
 
+use super::attach::attach;
 use super::convert::invalid;
 use super::door::NativeDoor;
 use super::errors;
 use super::frames::{SessionFrames, SessionMessage, refused};
 use super::ops::{StreamCaller, StreamRequest, fits, stream_request};
-use super::session::{keep_alive, open, session_with_secret};
+use super::session::open;
 use super::tags::{self, ID_END, ReplyKind, is_answered, tag};
 use super::watch_ids::WatchIds;
 use crate::ask::offer::offer;
@@ -83,14 +84,19 @@ impl SessionStreamReader {
             }
             v1::Hello { open: Some(request), .. } => self.open(&request).await?,
             v1::Hello { attach: 0, .. } => v1::Welcome::default(),
-            v1::Hello { attach, secret, .. } => self.attach(SessionId(attach), &secret).await?,
+            hello => attach(&self.door, &hello).await?,
         };
         if welcome.session != 0 {
             self.caller.session = Some(SessionId(welcome.session));
         }
         let header = welcome.header.unwrap_or_else(|| self.door.header_now());
-        let window = self.door.limits().window as u64;
-        self.outbox.push(SessionMessage::Welcome(v1::Welcome { header: Some(header), window, ..welcome }));
+        let (window, origin) = (self.door.limits().window as u64, self.door.origin());
+        self.outbox.push(SessionMessage::Welcome(v1::Welcome {
+            header: Some(header),
+            window,
+            origin,
+            ..welcome
+        }));
         Ok(())
     }
 
@@ -104,20 +110,6 @@ impl SessionStreamReader {
             // The session was opened after the client sent the frame, so it lives for at least its timeout from
             // then.
             valid_for_ms: opened.timeout_ms,
-            ..v1::Welcome::default()
-        })
-    }
-
-    async fn attach(&self, session: SessionId, secret: &[u8]) -> Result<v1::Welcome, v1::Error> {
-        let (info, valid_for) =
-            tokio::join!(session_with_secret(&self.door, session, secret), keep_alive(&self.door, session));
-        let info = info?;
-        Ok(v1::Welcome {
-            header: Some(self.door.header_now()),
-            session: session.get(),
-            timeout_ms: info.timeout_ms,
-            valid_for_ms: valid_for?,
-            last_sequence: info.last_sequence,
             ..v1::Welcome::default()
         })
     }

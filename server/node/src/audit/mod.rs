@@ -142,6 +142,18 @@ impl Audit {
         );
     }
 
+    /// Begins the record of an order for a site, which is not a [`MemberRequest`]. It is recorded with any result.
+    pub fn begin_order(
+        self: &Arc<Self>,
+        who: &Caller,
+        address: Option<IpAddr>,
+        operation: &'static str,
+        names: AuditedNames,
+    ) -> PendingRecord {
+        let (log, who) = (self.clone(), who.clone());
+        PendingRecord { log, who, address, operation, names, is_administration: true, is_recorded: true }
+    }
+
     /// Records a successful or failed login with a password. `user` is `None` if no user has the given name. That name
     /// is not recorded, because it may be a password that was entered in the wrong field.
     pub fn login(

@@ -122,7 +122,7 @@ impl ServiceApi {
         caller: &Caller,
         session: SessionId,
     ) -> Result<u64, ServiceApiError> {
-        match self.ask(caller, MemberRequest::KeepAlive { session }).await? {
+        match self.ask(caller, MemberRequest::RenewLease { session }).await? {
             MemberReply::Alive { valid_for_ms } => Ok(valid_for_ms),
             _ => Err(unexpected()),
         }

@@ -10,7 +10,7 @@ use oarlock_node::request::{
 use oarlock_proto::v1;
 use oarlock_types::MemberId;
 use oarlock_types::command::{ClusterMember, Invitation, QueryReply, ReplyBody};
-use oarlock_types::site::SiteId;
+use oarlock_types::site::{SiteId, SiteRecord};
 
 /// Largest number of addresses of a member.
 const URLS_MAX: usize = 16;
@@ -26,7 +26,7 @@ pub fn id(id: u64) -> Form<MemberId> {
 }
 
 /// Converts a request to add a member.
-pub fn add(request: v1::AddMemberRequest) -> Form<AdminRequest> {
+pub fn add(request: v1::AddMemberRequest, site: SiteId) -> Form<AdminRequest> {
     if request.name.len() > TEXT_BYTES_MAX {
         return Err(invalid(format!("the name is longer than {TEXT_BYTES_MAX} bytes")));
     }
@@ -34,7 +34,7 @@ pub fn add(request: v1::AddMemberRequest) -> Form<AdminRequest> {
         peer_urls: peer_urls(request.peer_urls)?,
         name: request.name,
         stay_learner: request.stay_learner,
-        site: SiteId(0),
+        site,
     })
 }
 
@@ -58,8 +58,9 @@ pub fn peer_urls(urls: Vec<String>) -> Form<Vec<String>> {
 }
 
 /// Converts a member for a response.
-pub fn member(member: ClusterMember) -> v1::Member {
+pub fn member(member: ClusterMember, sites: &SiteRecord) -> v1::Member {
     v1::Member {
+        site: sites.name(member.site).to_owned(),
         id: member.node.get(),
         name: member.name,
         peer_urls: member.peer_urls,
@@ -70,30 +71,31 @@ pub fn member(member: ClusterMember) -> v1::Member {
 }
 
 /// Converts members for a response.
-pub fn members(list: Vec<ClusterMember>) -> Vec<v1::Member> {
-    list.into_iter().map(member).collect()
+pub fn members(list: Vec<ClusterMember>, sites: &SiteRecord) -> Vec<v1::Member> {
+    list.into_iter().map(|one| member(one, sites)).collect()
 }
 
 /// Converts the reply to a query for the members.
-pub fn list(response: MemberReply) -> Out<v1::ListMembersResponse> {
+pub fn list(response: MemberReply, sites: &SiteRecord) -> Out<v1::ListMembersResponse> {
     let (header, answer) = answer(response, "a list of members")?;
     match answer {
         QueryReply::Members(list) => {
-            Ok(v1::ListMembersResponse { header: Some(header), members: members(list) })
+            Ok(v1::ListMembersResponse { header: Some(header), members: members(list, sites) })
         }
         _ => Err(errors::internal("a list of members was answered with something else")),
     }
 }
 
 /// Converts the reply to a query for invitations, and leaves out those that can no longer be used.
-pub fn open_invitations(response: MemberReply) -> Out<v1::ListInvitationsResponse> {
+pub fn open_invitations(response: MemberReply, sites: &SiteRecord) -> Out<v1::ListInvitationsResponse> {
     let (header, answer) = answer(response, "a list of invitations")?;
     let QueryReply::Invitations(all) = answer else {
         return Err(errors::internal("a list of invitations was answered with something else"));
     };
     let now_ms = now_ms();
     let open = all.into_iter().filter(|one| one.is_open(now_ms));
-    let invitations = open.map(|Invitation { name, peer_urls, until_ms, .. }| v1::Invitation {
+    let invitations = open.map(|Invitation { name, peer_urls, until_ms, site, .. }| v1::Invitation {
+        site: sites.name(site).to_owned(),
         name,
         peer_urls,
         valid_for_ms: until_ms - now_ms,
@@ -103,11 +105,11 @@ pub fn open_invitations(response: MemberReply) -> Out<v1::ListInvitationsRespons
 
 /// Converts the reply to a change of the membership. Returns the id of the added member, or zero, and all
 /// members.
-pub fn changed(response: MemberReply) -> Out<(MemberId, Vec<v1::Member>)> {
+pub fn changed(response: MemberReply, sites: &SiteRecord) -> Out<(MemberId, Vec<v1::Member>)> {
     match response {
-        MemberReply::Members { added, members: list } => Ok((added, members(list))),
+        MemberReply::Members { added, members: list } => Ok((added, members(list, sites))),
         MemberReply::Written(reply) => match reply.body {
-            ReplyBody::Members(list) => Ok((MemberId(0), members(list))),
+            ReplyBody::Members(list) => Ok((MemberId(0), members(list, sites))),
             ReplyBody::Done => Ok((MemberId(0), Vec::new())),
             _ => Err(errors::internal("a change of the members was answered with something else")),
         },

@@ -13,6 +13,7 @@ pub mod quota;
 pub mod range;
 pub mod read;
 pub mod session;
+pub mod site;
 pub mod txn;
 pub mod watch;
 pub mod write;

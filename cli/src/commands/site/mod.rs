@@ -1,0 +1,48 @@
+//! site: shows the sites of a cluster, and lets another one lead.
+
+mod failover;
+mod status;
+
+use crate::args::{CommonArgs, SiteVerb};
+use crate::error::ExitResult;
+use crate::output::{self, say};
+use serde_json::{Value, json};
+use std::process::ExitCode;
+use std::time::Duration;
+
+/// Runs a verb of `site`.
+pub async fn run(common: &CommonArgs, verb: SiteVerb) -> ExitResult {
+    // `connect` would wait for a login, which needs a leader.
+    let client = common.builder()?.connect_lazy(common.endpoints.clone())?;
+    match verb {
+        SiteVerb::Status => status::print(common, &client.site_statuses().await?),
+        SiteVerb::Failover(args) => failover::run(common, &client, args).await?,
+        SiteVerb::Switchover { site } => {
+            client.switchover(&site).await?;
+            print(common, &json!({ "leading": site }), &format!("site {site} leads"));
+        }
+        SiteVerb::Return { site } => {
+            let members = client.return_site(&site).await?;
+            let text = format!(
+                "site {site} returns with {}. They copy the state of the leading site, and keep their old data in \
+                 member-of-… in their data directories. `oarlock site status` shows when they have caught up",
+                members.join(", ")
+            );
+            print(common, &json!({ "site": site, "members": members }), &text);
+        }
+        SiteVerb::Rename { from, to } => {
+            client.rename_site(&from, &to).await?;
+            print(common, &json!({ "from": from, "to": to }), &format!("site {from} is now called {to}"));
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn print(common: &CommonArgs, json: &Value, text: &str) {
+    if common.is_json() { output::print_json(json) } else { say!("{text}") }
+}
+
+/// Formats milliseconds as seconds, rounded up, because lags are upper bounds.
+fn seconds(ms: u64) -> String {
+    format!("{:.2} s", Duration::from_millis(ms.div_ceil(10).saturating_mul(10)).as_secs_f64())
+}
