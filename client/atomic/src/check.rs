@@ -49,8 +49,7 @@ impl Operator {
         };
         let root = self.protocol.keys.root();
         if !snapshot.is_home {
-            let what =
-                "This cluster was restored from a backup, or is a copy: recent decisions may be missing";
+            let what = "This cluster has failed over, was restored from a backup, or is a copy: recent decisions may be missing";
             let remedy =
                 "If it replaces the old one, run oarlock atomic confirm-cluster. Else use another root";
             found(root, what.to_owned(), remedy.to_owned());

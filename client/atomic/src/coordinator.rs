@@ -29,6 +29,10 @@
 //! # Failure model
 //! Prepared branches hold their locks until they are finished. If this process dies, a [`Resolver`](crate::Resolver)
 //! finishes them. So run a resolver in each process that has credentials for the databases.
+//!
+//! With several sites, branches are committed when the decision is covered; see `ClientBuilder::covered_wait`. A
+//! switchover changes nothing. A failover ends the coordinator's session, and no coordinator starts until an operator
+//! has confirmed the cluster.
 
 pub use crate::core::Answer;
 
@@ -187,7 +191,7 @@ impl Builder {
     ///
     /// # Errors
     /// [`Error::Invalid`] for invalid names and settings; [`Error::OtherCluster`] after Oarlock was restored from a
-    /// backup.
+    /// backup or has failed over to another site.
     pub async fn start(self) -> Result<Coordinator, Error> {
         let name = self.name.unwrap_or_else(|| format!("{:016x}", rand::random::<u64>()));
         let named = self.resources.keys().chain(self.followers.keys()).chain([&name]);
@@ -201,6 +205,8 @@ impl Builder {
             .chain(follows)
             .map(|(name, address, follows)| (name.clone(), ResourceRecord { address, follows }))
             .collect();
+        // After a failover nothing is decided until an operator has confirmed the cluster, which `join` checks.
+        self.session.end_at_failover();
         let environment: Arc<dyn Environment> = Arc::new(OarlockEnvironment::new(self.session.client()));
         let mut protocol = TransactionProtocol { environment, keys: self.keys, resources: BTreeMap::new() };
         let mut domain = protocol.join(Domain(rand::random()), self.settings.as_ref()).await?;

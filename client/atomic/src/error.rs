@@ -25,11 +25,12 @@ pub enum Error {
         /// The reason.
         cause: String,
     },
-    /// The cluster is not the one in which the root was set up: it was restored from a backup, or is a copy. The
-    /// cluster may lack recent decisions.
+    /// The cluster is not the one in which the root was set up: it has failed over to another site, was restored from
+    /// a backup, or is a copy. The cluster may lack recent decisions.
     #[error(
-        "{root} was set up in cluster {expected}, this is cluster {found}: a restored backup, or a copy. \
-         Recent decisions may be missing. If this cluster replaces the old one, confirm it; else use another root"
+        "{root} was set up in cluster {expected}, this is cluster {found}: a failover, a restored backup, or a \
+         copy. Recent decisions may be missing. If this cluster replaces the old one, confirm it; else use another \
+         root"
     )]
     OtherCluster {
         /// Root of the keys.

@@ -1,4 +1,7 @@
 //! Environment for production: uses Oarlock through its client, and the system clock.
+//!
+//! With several sites, a read or write returns only when its revision is covered, or the client's short wait for that
+//! is over. A protocol may act outside after any step, and a failover must not forget why it did.
 
 use crate::environment::{
     Environment, KeyChange, KeyCondition, KeySnapshot, KeySpan, KeyWrite, KeyWriteReply,
@@ -133,6 +136,7 @@ impl Environment for OarlockEnvironment {
         let (cluster, revision) = (first.cluster_id, first.revision);
         let others: Vec<_> = spans.map(|span| self.read_span(span, revision)).collect();
         let others: Vec<Page> = stream::iter(others).buffered(READS_MAX).try_collect().await?;
+        self.client.cover_before_acting(revision).await?;
         let records = std::iter::once(first).chain(others).flat_map(|page| page.records);
         Ok(KeySnapshot { cluster, ..records.collect() })
     }
@@ -144,6 +148,7 @@ impl Environment for OarlockEnvironment {
             Error::SessionLost { .. } if is_session_optional => Error::Unknown { message: error.to_string() },
             other => other,
         })?;
+        self.client.cover_before_acting(outcome.revision).await?;
         if outcome.repeated && has_reads {
             // The write was repeated after a lost response. Servers remember that it has happened, but not always the
             // records that it has read.

@@ -133,7 +133,7 @@ impl DomainSnapshot {
         }
         if !self.is_home {
             let why =
-                "this cluster was restored from a backup, and may lack the decision. Confirm the cluster";
+                "after a failover or a restore, this cluster may lack the decision. Confirm the cluster";
             return Conclusion::Wait(why.to_owned());
         }
         if self.is_current(tx) { Conclusion::Current } else { Conclusion::Aborted }
