@@ -11,6 +11,7 @@ mod ports;
 mod process;
 mod programs;
 mod retry;
+mod second_site;
 mod sites;
 
 pub use certificates::Certificates;
@@ -21,4 +22,5 @@ pub use ports::free_ports;
 pub use process::ServerProcess;
 pub use programs::{binary, previous};
 pub use retry::call;
+pub use second_site::wait_for_sites;
 pub use sites::TwoSites;

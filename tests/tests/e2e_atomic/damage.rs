@@ -23,7 +23,7 @@ async fn damage(stage: &Stage, root: &str, count: usize) -> Vec<String> {
     }
 }
 
-async fn transfer(stage: &Stage, root: &str, account: i32) -> (Program, String) {
+pub async fn transfer(stage: &Stage, root: &str, account: i32) -> (Program, String) {
     let further = words(&format!("--account={account} --cents={CENTS}"));
     let mut program = stage.program("coordinate", root, &further);
     program.says("ready").await;

@@ -5,6 +5,7 @@ mod cells;
 mod damage;
 mod doubts;
 mod program;
+mod sites;
 mod stage;
 
 use cells::{CellResult, Victim, column, table};

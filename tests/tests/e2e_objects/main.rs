@@ -5,3 +5,4 @@ mod locks;
 mod pools;
 mod recipes;
 mod registry;
+mod sites;

@@ -7,5 +7,6 @@ mod login;
 mod rights;
 mod roles;
 mod scene;
+mod sites;
 mod tenants;
 mod tls;

@@ -133,9 +133,31 @@ impl ServerCluster {
         command.spawn().expect("util-linux has setpriv")
     }
 
+    /// Adds the site `b` with one member, and waits until it has caught up.
+    pub async fn add_second_site(&mut self) {
+        let (member, peer) = (self.members.len(), format!("http://{}", own_address()));
+        until("the release level allows sites", async || self.client.add_site("b").await.is_ok()).await;
+        let added = self.client.add_member_at("b".into(), format!("n{member}"), vec![peer.clone()], false);
+        added.await.expect("a healthy cluster accepts a member");
+        self.urls.push(format!("http://{}", own_address()));
+        self.peers.push(peer);
+        self.flags.push("--initial-cluster-state=existing".to_owned());
+        self.members.push(self.launch(member));
+        until("the second site follows", async || {
+            let sites = self.client.site_status().await.unwrap_or_default().sites;
+            sites.len() == 2 && sites.iter().all(|site| site.reachable && site.uncounted.is_empty())
+        })
+        .await;
+    }
+
+    /// Kills a member with `kill -9`.
+    pub async fn kill(&mut self, member: usize) {
+        self.members[member].kill().await.expect("our own child can be killed");
+    }
+
     /// Kills a member with `kill -9`, and starts it again with the same data.
     pub async fn restart(&mut self, member: usize) {
-        self.members[member].kill().await.expect("our own child can be killed");
+        self.kill(member).await;
         self.members[member] = self.launch(member);
     }
 

@@ -8,5 +8,6 @@ mod operators;
 mod passing;
 mod replies;
 mod service;
+mod sites;
 mod tls;
 mod unchanged;
