@@ -28,7 +28,7 @@ STORE ?= $(HOME)/.cache/oarlock/jepsen
 # The folder for Debian packages, tarball, Dockerfile and Kubernetes manifests.
 DIST ?= dist
 
-.PHONY: packages check-packages help setup setup-tests build fast release cluster stop test nightly env keep previous quick conformance jepsen atomic services outages controls fmt lint licenses advisories package doc sim planted soak bench micro compare scale lists archive tail tls transfers pace clean clients
+.PHONY: packages check-packages help setup setup-tests build fast release cluster stop test nightly env keep previous quick conformance jepsen atomic services outages sites controls fmt lint licenses advisories package doc sim planted soak bench micro compare scale lists archive tail tls transfers pace clean clients
 
 help: ## this list
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -168,6 +168,10 @@ outages: setup-tests ## how long nothing can be written: after 50 losses of the 
 	$(BUILD) $(SERVED) --bin oarlock-jepsen
 	$(BIN)/oarlock-jepsen failover --page docs/benchmarks/failover.md
 	./jepsen/outages.sh $(BIN)
+
+sites: setup-tests ## two sites with 50 ms between them: lag, switchovers, 50 kills of a site: docs/benchmarks/sites.md
+	$(BUILD) $(SERVED) --bin oarlock-jepsen
+	$(BIN)/oarlock-jepsen sites --page docs/benchmarks/sites.md
 
 controls: setup-tests ## etcd, ZooKeeper and Oarlock's etcd API under the same faults, each for: make controls MINUTES=10
 	$(BUILD) $(SERVED) --bin oarlock-jepsen

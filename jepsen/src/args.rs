@@ -3,7 +3,7 @@
 use clap::{Args, Parser, Subcommand};
 use oarlock_jepsen::cluster::{Kind, Programs};
 use oarlock_jepsen::door::ClientApi;
-use oarlock_jepsen::measure::{Failover, LeaderChanges, SlowMember};
+use oarlock_jepsen::measure::{Failover, LeaderChanges, SiteMeasurements, SlowMember};
 use oarlock_jepsen::nemesis::FaultTiming;
 use oarlock_jepsen::run::Options;
 use std::path::PathBuf;
@@ -38,6 +38,8 @@ pub enum Verb {
     Failover(Failover),
     /// Count leader changes under light load and without faults. Run it beside other work, such as a compiler.
     LeaderChanges(LeaderChanges),
+    /// Measure and check two sites: lag, cost, switchover, the loss of a site, a split, catching up, adding a site.
+    Sites(SiteMeasurements),
     /// Name all workloads, faults and checks, and say what this machine cannot do.
     List,
 }

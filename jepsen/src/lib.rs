@@ -19,7 +19,7 @@
 //! | [`nemesis`] | faults and their schedule |
 //! | [`check`] | promises of Oarlock that a history must keep |
 //! | [`run`] | the course of one run, from the start of the servers to the verdicts |
-//! | [`measure`] | latency and outages that clients see while a member is slow or lost |
+//! | [`measure`] | latency and outages that clients see while a member or a site is slow or lost |
 //!
 //! Networks, disks, clocks, histories, reports and the promises of any store are in [`oarlock_faults`].
 

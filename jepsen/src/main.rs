@@ -32,6 +32,7 @@ fn main() -> ExitCode {
         Verb::SlowMember(arguments) => arguments.run().map(|()| Judgement::Valid),
         Verb::Failover(arguments) => arguments.run().map(|()| Judgement::Valid),
         Verb::LeaderChanges(arguments) => arguments.run(),
+        Verb::Sites(arguments) => arguments.run(),
         Verb::List => {
             list();
             Ok(Judgement::Valid)

@@ -26,3 +26,11 @@ fn a_server_that_does_not_start_is_an_error_with_its_message() {
     assert_eq!(output.status.code(), Some(2), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stderr).contains("n1 does not serve"), "{output:?}");
 }
+
+/// The exit code says whether all checks have passed. Times are only printed.
+#[test]
+fn each_of_two_sites_is_killed_and_only_the_listed_writes_are_lost() {
+    let Some(output) = measure("sites site-loss --kills 2 --rate 200") else { return };
+    let (report, log) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success() && report.contains("| kills | 2 |"), "{report}\n{log}");
+}

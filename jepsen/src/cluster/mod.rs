@@ -16,7 +16,7 @@ pub use files::FileContents;
 pub use kind::{Kind, Programs};
 pub use node::{Exit, Life, Node};
 pub use operator::ListedMember;
-pub use status::{Role, Status, term_at};
+pub use status::{Role, Status, counter_at, term_at};
 pub use tls::TlsStage;
 
 use std::io;

@@ -5,6 +5,7 @@ use super::kind::Kind;
 use super::node::Node;
 use oarlock_proto::etcd::etcdserverpb as etcd;
 use oarlock_proto::v1::{self, maintenance_client::MaintenanceClient};
+use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::transport::{Channel, Endpoint};
@@ -55,7 +56,9 @@ impl Kind {
     pub(super) async fn is_ready(self, node: &Node) -> bool {
         match self {
             Self::Oarlock | Self::Etcd => {
-                let answer = tokio::time::timeout(PATIENCE, http_get(node, "/readyz")).await;
+                let answer =
+                    tokio::time::timeout(PATIENCE, http_get((node.address, CLIENT_PORT).into(), "/readyz"))
+                        .await;
                 answer.is_ok_and(|answer| answer.is_some_and(|text| text.starts_with("HTTP/1.1 200")))
             }
             Self::Zookeeper => self.status(node).await.is_some(),
@@ -80,9 +83,14 @@ pub async fn term_at(url: String) -> Option<u64> {
 impl Node {
     /// Returns the value of a counter without labels from the node's metrics, or `None` without an answer.
     pub async fn counter(&self, name: &str) -> Option<u64> {
-        let metrics = tokio::time::timeout(PATIENCE * 5, http_get(self, "/metrics")).await.ok()??;
-        metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+        counter_at((self.address, CLIENT_PORT).into(), name).await
     }
+}
+
+/// Returns the value of a counter without labels from the metrics at a client address, or `None` without an answer.
+pub async fn counter_at(address: SocketAddr, name: &str) -> Option<u64> {
+    let metrics = tokio::time::timeout(PATIENCE * 5, http_get(address, "/metrics")).await.ok()??;
+    metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
 }
 
 async fn oarlock(url: String) -> Option<Status> {
@@ -155,9 +163,9 @@ fn last_digest(told: &str) -> Option<(u64, String)> {
     Some((hexadecimal(zxid)?, digest.trim().to_owned()))
 }
 
-async fn http_get(node: &Node, path: &str) -> Option<String> {
-    let mut socket = tokio::net::TcpStream::connect((node.address, CLIENT_PORT)).await.ok()?;
-    let request = format!("GET {path} HTTP/1.1\r\nhost: {}\r\nconnection: close\r\n\r\n", node.address);
+async fn http_get(address: SocketAddr, path: &str) -> Option<String> {
+    let mut socket = tokio::net::TcpStream::connect(address).await.ok()?;
+    let request = format!("GET {path} HTTP/1.1\r\nhost: {}\r\nconnection: close\r\n\r\n", address.ip());
     socket.write_all(request.as_bytes()).await.ok()?;
     let mut answer = Vec::new();
     socket.read_to_end(&mut answer).await.ok()?;

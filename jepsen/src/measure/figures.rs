@@ -65,6 +65,8 @@ mod tests {
         let at = |ms: u32| zero + MS * ms;
         let call = |&(due, end): &(u32, Option<u32>)| Call {
             kind: CallKind::Put,
+            number: 0,
+            revision: 0,
             due: at(due),
             succeeded: end.map(at),
         };

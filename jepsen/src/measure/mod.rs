@@ -1,11 +1,11 @@
-//! Measures what clients of the client library see while one of three members is slow or lost.
+//! Measures what clients of the client library see while one of three members is slow or lost, and on two sites.
 //!
 //! Every measurement has newly started members, because they are more patient with their leader after a take-over.
 //! No history is recorded: that would cost more processor time than the members need.
 //!
 //! | module | holds |
 //! | --- | --- |
-//! | `slow_member`, `failover`, `leader_changes` | one command each |
+//! | `slow_member`, `failover`, `leader_changes`, `sites` | one command each |
 //! | `testbed` | a new cluster with its network and disks |
 //! | `load` | calls in an open loop |
 //! | `figures` | percentiles and gaps |
@@ -16,11 +16,13 @@ mod figures;
 mod leader_changes;
 mod load;
 mod page;
+mod sites;
 mod slow_member;
 mod testbed;
 
 pub use failover::Failover;
 pub use leader_changes::LeaderChanges;
+pub use sites::SiteMeasurements;
 pub use slow_member::SlowMember;
 
 use crate::run::RunError;

@@ -16,14 +16,13 @@ pub(super) struct BenchmarkPage {
 impl BenchmarkPage {
     /// Begins a page. `command` repeats the measurement, and `how` describes it.
     pub(super) fn new(title: &str, command: &str, servers: &Servers, how: &str) -> Self {
-        let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
         let flags: String = servers.flags.iter().map(|flag| format!(" --flag={flag}")).collect();
         let version = Command::new(servers.program()).arg("--version").output();
         let version = version.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
         let head = format!(
             "# {title}\n\nWritten by `oarlock-jepsen {command}{flags}` on {}; do not edit.\n\n\
              * Machine: {}.\n* Three members of {} and the clients share it.\n\n{how}\n",
-            &now[.."2000-01-01".len()],
+            today(),
             machine(),
             version.unwrap_or_default().trim()
         );
@@ -50,7 +49,15 @@ impl BenchmarkPage {
     }
 }
 
-fn machine() -> String {
+/// Returns today's date in UTC.
+pub(super) fn today() -> String {
+    let mut now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
+    now.truncate("2000-01-01".len());
+    now
+}
+
+/// Describes the processor and its present load.
+pub(super) fn machine() -> String {
     let processors = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = processors.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
     let model = model.map_or(std::env::consts::ARCH, |(_, name)| name);

@@ -19,7 +19,7 @@ use tempfile::TempDir;
 /// Number of members.
 pub(super) const MEMBERS: usize = 3;
 /// Time within which a new cluster must serve requests.
-const READY: Duration = Duration::from_secs(60);
+pub(super) const READY: Duration = Duration::from_secs(60);
 
 /// Arguments that all measurements have.
 #[derive(Args)]
@@ -32,7 +32,7 @@ pub(super) struct Servers {
     pub(super) flags: Vec<String>,
     /// Keep the members' logs in this directory. Their data is always in TMPDIR, and is removed.
     #[arg(long)]
-    logs: Option<PathBuf>,
+    pub(super) logs: Option<PathBuf>,
 }
 
 impl Servers {
