@@ -10,7 +10,7 @@ use oarlock_types::site::{SiteRecord, Timeline, TimelineBreak};
 /// Converts the status for a response, without the header and the member's name.
 pub fn status(own: &MemberStatus, status: &SiteStatus) -> v1::SiteStatusResponse {
     let record = &*status.record;
-    v1::SiteStatusResponse {
+    let mut response = v1::SiteStatusResponse {
         site: record.name(status.own_site).to_owned(),
         leader_id: own.leader.get(),
         leader_silent_ms: status.leader_silent_ms,
@@ -30,7 +30,13 @@ pub fn status(own: &MemberStatus, status: &SiteStatus) -> v1::SiteStatusResponse
         told_timeline: status.told_timeline.map(|timeline| timeline.0),
         stranded: status.is_stranded,
         ..v1::SiteStatusResponse::default()
+    };
+    // The members of a single site do not report their progress.
+    if let [only] = &mut response.sites[..] {
+        let revision = own.revision.get();
+        (only.revision, response.leader_revision, response.covered_revision) = (revision, revision, revision);
     }
+    response
 }
 
 fn progress(site: &SiteProgress, record: &SiteRecord) -> v1::SiteProgress {
