@@ -51,7 +51,10 @@ impl Items {
                 queue.worker(&session, self.name.as_str())
             }
         };
-        self.worker.insert(worker).claim().await
+        let claim = self.worker.insert(worker).claim().await?;
+        // An item that a failover has lost is put again with another identity, and would be booked twice.
+        self.client.cover_before_acting(claim.put_at()).await?;
+        Ok(claim)
     }
 }
 

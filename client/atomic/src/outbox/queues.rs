@@ -9,6 +9,10 @@ use futures::future::join_all;
 use oarlock_client::Client;
 use oarlock_client::recipes::queue::Queue;
 use sha2::{Digest, Sha256};
+use std::time::Duration;
+
+/// Time for which a message that is sent again is not put again. Servers remember a name for at most a day.
+const NAMES_KEPT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Broker for queues in an Oarlock cluster. The topic of a message is the path of its queue. Items of a queue have no
 /// headers, so a message with headers is refused.
@@ -30,8 +34,10 @@ impl Queues {
         // All queues share one namespace for the ids of writes.
         let name = Sha256::digest([message.topic.as_bytes(), &b"\0"[..], message.id.as_bytes()].concat());
         let queue = Queue::new(&self.0, message.topic.as_str());
-        let put = queue.put_once(name.to_vec(), message.body.clone()).await;
-        put.map(|_| ()).map_err(oarlock_failure)
+        let put = self.0.txn().then(queue.item(message.body.clone())).once(name.to_vec(), NAMES_KEPT);
+        let revision = put.await.map_err(oarlock_failure)?.revision;
+        // The relay deletes the message next, so a failover must not lose the item.
+        self.0.cover_before_acting(revision).await.map_err(oarlock_failure)
     }
 }
 
