@@ -1,5 +1,6 @@
 //! Tests of real members in operation: started, killed, moved, upgraded and monitored.
 
+mod archive;
 mod deploy;
 mod faults;
 mod figures;

@@ -94,7 +94,7 @@ async fn a_log_that_cannot_be_written_stops_nobody() {
 
 /// Returns a command that runs `command` with a disk of this size mounted over the member's directory. Only that
 /// process sees the mount.
-fn on_disk(mib: u32, directory: &Path, command: &Command) -> Command {
+pub fn on_disk(mib: u32, directory: &Path, command: &Command) -> Command {
     let mount = format!("mount -t tmpfs -o size={mib}m none \"$0\" && exec \"$@\"");
     let mut within = Command::new("unshare");
     within.args(["--user", "--map-root-user", "--mount", "sh", "-c", &mount]).arg(directory);
@@ -103,7 +103,7 @@ fn on_disk(mib: u32, directory: &Path, command: &Command) -> Command {
 }
 
 /// Returns whether this machine allows mounts in user namespaces. If not, skips the running test.
-fn has_mounts() -> bool {
+pub fn has_mounts() -> bool {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mounted = on_disk(1, directory.path(), &Command::new("true")).output();
     let is_mounted = mounted.is_ok_and(|output| output.status.success());

@@ -19,6 +19,8 @@ mod file;
 mod replay;
 mod retention;
 mod targets;
+#[cfg(test)]
+mod tests;
 mod writer;
 
 pub use errors::{ArchiveError, FileProblem, OutOfReach};

@@ -11,10 +11,10 @@ use crate::storage::records::StateMeta;
 use crate::storage::rocks::{RocksBase, RocksOptions};
 use crate::storage::state::{FlushDone, StateOptions, StateStore};
 use crate::storage::stream::StreamError;
-use crate::storage::{StorageError, StorageResult, snapshot};
+use crate::storage::{StorageResult, snapshot};
 use bytes::Bytes;
 use oarlock_state::{AppliedEntry, Machine};
-use oarlock_types::command::{KeyRange, KeyValue, QueryReply, RangeQuery};
+use oarlock_types::command::QueryReply;
 use oarlock_types::{EntryBody, Event, LogEntry, Query, Rejection};
 use std::fs::File;
 use std::io::{self, BufReader, Read};
@@ -97,39 +97,12 @@ impl ReplayedState {
         self.machine.stamp_ms()
     }
 
-    /// Id of the cluster at that time.
-    pub fn cluster_id(&self) -> u64 {
-        self.machine.cluster_id()
-    }
-
     /// Answers a query, without checking permissions.
     ///
     /// # Errors
     /// The state rejects the query.
     pub fn read(&self, query: &Query) -> Result<QueryReply, Rejection> {
         self.machine.read(&self.store, query)
-    }
-
-    /// Returns the keys from `start` up to, but without, `end`. An empty `end` stands for no limit.
-    ///
-    /// # Errors
-    /// The range is not valid.
-    pub fn keys(&self, start: &[u8], end: &[u8]) -> Result<Vec<KeyValue>, ArchiveError> {
-        let end = (!end.is_empty()).then(|| Bytes::copy_from_slice(end));
-        let (mut start, mut keys) = (Bytes::copy_from_slice(start), Vec::new());
-        loop {
-            let range = KeyRange::Span { start, end: end.clone() };
-            let page = match self.read(&Query::Range(RangeQuery::of(range))) {
-                Ok(QueryReply::Range(page)) => page,
-                Ok(_) => unreachable!("a range query has a range reply"),
-                Err(rejection) => return Err(StorageError::State(rejection.to_string()).into()),
-            };
-            keys.extend(page.records);
-            match keys.last().filter(|_| page.more) {
-                Some(last) => start = [&last.key[..], &[0]].concat().into(),
-                None => return Ok(keys),
-            }
-        }
     }
 
     pub(super) fn point(&self) -> ArchivePoint {

@@ -75,7 +75,10 @@ pub enum RestoreError {
         known: String,
     },
     /// The timeline in `above` leaves no room for later ones.
-    #[error("--above {0} is too high; give the number of a timeline, at most {max}, not a revision", max = Timeline::NAMED_MAX.get())]
+    #[error(
+        "--above {0} is too high; give the number of a timeline, at most {max}, not a revision",
+        max = Timeline::NAMED_MAX.get()
+    )]
     TimelineTooHigh(u64),
     /// A timeline was named for a state from before timelines.
     #[error("--above cannot be used: this state is of a release level without timelines")]
