@@ -266,6 +266,13 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
         ],
     ),
     ("site return", &["oarlock site return b             # exit code 5"]),
+    (
+        "site lost",
+        &[
+            "oarlock site lost a1/member-of-* a2/member-of-*       # exit code 2",
+            "oarlock site lost a1 a2 --after-revision 1204290      # exit code 2",
+        ],
+    ),
     ("upgrade", &["oarlock upgrade"]),
     ("upgrade hold", &["oarlock upgrade hold"]),
     ("upgrade resume", &["oarlock upgrade resume"]),

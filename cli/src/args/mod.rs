@@ -60,7 +60,7 @@ pub use service::{AgentArgs, RegisterArgs, ResolveArgs, ServiceVerb};
 pub use session::{EphemeralArgs, SessionVerb};
 pub use settings_file::{ClientSettingsFile, ClusterSettings, user_settings_path};
 pub use shim::{ShimArgs, ShimRunArgs, ShimSettleArgs, ShimTlsArgs, ShimVerb, listen};
-pub use site::{FailoverArgs, SiteVerb};
+pub use site::{FailoverArgs, LostArgs, SiteVerb};
 pub use tls::TlsArgs;
 pub use work::{NamedRoot, SettleWorkArgs, WorkArgs, WorkRootsArgs, WorkState, WorkVerb};
 

@@ -1,6 +1,7 @@
 //! Flags of `site`.
 
 use clap::{Args, Subcommand};
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// Verbs of `site`.
@@ -20,6 +21,8 @@ pub enum SiteVerb {
         /// The site that the failover has left behind.
         site: String,
     },
+    /// List the writes that a failover has lost, from the old data of the members that it left behind.
+    Lost(LostArgs),
     /// Rename a site. The first site is called main.
     Rename {
         /// The present name.
@@ -49,4 +52,17 @@ pub struct FailoverArgs {
     /// Do not ask before going on with --members.
     #[arg(long)]
     pub yes: bool,
+}
+
+/// Arguments of `site lost`.
+#[derive(Debug, Args)]
+pub struct LostArgs {
+    /// Directories member-of-… of returned members, or data directories of stopped ones. They are not changed.
+    ///
+    /// Name those of all members of the site, because each may lack the last writes. The most complete one is read.
+    #[arg(value_name = "DIR", required = true)]
+    pub directories: Vec<PathBuf>,
+    /// The last revision that the failover has kept. Needed only if the members have not returned.
+    #[arg(long, value_name = "REVISION")]
+    pub after_revision: Option<u64>,
 }

@@ -91,6 +91,19 @@ pub mod archived_keys {
     }
 }
 
+/// Replaces the verb that reads the data of members.
+#[cfg(not(feature = "server"))]
+pub mod site_lost {
+    use super::no_server;
+    use crate::args::{CommonArgs, LostArgs};
+    use crate::error::CommandError;
+
+    /// Reports the missing feature.
+    pub fn run(_common: &CommonArgs, _args: &LostArgs) -> Result<(), CommandError> {
+        Err(no_server("site lost"))
+    }
+}
+
 /// Replaces transactions over several databases.
 #[cfg(not(feature = "atomic"))]
 pub mod atomic {

@@ -10,6 +10,7 @@ mod hedging;
 mod input;
 mod invite;
 mod kept;
+mod lost_writes;
 mod member_facts;
 mod members;
 mod probes;

@@ -1,10 +1,14 @@
 //! site: shows the sites of a cluster, and lets another one lead.
 
 mod failover;
+#[cfg(feature = "server")]
+mod lost;
 mod status;
 
+#[cfg(not(feature = "server"))]
+use super::missing_features::site_lost as lost;
 use crate::args::{CommonArgs, SiteVerb};
-use crate::error::ExitResult;
+use crate::error::{CommandError, ExitResult};
 use crate::output::{self, say};
 use serde_json::{Value, json};
 use std::process::ExitCode;
@@ -13,16 +17,17 @@ use std::time::Duration;
 /// Runs a verb of `site`.
 pub async fn run(common: &CommonArgs, verb: SiteVerb) -> ExitResult {
     // `connect` would wait for a login, which needs a leader.
-    let client = common.builder()?.connect_lazy(common.endpoints.clone())?;
+    let client = || Ok::<_, CommandError>(common.builder()?.connect_lazy(common.endpoints.clone())?);
     match verb {
-        SiteVerb::Status => status::print(common, &client.site_statuses().await?),
-        SiteVerb::Failover(args) => failover::run(common, &client, args).await?,
+        SiteVerb::Lost(args) => lost::run(common, &args)?,
+        SiteVerb::Status => status::print(common, &client()?.site_statuses().await?),
+        SiteVerb::Failover(args) => failover::run(common, &client()?, args).await?,
         SiteVerb::Switchover { site } => {
-            client.switchover(&site).await?;
+            client()?.switchover(&site).await?;
             print(common, &json!({ "leading": site }), &format!("site {site} leads"));
         }
         SiteVerb::Return { site } => {
-            let members = client.return_site(&site).await?;
+            let members = client()?.return_site(&site).await?;
             let text = format!(
                 "site {site} returns with {}. They copy the state of the leading site, and keep their old data in \
                  member-of-… in their data directories. `oarlock site status` shows when they have caught up",
@@ -31,7 +36,7 @@ pub async fn run(common: &CommonArgs, verb: SiteVerb) -> ExitResult {
             print(common, &json!({ "site": site, "members": members }), &text);
         }
         SiteVerb::Rename { from, to } => {
-            client.rename_site(&from, &to).await?;
+            client()?.rename_site(&from, &to).await?;
             print(common, &json!({ "from": from, "to": to }), &format!("site {from} is now called {to}"));
         }
     }
