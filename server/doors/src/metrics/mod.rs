@@ -101,7 +101,7 @@ impl Collector for MemberMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         self.encode_status(&mut encoder)?;
         self.encode_upgrade(&mut encoder)?;
-        sites::encode(&self.handle.site_status(), &mut encoder)?;
+        sites::encode(&self.handle.aged_site_status(), &mut encoder)?;
         self.encode_traffic(&mut encoder)?;
         self.encode_process(&mut encoder)
     }

@@ -46,7 +46,7 @@ impl Sites for SiteService {
         Ok(Response::new(v1::SiteStatusResponse {
             header: Some(door.header_now()),
             name: handle.local_member().name.clone(),
-            ..convert::status(&handle.status_now(), &handle.site_status())
+            ..convert::status(&handle.status_now(), &handle.aged_site_status())
         }))
     }
 

@@ -33,6 +33,7 @@ use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Instant;
 use tokio::sync::watch;
 
 /// Access to a member for doors.
@@ -52,6 +53,8 @@ struct HandleShared {
     revision: AtomicU64,
     status: Mutex<Arc<MemberStatus>>,
     sites: watch::Sender<Arc<SiteStatus>>,
+    /// Time at which `sites` was current. It changes only while `sites` is locked.
+    sites_time: Mutex<Instant>,
     stopping: AtomicBool,
     audit: OnceLock<Arc<Audit>>,
 }
@@ -74,6 +77,7 @@ impl Handle {
             revision: AtomicU64::new(0),
             status: Mutex::new(Arc::new(status)),
             sites: watch::Sender::default(),
+            sites_time: Mutex::new(Instant::now()),
             stopping: AtomicBool::new(false),
             audit: OnceLock::new(),
         };

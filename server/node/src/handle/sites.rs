@@ -4,7 +4,7 @@ use super::Handle;
 use crate::sites::{Coverage, SiteStatus};
 use oarlock_types::Revision;
 use oarlock_types::site::Timeline;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -16,6 +16,13 @@ impl Handle {
     /// revisions are those of the last change of the members.
     pub fn site_status(&self) -> Arc<SiteStatus> {
         self.shared.sites.borrow().clone()
+    }
+
+    /// Returns the status of the sites with its own age added to the lags, so that they are still upper bounds.
+    pub fn aged_site_status(&self) -> SiteStatus {
+        let status = self.shared.sites.borrow();
+        let age = self.shared.sites_time.lock().unwrap_or_else(PoisonError::into_inner).elapsed();
+        status.aged_by(age.as_micros().div_ceil(1_000) as u64)
     }
 
     /// Waits until the write with this revision survives the loss of a site, or is known to be lost, or the time is
@@ -55,13 +62,14 @@ impl Handle {
         });
     }
 
-    /// Publishes a new status of the sites.
-    pub(crate) fn publish_sites(&self, mut new: Arc<SiteStatus>) {
+    /// Publishes a new status of the sites, which was current at `time`.
+    pub(crate) fn publish_sites(&self, mut new: Arc<SiteStatus>, time: std::time::Instant) {
         self.shared.sites.send_modify(|status| {
             if let Some(told) = status.told_timeline.filter(|told| *told > new.record.timeline) {
                 Arc::make_mut(&mut new).told_timeline = Some(told);
             }
             *status = new;
+            *self.shared.sites_time.lock().unwrap_or_else(PoisonError::into_inner) = time;
         });
     }
 }

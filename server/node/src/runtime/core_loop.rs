@@ -92,6 +92,7 @@ pub(super) struct CoreLoop {
     clock: Clock,
     tick_us: u64,
     next_tick_us: u64,
+    round_began_us: u64,
     sinks: HashMap<u64, ConnectionSink, RandomState>,
     /// Connections that got replies or frames in this round.
     replied_to: Vec<u64>,
@@ -120,6 +121,7 @@ impl CoreLoop {
             clock: Clock::new(),
             tick_us: tick.as_micros() as u64,
             next_tick_us: 0,
+            round_began_us: 0,
             sinks: HashMap::default(),
             replied_to: Vec::new(),
             batch: MailboxBatch::default(),
@@ -150,6 +152,7 @@ impl CoreLoop {
             self.batch = batch;
             return StepResult::Idle;
         }
+        self.round_began_us = now.mono_us;
         self.feed_core(now, &mut batch, ticked);
         self.batch = batch;
         self.targets.metrics.rounds.inc();
@@ -278,7 +281,9 @@ impl CoreLoop {
                 self.targets.transport.set_level(cluster.level);
                 self.handle.publish_cluster(cluster);
             }
-            CoreOutput::Sites(status) => self.handle.publish_sites(status),
+            CoreOutput::Sites(status) => {
+                self.handle.publish_sites(status, self.clock.instant(self.round_began_us))
+            }
             CoreOutput::Role { role, term, leader } => self.role(role, term, leader),
             CoreOutput::Removed => self.removed(),
             CoreOutput::Stopped => self.end(ExitReason::Stopped),

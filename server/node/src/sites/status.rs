@@ -80,6 +80,16 @@ pub enum Coverage {
 }
 
 impl SiteStatus {
+    /// Returns the status as it is after `age_ms` without news. A single site has no lag at any age.
+    pub fn aged_by(&self, age_ms: u64) -> Self {
+        let mut aged = self.clone();
+        if aged.sites.len() > 1 {
+            let lags = aged.sites.iter_mut().map(|site| &mut site.lag_ms).chain([&mut aged.covered_lag_ms]);
+            lags.flatten().for_each(|lag_ms| *lag_ms += age_ms);
+        }
+        aged
+    }
+
     /// Returns the coverage of a revision. `applied` is a revision that this member had applied when the status was
     /// current.
     pub fn coverage(&self, revision: Revision, applied: Revision) -> Coverage {

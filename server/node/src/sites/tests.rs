@@ -188,3 +188,14 @@ fn reports_survive_their_encoding() {
     let report = SiteReport { order: begun.begun_order.clone(), successor: Some(Timeline(16)), ..begun };
     assert_eq!(wire::report_from_proto(wire::report_to_proto(&report)), report);
 }
+
+#[test]
+fn lags_grow_with_the_age_of_a_status_unless_there_is_one_site() {
+    let site = |lag_ms| SiteProgress { lag_ms, ..SiteProgress::default() };
+    let sites = vec![site(Some(60)), site(None)];
+    let mut status = SiteStatus { sites, covered_lag_ms: Some(70), ..SiteStatus::default() };
+    let aged = status.aged_by(40);
+    assert_eq!((aged.sites, aged.covered_lag_ms), (vec![site(Some(100)), site(None)], Some(110)));
+    status.sites.pop();
+    assert_eq!(status.aged_by(40), status);
+}
