@@ -97,11 +97,14 @@ def run(binaries, args, power):
     oarlock, stop = CommandLine(binaries), threading.Event()
     with Clusters() as clusters:
         disk = power / "disk" if power else clusters.base
-        cluster = clusters.running["oarlock"] = Cluster("oarlock", disk / "members")
+        cluster = clusters.running["oarlock"] = Cluster("oarlock", clusters.base / "oarlock")
+        # Only the data is on the disk: a power cut must not bring back old files with process ids.
+        cluster.directory.mkdir()
+        for name in ["n1", "n2", "n3"]:
+            (disk / name).mkdir(mode=0o700)
+            (cluster.directory / name).symlink_to(disk / name)
+        sync(disk)
         cluster.start()
-        # The files of cluster.sh are on the same disk, and must survive its power cuts.
-        for path in [*(path for path in cluster.directory.iterdir() if path.is_file()), cluster.directory]:
-            sync(path)
         endpoints = cluster.endpoints()
         writers = [Writer(number, endpoints.split(","), stop) for number in range(WRITERS)]
         with Archiver(oarlock, endpoints, disk / "archive", ARCHIVER_FLAGS) as archiver:
