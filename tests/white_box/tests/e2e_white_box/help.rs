@@ -114,6 +114,8 @@ fn expected(example: &str) -> Vec<i32> {
 async fn every_example_in_the_help_does_what_it_says() {
     let _turn = turn().await;
     let cluster = Cluster::start(3, &[]).await;
+    // Examples with `--at` and `--since` need changes with times.
+    cluster.wait_risen(Duration::from_secs(60)).await;
     let directory = cluster.directory().join("typed");
     std::fs::create_dir(&directory).expect("the directory is writable");
     let prepares = [("max_prepared_transactions", "100")];
