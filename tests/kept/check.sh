@@ -4,12 +4,12 @@
 #                                     FOLDER: made by keep.sh; all that lie beside this file unless given
 # Starts the three members of each folder where they were stopped, and asks them everything that is in
 # contents.txt. Then a member leaves and comes back, and a write goes on. At last the saved state is restored
-# into a new member, which is asked what is in saved.txt.
+# into a new member, which is asked what is in saved.txt, and so is the archive.
 set -uo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 BIN=$(cd "${1:?the folder with oarlockd and oarlock}" && pwd) || exit 2
 shift
-[ $# -gt 0 ] || set -- "$here"/*/
+[ $# -gt 0 ] || set -- "$here"/*/ "$here/first-archive.tar.gz"
 DIR=$(mktemp -d)
 trap 'kill_members; rm -rf "$DIR"' EXIT
 . "$here/members.sh"
@@ -66,12 +66,30 @@ check_saved() { # FOLDER
   kill_members
 }
 
+check_archive() { # FILE
+  rm -rf "$DIR/n1"
+  tar -C "$DIR" -xzf "$1"
+  "$BIN/oarlock" archive check "$DIR/archived/archive" --deep >"$DIR/archive.log" 2>&1
+  same "an archive replays to the digests of its cluster" 0 $?
+  "$BIN/oarlock" snapshot restore "$DIR/archived/archive" --revision "$(cat "$DIR/archived/revision")" \
+    --data-dir "$DIR/n1" --name n1 --initial-cluster "n1=$(peer 1)" >"$DIR/restore.log" 2>&1
+  member 1 "n1=$(peer 1)"
+  within 60 ready 1
+  same_answers "an archive, restored" "$DIR/archived/saved.txt"
+  kill_members
+}
+
 for folder in "$@"; do
   echo "data of $(basename "$folder")"
   wait_for_ports || exit 1
   before=$wrong
-  check_members "$folder"
-  check_saved "$folder"
+  if [ -f "$folder" ]; then
+    check_archive "$folder"
+  else
+    check_members "$folder"
+    check_saved "$folder"
+    if [ -e "$folder/archive.tar.gz" ]; then check_archive "$folder/archive.tar.gz"; fi
+  fi
   if [ $wrong -gt "$before" ]; then
     for log in "$DIR"/*.log; do echo "-- $(basename "$log")"; tail -n 5 "$log"; done
   fi

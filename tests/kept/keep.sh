@@ -10,9 +10,10 @@ BIN=$(cd "${1:?the folder with oarlockd, oarlock and record-log}" && pwd)
 folder=${2:?a new folder}
 if [ -e "$folder" ]; then echo "$folder exists; what was kept is never made anew" >&2; exit 1; fi
 DIR=$(mktemp -d)
-trap 'kill_clients; kill_members; rm -rf "$DIR"' EXIT
+trap 'kill_clients; killed $archiver; kill_members; rm -rf "$DIR"' EXIT
 . "$here/members.sh"
 clients=()
+archiver=
 
 kill_clients() {
   killed "${clients[@]}"
@@ -120,6 +121,26 @@ run_the_cluster() {
   oarlock compact $((old - 1)) >/dev/null
 }
 
+# Archives everything from now on, and waits for the first snapshot.
+start_archiver() {
+  mkdir "$DIR/archived"
+  "$BIN/oarlock" --endpoints "$endpoints" archive run --to "$DIR/archived/archive" --file-every 1s \
+    >>"$DIR/archiver.log" 2>&1 </dev/null &
+  archiver=$!
+  within 60 says '"from"' archive status "$DIR/archived/archive" || fail "the archive gets no snapshot"
+}
+
+# Ends the archive after one more write, whose revision has all that was written before.
+stop_archiver() {
+  local revision
+  revision=$(oarlock put /archived yes | grep -o '[0-9]*$')
+  echo "$revision" >"$DIR/archived/revision"
+  within 60 says "\"revision\":$revision," archive status "$DIR/archived/archive" || fail "the archive stays behind"
+  kill "$archiver"
+  wait "$archiver" || fail "the archiver does not end well"
+  archiver=
+}
+
 # range FROM TO [REVISION]: the question for the keys from FROM to before TO, or for FROM alone
 range() {
   printf '@ kv/range {"key":"%s"%s%s}\n' "$(base64_of "$1")" "${2:+,\"range_end\":\"$(base64_of "$2")\"}" "${3:+,\"revision\":\"$3\"}"
@@ -188,6 +209,7 @@ END
 wait_for_ports
 for n in 1 2 3; do member $n; done
 within 60 ready 1 || fail "the members do not serve"
+start_archiver
 write_keys
 write_sessions
 hold_locks
@@ -195,6 +217,7 @@ fill_pools
 add_users
 run_the_cluster
 kill_clients
+stop_archiver
 mkdir -p "$DIR/new"
 questions | answers >"$DIR/new/contents.txt"
 oarlock snapshot save "$DIR/saved.oar" >/dev/null
@@ -208,6 +231,8 @@ member 1 "n1=$(peer 1)"
 within 60 ready 1 || fail "the restored member does not serve"
 lasting_questions | answers >"$DIR/new/saved.txt"
 kill_members
+cp "$DIR/new/saved.txt" "$DIR/archived/"
+tar -C "$DIR" --sort=name --owner=0 --group=0 -c archived | gzip -9n >"$DIR/new/archive.tar.gz"
 
 "$BIN/record-log" | gzip -9n >"$DIR/new/log.gz"
 mkdir -p "$(dirname "$folder")"
