@@ -44,7 +44,7 @@ impl Sites for SiteService {
         door.check_login().await.map_err(status)?;
         let handle = door.handle();
         Ok(Response::new(v1::SiteStatusResponse {
-            header: Some(door.header_now()),
+            header: Some(v1::Header { revision: handle.revision_now().get(), ..door.header_now() }),
             name: handle.local_member().name.clone(),
             ..convert::status(&handle.status_now(), &handle.aged_site_status())
         }))
