@@ -370,7 +370,9 @@ impl RaftDriver {
         for (node, context) in self.read_index.refuse_peers() {
             self.answer_read_index(node, context, None);
         }
-        if self.leader_term.leader.get() != 0 && self.read_index.len() > 0 {
+        // Until the new timeline has begun here, the leader's index may name an entry of the lost tail.
+        let has_begun = self.pending_order().is_none() || oarlock_state::planted("read_before_timeline");
+        if self.leader_term.leader.get() != 0 && self.read_index.len() > 0 && has_begun {
             self.read_index.begin(context, self.leader_term, now.mono_us);
             self.ask_read_index(context);
         }
