@@ -182,7 +182,8 @@ fn check_leading_site(
     }
     let has_stopped =
         |one: &&&SiteReport| one.record.succeeded_by.is_some() && one.known.index >= one.applied;
-    match successor.or(request.above.filter(|above| *above > record.timeline)) {
+    let told = request.above.filter(|_| !oarlock_state::planted("failover_ignores_told"));
+    match successor.or(told.filter(|above| *above > record.timeline)) {
         Some(_) if site != record.leading || is_majority(answering().filter(has_stopped).count()) => Ok(None),
         Some(later) => Ok(Some(later)),
         None => Err(format!("site {name} leads already, and timeline {} goes on", record.timeline.0)),

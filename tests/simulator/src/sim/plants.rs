@@ -293,13 +293,9 @@ pub const ALL: [PlantedBug; 70] = [
     found_by_seeds("failover_without_pause", SITES, "locks change hands right after a failover"),
     found_by_seeds("return_keeps_id", SITES, "a returning member starts empty under its old id"),
     found_by_seeds("only_last_break", SITES, "only the last failover's revisions count as lost"),
+    found_by_seeds("read_before_timeline", SITES, "a member with an order answers reads from the lost tail"),
     found_by_seeds("lag_without_quorum", SITES, "a leader that was replaced still reports a small lag"),
     found_by_seeds("known_before_disk", SITES, "a member reports a commit index that is not on its disk"),
-    found_by_seeds(
-        "covered_without_leading_site",
-        SITES,
-        "a write is covered before the leading site knows that it is committed",
-    ),
 ];
 
 /// Result of a successful search for a deliberate bug.

@@ -147,9 +147,7 @@ impl RaftDriver {
         let mut covered = newest;
         for site in self.sites_with_members() {
             let Some(known) = self.known_by_majority(site) else { continue };
-            if site != self.cluster.sites.leading || !oarlock_state::planted("covered_without_leading_site") {
-                covered = covered.min(known);
-            }
+            covered = covered.min(known);
             let complete_us = self.sites.commit_times.last_time_within(known.index).min(confirmed_us);
             let complete_us = complete_us.map(|at_us| at_us as i64);
             self.sites.lags.entry(site).or_default().advance(known.revision, complete_us);

@@ -48,6 +48,14 @@ impl SiteRun<'_> {
         }
     }
 
+    /// Replaces the member of a machine at a following site, as after the loss of its disk.
+    pub(super) fn replace_member(&mut self, machine: usize) {
+        let site = self.machines[machine].site;
+        if let Some(leader) = self.leader().filter(|leader| self.machines[*leader].site != site) {
+            self.begin_admission(machine, leader);
+        }
+    }
+
     /// Runs `site return` at a member of the leading site.
     pub(super) fn return_site(&mut self, site: usize) {
         let Some(leader) = self.leader() else { return };
@@ -66,7 +74,10 @@ impl SiteRun<'_> {
         let is_empty = self.status(machine).is_some_and(|status| status.applied == 0);
         let is_same_cluster = node.cluster_id == own.cluster_id;
         let is_settled = self.now() > self.machines[machine].admitted_at + ADMISSION_TIMEOUT;
-        node.retired || is_empty && !is_same_cluster || !is_listed && is_same_cluster && is_settled
+        // A return finds neither a member without a state, nor one that was added in a lost tail.
+        let mut known = own.members.iter().chain(&own.sites.record.former_members);
+        let is_unknown = !known.any(|known| known.peer_urls == [Self::address(machine)]);
+        node.retired || if is_same_cluster { !is_listed && is_settled } else { is_empty || is_unknown }
     }
 
     fn returning_machines(&self, site: usize, coordinator: usize) -> Vec<usize> {

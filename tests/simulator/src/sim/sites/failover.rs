@@ -18,7 +18,7 @@ pub(super) struct FailoverCommand {
     pub(super) goes_above: bool,
     /// The coordinator dies after it has given the order to some members.
     pub(super) dies: bool,
-    /// Number of times that the operator repeats the command after a refusal.
+    /// Number of times that the operator repeats the command after a refusal, at any member of the site.
     pub(super) retries: u64,
 }
 
@@ -39,7 +39,10 @@ impl SiteRun<'_> {
         if !self.fail_over(command)
             && let Some(retries) = command.retries.checked_sub(1)
         {
-            self.after(300 * MS, SiteEvent::Failover(FailoverCommand { retries, ..command }));
+            let near = self.machines_at(self.machines[command.coordinator].site);
+            let coordinator =
+                if self.chance.one_in(2) { *self.chance.pick(&near) } else { command.coordinator };
+            self.after(300 * MS, SiteEvent::Failover(FailoverCommand { coordinator, retries, ..command }));
         }
     }
 

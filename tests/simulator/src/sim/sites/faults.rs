@@ -24,10 +24,13 @@ pub(super) enum SiteFault {
     IsolateMachine,
     /// All members of a site are killed, or lose power.
     Outage,
+    /// A switchover, during which the link may be cut and a site may take over.
     Switchover,
     /// A failover of any site, which is refused while the leading site works.
     Failover,
     Return,
+    /// A member of a following site is replaced by an empty one.
+    Replace,
     /// A site gets more members, while an old one may be cut off and then be told to take over.
     Grow,
     /// The leading site is lost, and another one takes over.
@@ -41,7 +44,7 @@ impl SiteFault {
     pub(super) fn draw(chance: &mut Chance) -> Vec<Self> {
         let links = [Self::CutLink, Self::OneWayLink, Self::SlowLink, Self::IsolateMachine, Self::Outage];
         let orders = [Self::Switchover, Self::Switchover, Self::Failover, Self::Return, Self::Grow];
-        let optional = links.into_iter().chain(orders).chain([Self::StrayEntries]);
+        let optional = links.into_iter().chain(orders).chain([Self::Replace, Self::StrayEntries]);
         optional.filter(|_| chance.one_in(2)).chain([Self::Disaster]).collect()
     }
 }
@@ -64,7 +67,8 @@ impl SiteRun<'_> {
             SiteFault::SlowLink => self.slow_down(site, lasts),
             SiteFault::IsolateMachine => self.break_links(0, LinkFault::Isolated { machine }, lasts),
             SiteFault::Outage => self.outage(0, site, lasts),
-            SiteFault::Switchover => self.after(0, SiteEvent::Switchover { site }),
+            SiteFault::Switchover => busy = self.switchover(machine, lasts),
+            SiteFault::Replace => self.replace_member(machine),
             SiteFault::Failover => self.order_failover(0, machine),
             SiteFault::Return => self.after(0, SiteEvent::Return { site }),
             SiteFault::Grow => busy = self.grow(site, machine),
@@ -112,6 +116,24 @@ impl SiteRun<'_> {
         }
     }
 
+    fn leading_site(&self) -> usize {
+        self.leader().map_or(0, |machine| self.machines[machine].site)
+    }
+
+    /// Orders a switchover. Returns the duration of the fault.
+    fn switchover(&mut self, coordinator: usize, lasts: Time) -> Time {
+        let from = self.leading_site();
+        let site = self.other_site(from);
+        self.after(0, SiteEvent::Switchover { site });
+        if !self.chance.one_in(3) {
+            return 0;
+        }
+        let cut = self.chance.below(6 * self.distance + 30 * MS);
+        self.break_links(cut, LinkFault::Cut { site }, lasts);
+        self.order_failover(cut + SECOND, coordinator);
+        self.reunite(cut + lasts, from, site)
+    }
+
     /// Adds machines to a site. Returns the duration of the fault.
     fn grow(&mut self, site: usize, old: usize) -> Time {
         let room = MACHINES_MAX.saturating_sub(self.machines_at(site).len());
@@ -128,21 +150,12 @@ impl SiteRun<'_> {
 
     /// Takes the leading site away, orders a failover, and reunites the sites. Returns the duration of all that.
     fn disaster(&mut self) -> Time {
-        let lost = self.leader().map_or(0, |machine| self.machines[machine].site);
+        let lost = self.leading_site();
         let heir = self.other_site(lost);
         let begins = self.chance.between(100, 1_500) * MS;
         let ordered = begins + self.chance.between(300, 3_000) * MS;
         let ends = ordered + self.chance.between(300, 4_000) * MS;
-        // The members that take over should differ in what they know.
-        match self.chance.below(5) {
-            0 => self.slow_down(heir, begins),
-            1 | 2 => {
-                let (machine, lasts) = (self.any_machine(heir), *self.chance.pick(&[begins, ends]));
-                self.break_links(0, LinkFault::Isolated { machine }, lasts);
-            }
-            3 => self.outage(begins, heir, 100 * MS),
-            _ => {}
-        }
+        self.weaken(heir, begins, ends);
         if self.chance.one_in(2) {
             self.break_links(begins, LinkFault::Cut { site: lost }, ends - begins);
         } else {
@@ -154,6 +167,33 @@ impl SiteRun<'_> {
         let coordinator = self.any_machine(heir);
         self.order_failover(ordered, coordinator);
         self.reunite(ends, lost, heir)
+    }
+
+    /// Lets the members of a site differ in what they know when a disaster `begins`.
+    fn weaken(&mut self, site: usize, begins: Time, ends: Time) {
+        let (machines, one) = (self.machines_at(site), self.any_machine(site));
+        match self.chance.below(6) {
+            0 => self.slow_down(site, begins),
+            1 => {
+                let lasts = *self.chance.pick(&[begins, ends]);
+                self.break_links(0, LinkFault::Isolated { machine: one }, lasts);
+            }
+            2 | 3 => {
+                // The only member that follows is gone when it is needed.
+                for machine in machines.into_iter().filter(|machine| *machine != one) {
+                    self.break_links(0, LinkFault::Isolated { machine }, begins);
+                }
+                self.break_links(begins, LinkFault::Isolated { machine: one }, ends - begins);
+            }
+            4 => {
+                // The power fails while syncs are under way.
+                let members = machines.into_iter().filter_map(|machine| self.machines[machine].member);
+                let until = self.now() + begins;
+                self.world.slow.extend(members.map(|member| (member, until)));
+                self.after(begins, SiteEvent::PowerOff { site, kill: false, lasts: 100 * MS });
+            }
+            _ => {}
+        }
     }
 
     /// Schedules the return of one of two sites that meet again. Returns the time by which it should be done.

@@ -8,9 +8,9 @@ use crate::checks::sites::loss_is_stated;
 use crate::checks::{Checked, Violation};
 use crate::history::{SimulatedOutcome, number_in};
 use crate::sim::queue::{MS, SECOND, Time};
-use oarlock_node::request::{Consistency, MemberReply, MemberRequest};
-use oarlock_types::Query;
+use oarlock_node::request::{Consistency, MemberReply, MemberRequest, MemberStatus};
 use oarlock_types::command::{KeyRange, QueryReply, RangeQuery};
+use oarlock_types::{Query, Timeline};
 
 /// Virtual time within which the cluster must recover.
 const CONVERGENCE: Time = 60 * SECOND;
@@ -23,7 +23,13 @@ const LOOK_STEP: Time = 200 * MS;
 
 impl SiteRun<'_> {
     pub(super) fn recover(&mut self) -> Checked {
-        let lost = self.leader().map(|machine| self.machines[machine].site).filter(|_| self.chance.one_in(3));
+        let newest = self.newest_timeline();
+        let is_unaware = |status: &MemberStatus| {
+            status.sites.record.timeline.0 < newest && status.sites.successor.is_none()
+        };
+        let is_split = (0..self.machines.len()).filter_map(|machine| self.status(machine)).any(is_unaware);
+        let leading = self.leader().map(|machine| self.machines[machine].site);
+        let lost = leading.filter(|_| is_split || self.chance.one_in(4));
         self.machines.iter_mut().for_each(|machine| machine.admission = None);
         (0..self.site_count).for_each(|site| self.power_on(site));
         self.world.heal();
@@ -72,9 +78,8 @@ impl SiteRun<'_> {
             return Ok(());
         }
         self.run_for(STOP_BOUND + SECOND)?;
-        let is_late = |(timeline, sent): &(&oarlock_types::site::Timeline, &Time)| {
-            timeline.0 < newest && **sent > met + STOP_BOUND
-        };
+        let is_late =
+            |(timeline, sent): &(&Timeline, &Time)| timeline.0 < newest && **sent > met + STOP_BOUND;
         match self.results.last_writes.iter().find(is_late) {
             Some((timeline, sent)) => Err(Violation::new(
                 "forward_only",
