@@ -1,12 +1,12 @@
 //! One member of a site: its process, its addresses and its data directory.
 
-use crate::cluster::{CLIENT_PORT, counter_at};
+use crate::cluster::counter_at;
 use crate::measure::cannot;
 use crate::run::RunError;
 use oarlock_faults::host::{self, Host};
 use oarlock_proto::v1::{self, maintenance_client::MaintenanceClient, sites_client::SitesClient};
 use oarlock_test_cluster::ServerProcess;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tonic::transport::{Channel, Endpoint};
@@ -29,10 +29,10 @@ pub(super) struct SiteMember {
 }
 
 impl SiteMember {
-    /// Creates the member with this number, counted from 0, of the site at `address`.
-    pub(super) fn new(site: &str, address: Ipv4Addr, number: u16, data: &Path, logs: &Path) -> Self {
+    /// Creates the member with this number, counted from 0, of a site whose first member serves clients at `first`.
+    pub(super) fn new(site: &str, first: SocketAddr, number: u16, data: &Path, logs: &Path) -> Self {
         let name = format!("{site}{}", number + 1);
-        let address = SocketAddr::from((address, CLIENT_PORT + PORT_STEP * number));
+        let address = SocketAddr::new(first.ip(), first.port() + PORT_STEP * number);
         let endpoint =
             Endpoint::from_shared(format!("http://{address}")).expect("an address makes a valid URL");
         Self {

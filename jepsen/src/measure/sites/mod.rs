@@ -160,7 +160,7 @@ impl SiteMeasurements {
         let measured = match measurement {
             Lag => following::lag(self, &mut sites, findings).await,
             Cost => {
-                let alone = TwoSites::start_first(private, self, "cost-alone").await?;
+                let alone = sites.start_another(self, "cost-alone").await?;
                 following::cost(self, [&alone, &sites], findings).await
             }
             SiteLoss => site_loss::measure(self, &mut sites, findings).await,

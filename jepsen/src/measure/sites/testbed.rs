@@ -5,6 +5,7 @@
 
 use super::member::SiteMember;
 use super::{SiteMeasurements, time_flag};
+use crate::cluster::CLIENT_PORT;
 use crate::measure::cannot;
 use crate::measure::load::{Mix, OpenLoopLoad};
 use crate::measure::testbed::{MEMBERS, READY};
@@ -16,14 +17,18 @@ use oarlock_faults::net::{FaultyNetwork, Layout, LinkEndpoint, PrivateNamespaces
 use oarlock_proto::v1;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Handle, Runtime};
 
 /// Names of the sites. Everywhere else, a site is its position in this list.
 pub(super) const SITE_NAMES: [&str; 2] = ["a", "b"];
+/// First port of a second cluster in the same network.
+const OTHER_CLUSTER_PORT: u16 = CLIENT_PORT + 1000;
 /// Time after which a site counts as unable to catch up.
 const CATCH_UP_MAX: Duration = Duration::from_secs(900);
 /// Lag in milliseconds, besides the link's round trip, up to which a site counts as caught up.
@@ -56,7 +61,7 @@ pub(super) struct TwoSites {
     pub(super) members: [Vec<SiteMember>; 2],
     /// Runtime of the clients of each site. Its thread, and so each of its connections, is in the site's network.
     runtimes: Vec<Runtime>,
-    network: FaultyNetwork,
+    network: Arc<FaultyNetwork>,
     oarlockd: PathBuf,
     delay: Duration,
     directory: TempDir,
@@ -69,7 +74,29 @@ impl TwoSites {
         arguments: &SiteMeasurements,
         name: &str,
     ) -> Result<Self, RunError> {
-        let mut sites = Self::prepare(private, arguments, name).map_err(cannot("prepare the sites"))?;
+        let network = FaultyNetwork::namespaces(private, &Layout { nodes: 2, clients: 0, seed: 0 });
+        let network = network.map_err(cannot("create the network"))?;
+        network.links().update_between_nodes(|link| link.delay = arguments.delay);
+        Self::found(Arc::new(network), CLIENT_PORT, arguments, name).await
+    }
+
+    /// Starts site a of another cluster in the same network, because a process can have only one.
+    pub(super) async fn start_another(
+        &self,
+        arguments: &SiteMeasurements,
+        name: &str,
+    ) -> Result<Self, RunError> {
+        Self::found(self.network.clone(), OTHER_CLUSTER_PORT, arguments, name).await
+    }
+
+    async fn found(
+        network: Arc<FaultyNetwork>,
+        first_port: u16,
+        arguments: &SiteMeasurements,
+        name: &str,
+    ) -> Result<Self, RunError> {
+        let mut sites =
+            Self::prepare(network, first_port, arguments, name).map_err(cannot("prepare the sites"))?;
         let founders = sites.members[0].iter().map(|member| format!("{}={}", member.name, member.peer_url()));
         let founders = format!("--initial-cluster={}", Vec::from_iter(founders).join(","));
         for number in 0..MEMBERS {
@@ -84,17 +111,16 @@ impl TwoSites {
     }
 
     fn prepare(
-        private: PrivateNamespaces,
+        network: Arc<FaultyNetwork>,
+        first_port: u16,
         arguments: &SiteMeasurements,
         name: &str,
     ) -> std::io::Result<Self> {
         let directory = tempfile::Builder::new().prefix("oarlock-sites-").tempdir()?;
         let logs = arguments.servers.logs.as_deref().unwrap_or(directory.path()).join(name);
         std::fs::create_dir_all(&logs)?;
-        let network = FaultyNetwork::namespaces(private, &Layout { nodes: 2, clients: 0, seed: 0 })?;
-        network.links().update_between_nodes(|link| link.delay = arguments.delay);
         let members = [0, 1].map(|site| {
-            let address = network.address(LinkEndpoint::Node(site));
+            let address = SocketAddr::from((network.address(LinkEndpoint::Node(site)), first_port));
             let member = |number| {
                 let mut member = SiteMember::new(SITE_NAMES[site], address, number, directory.path(), &logs);
                 member.flags.clone_from(&arguments.servers.flags);
