@@ -31,6 +31,10 @@ pub(super) const SITE_NAMES: [&str; 2] = ["a", "b"];
 const OTHER_CLUSTER_PORT: u16 = CLIENT_PORT + 1000;
 /// Time after which a site counts as unable to catch up.
 const CATCH_UP_MAX: Duration = Duration::from_secs(900);
+/// Time after which a site counts as unable to return.
+const RETURN_MAX: Duration = Duration::from_secs(180);
+/// Time for members to begin their restart after an order.
+const RESTART_TIME: Duration = Duration::from_millis(500);
 /// Lag in milliseconds, besides the link's round trip, up to which a site counts as caught up.
 const CAUGHT_UP_LAG_MS: u128 = 400;
 /// Pause between two attempts of [`TwoSites::retry`].
@@ -276,13 +280,25 @@ impl TwoSites {
 
     /// Lets the site that a failover has left behind follow again, and waits until it has caught up.
     pub(super) async fn return_site(&mut self) -> Result<(), RunError> {
-        let site = self.following();
-        // Only members that answer are returned.
-        for number in 0..MEMBERS {
-            self.retry("start", READY, async |sites| sites.members[site][number].status().await).await?;
-        }
-        self.order(self.leading, &["site", "return", SITE_NAMES[site]]).await?;
+        self.retry("return a site", RETURN_MAX, Self::order_return).await?;
         self.wait_caught_up().await
+    }
+
+    /// Succeeds if all members of the following site have returned, and otherwise orders the return. One order may not
+    /// be enough, because it leaves out the members that answer too late.
+    async fn order_return(&self) -> Result<(), String> {
+        let cluster_of = |status: v1::SiteStatusResponse| status.header.unwrap_or_default().cluster_id;
+        let (cluster, mut have_returned) = (cluster_of(self.leader_status().await?), true);
+        for member in &self.members[self.following()] {
+            have_returned &= cluster_of(member.site_status().await?) == cluster;
+        }
+        if have_returned {
+            return Ok(());
+        }
+        let order = ["site", "return", SITE_NAMES[self.following()]];
+        self.oarlock(self.leading, &order).inspect_err(|why| eprintln!("{why}"))?;
+        tokio::time::sleep(RESTART_TIME).await;
+        Err("a member is still in the old timeline".to_owned())
     }
 
     /// Returns the output of `oarlock site lost` for all members of the site that has returned. Removes their old data.
