@@ -163,7 +163,8 @@ impl CoreLoop {
         self.handle.publish_revision(self.core.revision());
         self.dispatch_outputs();
         self.finish_install();
-        if self.targets.peer_events.is_told_removed() {
+        // A member that could not follow its order is removed when it is returned, and must wait for its new id.
+        if self.targets.peer_events.is_told_removed() && self.handle.site_status().order.is_none() {
             self.removed();
         }
         if self.targets.peer_events.sites.must_restart() {

@@ -2,12 +2,13 @@
 
 use super::{FailoverOrder, SiteReport, find_site, names};
 use oarlock_types::MemberId;
+use oarlock_types::limits::SITES_MAX;
 use oarlock_types::site::{SiteId, Timeline};
 
-/// Shortest pause that is chosen without the operator, in milliseconds. It also covers sessions with the usual timeout
-/// that were opened in the lost tail.
+/// Shortest default pause, in milliseconds. It also protects sessions with the default timeout whose locks this site has
+/// never heard of.
 const PAUSE_MS_MIN: u64 = 10_000;
-/// Longest pause that is chosen without the operator, in milliseconds.
+/// Longest default pause, in milliseconds. For a longer one, the operator must decide.
 const PAUSE_MS_MAX: u64 = 60_000;
 /// Time in milliseconds after which a silent leader counts as gone.
 const LEADER_SILENT_MS: u64 = 300;
@@ -30,8 +31,8 @@ pub struct FailoverRequest {
 pub enum FailoverPlan {
     /// Give this order to the members that it names.
     Order(FailoverOrder),
-    /// The site leads and works. Report this timeline to it as its successor, and plan again when its members have
-    /// learned what is committed. Then nothing is lost.
+    /// The site is the working leader, and must first stop its writes and store its commit index, so that nothing is
+    /// lost. Report this timeline to it as its successor, and plan again.
     StopWritesFirst(Timeline),
 }
 
@@ -47,6 +48,11 @@ pub fn plan_failover(
     longest_hold_ms: u64,
 ) -> Result<FailoverPlan, String> {
     let (name, site) = (&request.site, find_site(&own.record, &request.site)?);
+    if !own.record.has_several_sites() {
+        return Err(
+            "the cluster has only one site; if a majority is lost, see --force-new-cluster".to_owned()
+        );
+    }
     let all: Vec<&SiteReport> =
         [own].into_iter().chain(others.iter().filter(|other| own.is_related(other))).collect();
     let at_site = || own.members.iter().filter(|member| member.site == site).map(|member| member.node);
@@ -60,26 +66,39 @@ pub fn plan_failover(
     let newest = local.iter().copied().max_by_key(|one| (one.record.timeline, one.applied)).unwrap_or(own);
     let highest = highest_timeline(request, &all, newest)?;
     let (voters, learners) = choose_members(request, site, newest, &local)?;
-    if let Some(above) = check_leading_site(request, site, newest, &all)? {
-        return Ok(FailoverPlan::StopWritesFirst(above));
+    let must_stop_for = check_leading_site(request, site, newest, &all)?;
+    // Every refusal comes before the writes are stopped.
+    let first_candidate = choose_first_candidate(name, newest, &local, &voters)?;
+    let pause_ms = pause_ms(request, longest_hold_ms.max(newest.record.pause_ms))?;
+    if let Some(later) = must_stop_for {
+        return Ok(FailoverPlan::StopWritesFirst(later));
     }
-    let first_candidate = check_majority(name, newest, &local, &voters)?;
+    // An order that is under way is completed, unless the operator asks for a later timeline.
     let same = |order: &&FailoverOrder| order.voters == voters && order.timeline == highest;
     let under_way = local.iter().filter_map(|one| one.order.as_ref()).find(same);
     if let Some(order) = under_way.filter(|_| request.above < Some(highest)) {
         return Ok(FailoverPlan::Order(order.clone()));
     }
-    let timeline = oarlock_state::next_timeline(site, highest, newest.known.revision);
-    Ok(FailoverPlan::Order(FailoverOrder {
-        timeline,
-        site,
-        origin: own.origin,
-        cluster_id: cluster_id(own.origin, timeline, &voters),
-        pause_ms: pause_ms(request, longest_hold_ms.max(newest.record.pause_ms))?,
-        voters,
-        learners,
-        first_candidate,
-    }))
+    let above = Timeline(highest.0 + skipped_timelines(request, at_site(), &voters));
+    let timeline = oarlock_state::next_timeline(site, above, newest.known.revision);
+    let (origin, cluster_id) = (own.origin, cluster_id(own.origin, timeline, &voters));
+    let order =
+        FailoverOrder { timeline, site, origin, cluster_id, voters, learners, pause_ms, first_candidate };
+    Ok(FailoverPlan::Order(order))
+}
+
+/// Returns how many timelines an order for named members skips. The other members of the site may be alive after all,
+/// and take over, too. Groups without a common member then begin different timelines, and the lower one stops.
+fn skipped_timelines(
+    request: &FailoverRequest,
+    at_site: impl Iterator<Item = MemberId>,
+    voters: &[MemberId],
+) -> u64 {
+    if request.members.is_empty() {
+        return 0;
+    }
+    let before_first = at_site.take_while(|node| !voters.contains(node)).count() as u64;
+    (before_first + 1) * SITES_MAX as u64
 }
 
 /// Returns the timeline that the new one must be above.
@@ -126,11 +145,6 @@ fn choose_members(
     };
     if request.members.is_empty() {
         let (voters, learners): (Vec<_>, Vec<_>) = at_site().map(|member| member.node).partition(counts);
-        if voters.is_empty() && !newest.record.has_several_sites() {
-            return Err(
-                "the cluster has only one site; if a majority is lost, see --force-new-cluster".to_owned()
-            );
-        }
         if voters.is_empty() {
             return Err(format!("no member of site {} has caught up since it was added", request.site));
         }
@@ -171,7 +185,12 @@ fn check_leading_site(
     let is_majority = |count: usize| 2 * count > voters.len();
     let hears_leader = current().any(|one| one.leader_silent_ms.is_some_and(|ms| ms < LEADER_SILENT_MS));
     let successor = current().filter_map(|one| one.successor).max();
-    if !hears_leader && !is_majority(answering().count()) {
+    // In the middle of a switchover, an election also needs a majority of the old site.
+    let elsewhere = || newest.members.iter().filter(|member| member.site != site);
+    let answering_elsewhere =
+        elsewhere().filter(|member| current().any(|one| one.node == member.node)).count();
+    let is_stuck = newest.is_changing_voters && 2 * answering_elsewhere <= elsewhere().count();
+    if !hears_leader && (is_stuck || !is_majority(answering().count())) {
         return Ok(None);
     }
     if site != record.leading && successor.is_none() {
@@ -191,7 +210,7 @@ fn check_leading_site(
 }
 
 /// Checks that a majority of the voters can take the order. Returns the one that knows most.
-fn check_majority(
+fn choose_first_candidate(
     site: &str,
     newest: &SiteReport,
     local: &[&SiteReport],
@@ -226,7 +245,10 @@ fn pause_ms(request: &FailoverRequest, longest_hold_ms: u64) -> Result<u64, Stri
         Some(pause_ms) => Ok(pause_ms),
         None if longest_hold_ms <= PAUSE_MS_MAX => Ok(longest_hold_ms.max(PAUSE_MS_MIN)),
         None => {
-            let (site, seconds) = (&request.site, longest_hold_ms.div_ceil(1_000));
+            let seconds = longest_hold_ms.div_ceil(1_000);
+            let above = request.above.map(|above| format!(" --above {}", above.0)).unwrap_or_default();
+            let members = if request.members.is_empty() { "" } else { " --members " };
+            let site = format!("{}{above}{members}{}", request.site, request.members.join(","));
             Err(format!(
                 "a session with a timeout of {seconds} s holds something, so locks would pause that long; run \
                 `oarlock site failover {site} --pause {seconds}s`, or use --pause 0 if the old site's clients are dead"

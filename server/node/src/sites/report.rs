@@ -38,6 +38,8 @@ pub struct SiteReport {
     pub told_timeline: Option<Timeline>,
     /// The member cannot follow its timeline with its data.
     pub is_stranded: bool,
+    /// The member is in a joint configuration, as during a switchover.
+    pub is_changing_voters: bool,
 }
 
 impl SiteReport {
@@ -59,6 +61,7 @@ impl SiteReport {
             successor: sites.successor,
             told_timeline: sites.told_timeline,
             is_stranded: sites.is_stranded,
+            is_changing_voters: sites.is_changing_voters,
         }
     }
 
@@ -82,13 +85,13 @@ impl SiteReport {
         self.origin == other.origin && self.origin != 0
     }
 
-    /// Returns the order with which `late` can enter the timeline of this member. Once the timeline has begun, that
-    /// requires that it is still a member, and has applied nothing beyond the entries that were kept.
+    /// Returns the order with which `late` can enter the timeline that this member has begun. It must still be a member,
+    /// and have applied nothing beyond the entries that were kept.
     fn order_for(&self, late: &Self) -> Option<&FailoverOrder> {
         let is_listed = self.members.iter().any(|member| member.node == late.node);
         let is_within = self.record.breaks.last().is_some_and(|last| late.applied <= last.index.get());
         let begun = self.begun_order.as_ref().filter(|_| is_listed && is_within);
-        self.order.as_ref().or(begun).filter(|order| order.includes(late.node))
+        begun.filter(|order| order.includes(late.node))
     }
 }
 
@@ -103,13 +106,13 @@ pub enum Reaction {
 
 /// Returns what a member must do after it has read the report of another one.
 pub fn reaction(own: &SiteReport, other: &SiteReport) -> Option<Reaction> {
-    if !own.is_related(other) || other.timeline() <= own.timeline() {
+    // An order alone has no effect on others. It may be from a failover that was given up long ago.
+    let begun = other.record.timeline;
+    if !own.is_related(other) || begun <= own.timeline() {
         return None;
     }
     if let Some(order) = other.order_for(own) {
         return Some(Reaction::TakeOrder(order.clone()));
     }
-    // An order alone stops nobody, because it may never reach a majority of its site.
-    let begun = other.record.timeline;
-    (begun > own.timeline() && own.successor < Some(begun)).then_some(Reaction::Succeeded(begun))
+    (own.successor < Some(begun)).then_some(Reaction::Succeeded(begun))
 }

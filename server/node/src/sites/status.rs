@@ -64,6 +64,8 @@ pub struct SiteStatus {
     pub is_paused: bool,
     /// This member cannot follow the current timeline with its data, and must be returned.
     pub is_stranded: bool,
+    /// This member is in a joint configuration, as during a switchover.
+    pub is_changing_voters: bool,
 }
 
 /// Answer to the question whether a write survives the loss of a site.

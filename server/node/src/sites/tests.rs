@@ -145,6 +145,37 @@ fn a_leading_site_stops_its_writes_before_it_goes_above_another_timeline() {
 }
 
 #[test]
+fn a_site_can_take_over_in_the_middle_of_a_switchover() {
+    let switching = |id| {
+        let mut report = SiteReport { is_changing_voters: true, ..report(id, 100) };
+        report.record.leading = B;
+        report.members.iter_mut().for_each(|member| member.learner = member.site == A);
+        report
+    };
+    assert_eq!(order(&to("b"), &[switching(4), switching(5), switching(1)]).timeline, Timeline(1));
+    assert!(refusal(&to("b"), &[4, 5, 1, 2].map(switching)).contains("leads already"));
+}
+
+#[test]
+fn parts_of_a_site_that_take_over_apart_begin_different_timelines() {
+    let alone = |name: &str, id| {
+        order(&FailoverRequest { members: vec![name.to_owned()], ..to("b") }, &[report(id, 100)]).timeline.0
+    };
+    let majority = order(&to("b"), &[report(5, 100), report(6, 100)]).timeline.0;
+    assert_eq!([majority, alone("b1", 4), alone("b2", 5)], [1, 17, 33]);
+}
+
+#[test]
+fn a_refused_order_stops_no_writes() {
+    let request = FailoverRequest { above: Some(Timeline(17)), ..to("a") };
+    let long = plan_failover(&request, &report(1, 100), &[report(2, 100)], 90_000).expect_err("asks first");
+    assert!(long.contains("failover a --above 17 --pause 90s`"), "{long}");
+    let one_site = SiteReport { record: SiteRecord::default(), ..report(1, 100) };
+    let request = FailoverRequest { site: "main".to_owned(), members: vec!["a1".to_owned()], ..request };
+    assert!(refusal(&request, &[one_site]).contains("only one site"));
+}
+
+#[test]
 fn a_late_member_takes_the_order_unless_it_knows_too_much() {
     let begun = after_failover();
     let succeeded = Some(Reaction::Succeeded(Timeline(1)));
@@ -154,6 +185,8 @@ fn a_late_member_takes_the_order_unless_it_knows_too_much() {
     let ordered = SiteReport { order: begun.begun_order.clone(), ..report(4, 100) };
     assert_eq!(reaction(&report(1, 100), &ordered), None, "an order alone stops nobody");
     assert_eq!(reaction(&SiteReport { origin: 8, ..report(1, 100) }, &begun), None, "another cluster");
+
+    assert_eq!(reaction(&report(5, 100), &ordered), None, "only an operator passes it on");
 
     let others = [report(1, 120), report(5, 100), report(6, 101)];
     let nodes =

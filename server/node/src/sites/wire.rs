@@ -53,6 +53,7 @@ pub fn report_to_proto(report: &SiteReport) -> pb::SiteReport {
         successor: report.successor.map(|timeline| timeline.0),
         told_timeline: report.told_timeline.map(|timeline| timeline.0),
         is_stranded: report.is_stranded,
+        is_changing_voters: report.is_changing_voters,
     }
 }
 
@@ -73,5 +74,6 @@ pub fn report_from_proto(report: pb::SiteReport) -> SiteReport {
         successor: report.successor.map(Timeline),
         told_timeline: report.told_timeline.map(Timeline),
         is_stranded: report.is_stranded,
+        is_changing_voters: report.is_changing_voters,
     }
 }

@@ -1,5 +1,6 @@
 //! Reports of members to the leader, and the lag and the covered revision that follow from them.
 
+use crate::consensus::conf;
 use crate::driver::RaftDriver;
 use crate::io::Now;
 use crate::request::RaftRole;
@@ -222,6 +223,7 @@ impl RaftDriver {
             told_timeline: None,
             is_paused: self.is_paused(),
             is_stranded: self.replica.is_stranded(),
+            is_changing_voters: conf::is_joint(&self.cluster.conf_state).unwrap_or(false),
             sites,
         }
     }

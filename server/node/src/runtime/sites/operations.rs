@@ -107,7 +107,7 @@ impl SiteOperations {
         loop {
             let others = self.survey(&self.own_report().await?).await;
             let own = self.own_report().await?;
-            match plan_failover(request, &own, &others, self.longest_hold_ms().await?) {
+            match plan_failover(request, &own, &others, self.longest_hold_at_site_ms(&own, &others).await?) {
                 Ok(FailoverPlan::Order(order)) => {
                     return Ok((order, others.iter().filter_map(SiteReport::member).cloned().collect()));
                 }
@@ -127,7 +127,21 @@ impl SiteOperations {
         }
     }
 
-    async fn longest_hold_ms(&self) -> Result<u64, Refusal> {
+    /// Returns the longest timeout of a session that holds something, also in the states of members that know more.
+    async fn longest_hold_at_site_ms(&self, own: &SiteReport, others: &[SiteReport]) -> Result<u64, Refusal> {
+        let request = SiteRequest { body: Some(Body::LongestHold(true)) };
+        let ahead = others.iter().filter(|other| other.site() == own.site() && other.applied > own.applied);
+        let replies = join_all(
+            ahead
+                .filter_map(SiteReport::member)
+                .map(|member| self.ask(&member.peer_urls, &request, ORDER_TIMEOUT)),
+        )
+        .await;
+        let own_ms = self.longest_hold_ms().await?;
+        Ok(replies.into_iter().flatten().map(|reply| reply.longest_hold_ms).fold(own_ms, u64::max))
+    }
+
+    pub(super) async fn longest_hold_ms(&self) -> Result<u64, Refusal> {
         let read = MemberRequest::Read {
             query: Query::LongestHold,
             consistency: Consistency::Serializable,

@@ -22,6 +22,10 @@ impl SiteOperations {
                 self.take_failover_order(&order_from_proto(order), Duration::ZERO).await
             }
             Some(Body::TakeReturn(order)) => self.take_return_order(order).await,
+            Some(Body::LongestHold(_)) => {
+                let longest = self.longest_hold_ms().await.map_err(|refusal| refusal.to_string());
+                longest.map(|longest_ms| reply.longest_hold_ms = longest_ms)
+            }
             Some(Body::ReturnSite(site)) => {
                 let returned = self.return_site(&site).await.map_err(|refusal| refusal.to_string());
                 returned.map(|names| reply.returned = names)
