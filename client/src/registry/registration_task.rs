@@ -10,6 +10,7 @@ use super::registration::RegistrationState;
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::session::Session;
+use crate::site::timeline_of;
 use crate::txn::{compare, op};
 use crate::types::KeyValue;
 use crate::watch::{Watch, WatchItem};
@@ -89,6 +90,8 @@ pub(super) struct RegistrationTask {
     critical_since: Option<Instant>,
     /// The previous session of this registration; 0 at first.
     session_before: u64,
+    /// The timeline in which that session was opened.
+    timeline_before: u64,
 }
 
 /// Owners from which the key may be taken over.
@@ -135,8 +138,18 @@ impl RegistrationTask {
         reports: Arc<watch::Sender<Option<CheckResult>>>,
         status: watch::Sender<RegistrationStatus>,
     ) -> Self {
-        let (critical_since, session_before) = (None, 0);
-        Self { source, key, remove_after, desired, reports, status, critical_since, session_before }
+        let (critical_since, session_before, timeline_before) = (None, 0, 0);
+        Self {
+            source,
+            key,
+            remove_after,
+            desired,
+            reports,
+            status,
+            critical_since,
+            session_before,
+            timeline_before,
+        }
     }
 
     pub(super) async fn run(mut self) {
@@ -185,7 +198,7 @@ impl RegistrationTask {
     async fn run_under_session(&mut self) -> std::result::Result<String, RegistrationEnd> {
         let session = self.source.session().await.map_err(RegistrationEnd::Retry)?;
         let mut known = self.claim(&session).await?;
-        self.session_before = session.id();
+        (self.session_before, self.timeline_before) = (session.id(), timeline_of(known.seen));
         let mut changes = self.desired.subscribe();
         let mut watch: Option<Watch> = None;
         let mut lost = Box::pin(session.lost());
@@ -260,8 +273,14 @@ impl RegistrationTask {
     /// Reads the key for the first time during a session.
     async fn claim<'s>(&self, session: &'s Session) -> std::result::Result<KnownKey<'s>, RegistrationEnd> {
         let outcome = session.txn().then(op::get(self.key.clone())).await.map_err(RegistrationEnd::Retry)?;
+        // After a failover, the key may belong to a session of this registration before the previous one.
+        let timeline = timeline_of(outcome.revision);
+        let is_kept = |record: KeyValue| timeline_of(record.mod_revision) < timeline;
         let may_take_from = match self.session_before {
             0 => FormerOwner::Anybody,
+            _ if timeline > self.timeline_before && outcome.first_record().is_some_and(is_kept) => {
+                FormerOwner::Anybody
+            }
             before => FormerOwner::Session(before),
         };
         let (revision, seen) = (0, outcome.revision);
@@ -321,10 +340,17 @@ impl RegistrationTask {
         current: Option<&KeyValue>,
         at: u64,
     ) -> std::result::Result<(), RegistrationEnd> {
+        let is_after_failover = timeline_of(at) > timeline_of(known.seen);
         known.seen = known.seen.max(at);
         let record = current.and_then(|current| serde_json::from_slice::<Instance>(&current.value).ok());
         let was_tried = known.unconfirmed.contains(&record);
         known.unconfirmed.clear();
+        let revision = current.map_or(0, |current| current.mod_revision);
+        if is_after_failover && revision < known.revision {
+            // A failover has lost the last change, so the record must be written again.
+            (known.revision, known.record) = (revision, None);
+            return Ok(());
+        }
         let Some(current) = current else {
             if !was_tried && known.record.is_some() {
                 return Err(RegistrationEnd::Final("its record was removed by somebody else".into()));
@@ -366,7 +392,10 @@ impl RegistrationTask {
                 match records.first().filter(|current| current.mod_revision != known.revision) {
                     Some(current) => self.note_change(known, Some(current), revision),
                     None if records.is_empty() => self.note_change(known, None, revision),
-                    None => Ok(()),
+                    None => {
+                        known.seen = revision;
+                        Ok(())
+                    }
                 }
             }
             WatchItem::Resync { .. } => Ok(()),
