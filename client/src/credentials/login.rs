@@ -6,6 +6,7 @@ use crate::liveness_probe::LivenessProbe;
 use oarlock_proto::etcd::etcdserverpb::{AuthenticateRequest, auth_client::AuthClient};
 use oarlock_proto::v1;
 use prost::Message;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -63,6 +64,9 @@ pub(crate) struct Login {
     token: Mutex<LoginToken>,
     /// Locked during a login, so that all calls that wait share its result.
     renewing: tokio::sync::Mutex<LastLogin>,
+    /// True once a call for sites was refused without the password. Later ones carry it at once, so that the audit log
+    /// does not have a refused copy of every order.
+    needs_password: AtomicBool,
 }
 
 /// Result of the latest login.
@@ -87,7 +91,8 @@ impl Login {
             CredentialSource::Password { .. } | CredentialSource::PasswordFile { .. } => None,
         };
         let token = Mutex::new(LoginToken { number: 0, header });
-        Ok(Self { credentials, token, renewing: tokio::sync::Mutex::default() })
+        let (renewing, needs_password) = (tokio::sync::Mutex::default(), AtomicBool::new(false));
+        Ok(Self { credentials, token, renewing, needs_password })
     }
 
     pub(crate) fn token(&self) -> LoginToken {
@@ -246,7 +251,12 @@ impl AuthenticatedCall {
 
     /// Creates a call that sends the password itself if it is refused, because a login needs a leader.
     pub(crate) fn with_password(login: Arc<Login>, channel: Channel) -> Self {
-        Self { accepts_password: true, ..Self::new(login, channel) }
+        // If the password cannot be read, the call is refused, and `renew_after` reports why.
+        let password = match login.needs_password.load(Relaxed) {
+            true => login.credentials.password_header().ok().flatten(),
+            false => None,
+        };
+        Self { accepts_password: true, password, ..Self::new(login, channel) }
     }
 
     /// Creates a request that carries the token.
@@ -271,6 +281,7 @@ impl AuthenticatedCall {
             let header = self.login.credentials.password_header();
             self.password = header.map_err(|message| status_of(&Error::denied(message)))?;
             if self.password.is_some() {
+                self.login.needs_password.store(true, Relaxed);
                 return Ok(());
             }
         }
