@@ -208,14 +208,15 @@ impl FakeCluster {
     #[track_caller]
     fn assert_restores(&self, archive: &Archive, target: RestoreTarget, revision: u64) {
         let state = archive.state_at(target, NEVER).unwrap_or_else(|error| panic!("{error}"));
-        let reply = state.read(&Query::Range(RangeQuery::of(KeyRange::prefix(b"/"))));
-        let Ok(QueryReply::Range(page)) = reply else { panic!("{reply:?}") };
-        let keys = page.records.into_iter().map(|record| (record.key, record.value));
-        assert_eq!(
-            (state.revision(), &keys.collect::<Keys>()),
-            (revision, &self.model[&revision].0),
-            "{target}"
-        );
+        let (mut keys, mut rest) = (Keys::new(), Some(KeyRange::prefix(b"/")));
+        while let Some(range) = rest {
+            let reply = state.read(&Query::Range(RangeQuery::of(range.clone())));
+            let Ok(QueryReply::Range(page)) = reply else { panic!("{reply:?}") };
+            let last = page.records.last().filter(|_| page.more);
+            rest = last.and_then(|last| range.after(last.key.clone(), false));
+            keys.extend(page.records.into_iter().map(|record| (record.key, record.value)));
+        }
+        assert_eq!((state.revision(), &keys), (revision, &self.model[&revision].0), "{target}");
     }
 }
 
