@@ -43,7 +43,15 @@ impl TwoSites {
         let name = format!("b{}", self.cluster.members.len() - self.members_at_a + 1);
         let scheme = crate::member::scheme(&self.flags, "--peer-cert-file");
         let peer_url = format!("{scheme}://127.0.0.1:{}", ports[1]);
-        self.oarlock("a").text(&["member", "add", &name, "--peer-urls", &peer_url, "--site", "b"]);
+        let (oarlock, deadline) = (self.oarlock("a"), Instant::now() + STATUS_TIMEOUT);
+        // After a change of the leader the outcome is unknown, and a second attempt finds the address taken.
+        loop {
+            let output = oarlock.run(&["member", "add", &name, "--peer-urls", &peer_url, "--site", "b"]);
+            if output.code == 0 || output.err.contains("belongs to a member already") {
+                break;
+            }
+            assert!(Instant::now() < deadline, "{name} is not added: {output:?}");
+        }
         let mut member = MemberProcess::new(MemberOptions {
             data_dir: self.cluster.directory().join(&name),
             client_port: ports[0],

@@ -1,3 +1,5 @@
+//! Tests of the decisions on failover, switchover and return, with hand-made reports.
+
 use super::*;
 use crate::request::AdminRequest;
 use oarlock_types::Revision;

@@ -6,7 +6,7 @@
 //! | [`weight`], [`range_delete`] | the cost of an entry; rejection of too large deletions before they are proposed |
 //! | `query`, [`stepped_read`] | reads, and those that take several steps |
 //! | `first_change` | the revision up to which a range has not changed |
-//! | `refound` | a new cluster, founded from a saved state or by a single member that is left |
+//! | `founding`, `refound` | a new cluster: empty, founded from a saved state or by a single member that is left |
 //! | `failover` | the first entry of a timeline |
 //! | `check` | invariants |
 //! | `subjects` | all subjects: how their operations are executed and their queries answered |
@@ -37,8 +37,7 @@ use oarlock_types::event::{Event, SessionChange};
 use oarlock_types::ids::{Index, ProposalId, Revision, Term};
 use oarlock_types::level::ReleaseLevel;
 use oarlock_types::quota::QuotaUsage;
-use oarlock_types::site::{SiteRecord, Timeline};
-use refound::RefoundKind;
+use oarlock_types::site::SiteRecord;
 use std::sync::Arc;
 pub use subjects::DEADLINES;
 
@@ -46,6 +45,7 @@ mod check;
 mod execute;
 mod failover;
 mod first_change;
+mod founding;
 mod guard;
 mod query;
 pub mod range_delete;
@@ -164,60 +164,6 @@ impl Machine {
             quotas: Quotas::default(),
             count_index: CountIndex::new(CountIndexOptions::default(), Counters::FRESH.revision),
         })
-    }
-
-    /// Returns the first records of a new cluster: applied index 1, term 1, revision 1. Equal arguments give equal
-    /// records, so every founding member writes its own.
-    pub fn bootstrap(members: &[ClusterMember], conf_state: Bytes, cluster_id: u64) -> Vec<Mutation> {
-        let empty = MemoryView::default();
-        let counters = Counters { applied: Index(1), term: Term(1), ..Counters::FRESH };
-        let mut overlay = EntryOverlay::new(&empty, counters);
-        membership::store_founding_records(&mut overlay, members, conf_state, cluster_id);
-        let mut finished = overlay.finish();
-        let record = finished.counters.encode();
-        finished.mutations.push(Mutation::new(Bytes::from_static(keys::COUNTERS), Some(record)));
-        finished.mutations
-    }
-
-    /// Returns the mutations that turn the state in `view` into the founding state of a new cluster, at the same
-    /// applied index and term: other members, no sessions, a much higher revision, no history. Load the machine anew
-    /// afterwards. Equal states and arguments give equal mutations, so every founding member computes its own.
-    ///
-    /// `above` is the highest timeline that the old cluster is known to have begun since the save, at most
-    /// [`Timeline::NAMED_MAX`]; zero for none.
-    pub fn refound(
-        &self,
-        view: &dyn View,
-        members: &[ClusterMember],
-        conf_state: Bytes,
-        cluster_id: u64,
-        above: Timeline,
-    ) -> Vec<Mutation> {
-        refound::refound(view, self.counters, members, conf_state, cluster_id, RefoundKind::Restore { above })
-    }
-
-    /// Returns the founding state like [`refound`](Self::refound), but keeps the sessions, with everything that they
-    /// hold: for a member that continues alone after all others are lost.
-    pub fn refound_keeping_sessions(
-        &self,
-        view: &dyn View,
-        members: &[ClusterMember],
-        conf_state: Bytes,
-        cluster_id: u64,
-    ) -> Vec<Mutation> {
-        refound::refound(view, self.counters, members, conf_state, cluster_id, RefoundKind::KeepSessions)
-    }
-
-    /// Returns the mutations that remove secrets from a copy of the state that leaves the cluster: the key that signs
-    /// login tokens. Empty if there is no key, or if the release level is too low for a cluster without one.
-    pub fn without_secrets(&self, view: &dyn View) -> Vec<Mutation> {
-        refound::without_secrets(view, self.counters)
-    }
-
-    /// Returns the digest that the state has [without its secrets](Self::without_secrets). Archives have no secrets, so
-    /// a replayed state is compared with a member's by this digest.
-    pub fn digest_without_secrets(&self) -> u128 {
-        self.auth.digest_without_key(self.counters)
     }
 
     /// Applies the entry after the last one. Cannot fail: a rejection is a result, too.
