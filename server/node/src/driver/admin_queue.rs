@@ -184,6 +184,7 @@ impl AdminQueue {
             return Ok(ChangeStart::NothingToDo);
         }
         let mut change = fill_in_members(membership, context.members)?;
+        check_switchover(&change, context.members)?;
         self.proposed += 1;
         change.id = ProposalId { node: self.node, boot: LEADER_PROPOSAL, count: self.proposed };
         let id = change.id;
@@ -229,9 +230,12 @@ impl AdminQueue {
             .collect()
     }
 
-    /// Selects the learner that becomes a voter next. Only members of the leading site do.
+    /// Selects the learner that becomes a voter next. Only members of the leading site do, and only once they count.
+    /// Otherwise a majority of the voters could commit without a majority of the members that may take over.
     pub(super) fn to_promote(&self, caught_up: Vec<MemberId>, cluster: &ClusterView) -> Option<MemberId> {
-        let may = |member: &&ClusterMember| !member.stay_learner && member.site == cluster.sites.leading;
+        let may = |member: &&ClusterMember| {
+            !member.stay_learner && member.site == cluster.sites.leading && cluster.counts(member.node)
+        };
         caught_up
             .into_iter()
             .find(|node| cluster.members.iter().filter(may).any(|member| member.node == *node))
@@ -299,6 +303,20 @@ fn check_invitations(
         }
     }
     Ok(ChangeStart::UnderWay)
+}
+
+/// Refuses a switchover that would leave voters at several sites, because it was planned with an older list of members.
+fn check_switchover(change: &MembershipProposal, members: &[ClusterMember]) -> Result<(), ChangeRefused> {
+    let is_named = |member: &&ClusterMember| change.put.iter().any(|put| put.node == member.node);
+    let votes = |node| members.iter().any(|member| member.node == node && !member.learner);
+    let is_switchover = change.put.iter().any(|put| put.learner && votes(put.node));
+    let after = members.iter().filter(|member| !is_named(member)).chain(&change.put);
+    let mut sites = after.filter(|member| !member.learner).map(|member| member.site);
+    if is_switchover && sites.next().is_some_and(|first| sites.any(|site| site != first)) {
+        let reason = "another member has just become a voter; repeat the switchover";
+        return Err(ChangeRefused::new(MembershipObstacle::NotNow, reason));
+    }
+    Ok(())
 }
 
 /// Fills in names and addresses of known members. Refuses a change that contradicts the list of members.

@@ -36,7 +36,7 @@ const BATCH_EVERY_US: u64 = 20_000;
 /// State of a member for several sites. Times are microseconds on its monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct SiteTracker {
-    /// The members are at several sites, or this timeline has a successor.
+    /// The members are at several sites, one of them does not count yet, or this timeline has a successor.
     is_active: bool,
     /// The members or the sites have changed.
     has_new_view: bool,
@@ -134,7 +134,8 @@ impl RaftDriver {
         let (members, leading) = (&self.cluster.members, self.cluster.sites.leading);
         let is_spread = members.iter().any(|member| member.site != leading);
         let was_active = self.sites.is_active;
-        self.sites.is_active = is_spread || self.is_between_timelines();
+        let has_uncounted = members.iter().any(|member| !self.cluster.counts(member.node));
+        self.sites.is_active = is_spread || has_uncounted || self.is_between_timelines();
         (self.sites.has_new_view, self.sites.has_new_status) = (true, true);
         self.sites.reports.retain(|node, _| members.iter().any(|member| member.node == *node));
         self.sites.duties.view_changed(&self.cluster.sites.counted);

@@ -180,16 +180,13 @@ impl RaftDriver {
         self.cluster.members.iter().map(|member| member.site).collect()
     }
 
-    fn counts(&self, member: &ClusterMember) -> bool {
-        let record = &self.cluster.sites;
-        record.counted.contains(&member.node)
-            || !record.has_several_sites()
-            || oarlock_state::planted("count_before_catching_up")
-    }
-
     /// Last position that a majority of a site's counted members knows; `None` if no member counts.
     pub(super) fn known_by_majority(&self, site: SiteId) -> Option<SitePosition> {
-        let counted = self.cluster.members.iter().filter(|member| member.site == site && self.counts(member));
+        let counted = self
+            .cluster
+            .members
+            .iter()
+            .filter(|member| member.site == site && self.cluster.counts(member.node));
         let mut known: Vec<SitePosition> = counted.map(|member| self.reported_by(member.node)).collect();
         known.sort_unstable_by(|one, other| other.cmp(one));
         known.get(if oarlock_state::planted("covered_by_one") { 0 } else { known.len() / 2 }).copied()
@@ -232,7 +229,7 @@ impl RaftDriver {
         let members = || self.cluster.members.iter().filter(move |member| member.site == site);
         let is_silent =
             |member: &&ClusterMember| self.sites.is_active && self.sites.silent.contains(&member.node);
-        let counted = || members().filter(|member| self.counts(member));
+        let counted = || members().filter(|member| self.cluster.counts(member.node));
         let lag = self.sites.lags.get(&site).copied().unwrap_or_default();
         let (revision, lag_ms) = if self.sites.is_active {
             (lag.revision, lag.lag_us(now).map(|us| us.div_ceil(1_000)))
@@ -243,7 +240,10 @@ impl RaftDriver {
             site,
             members: members().count(),
             silent: members().filter(is_silent).map(|member| member.node).collect(),
-            uncounted: members().filter(|member| !self.counts(member)).map(|member| member.node).collect(),
+            uncounted: members()
+                .filter(|member| !self.cluster.counts(member.node))
+                .map(|member| member.node)
+                .collect(),
             revision,
             lag_ms,
             is_reachable: hears_leader && 2 * counted().filter(is_silent).count() < counted().count(),
