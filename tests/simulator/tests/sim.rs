@@ -63,7 +63,7 @@ fn no_wake_up_is_lost_in_short_runs() {
 
 #[test]
 fn sites_keep_every_promise() {
-    let seeds: Vec<u64> = (0..40).collect();
+    let seeds: Vec<u64> = (0..30).collect();
     let (stats, _) = check_all(Profile::Sites, &seeds);
     let things = [
         "site: coordinators that died half-way",

@@ -10,7 +10,7 @@ use super::node::{Node, peer_url};
 use super::queue::{MS, SECOND, Time};
 use super::thresholds::Thresholds;
 use super::world::{ClientConnection, FaultEnd, ProcessId, SimEvent, World};
-use crate::checks::Checked;
+use crate::checks::{Checked, Violation};
 use oarlock_node::request::{AdminRequest, MemberRequest, WriteRequest};
 use oarlock_types::site::SiteId;
 use oarlock_types::{Command, MemberId, Revision};
@@ -277,6 +277,10 @@ impl World {
             struck.unwrap_or(if reason.contains("power") { "power cut of the state" } else { "damage" });
         self.stats.count(&format!("storage: stopped by {name}"));
         self.trace.note(format_args!("storage of {id} failed: {reason}"));
+        if name == "damage" && self.sites.is_some() {
+            let what = format!("member {id} stops although its disks are sound: {reason}");
+            return Err(Violation::new("log_survives", what));
+        }
         if name == "damage" {
             // Here, only a flipped bit explains the error. A running process may find it, too.
             if let Some(node) = self.nodes.get_mut(&id)

@@ -125,7 +125,7 @@ impl SiteClient {
             self.answered(world, step, operation, results)?;
         }
         self.ask_for_coverage(world)?;
-        if self.connection.is_none() && now >= self.idle_until {
+        if self.connection.is_none() && now >= self.idle_until && !members.is_empty() {
             let near: Vec<_> = members.iter().copied().filter(|(_, site)| *site == self.site).collect();
             let (member, _) = *if near.is_empty() || self.chance.one_in(4) {
                 self.chance.pick(members)
@@ -242,6 +242,7 @@ impl SiteClient {
                 self.session.iter_mut().for_each(|session| session.hold = None);
             }
             SimulatedOutcome::Rejected(Rejection::Lock(LockRejection::Busy { .. })) => self.served_at = sent,
+            SimulatedOutcome::Rejected(Rejection::Lock(_)) => {}
             SimulatedOutcome::Rejected(Rejection::Paused) => world.stats.count("site client: met the pause"),
             _ => self.disconnect(world),
         }

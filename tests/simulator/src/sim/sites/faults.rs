@@ -53,7 +53,7 @@ impl SiteRun<'_> {
     /// Schedules the steps of a random fault, and the next fault.
     pub(super) fn next_fault(&mut self) {
         self.add_new_machines();
-        let fault = *self.chance.pick(&self.enabled);
+        let fault = self.choose_fault();
         self.world.stats.count(&format!("site fault: {fault:?}"));
         let site = self.chance.below(self.site_count as u64) as usize;
         let (machine, lasts) = (self.any_machine(site), self.chance.exponential(2 * SECOND) + 50 * MS);
@@ -70,7 +70,7 @@ impl SiteRun<'_> {
             SiteFault::Switchover => busy = self.switchover(machine, lasts),
             SiteFault::Replace => self.replace_member(machine),
             SiteFault::Failover => self.order_failover(0, machine),
-            SiteFault::Return => self.after(0, SiteEvent::Return { site }),
+            SiteFault::Return => (0..self.site_count).for_each(|site| self.return_site(site)),
             SiteFault::Grow => busy = self.grow(site, machine),
             SiteFault::Disaster => busy = self.disaster(),
             SiteFault::StrayEntries => busy = self.stray_entries(),
@@ -78,6 +78,18 @@ impl SiteRun<'_> {
         // The next fault may begin in the middle of this one.
         let pause = self.chance.between(busy / 3, busy) + self.chance.exponential(600 * MS);
         self.after(pause, SiteEvent::NextFault);
+    }
+
+    /// Draws a fault, and prefers one that can have an effect on the present cluster.
+    fn choose_fault(&mut self) -> SiteFault {
+        let leader = self.leader().and_then(|machine| self.status(machine));
+        let is_alone = leader.is_some_and(|status| status.sites.sites.len() == 1);
+        let voters = leader.map_or(0, |status| status.members.iter().filter(|one| !one.learner).count());
+        match *self.chance.pick(&self.enabled) {
+            _ if is_alone && self.chance.one_in(2) => SiteFault::Return,
+            SiteFault::Disaster if voters >= 3 && self.chance.one_in(3) => SiteFault::StrayEntries,
+            fault => fault,
+        }
     }
 
     fn any_machine(&mut self, site: usize) -> usize {
@@ -209,12 +221,16 @@ impl SiteRun<'_> {
         at + 3 * SECOND
     }
 
-    /// Cuts the leader off from its own site first, and then its site from the others.
+    /// Cuts the leader off from its own site first, and then its site from the others. The next leader of that site
+    /// never reaches them.
     fn stray_entries(&mut self) -> Time {
         let Some(machine) = self.leader() else { return 0 };
         let (lost, lasts) = (self.machines[machine].site, self.chance.between(3, 5) * SECOND);
-        let (heir, cut) = (self.other_site(lost), self.chance.between(100, 400) * MS);
+        let (heir, cut) = (self.other_site(lost), self.chance.between(200, 700) * MS);
         self.break_links(0, LinkFault::CutAtHome { machine }, lasts);
+        for other in self.machines_at(lost).into_iter().filter(|other| *other != machine) {
+            self.break_links(0, LinkFault::CutAbroad { machine: other }, cut);
+        }
         self.break_links(cut, LinkFault::Cut { site: lost }, lasts);
         let coordinator = self.any_machine(heir);
         self.order_failover(cut + SECOND, coordinator);

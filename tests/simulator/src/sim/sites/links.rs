@@ -16,6 +16,8 @@ pub(super) enum LinkFault {
     Slow { site: usize, delay: Time },
     /// A machine reaches other sites, but not the other machines of its own.
     CutAtHome { machine: usize },
+    /// A machine reaches its own site, but no other.
+    CutAbroad { machine: usize },
     /// A machine reaches nothing.
     Isolated { machine: usize },
 }
@@ -38,6 +40,7 @@ impl LinkFault {
             Self::CutAtHome { machine } => {
                 touches(machine) && from.site == to.site && from.machine.and(to.machine).is_some()
             }
+            Self::CutAbroad { machine } => touches(machine) && from.site != to.site,
             Self::Isolated { machine } => touches(machine),
         }
     }

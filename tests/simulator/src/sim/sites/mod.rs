@@ -247,7 +247,11 @@ impl<'w> SiteRun<'w> {
 
     fn step_clients(&mut self) -> Checked {
         self.after(CLIENT_STEP, SiteEvent::Clients);
-        let members = self.members();
+        let mut members = self.members();
+        if self.world.healing {
+            // Random choices among the members of a lost site would delay the recovery without a bound.
+            members.retain(|(_, site)| !self.is_off[*site]);
+        }
         self.clients.iter_mut().try_for_each(|client| client.act(self.world, &members, &mut self.results))
     }
 

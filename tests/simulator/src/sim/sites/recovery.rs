@@ -8,9 +8,10 @@ use crate::checks::sites::loss_is_stated;
 use crate::checks::{Checked, Violation};
 use crate::history::{SimulatedOutcome, number_in};
 use crate::sim::queue::{MS, SECOND, Time};
-use oarlock_node::request::{Consistency, MemberReply, MemberRequest, MemberStatus};
+use oarlock_node::request::{Consistency, MemberReply, MemberRequest, MemberStatus, RaftRole};
+use oarlock_node::sites::SiteReport;
+use oarlock_types::Query;
 use oarlock_types::command::{KeyRange, QueryReply, RangeQuery};
-use oarlock_types::{Query, Timeline};
 
 /// Virtual time within which the cluster must recover.
 const CONVERGENCE: Time = 60 * SECOND;
@@ -70,23 +71,22 @@ impl SiteRun<'_> {
         })
     }
 
-    /// Lets the sites meet without an operator. Only the newest timeline may go on.
+    /// Lets the sites meet without an operator. A timeline must stop if its leader knows the address of a newer one.
     fn meet_again(&mut self) -> Checked {
         self.run_for(SECOND)?;
-        let (met, newest) = (self.now(), self.newest_timeline());
-        if self.results.last_writes.keys().all(|timeline| timeline.0 >= newest) || self.chance.one_in(2) {
-            return Ok(());
-        }
+        let outdated = |machine: usize| {
+            let status = self.status(machine).filter(|status| status.role == RaftRole::Leader)?;
+            let own = SiteReport::of(status).timeline();
+            self.reports_for(machine).iter().any(|(_, other)| other.record.timeline > own).then_some(own)
+        };
+        let Some(timeline) = (0..self.machines.len()).find_map(outdated) else { return Ok(()) };
+        let met = self.now();
         self.run_for(STOP_BOUND + SECOND)?;
-        let is_late =
-            |(timeline, sent): &(&Timeline, &Time)| timeline.0 < newest && **sent > met + STOP_BOUND;
-        match self.results.last_writes.iter().find(is_late) {
-            Some((timeline, sent)) => Err(Violation::new(
-                "forward_only",
-                format!("{timeline:?} took a write at {sent}, and could reach timeline {newest} since {met}"),
-            )),
-            None => Ok(()),
+        if self.results.last_writes.get(&timeline).is_some_and(|sent| *sent > met + STOP_BOUND) {
+            let what = format!("{timeline:?} still takes writes, and has reached a newer one since {met}");
+            return Err(Violation::new("forward_only", what));
         }
+        Ok(())
     }
 
     /// Returns the newest timeline that has begun on a running member.
