@@ -15,9 +15,9 @@
 //!
 //! Modules in reading order: [`chance`], [`queue`], [`trace`], [`clock`], [`disk`], [`base`], [`network`],
 //! [`observed_log`], [`thresholds`], [`node`], [`workload`], [`objects`], [`client_context`], [`client`], [`watcher`],
-//! [`limits`], [`faults`], [`ledger`], [`coverage`], [`event`], [`world`], `round_checks`, `messages`, `fault_events`,
-//! `compound_faults`, `process_end`, [`run`], [`report`], [`shrink`]; then [`scenario_client`] and [`scenarios`]:
-//! directed schedules instead of random ones; and [`sites`]: clusters with several sites.
+//! [`limits`], [`faults`], [`ledger`], [`coverage`], [`event`], [`world`], `connections`, `round_checks`, `messages`,
+//! `fault_events`, `compound_faults`, `process_end`, [`run`], [`report`], [`shrink`]; then [`scenario_client`] and
+//! [`scenarios`]: directed schedules instead of random ones; and [`sites`]: clusters with several sites.
 
 pub mod base;
 pub mod chance;
@@ -25,6 +25,7 @@ pub mod client;
 pub mod client_context;
 pub mod clock;
 mod compound_faults;
+mod connections;
 pub mod coverage;
 pub mod disk;
 pub mod event;

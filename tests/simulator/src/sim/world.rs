@@ -8,7 +8,7 @@ pub use super::event::{ClientConnection, FaultEnd, Job, ProcessId, SimEvent};
 use super::faults::{Fault, Profile, RunSettings};
 use super::ledger::Ledger;
 use super::limits::Limits;
-use super::network::{Network, PacketEndpoint};
+use super::network::Network;
 use super::node::{ApplyNote, Node, StartResult};
 use super::queue::{MS, Queue, Time};
 use super::report::Stats;
@@ -21,7 +21,6 @@ use crate::checks::{Checked, Violation};
 use crate::history::ClientOperation;
 use crate::watch_record::WatchRecord;
 use oarlock_node::io::{CoreInput, CoreOutput};
-use oarlock_node::request::MemberRequest;
 use oarlock_types::command::ClusterMember;
 use oarlock_types::{MemberId, ReleaseLevel};
 use std::collections::BTreeMap;
@@ -458,44 +457,6 @@ impl World {
             });
             self.ask(conn, tag, request);
         }
-    }
-
-    /// Sends a request over a connection.
-    pub fn ask(&mut self, conn: u64, tag: u64, request: MemberRequest) {
-        let Some(found) = self.conns.get(&conn).copied() else { return };
-        let (from, to) = (PacketEndpoint::Client(found.client as u64), PacketEndpoint::Node(found.node));
-        match self.network.stream(self.queue.now(), from, to, &mut self.chance) {
-            Some(at) if !found.broken => self.queue.at(at, SimEvent::Ask { conn, tag, request }),
-            _ => self.break_conn(conn),
-        }
-    }
-
-    /// Breaks a connection. Each side notices it after a random delay.
-    pub fn break_conn(&mut self, conn: u64) {
-        let Some(found) = self.conns.get_mut(&conn) else { return };
-        if found.broken {
-            return;
-        }
-        found.broken = true;
-        let delay = self.chance.exponential(500 * MS);
-        self.queue.after(delay, SimEvent::Lost(conn));
-        self.close(conn);
-    }
-
-    fn close(&mut self, conn: u64) {
-        if let Some(node) = self.process_of(conn) {
-            self.input(node, CoreInput::Disconnected { conn });
-        }
-        if let Some(found) = self.conns.get_mut(&conn) {
-            found.broken = true;
-        }
-    }
-
-    /// Returns the member whose running process has a connection.
-    pub fn process_of(&self, conn: u64) -> Option<u64> {
-        let found = self.conns.get(&conn)?;
-        let life = found.life?;
-        self.lives(ProcessId { node: found.node, life }).then_some(found.node)
     }
 }
 

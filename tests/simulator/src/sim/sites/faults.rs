@@ -87,7 +87,9 @@ impl SiteRun<'_> {
         let voters = leader.map_or(0, |status| status.members.iter().filter(|one| !one.learner).count());
         match *self.chance.pick(&self.enabled) {
             _ if is_alone && self.chance.one_in(2) => SiteFault::Return,
-            SiteFault::Disaster if voters >= 3 && self.chance.one_in(3) => SiteFault::StrayEntries,
+            _ if voters >= 3 && self.unsettled().is_none() && self.chance.one_in(4) => {
+                SiteFault::StrayEntries
+            }
             fault => fault,
         }
     }
@@ -179,6 +181,15 @@ impl SiteRun<'_> {
         let coordinator = self.any_machine(heir);
         self.order_failover(ordered, coordinator);
         self.reunite(ends, lost, heir)
+    }
+
+    /// Cuts the leading site off until the faults end, and lets another one take over.
+    pub(super) fn split_sites(&mut self) {
+        let old = self.leading_site();
+        let new = self.other_site(old);
+        self.break_links(0, LinkFault::Cut { site: old }, 5 * SECOND);
+        let coordinator = self.any_machine(new);
+        self.order_failover(500 * MS, coordinator);
     }
 
     /// Lets the members of a site differ in what they know when a disaster `begins`.

@@ -86,13 +86,16 @@ impl SiteLedger {
     }
 
     fn status_published(&mut self, status: &SiteStatus, now: Time) -> Checked {
+        // With a single site, there is no lag, and no other site that would keep a write.
+        if status.sites.len() <= 1 {
+            return Ok(());
+        }
         let timeline = status.record.timeline.0;
         self.note_report(timeline, None, status.covered.get(), now);
         for progress in &status.sites {
             let revision = progress.revision.get();
             self.note_report(timeline, Some(progress.site), revision, now);
-            // A member that knows of a single site reports no lag, however far behind it is itself.
-            if let Some(lag_ms) = progress.lag_ms.filter(|_| status.sites.len() > 1) {
+            if let Some(lag_ms) = progress.lag_ms {
                 let report = LagReport { timeline, at: now, revision, lag: lag_ms * MS };
                 lag_is_upper_bound::check(&self.tree, report, LAG_TOLERANCE + lag_ms * MS / 400)?;
             }

@@ -177,6 +177,10 @@ impl<'w> SiteRun<'w> {
         }
         self.after(0, SiteEvent::NextFault);
         self.run_for(self.world.settings.length())?;
+        if self.chance.one_in(3) {
+            self.split_sites();
+            self.run_for(2 * SECOND)?;
+        }
         self.recover()
     }
 
