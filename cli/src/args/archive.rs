@@ -35,7 +35,7 @@ pub struct ArchiveRunArgs {
     /// The archive's directory; it is created if it does not exist.
     #[arg(long, value_name = "DIR")]
     pub to: PathBuf,
-    /// How far back moments can be restored, at least. Files that these moments do not need are deleted.
+    /// The minimum time for which moments stay restorable. Files that these moments do not need are deleted.
     #[arg(long, value_name = "TIME", default_value = "7d", value_parser = positive_time)]
     pub keep: Duration,
     /// Time between two snapshots.

@@ -21,6 +21,9 @@ pub struct PrefixRestoreArgs {
     /// Read the earlier keys from this archive instead of the cluster's history.
     #[arg(long, value_name = "DIR")]
     pub archive: Option<PathBuf>,
+    /// Accept the archive of another cluster, such as the one that this cluster was restored from.
+    #[arg(long, requires = "archive")]
+    pub other_cluster: bool,
     /// Only bring back deleted keys; change no key that exists.
     #[arg(long)]
     pub only_deleted: bool,

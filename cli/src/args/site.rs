@@ -43,7 +43,7 @@ pub struct FailoverArgs {
     /// Go on with only these members, if a majority of the site is lost, too. Covered writes may be missing.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub members: Vec<String>,
-    /// How long no session ends and no lock or shard changes hands.
+    /// The length of the pause, in which no session ends and no lock or shard changes hands.
     ///
     /// Default: the longest timeout of a session that holds one, and at least 10s. Use 0 only if the clients of the
     /// lost site are certainly dead.

@@ -10,7 +10,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use oarlock_client::history::TimedChange;
 use oarlock_client::wire::watch_event;
 use oarlock_client::{KeyValue, WatchEvent};
-use oarlock_node::archive::{ReplayedState, RestoreTarget};
+use oarlock_node::archive::{ArchivedState, RestoreTarget};
 use oarlock_types::command::{self, KeyRange, Query, QueryReply, RangeQuery};
 use oarlock_types::event::{Cause, Event, Keyspace, UserName};
 use std::path::Path;
@@ -24,8 +24,11 @@ pub fn earlier_keys(
     stop: &StopSignal,
 ) -> Result<EarlierKeys, CommandError> {
     let archive = archive::open(directory)?;
-    if !archive.has_cluster(cluster_id) {
-        eprintln!("note: {} is the archive of another cluster", directory.display());
+    if !archive.has_cluster(cluster_id) && !args.other_cluster {
+        return Err(CommandError::Usage(format!(
+            "{} is the archive of another cluster; to copy its keys into this one, add --other-cluster",
+            directory.display()
+        )));
     }
     let target = match &args.at {
         Some(moment) => RestoreTarget::Time(moment.unix_ms()),
@@ -42,7 +45,7 @@ pub fn earlier_keys(
 
 /// Reads the first records of a range. Sets `rest` to the range of the others, if there are any.
 fn read_page(
-    state: &ReplayedState,
+    state: &ArchivedState,
     range: KeyRange,
     rest: &mut Option<KeyRange>,
 ) -> Result<Vec<KeyValue>, CommandError> {

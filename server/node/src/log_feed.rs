@@ -69,7 +69,7 @@ pub struct TimelineCut {
     pub stamp_ms: u64,
 }
 
-/// This member cannot feed an archive now. Another member may.
+/// Reason why the member cannot feed an archive now. Another member may.
 #[derive(Debug, Error)]
 pub enum LogReadError {
     /// The member is in a state in which its log is not the cluster's.

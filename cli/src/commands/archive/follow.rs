@@ -23,7 +23,7 @@ const WRITE_RETRY_PAUSE: Duration = Duration::from_secs(1);
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Reason why the stream of a member has ended.
-enum StreamEnd {
+enum FollowEnd {
     /// The archive needs another index than the stream has. Ask the same member again.
     Reopen,
     /// The member has failed, and may recover.
@@ -34,7 +34,7 @@ enum StreamEnd {
     Unwritable(StorageError),
 }
 
-impl From<StorageError> for StreamEnd {
+impl From<StorageError> for FollowEnd {
     fn from(error: StorageError) -> Self {
         Self::Unwritable(error)
     }
@@ -118,18 +118,18 @@ impl LogFollower<'_> {
             let Err(end) = self.follow_stream(endpoint).await;
             self.archiver.source.send_replace(None);
             let flushed = self.archiver.with_writer(|writer| writer.flush(now_ms()));
-            match flushed.map_or_else(StreamEnd::Unwritable, |()| end) {
-                StreamEnd::Reopen => {}
-                StreamEnd::Failed(reason) => {
+            match flushed.map_or_else(FollowEnd::Unwritable, |()| end) {
+                FollowEnd::Reopen => {}
+                FollowEnd::Failed(reason) => {
                     self.failures
                         .note(endpoint, format_args!("{endpoint}: {reason}; trying the next member"));
                     return None;
                 }
-                StreamEnd::Refused(error) => {
+                FollowEnd::Refused(error) => {
                     self.failures.note(endpoint, format_args!("{endpoint} cannot feed this archive"));
                     return Some(error);
                 }
-                StreamEnd::Unwritable(error) => {
+                FollowEnd::Unwritable(error) => {
                     let failure = self.archiver.write_failure(error);
                     self.failures.note("disk", format_args!("{failure}; trying again every second"));
                     sleep(WRITE_RETRY_PAUSE).await;
@@ -138,31 +138,31 @@ impl LogFollower<'_> {
         }
     }
 
-    async fn follow_stream(&mut self, endpoint: &str) -> Result<std::convert::Infallible, StreamEnd> {
-        let client = self.client(endpoint).map_err(StreamEnd::Refused)?;
+    async fn follow_stream(&mut self, endpoint: &str) -> Result<std::convert::Infallible, FollowEnd> {
+        let client = self.client(endpoint).map_err(FollowEnd::Refused)?;
         let first_index = self.archiver.with_writer(|writer| writer.next_index());
-        let silent = |_| StreamEnd::Failed(format!("no news for {} s", SILENCE_MAX.as_secs()));
+        let silent = |_| FollowEnd::Failed(format!("no news for {} s", SILENCE_MAX.as_secs()));
         // A login may take longer than an answer.
         let opened = timeout(SILENCE_MAX * 2, client.follow_log(first_index)).await.map_err(silent)?;
         let mut batches = std::pin::pin!(opened.map_err(refusal)?);
         let (mut deadline, mut is_announced) = (Instant::now() + SILENCE_MAX, false);
         loop {
             let batch = timeout_at(deadline, batches.try_next()).await.map_err(silent)?;
-            let batch = batch.map_err(|error| StreamEnd::Failed(error.to_string()))?;
-            let batch = batch.ok_or_else(|| StreamEnd::Failed("it has ended the stream".to_owned()))?;
+            let batch = batch.map_err(|error| FollowEnd::Failed(error.to_string()))?;
+            let batch = batch.ok_or_else(|| FollowEnd::Failed("it has ended the stream".to_owned()))?;
             let (state, index) = (batch.state.clone().unwrap_or_default(), batch.first_index);
             match self.archiver.with_writer(|writer| writer.accept(batch, now_ms()))? {
                 BatchOutcome::Advanced => {}
                 BatchOutcome::Unchanged if Instant::now() < deadline => continue,
-                BatchOutcome::Unchanged => return Err(StreamEnd::Failed("it is not up to date".to_owned())),
-                BatchOutcome::OutOfStep => return Err(StreamEnd::Reopen),
+                BatchOutcome::Unchanged => return Err(FollowEnd::Failed("it is not up to date".to_owned())),
+                BatchOutcome::OutOfStep => return Err(FollowEnd::Reopen),
                 BatchOutcome::Gone => return Err(self.entry_is_gone(endpoint, index, &state)),
                 BatchOutcome::NewTimeline(timeline) => {
                     eprintln!("a failover has begun timeline {timeline}; the archive goes on with it");
-                    return Err(StreamEnd::Reopen);
+                    return Err(FollowEnd::Reopen);
                 }
                 BatchOutcome::Superseded => {
-                    return Err(StreamEnd::Failed("it is of a timeline that has ended".to_owned()));
+                    return Err(FollowEnd::Failed("it is of a timeline that has ended".to_owned()));
                 }
                 BatchOutcome::OtherCluster(reason) => return Err(self.other_cluster(endpoint, &reason)),
             }
@@ -196,9 +196,9 @@ impl LogFollower<'_> {
         endpoint: &str,
         index: u64,
         state: &oarlock_client::wire::AppliedState,
-    ) -> StreamEnd {
+    ) -> FollowEnd {
         if self.lack_next_entry.insert(endpoint.to_owned()) {
-            return StreamEnd::Failed(format!("it no longer has entry {index}"));
+            return FollowEnd::Failed(format!("it no longer has entry {index}"));
         }
         match self.archiver.with_writer(|writer| writer.record_gap(state, now_ms())) {
             Ok((first, last)) => {
@@ -208,14 +208,14 @@ impl LogFollower<'_> {
                 );
                 self.archiver.gaps.fetch_add(1, Relaxed);
                 self.lack_next_entry.clear();
-                StreamEnd::Reopen
+                FollowEnd::Reopen
             }
             Err(error) => error.into(),
         }
     }
 
-    fn other_cluster(&self, endpoint: &str, reason: &str) -> StreamEnd {
-        StreamEnd::Refused(CommandError::Usage(format!(
+    fn other_cluster(&self, endpoint: &str, reason: &str) -> FollowEnd {
+        FollowEnd::Refused(CommandError::Usage(format!(
             "{endpoint} does not continue the archive in {}: {reason}. A new or restored cluster needs a directory \
              of its own",
             self.archiver.args.to.display()
@@ -223,6 +223,6 @@ impl LogFollower<'_> {
     }
 }
 
-fn refusal(error: Error) -> StreamEnd {
-    if error.is_passing() { StreamEnd::Failed(error.to_string()) } else { StreamEnd::Refused(error.into()) }
+fn refusal(error: Error) -> FollowEnd {
+    if error.is_passing() { FollowEnd::Failed(error.to_string()) } else { FollowEnd::Refused(error.into()) }
 }

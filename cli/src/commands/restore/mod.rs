@@ -2,7 +2,7 @@
 //!
 //! The command compares the earlier keys with the present ones, prints the differences, and keeps them in a temporary
 //! file ([`plan`]). After the confirmation it writes exactly these, in small transactions ([`steps`]). So its memory
-//! does not grow with the number of keys, and a compaction during the question does no harm.
+//! does not grow with the number of keys, and a compaction while it waits for the answer does no harm.
 
 mod plan;
 mod steps;
@@ -67,7 +67,9 @@ pub async fn run(common: &CommonArgs, args: PrefixRestoreArgs) -> ExitResult {
         let written = steps::write(&client, plan, &mut progress, common.is_json(), &stop).await;
         if written.is_err() {
             let restored = format!("{} of {}", progress.restored, keys_text(counts.changes()));
-            eprintln!("stopped after {restored}; run the command again to restore the rest");
+            // A time such as `10m ago` would mean another moment by then.
+            eprintln!("stopped after {restored}. To restore the rest, repeat the command with --revision {revision}");
+            eprintln!("before this command, the prefix was at revision {shown_revision}");
         }
         written?;
     }
@@ -87,7 +89,8 @@ pub async fn run(common: &CommonArgs, args: PrefixRestoreArgs) -> ExitResult {
     match progress.conflicts {
         0 => Ok(ExitCode::SUCCESS),
         conflicts => Err(CommandError::ConditionFailed(format!(
-            "{} changed after the list was made, and not restored; run the command again to see the new values",
+            "{} changed after the list was made, and not restored; to see the new values, repeat the command with \
+            --revision {revision}",
             if conflicts == 1 { "1 key was".to_owned() } else { format!("{conflicts} keys were") }
         ))),
     }

@@ -17,7 +17,7 @@ struct SiteOverview<'a> {
     all: &'a [SiteStatusResponse],
 }
 
-/// One line of the table.
+/// A line of the table.
 struct SiteRow<'a> {
     name: &'a str,
     role: &'static str,

@@ -2,7 +2,7 @@
 
 use super::audit::FailoverEvidence;
 use super::findings::SiteFindings;
-use super::testbed::{FailoverSummary, SITE_NAMES, TwoSites};
+use super::testbed::{FailoverSummary, SITE_NAMES, SiteTestbed};
 use crate::measure::cannot;
 use crate::measure::load::{Call, CallKind, Mix, OpenLoopLoad, numbered_key};
 use crate::measure::testbed::READY;
@@ -46,7 +46,7 @@ pub(super) struct SiteWriters {
 impl SiteWriters {
     /// Starts `rate` inserts a second, below [`RECORDED`] and the number of the round.
     pub(super) fn start(
-        sites: &TwoSites,
+        sites: &SiteTestbed,
         site: usize,
         round: u32,
         rate: u32,
@@ -116,7 +116,7 @@ impl GrantedTokens {
     }
 
     /// Starts sessions at a site that take turns at the lock, until the result is dropped.
-    pub(super) fn contend_at(&self, sites: &TwoSites, site: usize) -> Result<JoinSet<()>, RunError> {
+    pub(super) fn contend_at(&self, sites: &SiteTestbed, site: usize) -> Result<JoinSet<()>, RunError> {
         let (client, runtime) = sites.client_at(site)?;
         let mut contenders = JoinSet::new();
         for _ in 0..CONTENDERS {
@@ -144,8 +144,8 @@ impl GrantedTokens {
     }
 
     /// Waits until a token of this revision or a higher one has been given.
-    pub(super) async fn wait_for(&self, sites: &mut TwoSites, revision: u64) -> Result<(), RunError> {
-        let is_given = async |_: &TwoSites| match self.list().iter().max() {
+    pub(super) async fn wait_for(&self, sites: &mut SiteTestbed, revision: u64) -> Result<(), RunError> {
+        let is_given = async |_: &SiteTestbed| match self.list().iter().max() {
             Some(&highest) if highest >= revision => Ok(()),
             highest => Err(format!("the highest token is {highest:?}, not {revision} or more")),
         };
@@ -168,7 +168,7 @@ impl GrantedTokens {
 /// Collects the keys of a round and the list of lost writes, after the return of a site. Then deletes the writers'
 /// keys, so that each return copies as little as the first.
 pub(super) async fn take_evidence(
-    sites: &TwoSites,
+    sites: &SiteTestbed,
     round: u32,
     summary: FailoverSummary,
     writes: Vec<AcknowledgedWrite>,

@@ -3,7 +3,7 @@
 use super::SiteMeasurements;
 use super::findings::{SiteFindings, time_text};
 use super::sampler::{SiteSample, StatusSampler};
-use super::testbed::{SITE_NAMES, TwoSites};
+use super::testbed::{SITE_NAMES, SiteTestbed};
 use crate::measure::cannot;
 use crate::measure::figures::{Durations, NEVER};
 use crate::measure::load::{Call, CallKind, Mix, OpenLoopLoad};
@@ -27,7 +27,7 @@ const ADD_SITE_GOAL: Duration = Duration::from_secs(120);
 const CATCH_UP_GOAL: Duration = Duration::from_secs(300);
 
 /// Starts puts at the leading site.
-fn puts(arguments: &SiteMeasurements, sites: &TwoSites) -> Result<OpenLoopLoad, RunError> {
+fn puts(arguments: &SiteMeasurements, sites: &SiteTestbed) -> Result<OpenLoopLoad, RunError> {
     sites.load_at(sites.leading, Mix { kinds: &[CallKind::Put], rate: arguments.rate }, "/measure/")
 }
 
@@ -39,7 +39,7 @@ pub(super) fn failed_calls(calls: &[Call], began: Instant) -> Vec<String> {
 
 pub(super) async fn lag(
     arguments: &SiteMeasurements,
-    sites: &mut TwoSites,
+    sites: &mut SiteTestbed,
     findings: &mut SiteFindings,
 ) -> Result<(), RunError> {
     let (load, probes) =
@@ -83,7 +83,7 @@ fn real_lag(sample: &SiteSample, writes: &[(u64, Instant)]) -> Duration {
 /// Compares the processor time of the leading site in a cluster without a second site, and in one with it.
 pub(super) async fn cost(
     arguments: &SiteMeasurements,
-    clusters: [&TwoSites; 2],
+    clusters: [&SiteTestbed; 2],
     findings: &mut SiteFindings,
 ) -> Result<(), RunError> {
     for (name, kinds) in [("put", &[CallKind::Put]), ("read", &[CallKind::Read])] {
@@ -107,14 +107,14 @@ pub(super) async fn cost(
     Ok(())
 }
 
-fn leading_cpu_time(sites: &TwoSites) -> Result<Duration, RunError> {
+fn leading_cpu_time(sites: &SiteTestbed) -> Result<Duration, RunError> {
     let pids = Vec::from_iter(sites.members[sites.leading].iter().filter_map(|member| member.process.id()));
     Ok(UsageSnapshot::now(&pids).map_err(cannot("read the processor time"))?.servers.unwrap_or_default().cpu)
 }
 
 pub(super) async fn add_site(
     arguments: &SiteMeasurements,
-    sites: &mut TwoSites,
+    sites: &mut SiteTestbed,
     findings: &mut SiteFindings,
 ) -> Result<(), RunError> {
     let load = puts(arguments, sites)?;
@@ -140,7 +140,7 @@ pub(super) async fn add_site(
 
 pub(super) async fn catch_up(
     arguments: &SiteMeasurements,
-    sites: &mut TwoSites,
+    sites: &mut SiteTestbed,
     findings: &mut SiteFindings,
 ) -> Result<(), RunError> {
     sites.wait_equal_digests().await?;
@@ -177,8 +177,8 @@ pub(super) async fn catch_up(
     Ok(())
 }
 
-async fn leader_revision(sites: &mut TwoSites) -> Result<u64, RunError> {
-    let status = sites.retry("find the leader", READY, TwoSites::leader_status).await?;
+async fn leader_revision(sites: &mut SiteTestbed) -> Result<u64, RunError> {
+    let status = sites.retry("find the leader", READY, SiteTestbed::leader_status).await?;
     Ok(status.header.unwrap_or_default().revision)
 }
 

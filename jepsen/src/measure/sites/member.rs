@@ -1,4 +1,4 @@
-//! One member of a site: its process, its addresses and its data directory.
+//! A member of a site: its process, its addresses and its data directory.
 
 use crate::cluster::counter_at;
 use crate::measure::cannot;

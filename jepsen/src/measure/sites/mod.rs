@@ -33,7 +33,7 @@ use oarlock_faults::check::Judgement;
 use oarlock_faults::net::PrivateNamespaces;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use testbed::TwoSites;
+use testbed::SiteTestbed;
 
 /// Arguments of `sites`.
 #[derive(Args)]
@@ -84,7 +84,7 @@ pub struct SiteMeasurements {
 /// The measurements, in the order in which they run.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum SiteMeasurement {
-    /// How far the following site is behind under load.
+    /// The lag of the following site under load.
     Lag,
     /// Processor time of the leading site, with and without a second one.
     Cost,
@@ -139,7 +139,7 @@ impl SiteMeasurements {
         &self,
         private: PrivateNamespaces,
         measurement: SiteMeasurement,
-        filled: &mut Option<TwoSites>,
+        filled: &mut Option<SiteTestbed>,
         findings: &mut SiteFindings,
     ) -> Result<(), RunError> {
         use SiteMeasurement::{AddSite, CatchUp, Cost, Lag, SiteLoss, Split, Switchover};
@@ -147,7 +147,7 @@ impl SiteMeasurements {
         let mut sites = match filled.take() {
             Some(sites) => sites,
             None => {
-                let mut sites = TwoSites::start_first(private, self, &name_of(&measurement)).await?;
+                let mut sites = SiteTestbed::start_first(private, self, &name_of(&measurement)).await?;
                 if measurement != AddSite {
                     sites.add_second().await?;
                 }

@@ -5,7 +5,7 @@ use super::audit::{FailoverEvidence, LossAudit};
 use super::clients::{GrantedTokens, SiteWriters, take_evidence};
 use super::findings::{SiteFindings, time_text};
 use super::sampler::{SiteSample, StatusSampler};
-use super::testbed::{SITE_NAMES, TwoSites};
+use super::testbed::{SITE_NAMES, SiteTestbed};
 use crate::measure::figures::Durations;
 use crate::measure::testbed::READY;
 use crate::run::RunError;
@@ -30,7 +30,7 @@ struct TakeOverTimes {
 
 pub(super) async fn measure(
     arguments: &SiteMeasurements,
-    sites: &mut TwoSites,
+    sites: &mut SiteTestbed,
     findings: &mut SiteFindings,
 ) -> Result<(), RunError> {
     let (mut audit, tokens, mut rounds) = (LossAudit::default(), GrantedTokens::default(), Vec::new());
@@ -64,7 +64,7 @@ pub(super) async fn measure(
 
 async fn kill_once(
     arguments: &SiteMeasurements,
-    sites: &mut TwoSites,
+    sites: &mut SiteTestbed,
     round: u32,
     tokens: &GrantedTokens,
     audit: &mut LossAudit,
@@ -76,7 +76,7 @@ async fn kill_once(
     let writers = |site| SiteWriters::start(sites, site, round, arguments.rate / 2, true);
     let (dying, surviving) = (writers(old)?, writers(new)?);
     let (dying_contenders, _contenders) = (tokens.contend_at(sites, old)?, tokens.contend_at(sites, new)?);
-    let have_written = async |_: &TwoSites| match dying.have_written() && surviving.have_written() {
+    let have_written = async |_: &SiteTestbed| match dying.have_written() && surviving.have_written() {
         true => Ok(()),
         false => Err("a site's clients have no covered write".to_owned()),
     };
@@ -94,7 +94,7 @@ async fn kill_once(
     let ordered = Instant::now();
     let summary = sites.failover(arguments.pause).await?;
     let first =
-        async |_: &TwoSites| surviving.first_write_from(summary.first_revision).ok_or("no success".into());
+        async |_: &SiteTestbed| surviving.first_write_from(summary.first_revision).ok_or("no success".into());
     let first_write = sites.retry("write in the new timeline", READY, first).await? - ordered;
 
     sites.cut_link(false);

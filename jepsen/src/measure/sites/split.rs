@@ -4,7 +4,7 @@ use super::SiteMeasurements;
 use super::audit::LossAudit;
 use super::clients::{AcknowledgedWrite, GrantedTokens, SiteWriters, take_evidence};
 use super::findings::SiteFindings;
-use super::testbed::TwoSites;
+use super::testbed::SiteTestbed;
 use crate::measure::testbed::READY;
 use crate::run::RunError;
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ const GOAL: Duration = Duration::from_secs(2);
 
 pub(super) async fn measure(
     arguments: &SiteMeasurements,
-    sites: &mut TwoSites,
+    sites: &mut SiteTestbed,
     findings: &mut SiteFindings,
 ) -> Result<(), RunError> {
     let (mut audit, tokens, mut wrongly_lost) = (LossAudit::default(), GrantedTokens::default(), Vec::new());
@@ -65,8 +65,8 @@ pub(super) async fn measure(
 }
 
 /// Waits until all members of a site have heard that the other one has taken over.
-async fn wait_succeeded(sites: &mut TwoSites, site: usize) -> Result<(), RunError> {
-    let have_heard = async |sites: &TwoSites| {
+async fn wait_succeeded(sites: &mut SiteTestbed, site: usize) -> Result<(), RunError> {
+    let have_heard = async |sites: &SiteTestbed| {
         for member in &sites.members[site] {
             member.site_status().await?.successor.ok_or_else(|| format!("{} knows of none", member.name))?;
         }

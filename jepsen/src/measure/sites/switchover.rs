@@ -3,7 +3,7 @@
 use super::SiteMeasurements;
 use super::findings::{SiteFindings, time_text};
 use super::following::{WARM_UP, failed_calls};
-use super::testbed::{SITE_NAMES, TwoSites};
+use super::testbed::{SITE_NAMES, SiteTestbed};
 use crate::measure::cannot;
 use crate::measure::figures::Durations;
 use crate::measure::load::{CallKind, Mix};
@@ -23,7 +23,7 @@ const GOAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn measure(
     arguments: &SiteMeasurements,
-    sites: &mut TwoSites,
+    sites: &mut SiteTestbed,
     findings: &mut SiteFindings,
 ) -> Result<(), RunError> {
     sites.wait_caught_up().await?;

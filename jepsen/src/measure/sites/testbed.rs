@@ -37,7 +37,7 @@ const RETURN_MAX: Duration = Duration::from_secs(180);
 const RESTART_TIME: Duration = Duration::from_millis(500);
 /// Lag in milliseconds, besides the link's round trip, up to which a site counts as caught up.
 const CAUGHT_UP_LAG_MS: u128 = 400;
-/// Pause between two attempts of [`TwoSites::retry`].
+/// Pause between two attempts of [`SiteTestbed::retry`].
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Output of `oarlock site failover`.
@@ -58,7 +58,7 @@ pub(super) struct ListedLoss {
 }
 
 /// A cluster with one or two sites. Dropping it ends members and clients, and removes the data.
-pub(super) struct TwoSites {
+pub(super) struct SiteTestbed {
     /// The site that leads.
     pub(super) leading: usize,
     // Fields are dropped in this order: the members end before their network and their directory.
@@ -71,7 +71,7 @@ pub(super) struct TwoSites {
     directory: TempDir,
 }
 
-impl TwoSites {
+impl SiteTestbed {
     /// Starts site a. `name` is the directory of the logs, if they are kept.
     pub(super) async fn start_first(
         private: PrivateNamespaces,
@@ -374,7 +374,7 @@ impl TwoSites {
     }
 }
 
-impl Drop for TwoSites {
+impl Drop for SiteTestbed {
     fn drop(&mut self) {
         // An asynchronous caller must not wait for the tasks.
         self.runtimes.drain(..).for_each(Runtime::shutdown_background);

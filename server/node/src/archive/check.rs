@@ -1,8 +1,8 @@
 //! Verification of an archive.
 
 use super::chain::ChainRun;
-use super::replay::{ReplayEnd, ReplayedState};
-use super::{Archive, ArchiveError, FileProblem, Interruption, file};
+use super::replay::{ReplayEnd, ArchivedState};
+use super::{Archive, ArchiveError, FileProblem, StopCheck, file};
 use crate::restore::TemporaryDir;
 use std::io::ErrorKind;
 
@@ -12,7 +12,7 @@ impl Archive {
     ///
     /// # Errors
     /// The caller has asked to stop.
-    pub fn check(&mut self, is_stopped: Interruption<'_>) -> Result<(), ArchiveError> {
+    pub fn check(&mut self, is_stopped: StopCheck<'_>) -> Result<(), ArchiveError> {
         let mut damaged = Vec::new();
         for description in self.files.iter().filter(|description| description.body_bytes > 0) {
             if is_stopped() {
@@ -35,7 +35,7 @@ impl Archive {
     ///
     /// # Errors
     /// The caller has asked to stop, or the local disk failed.
-    pub fn check_by_replay(&mut self, is_stopped: Interruption<'_>) -> Result<(), ArchiveError> {
+    pub fn check_by_replay(&mut self, is_stopped: StopCheck<'_>) -> Result<(), ArchiveError> {
         // Index of the snapshot with which the replay goes on after a damaged file.
         let mut resume_at = 0;
         loop {
@@ -52,7 +52,7 @@ impl Archive {
         &self,
         run: &ChainRun,
         resume_at: &mut u64,
-        is_stopped: Interruption<'_>,
+        is_stopped: StopCheck<'_>,
     ) -> Result<(), ArchiveError> {
         let mut replayed_digest = None;
         for (place, snapshot) in run.snapshots.iter().enumerate() {
@@ -61,7 +61,7 @@ impl Archive {
             }
             let work_dir = TemporaryDir::temporary()?;
             let mut state =
-                ReplayedState::load(&self.dir, snapshot, &work_dir.path().join("import"), is_stopped)?;
+                ArchivedState::load(&self.dir, snapshot, &work_dir.path().join("import"), is_stopped)?;
             if replayed_digest.is_some_and(|digest| digest != state.digest()) {
                 let how = "its state differs from the one that the entries before it lead to";
                 return Err(FileProblem::damaged(snapshot.file.name(), how).into());

@@ -53,7 +53,7 @@ pub enum OutOfReach {
     /// A failover went on from an earlier revision.
     #[error("a failover has discarded it")]
     LostInFailover,
-    /// One write, or a failover, led from an earlier revision to a later one.
+    /// A single write, or a failover, led from an earlier revision to a later one.
     #[error("the cluster never had this revision between two writes")]
     Skipped,
 }

@@ -25,7 +25,7 @@ mod writer;
 
 pub use errors::{ArchiveError, FileProblem, OutOfReach};
 pub use file::PartialFile;
-pub use replay::ReplayedState;
+pub use replay::ArchivedState;
 pub use retention::expire;
 pub use targets::RestoreTarget;
 pub use writer::{ArchiveWriter, BatchOutcome, SnapshotPolicy, SnapshotProgress};
@@ -39,7 +39,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Callback that returns true when long work should be given up.
-pub type Interruption<'a> = &'a dyn Fn() -> bool;
+pub type StopCheck<'a> = &'a dyn Fn() -> bool;
 
 /// Attempts to read a directory in which an archiver removes files meanwhile.
 const LIST_ATTEMPTS: usize = 3;

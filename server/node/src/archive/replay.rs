@@ -4,7 +4,7 @@
 //! state to disk. Wherever the archive has a member's digest, the replayed state is compared with it.
 
 use super::chain::{ChainLink, ChainRun};
-use super::{ArchiveError, ArchivePoint, FileProblem, Interruption, file};
+use super::{ArchiveError, ArchivePoint, FileProblem, StopCheck, file};
 use crate::consensus::RawEntry;
 use crate::restore::{self, RestoreError, TemporaryDir};
 use crate::storage::records::StateMeta;
@@ -44,7 +44,7 @@ enum ReadEntry {
 }
 
 /// The state of a cluster at a moment of its archive.
-pub struct ReplayedState {
+pub struct ArchivedState {
     machine: Machine,
     store: StateStore,
     flush: Option<JoinHandle<StorageResult<FlushDone>>>,
@@ -57,13 +57,13 @@ pub struct ReplayedState {
     pub(super) work_dir: Option<TemporaryDir>,
 }
 
-impl ReplayedState {
+impl ArchivedState {
     /// Imports a snapshot of the archive in `dir` into the new directory `into`, and verifies its digest.
     pub(super) fn load(
         dir: &Path,
         snapshot: &ChainLink,
         into: &Path,
-        is_stopped: Interruption<'_>,
+        is_stopped: StopCheck<'_>,
     ) -> Result<Self, ArchiveError> {
         let name = snapshot.file.name();
         let damaged =
@@ -119,7 +119,7 @@ impl ReplayedState {
         dir: &Path,
         run: &ChainRun,
         end: ReplayEnd,
-        is_stopped: Interruption<'_>,
+        is_stopped: StopCheck<'_>,
         visit: EventVisitor<'_>,
     ) -> Result<(), ArchiveError> {
         if self.has_reached(end) {
@@ -272,7 +272,7 @@ impl ReplayedState {
     }
 }
 
-impl Drop for ReplayedState {
+impl Drop for ArchivedState {
     fn drop(&mut self) {
         // The directory must not be removed while a flush creates files in it. Nobody needs the flush's result.
         let _ = self.flush.take().map(JoinHandle::join);
@@ -296,7 +296,7 @@ fn read(dir: &Path, link: &ChainLink, first: u64) -> Result<Vec<ReadEntry>, File
 }
 
 /// A file whose reads fail once the caller has asked to stop.
-struct StoppableFile<'a>(BufReader<File>, Interruption<'a>);
+struct StoppableFile<'a>(BufReader<File>, StopCheck<'a>);
 
 impl Read for StoppableFile<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {

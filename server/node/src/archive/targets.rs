@@ -1,8 +1,8 @@
 //! States and changes at a moment or a revision, and new clusters that begin with such a state.
 
 use super::chain::{ChainLink, ChainRun};
-use super::replay::{EventVisitor, ReplayEnd, ReplayedState};
-use super::{Archive, ArchiveError, ArchivePoint, FileProblem, Interruption, OutOfReach};
+use super::replay::{EventVisitor, ReplayEnd, ArchivedState};
+use super::{Archive, ArchiveError, ArchivePoint, FileProblem, StopCheck, OutOfReach};
 use crate::restore::{PendingRestore, RestoreOptions, TemporaryDir};
 use crate::storage::dir_changes::remove_dir;
 use oarlock_types::Revision;
@@ -46,8 +46,8 @@ impl Archive {
     pub fn state_at(
         &self,
         target: RestoreTarget,
-        is_stopped: Interruption<'_>,
-    ) -> Result<ReplayedState, ArchiveError> {
+        is_stopped: StopCheck<'_>,
+    ) -> Result<ArchivedState, ArchiveError> {
         let work_dir = TemporaryDir::temporary()?;
         let mut state = self.clone().replay_to(target, &work_dir.path().join("import"), is_stopped)?;
         state.work_dir = Some(work_dir);
@@ -64,7 +64,7 @@ impl Archive {
         &mut self,
         target: RestoreTarget,
         options: &RestoreOptions,
-        is_stopped: Interruption<'_>,
+        is_stopped: StopCheck<'_>,
     ) -> Result<(ArchivePoint, u64), ArchiveError> {
         let highest = Timeline(self.timeline());
         self.start_for(target)?;
@@ -84,7 +84,7 @@ impl Archive {
         &self,
         from_ms: u64,
         to_ms: u64,
-        is_stopped: Interruption<'_>,
+        is_stopped: StopCheck<'_>,
         visit: EventVisitor<'_>,
     ) -> Result<(), ArchiveError> {
         let overlaps = |run: &&ChainRun| run.range.from.time_ms <= to_ms && from_ms <= run.range.to.time_ms;
@@ -93,7 +93,7 @@ impl Archive {
             let work_dir = TemporaryDir::temporary()?;
             let into = work_dir.path().join("import");
             let mut state =
-                ReplayedState::load(&self.dir, before.unwrap_or(&run.snapshots[0]), &into, is_stopped)?;
+                ArchivedState::load(&self.dir, before.unwrap_or(&run.snapshots[0]), &into, is_stopped)?;
             state.replay(&self.dir, run, ReplayEnd::Time(to_ms), is_stopped, &mut |event, stamp_ms| {
                 if stamp_ms >= from_ms {
                     visit(event, stamp_ms);
@@ -109,8 +109,8 @@ impl Archive {
         &mut self,
         target: RestoreTarget,
         into: &Path,
-        is_stopped: Interruption<'_>,
-    ) -> Result<ReplayedState, ArchiveError> {
+        is_stopped: StopCheck<'_>,
+    ) -> Result<ArchivedState, ArchiveError> {
         loop {
             match self.replay_once(target, into, is_stopped) {
                 Err(ArchiveError::File(problem)) => self.exclude(vec![problem]),
@@ -124,10 +124,10 @@ impl Archive {
         &self,
         target: RestoreTarget,
         into: &Path,
-        is_stopped: Interruption<'_>,
-    ) -> Result<ReplayedState, ArchiveError> {
+        is_stopped: StopCheck<'_>,
+    ) -> Result<ArchivedState, ArchiveError> {
         let (run, snapshot) = self.start_for(target)?;
-        let mut state = ReplayedState::load(&self.dir, snapshot, into, is_stopped)?;
+        let mut state = ArchivedState::load(&self.dir, snapshot, into, is_stopped)?;
         let end = match target {
             RestoreTarget::Time(time_ms) => ReplayEnd::Time(time_ms),
             RestoreTarget::Revision(revision) => ReplayEnd::Revision(revision),

@@ -22,13 +22,13 @@ use tempfile::TempDir;
 
 type Keys = BTreeMap<Bytes, Bytes>;
 
-const NEVER: Interruption<'static> = &|| false;
+const NEVER: StopCheck<'static> = &|| false;
 const START_MS: u64 = 1_800_000_000_000;
 /// Time between two entries.
 const STEP_MS: u64 = 10;
 
 /// A cluster of one state machine, with its whole log.
-struct FakeCluster {
+struct ModelCluster {
     dir: TempDir,
     store: StateStore,
     machine: Machine,
@@ -42,7 +42,7 @@ struct FakeCluster {
     model: BTreeMap<u64, (Keys, u64)>,
 }
 
-impl FakeCluster {
+impl ModelCluster {
     /// Clusters with the same seed have the same history.
     fn new(cluster_id: u64, seed: u64) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
@@ -257,7 +257,7 @@ fn refusal(
 
 #[test]
 fn a_hundred_random_revisions_and_some_moments_equal_the_model() {
-    let mut cluster = FakeCluster::new(7, 1);
+    let mut cluster = ModelCluster::new(7, 1);
     let (dir, mut writer) = cluster.archive();
     cluster.write_files(&mut writer, 6);
     cluster.snapshot(&mut writer);
@@ -291,7 +291,7 @@ fn a_hundred_random_revisions_and_some_moments_equal_the_model() {
 
 #[test]
 fn much_log_is_split_into_files_and_replayed_through_the_disk() {
-    let mut cluster = FakeCluster::new(7, 1);
+    let mut cluster = ModelCluster::new(7, 1);
     let (dir, mut writer) = cluster.archive();
     let policy = SnapshotPolicy { every_ms: u64::MAX, after_bytes: 32 << 20 };
     cluster.repeats = (1 << 20) / 8;
@@ -308,12 +308,12 @@ fn much_log_is_split_into_files_and_replayed_through_the_disk() {
 
 #[test]
 fn every_planted_damage_is_found_and_named() {
-    let mut cluster = FakeCluster::new(7, 1);
+    let mut cluster = ModelCluster::new(7, 1);
     let (dir, mut writer) = cluster.archive();
     cluster.write_files(&mut writer, 2);
     cluster.snapshot(&mut writer);
     cluster.write_files(&mut writer, 2);
-    let mut other = FakeCluster::new(7, 2);
+    let mut other = ModelCluster::new(7, 2);
     let (other_dir, mut other_writer) = other.archive();
     other.write_files(&mut other_writer, 1);
     let assert_found = |name: &str, what: &str, plant: &dyn Fn(&Path)| {
@@ -354,7 +354,7 @@ fn every_planted_damage_is_found_and_named() {
 
 #[test]
 fn a_replay_finds_wrong_entries_in_intact_files() {
-    let mut cluster = FakeCluster::new(7, 1);
+    let mut cluster = ModelCluster::new(7, 1);
     let (dir, mut writer) = cluster.archive();
     cluster.write(3);
     let mut batch = cluster.batch(writer.next_index());
@@ -372,7 +372,7 @@ fn a_replay_finds_wrong_entries_in_intact_files() {
 
 #[test]
 fn a_restore_goes_around_damage_or_names_the_nearest_moments() {
-    let mut cluster = FakeCluster::new(7, 1);
+    let mut cluster = ModelCluster::new(7, 1);
     let (dir, mut writer) = cluster.archive();
     cluster.write_files(&mut writer, 1);
     let before = cluster.point();
@@ -409,7 +409,7 @@ fn a_restore_goes_around_damage_or_names_the_nearest_moments() {
 
 #[test]
 fn a_recorded_gap_is_named_and_is_no_damage() {
-    let mut cluster = FakeCluster::new(7, 1);
+    let mut cluster = ModelCluster::new(7, 1);
     let (dir, mut writer) = cluster.archive();
     cluster.write_files(&mut writer, 1);
     let before = cluster.point();
@@ -435,7 +435,7 @@ fn a_recorded_gap_is_named_and_is_no_damage() {
 
 #[test]
 fn an_idle_cluster_costs_one_file() {
-    let mut cluster = FakeCluster::new(7, 1);
+    let mut cluster = ModelCluster::new(7, 1);
     let (dir, mut writer) = cluster.archive();
     for _ in 0..3 {
         cluster.now_ms += 5_000;
@@ -450,7 +450,7 @@ fn an_idle_cluster_costs_one_file() {
 
 #[test]
 fn retention_keeps_a_chain_to_every_moment_that_is_not_expired() {
-    let mut cluster = FakeCluster::new(7, 1);
+    let mut cluster = ModelCluster::new(7, 1);
     let (dir, mut writer) = cluster.archive();
     let mut snapshots = Vec::new();
     for _ in 0..3 {
@@ -483,7 +483,7 @@ fn retention_keeps_a_chain_to_every_moment_that_is_not_expired() {
 
 #[test]
 fn of_each_timeline_only_what_the_next_one_kept_is_restored() {
-    let (mut old, mut new) = (FakeCluster::new(7, 1), FakeCluster::new(7, 1));
+    let (mut old, mut new) = (ModelCluster::new(7, 1), ModelCluster::new(7, 1));
     let (dir, mut writer) = old.archive();
     old.write(15);
     new.write(15);
@@ -523,13 +523,13 @@ fn of_each_timeline_only_what_the_next_one_kept_is_restored() {
 
 #[test]
 fn another_cluster_does_not_continue_an_archive() {
-    let mut cluster = FakeCluster::new(7, 1);
+    let mut cluster = ModelCluster::new(7, 1);
     let (dir, mut writer) = cluster.archive();
     cluster.write_files(&mut writer, 1);
     assert!(matches!(ArchiveWriter::open(dir.path()), Err(ArchiveError::Locked(_))));
     let before = names(&dir, "");
     for (cluster_id, entries) in [(8, 20), (7, 2), (7, 20)] {
-        let mut other = FakeCluster::new(cluster_id, 2);
+        let mut other = ModelCluster::new(cluster_id, 2);
         other.write(entries);
         assert!(matches!(other.feed(&mut writer), BatchOutcome::OtherCluster(_)), "{cluster_id} {entries}");
     }

@@ -202,8 +202,9 @@ impl ArchiveWriter {
         if end.last_index == state.index {
             let digest = state.digest.iter().map(|byte| format!("{byte:02x}")).collect();
             end.mark = Some(DigestMark { index: state.index, digest });
-            end.point =
-                end.point.later(ArchivePoint { time_ms: batch.complete_at_ms, revision: state.revision });
+            // A member's clock that is ahead must not make the archive look complete up to a time in the future.
+            let time_ms = batch.complete_at_ms.min(now_ms);
+            end.point = end.point.later(ArchivePoint { time_ms, revision: state.revision });
         }
         let has_news = end.last_index > before.0 || batch.complete_at_ms != 0;
         if self.body.len() >= FILE_BYTES {
@@ -409,6 +410,9 @@ fn contradiction(end: &ArchiveEnd, batch: &LogBatch, state: &AppliedState) -> Op
     let previous_crc = batch.previous.clone().map(|entry| file::entry_checksum(&raw_entry(entry)));
     if batch.complete_at_ms != 0 && state.index < last {
         Some(format!("the archive has entry {last}, and the cluster's log ends with entry {}", state.index))
+    } else if state.index >= last && state.revision < end.point.revision {
+        let (ours, theirs) = (end.point.revision, state.revision);
+        Some(format!("the archive has revision {ours}, and the cluster only revision {theirs}"))
     } else if previous_crc.zip(end.last_entry_crc).is_some_and(|(theirs, ours)| theirs != ours) {
         Some(format!("the archive and the cluster have different entries at index {last}"))
     } else {

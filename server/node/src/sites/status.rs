@@ -62,9 +62,9 @@ pub struct SiteStatus {
     pub told_timeline: Option<Timeline>,
     /// Locks and sessions wait for the end of a failover's pause.
     pub is_paused: bool,
-    /// This member cannot follow the current timeline with its data, and must be returned.
+    /// True if the member cannot follow the current timeline with its data, and must be returned.
     pub is_stranded: bool,
-    /// This member is in a joint configuration, as during a switchover.
+    /// True if the member is in a joint configuration, as during a switchover.
     pub is_changing_voters: bool,
 }
 

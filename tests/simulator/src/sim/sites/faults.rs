@@ -22,7 +22,7 @@ pub(super) enum SiteFault {
     SlowLink,
     /// A machine is cut off.
     IsolateMachine,
-    /// All members of a site are killed, or lose power.
+    /// The members of a site are killed together, or lose power.
     Outage,
     /// A switchover, during which the link may be cut and a site may take over.
     Switchover,
