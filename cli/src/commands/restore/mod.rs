@@ -68,7 +68,9 @@ pub async fn run(common: &CommonArgs, args: PrefixRestoreArgs) -> ExitResult {
         if written.is_err() {
             let restored = format!("{} of {}", progress.restored, keys_text(counts.changes()));
             // A time such as `10m ago` would mean another moment by then.
-            eprintln!("stopped after {restored}. To restore the rest, repeat the command with --revision {revision}");
+            eprintln!(
+                "stopped after {restored}. To restore the rest, repeat the command with --revision {revision}"
+            );
             eprintln!("before this command, the prefix was at revision {shown_revision}");
         }
         written?;

@@ -87,7 +87,8 @@ impl LogStream {
     ) -> Result<Self, v1::Error> {
         let before = next_index.saturating_sub(1);
         // The entry before stays, too: an archiver that is refused compares it again at its next attempt.
-        let excerpt = read_log(&door, LogRead { first: before, keep_after: before.saturating_sub(1) }).await?;
+        let excerpt =
+            read_log(&door, LogRead { first: before, keep_after: before.saturating_sub(1) }).await?;
         let first = if next_index == 0 { excerpt.first } else { next_index };
         let previous = batch(excerpt).entries.into_iter().next();
         let read = LogRead { first, keep_after: first.saturating_sub(2) };

@@ -1,7 +1,7 @@
 //! Verification of an archive.
 
 use super::chain::ChainRun;
-use super::replay::{ReplayEnd, ArchivedState};
+use super::replay::{ArchivedState, ReplayEnd};
 use super::{Archive, ArchiveError, FileProblem, StopCheck, file};
 use crate::restore::TemporaryDir;
 use std::io::ErrorKind;

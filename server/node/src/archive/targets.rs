@@ -1,8 +1,8 @@
 //! States and changes at a moment or a revision, and new clusters that begin with such a state.
 
 use super::chain::{ChainLink, ChainRun};
-use super::replay::{EventVisitor, ReplayEnd, ArchivedState};
-use super::{Archive, ArchiveError, ArchivePoint, FileProblem, StopCheck, OutOfReach};
+use super::replay::{ArchivedState, EventVisitor, ReplayEnd};
+use super::{Archive, ArchiveError, ArchivePoint, FileProblem, OutOfReach, StopCheck};
 use crate::restore::{PendingRestore, RestoreOptions, TemporaryDir};
 use crate::storage::dir_changes::remove_dir;
 use oarlock_types::Revision;

@@ -434,6 +434,27 @@ fn a_recorded_gap_is_named_and_is_no_damage() {
 }
 
 #[test]
+fn a_clock_that_is_ahead_does_not_date_the_archive_into_the_future() {
+    let mut cluster = ModelCluster::new(7, 1);
+    let (dir, mut writer) = cluster.archive();
+    cluster.write(3);
+    let batch =
+        LogBatch { complete_at_ms: cluster.now_ms + 86_400_000, ..cluster.batch(writer.next_index()) };
+    writer.accept(batch, cluster.now_ms).and_then(|_| writer.flush(cluster.now_ms)).expect("written");
+    assert_eq!(open(&dir).ranges()[0].to, cluster.point());
+}
+
+#[test]
+fn a_cluster_with_the_same_id_and_a_lower_revision_is_refused() {
+    let mut cluster = ModelCluster::new(7, 1);
+    let (_dir, mut writer) = cluster.archive();
+    cluster.write_files(&mut writer, 2);
+    let state = Some(AppliedState { revision: cluster.revision() - 1, ..cluster.state() });
+    let batch = LogBatch { state, previous: None, ..cluster.batch(writer.next_index()) };
+    assert!(matches!(writer.accept(batch, cluster.now_ms), Ok(BatchOutcome::OtherCluster(_))));
+}
+
+#[test]
 fn an_idle_cluster_costs_one_file() {
     let mut cluster = ModelCluster::new(7, 1);
     let (dir, mut writer) = cluster.archive();

@@ -1,7 +1,7 @@
 //! Status of the sites for doors, and waiting until a write is covered.
 
 use super::Handle;
-use crate::sites::{Coverage, SiteStatus};
+use crate::sites::{SiteStatus, WriteCoverage};
 use oarlock_types::Revision;
 use oarlock_types::site::Timeline;
 use std::sync::{Arc, PoisonError};
@@ -32,15 +32,15 @@ impl Handle {
         revision: Revision,
         timeout: Duration,
         give_up_if_silent: bool,
-    ) -> Coverage {
+    ) -> WriteCoverage {
         let (deadline, mut statuses) = (Instant::now() + timeout, self.shared.sites.subscribe());
         loop {
             // The status must be at least as new as the revision: an entry in between may have added a site.
             let applied = self.revision_now();
             let status = statuses.borrow_and_update().clone();
             let coverage = status.coverage(revision, applied);
-            let waits =
-                coverage == Coverage::NotYet || coverage == Coverage::SiteSilent && !give_up_if_silent;
+            let waits = coverage == WriteCoverage::NotYet
+                || coverage == WriteCoverage::SiteSilent && !give_up_if_silent;
             if !waits || Instant::now() >= deadline {
                 return coverage;
             }

@@ -26,7 +26,7 @@ pub use crate::consensus::FailoverOrder;
 pub use failover::{FailoverPlan, FailoverRequest, plan_failover};
 pub use report::{Reaction, SiteReport, reaction};
 pub use returning::{last_shared_revision, returning_members};
-pub use status::{Coverage, SitePosition, SiteProgress, SiteStatus};
+pub use status::{SitePosition, SiteProgress, SiteStatus, WriteCoverage};
 pub use switchover::switchover_request;
 
 use oarlock_types::MemberId;

@@ -70,7 +70,7 @@ pub struct SiteStatus {
 
 /// Answer to the question whether a write survives the loss of a site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Coverage {
+pub enum WriteCoverage {
     /// A majority of every site has the write.
     Covered,
     /// Some site does not have the write yet.
@@ -94,18 +94,18 @@ impl SiteStatus {
 
     /// Returns the coverage of a revision. `applied` is a revision that this member had applied when the status was
     /// current.
-    pub fn coverage(&self, revision: Revision, applied: Revision) -> Coverage {
+    pub fn coverage(&self, revision: Revision, applied: Revision) -> WriteCoverage {
         // A cluster that has lost its other sites, or never had any, needs no confirmation.
         let is_alone = self.sites.len() <= 1 && self.successor.is_none();
         let blocks = |site: &SiteProgress| !site.is_reachable && site.uncounted.len() < site.members;
         if self.record.is_lost(revision) {
-            Coverage::Lost
+            WriteCoverage::Lost
         } else if revision <= if is_alone { applied } else { self.covered } {
-            Coverage::Covered
+            WriteCoverage::Covered
         } else if self.successor.is_some() || self.sites.len() > 1 && self.sites.iter().any(blocks) {
-            Coverage::SiteSilent
+            WriteCoverage::SiteSilent
         } else {
-            Coverage::NotYet
+            WriteCoverage::NotYet
         }
     }
 }

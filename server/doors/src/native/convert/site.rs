@@ -2,7 +2,7 @@
 
 use super::member;
 use oarlock_node::request::MemberStatus;
-use oarlock_node::sites::{Coverage, FailoverOrder, FailoverRequest, SiteProgress, SiteStatus};
+use oarlock_node::sites::{FailoverOrder, FailoverRequest, SiteProgress, SiteStatus, WriteCoverage};
 use oarlock_proto::v1::{self, wait_until_covered_response};
 use oarlock_types::MemberId;
 use oarlock_types::site::{SiteRecord, Timeline, TimelineBreak};
@@ -83,11 +83,11 @@ pub fn failover(request: v1::FailoverRequest) -> FailoverRequest {
 }
 
 /// Converts the result of waiting until a revision is covered.
-pub fn coverage(coverage: Coverage) -> wait_until_covered_response::Coverage {
+pub fn coverage(coverage: WriteCoverage) -> wait_until_covered_response::Coverage {
     match coverage {
-        Coverage::Covered => wait_until_covered_response::Coverage::Covered,
-        Coverage::NotYet => wait_until_covered_response::Coverage::NotYet,
-        Coverage::SiteSilent => wait_until_covered_response::Coverage::SiteSilent,
-        Coverage::Lost => wait_until_covered_response::Coverage::Lost,
+        WriteCoverage::Covered => wait_until_covered_response::Coverage::Covered,
+        WriteCoverage::NotYet => wait_until_covered_response::Coverage::NotYet,
+        WriteCoverage::SiteSilent => wait_until_covered_response::Coverage::SiteSilent,
+        WriteCoverage::Lost => wait_until_covered_response::Coverage::Lost,
     }
 }

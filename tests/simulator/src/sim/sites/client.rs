@@ -13,7 +13,7 @@ use crate::sim::queue::{MS, SECOND, Time};
 use crate::sim::world::World;
 use bytes::Bytes;
 use oarlock_node::request::{Consistency, MemberReply, MemberRequest, WriteRequest};
-use oarlock_node::sites::Coverage as WriteCoverage;
+use oarlock_node::sites::WriteCoverage;
 use oarlock_types::command::{OpenSession, QueryReply, ReplyBody};
 use oarlock_types::lock::reply::ClaimState;
 use oarlock_types::lock::{Acquire, LockClaim, LockHold, LockKind, LockMode, LockOp, LockQuery};
