@@ -406,7 +406,7 @@ mod tests {
             let words: Vec<&str> = line.split(' ').collect();
             message_of(&parse_words(command, &words).expect_err(line))
         };
-        assert_eq!(of("oarlock gte /a"), "unrecognized subcommand 'gte'");
+        assert_eq!(of("oarlock xyzzy /a"), "unrecognized subcommand 'xyzzy'");
         let missing = of("oarlock get");
         assert!(missing.contains("<KEY>") && !missing.contains("Usage"), "{missing}");
         assert!(of("oarlock session").contains("--help"));
