@@ -2,6 +2,7 @@
 
 use oarlock_client::Client;
 use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, TwoSites, previous};
+use oarlock_tests::put;
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
@@ -82,8 +83,11 @@ async fn a_failover_keeps_covered_writes_and_the_old_site_returns_with_a_list_of
 
     sites.restart("a");
     let deadline = Instant::now() + PATIENCE;
-    while !at_a.run(&["--timeout", "1s", "put", "/late", "4"]).err.contains("taken over with timeline 1") {
+    // The command line would go on to site b, so the write is sent to one member.
+    let has_stopped = |status: tonic::Status| status.message().contains("timeline 1");
+    while !put(&sites.members("a")[0], "/late", b"4", 0).await.is_err_and(has_stopped) {
         assert!(Instant::now() < deadline, "the old site goes on");
+        tokio::time::sleep(Duration::from_millis(100)).await;
     }
     eventually(&at_a, &["site", "return", "a"]).await;
     sites.wait_until_whole().await;

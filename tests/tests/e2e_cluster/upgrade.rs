@@ -345,6 +345,7 @@ async fn a_lone_member_rises_at_once_unless_it_is_held_and_only_then_steps_back(
     let Some(previous) = previous_with_lower_level() else { return };
     let _turn = turn().await;
     let mut cluster = Cluster::start_with(&previous, 1, &[]).await;
+    cluster.wait_risen(PATIENCE).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     oarlock.text(&["put", "/data", "of the previous release"]);
     let channel = cluster.members[0].channel().await.expect("it serves");
