@@ -109,6 +109,17 @@ class Archiver:
         raise Trouble(f"the archive does not reach revision {revision}: {seen}")
 
 
+def wait_for_port(url):
+    """Waits until a server listens. The command line gives up at once if its connection is refused."""
+    deadline = time.monotonic() + PATIENCE
+    while time.monotonic() < deadline:
+        with socket.socket() as probe:
+            if probe.connect_ex(("127.0.0.1", int(url.rpartition(":")[2]))) == 0:
+                return
+        time.sleep(0.05)
+    raise Trouble(f"nothing listens at {url}")
+
+
 @contextmanager
 def restored_member(oarlock, archive, revision, scratch):
     """Restores a cluster of one member, and starts it. Yields its endpoint, and the cost of the restore."""
@@ -121,6 +132,7 @@ def restored_member(oarlock, archive, revision, scratch):
     try:
         cost = oarlock.timed("snapshot", "restore", archive, "--revision", revision, *member)
         with Running([oarlock.binaries / "oarlockd", *member, *urls], subprocess.DEVNULL):
+            wait_for_port(client)
             oarlock.run("--endpoints", client, "--timeout", PATIENCE, "ls", "--limit", 1)
             yield client, cost
     finally:
