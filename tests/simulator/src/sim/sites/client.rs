@@ -181,7 +181,7 @@ impl SiteClient {
             ClientStep::Acquire => write(Command::Lock(LockOp::Acquire(Acquire {
                 locks: vec![LockSpec { name, kind: LockKind::Mutex, mode: LockMode::Exclusive }],
                 claim,
-                wait: self.number % 3 > 0,
+                wait: !self.number.is_multiple_of(3),
                 metadata: Bytes::new(),
                 priority: 0,
                 preempt: false,
