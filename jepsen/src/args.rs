@@ -3,7 +3,7 @@
 use clap::{Args, Parser, Subcommand};
 use oarlock_jepsen::cluster::{Kind, Programs};
 use oarlock_jepsen::door::ClientApi;
-use oarlock_jepsen::measure::{Failover, LeaderChanges, SiteMeasurements, SlowMember};
+use oarlock_jepsen::measure::{LeaderChanges, LeaderFailover, SiteMeasurements, SlowMember};
 use oarlock_jepsen::nemesis::FaultTiming;
 use oarlock_jepsen::run::Options;
 use std::path::PathBuf;
@@ -35,7 +35,7 @@ pub enum Verb {
     /// Measure latency while one member has a slow disk, a late link or little processor time.
     SlowMember(SlowMember),
     /// Measure how long writes fail after the leader was frozen, cut off, or lost its power.
-    Failover(Failover),
+    Failover(LeaderFailover),
     /// Count leader changes under light load and without faults. Run it beside other work, such as a compiler.
     LeaderChanges(LeaderChanges),
     /// Measure and check two sites: lag, cost, switchover, the loss of a site, a split, catching up, adding a site.

@@ -40,7 +40,7 @@ slowest of those that were due in the outage. Times are milliseconds.";
 
 /// Arguments of `failover`.
 #[derive(Args)]
-pub struct Failover {
+pub struct LeaderFailover {
     /// Number of times that each fault is made.
     #[arg(long, default_value_t = 50, value_parser = value_parser!(u32).range(1..))]
     times: u32,
@@ -68,7 +68,7 @@ struct Recovery {
     failed_puts: usize,
 }
 
-impl Failover {
+impl LeaderFailover {
     /// Makes each fault repeatedly, and prints a table.
     ///
     /// # Errors

@@ -20,7 +20,7 @@ mod sites;
 mod slow_member;
 mod testbed;
 
-pub use failover::Failover;
+pub use failover::LeaderFailover;
 pub use leader_changes::LeaderChanges;
 pub use sites::SiteMeasurements;
 pub use slow_member::SlowMember;

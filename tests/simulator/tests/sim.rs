@@ -1,6 +1,6 @@
 //! Runs the simulator with fixed and with new seeds, and checks that a seed determines its run.
 
-use oarlock_simulator::sim::coverage::Coverage;
+use oarlock_simulator::sim::coverage::FeatureCoverage;
 use oarlock_simulator::sim::faults::{Fault, Profile};
 use oarlock_simulator::sim::limits::Limits;
 use oarlock_simulator::sim::report::Stats;
@@ -23,9 +23,9 @@ fn check(outcome: &SimulationResult) {
 }
 
 /// Runs seeds on two threads, and adds up their counters.
-fn check_all(profile: Profile, seeds: &[u64]) -> (Stats, Coverage) {
+fn check_all(profile: Profile, seeds: &[u64]) -> (Stats, FeatureCoverage) {
     let next = AtomicU64::new(0);
-    let total = Mutex::new((Stats::default(), Coverage::default()));
+    let total = Mutex::new((Stats::default(), FeatureCoverage::default()));
     std::thread::scope(|scope| {
         for _ in 0..2 {
             scope.spawn(|| {
@@ -49,7 +49,7 @@ fn fixed_seeds_keep_every_promise() {
     sometimes(&stats);
     seldom(&stats, seeds.len() as u64);
     // Nearly every feature is used under nearly every fault. The seeds determine which pairs are missing.
-    let (reached, possible) = (coverage.reached(), Coverage::possible());
+    let (reached, possible) = (coverage.reached(), FeatureCoverage::possible());
     assert!(reached * 100 >= possible * PAIRS_PERCENT, "{}", coverage.summary());
 }
 

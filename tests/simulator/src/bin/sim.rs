@@ -2,7 +2,7 @@
 
 use clap::Parser;
 use indicatif::{ProgressBar, ProgressStyle};
-use oarlock_simulator::sim::coverage::Coverage;
+use oarlock_simulator::sim::coverage::FeatureCoverage;
 use oarlock_simulator::sim::faults::{Fault, Profile};
 use oarlock_simulator::sim::limits::{self, Limits};
 use oarlock_simulator::sim::report::Stats;
@@ -232,11 +232,11 @@ fn seeds(args: &Args) -> Option<(u64, u64)> {
     (first < end).then_some((first, end))
 }
 
-fn run_all(args: &Args, first: u64, end: u64, bar: &ProgressBar) -> (Stats, Coverage, Vec<u64>) {
+fn run_all(args: &Args, first: u64, end: u64, bar: &ProgressBar) -> (Stats, FeatureCoverage, Vec<u64>) {
     let deadline = args.minutes.map(|minutes| Instant::now() + Duration::from_secs_f64(minutes * 60.0));
     let (next, stop) = (AtomicU64::new(first), AtomicBool::new(false));
     let (sender, outcomes) = mpsc::sync_channel::<SimulationResult>(16);
-    let (mut stats, mut coverage, mut failures) = (Stats::default(), Coverage::default(), Vec::new());
+    let (mut stats, mut coverage, mut failures) = (Stats::default(), FeatureCoverage::default(), Vec::new());
     let limits = &args.limits();
     std::thread::scope(|scope| {
         for _ in 0..args.jobs.max(1) {

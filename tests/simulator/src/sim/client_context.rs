@@ -1,6 +1,6 @@
 //! Interface between a simulated client and the rest of the simulated world.
 
-use super::coverage::Coverage;
+use super::coverage::FeatureCoverage;
 use super::queue::Time;
 use super::report::Stats;
 use super::workload::WriteMix;
@@ -32,7 +32,7 @@ pub struct ClientContext<'w> {
     /// Counters.
     pub stats: &'w mut Stats,
     /// Features that were used under each fault.
-    pub coverage: &'w mut Coverage,
+    pub coverage: &'w mut FeatureCoverage,
     /// Current leaders with their terms, for counting answers of the leader.
     pub leaders: &'w BTreeMap<u64, u64>,
     /// Number of the next connection.

@@ -188,13 +188,13 @@ fn of_txn(txn: &KvTxn) -> Vec<Feature> {
 
 /// Number of uses of each feature under each fault.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Coverage {
+pub struct FeatureCoverage {
     pairs: BTreeMap<(Fault, Feature), u64>,
     /// Time at which each active fault ends.
     in_force: BTreeMap<Fault, Time>,
 }
 
-impl Coverage {
+impl FeatureCoverage {
     /// Records a fault that is active until `until`.
     pub fn strike(&mut self, fault: Fault, until: Time) {
         let known = self.in_force.entry(fault).or_default();
@@ -281,7 +281,7 @@ impl Coverage {
 }
 
 /// Formats the counts as a table, with a row for each feature and a column for each fault.
-impl fmt::Display for Coverage {
+impl fmt::Display for FeatureCoverage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (column, fault) in Fault::ALL.into_iter().enumerate() {
             writeln!(f, "{:>4} {}", column + 1, fault.name())?;
@@ -314,7 +314,7 @@ mod tests {
 
     #[test]
     fn a_pair_meets_while_the_fault_is_in_force() {
-        let mut coverage = Coverage::default();
+        let mut coverage = FeatureCoverage::default();
         coverage.met(Feature::Lock, 5);
         assert_eq!(coverage.reached(), 0, "no fault was in force");
         coverage.strike(Fault::Kill, 10);
@@ -325,10 +325,10 @@ mod tests {
         assert!(coverage.missing().contains(&(Fault::Kill, Feature::Flush)));
         coverage.calm();
         coverage.met(Feature::Election, 12);
-        let mut total = Coverage::default();
+        let mut total = FeatureCoverage::default();
         total.merge(&coverage);
         total.merge(&coverage);
-        assert_eq!(total.reached() + total.missing().len(), Coverage::possible());
+        assert_eq!(total.reached() + total.missing().len(), FeatureCoverage::possible());
         let lock = total.to_string().lines().find(|line| line.starts_with("lock ")).map(str::to_owned);
         assert!(lock.is_some_and(|line| line.split_whitespace().any(|cell| cell == "2")), "{total}");
         assert!(total.summary().contains("flush with kill, "), "{}", total.summary());

@@ -2,7 +2,7 @@
 
 use super::client::{ClientKind, SimulatedClient};
 use super::clock::WALL_START_MS;
-use super::coverage::Coverage;
+use super::coverage::FeatureCoverage;
 use super::faults::{Fault, Profile};
 use super::ledger::Ledger;
 use super::limits::Limits;
@@ -56,7 +56,7 @@ pub struct SimulationResult {
     /// Counters.
     pub stats: Stats,
     /// Features that were used under each fault.
-    pub coverage: Coverage,
+    pub coverage: FeatureCoverage,
     /// Hash of the trace.
     pub trace_hash: u64,
     /// The first violation of a property, if there was one.

@@ -3,7 +3,7 @@
 use super::chance::Chance;
 use super::client::{ClientContext, ClientKind, SimulatedClient};
 use super::clock::Clock;
-use super::coverage::{Coverage, Feature};
+use super::coverage::{Feature, FeatureCoverage};
 pub use super::event::{ClientConnection, FaultEnd, Job, ProcessId, SimEvent};
 use super::faults::{Fault, Profile, RunSettings};
 use super::ledger::Ledger;
@@ -71,7 +71,7 @@ pub struct World {
     /// Counters.
     pub stats: Stats,
     /// Features that were used under each fault.
-    pub coverage: Coverage,
+    pub coverage: FeatureCoverage,
     /// Duration of the current fault.
     pub(super) lasts: Time,
     /// Trace of the run.
@@ -126,7 +126,7 @@ impl World {
             applied: BTreeMap::new(),
             leaders: BTreeMap::new(),
             stats: Stats::default(),
-            coverage: Coverage::default(),
+            coverage: FeatureCoverage::default(),
             lasts: 0,
             trace: Trace::new(print),
             healing: false,
