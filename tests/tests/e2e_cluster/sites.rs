@@ -112,6 +112,8 @@ async fn a_failover_keeps_covered_writes_and_the_old_site_returns_with_a_list_of
 async fn the_old_history_can_be_chosen_after_a_mistaken_failover() {
     let mut sites = TwoSites::start(1, 1, &[]).await;
     let (at_a, at_b) = (sites.oarlock("a"), sites.oarlock("b"));
+    // After this write, the disk of b1 also has the entry by which it counts for its site.
+    at_a.text(&["put", "/both", "0", "--covered"]);
     sites.kill("b");
     at_a.text(&["put", "/only-a", "1"]);
     sites.members("a")[0].pause();
