@@ -1,11 +1,16 @@
 //! Replication to learners at other sites, in batches.
 //!
 //! No write waits for these members. So the leader does not send them a message for each entry: it keeps their send
-//! windows closed, and the caller opens them at intervals. A member that is far behind is not held back.
+//! windows closed, and the caller opens them at intervals. A member that is far behind gets a small
+//! window that is always open.
 
 use super::Replica;
 use oarlock_types::MemberId;
 use raft::ProgressState;
+
+/// Limit on unacknowledged messages to a learner that is far behind. With full messages and a round trip of 100 ms, that
+/// is 40 MB/s. More would only wait in the queue of the link, in front of the heartbeats.
+const CATCH_UP_MESSAGES: usize = 16;
 
 /// Learners at other sites, and what they were sent.
 #[derive(Debug, Default)]
@@ -52,18 +57,10 @@ impl Replica {
     /// Sends to the learners that have acknowledged less than `index`.
     fn send_to_distant(&mut self, index: u64) {
         self.open_distant_windows();
-        let raft = &mut self.raw.raft;
-        for node in &self.distant.nodes {
-            let next = |raft: &raft::Raft<_>| {
-                let progress = raft.prs().get(*node)?;
-                (progress.state == ProgressState::Replicate && progress.matched < index)
-                    .then_some(progress.next_idx)
-            };
-            while let Some(before) = next(raft) {
-                raft.send_append(*node);
-                if next(raft).is_none_or(|next| next == before || next > raft.raft_log.last_index()) {
-                    break;
-                }
+        for node in self.distant.nodes.clone() {
+            let progress = self.raw.raft.prs().get(node);
+            if progress.is_some_and(|it| it.state == ProgressState::Replicate && it.matched < index) {
+                self.send_missing_entries(node);
             }
         }
     }
@@ -72,7 +69,8 @@ impl Replica {
         self.distant.is_open = true;
         for node in &self.distant.nodes {
             if let Some(progress) = self.raw.raft.mut_prs().get_mut(*node) {
-                progress.ins.set_cap(self.options.max_inflight);
+                let is_close = self.recent_entries.include_all_after(progress.matched);
+                progress.ins.set_cap(if is_close { self.options.max_inflight } else { CATCH_UP_MESSAGES });
             }
         }
     }

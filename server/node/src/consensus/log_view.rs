@@ -4,7 +4,7 @@ use super::conf;
 use crate::storage::{LogStore, StorageError};
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Result, Storage};
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 
 /// Estimated cost of reading an entry, in addition to its size, in bytes.
 const ENTRY_OVERHEAD_BYTES: usize = 256;
@@ -24,8 +24,8 @@ pub(super) struct LogView {
     round_bytes: u64,
     /// Remainder of `round_bytes`.
     bytes_left: Cell<u64>,
-    /// Followers that get their entries in the next round.
-    waiting_followers: RefCell<Vec<GetEntriesContext>>,
+    /// A follower has exceeded the limit, and gets its entries in a later round.
+    has_waiting_followers: Cell<bool>,
 }
 
 impl LogView {
@@ -42,21 +42,21 @@ impl LogView {
             snapshot_wanted: Cell::new(false),
             round_bytes,
             bytes_left: Cell::new(round_bytes),
-            waiting_followers: RefCell::default(),
+            has_waiting_followers: Cell::new(false),
         }
     }
 
-    /// Resets the read limit for a new round. Returns the followers whose entries exceeded the limit of the last one.
+    /// Resets the read limit for a new round. Returns whether followers have exceeded the limit of the last one.
     /// Without a limit, the raft crate would send a follower all missing entries at once, and every request would
     /// have to wait for that.
-    pub(super) fn begin_round(&self) -> Vec<GetEntriesContext> {
+    pub(super) fn begin_round(&self) -> bool {
         self.bytes_left.set(self.round_bytes);
-        self.waiting_followers.take()
+        self.has_waiting_followers.take()
     }
 
     /// Returns whether followers wait for the next round.
     pub(super) fn has_waiting_followers(&self) -> bool {
-        !self.waiting_followers.borrow().is_empty()
+        self.has_waiting_followers.get()
     }
 
     /// Offers a snapshot to followers, unless a newer one is on offer.
@@ -106,7 +106,7 @@ impl Storage for LogView {
         }
         let left = self.bytes_left.get();
         if left == 0 {
-            self.waiting_followers.borrow_mut().push(context);
+            self.has_waiting_followers.set(true);
             return Err(Error::Store(raft::StorageError::LogTemporarilyUnavailable));
         }
         let entries = self.log.entries(low, high, bytes_max.min(left)).map_err(fatal)?;

@@ -103,14 +103,6 @@ impl Replica {
         Ok(Some(Ready { committed, ..Ready::default() }))
     }
 
-    /// Resumes sending entries to followers that exceeded the read limit of the last round.
-    fn resume_sending(&mut self) {
-        let waiting = self.raw.store().begin_round();
-        for follower in waiting {
-            self.raw.on_entries_fetched(follower);
-        }
-    }
-
     /// Writes the entries and hard state of a `Ready`. Returns the messages that need not wait for the disk.
     fn write(&mut self, mut ready: raft::Ready) -> StorageResult<Vec<(MemberId, Bytes)>> {
         let is_new_vote = ready

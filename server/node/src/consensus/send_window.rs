@@ -6,6 +6,7 @@
 //! that it lacks are recent and small.
 
 use super::Replica;
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 
 /// Limit on unacknowledged messages in the wide window.
@@ -32,7 +33,7 @@ impl RecentEntries {
     }
 
     /// Returns whether all entries after `matched` are among the recent ones.
-    fn include_all_after(&self, matched: u64) -> bool {
+    pub(super) fn include_all_after(&self, matched: u64) -> bool {
         self.sizes.front().is_some_and(|(first, _)| *first <= matched + 1)
     }
 }
@@ -48,6 +49,38 @@ impl Replica {
         for (_, progress) in self.raw.raft.mut_prs().iter_mut() {
             let is_close = self.recent_entries.include_all_after(progress.matched);
             progress.ins.set_cap(if is_close { WIDE_MESSAGES.max(narrow) } else { narrow });
+        }
+    }
+
+    /// Begins a round of reads from the log, and serves the followers that exceeded the limit of the last one. Voters
+    /// come first, and those that lack least, so that members that catch up delay no commit.
+    pub(super) fn resume_sending(&mut self) {
+        if !self.raw.store().begin_round() || !self.leads() {
+            return;
+        }
+        let (raft, last) = (&self.raw.raft, self.raw.raft.raft_log.last_index());
+        let voters = raft.prs().conf().voters();
+        let behind =
+            raft.prs().iter().filter(|(node, progress)| **node != raft.id && progress.next_idx <= last);
+        let mut behind: Vec<_> = behind
+            .map(|(node, progress)| (!voters.contains(*node), Reverse(progress.next_idx), *node))
+            .collect();
+        behind.sort_unstable();
+        for (_, _, node) in behind {
+            self.send_missing_entries(node);
+        }
+    }
+
+    /// Sends at least one message to a follower, and more until it has everything, or its window or the read limit of
+    /// this round is used up.
+    pub(super) fn send_missing_entries(&mut self, node: u64) {
+        let raft = &mut self.raw.raft;
+        let next_index = |raft: &raft::Raft<_>| raft.prs().get(node).map(|progress| progress.next_idx);
+        while let Some(before) = next_index(raft) {
+            raft.send_append(node);
+            if next_index(raft).is_none_or(|next| next == before || next > raft.raft_log.last_index()) {
+                break;
+            }
         }
     }
 }

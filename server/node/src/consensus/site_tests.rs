@@ -131,3 +131,32 @@ fn a_distant_learner_gets_many_entries_in_one_message() {
     replica.send_batch_to_distant();
     assert_eq!(sent(&mut replica).iter().map(|message| message.entries.len()).collect::<Vec<_>>(), [3]);
 }
+
+#[test]
+fn a_voter_gets_its_entries_before_learners_that_catch_up() {
+    let [leader, voter, learner] = [1, 2, 3].map(MemberId);
+    let conf_state = conf::initial(&[leader, voter], &[learner]);
+    // The limit lets each round read one entry.
+    let options = ReplicaOptions { conf_state, max_message_bytes: 1, ..options(&[]) };
+    let log = MemoryLog::new((1, 1));
+    let mut replica = Replica::new(options, Box::new(log.clone()), logger()).expect("starts");
+    replica.campaign();
+    settle(&mut replica);
+    for vote in [MessageType::MsgRequestPreVoteResponse, MessageType::MsgRequestVoteResponse] {
+        replica.step(message(vote, 2)).expect("well-formed");
+        settle(&mut replica);
+    }
+    let first = log.last_index();
+    for _ in 0..100 {
+        replica.propose(0, vec![put("a")]).expect("it leads");
+    }
+    settle(&mut replica);
+
+    let mut reply = Message { from: learner.get(), to: 1, term: 2, index: first, ..Message::default() };
+    reply.set_msg_type(MessageType::MsgAppendResponse);
+    replica.step(reply.encode_to_vec().into()).expect("well-formed");
+    sent(&mut replica);
+    super::tests::acknowledge(&mut replica, first);
+    let receivers: Vec<u64> = (0..10).flat_map(|_| sent(&mut replica)).map(|message| message.to).collect();
+    assert_eq!(receivers, [voter.get(); 10]);
+}
