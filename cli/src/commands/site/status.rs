@@ -111,7 +111,10 @@ impl SiteOverview<'_> {
             return cells;
         }
         let lag = site.lag_ms.map_or_else(|| "time not known".to_owned(), seconds);
-        let behind = format!("{} revisions, {lag}", self.behind(site));
+        let behind = match self.behind(site) {
+            1 => format!("1 revision, {lag}"),
+            revisions => format!("{revisions} revisions, {lag}"),
+        };
         cells.extend([site.revision.to_string(), behind, self.best.covered_revision.to_string()]);
         cells
     }

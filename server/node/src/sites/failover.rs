@@ -79,7 +79,7 @@ pub fn plan_failover(
     if let Some(order) = under_way.filter(|_| request.above < Some(highest)) {
         return Ok(FailoverPlan::Order(order.clone()));
     }
-    let above = Timeline(highest.0 + skipped_timelines(request, at_site(), &voters));
+    let above = Timeline(highest.0 + skipped_timelines(request, site, newest, &voters));
     let timeline = oarlock_state::next_timeline(site, above, newest.known.revision);
     let (origin, cluster_id) = (own.origin, cluster_id(own.origin, timeline, &voters));
     let order =
@@ -87,18 +87,22 @@ pub fn plan_failover(
     Ok(FailoverPlan::Order(order))
 }
 
-/// Returns how many timelines an order for named members skips. The other members of the site may be alive after all,
-/// and take over, too. Groups without a common member then begin different timelines, and the lower one stops.
+/// Returns how many timelines an order skips because other members of the site may be alive, and take over, too: those
+/// that `--members` leaves out, and those that an earlier failover has left behind. Groups without a common member then
+/// begin different timelines, and the lower one stops.
 fn skipped_timelines(
     request: &FailoverRequest,
-    at_site: impl Iterator<Item = MemberId>,
+    site: SiteId,
+    newest: &SiteReport,
     voters: &[MemberId],
 ) -> u64 {
-    if request.members.is_empty() {
-        return 0;
-    }
-    let before_first = at_site.take_while(|node| !voters.contains(node)).count() as u64;
-    (before_first + 1) * SITES_MAX as u64
+    let at_site = || newest.members.iter().filter(|member| member.site == site);
+    let left_behind = newest.record.former_members.iter().filter(|member| member.site == site).count();
+    // The members that were left behind may also list those that have returned, and can skip one turn for each.
+    let past_former = if left_behind == 0 { 0 } else { left_behind + at_site().count() + 1 };
+    let before_first = at_site().take_while(|member| !voters.contains(&member.node)).count();
+    let past_others = if request.members.is_empty() { 0 } else { before_first + 1 };
+    ((past_former + past_others) * SITES_MAX) as u64
 }
 
 /// Returns the timeline that the new one must be above.
@@ -146,7 +150,12 @@ fn choose_members(
     if request.members.is_empty() {
         let (voters, learners): (Vec<_>, Vec<_>) = at_site().map(|member| member.node).partition(counts);
         if voters.is_empty() {
-            return Err(format!("no member of site {} has caught up since it was added", request.site));
+            let name = &request.site;
+            let answering = names(&newest.members, local.iter().map(|one| one.node)).replace(", ", ",");
+            return Err(format!(
+                "no member of site {name} has caught up since it was added. To take over with the data that they have, \
+                run `oarlock site failover {name} --members {answering}`; covered writes may then be missing"
+            ));
         }
         if oarlock_state::planted("failover_without_majority") {
             let answers = |node: &MemberId| local.iter().any(|one| one.node == *node);

@@ -168,6 +168,35 @@ fn parts_of_a_site_that_take_over_apart_begin_different_timelines() {
 }
 
 #[test]
+fn members_that_were_left_behind_and_their_successors_begin_different_timelines() {
+    let above = |names: &[&str]| FailoverRequest {
+        above: Some(Timeline(32)),
+        members: names.iter().map(|&name| name.to_owned()).collect(),
+        ..to("b")
+    };
+    let mut timelines = vec![order(&above(&[]), &[report(5, 100), report(6, 100)]).timeline];
+    timelines
+        .extend([("b2", 5), ("b3", 6)].map(|(name, id)| order(&above(&[name]), &[report(id, 100)]).timeline));
+    // In the other history, only b1 has returned.
+    let mut returned = report(4, 200);
+    returned.record.timeline = Timeline(32);
+    returned.record.former_members = returned.members.split_off(4);
+    timelines.extend([&[][..], &["b1"]].map(|names| order(&above(names), &[returned.clone()]).timeline));
+    assert!(timelines.is_sorted_by(|lower, higher| lower < higher), "{timelines:?}");
+}
+
+#[test]
+fn a_site_that_has_not_caught_up_takes_over_only_with_named_members() {
+    let mut new = report(4, 100);
+    new.record.counted.truncate(3);
+    assert!(refusal(&to("b"), &[new.clone()]).contains("`oarlock site failover b --members b1`"));
+    assert_eq!(
+        order(&FailoverRequest { members: vec!["b1".into()], ..to("b") }, &[new]).voters,
+        [MemberId(4)]
+    );
+}
+
+#[test]
 fn a_refused_order_stops_no_writes() {
     let request = FailoverRequest { above: Some(Timeline(17)), ..to("a") };
     let long = plan_failover(&request, &report(1, 100), &[report(2, 100)], 90_000).expect_err("asks first");

@@ -123,7 +123,16 @@ pub(crate) fn count(view: &dyn View, sites: &mut SiteRecord, node: MemberId) -> 
     if let Err(position) = sites.counted.binary_search(&node) {
         sites.counted.insert(position, node);
     }
+    forget_returned(sites, &membership::all(view));
     Ok(())
+}
+
+/// Forgets the former members whose address a counted member has. A member that was only added proves nothing: the old
+/// one may still run there, and can still be ordered to take over.
+pub(crate) fn forget_returned(sites: &mut SiteRecord, members: &[ClusterMember]) {
+    let counted = || members.iter().filter(|member| sites.counted.contains(&member.node));
+    let is_taken = |url: &String| counted().any(|member| member.peer_urls.contains(url));
+    sites.former_members.retain(|former| !former.peer_urls.iter().any(is_taken));
 }
 
 /// Records that another site has taken over, if its timeline is a later one.
@@ -134,10 +143,9 @@ pub(crate) fn note_successor(sites: &mut SiteRecord, by: Timeline) {
 }
 
 /// Adapts the record to a membership change. `members` are all members after it.
-pub(crate) fn follow_members(sites: &mut SiteRecord, members: &[ClusterMember], put: &[ClusterMember]) {
+pub(crate) fn follow_members(sites: &mut SiteRecord, members: &[ClusterMember]) {
     sites.counted.retain(|node| members.iter().any(|member| member.node == *node));
-    let is_taken = |url: &String| put.iter().any(|member| member.peer_urls.contains(url));
-    sites.former_members.retain(|former| !former.peer_urls.iter().any(is_taken));
+    forget_returned(sites, members);
     let mut voting = members.iter().filter(|member| !member.learner).map(|member| member.site);
     if let Some(first) = voting.next()
         && voting.all(|site| site == first)

@@ -92,6 +92,7 @@ fn replace_members(overlay: &mut EntryOverlay<'_>, record: &mut SiteRecord, new:
     let excess = record.former_members.len().saturating_sub(FORMER_MEMBERS_MAX);
     record.former_members.drain(..excess);
     record.counted = sites::voter_ids(&kept);
+    sites::forget_returned(record, &kept);
     membership::store_founding_records(overlay, &kept, new.conf_state.clone(), new.cluster_id);
     invitations::clear(overlay);
 }

@@ -453,7 +453,7 @@ impl<'v> EntryExecution<'v> {
         let members = membership::change(&mut self.overlay, change);
         self.members = Some(members.clone());
         let mut record = SiteRecord::clone(&self.sites);
-        sites::follow_members(&mut record, &members, &change.put);
+        sites::follow_members(&mut record, &members);
         self.set_sites(record);
         self.invitations =
             invitations::apply_membership_change(&mut self.overlay, &change.invited, &change.put);
