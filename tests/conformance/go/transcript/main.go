@@ -171,7 +171,7 @@ var replacements = []struct {
 	{regexp.MustCompile(`http://127\.0\.0\.1:[0-9]+`), "<url>"},
 	{regexp.MustCompile(`127\.0\.0\.1:[0-9]+`), "<address>"},
 	{regexp.MustCompile(`/tmp/[^ ]+/`), "<dir>/"},
-	{regexp.MustCompile(`\b[0-9a-f]{14,16}\b`), "<id>"},
+	{regexp.MustCompile(`\b[0-9a-f]{12,16}\b`), "<id>"},
 	{regexp.MustCompile(`\b[0-9]{17,20}\b`), "<id>"},
 }
 

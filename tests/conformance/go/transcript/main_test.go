@@ -13,6 +13,7 @@ func TestNormaliseHidesHowLongAnIdIs(t *testing.T) {
 	for _, text := range []string{
 		"Member 9f3a5c0d12345678 added as learner to cluster ef37ad9dc622a7c4\n",
 		"Member 9f3a5c0d12345678 added as learner to cluster  f37ad9dc622a7c4\n",
+		"Member 9f3a5c0d12345678 added as learner to cluster    7ad9dc622a7c4\n",
 	} {
 		if got := normalise(text, captured); got != want {
 			t.Errorf("normalise(%q) = %q, want %q", text, got, want)
