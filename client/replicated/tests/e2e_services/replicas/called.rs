@@ -158,7 +158,6 @@ async fn programs_are_given_whatever_services_answer() {
     for backend in [Backend::idempotent(&bank), Backend::plain(&bank)] {
         let shop = start(&cluster, &url, &Reports::default(), |shop| shop.backend("bank", backend)).await;
         for (path, wanted) in [
-            ("/sold-out", r#""body":"","headers":[],"status":409"#),
             (
                 "/strict",
                 r#""body":"POST","headers":[["content-type","text/plain; charset=utf-8"]],"status":200"#,
@@ -168,6 +167,9 @@ async fn programs_are_given_whatever_services_answer() {
                 "/pdf",
                 r#""body":{"base64":"JVBERi0xLjcK4uPP0w=="},"headers":[["content-type","application/pdf"],["x-from","Zürich"]],"status":200"#,
             ),
+            // Not the first request: a replica that is just starting may take it for a resumed one, and then does not
+            // accept 409 as the answer.
+            ("/sold-out", r#""body":"","headers":[],"status":409"#),
         ] {
             let id = format!("{path} of {}", shop.address());
             let reply =
