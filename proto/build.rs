@@ -4,8 +4,9 @@ use prost::Message;
 use std::path::PathBuf;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let public = ["types", "kv", "session", "watch", "cluster", "auth", "lock", "pool", "archive", "site"]
-        .map(|name| format!("oarlock/v1/{name}.proto"));
+    let public =
+        ["types", "kv", "session", "watch", "cluster", "auth", "lock", "pool", "archive", "site", "doctor"]
+            .map(|name| format!("oarlock/v1/{name}.proto"));
     let internal = ["log", "peer"].map(|name| format!("oarlock/internal/{name}.proto"));
     let etcd = [
         "header",

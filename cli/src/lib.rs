@@ -109,6 +109,7 @@ async fn run(arguments: Arguments) -> Result<ExitCode, CommandError> {
         Verb::Queue(verb) => queue::run(&common, verb).await,
         Verb::Barrier(verb) => barrier::run(&common, verb).await,
         Verb::Status(status) => status::run(&common, status).await,
+        Verb::Doctor(doctor) => commands::doctor::run(&common, doctor).await,
         Verb::Member(verb) => cluster::member(&common, verb).await,
         Verb::Site(verb) => commands::site::run(&common, verb).await,
         Verb::Upgrade(upgrade) => upgrade::run(&common, upgrade).await,

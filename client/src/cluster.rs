@@ -185,6 +185,11 @@ impl Client {
         Ok(stream.map(|batch| batch.map_err(|status| Error::from_status(&status))))
     }
 
+    /// Tells the cluster how old an archive is, for the finding `archive-old`. Needs the role `backup`.
+    pub async fn report_archive(&self, report: v1::ReportArchiveRequest) -> Result<()> {
+        self.call(true, |connection| rpc::archive::report_archive(connection, report.clone())).await.map(drop)
+    }
+
     /// Returns one live session, with the keys that it owns.
     pub async fn session_record(&self, session: u64) -> Result<Option<v1::SessionRecord>> {
         let request = v1::GetSessionRequest { session, want_attached: true, options: None };

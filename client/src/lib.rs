@@ -37,6 +37,7 @@ pub mod client;
 mod client_login;
 pub mod cluster;
 pub mod credentials;
+mod doctor;
 pub mod election;
 mod endpoints;
 pub mod error;

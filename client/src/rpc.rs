@@ -141,6 +141,7 @@ services! {
     }
     archive: archive_client::ArchiveClient {
         follow_log(FollowLogRequest) -> Streaming<v1::LogBatch>;
+        report_archive(ReportArchiveRequest) -> v1::ReportArchiveResponse;
     }
     maintenance: maintenance_client::MaintenanceClient {
         status(StatusRequest) -> v1::StatusResponse;
@@ -166,6 +167,9 @@ services! {
         switchover(SwitchoverRequest) -> v1::SwitchoverResponse;
         failover(FailoverRequest) -> v1::FailoverResponse;
         r#return(ReturnSiteRequest) -> v1::ReturnSiteResponse;
+    }
+    doctor: doctor_client::DoctorClient {
+        diagnose(DiagnoseRequest) -> v1::DiagnoseResponse;
     }
 }
 

@@ -11,6 +11,7 @@ use oarlock_base::observe::log_rate_limit::LogRateLimit;
 use oarlock_base::open_files::OpenFileLimits;
 use oarlock_base::tls::Authorities;
 use oarlock_doors::auth::Authenticator;
+use oarlock_doors::diagnosis::ClusterDoctor;
 use oarlock_doors::discovery::api::ServiceApi;
 use oarlock_doors::discovery::cache::{Cache, CacheSource};
 use oarlock_doors::discovery::dns::{DnsResponder, Sockets, Zone};
@@ -65,8 +66,10 @@ impl RunningServer {
             Authenticator::new(handle.clone(), &config.authentication, logger.clone()).map_err(|error| {
                 MemberStartError::System { what: "cannot sign tokens", source: io::Error::other(error) }
             })?;
+        let doctor = ClusterDoctor::start(&self.node, gate.clone(), config);
         let door = NativeDoor::new(handle.clone(), limits, Some(snapshots.clone()), gate.clone())
             .certified(authorities)
+            .with_doctor(doctor.clone())
             .with_sites(self.node.site_operations());
         let unreadable = |error: &dyn std::fmt::Display| MemberStartError::System {
             what: "the schemas do not read",
@@ -97,7 +100,7 @@ impl RunningServer {
             self.node.transport().traffic(),
             config.emulation,
         );
-        let plain = http::routes(handle.clone(), exposition, config.emulation);
+        let plain = http::routes(handle.clone(), exposition.with_findings(doctor.clone()), config.emulation);
         let router = count_calls(grpc.into_axum_router(), &counts)
             .merge(gateway)
             .merge(discovery)
@@ -106,7 +109,7 @@ impl RunningServer {
             .layer(from_fn_with_state(Origins::new(handle.clone(), config.web.clone()), origin::check));
         let calls = etcd::add_calls(native::add_calls(CallTable::new(counts), &door), &kv);
         let services = Services { calls, router, node: handle.clone() };
-        self.serve(listeners, services, plain.fallback(http::unknown), config, logger);
+        self.serve(listeners, services, plain.fallback(http::unknown), &doctor, config, logger);
         let tasks = self.node.tasks();
         tasks.spawn(report_health(reporter, handle.clone()));
         tasks.spawn(planner::run(handle.clone(), tasks.clone(), logger.clone()));
@@ -114,7 +117,15 @@ impl RunningServer {
     }
 
     /// Accepts connections: on the ports for all APIs, and on those for metrics and health checks only.
-    fn serve(&self, listeners: Listeners, all: Services, plain: Router, config: &Config, logger: &Logger) {
+    fn serve(
+        &self,
+        listeners: Listeners,
+        all: Services,
+        plain: Router,
+        doctor: &ClusterDoctor,
+        config: &Config,
+        logger: &Logger,
+    ) {
         let tasks = self.node.tasks();
         let connections = config.bounds.connections.min(OpenFileLimits::now().connections);
         let room = MemoryBudget::new(memory_budget::MemoryLimits::default());
@@ -134,6 +145,7 @@ impl RunningServer {
         };
         let plain = Services { calls: CallTable::default(), router: plain, node: all.node.clone() };
         let (all, plain) = (port(all, connections), port(plain, MONITORING_CONNECTIONS));
+        doctor.count_connections(all.places.clone());
         for (sockets, port) in [(listeners.client, all), (listeners.metrics, plain)] {
             for (socket, opening) in sockets {
                 tasks.spawn(listener::run(socket, opening, port.clone()));

@@ -240,6 +240,7 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
         ],
     ),
     ("status", &["oarlock status", "oarlock status --watch            # until interrupted"]),
+    ("doctor", &["oarlock doctor", "oarlock doctor --ignore open-access --output json"]),
     ("member ls", &["oarlock member ls"]),
     (
         "member add",

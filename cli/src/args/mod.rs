@@ -8,6 +8,7 @@ mod certs;
 mod check_tls;
 mod cluster;
 mod connection;
+mod doctor;
 mod examples;
 mod hints;
 mod kv;
@@ -43,6 +44,7 @@ pub use cluster::{
     StatusArgs, UpgradeArgs, UpgradeVerb,
 };
 pub use connection::{ChildVariable, SettingsFileArgs};
+pub use doctor::DoctorArgs;
 pub use examples::EXAMPLES;
 pub use kv::{AddArgs, CasArgs, DeleteArgs, GetArgs, HistoryArgs, LsArgs, PutArgs, TxnArgs, WatchArgs};
 pub use lock::{AcquireArgs, ElectVerb, HoldArgs, LockArgs, LockRunArgs, LockVerb, SemaphoreArgs};
@@ -249,6 +251,10 @@ pub enum Verb {
     Barrier(BarrierVerb),
     /// Show the status of each member.
     Status(StatusArgs),
+    /// Say what is wrong with the cluster, or soon will be.
+    ///
+    /// Ends with exit code 4 if a finding is worse than advice. Needs the role `operator`, but no majority.
+    Doctor(DoctorArgs),
     /// List, invite, add, replace, remove and promote members.
     #[command(subcommand)]
     Member(MemberVerb),

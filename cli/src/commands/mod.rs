@@ -14,6 +14,7 @@ pub mod certs;
 pub mod cluster;
 #[cfg(feature = "server")]
 pub mod dev;
+pub mod doctor;
 pub mod elect;
 pub mod ephemeral;
 pub mod history;

@@ -21,6 +21,7 @@ pub mod coordinator;
 mod core;
 pub mod error;
 pub mod id;
+mod in_doubt_report;
 pub mod inbox;
 pub mod local;
 mod mark;

@@ -10,6 +10,7 @@
 //! deliveries/{name}/{epoch}/{n}    payload for a follower, until it confirms
 //! damage/{epoch}/{n}/{name}        damage of a branch: forced, missing or mismatched
 //! compared/{name}                  time of the last comparison of a resource's receipts
+//! in-doubt/{session}               owned by a resolver's session: its branches in doubt
 //! ```
 
 use crate::id::{BranchName, Domain, TxId};
@@ -102,6 +103,15 @@ pub(crate) struct DamageRecord {
     pub(crate) acknowledged: bool,
 }
 
+/// Record `in-doubt/{session}`. It is only for operators; the protocol never reads it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct InDoubtRecord {
+    /// Number of branches in doubt; 0 unless one of them has been so for some seconds.
+    pub(crate) branches: u64,
+    /// Time since which the oldest has been in doubt, in microseconds since 1970.
+    pub(crate) since: u64,
+}
+
 impl TransactionKeys {
     pub(crate) fn new(root: impl Into<String>) -> Self {
         Self { root: root.into().trim_end_matches('/').to_owned() }
@@ -175,6 +185,10 @@ impl TransactionKeys {
     pub(crate) fn damage(&self, branch: &BranchName) -> String {
         let BranchName { tx, resource } = branch;
         self.of(&format!("damage/{}/{:016}/{resource}", tx.epoch, tx.number))
+    }
+
+    pub(crate) fn in_doubt(&self, session: u64) -> String {
+        self.of(&format!("in-doubt/{session}"))
     }
 
     fn of(&self, rest: &str) -> String {

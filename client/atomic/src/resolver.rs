@@ -23,6 +23,7 @@
 //! * Every second, and at once when a coordinator ends, the resolver lists the prepared branches and finishes them as
 //!   decided. It rolls back transactions whose coordinator cannot commit them any more.
 //! * It delivers payloads to followers, until they confirm.
+//! * It publishes the number of branches in doubt in an ephemeral key, for `oarlock doctor`.
 //! * It deletes ("forgets") decisions of ended coordinators, some time after the last branch has ended.
 //! * Every day, it compares the receipts of all databases, records missing ones, and removes old ones. It also removes
 //!   old receipts of messages, even if no transaction was ever begun.
@@ -35,6 +36,7 @@ use crate::coordinator::lock;
 use crate::core::{BranchScan, FollowerDeliveries, Followers, ForgetQueue, InDoubt, TransactionProtocol};
 use crate::error::Error;
 use crate::id::Domain;
+use crate::in_doubt_report::InDoubtPublisher;
 use crate::panics::catch_panic;
 use crate::purge::purge;
 use crate::records::TransactionKeys;
@@ -53,6 +55,8 @@ use tokio::task::JoinSet;
 
 /// Pause before a watch is restarted after it has ended.
 const WATCH_PAUSE: Duration = Duration::from_secs(1);
+/// Time for which a resolver that stops tries to remove its ephemeral key.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Resolver: finishes branches in doubt, forgets decisions, and compares and purges receipts.
 #[must_use = "nothing happens until it is started, or passes once"]
@@ -163,6 +167,7 @@ impl Resolver {
         }
         tasks.spawn(context.clone().keep_delivering(self.deliveries, wakeup.clone()));
         tasks.spawn(self.upkeep.run(context.clone(), wakeup.clone()));
+        tasks.spawn(context.clone().keep_publishing(reports.clone(), wakeup.clone()));
         tasks.spawn(context.watch_coordinators(wake, wakeup));
         Running { reports, stop, tasks }
     }
@@ -171,6 +176,10 @@ impl Resolver {
 fn report(in_doubt: InDoubt, events: Mutex<Vec<Event>>) -> Report {
     let events = events.into_inner().unwrap_or_default();
     Report { events, in_doubt: in_doubt.count, oldest: in_doubt.oldest }
+}
+
+fn oldest_in_doubt(reports: &LatestReports) -> Option<Duration> {
+    reports.values().filter_map(|(report, at)| Some(report.oldest? + at.elapsed())).max()
 }
 
 /// Signals that end the pauses of the resolver's tasks.
@@ -295,6 +304,30 @@ impl ResolverContext {
         }
     }
 
+    /// Publishes the branches in doubt, once every database has had a pass.
+    async fn keep_publishing(
+        self: Arc<Self>,
+        mut reports: watch::Receiver<LatestReports>,
+        mut wakeup: ResolverWakeup,
+    ) {
+        let mut publisher = InDoubtPublisher::new(&self.client, &self.keys);
+        let publish = async {
+            while reports.changed().await.is_ok() {
+                let latest = reports.borrow_and_update().clone();
+                if latest.len() == self.resources.len() {
+                    let branches = latest.values().map(|(report, _)| report.in_doubt).sum();
+                    // The next pass tries again, and the passes report that Oarlock is unreachable.
+                    let _ = publisher.publish(branches, oldest_in_doubt(&latest)).await;
+                }
+            }
+        };
+        tokio::select! {
+            () = publish => {}
+            _ = wakeup.stopped.changed() => {}
+        }
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, publisher.close()).await;
+    }
+
     /// Wakes the other tasks whenever a coordinator's key is deleted.
     async fn watch_coordinators(self: Arc<Self>, wake: watch::Sender<()>, mut wakeup: ResolverWakeup) {
         loop {
@@ -415,8 +448,7 @@ impl Running {
     /// Returns how long the oldest branch has been in doubt. Alert on this value. It keeps rising while Oarlock or a
     /// database is unreachable. Transactions that are being decided also count, for moments.
     pub fn oldest_in_doubt(&self) -> Option<Duration> {
-        let reports = self.reports.borrow();
-        reports.values().filter_map(|(report, at)| Some(report.oldest? + at.elapsed())).max()
+        oldest_in_doubt(&self.reports.borrow())
     }
 
     /// Stops the resolver after its current work.

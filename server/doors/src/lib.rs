@@ -5,6 +5,7 @@
 
 pub mod ask;
 pub mod auth;
+pub mod diagnosis;
 pub mod discovery;
 pub mod etcd;
 pub mod json;

@@ -1,6 +1,6 @@
 //! archive run: starts the archiver's tasks, and holds what they share.
 
-use super::{explain, follow, metrics, now_ms, shown, snapshots};
+use super::{explain, follow, metrics, now_ms, progress, shown, snapshots};
 use crate::args::{ArchiveRunArgs, CommonArgs};
 use crate::error::CommandError;
 use crate::stop::StopSignal;
@@ -97,6 +97,7 @@ pub async fn run(common: &CommonArgs, args: ArchiveRunArgs) -> Result<(), Comman
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(snapshots::take_when_due(archiver.clone()));
     tasks.spawn(snapshots::expire_regularly(archiver.clone()));
+    tasks.spawn(progress::report_regularly(archiver.clone()));
     if let Some(listener) = listener {
         tasks.spawn(metrics::serve(listener, archiver.clone()));
     }
@@ -109,6 +110,7 @@ pub async fn run(common: &CommonArgs, args: ArchiveRunArgs) -> Result<(), Comman
     let flushed = archiver.with_writer(|writer| writer.flush(now_ms()));
     ended?;
     flushed.map_err(|error| CommandError::Local(archiver.write_failure(error)))?;
+    progress::report(&archiver, true).await;
     eprintln!("stopped. {}", archiver.reach());
     Ok(())
 }

@@ -3,6 +3,7 @@
 mod archiver;
 mod follow;
 mod metrics;
+mod progress;
 mod report;
 mod restore;
 mod snapshots;

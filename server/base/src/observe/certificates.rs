@@ -14,12 +14,17 @@ use std::time::SystemTime;
 pub struct CertificateMetrics(Arc<Mutex<Vec<ShownCertificate>>>);
 
 /// The group of clients that sees a certificate, as the metric's label, and the store with the certificate.
-type ShownCertificate = (&'static str, Arc<CertificateStore>);
+pub type ShownCertificate = (&'static str, Arc<CertificateStore>);
 
 impl CertificateMetrics {
     /// Adds the certificate that clients of this group see.
     pub fn note(&self, whom: &'static str, shelf: &Arc<CertificateStore>) {
         self.0.lock().expect("no code panics while it holds the list").push((whom, shelf.clone()));
+    }
+
+    /// The certificates in use, each with the group that sees it.
+    pub fn shown(&self) -> Vec<ShownCertificate> {
+        self.0.lock().expect("no code panics while it holds the list").clone()
     }
 }
 
@@ -31,7 +36,7 @@ impl fmt::Debug for CertificateMetrics {
 
 impl Collector for CertificateMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        let shown = self.0.lock().expect("no code panics while it holds the list").clone();
+        let shown = self.shown();
         if shown.is_empty() {
             return Ok(());
         }

@@ -5,6 +5,7 @@
 use super::certificates::CertificateMetrics;
 use super::counted::ClientBytes;
 use super::discovery::DiscoveryCounts;
+use super::sync_times::SyncTimes;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeCounterValue, EncodeMetric};
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::gauge::ConstGauge;
@@ -45,6 +46,8 @@ pub struct Metrics {
     pub round_seconds: Histogram,
     /// Duration of a sync of the log in seconds.
     pub sync_seconds: Histogram,
+    /// Measures the syncs of the log, for `sync_seconds` and for the finding about a slow disk.
+    pub sync_times: SyncTimes,
     /// Duration of a flush of the state in seconds.
     pub flush_seconds: Histogram,
     /// Bytes in client connections.
@@ -59,6 +62,7 @@ pub struct Metrics {
 
 impl Default for Metrics {
     fn default() -> Self {
+        let sync_seconds = Histogram::new(exponential_buckets(0.000_05, 2.0, 16));
         Self {
             requests: Counter::default(),
             writes: Counter::default(),
@@ -73,7 +77,8 @@ impl Default for Metrics {
             slow_rounds: Counter::default(),
             round_inputs: Histogram::new(exponential_buckets(1.0, 4.0, 9)),
             round_seconds: Histogram::new(exponential_buckets(0.000_05, 2.0, 16)),
-            sync_seconds: Histogram::new(exponential_buckets(0.000_05, 2.0, 16)),
+            sync_times: SyncTimes::new(sync_seconds.clone()),
+            sync_seconds,
             flush_seconds: Histogram::new(exponential_buckets(0.001, 2.0, 14)),
             client_bytes: ClientBytes::default(),
             disk_left: Arc::default(),

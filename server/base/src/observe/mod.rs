@@ -9,5 +9,6 @@ pub mod line_writer;
 pub mod log;
 pub mod log_rate_limit;
 pub mod process;
+pub mod sync_times;
 
 pub use counters::{Metrics, counter, gauge, metric_type};

@@ -71,6 +71,13 @@ impl CertificateStore {
         self.current.borrow().until
     }
 
+    /// Returns the hosts under which others know this member, but for which its certificate is not valid.
+    pub fn missing_hosts(&self) -> Vec<String> {
+        let setup = self.current.borrow().clone();
+        let Some(own) = setup.chain.first() else { return Vec::new() };
+        self.port.hosts.iter().filter(|host| !oarlock_tls::facts::is_for(own, host)).cloned().collect()
+    }
+
     /// Returns the certificate of this member, followed by its intermediate certificates.
     pub(super) fn chain(&self) -> Vec<CertificateDer<'static>> {
         self.current.borrow().chain.clone()

@@ -81,6 +81,8 @@ pub enum AdminAction {
     Failover,
     /// Lets a site follow again after a failover.
     ReturnSite,
+    /// Reads the findings about the cluster.
+    Diagnose,
 }
 
 impl AdminAction {
@@ -89,6 +91,7 @@ impl AdminAction {
             Self::SaveState | Self::FollowLog => Duty::Backup,
             Self::Defragment | Self::SetAlarm | Self::HoldUpgrade | Self::MoveLeader => Duty::Operation,
             Self::AddSite | Self::Switchover | Self::Failover | Self::ReturnSite => Duty::Operation,
+            Self::Diagnose => Duty::Operation,
             Self::ReadHash | Self::SetPassword => Duty::Administration,
         }
     }
@@ -109,6 +112,7 @@ impl AdminAction {
             Self::Switchover => ("switchover", false),
             Self::Failover => ("failover", false),
             Self::ReturnSite => ("return_site", false),
+            Self::Diagnose => ("diagnose", false),
         }
     }
 

@@ -2,8 +2,10 @@
 //! `oarlock_base::observe`; all other values are read at each scrape.
 
 mod etcd_names;
+mod findings;
 mod sites;
 
+use crate::diagnosis::ClusterDoctor;
 use oarlock_base::config::Emulation;
 use oarlock_base::observe::calls::Calls;
 use oarlock_base::observe::log::lost_lines;
@@ -68,6 +70,12 @@ impl Exposition {
         registry.register_collector(Box::new(observed.clone()));
         registry.register_collector(Box::new(metrics.certificates.clone()));
         Self { registry, etcd: etcd_names::registry(metrics, calls, observed, emulation) }
+    }
+
+    /// Adds the findings about the cluster, and the facts that only `doctor` has.
+    pub fn with_findings(mut self, doctor: Arc<ClusterDoctor>) -> Self {
+        self.registry.register_collector(Box::new(findings::FindingMetrics(doctor)));
+        self
     }
 
     /// Returns the metrics in the text format of OpenMetrics.

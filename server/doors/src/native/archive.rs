@@ -3,10 +3,12 @@
 //! The stream asks the member for new entries a few times a second. So writes pay nothing for it, and batches are
 //! large.
 
+use super::convert::invalid;
 use super::door::NativeDoor;
 use super::errors::{self, status};
 use crate::auth::AdminAction;
 use crate::port::snapshots::Messages;
+use oarlock_findings::ArchiveFacts;
 use oarlock_node::log_feed::{LogExcerpt, LogRead, LogReadError};
 use oarlock_node::request::{Consistency, MemberRequest, Refusal};
 use oarlock_proto::v1::{self, archive_server::Archive};
@@ -27,6 +29,8 @@ const CONFIRM_TIMEOUT_MS: u32 = 1_000;
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Least time for which the member keeps entries that it has sent: the client may die before they are on its disk.
 const KEEP_SENT: Duration = Duration::from_secs(15);
+/// Size limit of an archive's name, in bytes.
+const NAME_BYTES_MAX: usize = 512;
 
 /// Implements the `Archive` service.
 pub struct ArchiveService {
@@ -64,6 +68,27 @@ impl Archive for ArchiveService {
             drop(permit);
         });
         Ok(Response::new(Messages::new(receiver)))
+    }
+
+    async fn report_archive(
+        &self,
+        request: Request<v1::ReportArchiveRequest>,
+    ) -> Result<Response<v1::ReportArchiveResponse>, Status> {
+        let door = self.door.admit(request.metadata())?;
+        let is_permitted = read(Query::Auth(AuthQuery::HasDuty(Duty::Backup)), Consistency::Serializable);
+        door.ask(is_permitted).await.map_err(status)?;
+        let v1::ReportArchiveRequest { name, time_ms, age_ms, file_every_ms, stopped } = request.into_inner();
+        if name.is_empty() || name.len() > NAME_BYTES_MAX {
+            return Err(
+                door.refuse(invalid(format!("the name of an archive has 1 to {NAME_BYTES_MAX} bytes")))
+            );
+        }
+        if let Some(doctor) = door.doctor() {
+            let report =
+                ArchiveFacts { name, reported_ms: time_ms, age_ms, file_every_ms, is_stopped: stopped };
+            doctor.note_archive(report);
+        }
+        Ok(Response::new(v1::ReportArchiveResponse {}))
     }
 }
 

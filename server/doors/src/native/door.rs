@@ -4,6 +4,7 @@ use super::convert::{Form, outcome};
 use super::errors;
 use crate::ask::outbox::StreamLimits;
 use crate::auth::{AdminAction, Authenticator, QueuedLogin};
+use crate::diagnosis::ClusterDoctor;
 use crate::port::snapshots::SnapshotSource;
 use oarlock_base::net::remote;
 use oarlock_base::tls::Authorities;
@@ -68,6 +69,7 @@ pub struct NativeDoor {
     snapshots: Option<Arc<dyn SnapshotSource>>,
     authorities: Option<Authorities>,
     site_operations: Option<Arc<SiteOperations>>,
+    doctor: Option<Arc<ClusterDoctor>>,
     started: Instant,
     gate: Arc<Authenticator>,
     caller: Caller,
@@ -89,6 +91,7 @@ impl NativeDoor {
             snapshots,
             authorities: None,
             site_operations: None,
+            doctor: None,
             started,
             gate,
             caller,
@@ -105,8 +108,18 @@ impl NativeDoor {
         Arc::new(Self { site_operations: Some(operations), ..Self::clone(&self) })
     }
 
-    /// Returns the access for the caller of a request to the `Sites` service, which may have a password in place of a
-    /// token.
+    /// Adds the source of findings. Without it, the `Doctor` service is refused as not offered.
+    pub fn with_doctor(self: Arc<Self>, doctor: Arc<ClusterDoctor>) -> Arc<Self> {
+        Arc::new(Self { doctor: Some(doctor), ..Self::clone(&self) })
+    }
+
+    /// Source of findings, if they are offered.
+    pub fn doctor(&self) -> Option<&ClusterDoctor> {
+        self.doctor.as_deref()
+    }
+
+    /// Returns the access for the caller of a request to the services `Sites` and `Doctor`, which may have a password
+    /// in place of a token.
     ///
     /// # Errors
     /// The request's password or token is not valid.

@@ -4,7 +4,7 @@
 //! converted back. This module does not depend on Raft.
 //!
 //! Modules in reading order: [`door`], [`convert`], [`errors`], [`subjects`]; [`calls`], the most frequent calls; the
-//! unary services [`kv`], [`session`], [`locks`], [`pools`], [`cluster`], [`sites`], [`maintenance`] and [`auth`];
+//! unary services [`kv`], [`session`], [`locks`], [`pools`], [`cluster`], [`sites`], [`maintenance`], [`doctor`] and [`auth`];
 //! then the streams: [`stream`] and [`frames`], which receive and send on a session stream, [`attach`], [`watch`]
 //! and [`archive`].
 
@@ -16,6 +16,7 @@ pub mod auth;
 pub mod calls;
 pub mod cluster;
 pub mod convert;
+pub mod doctor;
 pub mod door;
 pub mod errors;
 pub mod frames;
@@ -43,11 +44,13 @@ use crate::port::h2::{CallTable, Limit};
 use archive::ArchiveService;
 use auth::AuthService;
 use cluster::ClusterService;
+use doctor::DoctorService;
 use door::{NativeDoor, NativeLimits};
 use kv::KvService;
 use locks::LockService;
 use maintenance::MaintenanceService;
 use oarlock_proto::v1::archive_server::ArchiveServer;
+use oarlock_proto::v1::doctor_server::DoctorServer;
 use oarlock_proto::v1::{
     auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer, locks_server::LocksServer,
     maintenance_server::MaintenanceServer, pools_server::PoolsServer, sessions_server::SessionsServer,
@@ -99,6 +102,7 @@ pub fn routes(door: Arc<NativeDoor>) -> Result<(Routes, HealthReporter), tonic_r
         .add_service(ClusterServer::new(ClusterService::new(door.clone())))
         .add_service(ArchiveServer::new(ArchiveService::new(door.clone())))
         .add_service(SitesServer::new(SiteService::new(door.clone())))
+        .add_service(DoctorServer::new(DoctorService::new(door.clone())))
         .add_service(AuthServer::new(AuthService::new(door.clone())))
         .add_service(MaintenanceServer::new(MaintenanceService::new(door)));
     Ok((routes, reporter))

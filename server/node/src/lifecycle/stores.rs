@@ -60,7 +60,7 @@ impl Stores {
         }
         let rocks = rocks_options(config);
         let (log_path, state_path) = (dir.log(), dir.state());
-        let disk = TimedDisk::new(RealDisk::with_background_runner(helper), metrics.sync_seconds.clone());
+        let disk = TimedDisk::new(RealDisk::with_background_runner(helper), metrics.sync_times.clone());
         let snapshots = SnapshotStore::open(&dir.snapshots(), &state_path, identity.owner.cluster_id)?;
         let interrupted = if dir.is_new() { None } else { snapshots.recover_install()? };
         let (mut log, torn) = SegmentedLog::open(Box::new(disk), &log_path, log_options(config))?;

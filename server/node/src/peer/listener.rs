@@ -19,7 +19,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
-/// Limit on simultaneous connections: two per member, and some for outsiders, which are told why they are refused.
+/// Limit on simultaneous connections: three per member, and some for outsiders, which are told why they are refused.
 const CONNECTIONS_MAX: usize = 256;
 
 /// Accepts connections until its task ends.
@@ -86,7 +86,7 @@ async fn serve(
         .await;
     let (from, level, purpose) = match heard {
         Ok((handshake, purpose)) => {
-            if !matches!(purpose, Purpose::Probe | Purpose::Sites) {
+            if !matches!(purpose, Purpose::Probe | Purpose::Sites | Purpose::Facts) {
                 shared.add_address(MemberId(handshake.from), &handshake.peer_urls);
             }
             (MemberId(handshake.from), ReleaseLevel(handshake.level), purpose)
@@ -102,6 +102,7 @@ async fn serve(
         }
         Purpose::Probe => answer_probe(shared, &mut write).await,
         Purpose::Sites => super::site_request::answer(shared, &mut reader, &mut write).await,
+        Purpose::Facts => super::facts::answer(shared, from, &mut reader, &mut write).await,
         Purpose::Fetch => super::snapshot_send::serve(shared, from, &mut reader, &mut write, &logger).await,
     };
     match result {
@@ -134,7 +135,7 @@ fn refusal_reason(
     {
         return Some(why);
     }
-    if is_probe {
+    if is_probe || handshake.purpose() == Purpose::Facts {
         return None;
     }
     shared.check_level(from, level).err().map(|error| error.to_string())
@@ -184,6 +185,7 @@ async fn answer_probe(shared: &TransportContext, write: &mut WriteHalf<'_>) -> R
         heard: shared.known_senders(),
         former_cluster: shared.local.former_cluster,
         peer_urls: shared.local.urls.clone(),
+        answers_facts: shared.facts.get().is_some(),
         ..shared.inbox.probe_reply()
     };
     put_message(&mut out, &reply);

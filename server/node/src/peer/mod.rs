@@ -12,10 +12,11 @@
 //!
 //! Modules in reading order: [`frame`], [`handshake`], [`inbox`], `outgoing`, `admission`, `listener`,
 //! `snapshot_send`, `snapshot_receive`, [`transport`], [`traffic`], [`probe`], [`empty_member`], `round_trips`,
-//! [`site_request`].
+//! [`site_request`], [`facts`].
 
 mod admission;
 pub mod empty_member;
+pub mod facts;
 pub mod frame;
 pub mod handshake;
 pub mod inbox;

@@ -1,7 +1,8 @@
 //! The transport between members, as the node uses it: it gets the list of members, and sends messages to them.
 
 use super::admission::KnownHosts;
-use super::handshake::{HandshakeIdentity, ReleaseTooOld};
+use super::facts::{FactsConnection, FactsSource};
+use super::handshake::{HandshakeError, HandshakeIdentity, ReleaseTooOld};
 use super::inbox::PeerInbox;
 use super::listener;
 use super::outgoing::{PeerConnection, PeerQueue};
@@ -19,7 +20,7 @@ use oarlock_types::{MemberId, ReleaseLevel};
 use slog::{Logger, o, warn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
@@ -67,6 +68,8 @@ pub(super) struct TransportContext {
     pub(super) inbox: Arc<dyn PeerInbox>,
     pub(super) snapshots: Arc<SnapshotStore>,
     pub(super) traffic: Arc<Traffic>,
+    /// Source of this member's facts. The reference is weak because the source owns the transport.
+    pub(super) facts: OnceLock<Weak<dyn FactsSource>>,
     /// Locked while a snapshot is being received.
     pub(super) receiving: tokio::sync::Mutex<()>,
     incoming: watch::Sender<BTreeMap<MemberId, IncomingConnection>>,
@@ -228,6 +231,7 @@ impl PeerTransport {
             inbox,
             snapshots,
             traffic: Arc::default(),
+            facts: OnceLock::new(),
             receiving: tokio::sync::Mutex::default(),
             incoming: watch::Sender::default(),
             removed: Mutex::default(),
@@ -296,6 +300,23 @@ impl PeerTransport {
     /// Returns whether this member has a connection for its messages to another one.
     pub fn is_connected(&self, to: MemberId) -> bool {
         self.lock().get(&to).is_some_and(|peer| peer.queue.is_connected())
+    }
+
+    /// Answers other members' requests for facts from now on.
+    pub fn serve_facts(&self, source: Weak<dyn FactsSource>) {
+        // A member has one source, so a second call changes nothing.
+        let _ = self.shared.facts.set(source);
+    }
+
+    /// Opens a connection for the facts of a member. Returns `None` if the member runs, but cannot report facts. The
+    /// caller sets a timeout.
+    ///
+    /// # Errors
+    /// The member cannot be reached, or refuses the connection.
+    pub async fn connect_for_facts(&self, to: MemberId) -> Result<Option<FactsConnection>, HandshakeError> {
+        let known = self.lock().get(&to).map(|peer| peer.urls.clone()).unwrap_or_default();
+        let others = self.shared.other_addresses(to, &known).concat();
+        FactsConnection::open(&self.shared.local, to, &[known, others].concat()).await
     }
 
     /// Sends or drops a message. Never blocks, so a slow or failed peer does not affect others.

@@ -1,25 +1,24 @@
 //! A disk that measures the duration of its syncs.
 
 use crate::storage::disk::{BackgroundTask, Disk, DiskFile};
-use prometheus_client::metrics::histogram::Histogram;
+use oarlock_base::observe::sync_times::SyncTimes;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
 
-/// Forwards all operations, and records the duration of each file sync in seconds.
+/// Forwards all operations, and records the duration of each file sync.
 pub struct TimedDisk<D> {
     disk: D,
-    seconds: Histogram,
+    times: SyncTimes,
 }
 
 impl<D: Disk> TimedDisk<D> {
     /// Measures the syncs of `disk`.
-    pub fn new(disk: D, seconds: Histogram) -> Self {
-        Self { disk, seconds }
+    pub fn new(disk: D, times: SyncTimes) -> Self {
+        Self { disk, times }
     }
 
     fn timed(&self, file: Box<dyn DiskFile>) -> Box<dyn DiskFile> {
-        Box::new(TimedFile { file, seconds: self.seconds.clone() })
+        Box::new(TimedFile { file, times: self.times.clone() })
     }
 }
 
@@ -50,7 +49,7 @@ impl<D: Disk> Disk for TimedDisk<D> {
 
 struct TimedFile {
     file: Box<dyn DiskFile>,
-    seconds: Histogram,
+    times: SyncTimes,
 }
 
 impl DiskFile for TimedFile {
@@ -64,13 +63,10 @@ impl DiskFile for TimedFile {
         self.file.write_past_cache(offset, data)
     }
     fn sync(&mut self) -> io::Result<()> {
-        let begun = Instant::now();
-        let result = self.file.sync();
-        self.seconds.observe(begun.elapsed().as_secs_f64());
-        result
+        self.times.measure(|| self.file.sync())
     }
     fn second_handle(&self) -> Box<dyn DiskFile> {
-        Box::new(Self { file: self.file.second_handle(), seconds: self.seconds.clone() })
+        Box::new(Self { file: self.file.second_handle(), times: self.times.clone() })
     }
     fn len(&self) -> io::Result<u64> {
         self.file.len()

@@ -1,0 +1,24 @@
+//! Arguments of `doctor`.
+
+use clap::Args;
+use oarlock_findings::FindingCode;
+use std::time::Duration;
+
+/// Arguments of `doctor`.
+#[derive(Debug, Args)]
+pub struct DoctorArgs {
+    /// Leave out the findings with this code, such as open-access. May be repeated, or be a list with commas.
+    #[arg(long, value_name = "CODE", value_delimiter = ',', value_parser = code)]
+    pub ignore: Vec<String>,
+    /// Ask again at this interval, and print the result whenever it has changed, until interrupted.
+    #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "2s", value_parser = crate::text::time)]
+    pub watch: Option<Duration>,
+}
+
+fn code(word: &str) -> Result<String, String> {
+    let (word, known) = (crate::text::unquoted(word), FindingCode::ALL.iter().map(|code| code.name()));
+    if known.clone().any(|name| name == word) {
+        return Ok(word.to_owned());
+    }
+    Err(format!("there is no such finding; the codes are {}", known.collect::<Vec<_>>().join(", ")))
+}

@@ -1,0 +1,93 @@
+//! Asks the cluster for its findings: what is wrong, or soon will be.
+
+use crate::client::Client;
+use crate::error::{Error, Result};
+use crate::member_discovery::SERIALIZABLE_MEMBERS;
+use crate::rpc;
+use futures::stream::{FuturesUnordered, StreamExt};
+use oarlock_proto::v1;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// Time that the other members still get after the first answer. Each needs up to a second.
+const STRAGGLER_TIME: Duration = Duration::from_millis(1_500);
+
+impl Client {
+    /// Returns the findings about the cluster. Needs the role `operator`, but no majority.
+    ///
+    /// A member that is cut off sees another cluster than the rest does. So all endpoints are asked, and unless one of
+    /// them has a working cluster, all members that they know. The answer is that of the member that reaches most.
+    ///
+    /// # Errors
+    /// [`Error::NotProposed`] with all tried addresses if no member answers, or else the refusal of a member.
+    pub async fn diagnose(&self) -> Result<v1::DiagnoseResponse> {
+        let limit = self.inner.options.deadline / 2;
+        let (mut asked, mut end) = (self.endpoints(), Instant::now() + self.inner.options.deadline);
+        let mut pending: FuturesUnordered<_> =
+            asked.iter().map(|url| self.diagnose_at(url.clone(), limit)).collect();
+        let (mut answers, mut failures) = (Vec::new(), Vec::new());
+        while let Ok(Some((endpoint, answer, urls))) = timeout_at(end, pending.next()).await {
+            match answer {
+                Ok(answer) if answer.available => return Ok(answer),
+                Ok(answer) => {
+                    end = end.min(Instant::now() + STRAGGLER_TIME);
+                    answers.push(answer);
+                }
+                Err(error) => failures.push((endpoint, error)),
+            }
+            for url in self.inner.endpoints.acceptable(&urls) {
+                if !asked.contains(&url) {
+                    asked.push(url.clone());
+                    pending.push(self.diagnose_at(url, limit));
+                }
+            }
+        }
+        // A member that has just started has no findings yet, so the one with more of them is preferred.
+        let rank = |answer: &v1::DiagnoseResponse| {
+            (answer.members.iter().filter(|member| member.role != "silent").count(), answer.findings.len())
+        };
+        answers.into_iter().max_by_key(rank).ok_or_else(|| no_answer(&asked, failures))
+    }
+
+    /// Asks one endpoint. Also returns the client URLs of the members that it knows, even if its release is too old.
+    async fn diagnose_at(
+        &self,
+        endpoint: String,
+        limit: Duration,
+    ) -> (String, Result<v1::DiagnoseResponse>, Vec<String>) {
+        let diagnose = |connection| rpc::doctor::diagnose(connection, v1::DiagnoseRequest {});
+        let (answer, urls) = match self.call_endpoint(&endpoint, limit, diagnose).await {
+            Ok(answer) => {
+                let urls = answer.members.iter().flat_map(|member| member.client_urls.clone()).collect();
+                (Ok(answer), urls)
+            }
+            Err(error @ Error::Invalid { .. }) if !error.wants_login() => {
+                let list = |connection| rpc::cluster::list_members(connection, SERIALIZABLE_MEMBERS);
+                match self.call_endpoint(&endpoint, limit, list).await {
+                    Ok(list) => {
+                        let message =
+                            format!("{endpoint} runs a release without findings; upgrade a member first");
+                        let urls = list.members.into_iter().flat_map(|member| member.client_urls).collect();
+                        (Err(Error::Invalid { message }), urls)
+                    }
+                    Err(_) => (Err(error), Vec::new()),
+                }
+            }
+            Err(error) => (Err(error), Vec::new()),
+        };
+        (endpoint, answer, urls)
+    }
+}
+
+/// Returns a member's refusal, such as that of a password, or else lists what happened at each address.
+fn no_answer(asked: &[String], failures: Vec<(String, Error)>) -> Error {
+    let tried = asked.iter().map(|url| match failures.iter().find(|(endpoint, _)| endpoint == url) {
+        Some((_, error)) => format!("{url} ({error})"),
+        None => url.clone(),
+    });
+    let message = format!("no member answers; tried {}", tried.collect::<Vec<_>>().join(", "));
+    let refusals = failures.into_iter().map(|(_, error)| error).filter(|error| !error.is_passing());
+    let most_telling =
+        refusals.min_by_key(|error| matches!(error, Error::Invalid { .. }) && !error.wants_login());
+    most_telling.unwrap_or(Error::NotProposed { code: v1::ErrorCode::Unavailable, message })
+}

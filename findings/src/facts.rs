@@ -1,0 +1,228 @@
+//! Facts about a cluster and its members: the input of the rules.
+
+use serde::{Deserialize, Serialize};
+
+/// Facts about a cluster, as one member has collected them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClusterFacts {
+    /// Name of the member that has collected the facts.
+    pub observer: String,
+    /// The observer's wall clock, in milliseconds since 1970.
+    pub now_ms: u64,
+    /// Members in the observer's state, ordered by name.
+    pub members: Vec<ObservedMember>,
+    /// Index that was committed a second or two ago. A member that has not applied it is behind.
+    pub committed_earlier: u64,
+    /// True if authentication is on.
+    pub is_auth_enabled: bool,
+    /// Release level of the cluster.
+    pub release_level: u32,
+    /// Reasons why the release level cannot rise, each with its remedy.
+    pub upgrade_blockers: Vec<String>,
+    /// Members with the alarm for a full disk; zero for no particular member.
+    pub space_alarms: Vec<u64>,
+    /// Members with the alarm for damaged data; zero for no particular member.
+    pub damage_alarms: Vec<u64>,
+    /// Sites that have members; empty if there is only one.
+    pub sites: Vec<SiteFacts>,
+    /// True if another site has taken over, so that the observer's part of the cluster takes no more writes.
+    pub is_superseded: bool,
+    /// Archives whose archivers have reported to the cluster, and were not stopped on purpose.
+    pub archives: Vec<ArchiveFacts>,
+    /// Facts from the stored records.
+    pub records: RecordFacts,
+}
+
+/// A member of the cluster, with its answer to the observer.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ObservedMember {
+    /// Id of the member.
+    pub id: u64,
+    /// Name of the member, or its id in hexadecimal if it has never started.
+    pub name: String,
+    /// Name of the member's site; empty if there is only one.
+    pub site: String,
+    /// False for a learner.
+    pub is_voter: bool,
+    /// Version of the member's program; empty if it has never started.
+    pub version: String,
+    /// URLs for clients.
+    pub client_urls: Vec<String>,
+    /// The member's answer.
+    pub answer: MemberAnswer,
+}
+
+/// Result of asking a member for its facts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MemberAnswer {
+    /// The member has sent its facts.
+    Facts {
+        /// The facts.
+        facts: Box<MemberFacts>,
+        /// Milliseconds by which its clock is certainly ahead of the observer's; negative if it is behind.
+        clock_ahead_ms: i64,
+    },
+    /// The member runs, but its release cannot report facts.
+    OlderRelease,
+    /// The member has not answered, for this reason.
+    Silent(String),
+}
+
+impl Default for MemberAnswer {
+    fn default() -> Self {
+        Self::Silent(String::new())
+    }
+}
+
+/// Facts that a member reports about itself. Members send them to each other as JSON, and a release ignores fields
+/// that it does not know. So a field never changes its name or meaning, and the default of a new one must be harmless.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MemberFacts {
+    /// Wall clock, in milliseconds since 1970.
+    pub now_ms: u64,
+    /// Time since the member's start.
+    pub uptime_ms: u64,
+    /// Id of the running kernel, which members on one machine share; empty if it is unknown.
+    pub machine: String,
+    /// Current term.
+    pub term: u64,
+    /// Id of the leader; zero if the member knows none.
+    pub leader: u64,
+    /// Highest index known to be committed.
+    pub committed: u64,
+    /// Highest index applied.
+    pub applied: u64,
+    /// Current revision.
+    pub revision: u64,
+    /// Ids of the other members that this one is connected to, and that answer it.
+    pub reaches: Vec<u64>,
+    /// Mean duration of the log's syncs in the last seconds, in microseconds; `None` if there were none.
+    pub sync_us: Option<u64>,
+    /// Size of state and log on disk.
+    pub data_bytes: u64,
+    /// Free space on the disk of the data directory.
+    pub disk_left_bytes: u64,
+    /// Free space below which the disk counts as low.
+    pub disk_low_bytes: u64,
+    /// True if the member refuses writes for lack of space.
+    pub is_full: bool,
+    /// Number of clients' connections.
+    pub connections: u64,
+    /// Limit of clients' connections, which follows from the limit of open files; zero if it is unknown.
+    pub connections_max: u64,
+    /// Heartbeats that the member has sent late in the last seconds.
+    pub late_heartbeats: u64,
+    /// Lines of the log that were lost in the last minute.
+    pub lost_log_lines: u64,
+    /// Lines of the audit log that were lost in the last minute.
+    pub lost_audit_lines: u64,
+    /// Certificates that the member shows.
+    pub certificates: Vec<CertificateFacts>,
+    /// URLs without TLS at which other machines can reach the member.
+    pub clear_text_urls: Vec<String>,
+    /// Latest reports of archivers, including those that other members have received.
+    pub archives: Vec<ArchiveFacts>,
+}
+
+/// A certificate that a member shows.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CertificateFacts {
+    /// Group that sees the certificate: `clients` or `members`.
+    pub shown_to: String,
+    /// Expiry, in milliseconds since 1970.
+    pub ends_ms: u64,
+    /// Advertised hosts of the member for which the certificate is not valid.
+    pub missing_hosts: Vec<String>,
+}
+
+/// Progress of a site.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SiteFacts {
+    /// Name of the site.
+    pub name: String,
+    /// True for the leading site.
+    pub leads: bool,
+    /// Upper bound of the age of the oldest write that the site lacks; `None` if it is unknown.
+    pub lag_ms: Option<u64>,
+}
+
+/// Facts from the records of quotas, transactions, replicated services and shims.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RecordFacts {
+    /// Quotas that have reached a limit, each as its scope, such as `user "app"`.
+    pub full_quotas: Vec<String>,
+    /// Work that waits for an operator.
+    pub stuck_work: Vec<StuckWork>,
+    /// Records that were not read.
+    pub unchecked: Vec<UncheckedPart>,
+}
+
+/// Progress of an archive, from the last report of its archiver.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ArchiveFacts {
+    /// Host and directory of the archive.
+    pub name: String,
+    /// Time of the report on the archiver's clock, in milliseconds since 1970. It only orders the reports.
+    pub reported_ms: u64,
+    /// Time since the newest moment that is known to be restorable.
+    pub age_ms: u64,
+    /// Time between two files of the archive, which is its usual age.
+    pub file_every_ms: u64,
+    /// True if an operator has stopped the archiver.
+    pub is_stopped: bool,
+}
+
+/// Work of one kind below one root that waits for an operator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StuckWork {
+    /// Kind of the work.
+    pub kind: StuckKind,
+    /// Root of the records.
+    pub root: String,
+    /// Number of branches, calls or requests.
+    pub count: u64,
+    /// Time since which the oldest of them waits, in milliseconds since 1970; `None` if no record says.
+    pub since_ms: Option<u64>,
+}
+
+/// Kind of work that waits for an operator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum StuckKind {
+    /// Branches of transactions that did not end as decided.
+    DamagedBranches,
+    /// Branches that are prepared, and whose databases do not know the decision.
+    BranchesInDoubt,
+    /// Calls at a shim whose outcome is unknown.
+    UnknownShimCalls,
+    /// Calls of a replicated service whose outcome is unknown.
+    UnknownServiceCalls,
+    /// Requests of a replicated service whose handler does not match their journal.
+    RequestsSetAside,
+}
+
+/// A part of the cluster that was not checked. It may or may not be healthy.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct UncheckedPart {
+    /// Name of the part.
+    pub subject: String,
+    /// Reason why it was not checked.
+    pub reason: String,
+}
+
+impl ObservedMember {
+    /// The member's facts, if it has sent them.
+    pub fn facts(&self) -> Option<&MemberFacts> {
+        match &self.answer {
+            MemberAnswer::Facts { facts, .. } => Some(facts),
+            MemberAnswer::OlderRelease | MemberAnswer::Silent(_) => None,
+        }
+    }
+
+    /// Returns true if the member has answered the observer.
+    pub fn has_answered(&self) -> bool {
+        !matches!(self.answer, MemberAnswer::Silent(_))
+    }
+}

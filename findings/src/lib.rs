@@ -1,0 +1,28 @@
+//! Turns facts about a cluster into findings: what is wrong, or soon will be. `oarlock doctor`, the console and the
+//! alerts all show these findings, and `docs/findings.md` explains each.
+//!
+//! The crate has no I/O and no clock, so that each rule is a unit test.
+//!
+//! | file | holds |
+//! | --- | --- |
+//! | `facts` | the input: [`ClusterFacts`] |
+//! | `code` | names and severities of all findings |
+//! | `quorum` | which members run, agree and lead; the headline |
+//! | `rules` | the rules and their thresholds |
+//! | `diagnosis` | the output, and the time that a finding must last |
+
+mod code;
+mod diagnosis;
+mod facts;
+mod quorum;
+mod rules;
+#[cfg(test)]
+mod tests;
+mod wording;
+
+pub use code::{FindingCode, Severity};
+pub use diagnosis::{COUNTS_AFTER_MS, Diagnosis, Finding, FindingTimer};
+pub use facts::{
+    ArchiveFacts, CertificateFacts, ClusterFacts, MemberAnswer, MemberFacts, ObservedMember, RecordFacts,
+    SiteFacts, StuckKind, StuckWork, UncheckedPart,
+};

@@ -1,0 +1,138 @@
+//! Rules that compare members: majority, leader, replication, connections, clocks and sites.
+
+use super::{CLUSTER, finding};
+use crate::code::FindingCode as Code;
+use crate::diagnosis::Finding;
+use crate::facts::{ClusterFacts, MemberAnswer, ObservedMember};
+use crate::wording::{counted, duration, listed};
+
+/// Difference from the other members' clocks above which a clock is off.
+const CLOCK_OFF_MS: u64 = 1_000;
+/// Lag above which a site is behind. Transactions and replicated services wait no longer for it.
+const SITE_LAG_MS: u64 = 1_000;
+
+pub(super) fn findings(facts: &ClusterFacts) -> Vec<Finding> {
+    let mut all: Vec<Finding> = availability(facts).into_iter().collect();
+    for member in &facts.members {
+        all.extend([silent, behind, apart].into_iter().filter_map(|rule| rule(facts, member)));
+    }
+    all.extend(clocks(facts));
+    all.extend(sites(facts));
+    all
+}
+
+fn availability(facts: &ClusterFacts) -> Option<Finding> {
+    const STOPPED: &str = "Writes and linearizable reads fail.";
+    let (voters, majority) = (facts.voters().count(), facts.majority());
+    if facts.is_superseded {
+        let says = format!("Another site has taken over, and {} was left behind.", facts.observer);
+        let remedy = "Send clients to the leading site, and run `oarlock site return` there.";
+        return Some(finding(Code::NoLeader, CLUSTER, says, STOPPED, remedy));
+    }
+    if facts.running_voters() < majority {
+        let (observer, running) = (&facts.observer, facts.running_voters());
+        let says =
+            format!("{observer} reaches {running} of {voters} voting members; a majority is {majority}.");
+        let remedy = "Start the silent members, or repair the network between them.";
+        return Some(finding(Code::NoMajority, CLUSTER, says, STOPPED, remedy));
+    }
+    if facts.leader().is_none() {
+        let says = "A majority of the members runs, but has elected no leader.";
+        let remedy = "Look in the members' logs for refused connections and slow disks.";
+        return Some(finding(Code::NoLeader, CLUSTER, says, STOPPED, remedy));
+    }
+    let missing: Vec<&str> =
+        facts.voters().filter(|member| !facts.agrees(member)).map(|member| member.name.as_str()).collect();
+    // With the names as subject, the restarts of a rolling upgrade do not add up to one long finding.
+    (!missing.is_empty() && voters - missing.len() <= majority).then(|| {
+        let names = listed(&missing);
+        let says = format!("Without {names}, the cluster has no member to spare.");
+        let remedy = format!("Bring {names} back before you restart any other member.");
+        finding(Code::MajorityAtRisk, &names, says, "The next failure stops the cluster.", remedy)
+    })
+}
+
+fn silent(facts: &ClusterFacts, member: &ObservedMember) -> Option<Finding> {
+    let MemberAnswer::Silent(reason) = &member.answer else { return None };
+    let name = &member.name;
+    (!facts.is_running(member)).then(|| {
+        finding(
+            Code::MemberSilent,
+            name,
+            format!("{name} does not answer: {reason}."),
+            "It gets no writes, and serves no clients.",
+            "Start it, or check its machine and network. If its data is lost, run `oarlock member replace`.",
+        )
+    })
+}
+
+fn behind(facts: &ClusterFacts, member: &ObservedMember) -> Option<Finding> {
+    let entries = facts.entries_behind(member).filter(|_| facts.is_behind(member))?;
+    Some(finding(
+        Code::MemberBehind,
+        &member.name,
+        format!("{} is {} behind.", member.name, counted(entries, "entry", "entries")),
+        "Its clients wait, or read old data.",
+        "Check its disk, processor and network. A member that copies a snapshot catches up by itself.",
+    ))
+}
+
+fn apart(facts: &ClusterFacts, member: &ObservedMember) -> Option<Finding> {
+    let reaches = &member.facts()?.reaches;
+    let is_apart = |other: &&ObservedMember| {
+        other.id != member.id && facts.is_running(other) && !reaches.contains(&other.id)
+    };
+    let others = listed(facts.members.iter().filter(is_apart).map(|other| &other.name));
+    (!others.is_empty()).then(|| {
+        finding(
+            Code::PeersApart,
+            &member.name,
+            format!("{} cannot reach {others}, although both sides run.", member.name),
+            "An election may fail, or leave a member without a leader.",
+            "Check firewalls, routes and certificates for the members' peer URLs.",
+        )
+    })
+}
+
+/// Compares each clock with the median, so that the observer's own clock may be the wrong one.
+fn clocks(facts: &ClusterFacts) -> Vec<Finding> {
+    let mut clocks: Vec<(i64, &str)> = (facts.members.iter())
+        .filter_map(|member| match member.answer {
+            MemberAnswer::Facts { clock_ahead_ms, .. } => Some((clock_ahead_ms, member.name.as_str())),
+            MemberAnswer::OlderRelease | MemberAnswer::Silent(_) => None,
+        })
+        .collect();
+    clocks.sort_unstable();
+    let Some(&(median, reference)) = clocks.get(clocks.len().saturating_sub(1) / 2) else {
+        return Vec::new();
+    };
+    let off = clocks.iter().filter(|(ahead, _)| ahead.abs_diff(median) > CLOCK_OFF_MS);
+    off.map(|&(ahead, name)| {
+        let direction = if ahead > median { "ahead of" } else { "behind" };
+        finding(
+            Code::ClockOff,
+            name,
+            format!("{name}'s clock is {} {direction} {reference}'s.", duration(ahead.abs_diff(median))),
+            "Times in the history and in archives are wrong while it leads, and it may refuse tokens.",
+            "Synchronize the clocks with NTP.",
+        )
+    })
+    .collect()
+}
+
+/// Without a leader no site gets writes, which another finding says.
+fn sites(facts: &ClusterFacts) -> Vec<Finding> {
+    let following = facts.sites.iter().filter(|site| !site.leads && facts.is_available());
+    let behind = following.filter(|site| site.lag_ms.is_none_or(|lag_ms| lag_ms > SITE_LAG_MS));
+    behind
+        .map(|site| {
+            let says = match site.lag_ms {
+                Some(lag_ms) => format!("Site {} is up to {} behind.", site.name, duration(lag_ms)),
+                None => format!("Site {} has not confirmed any writes to this leader.", site.name),
+            };
+            let follows = "A failover to it would lose the writes that it lacks.";
+            let remedy = "Check its members and the link between the sites: `oarlock site status`.";
+            finding(Code::SiteBehind, &site.name, says, follows, remedy)
+        })
+        .collect()
+}

@@ -1,0 +1,47 @@
+//! The rules. Each looks at the facts of one moment; [`crate::FindingTimer`] adds the time.
+
+mod cluster;
+mod member;
+mod setup;
+mod work;
+
+use crate::code::FindingCode;
+use crate::diagnosis::Finding;
+use crate::facts::{ClusterFacts, MemberAnswer, UncheckedPart};
+
+/// Subject of findings that concern no single member.
+const CLUSTER: &str = "cluster";
+
+/// Returns the findings of all rules, the worst first.
+pub(crate) fn findings(facts: &ClusterFacts) -> Vec<Finding> {
+    let mut all = [cluster::findings, member::findings, work::findings, setup::findings]
+        .map(|rules| rules(facts))
+        .concat();
+    all.sort_by(|a, b| (a.code, &a.subject).cmp(&(b.code, &b.subject)));
+    all
+}
+
+/// Returns the parts about which the rules had no facts.
+pub(crate) fn unchecked(facts: &ClusterFacts) -> Vec<UncheckedPart> {
+    let members = facts.members.iter().filter_map(|member| {
+        let cause = match &member.answer {
+            MemberAnswer::Facts { .. } => return None,
+            MemberAnswer::OlderRelease => "its release does not report them".to_owned(),
+            MemberAnswer::Silent(_) => format!("it does not answer {}", facts.observer),
+        };
+        let reason = format!("Its disk, clock and certificates were not checked: {cause}.");
+        Some(UncheckedPart { subject: member.name.clone(), reason })
+    });
+    members.chain(facts.records.unchecked.iter().cloned()).collect()
+}
+
+fn finding(
+    code: FindingCode,
+    subject: &str,
+    says: impl Into<String>,
+    follows: impl Into<String>,
+    remedy: impl Into<String>,
+) -> Finding {
+    let (says, follows, remedy) = (says.into(), follows.into(), remedy.into());
+    Finding { code, subject: subject.to_owned(), says, follows, remedy, lasted_ms: 0 }
+}

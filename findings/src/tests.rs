@@ -1,0 +1,263 @@
+//! Tests of the rules: each changes the facts of a healthy cluster, and compares all findings.
+
+use crate::*;
+
+const DAY_MS: u64 = 86_400_000;
+const NOW_MS: u64 = 20_000 * DAY_MS;
+
+/// Returns a cluster without any finding. Its members are `n1`, `n2` and so on, and `n1` leads and observes.
+fn healthy(count: u64) -> ClusterFacts {
+    let member = |id: u64| {
+        let certificate = CertificateFacts {
+            shown_to: "clients".into(),
+            ends_ms: NOW_MS + 14 * DAY_MS,
+            missing_hosts: vec![],
+        };
+        let facts = MemberFacts {
+            now_ms: NOW_MS,
+            machine: format!("machine {id}"),
+            term: 2,
+            leader: 1,
+            committed: 100,
+            applied: 100,
+            reaches: (1..=count).filter(|other| *other != id).collect(),
+            sync_us: Some(99_999),
+            disk_left_bytes: 1 << 30,
+            disk_low_bytes: 1 << 30,
+            connections: 79,
+            connections_max: 100,
+            late_heartbeats: 1,
+            certificates: vec![certificate],
+            ..MemberFacts::default()
+        };
+        let answer = MemberAnswer::Facts { facts: Box::new(facts), clock_ahead_ms: 0 };
+        let (name, version) = (format!("n{id}"), "0.3.0".to_owned());
+        ObservedMember { id, name, is_voter: true, version, answer, ..ObservedMember::default() }
+    };
+    ClusterFacts {
+        observer: "n1".into(),
+        now_ms: NOW_MS,
+        members: (1..=count).map(member).collect(),
+        committed_earlier: 100,
+        is_auth_enabled: true,
+        ..ClusterFacts::default()
+    }
+}
+
+fn member(cluster: &mut ClusterFacts, id: usize) -> &mut MemberFacts {
+    match &mut cluster.members[id - 1].answer {
+        MemberAnswer::Facts { facts, .. } => facts,
+        other => panic!("n{id} has no facts: {other:?}"),
+    }
+}
+
+fn kill(cluster: &mut ClusterFacts, id: usize) {
+    cluster.members[id - 1].answer = MemberAnswer::Silent("connection refused".into());
+    for other in &mut cluster.members {
+        if let MemberAnswer::Facts { facts, .. } = &mut other.answer {
+            facts.reaches.retain(|reached| *reached != id as u64);
+        }
+    }
+}
+
+fn set_clock(cluster: &mut ClusterFacts, id: usize, ahead_ms: i64) {
+    if let MemberAnswer::Facts { clock_ahead_ms, .. } = &mut cluster.members[id - 1].answer {
+        *clock_ahead_ms = ahead_ms;
+    }
+}
+
+fn stuck(kind: StuckKind, since_ms: Option<u64>) -> StuckWork {
+    StuckWork { kind, root: "/root".into(), count: 2, since_ms }
+}
+
+fn site(name: &str, lag_ms: Option<u64>) -> SiteFacts {
+    SiteFacts { name: name.into(), leads: name == "a", lag_ms }
+}
+
+fn names(findings: &[Finding]) -> Vec<String> {
+    findings.iter().map(|finding| format!("{} {}", finding.code.name(), finding.subject)).collect()
+}
+
+/// Changes a healthy cluster, and returns its diagnosis after the change has lasted.
+fn after(count: u64, change: impl FnOnce(&mut ClusterFacts)) -> Diagnosis {
+    let (mut cluster, mut timer) = (healthy(count), FindingTimer::default());
+    change(&mut cluster);
+    timer.observe(&cluster, 0);
+    timer.diagnose(cluster, COUNTS_AFTER_MS)
+}
+
+/// Defines tests: the number of members, a change of the cluster, and the findings that follow.
+macro_rules! rules {
+    ($($name:ident: $count:literal, $change:expr => [$($expected:literal),*];)*) => {
+        $(#[test]
+        fn $name() {
+            let expected: &[&str] = &[$($expected),*];
+            assert_eq!(names(&after($count, $change).findings), expected);
+        })*
+
+        #[test]
+        fn every_code_has_a_test() {
+            let tested: Vec<&str> = vec![$($($expected,)*)*];
+            for code in FindingCode::ALL {
+                assert!(tested.iter().any(|one| one.split(' ').next() == Some(code.name())), "{code:?}");
+            }
+        }
+    };
+}
+
+rules! {
+    values_just_within_their_limits_are_healthy: 3, |_| {} => [];
+    two_of_three_are_dead: 3, |c| { kill(c, 2); kill(c, 3) }
+        => ["no-majority cluster", "member-silent n2", "member-silent n3"];
+    learners_make_no_majority: 5, |c| {
+        (c.members[3].is_voter, c.members[4].is_voter) = (false, false);
+        kill(c, 2);
+        kill(c, 3);
+    } => ["no-majority cluster", "member-silent n2", "member-silent n3"];
+    nobody_knows_a_leader: 3, |c| (1..=3).for_each(|id| member(c, id).leader = 0) => ["no-leader cluster"];
+    a_dead_member_does_not_lead: 3, |c| kill(c, 1) => ["no-leader cluster", "member-silent n1"];
+    a_leader_that_has_stepped_down_does_not_lead: 3, |c| member(c, 1).leader = 0 => ["no-leader cluster"];
+    another_site_has_taken_over: 3, |c| c.is_superseded = true => ["no-leader cluster"];
+    one_of_three_is_dead: 3, |c| kill(c, 3) => ["majority-at-risk n3", "member-silent n3"];
+    one_of_five_is_dead: 5, |c| kill(c, 3) => ["member-silent n3"];
+    a_member_lacks_old_entries: 5, |c| member(c, 2).applied = 99 => ["member-behind n2"];
+    a_member_that_is_behind_is_no_spare: 3, |c| member(c, 2).applied = 99
+        => ["majority-at-risk n2", "member-behind n2"];
+    new_entries_may_be_on_their_way: 3, |c| member(c, 1).committed = 90_000 => [];
+    two_others_do_not_reach_each_other: 3, |c| {
+        member(c, 2).reaches = vec![1];
+        member(c, 3).reaches = vec![1];
+    } => ["peers-apart n2", "peers-apart n3"];
+    a_member_that_others_reach_is_not_silent: 3, |c| {
+        c.members[2].answer = MemberAnswer::Silent("timeout".into());
+        member(c, 1).reaches = vec![2];
+    } => ["peers-apart n1"];
+    a_clock_is_behind: 3, |c| set_clock(c, 2, -1_001) => ["clock-off n2"];
+    a_second_is_tolerated: 3, |c| set_clock(c, 2, 1_000) => [];
+    the_observers_own_clock_is_off: 3, |c| (2..=3).for_each(|id| set_clock(c, id, 60_000)) => ["clock-off n1"];
+    a_disk_is_slow: 3, |c| member(c, 2).sync_us = Some(100_000) => ["slow-disk n2"];
+    a_disk_is_low: 3, |c| member(c, 2).disk_left_bytes -= 1 => ["disk-low n2"];
+    a_full_disk_is_one_finding: 3, |c| {
+        (member(c, 2).disk_left_bytes, member(c, 2).is_full) = (0, true);
+        c.space_alarms = vec![2];
+    } => ["disk-full n2"];
+    an_alarm_names_no_member: 3, |c| c.space_alarms = vec![0] => ["disk-full cluster"];
+    data_is_damaged: 5, |c| c.damage_alarms = vec![3] => ["damaged-data n3"];
+    a_certificate_ends_soon: 3, |c| member(c, 2).certificates[0].ends_ms -= 1 => ["certificate-ends n2"];
+    a_certificate_has_ended: 3, |c| member(c, 2).certificates[0].ends_ms = 5 => ["certificate-ends n2"];
+    a_certificate_lacks_a_host: 3, |c| member(c, 2).certificates[0].missing_hosts = vec!["h".into()]
+        => ["certificate-name n2"];
+    few_connections_are_left: 3, |c| member(c, 3).connections = 80 => ["files-low n3"];
+    an_unknown_limit_is_no_finding: 3, |c| member(c, 3).connections_max = 0 => [];
+    heartbeats_are_late: 3, |c| member(c, 1).late_heartbeats = 2 => ["late-heartbeats n1"];
+    log_lines_are_lost: 3, |c| member(c, 1).lost_log_lines = 1 => ["log-lost n1"];
+    audit_lines_are_lost: 3, |c| member(c, 1).lost_audit_lines = 1 => ["log-lost n1"];
+    a_quota_is_full: 3, |c| c.records.full_quotas = vec!["user a".into()] => ["quota-full quotas"];
+    a_branch_is_damaged: 3, |c| c.records.stuck_work = vec![stuck(StuckKind::DamagedBranches, None)]
+        => ["transaction-damaged /root"];
+    a_branch_is_in_doubt: 3, |c| c.records.stuck_work = vec![stuck(StuckKind::BranchesInDoubt, None)]
+        => ["transaction-in-doubt /root"];
+    a_shim_has_unknown_calls: 3, |c| c.records.stuck_work = vec![stuck(StuckKind::UnknownShimCalls, None)]
+        => ["unknown-calls /root"];
+    a_service_has_unknown_calls: 3, |c| c.records.stuck_work = vec![stuck(StuckKind::UnknownServiceCalls, None)]
+        => ["unknown-calls /root"];
+    a_request_is_set_aside: 3, |c| c.records.stuck_work = vec![stuck(StuckKind::RequestsSetAside, None)]
+        => ["set-aside /root"];
+    sites_lag: 3, |c| c.sites = vec![site("a", None), site("b", Some(1_000)), site("c", Some(1_001)), site("d", None)]
+        => ["site-behind c", "site-behind d"];
+    an_archive_is_older_than_its_interval: 3, |c| {
+        let aged = |name: &str, age_ms| {
+            ArchiveFacts { name: name.into(), age_ms, file_every_ms: 60_000, ..ArchiveFacts::default() }
+        };
+        c.archives = vec![aged("fresh", 62_000), aged("old", 62_001)];
+    } => ["archive-old old"];
+    an_upgrade_is_held: 3, |c| c.upgrade_blockers = vec!["held".into()] => ["upgrade-waits cluster"];
+    versions_differ: 3, |c| c.members[1].version = "0.3.1".into() => ["versions-differ cluster"];
+    a_member_that_never_started_has_no_version: 3, |c| c.members[1].version.clear() => [];
+    two_of_three_share_a_machine: 3, |c| member(c, 2).machine = "machine 3".into() => ["one-machine cluster"];
+    two_of_five_may_share_a_machine: 5, |c| member(c, 2).machine = "machine 3".into() => [];
+    unknown_machines_are_not_the_same: 3, |c| (1..=3).for_each(|id| member(c, id).machine.clear()) => [];
+    a_single_member_gets_only_advice: 1, |_| {} => ["one-machine cluster"];
+    two_members_get_only_advice: 2, |_| {} => ["even-members cluster"];
+    a_learner_does_not_make_the_number_even: 4, |c| c.members[3].is_voter = false => [];
+    authentication_is_off: 3, |c| c.is_auth_enabled = false => ["open-access cluster"];
+    a_port_has_no_tls: 3, |c| member(c, 2).clear_text_urls = vec!["http://h:1".into()] => ["clear-text cluster"];
+}
+
+#[test]
+fn headlines_count_the_voters() {
+    let headline = |count, change: fn(&mut ClusterFacts)| after(count, change).headline;
+    assert_eq!(headline(3, |_| {}), "3 of 3 members agree; one may fail.");
+    assert_eq!(headline(5, |_| {}), "5 of 5 members agree; two may fail.");
+    assert_eq!(headline(1, |_| {}), "1 of 1 member agrees; none may fail.");
+    assert_eq!(headline(3, |c| kill(c, 2)), "2 of 3 members agree; none may fail.");
+    assert_eq!(headline(3, |c| kill(c, 1)), "2 of 3 members answer; there is no leader.");
+    assert_eq!(headline(2, |c| kill(c, 2)), "1 of 2 members answers; there is no majority.");
+    assert_eq!(headline(4, |c| c.members[3].is_voter = false), "3 of 3 voting members agree; one may fail.");
+}
+
+#[test]
+fn an_older_release_is_unchecked_and_not_silent() {
+    let diagnosis = after(3, |c| c.members[0].answer = MemberAnswer::OlderRelease);
+    assert_eq!((diagnosis.worst(), &*diagnosis.headline), (None, "3 of 3 members agree; one may fail."));
+    assert_eq!(diagnosis.unchecked.iter().map(|part| &*part.subject).collect::<Vec<_>>(), ["n1"]);
+    assert_eq!(diagnosis.facts.role(&diagnosis.facts.members[0]), "leader");
+}
+
+#[test]
+fn only_advice_counts_at_once() {
+    let (mut cluster, mut timer) = (healthy(5), FindingTimer::default());
+    cluster.is_auth_enabled = false;
+    kill(&mut cluster, 2);
+    timer.observe(&cluster, 500);
+    timer.observe(&cluster, 10_000);
+    let early = timer.diagnose(cluster.clone(), 10_499);
+    assert_eq!(
+        (early.worst(), names(&early.pending)),
+        (Some(Severity::Advice), vec!["member-silent n2".into()])
+    );
+    assert_eq!(timer.diagnose(cluster.clone(), 10_500).worst(), Some(Severity::AtRisk));
+    timer.observe(&healthy(5), 11_000);
+    timer.observe(&cluster, 12_000);
+    assert_eq!(timer.diagnose(cluster, 21_999).worst(), Some(Severity::Advice), "the time begins anew");
+}
+
+#[test]
+fn the_restarts_of_a_rolling_upgrade_do_not_add_up() {
+    let mut timer = FindingTimer::default();
+    for second in 0..18 {
+        let mut cluster = healthy(3);
+        kill(&mut cluster, if second < 9 { 2 } else { 3 });
+        timer.observe(&cluster, second * 1_000);
+        assert_eq!(timer.diagnose(cluster, second * 1_000).findings, []);
+    }
+}
+
+#[test]
+fn a_record_proves_how_long_work_has_waited() {
+    let worst = |since_ms| {
+        let mut cluster = healthy(3);
+        cluster.records.stuck_work = vec![stuck(StuckKind::DamagedBranches, Some(since_ms))];
+        FindingTimer::default().diagnose(cluster, 0).worst()
+    };
+    assert_eq!(
+        [NOW_MS - 10_000, NOW_MS - 9_999, NOW_MS + 5].map(worst),
+        [Some(Severity::Broken), None, None]
+    );
+}
+
+#[test]
+fn sentences_have_readable_numbers() {
+    let diagnosis = after(3, |c| {
+        member(c, 2).certificates[0].ends_ms = NOW_MS + 6 * DAY_MS + 5;
+        member(c, 3).disk_left_bytes = 300 << 20;
+        c.records.full_quotas = (1..=7).map(|number| format!("q{number}")).collect();
+    });
+    let says: Vec<&str> = diagnosis.findings.iter().map(|finding| &*finding.says).collect();
+    let expected = [
+        "n3's disk has only 300 MiB left.",
+        "n2's certificate for clients ends in 6 days.",
+        "The quota is used up for q1, q2, q3, q4, q5 and 2 more.",
+    ];
+    assert_eq!(says, expected);
+}

@@ -1,0 +1,202 @@
+//! This member's facts: its log, disk, certificates and connections.
+
+use super::archives::ArchiveReports;
+use super::{lock, millis, unix_ms};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use oarlock_base::config::{Config, Url};
+use oarlock_base::observe::Metrics;
+use oarlock_base::observe::log::lost_lines;
+use oarlock_base::observe::sync_times::SyncTotals;
+use oarlock_findings::{CertificateFacts, MemberFacts};
+use oarlock_node::handle::Handle;
+use oarlock_node::lifecycle::disk_bytes;
+use oarlock_node::peer::PeerTransport;
+use oarlock_node::peer::facts::FactsSource;
+use oarlock_node::request::{MemberReply, MemberRequest, MemberStatus};
+use oarlock_node::runtime::MemberRuntime;
+use oarlock_types::{Caller, MemberId};
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{Duration, Instant, SystemTime};
+use tokio::sync::Semaphore;
+
+/// Time for the core's status. A core that takes longer is described by the status that it has published last.
+const STATUS_TIMEOUT: Duration = Duration::from_millis(150);
+/// Number of samples, one a second, over which syncs and late heartbeats are counted. It is less than the time that a
+/// finding must last, so that a single stall is no finding.
+const RECENT_SAMPLES: usize = 5;
+/// Number of samples over which lost lines are counted. A single loss must last long enough for an alert.
+const KEPT_SAMPLES: usize = 60;
+/// File with an id that the kernel draws at its start. Containers on one machine share it.
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+
+/// Collects the facts of this member.
+pub(super) struct OwnFacts {
+    handle: Handle,
+    metrics: Metrics,
+    transport: PeerTransport,
+    /// The facts that never change.
+    fixed: MemberFacts,
+    started: Instant,
+    /// The latest samples, the oldest first.
+    samples: Mutex<VecDeque<CounterSample>>,
+    /// Permits for the connections of clients, and their total number.
+    connections: OnceLock<(Arc<Semaphore>, usize)>,
+    /// Members that have answered the last survey.
+    answering: Mutex<BTreeSet<MemberId>>,
+    pub(super) archives: ArchiveReports,
+}
+
+/// Values of the counters at one moment.
+#[derive(Clone, Copy, Default)]
+struct CounterSample {
+    syncs: SyncTotals,
+    late_heartbeats: u64,
+    lost_log_lines: u64,
+    lost_audit_lines: u64,
+}
+
+impl OwnFacts {
+    pub(super) fn new(node: &MemberRuntime, config: &Config) -> Self {
+        let addresses = &config.addresses;
+        let is_peer_port_secure = config.tls.are_peers_secure && !config.tls.may_peers_be_clear;
+        let peer_urls = addresses.listen_peer.iter().filter(|_| !is_peer_port_secure);
+        let is_open = |url: &&Url| !url.is_secure() && !url.is_loopback();
+        let fixed = MemberFacts {
+            machine: std::fs::read_to_string(BOOT_ID).unwrap_or_default().trim().to_owned(),
+            disk_low_bytes: config.bounds.warn_below_on(disk_bytes(&config.data_dir)),
+            clear_text_urls: addresses
+                .listen_client
+                .iter()
+                .chain(peer_urls)
+                .filter(is_open)
+                .map(Url::to_string)
+                .collect(),
+            ..MemberFacts::default()
+        };
+        Self {
+            handle: node.handle().clone(),
+            metrics: node.metrics().clone(),
+            transport: node.transport().clone(),
+            fixed,
+            started: Instant::now(),
+            samples: Mutex::default(),
+            connections: OnceLock::new(),
+            answering: Mutex::default(),
+            archives: ArchiveReports::default(),
+        }
+    }
+
+    pub(super) fn count_connections(&self, permits: Arc<Semaphore>) {
+        let total = permits.available_permits();
+        self.connections.get_or_init(|| (permits, total));
+    }
+
+    pub(super) fn set_answering(&self, members: BTreeSet<MemberId>) {
+        *lock(&self.answering) = members;
+    }
+
+    /// Stores the values of the counters. Must be called once a second.
+    pub(super) fn sample(&self) {
+        let (sample, mut samples) = (self.counters(), lock(&self.samples));
+        samples.push_back(sample);
+        if samples.len() > KEPT_SAMPLES {
+            samples.pop_front();
+        }
+    }
+
+    fn counters(&self) -> CounterSample {
+        CounterSample {
+            syncs: self.metrics.sync_times.totals(),
+            late_heartbeats: self.metrics.late_heartbeats.get(),
+            lost_log_lines: lost_lines(),
+            lost_audit_lines: self.handle.audit_log().map_or(0, |audit| audit.lost_lines()),
+        }
+    }
+
+    /// Returns the values of the counters a number of samples ago; zeros if the member has started since.
+    fn counters_before(&self, count: usize) -> CounterSample {
+        let samples = lock(&self.samples);
+        samples.len().checked_sub(count).map(|index| samples[index]).unwrap_or_default()
+    }
+
+    pub(super) async fn status(&self) -> Arc<MemberStatus> {
+        let asked = self.handle.call_as(&Caller::Server, MemberRequest::Status);
+        match tokio::time::timeout(STATUS_TIMEOUT, asked).await {
+            Ok(Ok(MemberReply::Status(status))) => status.into(),
+            _ => self.handle.status_now(),
+        }
+    }
+
+    pub(super) fn facts(&self, status: &MemberStatus) -> MemberFacts {
+        let (recent, kept) = (self.counters_before(RECENT_SAMPLES), self.counters_before(KEPT_SAMPLES));
+        let now = self.counters();
+        let (free, total) =
+            self.connections.get().map_or((0, 0), |(permits, total)| (permits.available_permits(), *total));
+        let answering = lock(&self.answering).clone();
+        let reached = answering.into_iter().filter(|member| self.transport.is_connected(*member));
+        MemberFacts {
+            now_ms: unix_ms(SystemTime::now()),
+            uptime_ms: millis(self.started.elapsed()),
+            term: status.term,
+            leader: status.leader.get(),
+            committed: status.committed,
+            applied: status.applied,
+            revision: status.revision.get(),
+            reaches: reached.map(MemberId::get).collect(),
+            sync_us: sync_us(recent.syncs, now.syncs, self.metrics.sync_times.running_for()),
+            data_bytes: status.state_bytes + status.overlay_bytes + status.log_bytes,
+            disk_left_bytes: self.metrics.disk_left.load(Relaxed),
+            is_full: status.is_full,
+            connections: total.saturating_sub(free) as u64,
+            connections_max: total as u64,
+            late_heartbeats: now.late_heartbeats.saturating_sub(recent.late_heartbeats),
+            lost_log_lines: now.lost_log_lines.saturating_sub(kept.lost_log_lines),
+            lost_audit_lines: now.lost_audit_lines.saturating_sub(kept.lost_audit_lines),
+            certificates: self.certificates(),
+            archives: self.archives.aged(),
+            ..self.fixed.clone()
+        }
+    }
+
+    fn certificates(&self) -> Vec<CertificateFacts> {
+        let shown = self.metrics.certificates.shown().into_iter();
+        shown
+            .map(|(whom, store)| CertificateFacts {
+                shown_to: whom.to_owned(),
+                ends_ms: unix_ms(store.until()),
+                missing_hosts: store.missing_hosts(),
+            })
+            .collect()
+    }
+}
+
+impl FactsSource for OwnFacts {
+    fn encoded_facts(&self) -> BoxFuture<'_, Bytes> {
+        Box::pin(async {
+            let status = self.status().await;
+            serde_json::to_vec(&self.facts(&status)).expect("facts have only text for keys").into()
+        })
+    }
+}
+
+/// Returns the mean time of the syncs between two totals, or the time of a running sync if that is longer.
+fn sync_us(before: SyncTotals, now: SyncTotals, running: Option<Duration>) -> Option<u64> {
+    let mean = (now.time - before.time).as_micros().checked_div((now.count - before.count).into());
+    mean.max(running.map(|running| running.as_micros())).map(|us| u64::try_from(us).unwrap_or(u64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sync_that_hangs_counts_before_it_ends() {
+        let totals = |count, ms| SyncTotals { count, time: Duration::from_millis(ms) };
+        assert_eq!(sync_us(totals(1, 900), totals(1, 900), None), None);
+        assert_eq!(sync_us(totals(1, 900), totals(5, 908), Some(Duration::from_micros(7))), Some(2_000));
+        assert_eq!(sync_us(totals(1, 900), totals(1, 900), Some(Duration::from_secs(3))), Some(3_000_000));
+    }
+}

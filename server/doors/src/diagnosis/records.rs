@@ -1,0 +1,259 @@
+//! Finds full quotas, and work that waits for an operator.
+//!
+//! The server never talks to databases or services. It reads the records that their clients keep below the default
+//! roots, which `client/atomic/src/records.rs`, `client/replicated/src/records.rs` and
+//! `client/replicated/src/shim/records.rs` describe. Values that are no such records are ignored.
+
+use super::read_state;
+use bytes::Bytes;
+use oarlock_findings::{RecordFacts, StuckKind, StuckWork, UncheckedPart};
+use oarlock_node::handle::Handle;
+use oarlock_node::request::Refusal;
+use oarlock_types::Query;
+use oarlock_types::command::{KeyRange, QueryReply, RangeQuery, RangeReply, successor};
+use oarlock_types::quota::{QuotaInfo, QuotaQuery};
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use std::collections::BTreeMap;
+
+const TRANSACTIONS: &str = "/atomic/";
+const SERVICES: &str = "/replicated/";
+const SHIMS: &str = "/shims/";
+/// Prefixes of all records that are read.
+pub(super) const PREFIXES: [&str; 3] = [TRANSACTIONS, SERVICES, SHIMS];
+
+/// Folders of a transaction root that hold no other root.
+const TRANSACTION_FOLDERS: [&str; 8] =
+    ["compared", "coordinators", "damage", "decisions", "deliveries", "epochs", "in-doubt", "resources"];
+/// Number of folders that are listed below one prefix.
+const FOLDERS_MAX: usize = 1_000;
+/// Limits on the records that are read from one folder.
+const RECORDS_MAX: u64 = 2_000;
+const BYTES_MAX: u64 = 2 << 20;
+
+// The fields of the records that matter here. Times are microseconds since 1970.
+
+#[derive(Deserialize)]
+struct DamageFields {
+    at: u64,
+    #[serde(default)]
+    acknowledged: bool,
+}
+
+#[derive(Deserialize)]
+struct InDoubtFields {
+    branches: u64,
+    #[serde(default)]
+    since: u64,
+}
+
+#[derive(Deserialize)]
+struct RequestFields {
+    aside: Option<IgnoredAny>,
+    aside_at: Option<u64>,
+}
+
+#[derive(Deserialize)]
+struct WaitFields {
+    since: u64,
+    unknown: Option<IgnoredAny>,
+}
+
+#[derive(Deserialize)]
+struct OpenCallFields {
+    at: u64,
+    #[serde(default)]
+    shim: String,
+    #[serde(default)]
+    why: String,
+    #[serde(default)]
+    waiting: String,
+}
+
+/// Returns the facts for records that were not read, for this reason.
+pub(super) fn unread(reason: String) -> RecordFacts {
+    RecordFacts {
+        unchecked: vec![UncheckedPart { subject: "records".to_owned(), reason }],
+        ..RecordFacts::default()
+    }
+}
+
+/// Reads all records from this member's state.
+pub(super) async fn read(handle: &Handle) -> Result<RecordFacts, Refusal> {
+    let mut scan = RecordScan { handle, facts: RecordFacts::default(), folders_left: FOLDERS_MAX };
+    if let QueryReply::Quotas(quotas) = read_state(handle, Query::Quota(QuotaQuery::List)).await? {
+        scan.facts.full_quotas =
+            quotas.iter().filter(|quota| is_full(quota)).map(|quota| quota.of.to_string()).collect();
+    }
+    let mut folders = vec![TRANSACTIONS.to_owned()];
+    while let Some(folder) = folders.pop() {
+        let inner = scan.folders(&folder).await?;
+        let is_root = !inner.is_empty() && scan.transactions(&folder).await?;
+        let is_own =
+            |path: &String| TRANSACTION_FOLDERS.contains(&path[folder.len()..].trim_end_matches('/'));
+        folders.extend(inner.into_iter().filter(|path| !is_root || !is_own(path)));
+    }
+    scan.folders_left = FOLDERS_MAX;
+    for root in scan.folders(SERVICES).await? {
+        scan.service(&root).await?;
+    }
+    scan.folders_left = FOLDERS_MAX;
+    for root in scan.folders(SHIMS).await? {
+        scan.shim(&root).await?;
+    }
+    Ok(scan.facts)
+}
+
+fn is_full(QuotaInfo { limits, used, .. }: &QuotaInfo) -> bool {
+    used.keys >= limits.keys || used.bytes >= limits.bytes || used.sessions >= limits.sessions
+}
+
+/// One read of all records. All paths of folders and roots end with a slash.
+struct RecordScan<'a> {
+    handle: &'a Handle,
+    facts: RecordFacts,
+    folders_left: usize,
+}
+
+impl RecordScan<'_> {
+    /// Checks a folder if it is a root of transactions. Returns false if it is not.
+    async fn transactions(&mut self, root: &str) -> Result<bool, Refusal> {
+        if !self.exists(format!("{root}domain").into()).await? {
+            return Ok(false);
+        }
+        let damage = self.records::<DamageFields>(root, "damage/").await?;
+        let times = damage.values().filter(|damage| !damage.acknowledged).map(|damage| Some(damage.at));
+        self.note(StuckKind::DamagedBranches, root, times.collect());
+        // Several resolvers may report the same branches.
+        let reports = self.records::<InDoubtFields>(root, "in-doubt/").await?;
+        match reports.values().max_by_key(|report| report.branches) {
+            None => self.skip(root, "Branches in doubt were not checked: no resolver reports them."),
+            Some(InDoubtFields { branches: 0, .. }) => {}
+            Some(report) => self.facts.stuck_work.push(StuckWork {
+                kind: StuckKind::BranchesInDoubt,
+                root: name(root),
+                count: report.branches,
+                since_ms: Some(report.since / 1_000),
+            }),
+        }
+        Ok(true)
+    }
+
+    async fn service(&mut self, root: &str) -> Result<(), Refusal> {
+        let requests = self.records::<RequestFields>(root, "requests/").await?;
+        let aside = requests.values().filter(|request| request.aside.is_some());
+        self.note(StuckKind::RequestsSetAside, root, aside.map(|request| request.aside_at).collect());
+        let waits = self.records::<WaitFields>(root, "waits/").await?;
+        // The record of a wait may outlive its request.
+        let is_open = |id: &Bytes| requests.get(id).is_some_and(|request| request.aside.is_none());
+        let unknown = waits.iter().filter(|(id, wait)| wait.unknown.is_some() && is_open(id));
+        self.note(StuckKind::UnknownServiceCalls, root, unknown.map(|(_, wait)| Some(wait.since)).collect());
+        Ok(())
+    }
+
+    async fn shim(&mut self, root: &str) -> Result<(), Refusal> {
+        let calls = self.records::<OpenCallFields>(root, "open/").await?;
+        if calls.is_empty() {
+            return Ok(());
+        }
+        // Read after the calls: a shim that starts in between has no old calls.
+        let shims = self.range(RangeQuery::of(KeyRange::prefix(format!("{root}shims/").as_bytes()))).await?;
+        let runs = |key: &str| shims.records.iter().any(|shim| shim.key == key.as_bytes());
+        let unknown =
+            calls.values().filter_map(|call| match (call.why.is_empty(), call.waiting.is_empty()) {
+                (false, _) => Some(Some(call.at)),
+                // No record says when its shim has died.
+                (true, true) if !runs(&call.shim) => Some(None),
+                (true, _) => None,
+            });
+        self.note(StuckKind::UnknownShimCalls, root, unknown.collect());
+        Ok(())
+    }
+
+    /// Notes stuck work, if there is any. `times` has the start of each piece, if it is known.
+    fn note(&mut self, kind: StuckKind, root: &str, times: Vec<Option<u64>>) {
+        if !times.is_empty() {
+            let since_ms = times.iter().flatten().min().map(|since| since / 1_000);
+            self.facts.stuck_work.push(StuckWork {
+                kind,
+                root: name(root),
+                count: times.len() as u64,
+                since_ms,
+            });
+        }
+    }
+
+    fn skip(&mut self, path: &str, reason: &str) {
+        self.facts.unchecked.push(UncheckedPart { subject: name(path), reason: reason.to_owned() });
+    }
+
+    /// Lists the folders in a folder, by reading one key of each.
+    async fn folders(&mut self, parent: &str) -> Result<Vec<String>, Refusal> {
+        let (mut found, mut start) = (Vec::new(), Bytes::from(parent.to_owned()));
+        loop {
+            let range = KeyRange::Span { start, end: Some(end_of_folder(parent.as_bytes())) };
+            let page = self.range(RangeQuery { limit: 1, keys_only: true, ..RangeQuery::of(range) }).await?;
+            let Some(key) = page.records.first().map(|record| &record.key) else { return Ok(found) };
+            if self.folders_left == 0 {
+                self.skip(parent, "Some roots were not checked: there are too many.");
+                return Ok(found);
+            }
+            self.folders_left -= 1;
+            start = match key[parent.len()..].iter().position(|byte| *byte == b'/') {
+                Some(length) => {
+                    let folder = &key[..=parent.len() + length];
+                    found.extend(str::from_utf8(folder).map(str::to_owned));
+                    end_of_folder(folder)
+                }
+                None => successor(key),
+            };
+        }
+    }
+
+    /// Reads the records in a folder of a root, by the rest of their keys.
+    async fn records<T: DeserializeOwned>(
+        &mut self,
+        root: &str,
+        folder: &str,
+    ) -> Result<BTreeMap<Bytes, T>, Refusal> {
+        let prefix = format!("{root}{folder}");
+        let all = RangeQuery::of(KeyRange::prefix(prefix.as_bytes()));
+        let page = self.range(RangeQuery { limit: RECORDS_MAX, byte_budget: BYTES_MAX, ..all }).await?;
+        if page.more {
+            self.skip(&prefix, &format!("Only the first {} records were checked.", page.records.len()));
+        }
+        let records = page.records.iter();
+        Ok(records
+            .filter_map(|record| {
+                Some((record.key.slice(prefix.len()..), serde_json::from_slice(&record.value).ok()?))
+            })
+            .collect())
+    }
+
+    async fn exists(&self, key: Bytes) -> Result<bool, Refusal> {
+        let page = self.range(RangeQuery { keys_only: true, ..RangeQuery::of(KeyRange::Key(key)) }).await?;
+        Ok(!page.records.is_empty())
+    }
+
+    async fn range(&self, query: RangeQuery) -> Result<RangeReply, Refusal> {
+        read_range(self.handle, query).await
+    }
+}
+
+/// Reads keys from this member's state, without a check of permissions.
+pub(super) async fn read_range(handle: &Handle, query: RangeQuery) -> Result<RangeReply, Refusal> {
+    match read_state(handle, Query::Range(query)).await? {
+        QueryReply::Range(reply) => Ok(reply),
+        _ => unreachable!("the reply to a read of keys has keys"),
+    }
+}
+
+/// Returns the first key after all keys of a folder: `0` follows the slash.
+fn end_of_folder(folder: &[u8]) -> Bytes {
+    [&folder[..folder.len() - 1], b"0"].concat().into()
+}
+
+/// Returns a path without its last slash.
+pub(super) fn name(path: &str) -> String {
+    path.strip_suffix('/').unwrap_or(path).to_owned()
+}

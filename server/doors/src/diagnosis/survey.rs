@@ -1,0 +1,129 @@
+//! One round of questions to all members, combined with the facts from this member's state.
+
+use super::own_facts::OwnFacts;
+use super::peers::FactsLink;
+use super::unix_ms;
+use futures::future::join_all;
+use oarlock_findings::{ClusterFacts, MemberAnswer, ObservedMember, SiteFacts};
+use oarlock_node::handle::Handle;
+use oarlock_node::peer::PeerTransport;
+use oarlock_node::request::MemberStatus;
+use oarlock_node::runtime::MemberRuntime;
+use oarlock_node::sites::{SiteProgress, SiteStatus};
+use oarlock_types::MemberId;
+use oarlock_types::command::{AlarmKind, ClusterMember};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+use tokio::time::Instant;
+
+/// Time in which a member must answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(700);
+/// Time in which a member must apply a committed entry, or else it is behind. Surveys are a little more apart.
+const APPLY_WITHIN: Duration = Duration::from_millis(900);
+
+/// State that is kept between surveys.
+pub(super) struct MemberSurvey {
+    handle: Handle,
+    transport: PeerTransport,
+    own: Arc<OwnFacts>,
+    links: BTreeMap<MemberId, FactsLink>,
+    /// Start time and committed index of the latest surveys, the oldest first.
+    committed: VecDeque<(Instant, u64)>,
+}
+
+impl MemberSurvey {
+    pub(super) fn new(node: &MemberRuntime, own: Arc<OwnFacts>) -> Self {
+        let (handle, transport) = (node.handle().clone(), node.transport().clone());
+        Self { handle, transport, own, links: BTreeMap::new(), committed: VecDeque::new() }
+    }
+
+    /// Returns all facts except those from records.
+    pub(super) async fn run(&mut self) -> ClusterFacts {
+        let begun = Instant::now();
+        let status = self.own.status().await;
+        let mut answers = self.ask_others(&status, begun + ANSWER_TIMEOUT).await;
+        let facts = Box::new(self.own.facts(&status));
+        answers.insert(status.node, MemberAnswer::Facts { facts, clock_ahead_ms: 0 });
+        let sites = self.handle.aged_site_status();
+        let observe = |member: &ClusterMember| {
+            observed(member, answers.remove(&member.node).unwrap_or_default(), &sites)
+        };
+        let mut members: Vec<ObservedMember> = status.members.iter().map(observe).collect();
+        members.sort_by(|a, b| a.name.cmp(&b.name));
+        let alarms = |kind| {
+            let raised = status.conditions.alarms.iter().filter(|alarm| alarm.kind == kind);
+            raised.map(|alarm| alarm.node.get()).collect()
+        };
+        let mut facts = ClusterFacts {
+            observer: self.handle.local_member().name.clone(),
+            now_ms: unix_ms(SystemTime::now()),
+            members,
+            is_auth_enabled: self.handle.auth_enabled(),
+            release_level: status.upgrade.level.get(),
+            upgrade_blockers: status.upgrade.blockers.iter().map(ToString::to_string).collect(),
+            space_alarms: alarms(AlarmKind::NoSpace),
+            damage_alarms: alarms(AlarmKind::Corrupt),
+            sites: site_facts(&sites),
+            is_superseded: sites.successor.is_some(),
+            archives: self.own.archives.aged().into_iter().filter(|archive| !archive.is_stopped).collect(),
+            ..ClusterFacts::default()
+        };
+        facts.committed_earlier = self.note_committed(begun, facts.committed());
+        facts
+    }
+
+    async fn ask_others(
+        &mut self,
+        status: &MemberStatus,
+        deadline: Instant,
+    ) -> BTreeMap<MemberId, MemberAnswer> {
+        let others = status.members.iter().map(|member| member.node).filter(|node| *node != status.node);
+        self.links = others.map(|node| (node, self.links.remove(&node).unwrap_or_default())).collect();
+        let (transport, mut questions) = (&self.transport, Vec::new());
+        for (node, link) in &mut self.links {
+            questions.push(async move { (*node, link.ask(transport, *node, deadline).await) });
+        }
+        let answers: BTreeMap<MemberId, MemberAnswer> = join_all(questions).await.into_iter().collect();
+        let answering = answers.iter().filter(|(_, answer)| !matches!(answer, MemberAnswer::Silent(_)));
+        self.own.set_answering(answering.map(|(node, _)| *node).collect());
+        for answer in answers.values() {
+            if let MemberAnswer::Facts { facts, .. } = answer {
+                facts.archives.iter().for_each(|report| self.own.archives.merge(report.clone()));
+            }
+        }
+        answers
+    }
+
+    /// Stores the committed index of this survey. Returns the latest one that every member should have applied.
+    fn note_committed(&mut self, begun: Instant, index: u64) -> u64 {
+        self.committed.push_back((begun, index));
+        let is_due = |(time, _): &(Instant, u64)| begun - *time >= APPLY_WITHIN;
+        while self.committed.get(1).is_some_and(is_due) {
+            self.committed.pop_front();
+        }
+        self.committed.front().filter(|oldest| is_due(oldest)).map_or(0, |(_, index)| *index)
+    }
+}
+
+fn observed(member: &ClusterMember, answer: MemberAnswer, sites: &SiteStatus) -> ObservedMember {
+    let has_sites = sites.sites.len() > 1;
+    ObservedMember {
+        id: member.node.get(),
+        name: if member.name.is_empty() { member.node.to_string() } else { member.name.clone() },
+        site: if has_sites { sites.record.name(member.site).to_owned() } else { String::new() },
+        is_voter: !member.learner,
+        version: member.version.clone(),
+        client_urls: member.client_urls.clone(),
+        answer,
+    }
+}
+
+fn site_facts(status: &SiteStatus) -> Vec<SiteFacts> {
+    let facts = |site: &SiteProgress| SiteFacts {
+        name: status.record.name(site.site).to_owned(),
+        leads: site.site == status.record.leading,
+        lag_ms: site.lag_ms,
+    };
+    if status.sites.len() > 1 { status.sites.iter().map(facts).collect() } else { Vec::new() }
+}

@@ -1,0 +1,52 @@
+//! Removes the facts that a caller may not see, and lists them as unchecked. The role `operator` permits neither reading
+//! keys nor listing quotas.
+
+use super::read_state;
+use super::records::{PREFIXES, name, read_range};
+use oarlock_findings::{RecordFacts, UncheckedPart};
+use oarlock_node::handle::Handle;
+use oarlock_node::request::Refusal;
+use oarlock_types::auth::kind::ResourceKind;
+use oarlock_types::auth::{AuthQuery, AuthReply, ROOT_ROLE};
+use oarlock_types::command::{KeyRange, QueryReply, RangeQuery};
+use oarlock_types::{Caller, Query};
+
+/// Restricts the facts to those that the caller may see. The permissions are looked up instead of tried, so that the
+/// audit log gets no refusals.
+pub(super) async fn restrict(
+    handle: &Handle,
+    caller: &Caller,
+    facts: &mut RecordFacts,
+) -> Result<(), Refusal> {
+    let Some(user) = caller.name().filter(|_| handle.auth_enabled()) else { return Ok(()) };
+    for prefix in PREFIXES {
+        let range = KeyRange::prefix(prefix.as_bytes());
+        let explain =
+            AuthQuery::Explain { user: user.to_owned(), kind: ResourceKind::Key, range: range.clone() };
+        let reading = match read_state(handle, Query::Auth(explain)).await? {
+            QueryReply::Auth(AuthReply::Explanation(explanation)) => explanation.reading,
+            _ => Vec::new(),
+        };
+        if reading.iter().any(|role| role == ROOT_ROLE) {
+            return Ok(());
+        }
+        if !reading.is_empty() {
+            continue;
+        }
+        let is_below = |path: &str| format!("{path}/").starts_with(prefix);
+        facts.stuck_work.retain(|work| !is_below(&work.root));
+        facts.unchecked.retain(|part| !is_below(&part.subject));
+        let first = RangeQuery { limit: 1, keys_only: true, ..RangeQuery::of(range) };
+        if !read_range(handle, first).await?.records.is_empty() {
+            let reason =
+                format!("Its records were not checked: {user} may not read all keys below {prefix}.");
+            facts.unchecked.push(UncheckedPart { subject: name(prefix), reason });
+        }
+    }
+    // The number of full quotas is no secret: `/metrics` has it.
+    if !facts.full_quotas.is_empty() {
+        facts.full_quotas =
+            vec![format!("{} of the tenants; the role root sees which", facts.full_quotas.len())];
+    }
+    Ok(())
+}
