@@ -28,6 +28,7 @@ STORE ?= $(HOME)/.cache/oarlock/jepsen
 # The folder for Debian packages, tarball, Dockerfile and Kubernetes manifests.
 DIST ?= dist
 
+.PHONY: findings
 .PHONY: packages check-packages help setup setup-tests build fast release cluster stop test nightly env keep previous quick conformance jepsen atomic services outages sites controls fmt lint licenses advisories package doc sim planted soak bench micro compare scale lists archive tail tls transfers pace clean clients
 
 help: ## this list
@@ -163,6 +164,11 @@ atomic: setup-tests ## transfers over two databases with kills at every step, th
 services: setup-tests ## shops that pay a bank through shims, with random kills: make services MINUTES=10
 	$(BUILD) $(SERVED) --example shop_replica --test e2e_services
 	SHOPS_SECONDS=$$((60 * $(or $(MINUTES),10))) cargo test $(CARGO_FLAGS) --workspace --test e2e_services -- --nocapture whoever_dies
+
+findings: setup-tests ## cause each finding, and check doctor, console and alerts: make findings ONLY="slow-disk dashboard"
+	@./deploy/setup.sh --findings
+	$(BUILD) $(SERVED)
+	OARLOCK_PREVIOUS=$${OARLOCK_PREVIOUS:-$$(./deploy/previous.sh)} ./tests/findings/run.py $(BIN) $(ONLY)
 
 outages: setup-tests ## how long nothing can be written: after 50 losses of the leader, and under each fault beside etcd
 	$(BUILD) $(SERVED) --bin oarlock-jepsen

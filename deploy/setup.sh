@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Installs the packages that a bare Debian with a Rust toolchain lacks to build Oarlock. With --tests also those that its
 # tests need, with --lint cargo-deny, with --pgo those for builds for speed, with --packages those for `make packages`,
-# with --check-packages those for `make check-packages`, and with --old-glibc the compiler for `make release`. Does
-# nothing, and asks for no rights, if nothing is missing.
+# with --check-packages those for `make check-packages`, with --findings those for `make findings`, and with
+# --old-glibc the compiler for `make release`. Does nothing, and asks for no rights, if nothing is missing.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -37,7 +37,11 @@ if [ "${1:-}" = --check-packages ]; then
   need "command -v openssl" openssl
   need "command -v pgrep" procps
 fi
+if [ "${1:-}" = --findings ]; then
+  need "python3 -c 'import ensurepip'" python3-venv # for Grafana's library of types
+fi
 if [ "${1:-}" = --tests ]; then
+  need "command -v promtool && command -v prometheus" prometheus # tests the alert rules
   need "ls /usr/lib/*/faketime/libfaketimeMT.so.1" libfaketime # clocks that jump
   need "command -v python3" python3 # the reports of benchmarks
   need "command -v valgrind" valgrind # counts instructions, which no other work on the machine disturbs
@@ -61,7 +65,7 @@ fi
 without_services() { # command...
   local policy=/usr/sbin/policy-rc.d clusters=/etc/postgresql-common/createcluster.d units=/lib/systemd/system
   local made="$clusters/oarlock.conf" new=() unit
-  for unit in rabbitmq-server.service epmd.service epmd.socket pgbouncer.service; do
+  for unit in rabbitmq-server.service epmd.service epmd.socket pgbouncer.service prometheus.service; do
     if [ ! -e "$units/$unit" ]; then new+=("$unit"); fi
   done
   if [ ! -e "$policy" ]; then made+=" $policy"; fi # a container has one that says the same
@@ -117,4 +121,11 @@ if [ "${1:-}" = --tests ]; then
   newer rabbitmq-server 4.2 bin/rabbitmq-server
   # For etcd's own clients. A Go that is installed is used if it is new enough.
   (cd tests/conformance/go && GOTOOLCHAIN=local go list -m >/dev/null 2>&1) || newer go 1.26 bin/go
+fi
+if [ "${1:-}" = --findings ]; then
+  folder="${OARLOCK_SERVERS:-$HOME/.cache/oarlock/servers}/grafana-sdk"
+  if ! "$folder/bin/python" -c 'import grafana_foundation_sdk' >/dev/null 2>&1; then
+    python3 -m venv --clear "$folder"
+    "$folder/bin/pip" install --quiet 'grafana-foundation-sdk==1769699998!10.1.0'
+  fi
 fi

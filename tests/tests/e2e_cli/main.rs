@@ -3,6 +3,7 @@
 mod answers;
 mod atomic;
 mod bench;
+mod doctor;
 mod groups;
 mod holds;
 mod input;

@@ -2,5 +2,6 @@
 
 mod examples;
 mod figures;
+mod monitoring;
 mod pages;
 mod reference;

@@ -132,6 +132,8 @@ const CALLS: &[(&str, PermittedCallers, &str)] = &[
     ("oarlock.v1.Maintenance/Compact", Entitled, r#"{"revision":1}"#),
     ("oarlock.v1.Maintenance/Snapshot", Entitled, "{}"),
     ("oarlock.v1.Archive/FollowLog", Entitled, "{}"),
+    ("oarlock.v1.Archive/ReportArchive", Entitled, r#"{"name":"none","stopped":true}"#),
+    ("oarlock.v1.Doctor/Diagnose", Entitled, "{}"),
     ("oarlock.v1.Maintenance/SetQuota", Entitled, r#"{"of":{"prefix":"$K"},"keys_max":"1000"}"#),
     ("oarlock.v1.Maintenance/ListQuotas", Entitled, "{}"),
     ("oarlock.v1.Maintenance/RemoveQuota", Entitled, r#"{"of":{"prefix":"$K"}}"#),

@@ -36,6 +36,7 @@ impl Collector for FindingMetrics {
         let own = facts.reporting().find(|(member, _)| member.name == facts.observer);
         let (open, limit) = own.map_or((0, 0), |(_, own)| (own.connections, own.connections_max));
         for (name, help, value) in [
+            ("available", "1 if this member reaches a majority with a leader", facts.is_available().into()),
             ("unchecked", "Parts of the cluster that were not checked", diagnosis.unchecked.len() as u64),
             ("alarms", "Raised alarms", (facts.space_alarms.len() + facts.damage_alarms.len()) as u64),
             ("client_connections", "Open connections of clients", open),

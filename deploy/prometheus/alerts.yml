@@ -1,0 +1,226 @@
+# Alerts for Oarlock, under the names of the findings of `oarlock doctor`. docs/monitoring.md explains how to use them.
+#
+# The members apply the rules, and wait 10 s before a finding counts. So these alerts need no thresholds and no `for`.
+# Members with the same labels `job` and `cluster` are one cluster.
+groups:
+  - name: oarlock
+    rules:
+      # A member that is cut off sees all others as silent. Its view counts only if no member has a working cluster.
+      - record: oarlock:findings
+        expr: >-
+          max by (job, cluster, code, member) (
+            oarlock_findings and on (job, cluster, instance)
+            (oarlock_available == on (job, cluster) group_left () max by (job, cluster) (oarlock_available))
+          )
+
+      # The only alert that is no finding: `oarlock doctor` ends with exit code 6.
+      - alert: no-answer
+        expr: max by (job, cluster) (up{job=~"oarlock.*"}) == 0
+        for: 10s
+        labels: {severity: broken}
+        annotations:
+          summary: No member answers Prometheus
+          manual: docs/monitoring.md#alerts
+
+      - alert: no-majority
+        expr: oarlock:findings{code="no-majority"} > 0
+        labels: {severity: broken}
+        annotations:
+          summary: A majority of the members does not answer
+          manual: docs/findings.md#no-majority
+
+      - alert: no-leader
+        expr: oarlock:findings{code="no-leader"} > 0
+        labels: {severity: broken}
+        annotations:
+          summary: The cluster has no leader
+          manual: docs/findings.md#no-leader
+
+      - alert: disk-full
+        expr: oarlock:findings{code="disk-full"} > 0
+        labels: {severity: broken}
+        annotations:
+          summary: Writes are refused because {{ or $labels.member "the cluster" }} is out of space
+          manual: docs/findings.md#disk-full
+
+      - alert: damaged-data
+        expr: oarlock:findings{code="damaged-data"} > 0
+        labels: {severity: broken}
+        annotations:
+          summary: The alarm CORRUPT is raised for {{ or $labels.member "the cluster" }}
+          manual: docs/findings.md#damaged-data
+
+      - alert: transaction-damaged
+        expr: oarlock:findings{code="transaction-damaged"} > 0
+        labels: {severity: broken}
+        annotations:
+          summary: A transaction did not end as decided in one of its databases
+          manual: docs/findings.md#transaction-damaged
+
+      - alert: majority-at-risk
+        expr: oarlock:findings{code="majority-at-risk"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: The next failure stops the cluster
+          manual: docs/findings.md#majority-at-risk
+
+      - alert: member-silent
+        expr: oarlock:findings{code="member-silent"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: Member {{ $labels.member }} does not answer
+          manual: docs/findings.md#member-silent
+
+      - alert: member-behind
+        expr: oarlock:findings{code="member-behind"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: Member {{ $labels.member }} is behind the leader
+          manual: docs/findings.md#member-behind
+
+      - alert: peers-apart
+        expr: oarlock:findings{code="peers-apart"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: Member {{ $labels.member }} cannot reach another member that runs
+          manual: docs/findings.md#peers-apart
+
+      - alert: clock-off
+        expr: oarlock:findings{code="clock-off"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: The clock of {{ $labels.member }} differs from the others
+          manual: docs/findings.md#clock-off
+
+      - alert: slow-disk
+        expr: oarlock:findings{code="slow-disk"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: The disk of {{ $labels.member }} is slow
+          manual: docs/findings.md#slow-disk
+
+      - alert: disk-low
+        expr: oarlock:findings{code="disk-low"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: The disk of {{ $labels.member }} is almost full
+          manual: docs/findings.md#disk-low
+
+      - alert: certificate-ends
+        expr: oarlock:findings{code="certificate-ends"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: A certificate of {{ $labels.member }} expires within 14 days
+          manual: docs/findings.md#certificate-ends
+
+      - alert: certificate-name
+        expr: oarlock:findings{code="certificate-name"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: A certificate of {{ $labels.member }} is not valid for its address
+          manual: docs/findings.md#certificate-name
+
+      - alert: files-low
+        expr: oarlock:findings{code="files-low"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: Member {{ $labels.member }} is near its limit of connections
+          manual: docs/findings.md#files-low
+
+      - alert: quota-full
+        expr: oarlock:findings{code="quota-full"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: A quota is used up
+          manual: docs/findings.md#quota-full
+
+      - alert: late-heartbeats
+        expr: oarlock:findings{code="late-heartbeats"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: The leader {{ $labels.member }} sends its heartbeats late
+          manual: docs/findings.md#late-heartbeats
+
+      - alert: log-lost
+        expr: oarlock:findings{code="log-lost"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: Member {{ $labels.member }} loses lines of its log or audit log
+          manual: docs/findings.md#log-lost
+
+      - alert: transaction-in-doubt
+        expr: oarlock:findings{code="transaction-in-doubt"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: A branch of a transaction stays in doubt
+          manual: docs/findings.md#transaction-in-doubt
+
+      - alert: unknown-calls
+        expr: oarlock:findings{code="unknown-calls"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: Calls with an unknown outcome wait for an operator
+          manual: docs/findings.md#unknown-calls
+
+      - alert: set-aside
+        expr: oarlock:findings{code="set-aside"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: Requests of a replicated service are set aside
+          manual: docs/findings.md#set-aside
+
+      - alert: site-behind
+        expr: oarlock:findings{code="site-behind"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: A following site is behind
+          manual: docs/findings.md#site-behind
+
+      - alert: archive-old
+        expr: oarlock:findings{code="archive-old"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: An archive does not advance
+          manual: docs/findings.md#archive-old
+
+      - alert: upgrade-waits
+        expr: oarlock:findings{code="upgrade-waits"} > 0
+        labels: {severity: advice}
+        annotations:
+          summary: The release level cannot rise
+          manual: docs/findings.md#upgrade-waits
+
+      - alert: versions-differ
+        expr: oarlock:findings{code="versions-differ"} > 0
+        labels: {severity: advice}
+        annotations:
+          summary: The members run different versions
+          manual: docs/findings.md#versions-differ
+
+      - alert: one-machine
+        expr: oarlock:findings{code="one-machine"} > 0
+        labels: {severity: advice}
+        annotations:
+          summary: The cluster stops if one machine fails
+          manual: docs/findings.md#one-machine
+
+      - alert: even-members
+        expr: oarlock:findings{code="even-members"} > 0
+        labels: {severity: advice}
+        annotations:
+          summary: The number of voting members is even
+          manual: docs/findings.md#even-members
+
+      - alert: open-access
+        expr: oarlock:findings{code="open-access"} > 0
+        labels: {severity: advice}
+        annotations:
+          summary: Authentication is off
+          manual: docs/findings.md#open-access
+
+      - alert: clear-text
+        expr: oarlock:findings{code="clear-text"} > 0
+        labels: {severity: advice}
+        annotations:
+          summary: A port accepts connections without TLS
+          manual: docs/findings.md#clear-text
