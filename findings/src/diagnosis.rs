@@ -7,6 +7,9 @@ use std::collections::BTreeMap;
 
 /// Time that a finding worse than advice must last, so that elections and restarts are no findings.
 pub const COUNTS_AFTER_MS: u64 = 10_000;
+/// Time without a finding after which its next appearance is a new one. A single late answer takes away the facts
+/// behind a finding, and must not hide it for another 10 s.
+const ENDED_AFTER_MS: u64 = 2_500;
 
 /// Something that is wrong, or soon will be.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,26 +53,25 @@ impl Diagnosis {
 /// Remembers since when each finding has lasted. Times are milliseconds on the caller's monotonic clock.
 #[derive(Clone, Debug, Default)]
 pub struct FindingTimer {
-    first_seen: BTreeMap<(FindingCode, String), u64>,
+    /// Times at which each finding was seen first and last.
+    seen: BTreeMap<(FindingCode, String), (u64, u64)>,
 }
 
 impl FindingTimer {
-    /// Notes the findings in these facts, and forgets all others. Call it about once a second.
+    /// Notes the findings in these facts, and forgets those that have ended. Call it about once a second.
     pub fn observe(&mut self, facts: &ClusterFacts, now_ms: u64) {
-        let keys = rules::findings(facts).into_iter().map(|finding| (finding.code, finding.subject));
-        let with_time = |key| {
-            let first_seen = self.first_seen.get(&key).copied().unwrap_or(now_ms);
-            (key, first_seen)
-        };
-        self.first_seen = keys.map(with_time).collect();
+        for finding in rules::findings(facts) {
+            self.seen.entry((finding.code, finding.subject)).or_insert((now_ms, now_ms)).1 = now_ms;
+        }
+        self.seen.retain(|_, (_, last_ms)| now_ms.saturating_sub(*last_ms) < ENDED_AFTER_MS);
     }
 
     /// Applies the rules to the facts that were observed last, or to the part of them that a caller may see.
     pub fn diagnose(&self, facts: ClusterFacts, now_ms: u64) -> Diagnosis {
         let mut all = rules::findings(&facts);
         for finding in &mut all {
-            let first_seen = self.first_seen.get(&(finding.code, finding.subject.clone()));
-            let observed_ms = first_seen.map_or(0, |first_seen| now_ms.saturating_sub(*first_seen));
+            let seen = self.seen.get(&(finding.code, finding.subject.clone()));
+            let observed_ms = seen.map_or(0, |(first_ms, _)| now_ms.saturating_sub(*first_ms));
             finding.lasted_ms = finding.lasted_ms.max(observed_ms);
         }
         let (findings, pending) = all.into_iter().partition(|finding| {

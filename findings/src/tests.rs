@@ -218,8 +218,12 @@ fn only_advice_counts_at_once() {
     );
     assert_eq!(timer.diagnose(cluster.clone(), 10_500).worst(), Some(Severity::AtRisk));
     timer.observe(&healthy(5), 11_000);
+    assert_eq!(timer.diagnose(healthy(5), 11_000).worst(), None, "a finding ends at once");
     timer.observe(&cluster, 12_000);
-    assert_eq!(timer.diagnose(cluster, 21_999).worst(), Some(Severity::Advice), "the time begins anew");
+    assert_eq!(timer.diagnose(cluster.clone(), 12_000).worst(), Some(Severity::AtRisk), "after a short gap");
+    timer.observe(&healthy(5), 15_000);
+    timer.observe(&cluster, 16_000);
+    assert_eq!(timer.diagnose(cluster, 25_999).worst(), Some(Severity::Advice), "the time begins anew");
 }
 
 #[test]

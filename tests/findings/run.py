@@ -59,6 +59,7 @@ def main():
     parser.add_argument("names", nargs="*", help="findings to cause, or `dashboard`; all by default")
     parser.add_argument("--jobs", type=int, default=3, help="scenarios that run at the same time")
     parser.add_argument("--within", type=float, default=15, help="seconds in which a finding must be named")
+    parser.add_argument("--no-console", action="store_true", help="check only doctor and the alerts")
     options = parser.parse_intermixed_args()
     if missing := set(known_codes()) - set(names):
         parser.error(f"no scenario causes {', '.join(sorted(missing))}")

@@ -50,10 +50,10 @@ def fill(disk, left):
 
 def certify(stage, member, hosts="127.0.0.1,localhost", days=365):
     """Gives a member a new certificate for clients, which it reads at once if it runs."""
-    (stage.folder / f"certs/{member.name}.crt").unlink(missing_ok=True)
+    (stage.folder / f"certs/member-{member.name}.crt").unlink(missing_ok=True)
     stage.oarlock("certs", "make", "certs", f"--member={member.name}={hosts}", f"--days={days}")
     member.url = f"https://127.0.0.1:{member.port}"
-    member.flags |= {"cert-file": f"certs/{member.name}.crt", "key-file": f"certs/{member.name}.key"}
+    member.flags |= {"cert-file": f"certs/member-{member.name}.crt", "key-file": f"certs/member-{member.name}.key"}
     authority = stage.folder / "certs/ca.crt"
     stage.login, stage.tls = [f"--cacert={authority}"], ssl.create_default_context(cafile=authority)
     if member.process:
@@ -332,8 +332,13 @@ def placement(stage):
         member.restart()
     wait_for("all members report", lambda: not stage.diagnosis()["unchecked"])
     stage.silent("one-machine")
-    remove = lambda name: lambda: wait_for(f"{name} is removed", lambda: stage.oarlock("member", "remove", name) is not None)
-    check(stage, "even-members", remove("n3"), remove("n2"))
+
+    def remove_last():
+        name = stage.founders.pop().name
+        # Exit code 3: an earlier attempt has removed it.
+        wait_for(f"{name} is removed", lambda: stage.oarlock("member", "remove", name, codes=(0, 3)) is not None)
+
+    check(stage, "even-members", remove_last, remove_last)
 
 
 @causes("open-access", "clear-text")

@@ -1,6 +1,7 @@
 """A cluster with a Prometheus that watches it, and the checks of doctor, console and alerts."""
 
 import concurrent.futures
+import contextlib
 import itertools
 import json
 import os
@@ -10,6 +11,7 @@ import threading
 import time
 import urllib.parse
 import urllib.request
+from http.client import HTTPConnection
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -147,6 +149,16 @@ class Stage:
             raise OSError(f"oarlock {words} ended with {done.returncode}: {done.stderr}")
         return done.stdout
 
+    def log_in(self, user, password_file):
+        self.login += [f"--user={user}", f"--password-file={password_file}"]
+        if not self.options.no_console:
+            form = urllib.parse.urlencode({"user": user, "password": (self.folder / password_file).read_text()})
+            member = self.founders[0]
+            with contextlib.closing(HTTPConnection("127.0.0.1", member.port)) as connection:
+                headers = {"Origin": member.url, "Content-Type": "application/x-www-form-urlencoded"}
+                connection.request("POST", "/console/login", form, headers)
+                self.console_headers["Cookie"] = connection.getresponse().headers["Set-Cookie"].split(";")[0]
+
     def repeat(self, action):
         """Repeats an action in the background, whatever its errors. Returns an event that ends it."""
         stop = threading.Event()
@@ -204,6 +216,8 @@ class Stage:
     def wait_for_all(self, what, is_expected):
         """Waits until the codes of doctor, console and alerts are as expected. Returns the seconds that each took."""
         sources = {"doctor": self.doctor_codes, "console": self.console_codes, "alert": self.alert_codes}
+        if self.options.no_console:
+            del sources["console"]
         begun = time.monotonic()
 
         def seconds(name):

@@ -43,7 +43,8 @@ async fn until(oarlock: &Oarlock, arguments: &[&str], is_expected: impl Fn(&Valu
 }
 
 fn is_healthy(result: &Value) -> bool {
-    result["headline"] == HEALTHY && ["findings", "pending", "unchecked"].iter().all(|list| result[list] == json!([]))
+    result["headline"] == HEALTHY
+        && ["findings", "pending", "unchecked"].iter().all(|list| result[list] == json!([]))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -53,7 +54,8 @@ async fn a_killed_leader_is_a_finding_only_after_ten_seconds() {
     assert_eq!(until(&oarlock, &[], is_healthy).await.0, 0);
     let advice = oarlock.run(&["doctor"]).out;
     assert!(advice.contains("\nADVICE     open-access: Authentication is off.\n"), "{advice}");
-    let mut watch = Background(oarlock.start(&mut oarlock.command(&["doctor", "--watch", "--ignore", IGNORED])));
+    let mut watch =
+        Background(oarlock.start(&mut oarlock.command(&["doctor", "--watch", "--ignore", IGNORED])));
     let mut watched = BufReader::new(watch.0.stdout.take().expect("a pipe")).lines().map(Result::unwrap);
     assert!(watched.any(|line| line.ends_with(HEALTHY)));
 
@@ -68,7 +70,9 @@ async fn a_killed_leader_is_a_finding_only_after_ten_seconds() {
     assert_eq!((code, &result["worst"], &result["silent"]), (UNHEALTHY, &json!("at-risk"), &json!([name])));
     assert_eq!(result["unchecked"][0]["subject"], name);
     assert_eq!(doctor(&oarlock, &["--ignore", "majority-at-risk,member-silent"]).0, 0);
-    assert!(watched.any(|line| line.starts_with(&format!("AT RISK    member-silent: {name} does not answer"))));
+    assert!(
+        watched.any(|line| line.starts_with(&format!("AT RISK    member-silent: {name} does not answer")))
+    );
 
     cluster.members[leader].start();
     assert_eq!(until(&oarlock, &[], is_healthy).await.0, 0);
@@ -88,7 +92,10 @@ async fn an_operator_logs_in_without_a_majority_and_sees_only_what_is_permitted(
         oarlock.text(&["auth", "add", role, "--role", role, "--new-password-file", &file]);
     }
     oarlock.text(&["auth", "enable"]);
-    cluster.wait_equal_digests(PATIENCE).await;
+    let (first, deadline) = (Oarlock::new(&cluster.endpoints()[..1]), Instant::now() + PATIENCE);
+    while doctor(&first, &[]).0 != REFUSED {
+        assert!(Instant::now() < deadline, "n1 does not ask for a login");
+    }
     cluster.members[1].kill();
     cluster.members[2].pause();
 
@@ -109,7 +116,8 @@ async fn an_operator_logs_in_without_a_majority_and_sees_only_what_is_permitted(
 
 #[test]
 fn without_an_answer_all_addresses_are_named() {
-    let endpoints: Vec<String> = free_ports(2).iter().map(|port| format!("http://127.0.0.1:{port}")).collect();
+    let endpoints: Vec<String> =
+        free_ports(2).iter().map(|port| format!("http://127.0.0.1:{port}")).collect();
     let oarlock = Oarlock::new(&endpoints);
     let message = oarlock.fails(NO_ANSWER, &["doctor", "--timeout", "1s"]);
     assert!(endpoints.iter().all(|endpoint| message.contains(endpoint)), "{message}");

@@ -37,8 +37,13 @@ fn every_finding_has_a_section_under_its_severity() {
 fn every_finding_has_an_alert_with_a_test() {
     let (alerts, tests) = (read(ALERTS), read(ALERT_TESTS));
     let names = alerts.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
-    assert_eq!(names.filter(|name| *name != "no-answer").collect::<Vec<_>>(), expected(|code| code.name().into()));
-    for labels in expected(|code| format!(r#"alertname="{}", severity="{}""#, code.name(), code.severity().name())) {
+    assert_eq!(
+        names.filter(|name| *name != "no-answer").collect::<Vec<_>>(),
+        expected(|code| code.name().into())
+    );
+    for labels in
+        expected(|code| format!(r#"alertname="{}", severity="{}""#, code.name(), code.severity().name()))
+    {
         assert!(tests.contains(&labels), "{ALERT_TESTS} never expects {labels}");
     }
 }
@@ -65,7 +70,13 @@ fn metrics_in(query: &str) -> Vec<&str> {
             '[' => behind(']'),
             _ if word.is_empty() => &rest[first.len_utf8()..],
             _ if WITH_LABELS.contains(&word) => behind(')'),
-            _ if first.is_ascii_digit() || word == "and" || next.starts_with('(') || next.starts_with("by ") => after,
+            _ if first.is_ascii_digit()
+                || word == "and"
+                || next.starts_with('(')
+                || next.starts_with("by ") =>
+            {
+                after
+            }
             _ => {
                 metrics.push(word);
                 after
@@ -82,7 +93,8 @@ fn unknown_metrics(query: &str) -> Vec<String> {
     let mut known = BTreeSet::from(["up".to_owned(), "oarlock:findings".to_owned()]);
     for row in section.expect("the page has it").lines().filter_map(|line| line.strip_prefix("| `")) {
         let (name, rest) = row.split_once("` | ").expect("a name and a type");
-        let endings: &[&str] = if rest.starts_with("histogram") { &["_bucket", "_sum", "_count"] } else { &[""] };
+        let endings: &[&str] =
+            if rest.starts_with("histogram") { &["_bucket", "_sum", "_count"] } else { &[""] };
         known.extend(endings.iter().map(|ending| format!("{name}{ending}")));
     }
     let metrics = metrics_in(query);

@@ -5,6 +5,7 @@ use futures::future::BoxFuture;
 use oarlock_findings::{MemberAnswer, MemberFacts};
 use oarlock_node::peer::PeerTransport;
 use oarlock_node::peer::facts::FactsConnection;
+use oarlock_node::peer::frame::FrameError;
 use oarlock_node::peer::handshake::HandshakeError;
 use oarlock_types::MemberId;
 use std::time::SystemTime;
@@ -50,7 +51,7 @@ impl FactsLink {
         });
         let connected = connecting.await;
         self.connecting = None;
-        match connected.map_err(|error| error.to_string())? {
+        match connected.map_err(reason)? {
             Some(connection) => self.ask_on(connection).await,
             None => Ok(MemberAnswer::OlderRelease),
         }
@@ -59,12 +60,20 @@ impl FactsLink {
     /// Keeps the connection only after a complete reply, so that no late reply is taken for that of the next request.
     async fn ask_on(&mut self, mut connection: FactsConnection) -> Result<MemberAnswer, String> {
         let sent_ms = unix_ms(SystemTime::now());
-        let json = connection.ask().await.map_err(|error| error.to_string())?;
+        let json = connection.ask().await.map_err(reason)?;
         let received_ms = unix_ms(SystemTime::now());
         let facts: Box<MemberFacts> =
             serde_json::from_slice(&json).map_err(|error| format!("its facts cannot be read: {error}"))?;
         self.connection = Some(connection);
         Ok(MemberAnswer::Facts { clock_ahead_ms: clock_ahead_ms(sent_ms, facts.now_ms, received_ms), facts })
+    }
+}
+
+/// Words a failure for operators. A connection that never came about has not "broken".
+fn reason(error: HandshakeError) -> String {
+    match error {
+        HandshakeError::Frame(FrameError::Io(error)) => error.to_string(),
+        other => other.to_string(),
     }
 }
 
