@@ -16,7 +16,8 @@ impl Client {
     /// Returns the findings about the cluster. Needs the role `operator`, but no majority.
     ///
     /// A member that is cut off sees another cluster than the rest does. So all endpoints are asked, and unless one of
-    /// them has a working cluster, all members that they know. The answer is that of the member that reaches most.
+    /// them has a working cluster without pending findings, all members that they know. The answer is that of the
+    /// member that reaches most, and has most findings.
     ///
     /// # Errors
     /// [`Error::NotProposed`] with all tried addresses if no member answers, or else the refusal of a member.
@@ -28,7 +29,7 @@ impl Client {
         let (mut answers, mut failures) = (Vec::new(), Vec::new());
         while let Ok(Some((endpoint, answer, urls))) = timeout_at(end, pending.next()).await {
             match answer {
-                Ok(answer) if answer.available => return Ok(answer),
+                Ok(answer) if answer.available && answer.pending.is_empty() => return Ok(answer),
                 Ok(answer) => {
                     end = end.min(Instant::now() + STRAGGLER_TIME);
                     answers.push(answer);
@@ -42,9 +43,10 @@ impl Client {
                 }
             }
         }
-        // A member that has just started has no findings yet, so the one with more of them is preferred.
+        // A member that has just started has no findings yet, only pending ones.
         let rank = |answer: &v1::DiagnoseResponse| {
-            (answer.members.iter().filter(|member| member.role != "silent").count(), answer.findings.len())
+            let running = answer.members.iter().filter(|member| member.role != "silent").count();
+            (answer.available, running, answer.findings.len())
         };
         answers.into_iter().max_by_key(rank).ok_or_else(|| no_answer(&asked, failures))
     }

@@ -144,6 +144,8 @@ pub struct SiteFacts {
     pub name: String,
     /// True for the leading site.
     pub leads: bool,
+    /// True if a majority of the site has caught up once, and answers the leader.
+    pub is_reachable: bool,
     /// Upper bound of the age of the oldest write that the site lacks; `None` if it is unknown.
     pub lag_ms: Option<u64>,
 }

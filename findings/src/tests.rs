@@ -71,7 +71,7 @@ fn stuck(kind: StuckKind, since_ms: Option<u64>) -> StuckWork {
 }
 
 fn site(name: &str, lag_ms: Option<u64>) -> SiteFacts {
-    SiteFacts { name: name.into(), leads: name == "a", lag_ms }
+    SiteFacts { name: name.into(), leads: name == "a", is_reachable: true, lag_ms }
 }
 
 fn names(findings: &[Finding]) -> Vec<String> {
@@ -165,6 +165,8 @@ rules! {
         => ["set-aside /root"];
     sites_lag: 3, |c| c.sites = vec![site("a", None), site("b", Some(1_000)), site("c", Some(1_001)), site("d", None)]
         => ["site-behind c", "site-behind d"];
+    a_site_is_gone_while_nobody_writes: 3, |c| c.sites = vec![SiteFacts { is_reachable: false, ..site("b", Some(0)) }]
+        => ["site-behind b"];
     an_archive_is_older_than_its_interval: 3, |c| {
         let aged = |name: &str, age_ms| {
             ArchiveFacts { name: name.into(), age_ms, file_every_ms: 60_000, ..ArchiveFacts::default() }

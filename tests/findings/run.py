@@ -40,8 +40,9 @@ def play(scenario, options):
     stage, failure = Stage(folder, options), None
     try:
         scenario(stage)
+        assert not stage.late, f"not named within {options.within} s: {stage.late}"
     except Exception:
-        failure = traceback.format_exc()
+        failure = traceback.format_exc(limit=4)
     finally:
         stage.close()
     if failure:

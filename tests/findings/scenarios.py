@@ -48,7 +48,7 @@ def fill(disk, left):
         os.posix_fallocate(filler.fileno(), 0, shutil.disk_usage(disk).free - left)
 
 
-def certify(stage, member, hosts="127.0.0.1,localhost", days=365):
+def certify(stage, member, hosts="127.0.0.1,n1.example", days=365):
     """Gives a member a new certificate for clients, which it reads at once if it runs."""
     (stage.folder / f"certs/member-{member.name}.crt").unlink(missing_ok=True)
     stage.oarlock("certs", "make", "certs", f"--member={member.name}={hosts}", f"--days={days}")
@@ -164,7 +164,7 @@ def slow_disk(stage):
 def certificates(stage):
     (member,) = stage.prepare(1)
     certify(stage, member)
-    member.flags["advertise-client-urls"] = f"{member.url},https://localhost:{member.port}"
+    member.flags["advertise-client-urls"] = f"{member.url},https://n1.example:{member.port}"
     stage.start()
     renew = lambda: certify(stage, member)
     check(stage, "certificate-ends", lambda: certify(stage, member, days=6), renew, "n1")
@@ -179,7 +179,8 @@ def files_low(stage):
     def leak_connections():
         for _ in range(41):
             connection = connections.enter_context(socket.create_connection(("127.0.0.1", member.port)))
-            connection.sendall(b"GET /version HTTP/1.1\r\nhost: localhost\r\n\r\n")
+            # The member closes connections that are idle.
+            stage.repeat(lambda to=connection: to.sendall(b"GET /version HTTP/1.1\r\nhost: localhost\r\n\r\n"), 5)
 
     check(stage, "files-low", leak_connections, connections.close, "n1")
 
@@ -239,21 +240,22 @@ def unknown_calls(stage):
 @causes("set-aside")
 def set_aside(stage):
     stage.start(1)
-    shop, path, paid = f"127.0.0.1:{free_port()}", ["/pay"], []
+    shop, path, booked = f"127.0.0.1:{free_port()}", ["/pay"], []
 
     def checkout(asked):
-        """Calls the bank, and then fails again and again, so that the request stays open."""
-        paid.extend(asked["responses"])
-        return None if asked["responses"] else {"calls": [{"backend": "bank", "path": path[0], "json": {}}]}
+        """Calls the bank, and then a service that never responds, so that the request stays open."""
+        backend = "parcels" if asked["responses"] else "bank"
+        return {"calls": [{"backend": backend, "path": path[0], "json": {}}]}
 
     (stage.folder / "agent.toml").write_text(
         f'[[replica]]\nname = "shop"\nprogram = "{service(checkout)}"\nhandlers = ["checkout"]\nlisten = "{shop}"\n'
         f'[replica.backends.bank]\nidempotent = "{service(lambda _: {})}"\n'
+        f'[replica.backends.parcels]\nidempotent = "{service(booked.append)}"\n'
     )
     start_agent = lambda: stage.spawn("agent", stage.command("agent", "--config=agent.toml"))
     agent = start_agent()
     ordering = stage.repeat(lambda: http(f"http://{shop}/checkout/anna", {}, {"Idempotency-Key": "order-7"}))
-    wait_for("the bank's response is in the journal", lambda: paid)
+    wait_for("the bank's response is in the journal", lambda: booked)
     ordering.set()
     listed = lambda: [json.loads(line) for line in stage.oarlock("work", "--output=jsonl").splitlines()]
 
@@ -293,9 +295,9 @@ def add_site(stage):
     """Adds the site `b` with one member, and returns that member when it has caught up."""
     wait_for_release_level(stage)
     member = Member(stage, "b1")
-    invitation = stage.oarlock("member", "invite", "b1", "--site=b", f"--peer-urls={member.peer_url}")
-    (stage.folder / "b1.join").write_text(invitation)
-    member.flags = {"join-token-file": "b1.join", "initial-cluster": None}
+    stage.oarlock("member", "add", "b1", "--site=b", f"--peer-urls={member.peer_url}")
+    members = ",".join(f"{one.name}={one.peer_url}" for one in [*stage.founders, member])
+    member.flags = {"initial-cluster": members, "initial-cluster-state": "existing"}
     member.start()
     member.wait_until_ready()
     wait_for("the site has caught up", lambda: stage.query('oarlock_site_lag_seconds{site="b"} < 1'))

@@ -99,6 +99,8 @@ class Stage:
     def __init__(self, folder, options):
         self.folder, self.options, self.report = folder, options, []
         self.founders, self.members, self.processes, self.mounts = [], [], [], []
+        # Findings that were named too late. The scenario goes on, and fails at its end.
+        self.late = []
         self.closed = threading.Event()
         self.prometheus = f"127.0.0.1:{free_port()}"
         # Flags of `oarlock`, and TLS settings and headers for the console.
@@ -159,12 +161,12 @@ class Stage:
                 connection.request("POST", "/console/login", form, headers)
                 self.console_headers["Cookie"] = connection.getresponse().headers["Set-Cookie"].split(";")[0]
 
-    def repeat(self, action):
+    def repeat(self, action, pause=0.3):
         """Repeats an action in the background, whatever its errors. Returns an event that ends it."""
         stop = threading.Event()
 
         def loop():
-            while not self.closed.is_set() and not stop.wait(0.3):
+            while not self.closed.is_set() and not stop.wait(pause):
                 try:
                     action()
                 except OSError:
@@ -234,8 +236,10 @@ class Stage:
     def named(self, *codes, subject=None):
         """Checks that everybody names these findings in time, counted from now."""
         took = self.wait_for_all(f"names {codes}", lambda found: found >= set(codes))
-        findings = [finding for finding in self.diagnosis()["findings"] if finding["code"] in codes]
+        matching = lambda: [finding for finding in self.diagnosis()["findings"] if finding["code"] in codes]
+        findings = wait_for(f"doctor still names {codes}", matching)
         self.report.append(f"{', '.join(codes)}: " + ", ".join(f"{name} {s:.1f} s" for name, s in took.items()))
         self.report.extend(f"    {finding['says']}" for finding in findings)
         assert subject is None or {finding["subject"] for finding in findings} == {subject}, findings
-        assert max(took.values()) <= self.options.within, f"not within {self.options.within} s"
+        if max(took.values()) > self.options.within:
+            self.late.extend(codes)

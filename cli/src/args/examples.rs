@@ -22,6 +22,7 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
             "echo 8 | oarlock put /config/limit -      # from standard input",
         ],
     ),
+    ("doctor", &["oarlock doctor", "oarlock doctor --ignore open-access --output json"]),
     ("get", &["oarlock get /greeting", "oarlock get /greeting --long", "oarlock get --prefix /config/"]),
     ("ls", &["oarlock ls /config/", "oarlock ls --count"]),
     ("delete", &["oarlock delete /greeting", "oarlock delete --prefix /config/"]),
@@ -240,7 +241,6 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
         ],
     ),
     ("status", &["oarlock status", "oarlock status --watch            # until interrupted"]),
-    ("doctor", &["oarlock doctor", "oarlock doctor --ignore open-access --output json"]),
     ("member ls", &["oarlock member ls"]),
     (
         "member add",

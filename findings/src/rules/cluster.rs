@@ -123,12 +123,14 @@ fn clocks(facts: &ClusterFacts) -> Vec<Finding> {
 /// Without a leader no site gets writes, which another finding says.
 fn sites(facts: &ClusterFacts) -> Vec<Finding> {
     let following = facts.sites.iter().filter(|site| !site.leads && facts.is_available());
-    let behind = following.filter(|site| site.lag_ms.is_none_or(|lag_ms| lag_ms > SITE_LAG_MS));
+    // A site that is gone has no lag until the next write.
+    let behind =
+        following.filter(|site| !site.is_reachable || site.lag_ms.is_none_or(|lag_ms| lag_ms > SITE_LAG_MS));
     behind
         .map(|site| {
-            let says = match site.lag_ms {
+            let says = match site.lag_ms.filter(|lag_ms| *lag_ms > SITE_LAG_MS) {
                 Some(lag_ms) => format!("Site {} is up to {} behind.", site.name, duration(lag_ms)),
-                None => format!("Site {} has not confirmed any writes to this leader.", site.name),
+                None => format!("Site {} does not confirm writes.", site.name),
             };
             let follows = "A failover to it would lose the writes that it lacks.";
             let remedy = "Check its members and the link between the sites: `oarlock site status`.";

@@ -37,8 +37,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 const SURVEY_EVERY: Duration = Duration::from_secs(1);
 /// Time after its end for which a survey answers all callers.
 const SHARED_FOR: Duration = Duration::from_millis(250);
-/// Pause after a read of the records, as a multiple of the time that it took, and the longest such pause.
-const RECORDS_PAUSE_FACTOR: u32 = 50;
+/// Longest pause after a read of many records.
 const RECORDS_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// Source of the findings about the cluster, as this member sees it.
@@ -137,16 +136,18 @@ impl ClusterDoctor {
     async fn read_records_regularly(self: Arc<Self>) {
         let mut read_at = None;
         loop {
-            let begun = Instant::now();
             // The revision is always current, but misses changes of quotas.
             let version = Some((self.handle.revision_now(), self.handle.status_now().applied));
+            let mut pause = SURVEY_EVERY;
             if read_at != version {
                 let result = records::read(&self.handle).await;
                 read_at = version.filter(|_| result.is_ok());
-                let failed = |refusal| records::unread(format!("They cannot be read: {refusal}."));
-                *lock(&self.records) = result.unwrap_or_else(failed);
+                let failed =
+                    |refusal| (records::unread(format!("They cannot be read: {refusal}.")), SURVEY_EVERY);
+                let (facts, cost) = result.unwrap_or_else(failed);
+                *lock(&self.records) = facts;
+                pause = cost;
             }
-            let pause = begun.elapsed() * RECORDS_PAUSE_FACTOR;
             tokio::time::sleep(pause.clamp(SURVEY_EVERY, RECORDS_PAUSE_MAX)).await;
         }
     }

@@ -15,6 +15,7 @@ use oarlock_types::quota::{QuotaInfo, QuotaQuery};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 const TRANSACTIONS: &str = "/atomic/";
 const SERVICES: &str = "/replicated/";
@@ -30,6 +31,11 @@ const FOLDERS_MAX: usize = 1_000;
 /// Limits on the records that are read from one folder.
 const RECORDS_MAX: u64 = 2_000;
 const BYTES_MAX: u64 = 2 << 20;
+/// Pause that the next scan must wait for each read, record and byte: about a hundred times their processor time. The
+/// elapsed time would not do, because it also grows when the member is busy with other work.
+const PAUSE_PER_READ: Duration = Duration::from_millis(5);
+const PAUSE_PER_RECORD: Duration = Duration::from_micros(300);
+const PAUSE_PER_BYTE: Duration = Duration::from_nanos(200);
 
 // The fields of the records that matter here. Times are microseconds since 1970.
 
@@ -78,9 +84,14 @@ pub(super) fn unread(reason: String) -> RecordFacts {
     }
 }
 
-/// Reads all records from this member's state.
-pub(super) async fn read(handle: &Handle) -> Result<RecordFacts, Refusal> {
-    let mut scan = RecordScan { handle, facts: RecordFacts::default(), folders_left: FOLDERS_MAX };
+/// Reads all records from this member's state. Also returns the pause until the next read.
+pub(super) async fn read(handle: &Handle) -> Result<(RecordFacts, Duration), Refusal> {
+    let mut scan = RecordScan {
+        handle,
+        facts: RecordFacts::default(),
+        folders_left: FOLDERS_MAX,
+        pause: Duration::ZERO,
+    };
     if let QueryReply::Quotas(quotas) = read_state(handle, Query::Quota(QuotaQuery::List)).await? {
         scan.facts.full_quotas =
             quotas.iter().filter(|quota| is_full(quota)).map(|quota| quota.of.to_string()).collect();
@@ -101,7 +112,7 @@ pub(super) async fn read(handle: &Handle) -> Result<RecordFacts, Refusal> {
     for root in scan.folders(SHIMS).await? {
         scan.shim(&root).await?;
     }
-    Ok(scan.facts)
+    Ok((scan.facts, scan.pause))
 }
 
 fn is_full(QuotaInfo { limits, used, .. }: &QuotaInfo) -> bool {
@@ -113,6 +124,7 @@ struct RecordScan<'a> {
     handle: &'a Handle,
     facts: RecordFacts,
     folders_left: usize,
+    pause: Duration,
 }
 
 impl RecordScan<'_> {
@@ -230,13 +242,17 @@ impl RecordScan<'_> {
             .collect())
     }
 
-    async fn exists(&self, key: Bytes) -> Result<bool, Refusal> {
+    async fn exists(&mut self, key: Bytes) -> Result<bool, Refusal> {
         let page = self.range(RangeQuery { keys_only: true, ..RangeQuery::of(KeyRange::Key(key)) }).await?;
         Ok(!page.records.is_empty())
     }
 
-    async fn range(&self, query: RangeQuery) -> Result<RangeReply, Refusal> {
-        read_range(self.handle, query).await
+    async fn range(&mut self, query: RangeQuery) -> Result<RangeReply, Refusal> {
+        let page = read_range(self.handle, query).await?;
+        let bytes: usize = page.records.iter().map(|record| record.value.len()).sum();
+        self.pause +=
+            PAUSE_PER_READ + PAUSE_PER_RECORD * page.records.len() as u32 + PAUSE_PER_BYTE * bytes as u32;
+        Ok(page)
     }
 }
 

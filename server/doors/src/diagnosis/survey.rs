@@ -123,6 +123,7 @@ fn site_facts(status: &SiteStatus) -> Vec<SiteFacts> {
     let facts = |site: &SiteProgress| SiteFacts {
         name: status.record.name(site.site).to_owned(),
         leads: site.site == status.record.leading,
+        is_reachable: site.is_reachable,
         lag_ms: site.lag_ms,
     };
     if status.sites.len() > 1 { status.sites.iter().map(facts).collect() } else { Vec::new() }
