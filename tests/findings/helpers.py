@@ -107,7 +107,8 @@ class Bank:
         programs = sorted(glob.glob("/usr/lib/postgresql/*/bin"))[-1]
         # PostgreSQL refuses to run as root.
         as_user = ["unshare", "--map-user=1000", "--map-group=1000"]
-        assert stage.spawn("initdb", [*as_user, f"{programs}/initdb", "-N", "-U", "admin", "-A", "trust", "db"]).wait() == 0
+        initdb = stage.spawn("initdb", [*as_user, f"{programs}/initdb", "-N", "-U", "admin", "-A", "trust", "db"])
+        assert initdb.wait() == 0
         settings = [f"--port={self.port}", "--max_prepared_transactions=10", "--unix_socket_directories="]
         stage.spawn("postgres", [*as_user, f"{programs}/postgres", "-D", "db", *settings])
         wait_for("PostgreSQL runs", lambda: self.sql("CREATE ROLE app LOGIN; GRANT ALL ON SCHEMA public TO app"))
@@ -124,7 +125,7 @@ class Bank:
     def sql(self, *statements, user="admin"):
         address = f"postgres://{user}@127.0.0.1:{self.port}/postgres"
         commands = [f"--command={statement}" for statement in statements]
-        done = subprocess.run(["psql", "-X", "-v", "ON_ERROR_STOP=1", address, *commands], capture_output=True, text=True)
+        done = subprocess.run(["psql", "-X", "-vON_ERROR_STOP=1", address, *commands], capture_output=True, text=True)
         if done.returncode:
             raise OSError(done.stderr)
         return True

@@ -31,6 +31,9 @@ def causes(*names):
 def check(stage, codes, cause, mend, subject=None):
     codes = codes.split()
     stage.silent(*codes)
+    # Members that have just started have pending findings, whose age would shorten the measured time.
+    wait_for("nothing is pending", lambda: not any(one["code"] in codes for one in stage.diagnosis()["pending"]))
+    time.sleep(3)
     cause()
     stage.named(*codes, subject=subject)
     mend()
@@ -372,7 +375,8 @@ def dashboard(stage):
     wait_for_release_level(stage)
     stage.repeat(lambda: stage.oarlock("put", "/a", "1"))
     add_site(stage)
-    queries = [target["expr"] for panel in json.loads(file.read_text())["panels"] for target in panel.get("targets", [])]
+    panels = json.loads(file.read_text())["panels"]
+    queries = [target["expr"] for panel in panels for target in panel.get("targets", [])]
     for query in queries:
         filled = query.replace("$job", "oarlock").replace("$__rate_interval", "1m")
         wait_for(f"a number from {filled}", lambda: any(series["value"][1] != "NaN" for series in stage.query(filled)))

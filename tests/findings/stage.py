@@ -137,7 +137,7 @@ class Stage:
         return process
 
     def environment(self, more=None):
-        return {**{name: value for name, value in os.environ.items() if not name.startswith("OARLOCK_")}, **(more or {})}
+        return {name: value for name, value in os.environ.items() if not name.startswith("OARLOCK_")} | (more or {})
 
     def command(self, *words):
         endpoints = ",".join(member.url for member in self.founders)

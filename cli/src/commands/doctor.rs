@@ -3,8 +3,8 @@
 use crate::args::{CommonArgs, DoctorArgs};
 use crate::error::{CommandError, ExitResult};
 use crate::output::{self, say};
-use oarlock_client::Client;
 use oarlock_client::wire::{DiagnoseResponse, DiagnosedFinding, DiagnosedMember};
+use oarlock_client::{Client, Error};
 use oarlock_findings::Severity;
 use serde_json::{Value, json};
 use std::process::ExitCode;
@@ -33,12 +33,22 @@ pub async fn run(common: &CommonArgs, args: DoctorArgs) -> ExitResult {
     Ok(if worst(&diagnosis) > Some(Severity::Advice) { ExitCode::from(UNHEALTHY) } else { ExitCode::SUCCESS })
 }
 
-async fn diagnose(client: &Client, ignored: &[String]) -> Result<DiagnoseResponse, oarlock_client::Error> {
-    let mut diagnosis = client.diagnose().await?;
+async fn diagnose(client: &Client, ignored: &[String]) -> Result<DiagnoseResponse, Error> {
+    let mut diagnosis = client.diagnose().await.map_err(with_hint)?;
     for findings in [&mut diagnosis.findings, &mut diagnosis.pending] {
         findings.retain(|finding| !ignored.contains(&finding.code));
     }
     Ok(diagnosis)
+}
+
+/// Names the missing role, which the member's refusal does not.
+fn with_hint(mut error: Error) -> Error {
+    if let Error::Rejected { message, .. } = &mut error
+        && message.ends_with("permission denied")
+    {
+        message.push_str("; doctor needs the role operator");
+    }
+    error
 }
 
 /// Goes on while no member answers, and ends only with a refusal.
