@@ -78,6 +78,7 @@ async fn serve(
     let work = async {
         wait_until_ready(endpoints).await?;
         say!("export OARLOCK_ENDPOINTS={}", endpoints.join(","));
+        eprintln!("web console: {}/console/", endpoints[0]);
         eprintln!("the cluster runs until you press ctrl-c; then everything is removed");
         std::future::pending().await
     };

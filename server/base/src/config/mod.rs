@@ -38,7 +38,7 @@ pub use self::settings::Settings;
 pub use self::tls::{CertificatePair, ConnectionTls, ServedCertificate, TlsRestrictions, TlsSettings};
 pub use self::tuning::{LogFormat, Logging, ResourceLimits, ThreadLayout, Timing};
 pub use self::url::{Url, texts};
-pub use self::web::{IpNetwork, Names, Web};
+pub use self::web::{ConsoleMode, IpNetwork, Names, Web};
 
 use self::setting_sources::expand_home;
 use clap::{CommandFactory, Parser};

@@ -39,6 +39,8 @@ settings! {
     cors: String, "ORIGINS";
     /// Names by which web clients may call this member, without ports; * for all [default: *]
     host_whitelist: String, "HOSTS";
+    /// Web console at /console/; auto offers actions only while authentication is on [default: auto]
+    console: String, "auto|read|write|off";
     /// Networks of proxies that say whom they speak for, by the PROXY protocol: 10.0.0.0/8,... [default: none]
     proxy_protocol_from: String, "NETWORKS";
     /// Listen although another process does at the same port (SO_REUSEPORT) [default: false]

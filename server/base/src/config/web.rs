@@ -15,6 +15,34 @@ pub struct Web {
     pub hosts: Names,
     /// Networks of proxies that send the client's address by the PROXY protocol.
     pub proxies: Vec<IpNetwork>,
+    /// Mode of the web console.
+    pub console: ConsoleMode,
+}
+
+/// Mode of the web console.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ConsoleMode {
+    /// The console offers actions while authentication is on, and otherwise only reads.
+    #[default]
+    Auto,
+    /// The console only reads.
+    Read,
+    /// The console offers actions, also without authentication.
+    Write,
+    /// The member has no console.
+    Off,
+}
+
+impl ConsoleMode {
+    fn parse(text: Option<&str>) -> Result<Self, ConfigError> {
+        match text {
+            None | Some("auto") => Ok(Self::Auto),
+            Some("read") => Ok(Self::Read),
+            Some("write") => Ok(Self::Write),
+            Some("off") => Ok(Self::Off),
+            Some(odd) => Err(ConfigError::bad("console", format!("is {odd:?}; write auto, read, write or off"))),
+        }
+    }
 }
 
 /// An IP network in CIDR notation.
@@ -101,7 +129,8 @@ impl Web {
         };
         let proxies = split_list(&settings.proxy_protocol_from);
         let proxies = proxies.iter().map(|word| network(word)).collect::<Result<_, _>>()?;
-        Ok(Self { origins, hosts: Names::parse(settings.host_whitelist.as_deref()), proxies })
+        let console = ConsoleMode::parse(settings.console.as_deref())?;
+        Ok(Self { origins, hosts: Names::parse(settings.host_whitelist.as_deref()), proxies, console })
     }
 }
 

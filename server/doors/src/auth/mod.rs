@@ -7,8 +7,9 @@
 //! [`passwords`] hashes and compares passwords on threads of their own, in the order of the queues in `login_queue`.
 //! [`tokens`] issues and checks tokens of two kinds, `simple` and `jwt`. `jwt_key` reads the keys of the second kind.
 //! `token_cache` keeps tokens that were checked. `lockout` refuses changes that would lock all administrators out.
-//! `site_login` checks passwords while no leader exists.
+//! `site_login` checks passwords while no leader exists, and `console_login` issues tokens then.
 
+mod console_login;
 mod jwt;
 mod jwt_key;
 mod lockout;

@@ -50,6 +50,16 @@ impl Origins {
             && self.is_known(page.host())
     }
 
+    /// Returns true if the request uses a host name that no stranger can point at this server: a listed one, or
+    /// without a list one that the cluster knows or that a certificate proves.
+    pub fn is_trusted_host(&self, request: &Request) -> bool {
+        let Some(asked) = asked(request.uri(), request.headers()) else { return false };
+        match self.web.hosts {
+            Names::These(_) => self.web.hosts.name(asked.host()),
+            Names::Unset | Names::All => remote::is_secure() || self.is_known(asked.host()),
+        }
+    }
+
     fn is_known(&self, host: &str) -> bool {
         if is_fixed(host) {
             return true;
@@ -66,7 +76,7 @@ fn is_fixed(host: &str) -> bool {
 }
 
 /// Host and port that the request was sent to.
-fn asked(uri: &Uri, headers: &HeaderMap) -> Option<Authority> {
+pub fn asked(uri: &Uri, headers: &HeaderMap) -> Option<Authority> {
     let host = || headers.get(header::HOST)?.to_str().ok()?.parse().ok();
     uri.authority().cloned().or_else(host)
 }

@@ -1,0 +1,209 @@
+//! One key: its value as text, JSON or bytes, and its history.
+
+use super::folders::heading_in_folders;
+use crate::address::{PageAddress, page};
+use crate::error::{PageError, PageResult};
+use crate::text::{command, counted, date, name, relative, size, visible};
+use crate::visit::{Visit, ask};
+use crate::widgets::TableColumn::{Actions, Number, Text};
+use crate::widgets::{PageContent, Tone, facts, none, notice, paged_table, section, session_link, tabs};
+use bytes::Bytes;
+use maud::{Markup, html};
+use oarlock_types::auth::ResourceKind;
+use oarlock_types::command::{KeyHistoryPosition, KeyHistoryQuery, KeyRange, KeyValue, QueryReply};
+use oarlock_types::{Cause, Event, EventKind, Query, Revision};
+
+/// Bytes of markup for a value, and for the history.
+const PART_BUDGET: usize = 28 << 10;
+/// Number of bytes that are shown in hexadecimal.
+const HEX_BYTES: usize = 2048;
+/// Size of the largest value that is shown as JSON.
+const JSON_BYTES_MAX: usize = 256 << 10;
+/// Number of changes on a page.
+const HISTORY_ROWS: u64 = 25;
+
+/// Returns the address of a key's page.
+pub fn key_address(key: &[u8]) -> PageAddress {
+    page("keys").with("key", key)
+}
+
+/// Reads the value that the fields `key` and `revision` name.
+pub async fn requested_value(visit: &Visit) -> PageResult<KeyValue> {
+    let revision = Revision(visit.query.number("revision")?.unwrap_or(0));
+    let record = visit.key_at(&visit.query.required("key")?, revision).await?;
+    record.ok_or_else(|| PageError::Missing("The key has no value at this revision.".to_owned()))
+}
+
+/// Reads changes of a key, newest first, and tells whether older ones may follow.
+pub async fn changes(visit: &Visit, key: &Bytes, before: Option<(Revision, u32)>, limit: u64) -> PageResult<(Vec<Event>, bool)> {
+    let after = before.map(|change| KeyHistoryPosition { key: key.clone(), change: Some(change) });
+    let query = Query::KeyHistory(KeyHistoryQuery { range: KeyRange::Key(key.clone()), after, limit });
+    ask!(visit, query, QueryReply::KeyHistory { events, next, .. } => (events, next.is_some_and(|at| at.change.is_some())))
+}
+
+/// Shows who or what caused a change.
+pub fn author(event: &Event) -> Markup {
+    let cause = match event.cause {
+        Cause::Request => None,
+        Cause::Expired => Some("session expired"),
+        Cause::Closed => Some("session closed"),
+        Cause::TimedOut => Some("time to live ended"),
+        Cause::Admin => Some("forced"),
+    };
+    html! {
+        @match (event.users.user.as_ref().or(event.users.session_owner.as_ref()), cause) {
+            (Some(user), Some(cause)) => { (name(user.as_str())) " " span.muted { "(" (cause) ")" } }
+            (Some(user), None) => { (name(user.as_str())) }
+            (None, Some(cause)) => { (cause) }
+            (None, None) => { span.muted { "anonymous" } }
+        }
+    }
+}
+
+/// Renders a key, which may be deleted.
+pub async fn detail(visit: &Visit) -> PageResult<PageContent> {
+    let (key, revision) = (visit.query.required("key")?, visit.query.number::<u64>("revision")?);
+    let record = visit.key_at(&key, Revision(revision.unwrap_or(0))).await?;
+    let newest = changes(visit, &key, None, 1).await?.0.pop();
+    if record.is_none() && newest.is_none() {
+        return Err(PageError::Missing("There is no such key, and the history has none either.".to_owned()));
+    }
+    let body = html! {
+        @if let Some(event) = &newest {
+            p.lead {
+                @if event.kind == EventKind::Delete { "Deleted " } @else { "Last changed " }
+                @if event.stamp_ms > 0 { (relative(event.stamp_ms)) " " }
+                "by " b { (author(event)) } ", in revision " (event.revision.0) "."
+            }
+        }
+        @if let Some(revision) = revision {
+            (notice(Tone::Plain, "History", html! {
+                "You see the key as of revision " (revision) ". " a href=(key_address(&key)) { "Show the present" }
+            }))
+        }
+        @if let Some(record) = &record { (value(visit, record, revision)) }
+        (section("History", history(visit, &key, newest.as_ref()).await))
+    };
+    let words = match (&record, revision) {
+        (None, _) => "history".to_owned(),
+        (Some(_), Some(revision)) => format!("get --long --revision {revision}"),
+        (Some(_), None) => "get --long".to_owned(),
+    };
+    Ok(PageContent { heading: heading_in_folders(&key, name(&key)), body, command: command(&words, &[&key]) })
+}
+
+fn value(visit: &Visit, record: &KeyValue, revision: Option<u64>) -> Markup {
+    let json = indented_json(&record.value);
+    let view = match visit.query.text("as").as_str() {
+        "bytes" => "bytes",
+        "" | "json" if json.is_some() => "json",
+        _ => "text",
+    };
+    let address = revision.iter().fold(key_address(&record.key), |address, at| address.with_number("revision", *at));
+    let views = [("Text", "text"), ("JSON", "json"), ("Bytes", "bytes")].into_iter();
+    let views = views.filter(|(_, own)| *own != "json" || json.is_some());
+    let mut views: Vec<_> = views.map(|(text, own)| (text, address.clone().with("as", own), own == view)).collect();
+    let download = page("keys/download").with("key", &record.key).with_number("revision", record.mod_revision.0);
+    views.push(("Download", download, false));
+    html! {
+        (facts(&[
+            ("Size", html! { (size(record.value.len() as u64)) }),
+            ("Version", html! { (record.version) }),
+            ("Created in revision", html! { (record.create_revision.0) }),
+            ("Ends with session", session_link(record.owner)),
+        ]))
+        h2 { "Value" }
+        (tabs("Value", &views))
+        pre {
+            // A browser drops a line break at the start of `pre`, but not one inside of another element.
+            span {
+                @match (view, &json) {
+                    _ if record.value.is_empty() => { span.cut { "empty" } }
+                    ("bytes", _) => { (hexadecimal(&record.value)) }
+                    ("json", Some(json)) => { (visible(json, true, PART_BUDGET)) }
+                    _ => { (visible(&record.value, true, PART_BUDGET)) }
+                }
+            }
+        }
+    }
+}
+
+/// Indents a JSON object or array; `None` for other values. Only white space changes, so that large numbers, the
+/// order of fields and repeated fields stay as they are stored.
+pub fn indented_json(value: &[u8]) -> Option<Vec<u8>> {
+    let is_nested = matches!(value.trim_ascii_start().first(), Some(b'{' | b'['));
+    if !is_nested || value.len() > JSON_BYTES_MAX || serde_json::from_slice::<serde_json::Value>(value).is_err() {
+        return None;
+    }
+    let new_line = |text: &mut Vec<u8>, depth: usize| {
+        text.push(b'\n');
+        text.resize(text.len() + 2 * depth.min(16), b' ');
+    };
+    let (mut text, mut depth, mut is_string, mut is_escaped) = (Vec::new(), 0, false, false);
+    for &byte in value {
+        if is_string {
+            text.push(byte);
+            is_string = is_escaped || byte != b'"';
+            is_escaped = !is_escaped && byte == b'\\';
+            continue;
+        }
+        if byte.is_ascii_whitespace() {
+            continue;
+        }
+        let (closes, has_opened) = (matches!(byte, b'}' | b']'), matches!(text.last(), Some(b'{' | b'[')));
+        depth -= usize::from(closes);
+        if closes != has_opened || text.last() == Some(&b',') {
+            new_line(&mut text, depth);
+        }
+        text.push(byte);
+        match byte {
+            b'{' | b'[' => depth += 1,
+            b':' => text.push(b' '),
+            _ => is_string = byte == b'"',
+        }
+    }
+    Some(text)
+}
+
+fn hexadecimal(value: &[u8]) -> Markup {
+    let line = |(position, bytes): (usize, &[u8])| {
+        let digits: String = bytes.iter().map(|byte| format!(" {byte:02x}")).collect();
+        let text: String = bytes.iter().map(|byte| if byte.is_ascii_graphic() { char::from(*byte) } else { '.' }).collect();
+        format!("{:04x} {digits:48}  {text}\n", position * 16)
+    };
+    let (shown, rest) = value.split_at(value.len().min(HEX_BYTES));
+    html! {
+        @for line in shown.chunks(16).enumerate().map(line) { (line) }
+        @if !rest.is_empty() { span.cut { "… " (counted(rest.len() as u64, "more byte")) } }
+    }
+}
+
+async fn history(visit: &Visit, key: &Bytes, newest: Option<&Event>) -> PageResult<Markup> {
+    let before = visit.query.number("before")?.map(Revision).zip(visit.query.number("position")?);
+    let (events, more) = changes(visit, key, before, HISTORY_ROWS).await?;
+    let may_restore = visit.offers_actions() && visit.may_write(ResourceKind::Key, key).await;
+    let row = |event: &Event| {
+        let at = |path| page(path).with("key", key).with_number("revision", event.revision.0);
+        let is_old_value = event.value().is_some() && newest.is_some_and(|newest| newest.revision != event.revision);
+        html! {
+            td { a href=(at("keys/compare")) {
+                @match &event.kind {
+                    EventKind::Put { version: 1, .. } => { "created" }
+                    EventKind::Put { .. } => { "changed" }
+                    _ => { "deleted" }
+                }
+            } }
+            td { @if event.stamp_ms > 0 { span.time { (date(event.stamp_ms)) } } @else { (none()) } }
+            td { (author(event)) }
+            td { (session_link(event.session)) }
+            td.n { (event.revision.0) }
+            td.n { @if let Some(value) = event.value() { a href=(at("keys")) { (size(value.len() as u64)) } } }
+            td.n { @if may_restore && is_old_value { a.button href=(at("keys/restore")) { "Put back" } } }
+        }
+    };
+    let rows: Vec<Markup> = events.iter().map(row).collect();
+    let columns = [Text("Change"), Text("Time"), Text("By"), Text("Session"), Number("Revision"), Number("Value"), Actions];
+    Ok(paged_table(("History", &columns), &rows, (more, PART_BUDGET), |last| {
+        key_address(key).with_number("before", events[last].revision.0).with_number("position", events[last].sub.into())
+    }))
+}
