@@ -10,6 +10,7 @@ use oarlock_base::observe::calls::Calls;
 use oarlock_base::observe::log_rate_limit::LogRateLimit;
 use oarlock_base::open_files::OpenFileLimits;
 use oarlock_base::tls::Authorities;
+use oarlock_console::Console;
 use oarlock_doors::auth::Authenticator;
 use oarlock_doors::discovery::api::ServiceApi;
 use oarlock_doors::discovery::cache::{Cache, CacheSource};
@@ -89,6 +90,7 @@ impl RunningServer {
             &grpc,
             request_bytes,
         ));
+        let console = Console::new(handle.clone(), gate.clone(), doctor.clone(), &config.web, self.closing.clone());
         let discovery = self.discovery(gate, dns, config, logger);
         let exposition = Exposition::new(
             self.node.metrics(),
@@ -103,7 +105,8 @@ impl RunningServer {
             .merge(discovery)
             .merge(plain.clone())
             .fallback(http::unknown)
-            .layer(from_fn_with_state(Origins::new(handle.clone(), config.web.clone()), origin::check));
+            .layer(from_fn_with_state(Origins::new(handle.clone(), config.web.clone()), origin::check))
+            .merge(console.routes());
         let calls = etcd::add_calls(native::add_calls(CallTable::new(counts), &door), &kv);
         let services = Services { calls, router, node: handle.clone() };
         self.serve(listeners, services, plain.fallback(http::unknown), config, logger);

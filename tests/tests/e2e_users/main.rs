@@ -2,6 +2,7 @@
 
 mod auth;
 mod certificates;
+mod console;
 mod history;
 mod login;
 mod rights;
