@@ -86,7 +86,7 @@ test: setup-tests ## every test that belongs in CI
 # Each part runs even if an earlier one fails.
 nightly: export OARLOCK_REQUIRE = all
 nightly: ## what CI has no time for, in ten hours: docs/testing.md says what runs when
-	@failed=; for part in check-packages conformance "soak MINUTES=300" "atomic MINUTES=60" "services MINUTES=60" "controls MINUTES=30"; do \
+	@failed=; for part in check-packages conformance console "soak MINUTES=300" "atomic MINUTES=60" "services MINUTES=60" "controls MINUTES=30"; do \
 	  $(MAKE) $$part || failed+=" make $$part;"; \
 	done; [ -z "$$failed" ] || { echo "failed:$$failed"; exit 1; }
 
@@ -163,6 +163,16 @@ atomic: setup-tests ## transfers over two databases with kills at every step, th
 services: setup-tests ## shops that pay a bank through shims, with random kills: make services MINUTES=10
 	$(BUILD) $(SERVED) --example shop_replica --test e2e_services
 	SHOPS_SECONDS=$$((60 * $(or $(MINUTES),10))) cargo test $(CARGO_FLAGS) --workspace --test e2e_services -- --nocapture whoever_dies
+
+.PHONY: console console-scale
+console: setup ## the web console in Chromium, with screenshots of every page
+	@./deploy/setup.sh --console
+	$(BUILD) $(SERVED)
+	tests/console/run.py $(BIN)
+
+console-scale: setup-tests ## time, size and processor cost of the console's pages: make console-scale KEYS=1000000 LOCKS=10000
+	$(BUILD) $(SERVED)
+	tests/console/run.py $(BIN) --measure --keys $(or $(KEYS),1000000) --locks $(or $(LOCKS),10000)
 
 outages: setup-tests ## how long nothing can be written: after 50 losses of the leader, and under each fault beside etcd
 	$(BUILD) $(SERVED) --bin oarlock-jepsen

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Installs the packages that a bare Debian with a Rust toolchain lacks to build Oarlock. With --tests also those that its
 # tests need, with --lint cargo-deny, with --pgo those for builds for speed, with --packages those for `make packages`,
-# with --check-packages those for `make check-packages`, and with --old-glibc the compiler for `make release`. Does
-# nothing, and asks for no rights, if nothing is missing.
+# with --check-packages those for `make check-packages`, with --console those for `make console`, and with
+# --old-glibc the compiler for `make release`. Does nothing, and asks for no rights, if nothing is missing.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -26,6 +26,13 @@ if [ "${1:-}" = --packages ]; then
   need "command -v dh" debhelper
   need "command -v help2man" help2man
   need "command -v python3" python3 # collects the licenses
+fi
+if [ "${1:-}" = --console ]; then
+  need "command -v chromium" chromium
+  need "command -v chromedriver" chromium-driver
+  need "/usr/bin/python3 -c 'import selenium'" python3-selenium
+  need "ls /usr/share/fonts/*/inter" fonts-inter # for screenshots; the console loads no fonts
+  need "command -v npm" npm # installs axe-core
 fi
 if [ "${1:-}" = --check-packages ]; then
   need "command -v mmdebstrap" mmdebstrap # installs a bare Debian in a folder
@@ -99,6 +106,11 @@ newer() { # PACKAGE VERSION PROGRAM [OTHER_PACKAGE=VERSION...]
     "$1=$2" "${@:4}" >/dev/null ||
     { rm -rf "$folder"; echo "$1 $2 cannot be installed; what needs it is skipped" >&2; }
 }
+axe="$HOME/.cache/oarlock/axe-core" # checks the accessibility of pages
+if [ "${1:-}" = --console ] && [ ! -e "$axe/node_modules/axe-core/axe.min.js" ]; then
+  mkdir -p "$axe"
+  npm install --silent --ignore-scripts --prefix "$axe" axe-core@4.14.1
+fi
 if [ "${1:-}" = --lint ]; then
   newer cargo-deny 0.19 bin/cargo-deny
 fi

@@ -31,5 +31,8 @@ pub fn address(path: &'static str) -> PageAddress {
 /// Responds with a file; `None` if there is none at this path.
 pub fn serve(path: &str) -> Option<Response> {
     let (_, media_type, content) = FILES.into_iter().find(|(own, ..)| *own == path)?;
-    Some(([(header::CONTENT_TYPE, media_type), (header::CACHE_CONTROL, "max-age=86400")], content).into_response())
+    Some(
+        ([(header::CONTENT_TYPE, media_type), (header::CACHE_CONTROL, "max-age=86400")], content)
+            .into_response(),
+    )
 }

@@ -70,7 +70,9 @@ impl PageError {
     /// The error as a paragraph.
     pub fn markup(&self) -> Markup {
         let (tone, word, text) = match self {
-            _ if self.is_denied() => (Tone::Plain, "Not permitted", "None of your roles allows this.".to_owned()),
+            _ if self.is_denied() => {
+                (Tone::Plain, "Not permitted", "None of your roles allows this.".to_owned())
+            }
             Self::Refused(refusal) if self.is_uncertain() => (Tone::Warning, "Unknown", refusal.to_string()),
             Self::Refused(refusal) => (Tone::Warning, "Refused", refusal.to_string()),
             Self::Missing(text) => (Tone::Plain, "Not found", text.clone()),

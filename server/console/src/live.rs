@@ -61,42 +61,60 @@ pub fn stream(console: &Arc<Console>, login: BrowserLogin, path: &str, query: Fo
         return (StatusCode::TOO_MANY_REQUESTS, "too many pages are open at this member\n").into_response();
     };
     let (console, path, closing) = (console.clone(), path.to_owned(), console.closing.wait_for_begin());
-    let page =
-        LivePage { console, login, path, query, rendered: None, leader: None, earlier_leader: None, _place: place };
+    let page = LivePage {
+        console,
+        login,
+        path,
+        query,
+        rendered: None,
+        leader: None,
+        earlier_leader: None,
+        _place: place,
+    };
     let events = futures::stream::unfold(Some(page), |page| async move {
         let mut page = page?;
         if page.rendered.is_some() {
             tokio::time::sleep(TICK).await;
         }
-        let (event, rest) = match Visit::begin(&page.console, page.login.caller(&page.console), page.query.clone()).await {
-            Ok(Some(visit)) => (format!("data: {}\n\n", page.update(&visit).await), Some(page)),
-            Ok(None) => ("event: logout\ndata: {}\n\n".to_owned(), None),
-            Err(_) => return None,
-        };
+        let (event, rest) =
+            match Visit::begin(&page.console, page.login.caller(&page.console), page.query.clone()).await {
+                Ok(Some(visit)) => (format!("data: {}\n\n", page.update(&visit).await), Some(page)),
+                Ok(None) => ("event: logout\ndata: {}\n\n".to_owned(), None),
+                Err(_) => return None,
+            };
         Some((Ok::<_, Infallible>(event), rest))
     });
-    ([(header::CONTENT_TYPE, "text/event-stream")], Body::from_stream(events.take_until(closing))).into_response()
+    ([(header::CONTENT_TYPE, "text/event-stream")], Body::from_stream(events.take_until(closing)))
+        .into_response()
 }
 
 impl LivePage {
     async fn update(&mut self, visit: &Visit) -> Value {
         let leader = visit.is_current.then(|| self.console.handle.status_now().leader);
-        if let Some(earlier) = leader.and_then(|leader| self.leader.replace(leader).filter(|old| *old != leader)) {
+        if let Some(earlier) =
+            leader.and_then(|leader| self.leader.replace(leader).filter(|old| *old != leader))
+        {
             self.earlier_leader = Some((earlier, Instant::now()));
         }
-        let earlier = self.earlier_leader.filter(|(_, at)| at.elapsed() < LEADER_NOTICE).map(|(node, _)| node);
+        let earlier =
+            self.earlier_leader.filter(|(_, at)| at.elapsed() < LEADER_NOTICE).map(|(node, _)| node);
         let mut parts = Map::new();
         parts.insert("banner".into(), frame::banner(visit, earlier).into_string().into());
         if self.rendered.as_ref().is_none_or(|rendered| rendered.is_due(visit.revision, leader)) {
             let began = Instant::now();
             let markup = frame::inner(pages::render(visit, &self.path).await.1).into_string();
             // The first page mostly waits for other members.
-            let rest = if self.path.is_empty() { REFRESH / 2 } else { (began.elapsed() * REST_FACTOR).min(REST_MAX) };
+            let rest = if self.path.is_empty() {
+                REFRESH / 2
+            } else {
+                (began.elapsed() * REST_FACTOR).min(REST_MAX)
+            };
             if self.rendered.as_ref().is_none_or(|rendered| rendered.markup != markup) {
                 parts.insert("content".into(), markup.clone().into());
             }
             parts.insert("stamp".into(), frame::stamp(visit).into_string().into());
-            self.rendered = Some(RenderedPage { markup, revision: visit.revision, leader, at: Instant::now(), rest });
+            self.rendered =
+                Some(RenderedPage { markup, revision: visit.revision, leader, at: Instant::now(), rest });
         }
         parts.into()
     }

@@ -35,7 +35,9 @@ impl BrowserLogin {
     pub fn caller(&self, console: &Console) -> Caller {
         match &self.token {
             Some(token) => console.authenticator.caller_of_token(token).unwrap_or_default(),
-            None => self.certificate_user.as_ref().map(|user| Caller::user(user, u64::MAX)).unwrap_or_default(),
+            None => {
+                self.certificate_user.as_ref().map(|user| Caller::user(user, u64::MAX)).unwrap_or_default()
+            }
         }
     }
 }
@@ -50,7 +52,10 @@ fn cookie_name(console: &Console) -> String {
 fn set_cookie(console: &Console, token: &str) -> [(header::HeaderName, String); 1] {
     let scope = if remote::is_secure() { "Path=/; Secure" } else { "Path=/console/" };
     let end = if token.is_empty() { "; Max-Age=0" } else { "" };
-    [(header::SET_COOKIE, format!("{}={token}; {scope}; HttpOnly; SameSite=Strict{end}", cookie_name(console)))]
+    [(
+        header::SET_COOKIE,
+        format!("{}={token}; {scope}; HttpOnly; SameSite=Strict{end}", cookie_name(console)),
+    )]
 }
 
 /// Returns `next` if it is an address of the console, and else the first page.
@@ -97,7 +102,9 @@ pub async fn log_in(console: &Console, fields: &FormFields) -> Response {
         Err(refusal) => PageError::from(refusal),
     };
     let problem = match error.rejection() {
-        Some(Rejection::Auth(AuthRejection::NotEnabled)) => return Redirect::to(own_address(&next)).into_response(),
+        Some(Rejection::Auth(AuthRejection::NotEnabled)) => {
+            return Redirect::to(own_address(&next)).into_response();
+        }
         Some(_) => notice(Tone::Bad, "Refused", html! { "Wrong user name or password." }),
         None => error.markup(),
     };

@@ -25,7 +25,8 @@ impl ShimCallKeys {
 
     /// Returns whether the caller may write both keys.
     pub async fn are_writable(&self, visit: &Visit) -> bool {
-        visit.may_write(ResourceKind::Key, &self.record).await && visit.may_write(ResourceKind::Key, &self.open).await
+        visit.may_write(ResourceKind::Key, &self.record).await
+            && visit.may_write(ResourceKind::Key, &self.open).await
     }
 
     /// Reads the call's record, with its first line. `None` if there is no such record.

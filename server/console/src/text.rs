@@ -37,9 +37,9 @@ fn escape(character: char) -> String {
 
 /// Shows bytes in about `budget` bytes of markup, and says how many were left out.
 pub fn visible(bytes: &[u8], keeps_lines: bool, budget: usize) -> Markup {
-    let units = bytes.utf8_chunks().flat_map(|chunk| {
-        chunk.valid().chars().map(Ok).chain(chunk.invalid().iter().map(|byte| Err(*byte)))
-    });
+    let units = bytes
+        .utf8_chunks()
+        .flat_map(|chunk| chunk.valid().chars().map(Ok).chain(chunk.invalid().iter().map(|byte| Err(*byte))));
     // Runs of plain text and of escapes.
     let mut runs: Vec<(bool, String)> = Vec::new();
     let (mut cost, mut left) = (0, bytes.len());

@@ -47,7 +47,11 @@ pub struct Visit {
 
 impl Visit {
     /// Begins a visit. Returns `None` if the caller has to log in first.
-    pub async fn begin(console: &Arc<Console>, caller: Caller, query: FormFields) -> PageResult<Option<Self>> {
+    pub async fn begin(
+        console: &Arc<Console>,
+        caller: Caller,
+        query: FormFields,
+    ) -> PageResult<Option<Self>> {
         let handle = &console.handle;
         if handle.auth_enabled() && caller.name().is_none() {
             return Ok(None);
@@ -56,7 +60,8 @@ impl Visit {
         let revision = handle.revision_now();
         let mut visit = Self { console: console.clone(), caller, query, is_current, revision, roles: None };
         if handle.auth_enabled() {
-            let own = Query::Auth(AuthQuery::User { name: visit.caller.name().unwrap_or_default().to_owned() });
+            let own =
+                Query::Auth(AuthQuery::User { name: visit.caller.name().unwrap_or_default().to_owned() });
             match ask!(visit, own, QueryReply::Auth(AuthReply::Names(roles)) => roles) {
                 Ok(roles) => visit.roles = (!roles.iter().any(|role| role == ROOT_ROLE)).then_some(roles),
                 Err(error) if matches!(error.rejection(), Some(Rejection::Auth(_))) => return Ok(None),
@@ -77,7 +82,8 @@ impl Visit {
 
     /// Reads the first records of a range.
     pub async fn records(&self, range: KeyRange, limit: usize, keys_only: bool) -> PageResult<RangeReply> {
-        let query = RangeQuery { limit: limit as u64, keys_only, byte_budget: READ_BYTES, ..RangeQuery::of(range) };
+        let query =
+            RangeQuery { limit: limit as u64, keys_only, byte_budget: READ_BYTES, ..RangeQuery::of(range) };
         ask!(self, Query::Range(query), QueryReply::Range(reply) => reply)
     }
 
@@ -104,14 +110,16 @@ impl Visit {
     /// Returns whether the caller has a duty.
     pub async fn has_duty(&self, duty: Duty) -> bool {
         let Some(roles) = &self.roles else { return true };
-        roles.iter().any(|role| role == duty.role()) && self.read(Query::Auth(AuthQuery::HasDuty(duty))).await.is_ok()
+        roles.iter().any(|role| role == duty.role())
+            && self.read(Query::Auth(AuthQuery::HasDuty(duty))).await.is_ok()
     }
 
     /// Returns whether the caller may write a resource.
     pub async fn may_write(&self, kind: ResourceKind, name: &Bytes) -> bool {
         let Some(user) = self.caller.name().filter(|_| !self.is_unrestricted()) else { return true };
         let query = AuthQuery::Explain { user: user.to_owned(), kind, range: KeyRange::Key(name.clone()) };
-        let roles = ask!(self, Query::Auth(query), QueryReply::Auth(AuthReply::Explanation(of)) => of.writing);
+        let roles =
+            ask!(self, Query::Auth(query), QueryReply::Auth(AuthReply::Explanation(of)) => of.writing);
         roles.is_ok_and(|roles| !roles.is_empty())
     }
 
@@ -158,7 +166,8 @@ impl Console {
     pub(crate) async fn confirm_state(&self) -> bool {
         let (query, consistency) = (Query::Conditions, Consistency::Linearizable);
         let read = MemberRequest::Read { query, consistency, timeout_ms: CONFIRM_MS };
-        self.handle.status_now().leader != MemberId(0) && self.handle.call_as(&Caller::Server, read).await.is_ok()
+        self.handle.status_now().leader != MemberId(0)
+            && self.handle.call_as(&Caller::Server, read).await.is_ok()
     }
 
     /// Returns why the settings allow no actions; `None` if they do.

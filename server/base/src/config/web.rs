@@ -40,7 +40,9 @@ impl ConsoleMode {
             Some("read") => Ok(Self::Read),
             Some("write") => Ok(Self::Write),
             Some("off") => Ok(Self::Off),
-            Some(odd) => Err(ConfigError::bad("console", format!("is {odd:?}; write auto, read, write or off"))),
+            Some(odd) => {
+                Err(ConfigError::bad("console", format!("is {odd:?}; write auto, read, write or off")))
+            }
         }
     }
 }

@@ -64,7 +64,8 @@ struct ActionPlan {
 
 /// Returns the word that confirms an action: the name, unless that is hard to type.
 fn word_to_type(name: &[u8]) -> String {
-    let is_easy = |name: &&str| name.len() <= TYPED_BYTES_MAX && name.bytes().all(|byte| byte.is_ascii_graphic());
+    let is_easy =
+        |name: &&str| name.len() <= TYPED_BYTES_MAX && name.bytes().all(|byte| byte.is_ascii_graphic());
     printable(name).filter(is_easy).unwrap_or("yes").to_owned()
 }
 
@@ -90,8 +91,18 @@ impl ConsoleAction {
             let title = if error.is_uncertain() { "The outcome is unknown" } else { "Nothing was done" };
             // The subject of a posted form existed when the form was shown.
             let is_conflict = form.is_some() && error.status() == StatusCode::NOT_FOUND;
-            let content = PageContent { heading: heading(&[], html! { (title) }), body: error.markup(), command: String::new() };
-            frame::whole(visit, path, if is_conflict { StatusCode::CONFLICT } else { error.status() }, content, false)
+            let content = PageContent {
+                heading: heading(&[], html! { (title) }),
+                body: error.markup(),
+                command: String::new(),
+            };
+            frame::whole(
+                visit,
+                path,
+                if is_conflict { StatusCode::CONFLICT } else { error.status() },
+                content,
+                false,
+            )
         })
     }
 
@@ -151,6 +162,12 @@ impl ActionPlan {
                 }
             }
         };
-        frame::whole(visit, path, status, PageContent { heading: self.heading, body, command: self.command }, false)
+        frame::whole(
+            visit,
+            path,
+            status,
+            PageContent { heading: self.heading, body, command: self.command },
+            false,
+        )
     }
 }

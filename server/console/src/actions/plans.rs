@@ -13,7 +13,9 @@ use maud::{Markup, html};
 use oarlock_node::request::WriteRequest;
 use oarlock_state::pool::placement::{self, WhatIf};
 use oarlock_types::auth::{Duty, ResourceKind};
-use oarlock_types::command::{Compare, CompareOp, CompareTarget, Guard, KeyRange, KvOp, KvPut, KvTxn, TokenScope};
+use oarlock_types::command::{
+    Compare, CompareOp, CompareTarget, Guard, KeyRange, KvOp, KvPut, KvTxn, TokenScope,
+};
 use oarlock_types::lock::{LockClaim, LockKind, LockOp};
 use oarlock_types::pool::{PoolMemberState, PoolOp};
 use oarlock_types::{Command, Revision, SessionId};
@@ -25,7 +27,11 @@ pub fn require(is_permitted: bool) -> PageResult<()> {
 
 /// Returns the comparison that a key was last changed in this revision; zero for a key that does not exist.
 pub fn unchanged(key: &bytes::Bytes, revision: Revision) -> Compare {
-    Compare { range: KeyRange::Key(key.clone()), target: CompareTarget::ModRevision(revision), op: CompareOp::Equal }
+    Compare {
+        range: KeyRange::Key(key.clone()),
+        target: CompareTarget::ModRevision(revision),
+        op: CompareOp::Equal,
+    }
 }
 
 /// Plans the end of the session `id`.
@@ -34,7 +40,8 @@ pub async fn end_session(visit: &Visit) -> PageResult<ActionPlan> {
     let info = sessions::session(visit, session, true).await?;
     require(sessions::may_end(visit, &info).await)?;
     let claims = sessions::claims(visit, session).await?;
-    let tokens: Vec<_> = claims.iter().map(|(lock, claim)| (lock, claim.ticket, locks::grant_of(claim))).collect();
+    let tokens: Vec<_> =
+        claims.iter().map(|(lock, claim)| (lock, claim.ticket, locks::grant_of(claim))).collect();
     let effects = html! {
         p.lead {
             "The client " @if !info.principal.is_empty() { "of " b { (name(&info.principal)) } " " }
@@ -65,7 +72,13 @@ pub async fn revoke_lock(visit: &Visit) -> PageResult<ActionPlan> {
     let Some((holder, (token, granted_ms))) = holder.zip(holder.and_then(locks::grant_of)) else {
         let now = info.holders.first().map_or_else(
             || "Nobody holds it now".to_owned(),
-            |now| format!("Session {} holds it now ({})", now.claim.session, String::from_utf8_lossy(&now.metadata)),
+            |now| {
+                format!(
+                    "Session {} holds it now ({})",
+                    now.claim.session,
+                    String::from_utf8_lossy(&now.metadata)
+                )
+            },
         );
         return Err(PageError::Missing(format!("This client no longer holds the lock. {now}.")));
     };
@@ -86,7 +99,10 @@ pub async fn revoke_lock(visit: &Visit) -> PageResult<ActionPlan> {
         button: "Take away",
         basis: token,
         typed: Some(word_to_type(&lock)),
-        write: WriteRequest { guards, ..WriteRequest::of(Command::Lock(LockOp::Revoke { name: lock.clone(), claim })) },
+        write: WriteRequest {
+            guards,
+            ..WriteRequest::of(Command::Lock(LockOp::Revoke { name: lock.clone(), claim }))
+        },
         back: locks::lock_address(&lock),
         command: command("lock revoke", &[&lock, format!("{session}/{}", claim.request).as_bytes()]),
     })
@@ -96,13 +112,20 @@ pub async fn revoke_lock(visit: &Visit) -> PageResult<ActionPlan> {
 pub async fn drain_member(visit: &Visit) -> PageResult<ActionPlan> {
     require(visit.may_write(ResourceKind::Pool, &visit.query.required("pool")?).await)?;
     let pool = pools::requested_pool(visit).await?;
-    let (instance, state) = (pools::requested_member(visit, &pool)?.instance.clone(), PoolMemberState::Draining);
+    let (instance, state) =
+        (pools::requested_member(visit, &pool)?.instance.clone(), PoolMemberState::Draining);
     let change = [WhatIf::SetState { instance: instance.clone(), state }];
     let mut moves = pools::plan(&pool, move |pool| placement::simulate(pool, &change)).await?.transfers;
     moves.retain(|one| one.from.as_ref() == Some(&instance));
-    let is_own = |shard: &&oarlock_types::pool::ShardInfo| shard.primary.owner().is_some_and(|owner| owner.instance == instance);
+    let is_own = |shard: &&oarlock_types::pool::ShardInfo| {
+        shard.primary.owner().is_some_and(|owner| owner.instance == instance)
+    };
     let staying = pool.shards.iter().filter(is_own).count().saturating_sub(moves.len());
-    let rows: Vec<Markup> = moves.iter().take(PAGE_ROWS).map(|one| html! { td { (name(&one.shard)) } td { (name(&one.to)) } }).collect();
+    let rows: Vec<Markup> = moves
+        .iter()
+        .take(PAGE_ROWS)
+        .map(|one| html! { td { (name(&one.shard)) } td { (name(&one.to)) } })
+        .collect();
     let effects = html! {
         p.lead { b { (name(&instance)) } " gets no new shards, and hands over " (counted(moves.len() as u64, "shard")) "." }
         @if pool.paused_until_ms > 0 { (notice(Tone::Warning, "Paused", html! { "No shard moves until the pool's pause ends." })) }
@@ -123,7 +146,11 @@ pub async fn drain_member(visit: &Visit) -> PageResult<ActionPlan> {
         typed: None,
         back: pools::pool_address(&pool.pool),
         command: command("pool drain", &[&pool.pool, &instance]),
-        write: WriteRequest::of(Command::Pool(PoolOp::SetMemberState { pool: pool.pool.clone(), instance, state })),
+        write: WriteRequest::of(Command::Pool(PoolOp::SetMemberState {
+            pool: pool.pool.clone(),
+            instance,
+            state,
+        })),
     })
 }
 
@@ -148,14 +175,27 @@ pub async fn restore_value(visit: &Visit) -> PageResult<ActionPlan> {
             p { "The key belonged to a session. It comes back without one, and stays until somebody deletes it." }
         }
     };
-    let put = KvPut { key: wanted.clone(), value: old.value.clone(), keep_owner: present.is_some(), ..KvPut::default() };
-    let txn = KvTxn { compare: vec![unchanged(&wanted, present_revision)], then: vec![KvOp::Put(put)], otherwise: Vec::new() };
+    let put = KvPut {
+        key: wanted.clone(),
+        value: old.value.clone(),
+        keep_owner: present.is_some(),
+        ..KvPut::default()
+    };
+    let txn = KvTxn {
+        compare: vec![unchanged(&wanted, present_revision)],
+        then: vec![KvOp::Put(put)],
+        otherwise: Vec::new(),
+    };
     let above = [(page("keys"), html! { "Keys" }), (key::key_address(&wanted), name(&wanted))];
     Ok(ActionPlan {
         heading: heading(&above, html! { "Put back the value of revision " (old.mod_revision.0) "?" }),
         effects,
         button: "Put back",
-        basis: present.map(|record| record.mod_revision).or(newest.map(|event| event.revision)).unwrap_or_default().0,
+        basis: present
+            .map(|record| record.mod_revision)
+            .or(newest.map(|event| event.revision))
+            .unwrap_or_default()
+            .0,
         typed: None,
         write: WriteRequest::of(Command::Txn(txn)),
         back: key::key_address(&wanted),

@@ -22,7 +22,8 @@ pub async fn settle_call(visit: &Visit, form: Option<&FormFields>) -> PageResult
     let keys = ShimCallKeys::new(&root, &call);
     require(keys.are_writable(visit).await)?;
     let found = keys.read(visit).await?;
-    let (record, header) = found.ok_or_else(|| PageError::Missing("The shim has no record of this call.".to_owned()))?;
+    let (record, header) =
+        found.ok_or_else(|| PageError::Missing("The shim has no record of this call.".to_owned()))?;
     if !can_be_settled(&header) {
         let now = match text(&header, "state") {
             "forwarding" => "A shim is sending this call, and may find out its outcome by itself.",
@@ -30,7 +31,8 @@ pub async fn settle_call(visit: &Visit, form: Option<&FormFields>) -> PageResult
         };
         return Err(PageError::Missing(now.to_owned()));
     }
-    let delete = |key: &Bytes| KvOp::Delete { range: KeyRange::Key(key.clone()), want_previous: false, limit: 0 };
+    let delete =
+        |key: &Bytes| KvOp::Delete { range: KeyRange::Key(key.clone()), want_previous: false, limit: 0 };
     let change = match form.map(|form| (form.text("outcome"), form)) {
         Some((outcome, form)) if outcome == "executed" => {
             KvOp::Put(KvPut { key: keys.record.clone(), value: replied(&header, form)?, ..KvPut::default() })
@@ -41,14 +43,19 @@ pub async fn settle_call(visit: &Visit, form: Option<&FormFields>) -> PageResult
         Some(_) | None => delete(&keys.record),
     };
     let compare = vec![unchanged(&keys.record, record.mod_revision)];
-    let short_name = call.rsplit(|byte| *byte == b'/').next().filter(|_| call.starts_with(b"keys/")).unwrap_or(&call);
+    let short_name =
+        call.rsplit(|byte| *byte == b'/').next().filter(|_| call.starts_with(b"keys/")).unwrap_or(&call);
     Ok(ActionPlan {
         heading: heading_below("work", "Work", html! { "Settle " (name(&call)) "?" }),
         effects: fields(&header, &form.cloned().unwrap_or_default()),
         button: "Settle",
         basis: record.mod_revision.0,
         typed: Some(word_to_type(short_name)),
-        write: WriteRequest::of(Command::Txn(KvTxn { compare, then: vec![change, delete(&keys.open)], otherwise: Vec::new() })),
+        write: WriteRequest::of(Command::Txn(KvTxn {
+            compare,
+            then: vec![change, delete(&keys.open)],
+            otherwise: Vec::new(),
+        })),
         back: if root.starts_with(b"/shims/") { page("work") } else { page("work").with("shim", &root) },
         command: String::new(),
     })
@@ -57,7 +64,8 @@ pub async fn settle_call(visit: &Visit, form: Option<&FormFields>) -> PageResult
 /// Returns the call's record with the response from the form.
 fn replied(header: &Value, form: &FormFields) -> PageResult<Bytes> {
     let status = form.number::<u16>("status")?.filter(|status| (200..600).contains(status));
-    let status = status.ok_or_else(|| PageError::Invalid("The status must be between 200 and 599.".to_owned()))?;
+    let status =
+        status.ok_or_else(|| PageError::Invalid("The status must be between 200 and 599.".to_owned()))?;
     let media_type = form.text("type");
     if !media_type.is_ascii() || HeaderValue::from_str(&media_type).is_err() {
         return Err(PageError::Invalid("The content type must be one line of ASCII.".to_owned()));
@@ -65,7 +73,10 @@ fn replied(header: &Value, form: &FormFields) -> PageResult<Bytes> {
     let headers = if media_type.is_empty() { json!([]) } else { json!([["content-type", media_type]]) };
     let mut header = header.as_object().cloned().unwrap_or_default();
     header.remove("why");
-    header.extend([("state", json!("replied")), ("status", json!(status)), ("headers", headers)].map(|(name, value)| (name.to_owned(), value)));
+    header.extend(
+        [("state", json!("replied")), ("status", json!(status)), ("headers", headers)]
+            .map(|(name, value)| (name.to_owned(), value)),
+    );
     // Browsers send each line break of a text area as CRLF.
     Ok(format!("{}\n{}", Value::from(header), form.text("body").replace("\r\n", "\n")).into())
 }

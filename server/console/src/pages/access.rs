@@ -67,7 +67,8 @@ async fn answer(visit: &Visit) -> PageResult<Markup> {
     let query = AuthQuery::Explain { user: user.clone(), kind, range: KeyRange::Key(resource.clone()) };
     let roles = ask!(visit, Query::Auth(query), QueryReply::Auth(AuthReply::Explanation(roles)) => roles)?;
     let line = |verb: &str, roles: &[String]| {
-        let (tone, word, may) = if roles.is_empty() { (Tone::Bad, "No", " may not ") } else { (Tone::Good, "Yes", " may ") };
+        let (tone, word, may) =
+            if roles.is_empty() { (Tone::Bad, "No", " may not ") } else { (Tone::Good, "Yes", " may ") };
         html! { p {
             (state(tone, word)) ", " (name(&user)) (may) (verb) " " (name(&resource))
             @if !roles.is_empty() { ", by the role " (commas(roles.iter().take(ITEMS_MAX).map(name))) } "."
@@ -83,7 +84,10 @@ fn rest(count: usize) -> Markup {
 async fn user_table(visit: &Visit) -> PageResult<Markup> {
     let mut all = users(visit).await?;
     if all.is_empty() {
-        return Ok(empty("There are no users. To add the first one, run:", "oarlock auth add root --role root"));
+        return Ok(empty(
+            "There are no users. To add the first one, run:",
+            "oarlock auth add root --role root",
+        ));
     }
     // A search leads here with a user, who must be on the page however many there are.
     let wanted = visit.query.text("user");
@@ -150,7 +154,10 @@ fn fill_percent(quota: &QuotaInfo) -> u64 {
 async fn quota_table(visit: &Visit) -> PageResult<Markup> {
     let mut all = ask!(visit, Query::Quota(QuotaQuery::List), QueryReply::Quotas(all) => all)?;
     if all.is_empty() {
-        return Ok(empty("There are no quotas. To set one, run:", "oarlock quota set prefix /app/ --bytes 64MiB"));
+        return Ok(empty(
+            "There are no quotas. To set one, run:",
+            "oarlock quota set prefix /app/ --bytes 64MiB",
+        ));
     }
     all.sort_by_key(|quota| std::cmp::Reverse(fill_percent(quota)));
     let usage = |used: u64, limit: u64, show: fn(u64) -> String| {

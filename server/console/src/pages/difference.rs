@@ -50,7 +50,11 @@ pub async fn compare(visit: &Visit) -> PageResult<PageContent> {
         }
         p { a href=(key_address(&key)) { "Back to the key and its history" } }
     };
-    Ok(PageContent { heading: heading_in_folders(&key, name(&key)), body, command: command("history", &[&key]) })
+    Ok(PageContent {
+        heading: heading_in_folders(&key, name(&key)),
+        body,
+        command: command("history", &[&key]),
+    })
 }
 
 /// Shows the difference between two records. `None` stands for a key that does not exist.
@@ -60,7 +64,8 @@ pub fn between(old: Option<&KeyValue>, new: Option<&KeyValue>) -> Markup {
         return notice(Tone::Plain, "Equal", html! { "The values do not differ." });
     }
     // JSON is often stored in one line. Its indented form hides differences in white space.
-    let indented = old.and_then(indented_json).zip(new.and_then(indented_json)).filter(|(old, new)| old != new);
+    let indented =
+        old.and_then(indented_json).zip(new.and_then(indented_json)).filter(|(old, new)| old != new);
     let (old, new) = indented.as_ref().map_or((old, new), |(old, new)| (Some(&old[..]), Some(&new[..])));
     let changes = line_changes(&lines(old), &lines(new));
     let is_near_change = |at: usize| {
@@ -100,18 +105,27 @@ fn line_changes<'v>(old: &[&'v [u8]], new: &[&'v [u8]]) -> Vec<(LineChange, &'v 
     let (removed, added) = (&old[head..old.len() - tail], &new[head..new.len() - tail]);
     let mut changes: Vec<_> = old[..head].iter().map(|line| (LineChange::Kept, *line)).collect();
     let (mut i, mut j) = (0, 0);
-    if removed.len().saturating_mul(added.len()) <= COMPARISONS_MAX && !removed.is_empty() && !added.is_empty() {
+    if removed.len().saturating_mul(added.len()) <= COMPARISONS_MAX
+        && !removed.is_empty()
+        && !added.is_empty()
+    {
         // `common[i * width + j]` is the number of common lines of `removed[i..]` and `added[j..]`.
         let width = added.len() + 1;
         let mut common = vec![0_u32; (removed.len() + 1) * width];
         for (i, j) in (0..removed.len()).rev().flat_map(|i| (0..added.len()).rev().map(move |j| (i, j))) {
             let at = i * width + j;
-            common[at] = if removed[i] == added[j] { common[at + width + 1] + 1 } else { common[at + width].max(common[at + 1]) };
+            common[at] = if removed[i] == added[j] {
+                common[at + width + 1] + 1
+            } else {
+                common[at + width].max(common[at + 1])
+            };
         }
         while i < removed.len() && j < added.len() {
             let (change, line) = match removed[i] == added[j] {
                 true => (LineChange::Kept, removed[i]),
-                false if common[(i + 1) * width + j] >= common[i * width + j + 1] => (LineChange::Removed, removed[i]),
+                false if common[(i + 1) * width + j] >= common[i * width + j + 1] => {
+                    (LineChange::Removed, removed[i])
+                }
                 false => (LineChange::Added, added[j]),
             };
             changes.push((change, line));

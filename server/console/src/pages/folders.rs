@@ -8,13 +8,15 @@ use crate::text::{command, name, relative};
 use crate::visit::{Visit, ask};
 use crate::widgets::TableColumn::{Number, Text};
 use crate::widgets::{
-    LIST_BUDGET, PAGE_ROWS, PageContent, command_hint, empty, fitting, heading, next_page, paged_table, session_link,
-    table, tabs,
+    LIST_BUDGET, PAGE_ROWS, PageContent, command_hint, empty, fitting, heading, next_page, paged_table,
+    session_link, table, tabs,
 };
 use bytes::Bytes;
 use maud::{Markup, html};
 use oarlock_types::auth::ResourceKind;
-use oarlock_types::command::{KeyHistoryPosition, KeyHistoryQuery, KeyRange, KeyValue, QueryReply, successor};
+use oarlock_types::command::{
+    KeyHistoryPosition, KeyHistoryQuery, KeyRange, KeyValue, QueryReply, successor,
+};
 use oarlock_types::{Event, EventKind, Query};
 
 /// Number of the nearest folders that a heading links to.
@@ -54,7 +56,12 @@ fn rest_after(prefix: &[u8], entry: &[u8]) -> Option<KeyRange> {
 
 /// Lists up to `limit` entries of a folder that follow the entry `after`, and tells whether more follow. Skips the
 /// content of each folder, so the cost does not depend on the number of keys below.
-pub async fn entries(visit: &Visit, prefix: &[u8], after: &[u8], limit: usize) -> PageResult<(Vec<FolderEntry>, bool)> {
+pub async fn entries(
+    visit: &Visit,
+    prefix: &[u8],
+    after: &[u8],
+    limit: usize,
+) -> PageResult<(Vec<FolderEntry>, bool)> {
     let mut found: Vec<FolderEntry> = Vec::new();
     let (mut rest, mut batch) = (rest_after(prefix, after), 4);
     while let Some(range) = rest.take().filter(|_| found.len() <= limit) {
@@ -92,10 +99,18 @@ pub fn heading_in_folders(path: &[u8], title: Markup) -> Markup {
 }
 
 fn frame(prefix: &Bytes, is_deleted: bool, list: Markup, command: String) -> PageContent {
-    let title = if prefix.is_empty() { html! { "Keys" } } else { name(prefix) };
+    let title = if prefix.is_empty() {
+        html! { "Keys" }
+    } else {
+        name(prefix)
+    };
     let deleted = page("keys/deleted").with("prefix", prefix);
     let views = [("Present", folder_address(prefix), !is_deleted), ("Deleted", deleted, is_deleted)];
-    PageContent { heading: heading_in_folders(prefix, title), body: html! { (tabs("Keys", &views)) (list) }, command }
+    PageContent {
+        heading: heading_in_folders(prefix, title),
+        body: html! { (tabs("Keys", &views)) (list) },
+        command,
+    }
 }
 
 /// Renders a folder.
@@ -110,17 +125,25 @@ async fn listing(visit: &Visit, prefix: &Bytes) -> PageResult<Markup> {
     let (mut found, mut more) = entries(visit, prefix, &after, PAGE_ROWS).await?;
     let mut listed = prefix.clone();
     // Most keys begin with a slash, and a page with nothing but that folder would be one click too many.
-    if prefix.is_empty() && after.is_empty() && matches!(&found[..], [FolderEntry::Folder(only)] if only == "/") {
+    if prefix.is_empty()
+        && after.is_empty()
+        && matches!(&found[..], [FolderEntry::Folder(only)] if only == "/")
+    {
         listed = Bytes::from_static(b"/");
         (found, more) = entries(visit, &listed, b"", PAGE_ROWS).await?;
     }
     if found.is_empty() {
-        return Ok(empty("There are no keys here. To write one, run:", &command("put", &[&[&prefix[..], b"greeting"].concat(), b"hello"])));
+        return Ok(empty(
+            "There are no keys here. To write one, run:",
+            &command("put", &[&[&prefix[..], b"greeting"].concat(), b"hello"]),
+        ));
     }
     let row = |entry: &FolderEntry| {
         let own = &entry.path()[prefix.len()..];
         match entry {
-            FolderEntry::Folder(path) => html! { td colspan="4" { a.folder href=(folder_address(path)) { (name(own)) } } },
+            FolderEntry::Folder(path) => {
+                html! { td colspan="4" { a.folder href=(folder_address(path)) { (name(own)) } } }
+            }
             FolderEntry::Key(record) => html! {
                 td { a href=(key_address(&record.key)) { (name(if own.is_empty() { &record.key[..] } else { own })) } }
                 td.n { (record.mod_revision.0) }
@@ -131,7 +154,9 @@ async fn listing(visit: &Visit, prefix: &Bytes) -> PageResult<Markup> {
     };
     let rows: Vec<Markup> = found.iter().map(row).collect();
     let columns = [Text("Name"), Number("Revision"), Number("Version"), Number("Session")];
-    Ok(paged_table(("Keys", &columns), &rows, (more, LIST_BUDGET), |last| folder_address(&listed).with("after", found[last].path())))
+    Ok(paged_table(("Keys", &columns), &rows, (more, LIST_BUDGET), |last| {
+        folder_address(&listed).with("after", found[last].path())
+    }))
 }
 
 /// Finds keys whose newest change is a deletion. Also returns the last key that was examined, if more may follow.
@@ -140,7 +165,8 @@ async fn deletions(visit: &Visit, prefix: &[u8]) -> PageResult<(Vec<Event>, Opti
     for _ in 0..HISTORY_READS {
         let after = last.clone().map(|key| KeyHistoryPosition { key, change: None });
         let query = Query::KeyHistory(KeyHistoryQuery { range: KeyRange::prefix(prefix), after, limit: 0 });
-        let (mut events, next) = ask!(visit, query, QueryReply::KeyHistory { events, next, .. } => (events, next))?;
+        let (mut events, next) =
+            ask!(visit, query, QueryReply::KeyHistory { events, next, .. } => (events, next))?;
         events.dedup_by(|older, newer| older.key == newer.key);
         found.extend(events.into_iter().filter(|event| event.kind == EventKind::Delete));
         last = next.map(|position| position.key);

@@ -35,7 +35,12 @@ pub async fn requested_value(visit: &Visit) -> PageResult<KeyValue> {
 }
 
 /// Reads changes of a key, newest first, and tells whether older ones may follow.
-pub async fn changes(visit: &Visit, key: &Bytes, before: Option<(Revision, u32)>, limit: u64) -> PageResult<(Vec<Event>, bool)> {
+pub async fn changes(
+    visit: &Visit,
+    key: &Bytes,
+    before: Option<(Revision, u32)>,
+    limit: u64,
+) -> PageResult<(Vec<Event>, bool)> {
     let after = before.map(|change| KeyHistoryPosition { key: key.clone(), change: Some(change) });
     let query = Query::KeyHistory(KeyHistoryQuery { range: KeyRange::Key(key.clone()), after, limit });
     ask!(visit, query, QueryReply::KeyHistory { events, next, .. } => (events, next.is_some_and(|at| at.change.is_some())))
@@ -99,11 +104,14 @@ fn value(visit: &Visit, record: &KeyValue, revision: Option<u64>) -> Markup {
         "" | "json" if json.is_some() => "json",
         _ => "text",
     };
-    let address = revision.iter().fold(key_address(&record.key), |address, at| address.with_number("revision", *at));
+    let address =
+        revision.iter().fold(key_address(&record.key), |address, at| address.with_number("revision", *at));
     let views = [("Text", "text"), ("JSON", "json"), ("Bytes", "bytes")].into_iter();
     let views = views.filter(|(_, own)| *own != "json" || json.is_some());
-    let mut views: Vec<_> = views.map(|(text, own)| (text, address.clone().with("as", own), own == view)).collect();
-    let download = page("keys/download").with("key", &record.key).with_number("revision", record.mod_revision.0);
+    let mut views: Vec<_> =
+        views.map(|(text, own)| (text, address.clone().with("as", own), own == view)).collect();
+    let download =
+        page("keys/download").with("key", &record.key).with_number("revision", record.mod_revision.0);
     views.push(("Download", download, false));
     html! {
         (facts(&[
@@ -132,7 +140,10 @@ fn value(visit: &Visit, record: &KeyValue, revision: Option<u64>) -> Markup {
 /// order of fields and repeated fields stay as they are stored.
 pub fn indented_json(value: &[u8]) -> Option<Vec<u8>> {
     let is_nested = matches!(value.trim_ascii_start().first(), Some(b'{' | b'['));
-    if !is_nested || value.len() > JSON_BYTES_MAX || serde_json::from_slice::<serde_json::Value>(value).is_err() {
+    if !is_nested
+        || value.len() > JSON_BYTES_MAX
+        || serde_json::from_slice::<serde_json::Value>(value).is_err()
+    {
         return None;
     }
     let new_line = |text: &mut Vec<u8>, depth: usize| {
@@ -168,7 +179,8 @@ pub fn indented_json(value: &[u8]) -> Option<Vec<u8>> {
 fn hexadecimal(value: &[u8]) -> Markup {
     let line = |(position, bytes): (usize, &[u8])| {
         let digits: String = bytes.iter().map(|byte| format!(" {byte:02x}")).collect();
-        let text: String = bytes.iter().map(|byte| if byte.is_ascii_graphic() { char::from(*byte) } else { '.' }).collect();
+        let text: String =
+            bytes.iter().map(|byte| if byte.is_ascii_graphic() { char::from(*byte) } else { '.' }).collect();
         format!("{:04x} {digits:48}  {text}\n", position * 16)
     };
     let (shown, rest) = value.split_at(value.len().min(HEX_BYTES));
@@ -184,7 +196,8 @@ async fn history(visit: &Visit, key: &Bytes, newest: Option<&Event>) -> PageResu
     let may_restore = visit.offers_actions() && visit.may_write(ResourceKind::Key, key).await;
     let row = |event: &Event| {
         let at = |path| page(path).with("key", key).with_number("revision", event.revision.0);
-        let is_old_value = event.value().is_some() && newest.is_some_and(|newest| newest.revision != event.revision);
+        let is_old_value =
+            event.value().is_some() && newest.is_some_and(|newest| newest.revision != event.revision);
         html! {
             td { a href=(at("keys/compare")) {
                 @match &event.kind {
@@ -202,8 +215,18 @@ async fn history(visit: &Visit, key: &Bytes, newest: Option<&Event>) -> PageResu
         }
     };
     let rows: Vec<Markup> = events.iter().map(row).collect();
-    let columns = [Text("Change"), Text("Time"), Text("By"), Text("Session"), Number("Revision"), Number("Value"), Actions];
+    let columns = [
+        Text("Change"),
+        Text("Time"),
+        Text("By"),
+        Text("Session"),
+        Number("Revision"),
+        Number("Value"),
+        Actions,
+    ];
     Ok(paged_table(("History", &columns), &rows, (more, PART_BUDGET), |last| {
-        key_address(key).with_number("before", events[last].revision.0).with_number("position", events[last].sub.into())
+        key_address(key)
+            .with_number("before", events[last].revision.0)
+            .with_number("position", events[last].sub.into())
     }))
 }

@@ -7,8 +7,8 @@ use crate::text::{command, counted, name, number, relative};
 use crate::visit::{Visit, ask};
 use crate::widgets::TableColumn::{Actions, Number, Text};
 use crate::widgets::{
-    LIST_BUDGET, PAGE_ROWS, PageContent, TABLE_BUDGET, Tone, commas, empty, fitting, heading, heading_below, link,
-    next_page, none, notice, optional, section, session_link, short_table, state, table, tabs,
+    LIST_BUDGET, PAGE_ROWS, PageContent, TABLE_BUDGET, Tone, commas, empty, fitting, heading, heading_below,
+    link, next_page, none, notice, optional, section, session_link, short_table, state, table, tabs,
 };
 use bytes::Bytes;
 use futures::future::join_all;
@@ -36,13 +36,20 @@ pub async fn describe(visit: &Visit, lock: &Bytes, limit: usize) -> PageResult<O
     let query = Query::Lock(LockQuery::Describe { name: lock.clone(), skip: 0, limit: limit as u64 });
     match ask!(visit, query, QueryReply::Lock(LockReply::Described(info)) => info) {
         Ok(info) => Ok(Some(info)),
-        Err(error) if matches!(error.rejection(), Some(Rejection::Lock(LockRejection::NotFound { .. }))) => Ok(None),
+        Err(error) if matches!(error.rejection(), Some(Rejection::Lock(LockRejection::NotFound { .. }))) => {
+            Ok(None)
+        }
         Err(error) => Err(error),
     }
 }
 
 /// Reads a page of locks, and tells whether more follow.
-pub async fn summaries(visit: &Visit, prefix: Bytes, after: Bytes, limit: usize) -> PageResult<(Vec<LockSummary>, bool)> {
+pub async fn summaries(
+    visit: &Visit,
+    prefix: Bytes,
+    after: Bytes,
+    limit: usize,
+) -> PageResult<(Vec<LockSummary>, bool)> {
     let query = Query::Lock(LockQuery::List { prefix, after, limit: limit as u64 });
     ask!(visit, query, QueryReply::Lock(LockReply::Listed { locks, more }) => (locks, more))
 }
@@ -56,17 +63,26 @@ pub fn claimant(claim: &ClaimInfo) -> Markup {
 pub async fn list(visit: &Visit) -> PageResult<PageContent> {
     let (prefix, is_contended) = (visit.query.bytes("prefix"), visit.query.get("waiting").is_some());
     let all = page("locks").with("prefix", &prefix);
-    let views = [("All", all.clone(), !is_contended), ("With waiters", all.with("waiting", "1"), is_contended)];
+    let views =
+        [("All", all.clone(), !is_contended), ("With waiters", all.with("waiting", "1"), is_contended)];
     let listed = listing(visit, &prefix, is_contended, &views[usize::from(is_contended)].1).await;
     let listed = or_suggestions(visit, listed, ResourceKind::Lock, ("locks", "name")).await;
     Ok(PageContent {
-        heading: heading(&[], html! { "Locks and elections" @if !prefix.is_empty() { ": " (name(&prefix)) "…" } }),
+        heading: heading(
+            &[],
+            html! { "Locks and elections" @if !prefix.is_empty() { ": " (name(&prefix)) "…" } },
+        ),
         body: html! { (tabs("Locks", &views)) (listed) },
         command: if prefix.is_empty() { command("lock ls", &[]) } else { command("lock ls", &[&prefix]) },
     })
 }
 
-async fn listing(visit: &Visit, prefix: &Bytes, is_contended: bool, address: &PageAddress) -> PageResult<Markup> {
+async fn listing(
+    visit: &Visit,
+    prefix: &Bytes,
+    is_contended: bool,
+    address: &PageAddress,
+) -> PageResult<Markup> {
     let (mut found, mut last) = (Vec::new(), visit.query.get("after"));
     for _ in 0..SCAN_STEPS {
         let step = if is_contended { SCAN_STEP } else { PAGE_ROWS };
@@ -81,7 +97,8 @@ async fn listing(visit: &Visit, prefix: &Bytes, is_contended: bool, address: &Pa
     let rows = join_all(rows).await.into_iter().collect::<PageResult<Vec<_>>>()?;
     let shown = fitting(&rows, LIST_BUDGET);
     let last = if shown < found.len() { Some(found[shown - 1].name.clone()) } else { last };
-    let columns = [Text("Name"), Text("Held by"), Text("Since"), Text("Kind"), Number("Token"), Number("Waiting")];
+    let columns =
+        [Text("Name"), Text("Held by"), Text("Since"), Text("Kind"), Number("Token"), Number("Waiting")];
     Ok(html! {
         @if !rows.is_empty() { (table("Locks", &columns, &rows[..shown])) }
         @else if is_contended { (empty("Nobody waits for any of these locks.", "")) }
@@ -121,7 +138,11 @@ pub async fn detail(visit: &Visit) -> PageResult<PageContent> {
     let lock = visit.query.required("name")?;
     let (heading, command) = (heading_below("locks", "Locks", name(&lock)), command("lock why", &[&lock]));
     let Some(info) = describe(visit, &lock, CLAIMS_MAX).await? else {
-        return Ok(PageContent { heading, body: empty("Nobody holds this lock or waits for it.", ""), command });
+        return Ok(PageContent {
+            heading,
+            body: empty("Nobody holds this lock or waits for it.", ""),
+            command,
+        });
     };
     let is_election = info.summary.kind == LockKind::Election;
     let may_revoke = visit.offers_actions() && visit.has_duty(Duty::Operation).await;
@@ -170,7 +191,9 @@ fn mode(kind: LockKind, claim: &ClaimInfo) -> String {
 fn holders(info: &LockInfo, may_revoke: bool) -> Markup {
     let row = |holder: &ClaimInfo| {
         let revoke = page("locks/revoke").with("name", &info.summary.name);
-        let revoke = revoke.with_number("session", holder.claim.session.0).with_number("request", holder.claim.request);
+        let revoke = revoke
+            .with_number("session", holder.claim.session.0)
+            .with_number("request", holder.claim.request);
         html! {
             td { (optional(&holder.metadata)) }
             td { (session_link(holder.claim.session)) }
@@ -195,7 +218,8 @@ fn holders(info: &LockInfo, may_revoke: bool) -> Markup {
 
 fn queue(info: &LockInfo) -> Markup {
     let row = |waiter: &ClaimInfo| {
-        let others: Vec<&Bytes> = waiter.together_with.iter().filter(|other| **other != info.summary.name).collect();
+        let others: Vec<&Bytes> =
+            waiter.together_with.iter().filter(|other| **other != info.summary.name).collect();
         html! {
             td { (optional(&waiter.metadata)) }
             td { (session_link(waiter.claim.session)) }
@@ -217,7 +241,11 @@ async fn graph(visit: &Visit, info: &LockInfo) -> Result<Markup, PageError> {
     let query = Query::Lock(LockQuery::WaitForGraph { name: info.summary.name.clone() });
     let graph = ask!(visit, query, QueryReply::Lock(LockReply::WaitForGraph(graph)) => graph)?;
     let is_in_cycle = |edge: &WaitForEdge| {
-        graph.cycles.iter().take(CLAIMS_MAX).any(|cycle| cycle.contains(&edge.waiter.session) && cycle.contains(&edge.blocker.session))
+        graph
+            .cycles
+            .iter()
+            .take(CLAIMS_MAX)
+            .any(|cycle| cycle.contains(&edge.waiter.session) && cycle.contains(&edge.blocker.session))
     };
     let (cyclic, others): (Vec<_>, Vec<_>) = graph.edges.iter().partition(|edge| is_in_cycle(edge));
     let node = |session| {

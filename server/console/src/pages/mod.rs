@@ -68,7 +68,8 @@ pub async fn download(visit: &Visit, path: &str) -> Response {
         Ok(record) => {
             let disposition = format!("attachment; filename=\"value-{}.bin\"", record.mod_revision);
             let media_type = "application/octet-stream".to_owned();
-            ([(header::CONTENT_TYPE, media_type), (header::CONTENT_DISPOSITION, disposition)], record.value).into_response()
+            ([(header::CONTENT_TYPE, media_type), (header::CONTENT_DISPOSITION, disposition)], record.value)
+                .into_response()
         }
         Err(error) => frame::whole(visit, path, error.status(), error_page(&error), false),
     }

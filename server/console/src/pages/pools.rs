@@ -7,8 +7,9 @@ use crate::text::{command, counted, name, number, relative};
 use crate::visit::{Visit, ask};
 use crate::widgets::TableColumn::{Actions, Number, Text};
 use crate::widgets::{
-    LIST_BUDGET, PAGE_ROWS, PageContent, TABLE_BUDGET, Tone, commas, empty, facts, fitting, heading, heading_below,
-    link, next_page, none, notice, optional, paged_table, section, session_link, short_table, state,
+    LIST_BUDGET, PAGE_ROWS, PageContent, TABLE_BUDGET, Tone, commas, empty, facts, fitting, heading,
+    heading_below, link, next_page, none, notice, optional, paged_table, section, session_link, short_table,
+    state,
 };
 use bytes::Bytes;
 use maud::{Markup, html};
@@ -32,7 +33,12 @@ pub fn pool_address(pool: &[u8]) -> PageAddress {
 }
 
 /// Reads a page of pools, and tells whether more follow.
-pub async fn summaries(visit: &Visit, prefix: Bytes, after: Bytes, limit: usize) -> PageResult<(Vec<PoolSummary>, bool)> {
+pub async fn summaries(
+    visit: &Visit,
+    prefix: Bytes,
+    after: Bytes,
+    limit: usize,
+) -> PageResult<(Vec<PoolSummary>, bool)> {
     let query = Query::Pool(PoolQuery::List { prefix, after, limit: limit as u64 });
     ask!(visit, query, QueryReply::Pool(PoolReply::Listed { pools, more }) => (pools, more))
 }
@@ -51,9 +57,14 @@ pub fn requested_member<'p>(visit: &Visit, pool: &'p PoolState) -> PageResult<&'
 }
 
 /// Runs the planner beside the threads that serve clients, because a large pool takes a while.
-pub async fn plan<T: Send + 'static>(pool: &PoolState, work: impl FnOnce(&PoolState) -> T + Send + 'static) -> PageResult<T> {
+pub async fn plan<T: Send + 'static>(
+    pool: &PoolState,
+    work: impl FnOnce(&PoolState) -> T + Send + 'static,
+) -> PageResult<T> {
     let pool = pool.clone();
-    tokio::task::spawn_blocking(move || work(&pool)).await.map_err(|_| oarlock_node::request::Refusal::ShuttingDown.into())
+    tokio::task::spawn_blocking(move || work(&pool))
+        .await
+        .map_err(|_| oarlock_node::request::Refusal::ShuttingDown.into())
 }
 
 /// Renders the lists of pools and services.
@@ -68,7 +79,10 @@ async fn listing(visit: &Visit) -> PageResult<Markup> {
     let prefix = visit.query.bytes("prefix");
     let (pools, more) = summaries(visit, prefix.clone(), visit.query.bytes("after"), PAGE_ROWS).await?;
     if pools.is_empty() {
-        return Ok(empty("There are no pools of shards. To create one, run:", "oarlock pool create carts --slots 16"));
+        return Ok(empty(
+            "There are no pools of shards. To create one, run:",
+            "oarlock pool create carts --slots 16",
+        ));
     }
     let row = |pool: &PoolSummary| {
         html! {
@@ -116,7 +130,9 @@ fn chips(pool: &PoolState, instance: &[u8], shards: &[&ShardInfo], budget: usize
     let chip = |shard: &&ShardInfo| {
         let (class, title) = match &shard.primary {
             _ if instance.is_empty() => (None, None),
-            primary if primary.owner().is_none_or(|owner| owner.instance != instance) => (Some("copy"), Some("secondary")),
+            primary if primary.owner().is_none_or(|owner| owner.instance != instance) => {
+                (Some("copy"), Some("secondary"))
+            }
             ShardPrimary::Moving { .. } => (Some("moving"), Some("moving away")),
             _ => (None, None),
         };
@@ -148,7 +164,8 @@ pub async fn detail(visit: &Visit) -> PageResult<PageContent> {
     let pool = requested_pool(visit).await?;
     let (may_drain, after) = (may_drain(visit, &pool).await, visit.query.bytes("after"));
     let map = shards_by_member(&pool);
-    let members: Vec<&PoolMemberInfo> = pool.members.iter().filter(|member| member.instance > after).collect();
+    let members: Vec<&PoolMemberInfo> =
+        pool.members.iter().filter(|member| member.instance > after).collect();
     let budget = MAP_BUDGET / (members.len().min(PAGE_ROWS) + 1);
     let row = |member: &&PoolMemberInfo| {
         let shards = map.get(&member.instance[..]).map_or(&[][..], Vec::as_slice);
@@ -161,7 +178,8 @@ pub async fn detail(visit: &Visit) -> PageResult<PageContent> {
     };
     let rows: Vec<Markup> = members.iter().take(PAGE_ROWS).map(row).collect();
     let columns = [Text("Member"), Text("State"), Text("Shards"), Actions];
-    let moving = pool.shards.iter().filter(|shard| matches!(shard.primary, ShardPrimary::Moving { .. })).count();
+    let moving =
+        pool.shards.iter().filter(|shard| matches!(shard.primary, ShardPrimary::Moving { .. })).count();
     let body = html! {
         @if pool.paused_until_ms > 0 {
             (notice(Tone::Warning, "Paused", html! { "Moves go on " (relative(pool.paused_until_ms)) ". " (name(&pool.pause_reason)) }))
@@ -224,8 +242,10 @@ pub async fn shard(visit: &Visit) -> PageResult<PageContent> {
     let (shard, explanation) =
         shard.zip(explanation).ok_or_else(|| PageError::Missing("The pool has no such shard.".to_owned()))?;
     let owner = shard.primary.owner();
-    let rows: Vec<Markup> = explanation.candidates.iter().take(PAGE_ROWS).map(|one| candidate_row(shard, one)).collect();
-    let columns = [Text("Member"), Text("Verdict"), Number("Fair share"), Number("Work without"), Number("Work with")];
+    let rows: Vec<Markup> =
+        explanation.candidates.iter().take(PAGE_ROWS).map(|one| candidate_row(shard, one)).collect();
+    let columns =
+        [Text("Member"), Text("Verdict"), Number("Fair share"), Number("Work without"), Number("Work with")];
     let body = html! {
         p.lead { @match &shard.primary {
             ShardPrimary::Owned(owner) => { b { (name(&owner.instance)) } " owns this shard." }
@@ -247,21 +267,31 @@ pub async fn shard(visit: &Visit) -> PageResult<PageContent> {
         }
     };
     let command = command("pool explain", &[&pool.pool, &shard.shard]);
-    Ok(PageContent { heading: heading_in_pool(&pool.pool, html! { "Shard " (name(&shard.shard)) }), body, command })
+    Ok(PageContent {
+        heading: heading_in_pool(&pool.pool, html! { "Shard " (name(&shard.shard)) }),
+        body,
+        command,
+    })
 }
 
 fn candidate_row(shard: &ShardInfo, candidate: &PlacementCandidate) -> Markup {
     let mut remarks: Vec<&str> = Vec::new();
-    remarks.extend(shard.primary.owner().filter(|owner| owner.instance == candidate.instance).map(|_| "owns it"));
+    remarks.extend(
+        shard.primary.owner().filter(|owner| owner.instance == candidate.instance).map(|_| "owns it"),
+    );
     remarks.extend(candidate.excluded_by.iter().map(|exclusion| match exclusion {
         Exclusion::Away => "is away",
         Exclusion::Cordoned => "is cordoned",
         Exclusion::Draining => "is draining",
         Exclusion::PinnedElsewhere => "is not the pinned member",
     }));
-    remarks.extend(candidate.secondary.map(|is_ready| if is_ready { "has a secondary" } else { "prepares a secondary" }));
+    remarks.extend(
+        candidate.secondary.map(|is_ready| if is_ready { "has a secondary" } else { "prepares a secondary" }),
+    );
     remarks.extend(candidate.shares_zone.then_some("shares a zone with another copy"));
-    remarks.extend((candidate.over && candidate.excluded_by.is_empty()).then_some("is above its fair share with it"));
+    remarks.extend(
+        (candidate.over && candidate.excluded_by.is_empty()).then_some("is above its fair share with it"),
+    );
     html! {
         td { (name(&candidate.instance)) }
         td { @if remarks.is_empty() { "could own it" } (commas(remarks.iter().map(|remark| html! { (remark) }))) }

@@ -65,9 +65,11 @@ pub async fn results(visit: &Visit) -> PageResult<PageContent> {
             Err(error) if error.is_denied() => SearchHits { is_restricted: true, ..SearchHits::default() },
             Err(error) => return Err(error),
         };
-        let found: Vec<Markup> = hits.names.iter().map(|(hit, _)| html! { td { (kind.link(hit)) } td.muted { (word) } }).collect();
+        let found: Vec<Markup> =
+            hits.names.iter().map(|(hit, _)| html! { td { (kind.link(hit)) } td.muted { (word) } }).collect();
         let shown = fitting(&found, HITS_BUDGET);
-        let stopped_at = if shown < found.len() { Some(&hits.names[shown - 1].1) } else { hits.stopped_at.as_ref() };
+        let stopped_at =
+            if shown < found.len() { Some(&hits.names[shown - 1].1) } else { hits.stopped_at.as_ref() };
         rows.extend(found.into_iter().take(shown));
         if let Some(position) = stopped_at {
             let further = page("search").with("q", &text).with("in", word).with("after", position);
@@ -86,7 +88,11 @@ pub async fn results(visit: &Visit) -> PageResult<PageContent> {
         @else { (table("Results", &[Text("Name"), Text("Kind")], &rows)) }
         @for remark in remarks { p.muted { (remark) } }
     };
-    Ok(PageContent { heading: heading(&[], html! { "Names with “" (name(&text)) "”" }), body, command: String::new() })
+    Ok(PageContent {
+        heading: heading(&[], html! { "Names with “" (name(&text)) "”" }),
+        body,
+        command: String::new(),
+    })
 }
 
 fn contains(name: &[u8], text: &[u8]) -> bool {
@@ -128,7 +134,8 @@ impl SearchKind {
         let is_restricted = !ranges.iter().any(|range| first_name(range).is_empty());
         let mut hits = SearchHits { is_restricted, ..SearchHits::default() };
         if visit.query.get("in").is_none() {
-            hits.names = self.direct_hits(visit, text).await.into_iter().map(|hit| (hit, Bytes::new())).collect();
+            hits.names =
+                self.direct_hits(visit, text).await.into_iter().map(|hit| (hit, Bytes::new())).collect();
         }
         for range in ranges.iter().take(RANGES_MAX) {
             match self.scan(visit, range, text, &mut hits).await {
@@ -151,7 +158,9 @@ impl SearchKind {
             hits = found.map(|(names, _)| names).unwrap_or_default();
         }
         let exists = match (self, str::from_utf8(text).ok().and_then(|id| id.parse::<u64>().ok())) {
-            (Self::Key, _) => key::changes(visit, text, None, 1).await.is_ok_and(|(events, _)| !events.is_empty()),
+            (Self::Key, _) => {
+                key::changes(visit, text, None, 1).await.is_ok_and(|(events, _)| !events.is_empty())
+            }
             (Self::Lock, _) => matches!(locks::describe(visit, text, 0).await, Ok(Some(_))),
             (Self::Session, Some(id)) => sessions::session(visit, id.into(), false).await.is_ok(),
             _ => false,
@@ -163,7 +172,13 @@ impl SearchKind {
     }
 
     /// Reads names of a range until there are enough hits, or the search has read its share.
-    async fn scan(self, visit: &Visit, range: &KeyRange, text: &[u8], hits: &mut SearchHits) -> PageResult<()> {
+    async fn scan(
+        self,
+        visit: &Visit,
+        range: &KeyRange,
+        text: &[u8],
+        hits: &mut SearchHits,
+    ) -> PageResult<()> {
         let mut after = visit.query.get("after");
         loop {
             let (positions, more) = self.read(visit, range, after.clone(), SCAN_STEP).await?;
@@ -173,7 +188,8 @@ impl SearchKind {
                     return Ok(());
                 }
                 let found = match self {
-                    Self::Service => registry::parse_key(&position).map(|(service, _)| position.slice_ref(service.as_bytes())),
+                    Self::Service => registry::parse_key(&position)
+                        .map(|(service, _)| position.slice_ref(service.as_bytes())),
                     _ => Some(position.clone()),
                 };
                 if let Some(found) = found.filter(|found| contains(found, text))
@@ -191,7 +207,13 @@ impl SearchKind {
     }
 
     /// Reads the next names of a range, and tells whether more follow. For services, these are the instances' keys.
-    async fn read(self, visit: &Visit, range: &KeyRange, after: Option<Bytes>, limit: usize) -> PageResult<(Vec<Bytes>, bool)> {
+    async fn read(
+        self,
+        visit: &Visit,
+        range: &KeyRange,
+        after: Option<Bytes>,
+        limit: usize,
+    ) -> PageResult<(Vec<Bytes>, bool)> {
         let prefix = Bytes::copy_from_slice(first_name(range));
         let keys = match self {
             Self::Lock => {
@@ -204,7 +226,8 @@ impl SearchKind {
             }
             Self::Session => {
                 let after = String::from_utf8_lossy(&after.unwrap_or_else(|| "0".into())).parse();
-                let after = after.map_err(|_| PageError::Invalid("A session's id is a number.".to_owned()))?;
+                let after =
+                    after.map_err(|_| PageError::Invalid("A session's id is a number.".to_owned()))?;
                 let (all, more) = sessions::sessions(visit, after, limit).await?;
                 return Ok((all.iter().map(|info| info.session.to_string().into()).collect(), more));
             }

@@ -7,8 +7,8 @@ use crate::text::{command, name, number};
 use crate::visit::Visit;
 use crate::widgets::TableColumn::{Number, Text};
 use crate::widgets::{
-    LIST_BUDGET, PAGE_ROWS, PageContent, TABLE_BUDGET, Tone, empty, heading_below, link, optional, paged_table,
-    session_link, state,
+    LIST_BUDGET, PAGE_ROWS, PageContent, TABLE_BUDGET, Tone, empty, heading_below, link, optional,
+    paged_table, session_link, state,
 };
 use bytes::Bytes;
 use maud::{Markup, html};
@@ -32,7 +32,8 @@ fn instance(record: &KeyValue) -> Option<Instance> {
 /// Shows the list of services.
 pub async fn listing(visit: &Visit) -> PageResult<Markup> {
     // All names of instances are ASCII, so they precede this byte.
-    let after = visit.query.get("after-service").map(|service| [SERVICES, &service, b"/\xff"].concat().into());
+    let after =
+        visit.query.get("after-service").map(|service| [SERVICES, &service, b"/\xff"].concat().into());
     let reply = visit.records(keys_after(SERVICES, after), INSTANCES_MAX, false).await?;
     // Name, number of instances, and number of usable ones.
     let mut services: Vec<(&str, u64, u64)> = Vec::new();
@@ -67,9 +68,12 @@ pub async fn listing(visit: &Visit) -> PageResult<Markup> {
     };
     let rows: Vec<Markup> = services.iter().take(PAGE_ROWS).map(row).collect();
     let columns = [Text("Service"), Text("State"), Number("Usable"), Number("Unusable")];
-    Ok(paged_table(("Services", &columns), &rows, (reply.more || services.len() > PAGE_ROWS, TABLE_BUDGET), |last| {
-        page("pools").with("after-service", services[last].0)
-    }))
+    Ok(paged_table(
+        ("Services", &columns),
+        &rows,
+        (reply.more || services.len() > PAGE_ROWS, TABLE_BUDGET),
+        |last| page("pools").with("after-service", services[last].0),
+    ))
 }
 
 /// Renders the instances of one service.
@@ -96,8 +100,15 @@ pub async fn detail(visit: &Visit) -> PageResult<PageContent> {
         }
     };
     let rows: Vec<Markup> = reply.records.iter().map(row).collect();
-    let columns =
-        [Text("Instance"), Text("Health"), Text("Address"), Text("Zone"), Text("Tags"), Number("Weight"), Text("Session")];
+    let columns = [
+        Text("Instance"),
+        Text("Health"),
+        Text("Address"),
+        Text("Zone"),
+        Text("Tags"),
+        Number("Weight"),
+        Text("Session"),
+    ];
     let body = match rows.is_empty() {
         true => empty("This service has no instances.", ""),
         false => paged_table(("Instances", &columns), &rows, (reply.more, LIST_BUDGET), |last| {

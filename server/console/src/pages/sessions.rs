@@ -43,7 +43,9 @@ pub async fn may_end(visit: &Visit, info: &SessionInfo) -> bool {
     if visit.is_unrestricted() {
         return true;
     }
-    if !info.principal.is_empty() && visit.console.handle.status_now().upgrade.level.allows(Gate::SessionOwner) {
+    if !info.principal.is_empty()
+        && visit.console.handle.status_now().upgrade.level.allows(Gate::SessionOwner)
+    {
         return visit.caller.name() == Some(info.principal.as_str());
     }
     for (keyspace, attached) in &info.attached {
@@ -81,7 +83,11 @@ pub async fn list(visit: &Visit) -> PageResult<PageContent> {
             @if error.is_denied() { p { "You can still open your own sessions, from the pages of their locks and keys." } }
         }
     });
-    Ok(PageContent { heading: heading(&[], html! { "Sessions" }), body, command: "oarlock session ls".to_owned() })
+    Ok(PageContent {
+        heading: heading(&[], html! { "Sessions" }),
+        body,
+        command: "oarlock session ls".to_owned(),
+    })
 }
 
 async fn listing(visit: &Visit, after: u64) -> PageResult<Markup> {
@@ -111,7 +117,8 @@ async fn listing(visit: &Visit, after: u64) -> PageResult<Markup> {
             td.n { (duration(info.timeout_ms)) }
         });
     }
-    let columns = [Text("Session"), Text("User"), Text("Locks, pools and keys"), Text("Opened"), Number("Timeout")];
+    let columns =
+        [Text("Session"), Text("User"), Text("Locks, pools and keys"), Text("Opened"), Number("Timeout")];
     Ok(paged_table(("Sessions", &columns), &rows, (more, LIST_BUDGET), |last| {
         page("sessions").with_number("after", found[last].session.0)
     }))
@@ -123,7 +130,9 @@ pub async fn detail(visit: &Visit) -> PageResult<PageContent> {
     let info = session(visit, id, false).await?;
     let whole = session(visit, id, true).await;
     let (may_end, freed) = match whole {
-        Ok(whole) => (visit.offers_actions() && may_end(visit, &whole).await, effects_of_end(visit, &whole).await),
+        Ok(whole) => {
+            (visit.offers_actions() && may_end(visit, &whole).await, effects_of_end(visit, &whole).await)
+        }
         Err(error) => (false, Err(error)),
     };
     let body = html! {

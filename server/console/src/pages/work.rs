@@ -82,7 +82,11 @@ pub async fn list(visit: &Visit) -> PageResult<PageContent> {
             }
         }
     };
-    Ok(PageContent { heading: heading(&[], html! { "Unfinished work" }), body, command: "oarlock work".to_owned() })
+    Ok(PageContent {
+        heading: heading(&[], html! { "Unfinished work" }),
+        body,
+        command: "oarlock work".to_owned(),
+    })
 }
 
 fn last_part(root: &[u8]) -> &[u8] {
@@ -147,7 +151,8 @@ impl WorkReader<'_> {
                 };
                 let title = html! { (name([last_part(&root), b"/", &call].concat())) };
                 let reason = format!("{} {}: {reason}", text(&record, "method"), text(&record, "path"));
-                let since_us = Some(micros(&record, "since")).filter(|us| *us > 0).unwrap_or(micros(&record, "at"));
+                let since_us =
+                    Some(micros(&record, "since")).filter(|us| *us > 0).unwrap_or(micros(&record, "at"));
                 self.rows.push(WorkRow { urgency, key, title, reason, since_us, remedy });
             }
         }
@@ -157,7 +162,8 @@ impl WorkReader<'_> {
     async fn may_settle(&self, root: &[u8], call: &[u8]) -> PageResult<bool> {
         let keys = ShimCallKeys::new(root, call);
         // Rows of open calls are not shown before any of these, so they do not count.
-        let is_shown = self.rows.iter().filter(|row| row.urgency == WorkUrgency::Unknown).count() < RECORDS_MAX;
+        let is_shown =
+            self.rows.iter().filter(|row| row.urgency == WorkUrgency::Unknown).count() < RECORDS_MAX;
         if !is_shown || !self.visit.offers_actions() || !keys.are_writable(self.visit).await {
             return Ok(false);
         }
@@ -168,7 +174,9 @@ impl WorkReader<'_> {
     fn work_command(&self, words: &str, field: &str, kind: &str, root: &[u8], rest: &[u8]) -> String {
         let work = [kind.as_bytes(), b"/", last_part(root), b"/", rest].concat();
         let own_root = match self.visit.query.get(field) {
-            Some(_) => format!(" --{field}-root {}", crate::text::quoted(&[last_part(root), b"=", root].concat())),
+            Some(_) => {
+                format!(" --{field}-root {}", crate::text::quoted(&[last_part(root), b"=", root].concat()))
+            }
             None => String::new(),
         };
         command(&format!("work {words}{own_root}"), &[&work])
@@ -183,16 +191,32 @@ impl WorkReader<'_> {
                 let (urgency, reason) = match wait {
                     _ if aside.is_object() => {
                         let (journal, handler) = (text(aside, "journal"), text(aside, "handler"));
-                        (WorkUrgency::SetAside, format!("The journal has “{journal}”, but the handler does “{handler}”."))
+                        (
+                            WorkUrgency::SetAside,
+                            format!("The journal has “{journal}”, but the handler does “{handler}”."),
+                        )
                     }
-                    Some(wait) if wait["unknown"].is_object() => (WorkUrgency::Unknown, text(wait, "reason").to_owned()),
+                    Some(wait) if wait["unknown"].is_object() => {
+                        (WorkUrgency::Unknown, text(wait, "reason").to_owned())
+                    }
                     Some(wait) => (WorkUrgency::Failing, text(wait, "reason").to_owned()),
                     None => (WorkUrgency::Open, format!("Handler {}", text(&record, "handler"))),
                 };
-                let words = if urgency == WorkUrgency::Unknown { "settle --executed STATUS" } else { "end --error TEXT" };
+                let words = if urgency == WorkUrgency::Unknown {
+                    "settle --executed STATUS"
+                } else {
+                    "end --error TEXT"
+                };
                 let remedy = hint(&self.work_command(words, "service", "request", &root, &request));
                 let title = name([last_part(&root), b"/", &request].concat());
-                self.rows.push(WorkRow { urgency, key, title, reason, since_us: micros(&record, "at"), remedy });
+                self.rows.push(WorkRow {
+                    urgency,
+                    key,
+                    title,
+                    reason,
+                    since_us: micros(&record, "at"),
+                    remedy,
+                });
             }
         }
         Ok(self.finish("Requests", "No replicated service has an open request."))
@@ -212,17 +236,32 @@ impl WorkReader<'_> {
                 let count = counted(record["branches"].as_u64().unwrap_or(0), "prepared transaction");
                 let (urgency, since_us) = (WorkUrgency::InDoubt, micros(&record, "since"));
                 let reason = format!("Databases keep the locks of {count}.");
-                self.rows.push(WorkRow { urgency, key, title: name(&root), reason, since_us, remedy: remedy("ls") });
+                self.rows.push(WorkRow {
+                    urgency,
+                    key,
+                    title: name(&root),
+                    reason,
+                    since_us,
+                    remedy: remedy("ls"),
+                });
             }
             for (branch, key, record) in self.folder(&root, "damage").await? {
                 if record["acknowledged"] != true {
                     let (urgency, since_us) = (WorkUrgency::Damaged, micros(&record, "at"));
                     let (title, reason) = (name(&branch), text(&record, "what").to_owned());
-                    self.rows.push(WorkRow { urgency, key, title, reason, since_us, remedy: remedy("damage") });
+                    self.rows.push(WorkRow {
+                        urgency,
+                        key,
+                        title,
+                        reason,
+                        since_us,
+                        remedy: remedy("damage"),
+                    });
                 }
             }
         }
-        Ok(self.finish("Transactions", "No resolver reports a transaction in doubt, and no damage is recorded."))
+        Ok(self
+            .finish("Transactions", "No resolver reports a transaction in doubt, and no damage is recorded."))
     }
 
     async fn queues(mut self) -> PageResult<Markup> {
@@ -249,7 +288,8 @@ impl WorkReader<'_> {
     }
 
     fn partial_notice(&self) -> Markup {
-        let text = html! { "There are more records than this page reads. The command line lists all of them." };
+        let text =
+            html! { "There are more records than this page reads. The command line lists all of them." };
         html! { @if self.is_partial { (notice(Tone::Warning, "Incomplete", text)) } }
     }
 

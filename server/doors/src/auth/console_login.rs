@@ -16,7 +16,8 @@ impl Authenticator {
     /// Fails if the name or the password is wrong, if authentication is off, or if too many logins wait.
     pub async fn log_in_at_this_member(&self, name: &str, password: String) -> Result<String, Refusal> {
         let (from, mut is_user) = (remote::address(), false);
-        let proven = self.verify_password(from, name, password, Consistency::Serializable, &mut is_user).await;
+        let proven =
+            self.verify_password(from, name, password, Consistency::Serializable, &mut is_user).await;
         if let Some(audit) = self.handle.audit_log() {
             audit.login(is_user.then_some(name), from, proven.as_ref().map(|_| ()));
         }

@@ -1,7 +1,7 @@
 //! The five actions: for every role, after a change of their subject, and with a real shim.
 
 use super::visitor::ConsoleVisitor;
-use super::{BackgroundCommand, OPEN_CALL, UNKNOWN_CALL, connect, enable_authentication};
+use super::{ConsoleClient, OPEN_CALL, UNKNOWN_CALL, connect, enable_authentication};
 use oarlock_test_cluster::{Cluster, Oarlock};
 use std::io::{BufRead, BufReader};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -15,13 +15,15 @@ async fn each_action_is_offered_and_done_for_a_role_or_neither() {
     let (app, root) = (connect(&cluster, "app").await, ConsoleVisitor::logged_in(member, "root").await);
     for user in ["root", "operator", "auditor", "backup", "app", "reader"] {
         let name = format!("/app/{user}");
-        for (key, value) in [("", "old"), ("", "new"), ("/keys/7", UNKNOWN_CALL), ("/open/keys/7", OPEN_CALL)] {
+        for (key, value) in [("", "old"), ("", "new"), ("/keys/7", UNKNOWN_CALL), ("/open/keys/7", OPEN_CALL)]
+        {
             app.put(format!("{name}{key}"), value).await.expect("app may write");
         }
         let session = app.session().open().await.expect("a session");
         let _hold = session.mutex(name.clone()).acquire().await.expect("it is free");
         oarlock.text(&["--user=app:app", "pool", "create", &name, "--slots", "2"]);
-        let _member = BackgroundCommand::start(&oarlock, &["--user=app:app", "pool", "join", &name, "--instance", "a"]);
+        let _member =
+            ConsoleClient::start(&oarlock, &["--user=app:app", "pool", "join", &name, "--instance", "a"]);
         root.wait_for(&format!("pools?pool={name}&instance=a"), "2 shards").await;
         let visitor = ConsoleVisitor::logged_in(member, user).await;
         // Page, action, users that may act, and the page's words after the action.
@@ -33,12 +35,22 @@ async fn each_action_is_offered_and_done_for_a_role_or_neither() {
             (format!("sessions?id={}", session.id()), "sessions/end", ["root", "app"], "does not exist"),
         ] {
             let is_permitted = permitted.contains(&user);
-            let link = root.get(&address).await.link(action).unwrap_or_else(|| panic!("root has no {action}"));
+            let link =
+                root.get(&address).await.link(action).unwrap_or_else(|| panic!("root has no {action}"));
             assert_eq!(visitor.get(&address).await.link(action).is_some(), is_permitted, "{user} {action}");
-            assert_eq!(visitor.get(&link).await.status, if is_permitted { 200 } else { 403 }, "{user} {action}");
+            assert_eq!(
+                visitor.get(&link).await.status,
+                if is_permitted { 200 } else { 403 },
+                "{user} {action}"
+            );
             let form = format!("{}&outcome=not-executed", root.get(&link).await.filled_form());
             let response = visitor.post(&link, &form).await;
-            assert_eq!(response.status, if is_permitted { 303 } else { 403 }, "{user} {action}: {}", response.text());
+            assert_eq!(
+                response.status,
+                if is_permitted { 303 } else { 403 },
+                "{user} {action}: {}",
+                response.text()
+            );
             assert_eq!(root.get(&address).await.text().contains(result), is_permitted, "{user} {action}");
             if let Some(back) = response.header("location").strip_prefix("/console/") {
                 assert!(visitor.get(back).await.text().contains("Done"), "{user} {action}");
@@ -53,13 +65,15 @@ async fn a_form_does_nothing_after_its_subject_has_changed() {
     let cluster = Cluster::start(1, &["--console=write"]).await;
     let (client, oarlock) = (connect(&cluster, "").await, Oarlock::new(&cluster.endpoints()));
     let visitor = ConsoleVisitor::at(&cluster.members[0]);
-    for (key, value) in [("/k", "old"), ("/k", "new"), ("/shims/b/keys/7", UNKNOWN_CALL), ("/shims/b/open/keys/7", OPEN_CALL)] {
+    for (key, value) in
+        [("/k", "old"), ("/k", "new"), ("/shims/b/keys/7", UNKNOWN_CALL), ("/shims/b/open/keys/7", OPEN_CALL)]
+    {
         client.put(key, value).await.expect("a key is written");
     }
     let session = client.session().open().await.expect("a session");
     let hold = session.mutex("l").acquire().await.expect("it is free");
     oarlock.text(&["pool", "create", "p", "--slots", "2"]);
-    let _a = BackgroundCommand::start(&oarlock, &["pool", "join", "p", "--instance", "a"]);
+    let _a = ConsoleClient::start(&oarlock, &["pool", "join", "p", "--instance", "a"]);
     visitor.wait_for("pools", "all owned").await;
     let mut forms = Vec::new();
     for (address, action, change) in [
@@ -78,17 +92,23 @@ async fn a_form_does_nothing_after_its_subject_has_changed() {
     }
 
     client.put("/k", "newest").await.expect("a key is written");
-    client.put("/shims/b/keys/7", UNKNOWN_CALL.replace("timeout", "second attempt")).await.expect("a key is written");
+    client
+        .put("/shims/b/keys/7", UNKNOWN_CALL.replace("timeout", "second attempt"))
+        .await
+        .expect("a key is written");
     hold.release().await.expect("it was held");
     let successor = client.session().open().await.expect("a session");
     let _next = successor.mutex("l").metadata("successor").acquire().await.expect("it is free");
     let _another = session.mutex("another").acquire().await.expect("it is free");
-    let _b = BackgroundCommand::start(&oarlock, &["pool", "join", "p", "--instance", "b"]);
+    let _b = ConsoleClient::start(&oarlock, &["pool", "join", "p", "--instance", "b"]);
     visitor.wait_for("pools?pool=p&instance=b", "1 shard").await;
     for (address, action, link, form, change) in forms {
         let response = visitor.post(&link, &form).await;
         let text = response.text();
-        assert!(response.status == 409 && text.contains("Nothing was done") && text.contains(change), "{link}: {text}");
+        assert!(
+            response.status == 409 && text.contains("Nothing was done") && text.contains(change),
+            "{link}: {text}"
+        );
         assert!(visitor.get(&address).await.link(action).is_some(), "{action} was done");
     }
     assert_eq!(oarlock.text(&["get", "/k"]), "newest");
@@ -122,13 +142,20 @@ async fn a_real_shim_follows_what_the_console_has_settled() {
         while let Ok((mut socket, _)) = bank.accept().await {
             calls += usize::from(socket.read(&mut [0; 4096]).await.expect("a call") > 0);
             if calls > 2 {
-                socket.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\nsent").await.expect("a response");
+                socket
+                    .write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\nsent")
+                    .await
+                    .expect("a response");
             }
         }
     });
-    let mut shim = BackgroundCommand::start(&oarlock, &["shim", "--name=bank", "--listen=127.0.0.1:0", "--backend", &backend]);
+    let mut shim = ConsoleClient::start(
+        &oarlock,
+        &["shim", "--name=bank", "--listen=127.0.0.1:0", "--backend", &backend],
+    );
     let mut lines = BufReader::new(shim.0.stderr.take().expect("it is piped")).lines();
-    let address = lines.find_map(|line| Some(line.ok()?.split_once("listens on http://")?.1.split(',').next()?.to_owned()));
+    let address = lines
+        .find_map(|line| Some(line.ok()?.split_once("listens on http://")?.1.split(',').next()?.to_owned()));
     let address = address.expect("the shim says where it listens");
     for (key, outcome, status, body) in [
         ("order-7", "executed&status=201&type=text/plain&body=paid%0D%0Aonce", "HTTP/1.1 201", "paid\nonce"),

@@ -18,12 +18,16 @@ async fn put_twice(cluster: &Cluster) {
 /// Sends a GET with these header lines, and returns the lines of the response as they come.
 async fn open(member: &MemberProcess, address: &str, headers: &str) -> Lines<BufReader<TcpStream>> {
     let mut socket = TcpStream::connect(("127.0.0.1", member.options.client_port)).await.expect("it listens");
-    socket.write_all(format!("GET /console/{address} HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes()).await.expect("sent");
+    socket
+        .write_all(format!("GET /console/{address} HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes())
+        .await
+        .expect("sent");
     BufReader::new(socket).lines()
 }
 
 async fn read_until(lines: &mut Lines<BufReader<TcpStream>>, words: &str) {
-    let read = async { while !lines.next_line().await.expect("read").expect("it goes on").contains(words) {} };
+    let read =
+        async { while !lines.next_line().await.expect("read").expect("it goes on").contains(words) {} };
     tokio::time::timeout(PATIENCE, read).await.unwrap_or_else(|_| panic!("no line has {words:?}"));
 }
 
@@ -42,7 +46,11 @@ async fn foreign_pages_can_neither_act_nor_read_whatever_cors_allows() {
         &["sec-fetch-site: cross-site", "sec-fetch-dest: document", "origin: http://localhost"],
     ] {
         for address in [RESTORE, "login", "logout"] {
-            assert_eq!(visitor.send("POST", address, headers, &form).await.status, 403, "{address} {headers:?}");
+            assert_eq!(
+                visitor.send("POST", address, headers, &form).await.status,
+                403,
+                "{address} {headers:?}"
+            );
         }
     }
     assert_eq!(oarlock.text(&["get", "/app/k"]), "new");
@@ -66,7 +74,8 @@ async fn foreign_pages_can_neither_act_nor_read_whatever_cors_allows() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_flag_decides_whether_the_console_acts_reads_or_exists() {
     for (flag, has_auth) in [("--console=auto", false), ("--console=read", true)] {
-        let cluster = Cluster::start(1, &[flag, "--bcrypt-cost=4", "--host-whitelist=localhost,db.example"]).await;
+        let cluster =
+            Cluster::start(1, &[flag, "--bcrypt-cost=4", "--host-whitelist=localhost,db.example"]).await;
         put_twice(&cluster).await;
         let mut visitor = ConsoleVisitor::at(&cluster.members[0]);
         if has_auth {
@@ -94,7 +103,9 @@ async fn users_see_what_their_roles_allow_until_their_login_ends() {
     for address in MAIN_PAGES.into_iter().chain(["search?q=k", "keys/download?key=/app/k", RESTORE]) {
         assert_eq!(stranger.get(address).await.status, 401, "{address}");
     }
-    assert!(stranger.post("login", "user=app&password=x").await.text().contains("Wrong user name or password"));
+    assert!(
+        stranger.post("login", "user=app&password=x").await.text().contains("Wrong user name or password")
+    );
     for (next, location) in [("/console/locks", "/console/locks"), ("//other.example/", "/console/")] {
         let response = stranger.post("login", &format!("user=app&password=app&next={next}")).await;
         assert_eq!(response.header("location"), location);
@@ -104,19 +115,29 @@ async fn users_see_what_their_roles_allow_until_their_login_ends() {
     let app = ConsoleVisitor::logged_in(member, "app").await;
     assert!(app.get("").await.text().contains("Not checked"));
     let keys = app.get("keys").await;
-    assert!(keys.text().contains("Not permitted") && keys.link("keys?prefix=/app/").is_some(), "{}", keys.text());
-    for address in ["keys?key=/secret/k", "keys/download?key=/secret/k", "keys/compare?key=/secret/k&revision=4"] {
+    assert!(
+        keys.text().contains("Not permitted") && keys.link("keys?prefix=/app/").is_some(),
+        "{}",
+        keys.text()
+    );
+    for address in
+        ["keys?key=/secret/k", "keys/download?key=/secret/k", "keys/compare?key=/secret/k&revision=4"]
+    {
         let page = app.get(address).await;
         assert!(page.status == 403 && !page.body.contains("classified"), "{page:?}");
     }
     let found = app.get("search?q=k").await;
     assert!(found.link("keys?key=/app/k").is_some() && !found.body.contains("secret"), "{}", found.text());
-    assert!(app.get("access?user=app&kind=key&name=/app/k").await.text().contains("Yes, app may write /app/k"));
+    assert!(
+        app.get("access?user=app&kind=key&name=/app/k").await.text().contains("Yes, app may write /app/k")
+    );
     let cookie = format!("cookie: {}", app.cookie);
     let other_api = member.http("GET", "/v1/services", std::slice::from_ref(&cookie), "").await;
     assert!(other_api.expect("it answers").starts_with("HTTP/1.1 401"), "only the console reads the cookie");
 
-    let mut live = open(member, "keys?key=/app/k", &format!("host: localhost\r\naccept: text/event-stream\r\n{cookie}")).await;
+    let mut live =
+        open(member, "keys?key=/app/k", &format!("host: localhost\r\naccept: text/event-stream\r\n{cookie}"))
+            .await;
     read_until(&mut live, "<span>new</span>").await;
     oarlock.text(&["--user=app:app", "put", "/app/k", "newer"]);
     read_until(&mut live, "<span>newer</span>").await;
@@ -134,10 +155,23 @@ async fn with_tls_a_certificate_logs_in_and_the_cookie_is_secure() {
     crate::scene::Operator::of(&cluster.members[0]).await;
     let url = cluster.members[0].client_url();
     let page = certificates.curl(Some("app"), &[&format!("{url}/console/keys")]);
-    assert!(page.contains("<bdi>app</bdi>") && page.contains("Not permitted") && !page.contains("Log out"), "{page}");
-    let login = ["-i", "-H", &format!("origin: {url}"), "-d", "user=root&password=root", &format!("{url}/console/login")];
+    assert!(
+        page.contains("<bdi>app</bdi>") && page.contains("Not permitted") && !page.contains("Log out"),
+        "{page}"
+    );
+    let login = [
+        "-i",
+        "-H",
+        &format!("origin: {url}"),
+        "-d",
+        "user=root&password=root",
+        &format!("{url}/console/login"),
+    ];
     let response = certificates.curl(Some("app"), &login);
-    assert!(response.contains("set-cookie: __Host-oarlock-") && response.contains("; Path=/; Secure;"), "{response}");
+    assert!(
+        response.contains("set-cookie: __Host-oarlock-") && response.contains("; Path=/; Secure;"),
+        "{response}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -17,15 +17,15 @@ const UNKNOWN_CALL: &str = "{\"state\":\"unknown\",\"why\":\"timeout\"}\n";
 const OPEN_CALL: &str = r#"{"method":"POST","path":"/pay","at":1,"why":"timeout"}"#;
 
 /// A command that runs until the test ends.
-struct BackgroundCommand(Child);
+struct ConsoleClient(Child);
 
-impl BackgroundCommand {
+impl ConsoleClient {
     fn start(oarlock: &Oarlock, arguments: &[&str]) -> Self {
         Self(oarlock.start(&mut oarlock.command(arguments)))
     }
 }
 
-impl Drop for BackgroundCommand {
+impl Drop for ConsoleClient {
     fn drop(&mut self) {
         // The command may have ended by itself.
         let _ = self.0.kill();
@@ -36,7 +36,8 @@ impl Drop for BackgroundCommand {
 /// Connects as a user, whose password is its name; without a login if the name is empty.
 async fn connect(cluster: &Cluster, user: &str) -> Client {
     let builder = Client::builder().deadline(PATIENCE);
-    let builder = if user.is_empty() { builder } else { builder.credentials(Credentials::password(user, user)) };
+    let builder =
+        if user.is_empty() { builder } else { builder.credentials(Credentials::password(user, user)) };
     builder.connect(cluster.endpoints()).await.expect("the cluster serves")
 }
 

@@ -36,7 +36,10 @@ impl<'m> ConsoleVisitor<'m> {
     pub async fn logged_in(member: &'m MemberProcess, user: &str) -> Self {
         let response = Self::at(member).post("login", &format!("user={user}&password={user}")).await;
         assert_eq!(response.status, 303, "{response:?}");
-        Self { member, cookie: response.header("set-cookie").split(';').next().unwrap_or_default().to_owned() }
+        Self {
+            member,
+            cookie: response.header("set-cookie").split(';').next().unwrap_or_default().to_owned(),
+        }
     }
 
     /// Sends a request for an address below `/console/`.
@@ -45,8 +48,13 @@ impl<'m> ConsoleVisitor<'m> {
         headers.push(format!("cookie: other=1; {}", self.cookie));
         let text = self.member.http(method, &format!("/console/{address}"), &headers, body).await;
         let text = text.unwrap_or_else(|| panic!("no response for {address}: {}", self.member.last_words()));
-        let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{address}: {}", self.member.last_words()));
-        ConsoleResponse { status: head[9..12].parse().expect("a status"), head: head.to_owned(), body: body.to_owned() }
+        let (head, body) =
+            text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{address}: {}", self.member.last_words()));
+        ConsoleResponse {
+            status: head[9..12].parse().expect("a status"),
+            head: head.to_owned(),
+            body: body.to_owned(),
+        }
     }
 
     pub async fn get(&self, address: &str) -> ConsoleResponse {
@@ -86,8 +94,11 @@ impl ConsoleResponse {
 
     /// Returns the targets of all links, below `/console/`.
     pub fn links(&self) -> Vec<String> {
-        let targets = self.body.split("<a ").skip(1).filter_map(|link| link.split_once("href=\"")?.1.split('"').next());
-        let own = |target: &str| unquoted(target.strip_prefix("/console/").unwrap_or_else(|| panic!("a link to {target}")));
+        let targets =
+            self.body.split("<a ").skip(1).filter_map(|link| link.split_once("href=\"")?.1.split('"').next());
+        let own = |target: &str| {
+            unquoted(target.strip_prefix("/console/").unwrap_or_else(|| panic!("a link to {target}")))
+        };
         targets.filter(|target| *target != "#content").map(own).collect()
     }
 
@@ -103,7 +114,9 @@ impl ConsoleResponse {
 
     /// Returns the fields of an action's form, with the name typed as the form asks.
     pub fn filled_form(&self) -> String {
-        let seen = self.between("name=\"seen\" value=\"", "\"").unwrap_or_else(|| panic!("no form: {}", self.text()));
+        let seen = self
+            .between("name=\"seen\" value=\"", "\"")
+            .unwrap_or_else(|| panic!("no form: {}", self.text()));
         let typed = unquoted(self.between("type <code>", "</code>").unwrap_or_default());
         format!("seen={seen}&typed={}", encoded(typed))
     }
