@@ -28,6 +28,7 @@ STORE ?= $(HOME)/.cache/oarlock/jepsen
 # The folder for Debian packages, tarball, Dockerfile and Kubernetes manifests.
 DIST ?= dist
 
+.PHONY: findings
 .PHONY: packages check-packages help setup setup-tests build fast release cluster stop test nightly env keep previous quick conformance jepsen atomic services outages sites controls fmt lint licenses advisories package doc sim planted soak bench micro compare scale lists archive tail tls transfers pace clean clients
 
 help: ## this list
@@ -173,6 +174,11 @@ console: setup ## the web console in Chromium, with screenshots of every page
 console-scale: setup-tests ## time, size and processor cost of the console's pages: make console-scale KEYS=1000000 LOCKS=10000
 	$(BUILD) $(SERVED)
 	tests/console/run.py $(BIN) --measure --keys $(or $(KEYS),1000000) --locks $(or $(LOCKS),10000)
+
+findings: setup-tests ## cause each finding, and check doctor, console and alerts: make findings ONLY="slow-disk dashboard"
+	@./deploy/setup.sh --findings
+	$(BUILD) $(SERVED)
+	OARLOCK_PREVIOUS=$${OARLOCK_PREVIOUS:-$$(./deploy/previous.sh)} ./tests/findings/run.py $(BIN) $(ONLY)
 
 outages: setup-tests ## how long nothing can be written: after 50 losses of the leader, and under each fault beside etcd
 	$(BUILD) $(SERVED) --bin oarlock-jepsen

@@ -60,7 +60,13 @@ pub struct Console {
 
 impl Console {
     /// Creates the console. Its live updates end when `closing` begins.
-    pub fn new(handle: Handle, authenticator: Arc<Authenticator>, doctor: Arc<ClusterDoctor>, web: &Web, closing: ConnectionShutdown) -> Self {
+    pub fn new(
+        handle: Handle,
+        authenticator: Arc<Authenticator>,
+        doctor: Arc<ClusterDoctor>,
+        web: &Web,
+        closing: ConnectionShutdown,
+    ) -> Self {
         let origins = Origins::new(handle.clone(), web.clone());
         let streams = Arc::new(Semaphore::new(live::STREAMS_MAX));
         Self { handle, authenticator, doctor, origins, mode: web.console, closing, streams }
@@ -73,7 +79,10 @@ impl Console {
             return Router::new();
         }
         let paths = ["/console", ROOT, "/console/{*page}"];
-        paths.into_iter().fold(Router::new(), |router, path| router.route(path, any(serve))).with_state(Arc::new(self))
+        paths
+            .into_iter()
+            .fold(Router::new(), |router, path| router.route(path, any(serve)))
+            .with_state(Arc::new(self))
     }
 }
 

@@ -4,7 +4,9 @@ use crate::error::{PageError, PageResult};
 use crate::text::{counted, duration, name, number, prose, relative, size};
 use crate::visit::Visit;
 use crate::widgets::TableColumn::{Number, Text};
-use crate::widgets::{PageContent, Tone, commas, facts, fitting, none, notice, optional, section, state, table};
+use crate::widgets::{
+    PageContent, Tone, commas, facts, fitting, none, notice, optional, section, state, table,
+};
 use maud::{Markup, html};
 use oarlock_findings::{ClusterFacts, Diagnosis, Finding, MemberAnswer, ObservedMember, Severity};
 use oarlock_types::MemberId;
@@ -60,7 +62,8 @@ fn unchecked(visit: &Visit) -> PageContent {
         (notice(Tone::Plain, "Not checked", html! { "To see the cluster's health, you need the role operator." }))
         (table("Members", &[Text("Member"), Text("Role"), Text("Version")], &rows))
     };
-    let heading = html! { h1.verdict.plain { "The cluster has " (counted(rows.len() as u64, "member")) "." } };
+    let heading =
+        html! { h1.verdict.plain { "The cluster has " (counted(rows.len() as u64, "member")) "." } };
     PageContent { heading, body, command: "oarlock member list".to_owned() }
 }
 
@@ -133,12 +136,15 @@ fn member_row(cluster: &ClusterFacts, member: &ObservedMember) -> Markup {
         MemberAnswer::Silent(_) => state(Tone::Bad, "silent"),
         MemberAnswer::OlderRelease => state(Tone::Plain, "older release"),
         MemberAnswer::Facts { facts, .. } if facts.leader == 0 => state(Tone::Warning, "no leader"),
-        MemberAnswer::Facts { facts, .. } if facts.applied < cluster.committed_earlier => state(Tone::Warning, "behind"),
+        MemberAnswer::Facts { facts, .. } if facts.applied < cluster.committed_earlier => {
+            state(Tone::Warning, "behind")
+        }
         MemberAnswer::Facts { .. } => state(Tone::Good, "up to date"),
     };
     let or_none = |text: Option<String>| text.map_or_else(none, |text| html! { (text) });
     let certificates = known.map_or(&[][..], |facts| &facts.certificates);
-    let ends = certificates.iter().map(|one| html! { (relative(one.ends_ms)) " (" (prose(&one.shown_to)) ")" });
+    let ends =
+        certificates.iter().map(|one| html! { (relative(one.ends_ms)) " (" (prose(&one.shown_to)) ")" });
     html! {
         td { b { (name(&member.name)) } @if !member.site.is_empty() { " " span.muted { (name(&member.site)) } } }
         td { (condition) }
@@ -163,6 +169,9 @@ fn sites(cluster: &ClusterFacts) -> Markup {
 }
 
 fn archives(cluster: &ClusterFacts) -> Markup {
-    let rows = cluster.archives.iter().map(|archive| html! { td { (name(&archive.name)) } td.n { (duration(archive.age_ms)) } });
+    let rows = cluster
+        .archives
+        .iter()
+        .map(|archive| html! { td { (name(&archive.name)) } td.n { (duration(archive.age_ms)) } });
     table("Archives", &[Text("Archive"), Number("Age")], &rows.collect::<Vec<_>>())
 }

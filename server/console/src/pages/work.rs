@@ -228,10 +228,13 @@ impl WorkReader<'_> {
             roots.retain(|root| !TRANSACTION_FOLDERS.iter().any(|own| own.as_bytes() == last_part(root)));
             roots.push(Bytes::from_static(b"/atomic"));
         }
+        let mut has_resolver = false;
         for root in roots {
             let remedy = |verb: &str| hint(&command(&format!("atomic {verb} --root"), &[&root]));
             // Several resolvers may see the same branches.
-            let reports = self.folder(&root, "in-doubt").await?.into_iter();
+            let reports = self.folder(&root, "in-doubt").await?;
+            has_resolver |= !reports.is_empty();
+            let reports = reports.into_iter().filter(|(.., record)| record["branches"].as_u64() > Some(0));
             if let Some((_, key, record)) = reports.max_by_key(|(.., record)| record["branches"].as_u64()) {
                 let count = counted(record["branches"].as_u64().unwrap_or(0), "prepared transaction");
                 let (urgency, since_us) = (WorkUrgency::InDoubt, micros(&record, "since"));
@@ -260,8 +263,11 @@ impl WorkReader<'_> {
                 }
             }
         }
-        Ok(self
-            .finish("Transactions", "No resolver reports a transaction in doubt, and no damage is recorded."))
+        let nothing = match has_resolver {
+            true => "No resolver reports a transaction in doubt, and no damage is recorded.",
+            false => "No damage is recorded. No resolver runs, so transactions in doubt would not show here.",
+        };
+        Ok(self.finish("Transactions", nothing))
     }
 
     async fn queues(mut self) -> PageResult<Markup> {
