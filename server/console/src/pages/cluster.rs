@@ -1,6 +1,6 @@
 //! The first page: the cluster in one sentence, the doctor's findings, and the members.
 
-use crate::error::{PageError, PageResult};
+use crate::error::PageResult;
 use crate::text::{counted, duration, name, number, prose, relative, size};
 use crate::visit::Visit;
 use crate::widgets::TableColumn::{Number, Text};
@@ -10,17 +10,18 @@ use crate::widgets::{
 use maud::{Markup, html};
 use oarlock_findings::{ClusterFacts, Diagnosis, Finding, MemberAnswer, ObservedMember, Severity};
 use oarlock_types::MemberId;
+use oarlock_types::auth::Duty;
 
 /// Bytes of markup for findings.
 const FINDINGS_BUDGET: usize = 48 << 10;
 
 /// Renders the page.
 pub async fn overview(visit: &Visit) -> PageResult<PageContent> {
-    let diagnosis = match visit.console.doctor.diagnose(&visit.caller).await.map_err(PageError::from) {
-        Ok(diagnosis) => diagnosis,
-        Err(error) if error.is_denied() => return Ok(unchecked(visit)),
-        Err(error) => return Err(error),
-    };
+    // Asked first, because each refusal of the doctor is a line in the audit log.
+    if !visit.has_duty(Duty::Operation).await {
+        return Ok(unchecked(visit));
+    }
+    let diagnosis = visit.console.doctor.diagnose(&visit.caller).await?;
     let cluster = &diagnosis.facts;
     let body = html! {
         (summary(visit, cluster))

@@ -179,7 +179,7 @@ async fn without_a_majority_users_log_in_and_read_but_do_not_act() {
     let mut cluster = Cluster::start(3, &["--bcrypt-cost=4"]).await;
     put_twice(&cluster).await;
     enable_authentication(&cluster).await;
-    cluster.wait_equal_digests(PATIENCE).await;
+    ConsoleVisitor::at(&cluster.members[0]).wait_for("", "Log in").await;
     let root = ConsoleVisitor::logged_in(&cluster.members[0], "root").await;
     root.wait_for("", "3 of 3 members agree").await;
     let form = root.wait_for(RESTORE, "Put back").await.filled_form();
