@@ -8,7 +8,8 @@ use crate::pages::{difference, key, locks, pools, sessions};
 use crate::text::{command, counted, name, relative};
 use crate::visit::Visit;
 use crate::widgets::TableColumn::Text;
-use crate::widgets::{PAGE_ROWS, Tone, command_hint, heading, heading_below, notice, short_table};
+use crate::widgets::{PAGE_ROWS, Tone, command_hint, commas, heading, heading_below, notice, short_table};
+use bytes::Bytes;
 use maud::{Markup, html};
 use oarlock_node::request::WriteRequest;
 use oarlock_state::pool::placement::{self, WhatIf};
@@ -17,8 +18,12 @@ use oarlock_types::command::{
     Compare, CompareOp, CompareTarget, Guard, KeyRange, KvOp, KvPut, KvTxn, TokenScope,
 };
 use oarlock_types::lock::{LockClaim, LockKind, LockOp};
-use oarlock_types::pool::{PoolMemberState, PoolOp};
+use oarlock_types::pool::{PoolMemberState, PoolOp, ShardInfo};
 use oarlock_types::{Command, Revision, SessionId};
+use std::collections::BTreeMap;
+
+/// Number of shards that the plan of a drain names for each new owner.
+const SHARDS_IN_ROW: usize = 24;
 
 /// Returns an error unless the caller has the permission. The log checks it again.
 pub fn require(is_permitted: bool) -> PageResult<()> {
@@ -26,7 +31,7 @@ pub fn require(is_permitted: bool) -> PageResult<()> {
 }
 
 /// Returns the comparison that a key was last changed in this revision; zero for a key that does not exist.
-pub fn unchanged(key: &bytes::Bytes, revision: Revision) -> Compare {
+pub fn unchanged(key: &Bytes, revision: Revision) -> Compare {
     Compare {
         range: KeyRange::Key(key.clone()),
         target: CompareTarget::ModRevision(revision),
@@ -117,15 +122,20 @@ pub async fn drain_member(visit: &Visit) -> PageResult<ActionPlan> {
     let change = [WhatIf::SetState { instance: instance.clone(), state }];
     let mut moves = pools::plan(&pool, move |pool| placement::simulate(pool, &change)).await?.transfers;
     moves.retain(|one| one.from.as_ref() == Some(&instance));
-    let is_own = |shard: &&oarlock_types::pool::ShardInfo| {
-        shard.primary.owner().is_some_and(|owner| owner.instance == instance)
-    };
+    let is_own = |shard: &&ShardInfo| shard.primary.owner().is_some_and(|owner| owner.instance == instance);
     let staying = pool.shards.iter().filter(is_own).count().saturating_sub(moves.len());
-    let rows: Vec<Markup> = moves
-        .iter()
-        .take(PAGE_ROWS)
-        .map(|one| html! { td { (name(&one.shard)) } td { (name(&one.to)) } })
-        .collect();
+    let mut by_target = BTreeMap::<_, Vec<_>>::new();
+    moves.iter().for_each(|one| by_target.entry(&one.to).or_default().push(&one.shard));
+    let row = |(target, shards): (&&Bytes, &Vec<&Bytes>)| {
+        html! {
+            td { (name(target)) }
+            td.wide {
+                (commas(shards.iter().take(SHARDS_IN_ROW).map(name)))
+                @if shards.len() > SHARDS_IN_ROW { " and " (shards.len() - SHARDS_IN_ROW) " more" }
+            }
+        }
+    };
+    let rows: Vec<Markup> = by_target.iter().take(PAGE_ROWS).map(row).collect();
     let effects = html! {
         p.lead { b { (name(&instance)) } " gets no new shards, and hands over " (counted(moves.len() as u64, "shard")) "." }
         @if pool.paused_until_ms > 0 { (notice(Tone::Warning, "Paused", html! { "No shard moves until the pool's pause ends." })) }
@@ -135,7 +145,7 @@ pub async fn drain_member(visit: &Visit) -> PageResult<ActionPlan> {
                 (counted(staying as u64, "shard")) "."
             }))
         }
-        @if !rows.is_empty() { (short_table("Moves", &[Text("Shard"), Text("Moves to")], &rows, moves.len())) }
+        @if !rows.is_empty() { (short_table("Moves", &[Text("New owner"), Text("Shards")], &rows, by_target.len())) }
         (command_hint("To undo it later", &command("pool activate", &[&pool.pool, &instance])))
     };
     Ok(ActionPlan {

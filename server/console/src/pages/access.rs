@@ -111,15 +111,15 @@ fn permission(permission: &Permission) -> Markup {
             Right::Write => { "write " }
             Right::ReadWrite => { "read and write " }
         }
-        @if let Some(kind) = permission.kind { (kind.name()) "s " }
         @match &permission.range {
             KeyRange::Key(_) => { code { (name(start)) } }
-            KeyRange::Span { end: None, .. } if start.is_empty() => { "of any name" }
-            range if *range == KeyRange::prefix(start) => { code { (name(start)) "…" } }
+            KeyRange::Span { end: None, .. } if start.is_empty() => { "all names" }
+            range if *range == KeyRange::prefix(start) => { "names that begin with " code { (name(start)) } }
             KeyRange::Span { end, .. } => {
                 "from " code { (name(start)) } @if let Some(end) = end { " to before " code { (name(end)) } }
             }
         }
+        @if let Some(kind) = permission.kind { span.muted { " (" (kind.name()) "s only)" } }
     } }
 }
 

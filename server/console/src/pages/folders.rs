@@ -142,10 +142,10 @@ async fn listing(visit: &Visit, prefix: &Bytes) -> PageResult<Markup> {
         let own = &entry.path()[prefix.len()..];
         match entry {
             FolderEntry::Folder(path) => {
-                html! { td colspan="4" { a.folder href=(folder_address(path)) { (name(own)) } } }
+                html! { td.wide colspan="4" { a.folder href=(folder_address(path)) { (name(own)) } } }
             }
             FolderEntry::Key(record) => html! {
-                td { a href=(key_address(&record.key)) { (name(if own.is_empty() { &record.key[..] } else { own })) } }
+                td.wide { a href=(key_address(&record.key)) { (name(if own.is_empty() { &record.key[..] } else { own })) } }
                 td.n { (record.mod_revision.0) }
                 td.n { (record.version) }
                 td.n { (session_link(record.owner)) }
@@ -184,7 +184,7 @@ pub async fn deleted(visit: &Visit) -> PageResult<PageContent> {
     let row = |event: &Event| {
         let own = &event.key[prefix.len()..];
         html! {
-            td { a href=(key_address(&event.key)) { (name(if own.is_empty() { &event.key[..] } else { own })) } }
+            td.wide { a href=(key_address(&event.key)) { (name(if own.is_empty() { &event.key[..] } else { own })) } }
             td { (relative(event.stamp_ms)) }
             td { (author(event)) }
             td.n { (event.revision.0) }

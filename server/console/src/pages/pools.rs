@@ -290,7 +290,7 @@ fn candidate_row(shard: &ShardInfo, candidate: &PlacementCandidate) -> Markup {
     );
     remarks.extend(candidate.shares_zone.then_some("shares a zone with another copy"));
     remarks.extend(
-        (candidate.over && candidate.excluded_by.is_empty()).then_some("is above its fair share with it"),
+        (candidate.over && candidate.excluded_by.is_empty()).then_some("has too much work with this shard"),
     );
     html! {
         td { (name(&candidate.instance)) }

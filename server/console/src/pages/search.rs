@@ -65,8 +65,11 @@ pub async fn results(visit: &Visit) -> PageResult<PageContent> {
             Err(error) if error.is_denied() => SearchHits { is_restricted: true, ..SearchHits::default() },
             Err(error) => return Err(error),
         };
-        let found: Vec<Markup> =
-            hits.names.iter().map(|(hit, _)| html! { td { (kind.link(hit)) } td.muted { (word) } }).collect();
+        let found: Vec<Markup> = hits
+            .names
+            .iter()
+            .map(|(hit, _)| html! { td.wide { (kind.link(hit)) } td.muted { (word) } })
+            .collect();
         let shown = fitting(&found, HITS_BUDGET);
         let stopped_at =
             if shown < found.len() { Some(&hits.names[shown - 1].1) } else { hits.stopped_at.as_ref() };

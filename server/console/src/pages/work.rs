@@ -161,7 +161,7 @@ impl WorkReader<'_> {
 
     async fn may_settle(&self, root: &[u8], call: &[u8]) -> PageResult<bool> {
         let keys = ShimCallKeys::new(root, call);
-        // Rows of open calls are not shown before any of these, so they do not count.
+        // Limits the reads: the page shows far fewer rows.
         let is_shown =
             self.rows.iter().filter(|row| row.urgency == WorkUrgency::Unknown).count() < RECORDS_MAX;
         if !is_shown || !self.visit.offers_actions() || !keys.are_writable(self.visit).await {

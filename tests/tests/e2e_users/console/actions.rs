@@ -80,7 +80,7 @@ async fn a_form_does_nothing_after_its_subject_has_changed() {
         ("keys?key=/k".to_owned(), "keys/restore", "− newest"),
         ("locks?name=l".to_owned(), "locks/revoke", "holds it now (successor)"),
         (format!("sessions?id={}", session.id()), "sessions/end", "another is released"),
-        ("pools?pool=p".to_owned(), "pools/drain", "Moves to"),
+        ("pools?pool=p".to_owned(), "pools/drain", "New owner"),
         ("work".to_owned(), "work/settle", "second attempt"),
     ] {
         let link = visitor.get(&address).await.link(action).expect("it is offered");
