@@ -78,6 +78,7 @@ def see_why_a_lock_is_not_granted(cluster, browser):
 
 
 def put_the_old_value_back(cluster, browser):
+    cluster.run("put", LIMITS, limits(200), user="anna")
     cluster.run("put", LIMITS, limits(2), user="otto")
     browser.search("limits")
     browser.choose(LIMITS)

@@ -21,13 +21,16 @@ if (/[?&]done=/.test(location.search)) {
   history.replaceState(null, "", location.pathname + location.search.replace(/[?&]done=.*/, ""));
 }
 
+const resolved = (node) => (node.nodeName === "A" ? new URL(node.getAttribute("href"), location).href : undefined);
+
 // Gives `old` the children of `fresh`. Nodes stay where they can, and so do focus, selection and typed text.
 function patchChildren(old, fresh) {
   const wanted = [...fresh.childNodes];
   wanted.forEach((node, position) => {
     const present = old.childNodes[position];
     if (!present) old.append(node);
-    else if (present.nodeName !== node.nodeName) present.replaceWith(node);
+    // A link with the focus must not turn into a link to something else.
+    else if (present.nodeName !== node.nodeName || present.href !== resolved(node)) present.replaceWith(node);
     else if (!present.isEqualNode(node)) patch(present, node);
   });
   while (old.childNodes.length > wanted.length) old.lastChild.remove();

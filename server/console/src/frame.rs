@@ -1,13 +1,14 @@
 //! The frame around every page: navigation, search field, the member's state, and the revision that is shown.
 
 use crate::address::page;
-use crate::text::{duration, name};
+use crate::text::{date, duration, name};
 use crate::visit::Visit;
 use crate::widgets::{PageContent, Tone, command_hint, notice, state};
 use crate::{actions, assets};
 use axum::http::StatusCode;
 use axum::response::{Html, IntoResponse, Response};
 use maud::{DOCTYPE, Markup, html};
+use oarlock_doors::auth::tokens::now_ms;
 use oarlock_types::{Caller, MemberId};
 
 /// Paths and titles of the main pages.
@@ -122,7 +123,7 @@ pub fn stamp(visit: &Visit) -> Markup {
     html! {
         "Revision " (visit.revision.0) ", "
         @match status.sites.leader_silent_ms {
-            _ if visit.is_current => { "confirmed by a majority" }
+            _ if visit.is_current => { "confirmed by a majority at " (date(now_ms())) }
             Some(silent_ms) => { "last heard from a leader " (duration(silent_ms)) " ago" }
             None => { "of unknown age: no leader since the member's start" }
         }

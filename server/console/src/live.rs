@@ -11,10 +11,10 @@ use axum::body::Body;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures::StreamExt;
-use oarlock_types::{MemberId, Revision};
+use oarlock_types::{MemberId, Query, Revision};
 use serde_json::{Map, Value};
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -42,6 +42,8 @@ struct LivePage {
     leader: Option<MemberId>,
     /// The leader before that one, and the time of the change.
     earlier_leader: Option<(MemberId, Instant)>,
+    /// Queries that were denied at this auth revision.
+    denied: (u64, Arc<Mutex<Vec<Query>>>),
     _place: OwnedSemaphorePermit,
 }
 
@@ -69,6 +71,7 @@ pub fn stream(console: &Arc<Console>, login: BrowserLogin, path: &str, query: Fo
         rendered: None,
         leader: None,
         earlier_leader: None,
+        denied: Default::default(),
         _place: place,
     };
     let events = futures::stream::unfold(Some(page), |page| async move {
@@ -78,7 +81,7 @@ pub fn stream(console: &Arc<Console>, login: BrowserLogin, path: &str, query: Fo
         }
         let (event, rest) =
             match Visit::begin(&page.console, page.login.caller(&page.console), page.query.clone()).await {
-                Ok(Some(visit)) => (format!("data: {}\n\n", page.update(&visit).await), Some(page)),
+                Ok(Some(visit)) => (format!("data: {}\n\n", page.update(visit).await), Some(page)),
                 Ok(None) => ("event: logout\ndata: {}\n\n".to_owned(), None),
                 Err(_) => return None,
             };
@@ -89,7 +92,14 @@ pub fn stream(console: &Arc<Console>, login: BrowserLogin, path: &str, query: Fo
 }
 
 impl LivePage {
-    async fn update(&mut self, visit: &Visit) -> Value {
+    async fn update(&mut self, mut visit: Visit) -> Value {
+        let auth_revision = self.console.handle.auth().revision;
+        if self.denied.0 != auth_revision {
+            self.denied = (auth_revision, Arc::default());
+        }
+
+        visit.denied = self.denied.1.clone();
+        let visit = &visit;
         let leader = visit.is_current.then(|| self.console.handle.status_now().leader);
         if let Some(earlier) =
             leader.and_then(|leader| self.leader.replace(leader).filter(|old| *old != leader))

@@ -31,7 +31,7 @@ impl BrowserLogin {
         Self { token, certificate_user: remote::user(str::to_owned) }
     }
 
-    /// Returns the user of the token while it is valid, or else the user of the certificate.
+    /// Returns the user of the token, or without a token the user of the certificate. An invalid token proves nobody.
     pub fn caller(&self, console: &Console) -> Caller {
         match &self.token {
             Some(token) => console.authenticator.caller_of_token(token).unwrap_or_default(),
@@ -87,6 +87,9 @@ pub fn form(console: &Console, next: &str, problem: Option<Markup>) -> Response 
 pub fn ask_for(console: &Console, login: &BrowserLogin, next: &str) -> Response {
     if login.token.is_none() {
         return form(console, next, None);
+    }
+    if let Some(audit) = console.handle.audit_log() {
+        audit.bad_token(remote::address(), oarlock_doors::auth::InvalidToken.to_string());
     }
     let ended = notice(Tone::Plain, "Logged out", html! { "Your login has ended." });
     (set_cookie(console, ""), form(console, next, Some(ended))).into_response()

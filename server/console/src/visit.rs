@@ -10,7 +10,7 @@ use oarlock_node::request::{Consistency, MemberReply, MemberRequest};
 use oarlock_types::auth::{AuthQuery, AuthReply, Duty, ROOT_ROLE, ResourceKind, Right};
 use oarlock_types::command::{KeyRange, KeyValue, QueryReply, RangeQuery, RangeReply};
 use oarlock_types::{Caller, MemberId, Query, Rejection, Revision};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 /// Time for a majority to confirm that this member's state is current.
 const CONFIRM_MS: u32 = 1000;
@@ -43,6 +43,8 @@ pub struct Visit {
     pub revision: Revision,
     /// Roles of the user; `None` for a caller that may do everything.
     roles: Option<Vec<String>>,
+    /// Queries that the caller may not send. A live page keeps them, because each denial is a line in the audit log.
+    pub denied: Arc<Mutex<Vec<Query>>>,
 }
 
 impl Visit {
@@ -58,7 +60,15 @@ impl Visit {
         }
         let is_current = console.confirm_state().await;
         let revision = handle.revision_now();
-        let mut visit = Self { console: console.clone(), caller, query, is_current, revision, roles: None };
+        let mut visit = Self {
+            console: console.clone(),
+            caller,
+            query,
+            is_current,
+            revision,
+            roles: None,
+            denied: Arc::default(),
+        };
         if handle.auth_enabled() {
             let own =
                 Query::Auth(AuthQuery::User { name: visit.caller.name().unwrap_or_default().to_owned() });
@@ -73,10 +83,22 @@ impl Visit {
 
     /// Sends a query.
     pub async fn read(&self, query: Query) -> PageResult<QueryReply> {
-        let read = MemberRequest::Read { query, consistency: Consistency::Serializable, timeout_ms: 0 };
-        match self.console.handle.call_as(&self.caller, read).await? {
-            MemberReply::Answer { answer, .. } => Ok(answer),
-            _ => Err(PageError::UnexpectedReply),
+        let denied = || self.denied.lock().expect("no code panics while it holds the list");
+        if denied().contains(&query) {
+            return Err(PageError::denied());
+        }
+        let read = MemberRequest::Read {
+            query: query.clone(),
+            consistency: Consistency::Serializable,
+            timeout_ms: 0,
+        };
+        match self.console.handle.call_as(&self.caller, read).await.map_err(PageError::from) {
+            Ok(MemberReply::Answer { answer, .. }) => Ok(answer),
+            Ok(_) => Err(PageError::UnexpectedReply),
+            Err(error) => {
+                denied().extend(error.is_denied().then_some(query));
+                Err(error)
+            }
         }
     }
 

@@ -141,8 +141,7 @@ pub async fn drain_member(visit: &Visit) -> PageResult<ActionPlan> {
         @if pool.paused_until_ms > 0 { (notice(Tone::Warning, "Paused", html! { "No shard moves until the pool's pause ends." })) }
         @if staying > 0 {
             (notice(Tone::Warning, "Stays", html! {
-                "Not in this plan, because they are pinned, moving already or without another member: "
-                (counted(staying as u64, "shard")) "."
+                (counted(staying as u64, "shard")) ": pinned, already moving, or with nowhere to go."
             }))
         }
         @if !rows.is_empty() { (short_table("Moves", &[Text("New owner"), Text("Shards")], &rows, by_target.len())) }

@@ -36,11 +36,12 @@ pub async fn overview(visit: &Visit) -> PageResult<PageContent> {
             }
         }
     };
-    // Findings that are too young to be listed still keep the page from looking healthy.
+    // Findings that are too young to count still keep the page from looking healthy.
     let worst = diagnosis.findings.iter().chain(&diagnosis.pending).map(|one| one.code.severity()).max();
     let tone = match worst {
         _ if !visit.is_current => Tone::Bad,
-        None | Some(Severity::Advice) => Tone::Good,
+        None | Some(Severity::Advice) if diagnosis.unchecked.is_empty() => Tone::Good,
+        None => Tone::Plain,
         Some(severity) => label(severity).0,
     };
     let heading = html! { h1 class={ "verdict " (tone.class()) } { (prose(&diagnosis.headline)) } };
@@ -103,6 +104,9 @@ fn findings(diagnosis: &Diagnosis) -> Markup {
         }
     };
     let mut cards: Vec<Markup> = diagnosis.findings.iter().map(card).collect();
+    cards.extend(diagnosis.pending.iter().map(|finding| {
+        html! { div.card.finding { (state(Tone::Plain, "Just now")) p { (prose(&finding.says)) } } }
+    }));
     cards.extend(diagnosis.unchecked.iter().map(|part| {
         html! { div.card.finding { (state(Tone::Plain, "Unchecked")) p { (prose(&part.subject)) ": " (prose(&part.reason)) } } }
     }));

@@ -200,10 +200,11 @@ pub async fn deleted(visit: &Visit) -> PageResult<PageContent> {
             None => { (empty("The history has no deleted keys here.", "")) }
             Some(_) => { (table("Deleted keys", &[Text("Name"), Text("Deleted"), Text("By"), Number("Revision")], &rows[..shown])) }
         }
-        @if let Some(last) = last {
+        @if let Some(last) = &last {
             (next_page(&page("keys/deleted").with("prefix", &prefix).with("after", last), "Look further"))
         }
-        @if let Some(revision) = before_newest {
+        // Deletions on other pages could be later ones, which the command would undo, too.
+        @if let Some(revision) = before_newest.filter(|_| last.is_none() && visit.query.get("after").is_none()) {
             @let words = format!("restore --only-deleted --revision {revision}");
             (command_hint("To undo the latest of these deletions", &command(&words, &[&prefix])))
         }

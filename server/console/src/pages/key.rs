@@ -60,7 +60,7 @@ pub fn author(event: &Event) -> Markup {
             (Some(user), Some(cause)) => { (name(user.as_str())) " " span.muted { "(" (cause) ")" } }
             (Some(user), None) => { (name(user.as_str())) }
             (None, Some(cause)) => { (cause) }
-            (None, None) => { span.muted { "anonymous" } }
+            (None, None) => { span.muted { "an unrecorded user" } }
         }
     }
 }

@@ -244,8 +244,13 @@ pub async fn shard(visit: &Visit) -> PageResult<PageContent> {
     let owner = shard.primary.owner();
     let rows: Vec<Markup> =
         explanation.candidates.iter().take(PAGE_ROWS).map(|one| candidate_row(shard, one)).collect();
-    let columns =
-        [Text("Member"), Text("Verdict"), Number("Fair share"), Number("Work without"), Number("Work with")];
+    let columns = [
+        Text("Member"),
+        Text("Verdict"),
+        Number("Fair share"),
+        Number("Work without this shard"),
+        Number("Work with it"),
+    ];
     let body = html! {
         p.lead { @match &shard.primary {
             ShardPrimary::Owned(owner) => { b { (name(&owner.instance)) } " owns this shard." }

@@ -134,7 +134,10 @@ impl SearchKind {
             Self::Key => visit.readable(ResourceKind::Key).await?,
             Self::Service | Self::Session | Self::User => vec![KeyRange::prefix(b"")],
         };
-        let is_restricted = !ranges.iter().any(|range| first_name(range).is_empty());
+        let is_all = |range: &KeyRange| {
+            first_name(range).is_empty() && matches!(range, KeyRange::Span { end: None, .. })
+        };
+        let is_restricted = !ranges.iter().any(is_all);
         let mut hits = SearchHits { is_restricted, ..SearchHits::default() };
         if visit.query.get("in").is_none() {
             hits.names =

@@ -13,6 +13,7 @@ use crate::widgets::TableColumn::{Actions, Number, Text};
 use crate::widgets::{PageContent, Tone, empty, heading, link, none, notice, section, short_table, state};
 use bytes::Bytes;
 use maud::{Markup, html};
+use oarlock_types::Revision;
 use oarlock_types::command::{KeyRange, KeyValue};
 use serde_json::Value;
 
@@ -36,6 +37,7 @@ enum WorkUrgency {
     SetAside,
     InDoubt,
     Failing,
+    Unchecked,
     Open,
 }
 
@@ -103,11 +105,11 @@ fn micros(record: &Value, field: &str) -> u64 {
 
 impl WorkReader<'_> {
     /// Returns the root in the address's `field`, or else the folders below `usual`. Roots have no slash at the end.
-    async fn roots(&mut self, field: &str, usual: &str) -> PageResult<Vec<Bytes>> {
+    async fn roots(&mut self, field: &str, usual: &[u8]) -> PageResult<Vec<Bytes>> {
         if let Some(root) = self.visit.query.get(field) {
             return Ok(vec![root.slice(..root.len() - usize::from(root.ends_with(b"/")))]);
         }
-        let (found, more) = entries(self.visit, usual.as_bytes(), b"", ROOTS_MAX).await?;
+        let (found, more) = entries(self.visit, usual, b"", ROOTS_MAX).await?;
         self.is_partial |= more;
         let root = |entry| match entry {
             FolderEntry::Folder(prefix) => Some(prefix.slice(..prefix.len() - 1)),
@@ -129,7 +131,7 @@ impl WorkReader<'_> {
     }
 
     async fn calls(mut self) -> PageResult<Markup> {
-        for root in self.roots("shim", "/shims/").await? {
+        for root in self.roots("shim", b"/shims/").await? {
             // A shim that starts between the two reads has no old calls.
             let open = self.folder(&root, "open").await?;
             let shims = self.folder(&root, "shims").await?;
@@ -161,10 +163,10 @@ impl WorkReader<'_> {
 
     async fn may_settle(&self, root: &[u8], call: &[u8]) -> PageResult<bool> {
         let keys = ShimCallKeys::new(root, call);
-        // Limits the reads: the page shows far fewer rows.
-        let is_shown =
-            self.rows.iter().filter(|row| row.urgency == WorkUrgency::Unknown).count() < RECORDS_MAX;
-        if !is_shown || !self.visit.offers_actions() || !keys.are_writable(self.visit).await {
+        // Limits the reads. A call beyond the limit gets its command instead of a link.
+        let is_within_limit =
+            self.rows.iter().filter(|row| row.urgency != WorkUrgency::Open).count() < RECORDS_MAX;
+        if !is_within_limit || !self.visit.offers_actions() || !keys.are_writable(self.visit).await {
             return Ok(false);
         }
         Ok(keys.read(self.visit).await?.is_some_and(|(_, header)| can_be_settled(&header)))
@@ -183,7 +185,7 @@ impl WorkReader<'_> {
     }
 
     async fn requests(mut self) -> PageResult<Markup> {
-        for root in self.roots("service", "/replicated/").await? {
+        for root in self.roots("service", b"/replicated/").await? {
             let waits = self.folder(&root, "waits").await?;
             for (request, key, record) in self.folder(&root, "requests").await? {
                 let wait = waits.iter().find(|(own, ..)| *own == request).map(|(.., wait)| wait);
@@ -222,18 +224,35 @@ impl WorkReader<'_> {
         Ok(self.finish("Requests", "No replicated service has an open request."))
     }
 
-    async fn transactions(mut self) -> PageResult<Markup> {
-        let mut roots = self.roots("atomic", "/atomic/").await?;
-        if self.visit.query.get("atomic").is_none() {
-            roots.retain(|root| !TRANSACTION_FOLDERS.iter().any(|own| own.as_bytes() == last_part(root)));
-            roots.push(Bytes::from_static(b"/atomic"));
+    /// Returns the root in the address, or else `/atomic` and the folders below it that may be roots, at any depth.
+    async fn transaction_roots(&mut self) -> PageResult<Vec<Bytes>> {
+        if self.visit.query.get("atomic").is_some() {
+            return self.roots("atomic", b"").await;
         }
-        let mut has_resolver = false;
-        for root in roots {
+        let (mut roots, mut next) = (vec![Bytes::from_static(b"/atomic")], 0);
+        while next < roots.len().min(ROOTS_MAX) {
+            let below = self.roots("atomic", &[&roots[next][..], b"/"].concat()).await?;
+            let is_root =
+                |root: &Bytes| !TRANSACTION_FOLDERS.iter().any(|own| own.as_bytes() == last_part(root));
+            roots.extend(below.into_iter().filter(is_root));
+            next += 1;
+        }
+        self.is_partial |= roots.len() > ROOTS_MAX;
+        roots.truncate(ROOTS_MAX);
+        Ok(roots)
+    }
+
+    async fn transactions(mut self) -> PageResult<Markup> {
+        for root in self.transaction_roots().await? {
             let remedy = |verb: &str| hint(&command(&format!("atomic {verb} --root"), &[&root]));
             // Several resolvers may see the same branches.
             let reports = self.folder(&root, "in-doubt").await?;
-            has_resolver |= !reports.is_empty();
+            let key = Bytes::from([&root[..], b"/domain"].concat());
+            if reports.is_empty() && self.visit.key_at(&key, Revision(0)).await?.is_some() {
+                let reason = "No resolver runs, so transactions in doubt do not show here.".to_owned();
+                let (urgency, title) = (WorkUrgency::Unchecked, name(&root));
+                self.rows.push(WorkRow { urgency, key, title, reason, since_us: 0, remedy: remedy("ls") });
+            }
             let reports = reports.into_iter().filter(|(.., record)| record["branches"].as_u64() > Some(0));
             if let Some((_, key, record)) = reports.max_by_key(|(.., record)| record["branches"].as_u64()) {
                 let count = counted(record["branches"].as_u64().unwrap_or(0), "prepared transaction");
@@ -263,20 +282,19 @@ impl WorkReader<'_> {
                 }
             }
         }
-        let nothing = match has_resolver {
-            true => "No resolver reports a transaction in doubt, and no damage is recorded.",
-            false => "No damage is recorded. No resolver runs, so transactions in doubt would not show here.",
-        };
-        Ok(self.finish("Transactions", nothing))
+        Ok(self.finish("Transactions", "No transaction is in doubt, and no damage is recorded."))
     }
 
     async fn queues(mut self) -> PageResult<Markup> {
-        let mut rows = Vec::new();
-        for root in self.roots("queue", "/queues/").await? {
+        let (mut rows, mut read) = (Vec::new(), 0);
+        for root in self.roots("queue", b"/queues/").await? {
             let mut counts = Vec::new();
             for folder in ["/items/", "/claims/", "/delayed/", "/dead/"] {
                 let range = KeyRange::prefix(&[&root[..], folder.as_bytes()].concat());
-                let reply = self.visit.records(range, COUNT_MAX, true).await?;
+                // After several long queues, the others are counted less far.
+                let limit = if read < 5 * COUNT_MAX { COUNT_MAX } else { COUNT_MAX / 10 };
+                let reply = self.visit.records(range, limit, true).await?;
+                read += reply.records.len();
                 let count = number(reply.records.len() as u64);
                 counts.push(if reply.more { format!("more than {count}") } else { count });
             }
@@ -308,6 +326,7 @@ impl WorkReader<'_> {
                 WorkUrgency::SetAside => (Tone::Warning, "set aside"),
                 WorkUrgency::InDoubt => (Tone::Warning, "in doubt"),
                 WorkUrgency::Failing => (Tone::Warning, "failing"),
+                WorkUrgency::Unchecked => (Tone::Plain, "unchecked"),
                 WorkUrgency::Open => (Tone::Plain, "open"),
             };
             html! {

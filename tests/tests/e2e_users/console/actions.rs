@@ -117,7 +117,12 @@ async fn a_form_does_nothing_after_its_subject_has_changed() {
     oarlock.text(&["delete", "/k"]);
     let key = visitor.get("keys/deleted?prefix=/").await.link("keys?key=/k").expect("it is listed");
     let link = visitor.get(&key).await.link("keys/restore").expect("it is offered");
-    assert_eq!(visitor.post(&link, &visitor.get(&link).await.filled_form()).await.status, 303);
+    // Forms that arrive together all see the same state, so only the comparison in the write can stop them.
+    let form = visitor.get(&link).await.filled_form();
+    let responses = futures::future::join_all((0..8).map(|_| visitor.post(&link, &form))).await;
+    let mut statuses: Vec<u16> = responses.iter().map(|response| response.status).collect();
+    statuses.sort_unstable();
+    assert_eq!(statuses, [303, 409, 409, 409, 409, 409, 409, 409]);
     assert_eq!(oarlock.text(&["get", "/k"]), "newest");
 }
 

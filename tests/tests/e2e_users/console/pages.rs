@@ -29,7 +29,7 @@ async fn put_work(client: &Client) {
         (format!("/shims/{HOSTILE}/keys/{HOSTILE}"), format!("{{\"state\":\"unknown\",\"why\":{text}}}\n")),
         (format!("/replicated/shop/requests/{HOSTILE}/1"), format!(r#"{{"aside":{{"journal":{text}}}}}"#)),
         (format!("/atomic/damage/1/2/{HOSTILE}"), format!(r#"{{"what":{text},"at":18446744073709551615}}"#)),
-        ("/atomic/shop/in-doubt/r1".to_owned(), r#"{"branches":3,"since":1}"#.to_owned()),
+        ("/atomic/shop/eu/in-doubt/r1".to_owned(), r#"{"branches":3,"since":1}"#.to_owned()),
         (format!("/queues/{HOSTILE}/items/1"), "item".to_owned()),
         (
             "/oarlock/services/web/1".to_owned(),
