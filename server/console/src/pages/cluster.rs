@@ -32,7 +32,7 @@ pub async fn overview(visit: &Visit) -> PageResult<PageContent> {
         @if !cluster.upgrade_blockers.is_empty() {
             section {
                 h2 { "The next release level waits" }
-                ul { @for blocker in &cluster.upgrade_blockers { li { (prose(blocker)) } } }
+                ul { @for blocker in &cluster.upgrade_blockers { li { (with_commands(blocker)) } } }
             }
         }
     };
@@ -90,6 +90,15 @@ fn label(severity: Severity) -> (Tone, &'static str) {
     }
 }
 
+/// Shows a message whose commands are between backticks.
+fn with_commands(text: &str) -> Markup {
+    html! {
+        @for (position, part) in text.split('`').enumerate() {
+            @if position % 2 == 1 { code { (prose(part)) } } @else { (prose(part)) }
+        }
+    }
+}
+
 fn findings(diagnosis: &Diagnosis) -> Markup {
     let card = |finding: &Finding| {
         let (tone, word) = label(finding.code.severity());
@@ -98,7 +107,7 @@ fn findings(diagnosis: &Diagnosis) -> Markup {
                 (state(tone, word))
                 div {
                     p { span.id.muted { (finding.code.name()) } (prose(&finding.says)) " " (prose(&finding.follows)) }
-                    p.muted { (prose(&finding.remedy)) }
+                    p.muted { (with_commands(&finding.remedy)) }
                 }
             }
         }

@@ -189,7 +189,7 @@ async fn without_a_majority_users_log_in_and_read_but_do_not_act() {
     for address in MAIN_PAGES {
         assert_eq!(root.wait_for(address, "No majority").await.status, 200);
     }
-    assert!(root.get("").await.text().contains("silent"));
+    root.wait_for("", "n2 silent").await;
     let page = root.wait_for("keys?key=/app/k", "last heard from a leader").await;
     assert!(page.body.contains("<span>new</span>") && page.link("keys/restore").is_none(), "{}", page.text());
     let refused = root.post(RESTORE, &form).await;
