@@ -104,6 +104,7 @@ async fn run(arguments: Arguments) -> Result<ExitCode, CommandError> {
         Verb::Agent(agent) => agent::run(&common, agent).await,
         Verb::Atomic(atomic) => atomic::run(&common, atomic).await,
         Verb::Outbox(outbox) => outbox::run(&common, outbox).await,
+        Verb::Journal(verb) => commands::journal::run(&common, verb).await,
         Verb::Work(work) => work::run(&common, work).await,
         Verb::Shim(shim) => shim::run(&common, *shim).await,
         Verb::Queue(verb) => queue::run(&common, verb).await,

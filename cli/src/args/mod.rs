@@ -10,6 +10,7 @@ mod cluster;
 mod connection;
 mod examples;
 mod hints;
+mod journal;
 mod kv;
 mod lock;
 mod login;
@@ -44,6 +45,9 @@ pub use cluster::{
 };
 pub use connection::{ChildVariable, SettingsFileArgs};
 pub use examples::EXAMPLES;
+pub use journal::JournalVerb;
+#[cfg(feature = "atomic")]
+pub use journal::{JournalCheckArgs, JournalFileArgs};
 pub use kv::{AddArgs, CasArgs, DeleteArgs, GetArgs, HistoryArgs, LsArgs, PutArgs, TxnArgs, WatchArgs};
 pub use lock::{AcquireArgs, ElectVerb, HoldArgs, LockArgs, LockRunArgs, LockVerb, SemaphoreArgs};
 pub use login::{LoginArgs, ask_secretly, login_hint, typed_password_variable};
@@ -237,6 +241,9 @@ pub enum Verb {
     Atomic(AtomicArgs),
     /// Relay the messages of a transactional outbox to a broker.
     Outbox(OutboxArgs),
+    /// Compare databases that exchange messages, and repair them after a failover.
+    #[command(subcommand)]
+    Journal(JournalVerb),
     /// List and settle unfinished calls, messages and transactions.
     Work(WorkArgs),
     /// Run a proxy for an HTTP service, so that no call to it is executed twice.

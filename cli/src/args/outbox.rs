@@ -51,7 +51,7 @@ pub enum OutboxVerb {
     #[command(visible_alias = "revive")]
     Retry {
         /// Their numbers, as `ls` shows them.
-        #[arg(required_unless_present = "all", value_name = "NUMBER")]
+        #[arg(required_unless_present = "all", value_name = "NUMBER", allow_negative_numbers = true)]
         numbers: Vec<i64>,
         /// All that were set aside.
         #[arg(long, conflicts_with = "numbers")]
@@ -61,7 +61,7 @@ pub enum OutboxVerb {
     #[command(visible_alias = "rm")]
     Discard {
         /// Their numbers, as `ls` shows them.
-        #[arg(required = true, value_name = "NUMBER")]
+        #[arg(required = true, value_name = "NUMBER", allow_negative_numbers = true)]
         numbers: Vec<i64>,
     },
 }
@@ -86,6 +86,10 @@ pub struct RelayArgs {
     /// Number of attempts before a refused message is set aside. 20 attempts take about 15 minutes.
     #[arg(long, default_value_t = 20)]
     pub attempts: u32,
+    /// Keep sent messages in the table for this long, for `oarlock journal`. Default: as long as [journal] in the file
+    /// of --config says, or else not at all.
+    #[arg(long, value_name = "TIME", value_parser = crate::text::time)]
+    pub keep: Option<Duration>,
     /// Timeout for the broker's response.
     #[arg(long, default_value = "30s", value_parser = crate::text::time)]
     pub patience: Duration,

@@ -131,3 +131,14 @@ pub mod outbox {
         Err(no_drivers("outbox"))
     }
 }
+
+/// Replaces the comparison of databases.
+#[cfg(not(feature = "atomic"))]
+pub mod journal {
+    use crate::args::{CommonArgs, JournalVerb};
+
+    /// Reports the missing feature.
+    pub async fn run(_common: &CommonArgs, _verb: JournalVerb) -> crate::error::ExitResult {
+        Err(super::no_drivers("journal"))
+    }
+}

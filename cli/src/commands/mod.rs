@@ -18,6 +18,8 @@ pub mod elect;
 pub mod ephemeral;
 pub mod history;
 mod invite;
+#[cfg(feature = "atomic")]
+pub mod journal;
 pub mod kv;
 mod listing;
 pub mod lock;
@@ -51,4 +53,4 @@ use missing_features::archived_keys;
 #[cfg(not(feature = "server"))]
 pub use missing_features::{archive, dev, snapshot_files};
 #[cfg(not(feature = "atomic"))]
-pub use missing_features::{atomic, outbox};
+pub use missing_features::{atomic, journal, outbox};

@@ -3,7 +3,7 @@
 //! Modules in reading order: [`id`], [`resource`], [`settings`], [`error`], [`coordinator`], [`transaction`],
 //! [`resolver`], [`trace`], [`operator`]. The protocol itself is in `core`, its records in Oarlock in `records`. Then
 //! the participants: [`connect`](mod@connect), `postgres`, `mysql`, `sqlite`. For messages [`message`], [`local`],
-//! [`inbox`], [`outbox`], `amqp`, [`purge`].
+//! [`inbox`], [`outbox`], `amqp`, [`purge`], [`journal`].
 
 #![cfg_attr(
     not(any(feature = "postgres", feature = "mysql", feature = "sqlite")),
@@ -22,6 +22,7 @@ mod core;
 pub mod error;
 pub mod id;
 pub mod inbox;
+pub mod journal;
 pub mod local;
 mod mark;
 pub mod message;

@@ -44,7 +44,7 @@ pub async fn run(common: &CommonArgs, args: AgentArgs) -> Result<ExitCode, Comma
     let registry = client.registry();
     let prepared = config.service.iter().map(|service| prepare_registration(&registry, &config, service));
     let prepared = prepared.collect::<Result<Vec<_>, _>>()?;
-    let plan = TransactionSettings::of(&config)?;
+    let plan = TransactionSettings::of(&client, &config)?;
     let shims = Shims::of(&client, &config.shim, common.is_json())?;
     let relays = OutboxRelays::of(&client, &config)?;
     check_replicas(&config.replica)?;

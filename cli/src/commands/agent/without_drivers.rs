@@ -30,7 +30,7 @@ pub enum NoTransactions {}
 
 impl NoTransactionSettings {
     /// Reports the missing feature if the agent's file names databases.
-    pub fn of(config: &Config) -> Result<Option<Self>, CommandError> {
+    pub fn of(_client: &Client, config: &Config) -> Result<Option<Self>, CommandError> {
         if config.resource.is_empty() { Ok(None) } else { Err(no_drivers("agent` with a `[[resource]]")) }
     }
 

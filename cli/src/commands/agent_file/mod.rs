@@ -1,10 +1,14 @@
 //! The agent's configuration file.
 
+mod journal;
 mod outbox;
 mod replica;
 mod shim;
 mod values;
 
+pub use journal::JournalSection;
+#[cfg(feature = "atomic")]
+pub use journal::ListenerSection;
 pub use outbox::OutboxOf;
 pub use replica::{ReplicaOf, check_replicas};
 pub use shim::ShimOf;
@@ -51,6 +55,8 @@ pub struct Config {
     /// Destinations for the messages of outboxes.
     #[serde(default)]
     pub outbox: Vec<OutboxOf>,
+    /// Marks in the databases, and comparisons between them.
+    pub journal: Option<JournalSection>,
     /// Shims in front of services of this machine.
     #[serde(default)]
     pub shim: Vec<ShimOf>,
@@ -145,6 +151,9 @@ impl Config {
         }
         if let Some(http) = config.http.filter(|http| !http.ip().is_loopback()) {
             return Err(format!("http = \"{http}\" is not a loopback address; anybody could report there"));
+        }
+        if config.journal.is_some() && config.resource.is_empty() {
+            return Err("[journal] needs the databases, each as a [[resource]]".into());
         }
         let mut names = BTreeSet::new();
         for service in &config.service {

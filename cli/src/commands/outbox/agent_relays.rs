@@ -7,11 +7,10 @@ use crate::commands::atomic::KnownDatabases;
 use crate::error::CommandError;
 use oarlock_client::Client;
 use oarlock_client::recipes::singleton::Running;
-use std::path::Path;
 
 impl OutboxOf {
-    /// The database whose messages are sent, and their route.
-    pub fn route(&self) -> Result<(String, OutboxRoute), CommandError> {
+    /// The database whose messages are sent, and their route. `config` is the file with this outbox.
+    pub fn route(&self, config: &Config) -> Result<(String, OutboxRoute), CommandError> {
         let of = self.clone();
         let certificate = match (of.cert, of.cert_key) {
             (Some(certificate), Some(key)) => Some((certificate, key)),
@@ -27,6 +26,7 @@ impl OutboxOf {
             exchange: of.exchange,
             headers: of.headers.into_iter().collect(),
             attempts: of.attempts,
+            keep: config.journal.as_ref().map(|journal| journal.settings().keep),
             patience: of.patience,
             election: of.election,
             authorities: of.cacert,
@@ -37,8 +37,8 @@ impl OutboxOf {
 }
 
 /// Routes of outbox messages by the name of their database, from an agent's file.
-pub fn routes(path: &Path) -> Result<Vec<(String, OutboxRoute)>, CommandError> {
-    Config::load(path)?.outbox.iter().map(OutboxOf::route).collect()
+pub fn routes(config: &Config) -> Result<Vec<(String, OutboxRoute)>, CommandError> {
+    config.outbox.iter().map(|outbox| outbox.route(config)).collect()
 }
 
 /// Relays that are ready to start.
@@ -52,7 +52,7 @@ impl OutboxRelays {
         }
         let known = KnownDatabases::from_environment(config.resource.clone(), &[])?;
         let relay = |of: &OutboxOf| {
-            let (resource, route) = of.route()?;
+            let (resource, route) = of.route(config)?;
             OutboxRelay::new(client, &known, &resource, route)
         };
         config.outbox.iter().map(relay).collect::<Result<_, _>>().map(Self)
@@ -61,5 +61,10 @@ impl OutboxRelays {
     /// Starts all relays, even if the cluster, the databases or the brokers are out of reach.
     pub fn start(self, is_json: bool) -> Vec<Running> {
         self.0.into_iter().map(|relay| relay.start(RelayReporter::new(is_json))).collect()
+    }
+
+    /// Like [`start`](Self::start), but the relays print nothing.
+    pub fn start_silently(self) -> Vec<Running> {
+        self.0.into_iter().map(OutboxRelay::start_silently).collect()
     }
 }

@@ -17,21 +17,26 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 pub use agent_relays::OutboxRelays;
+pub use relay::database_place;
 
 /// A database's name and its outbox.
 type NamedTable = (String, Arc<dyn Table>);
 
 /// Runs a verb.
 pub async fn run(common: &CommonArgs, args: OutboxArgs) -> ExitResult {
-    let (resources, routes) = match &args.config {
-        Some(path) => (agent_file::resources(path)?.1, agent_relays::routes(path)?),
+    let config = args.config.as_deref().map(agent_file::Config::load).transpose()?;
+    let (resources, routes) = match &config {
+        Some(config) => (config.resource.clone(), agent_relays::routes(config)?),
         None => (Vec::new(), Vec::new()),
     };
     let known = KnownDatabases::from_environment(resources, &args.resources)?;
     match args.verb {
         OutboxVerb::Init => init(common, &tables(&known)?).await,
         OutboxVerb::Check => check(common, &existing_tables(&known).await?).await,
-        OutboxVerb::Relay(args) => relay::run(common, &known, routes, args).await,
+        OutboxVerb::Relay(mut args) => {
+            args.keep = args.keep.or_else(|| Some(config?.journal?.settings().keep));
+            relay::run(common, &known, routes, args).await
+        }
         OutboxVerb::Ls { failing, aside, limit } => {
             let filter = match (failing, aside) {
                 (_, true) => EntryFilter::Aside,

@@ -95,9 +95,10 @@ impl OutboxRelay {
         let table = outbox::open(url).map_err(wrong)?;
         let relay = Relay::between(table, route.broker(client)?);
         let relay = route.attempts.into_iter().fold(relay, Relay::attempts);
+        let relay = route.keep.into_iter().fold(relay, Relay::keep);
         let election = match route.election {
             Some(election) => election,
-            None => election(url).map_err(wrong)?,
+            None => format!("{ELECTION_PREFIX}{}", database_place(url).map_err(wrong)?),
         };
         let singleton =
             Singleton::new(client, election).value(format!("{} {}", text::host_name(), std::process::id()));
@@ -117,6 +118,11 @@ impl OutboxRelay {
             }
         });
         running
+    }
+
+    /// Like [`start`](Self::start), but prints nothing.
+    pub fn start_silently(self) -> Running {
+        self.relay.start(self.singleton)
     }
 
     /// Sends the messages that are there now, once no other relay does. Returns their number, or `None` if
@@ -153,9 +159,9 @@ impl OutboxRelay {
     }
 }
 
-/// The election between the relays of a database. All relays that reach it at the same address share the
-/// election.
-fn election(url: &str) -> Result<String, oarlock_atomic::Error> {
+/// Returns a database's address without user and password, for the names of elections. All processes that reach it at
+/// the same address share an election.
+pub fn database_place(url: &str) -> Result<String, oarlock_atomic::Error> {
     let address = match connect(url)? {
         Participant::Database(database) => database.describe(),
         Participant::Follower(follower) => follower.describe(),
@@ -164,7 +170,7 @@ fn election(url: &str) -> Result<String, oarlock_atomic::Error> {
     let place = address.split_once(" at ").map_or(&*address, |(_, place)| place);
     // On another machine, the same path is another file.
     let host = if url.starts_with("sqlite:") { text::host_name() } else { String::new() };
-    Ok(format!("{ELECTION_PREFIX}{host}{place}"))
+    Ok(format!("{host}{place}"))
 }
 
 /// Sends messages until told to stop, or with `--once` those that are there now.
@@ -193,6 +199,7 @@ pub async fn run(
         common.builder()?.connect_lazy(common.endpoints.clone())?
     };
     let relay = |(name, route): (String, OutboxRoute)| {
+        let route = OutboxRoute { keep: args.keep, ..route };
         Ok((name.clone(), OutboxRelay::new(&client, known, &name, route)?))
     };
     let relays = routes.into_iter().map(relay).collect::<Result<Vec<_>, CommandError>>()?;

@@ -23,6 +23,8 @@ pub struct OutboxRoute {
     pub headers: Vec<(String, String)>,
     /// Attempts for a message that is refused, before it is set aside.
     pub attempts: Option<u32>,
+    /// Time for which sent messages stay in the table.
+    pub keep: Option<Duration>,
     /// Time limit for a response of the broker.
     pub patience: Option<Duration>,
     /// The election that chooses one of several relays.
@@ -53,6 +55,7 @@ impl OutboxRoute {
             exchange: args.exchange.clone(),
             headers: args.headers.iter().map(header).collect::<Result<_, _>>()?,
             attempts: Some(args.attempts),
+            keep: None,
             patience: Some(args.patience),
             election: args.election.clone(),
             authorities: args.to_cacert.clone(),
@@ -127,6 +130,7 @@ mod tests {
             exchange: None,
             headers: Vec::new(),
             attempts: None,
+            keep: None,
             patience: None,
             election: None,
             authorities: None,

@@ -3,7 +3,7 @@
 //! # Model
 //! The application inserts its messages into a table, as part of its own transaction. A [`Relay`], which runs in one
 //! process at a time under a [`Singleton`], publishes each row with the row's id, waits for the broker's confirmation,
-//! and deletes the row.
+//! and deletes the row. With [`Relay::keep`], the row stays for some time, for the [journal](crate::journal).
 //!
 //! The relay does not remember the last number that it has read, but reads all rows in each pass: rows get their
 //! numbers before their transactions commit, so a lower number can appear after a higher one.
@@ -50,7 +50,7 @@
 //!   growing pauses. Messages with the same key wait for it, others do not. After some [attempts](Relay::attempts),
 //!   which take about a quarter of an hour, the message is set aside, and the messages behind it are sent.
 //!   [`Table::list`] shows such messages with the reason, and [`Table::revive`] makes the relay try one again; for all
-//!   of them, `UPDATE oarlock_outbox SET aside = false, attempts = 0, reason = NULL`.
+//!   of them, `oarlock outbox retry --all`.
 //! * A message that the broker cannot accept at the moment, for example because its queue is full, is tried again until
 //!   the broker accepts it, and never set aside. Messages with other keys do not wait for it.
 //! * While the database or the broker is unreachable, messages wait. After half a minute, another process becomes the
@@ -81,8 +81,10 @@
 //! [`Singleton`]: oarlock_client::recipes::singleton::Singleton
 
 mod broker;
+pub(crate) mod kept;
 #[cfg(feature = "mysql")]
 mod mysql;
+pub(crate) mod portable_sql;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod queues;
@@ -118,6 +120,11 @@ use std::sync::Arc;
 /// # Errors
 /// [`Error::Invalid`] if the address is wrong, or if its password cannot be read.
 pub fn open(url: &str) -> Result<Arc<dyn Table>, Error> {
+    Ok(open_for_sql(url)?)
+}
+
+/// Like [`open`], for the statements of the journal.
+pub(crate) fn open_for_sql(url: &str) -> Result<Arc<dyn portable_sql::PortableSql>, Error> {
     match url.split_once(':') {
         #[cfg(feature = "postgres")]
         Some(("postgres" | "postgresql", _)) => {

@@ -1,5 +1,7 @@
 //! Outbox in a MariaDB or MySQL database.
 
+use super::kept::{self, KEPT_END};
+use super::portable_sql::{PortableSql, SqlDialect, SqlParameter, SqlRow, number_list};
 use super::table::{
     EntryFilter, IS_NEW, IS_TRIED, OutboxEntry, RIGHTS, Refusal, Row, Setback, Table, limit, message,
     no_right, no_table, page_query, without_keys,
@@ -120,11 +122,13 @@ impl MySqlOutbox {
         without: &[String],
         most: usize,
     ) -> Result<Vec<Row>, Failure> {
-        let values = [after.into()].into_iter().chain(without.iter().map(Value::from)).collect();
+        let values =
+            [after.max(KEPT_END).into()].into_iter().chain(without.iter().map(Value::from)).collect();
         self.first(&format!("{condition} AND number > ?{}", without_keys(without.len())), values, most).await
     }
 
     async fn entries(&self, condition: &str, after: i64, most: usize) -> Result<Vec<OutboxEntry>, Failure> {
+        let after = after.max(KEPT_END);
         let sql = format!(
             "SELECT number, id, topic, ordering_key, CAST(UNIX_TIMESTAMP(at) * 1000 AS SIGNED), attempts, reason, aside \
              FROM oarlock_outbox WHERE number > ? AND {condition} ORDER BY number LIMIT ?"
@@ -179,12 +183,20 @@ impl Table for MySqlOutbox {
         if numbers.is_empty() {
             return Ok(Vec::new());
         }
-        self.first(&format!("number IN ({})", listed(numbers)), Vec::new(), numbers.len()).await
+        self.first(&format!("number IN ({})", number_list(numbers)), Vec::new(), numbers.len()).await
     }
 
     async fn remove(&self, numbers: &[i64]) -> Result<(), Failure> {
-        let sql = format!("DELETE FROM oarlock_outbox WHERE number IN ({})", listed(numbers));
+        let sql = format!("DELETE FROM oarlock_outbox WHERE number IN ({})", number_list(numbers));
         self.connection().await?.query_drop(sql).await.map_err(|error| self.failure(&error))
+    }
+
+    async fn keep(&self, numbers: &[i64]) -> Result<(), Failure> {
+        kept::keep(self, numbers).await
+    }
+
+    async fn drop_kept(&self, age: Duration) -> Result<bool, Failure> {
+        kept::drop_old(self, age).await
     }
 
     async fn refuse(&self, number: i64, reason: &str, is_aside: bool) -> Result<(), Failure> {
@@ -251,9 +263,50 @@ impl Table for MySqlOutbox {
     }
 }
 
-/// Formats numbers as a list for SQL. As parameters, they would need a separate prepared statement for each number of
-/// elements.
-fn listed(numbers: &[i64]) -> String {
-    let numbers: Vec<String> = numbers.iter().map(i64::to_string).collect();
-    numbers.join(", ")
+#[async_trait]
+impl PortableSql for MySqlOutbox {
+    fn dialect(&self) -> &'static SqlDialect {
+        &SqlDialect {
+            now: "now(6)",
+            now_ms: "CAST(UNIX_TIMESTAMP(now(6)) * 1000 AS SIGNED)",
+            at_ms: "CAST(UNIX_TIMESTAMP(at) * 1000 AS SIGNED)",
+            // MariaDB 12 has words for this setting, and other servers have numbers.
+            is_read_only: "CAST(@@global.read_only AS char) NOT IN ('0', 'OFF')",
+            insert_if_absent: ("INSERT IGNORE", ""),
+        }
+    }
+
+    async fn change(&self, sql: &str, parameters: &[SqlParameter]) -> Result<u64, Failure> {
+        if !parameters.is_empty() {
+            return self.execute(sql, driver_values(parameters)).await;
+        }
+        // Statements with numbers in their text differ each time, so preparing them would not pay.
+        let mut connection = self.connection().await?;
+        connection.query_drop(sql).await.map_err(|error| self.failure(&error))?;
+        Ok(connection.affected_rows())
+    }
+
+    async fn select(&self, sql: &str, parameters: &[SqlParameter]) -> Result<Vec<SqlRow>, Failure> {
+        let mut connection = self.connection().await?;
+        let rows: Result<Vec<mysql_async::Row>, Error> = if parameters.is_empty() {
+            connection.query(sql).await
+        } else {
+            connection.exec(sql, driver_values(parameters)).await
+        };
+        let text = |value: Value| match value {
+            Value::NULL => String::new(),
+            Value::Bytes(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
+            number => number.as_sql(true),
+        };
+        let rows = rows.map_err(|error| self.failure(&error))?;
+        Ok(rows.into_iter().map(|row| SqlRow(row.unwrap().into_iter().map(text).collect())).collect())
+    }
+}
+
+fn driver_values(parameters: &[SqlParameter]) -> Vec<Value> {
+    let value = |parameter: &SqlParameter| match parameter {
+        SqlParameter::Text(text) => Value::from(text),
+        SqlParameter::Bytes(bytes) => Value::from(bytes),
+    };
+    parameters.iter().map(value).collect()
 }

@@ -1,5 +1,7 @@
 //! Outbox in a PostgreSQL database.
 
+use super::kept::{self, KEPT_END};
+use super::portable_sql::{PortableSql, SqlDialect, SqlParameter, SqlRow};
 use super::table::{
     EntryFilter, IS_NEW, IS_TRIED, OutboxEntry, PAGE_BYTES, RIGHTS, Refusal, Row, Setback, Table, limit,
     message, no_right, no_table,
@@ -141,6 +143,7 @@ impl PostgresOutbox {
     }
 
     async fn entries(&self, condition: &str, after: i64, most: usize) -> Result<Vec<OutboxEntry>, Failure> {
+        let after = after.max(KEPT_END);
         let query = format!(
             "SELECT number, id, topic, ordering_key, at, attempts, reason, aside FROM oarlock_outbox \
              WHERE number > $1 AND {condition} ORDER BY number LIMIT $2"
@@ -199,11 +202,13 @@ impl Table for PostgresOutbox {
     }
 
     async fn page(&self, after: i64, without: &[String], most: usize) -> Result<Vec<Row>, Failure> {
+        let after = after.max(KEPT_END);
         let values: [(&(dyn ToSql + Sync), Type); 2] = [(&after, Type::INT8), (&without, Type::TEXT_ARRAY)];
         self.first(&format!("number > $1 AND {KEYS}"), &values, most).await
     }
 
     async fn new_rows(&self, after: i64, without: &[String], most: usize) -> Result<Vec<Row>, Failure> {
+        let after = after.max(KEPT_END);
         let values: [(&(dyn ToSql + Sync), Type); 2] = [(&after, Type::INT8), (&without, Type::TEXT_ARRAY)];
         self.first(&format!("number > $1 AND {KEYS} AND {IS_NEW}"), &values, most).await
     }
@@ -223,6 +228,14 @@ impl Table for PostgresOutbox {
 
     async fn remove(&self, numbers: &[i64]) -> Result<(), Failure> {
         self.execute(REMOVE, &[(&numbers, Type::INT8_ARRAY)]).await.map(|_| ())
+    }
+
+    async fn keep(&self, numbers: &[i64]) -> Result<(), Failure> {
+        kept::keep(self, numbers).await
+    }
+
+    async fn drop_kept(&self, age: Duration) -> Result<bool, Failure> {
+        kept::drop_old(self, age).await
     }
 
     async fn refuse(&self, number: i64, reason: &str, is_aside: bool) -> Result<(), Failure> {
@@ -298,4 +311,55 @@ impl Table for PostgresOutbox {
         }
         Ok(problems)
     }
+}
+
+#[async_trait]
+impl PortableSql for PostgresOutbox {
+    fn dialect(&self) -> &'static SqlDialect {
+        &SqlDialect {
+            now: "now()",
+            now_ms: "(extract(epoch FROM now()) * 1000)::bigint",
+            at_ms: "(extract(epoch FROM at) * 1000)::bigint",
+            is_read_only: "pg_is_in_recovery()::int::bigint",
+            insert_if_absent: ("INSERT", "ON CONFLICT DO NOTHING"),
+        }
+    }
+
+    async fn change(&self, sql: &str, parameters: &[SqlParameter]) -> Result<u64, Failure> {
+        self.execute(&with_numbered_parameters(sql), &typed(parameters)).await
+    }
+
+    async fn select(&self, sql: &str, parameters: &[SqlParameter]) -> Result<Vec<SqlRow>, Failure> {
+        let rows = self.query(&with_numbered_parameters(sql), &typed(parameters)).await?;
+        let columns = |row: &tokio_postgres::Row| -> Result<SqlRow, Failure> {
+            let texts = (0..row.len()).map(|column| column_text(row, column).map(Option::unwrap_or_default));
+            texts.collect::<Result<_, _>>().map(SqlRow).map_err(failure)
+        };
+        rows.iter().map(columns).collect()
+    }
+}
+
+/// Replaces each `?` by `$1`, `$2` and so on.
+fn with_numbered_parameters(sql: &str) -> String {
+    let part = |(number, text)| if number == 0 { String::from(text) } else { format!("${number}{text}") };
+    sql.split('?').enumerate().map(part).collect()
+}
+
+fn typed(parameters: &[SqlParameter]) -> Vec<(&(dyn ToSql + Sync), Type)> {
+    let typed = parameters.iter().map(|parameter| match parameter {
+        SqlParameter::Text(text) => (text as &(dyn ToSql + Sync), Type::TEXT),
+        SqlParameter::Bytes(bytes) => (bytes as &(dyn ToSql + Sync), Type::BYTEA),
+    });
+    typed.collect()
+}
+
+fn column_text(row: &tokio_postgres::Row, column: usize) -> Result<Option<String>, tokio_postgres::Error> {
+    Ok(match *row.columns()[column].type_() {
+        Type::INT8 => row.try_get::<_, Option<i64>>(column)?.map(|number| number.to_string()),
+        Type::INT4 => row.try_get::<_, Option<i32>>(column)?.map(|number| number.to_string()),
+        Type::BYTEA => {
+            row.try_get::<_, Option<&[u8]>>(column)?.map(|bytes| String::from_utf8_lossy(bytes).into_owned())
+        }
+        _ => row.try_get(column)?,
+    })
 }

@@ -1,4 +1,4 @@
-//! Relay of an outbox: sends the messages in the table, and removes the confirmed ones.
+//! Relay of an outbox: sends the messages in the table, and removes or keeps the confirmed ones.
 
 use super::broker::{Broker, Publication};
 use super::retry_queue::{RetryQueue, round};
@@ -24,6 +24,8 @@ const IDLE: Duration = Duration::from_secs(60);
 /// Interval between queries for tried rows that are missing in the retry queue, for example because an operator has
 /// revived them.
 const LEARN: Duration = Duration::from_secs(30);
+/// Interval between deletions of old kept rows.
+const DROP_EVERY: Duration = Duration::from_secs(10);
 /// Maximum length of a stored reason, in characters.
 const REASON_CHARS_MAX: usize = 4096;
 
@@ -36,6 +38,7 @@ pub struct Relay {
     table: Arc<dyn Table>,
     broker: Arc<dyn Broker>,
     attempts: u32,
+    keep: Option<Duration>,
     report: RefusalListener,
 }
 
@@ -44,6 +47,8 @@ struct RelayTerm {
     relay: Relay,
     held: RetryQueue,
     learnt: Option<Instant>,
+    /// Last time at which no old kept row was left.
+    dropped: Option<Instant>,
 }
 
 impl Relay {
@@ -54,13 +59,20 @@ impl Relay {
 
     /// Creates a relay between a table and a broker whose types are known only when the program runs.
     pub fn between(table: Arc<dyn Table>, broker: Arc<dyn Broker>) -> Self {
-        Self { table, broker, attempts: ATTEMPTS, report: Arc::new(|_| {}) }
+        Self { table, broker, attempts: ATTEMPTS, keep: None, report: Arc::new(|_| {}) }
     }
 
     /// Sets how often a message is tried that the broker refuses, before the message is set aside; at least 1. Default:
     /// 20, which takes about a quarter of an hour.
     pub fn attempts(mut self, attempts: u32) -> Self {
         self.attempts = attempts.max(1);
+        self
+    }
+
+    /// Keeps sent messages in the table for this time, so that the [journal](crate::journal) can compare them with
+    /// receipts and send them again. The table needs no change. Default: they are deleted at once.
+    pub fn keep(mut self, time: Duration) -> Self {
+        self.keep = Some(time);
         self
     }
 
@@ -84,13 +96,16 @@ impl Relay {
     /// [`Failure`] if the database or the broker refuses or does not answer. Messages that were not removed from the
     /// table will be sent again.
     pub async fn pass(&self) -> Result<u64, Failure> {
+        if let Some(age) = self.keep {
+            while self.table.drop_kept(age).await? {}
+        }
         RelayTerm::new(self.clone()).pass(usize::MAX).await
     }
 }
 
 impl RelayTerm {
     fn new(relay: Relay) -> Self {
-        Self { relay, held: RetryQueue::default(), learnt: None }
+        Self { relay, held: RetryQueue::default(), learnt: None, dropped: None }
     }
 
     async fn run(mut self, term: Term) -> Result<(), Failure> {
@@ -128,6 +143,7 @@ impl RelayTerm {
     /// first, because a thousand messages that no queue takes would otherwise delay them in each pass.
     async fn pass(&mut self, pages_again_max: usize) -> Result<u64, Failure> {
         self.held.begin_pass();
+        self.drop_kept().await?;
         self.learn().await?;
         // Messages that are refused from now on are due only after this pass, however long the pass takes.
         let begun = Instant::now();
@@ -144,6 +160,16 @@ impl RelayTerm {
             }
         }
         Ok(sent)
+    }
+
+    /// Deletes old kept rows, only some in each pass, so that new messages do not wait.
+    async fn drop_kept(&mut self) -> Result<(), Failure> {
+        let Some(age) = self.relay.keep else { return Ok(()) };
+        let is_due = self.dropped.is_none_or(|dropped| dropped.elapsed() > DROP_EVERY.min(age));
+        if is_due && !self.relay.table.drop_kept(age).await? {
+            self.dropped = Some(Instant::now());
+        }
+        Ok(())
     }
 
     /// Reads the messages that another relay has tried, and those that an operator has changed.
@@ -221,7 +247,10 @@ impl RelayTerm {
             }
         }
         if !sent.is_empty() {
-            self.relay.table.remove(&sent).await?;
+            match self.relay.keep {
+                Some(_) => self.relay.table.keep(&sent).await?,
+                None => self.relay.table.remove(&sent).await?,
+            }
             sent.iter().for_each(|number| self.held.forget(*number));
         }
         if !setbacks.is_empty() {

@@ -1,5 +1,7 @@
 //! Outbox in a SQLite file.
 
+use super::kept::{self, KEPT_END};
+use super::portable_sql::{PortableSql, SqlDialect, SqlParameter, SqlRow};
 use super::table::{
     EntryFilter, IS_NEW, IS_TRIED, OutboxEntry, Refusal, Row, Setback, Table, limit, message, no_table,
     page_query, without_keys,
@@ -7,7 +9,8 @@ use super::table::{
 use crate::local::sqlite_failure as failure;
 use crate::resource::{Failure, Problem};
 use async_trait::async_trait;
-use rusqlite::{Connection, OpenFlags, params, params_from_iter, types::Value};
+use rusqlite::types::{Value, ValueRef};
+use rusqlite::{Connection, OpenFlags, params, params_from_iter};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
@@ -115,11 +118,12 @@ impl SqliteOutbox {
         most: usize,
     ) -> Result<Vec<Row>, Failure> {
         let keys = without.iter().cloned().map(Value::from);
-        let values = [after.into()].into_iter().chain(keys).collect();
+        let values = [after.max(KEPT_END).into()].into_iter().chain(keys).collect();
         self.first(&format!("{condition} AND number > ?{}", without_keys(without.len())), values, most).await
     }
 
     async fn entries(&self, condition: &str, after: i64, most: usize) -> Result<Vec<OutboxEntry>, Failure> {
+        let after = after.max(KEPT_END);
         let sql = format!(
             "SELECT number, id, topic, ordering_key, CAST((julianday(at) - 2440587.5) * 86400000 AS integer), attempts, \
              reason, aside FROM oarlock_outbox WHERE number > ? AND {condition} ORDER BY number LIMIT ?"
@@ -184,6 +188,14 @@ impl Table for SqliteOutbox {
         .await
     }
 
+    async fn keep(&self, numbers: &[i64]) -> Result<(), Failure> {
+        kept::keep(self, numbers).await
+    }
+
+    async fn drop_kept(&self, age: Duration) -> Result<bool, Failure> {
+        kept::drop_old(self, age).await
+    }
+
     async fn refuse(&self, number: i64, reason: &str, is_aside: bool) -> Result<(), Failure> {
         let reason = reason.to_owned();
         self.with(move |file| file.execute(REFUSE, params![reason, is_aside, number]).map(|_| ())).await
@@ -237,4 +249,49 @@ impl Table for SqliteOutbox {
     async fn check(&self) -> Result<Vec<Problem>, Failure> {
         Ok(if self.exists().await? { Vec::new() } else { vec![no_table()] })
     }
+}
+
+#[async_trait]
+impl PortableSql for SqliteOutbox {
+    fn dialect(&self) -> &'static SqlDialect {
+        &SqlDialect {
+            now: "strftime('%Y-%m-%dT%H:%M:%fZ')",
+            now_ms: "CAST(unixepoch('now', 'subsec') * 1000 AS integer)",
+            at_ms: "CAST(unixepoch(at, 'subsec') * 1000 AS integer)",
+            is_read_only: "0",
+            insert_if_absent: ("INSERT", "ON CONFLICT DO NOTHING"),
+        }
+    }
+
+    async fn change(&self, sql: &str, parameters: &[SqlParameter]) -> Result<u64, Failure> {
+        let (sql, values) = (sql.to_owned(), driver_values(parameters));
+        self.with(move |file| Ok(file.execute(&sql, params_from_iter(values))? as u64)).await
+    }
+
+    async fn select(&self, sql: &str, parameters: &[SqlParameter]) -> Result<Vec<SqlRow>, Failure> {
+        let (sql, values) = (sql.to_owned(), driver_values(parameters));
+        let text = |value: ValueRef<'_>| match value {
+            ValueRef::Null => String::new(),
+            ValueRef::Integer(number) => number.to_string(),
+            ValueRef::Real(number) => number.to_string(),
+            ValueRef::Text(bytes) | ValueRef::Blob(bytes) => String::from_utf8_lossy(bytes).into_owned(),
+        };
+        self.with(move |file| {
+            let mut statement = file.prepare(&sql)?;
+            let columns = statement.column_count();
+            let rows = statement.query_map(params_from_iter(values), |row| {
+                (0..columns).map(|column| row.get_ref(column).map(text)).collect::<Result<_, _>>().map(SqlRow)
+            })?;
+            rows.collect()
+        })
+        .await
+    }
+}
+
+fn driver_values(parameters: &[SqlParameter]) -> Vec<Value> {
+    let value = |parameter: &SqlParameter| match parameter.clone() {
+        SqlParameter::Text(text) => Value::Text(text),
+        SqlParameter::Bytes(bytes) => Value::Blob(bytes),
+    };
+    parameters.iter().map(value).collect()
 }

@@ -155,6 +155,18 @@ pub trait Table: Send + Sync {
     /// Removes sent rows.
     async fn remove(&self, numbers: &[i64]) -> Result<(), Failure>;
 
+    /// Marks rows as sent, in this order, instead of removing them. Pages and lists leave such rows out. By default,
+    /// refuses.
+    async fn keep(&self, _numbers: &[i64]) -> Result<(), Failure> {
+        Err(cannot_keep())
+    }
+
+    /// Deletes some of the kept rows that were sent longer ago than `age`. Returns whether there may be more of them.
+    /// By default, refuses.
+    async fn drop_kept(&self, _age: Duration) -> Result<bool, Failure> {
+        Err(cannot_keep())
+    }
+
     /// Counts a refusal of a row, and stores whether the row is set aside.
     async fn refuse(&self, number: i64, reason: &str, is_aside: bool) -> Result<(), Failure>;
 
@@ -200,6 +212,11 @@ pub trait Table: Send + Sync {
     async fn check(&self) -> Result<Vec<Problem>, Failure> {
         Ok(Vec::new())
     }
+}
+
+fn cannot_keep() -> Failure {
+    let reason = "this implementation of `Table` cannot keep sent messages".to_owned();
+    Failure::Refused { resource: "the outbox".to_owned(), reason }
 }
 
 /// Builds a message from the columns that the rows of all tables begin with.

@@ -197,6 +197,29 @@ impl Webhook {
         }
     }
 
+    /// Posts a JSON document, and returns the body of a successful response, of at most `bytes_max` bytes.
+    pub(crate) async fn ask(&self, document: String, bytes_max: usize) -> Result<Bytes, Failure> {
+        let mut request = Request::new(Full::new(Bytes::from(document)));
+        (*request.method_mut(), *request.uri_mut()) = (http::Method::POST, self.url.clone());
+        *request.headers_mut() = self.headers.clone();
+        request
+            .headers_mut()
+            .insert(http::header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        let asked = async {
+            let sent = self.client.request(request).await;
+            let answer =
+                sent.map_err(|error| refused_certificate(&error).unwrap_or_else(|| causes(&error)))?;
+            if !answer.status().is_success() {
+                return Err(format!("it answers {}", answer.status()));
+            }
+            let body = Limited::new(answer.into_body(), bytes_max).collect().await;
+            body.map(|body| body.to_bytes()).map_err(|error| error.to_string())
+        };
+        let answer = timeout(self.patience, asked).await;
+        let answer = answer.unwrap_or_else(|_| Err(format!("no answer for {:?}", self.patience)));
+        answer.map_err(|reason| Failure::Unreachable { resource: self.describe(), reason })
+    }
+
     fn headers_of(&self, message: &Message) -> HeaderMap {
         let mut headers = self.headers.clone();
         for (name, value) in &message.headers {

@@ -6,7 +6,7 @@
 //! POST /v1/atomic/{id}/commit    once all branches are prepared; with an Idempotency-Key at most once for that key
 //! POST /v1/atomic/{id}/abort
 //! GET  /v1/atomic/{id}           the outcome
-//! GET  /metrics                  branches in doubt
+//! GET  /metrics                  branches in doubt, and findings of the journal
 //! ```
 //!
 //! Programs prepare their branches themselves. The agent's coordinator decides, and its resolver finishes the
@@ -32,6 +32,7 @@ mod transaction_api;
 
 use crate::commands::agent_file::Config;
 use crate::commands::atomic::{KnownDatabases, ROOT, resolver};
+use crate::commands::journal::{ConfiguredJournal, RunningJournal};
 use crate::error::CommandError;
 use axum::Router;
 use coordinator_keeper::CoordinatorKeeper;
@@ -52,6 +53,7 @@ pub(in crate::commands) struct TransactionSettings {
     deadline: Option<Duration>,
     participants: Vec<(String, Participant)>,
     dialects: BTreeMap<String, Dialect>,
+    journal: Option<ConfiguredJournal>,
 }
 
 /// The transactions of a running agent.
@@ -66,11 +68,12 @@ struct TransactionApi {
     operator: Arc<Operator>,
     dialects: BTreeMap<String, Dialect>,
     resolver: Running,
+    journal: Option<RunningJournal>,
 }
 
 impl TransactionSettings {
     /// Settings from the agent's file; `None` if it names no databases.
-    pub(in crate::commands) fn of(config: &Config) -> Result<Option<Self>, CommandError> {
+    pub(in crate::commands) fn of(client: &Client, config: &Config) -> Result<Option<Self>, CommandError> {
         if config.resource.is_empty() {
             return Ok(None);
         }
@@ -78,12 +81,13 @@ impl TransactionSettings {
         let root = config.atomic_root.clone().unwrap_or_else(|| ROOT.to_owned());
         let dialects = known.urls().iter().filter_map(|(name, url)| Some((name.clone(), Dialect::of(url)?)));
         let (deadline, participants) = (config.atomic_deadline, known.all()?);
-        Ok(Some(Self { root, deadline, participants, dialects: dialects.collect() }))
+        let journal = ConfiguredJournal::of(client, config)?;
+        Ok(Some(Self { root, deadline, participants, dialects: dialects.collect(), journal }))
     }
 
-    /// Starts the coordinator and the resolver, even if the cluster or databases are out of reach.
+    /// Starts the coordinator, the resolver and the journal, even if the cluster or databases are out of reach.
     pub(in crate::commands) fn start(self, client: &Client, is_json: bool) -> RunningTransactions {
-        let Self { root, deadline, participants, dialects } = self;
+        let Self { root, deadline, participants, dialects, journal } = self;
         let operator = Operator::new(client, root.clone());
         let operator =
             participants.iter().fold(operator, |operator, (name, participant)| match participant {
@@ -104,6 +108,7 @@ impl TransactionSettings {
             tables: ReceiptTables::new(&participants),
             operator,
             resolver: resolver(client, root, participants, is_json).start(),
+            journal: journal.map(|journal| journal.start(client, is_json)),
         }))
     }
 }
@@ -117,5 +122,8 @@ impl RunningTransactions {
     /// Stops the coordinator, so that others need not wait until its session expires.
     pub(in crate::commands) async fn stop(&self) {
         self.0.coordinator_keeper.stop().await;
+        if let Some(journal) = &self.0.journal {
+            journal.stop().await;
+        }
     }
 }

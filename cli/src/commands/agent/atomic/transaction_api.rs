@@ -147,11 +147,15 @@ async fn abort(
 async fn metrics(State(api): State<Arc<TransactionApi>>) -> String {
     let oldest = api.resolver.oldest_in_doubt().unwrap_or(Duration::ZERO).as_secs_f64();
     let count = api.resolver.report().in_doubt;
+    let journal = match &api.journal {
+        Some(journal) => journal.metrics().await,
+        None => String::new(),
+    };
     format!(
         "# TYPE oarlock_atomic_in_doubt gauge\n\
          oarlock_atomic_in_doubt {count}\n\
          # TYPE oarlock_atomic_oldest_in_doubt_seconds gauge\n\
-         oarlock_atomic_oldest_in_doubt_seconds {oldest}\n"
+         oarlock_atomic_oldest_in_doubt_seconds {oldest}\n{journal}"
     )
 }
 

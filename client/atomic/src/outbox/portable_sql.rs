@@ -1,0 +1,58 @@
+//! Interface for statements that are nearly the same in all kinds of databases: those of kept messages and the journal.
+
+use super::table::Table;
+use crate::resource::Failure;
+use async_trait::async_trait;
+
+/// Value for a `?` in a statement. Numbers are written into the statement itself.
+#[derive(Clone, Debug)]
+pub(crate) enum SqlParameter {
+    Text(String),
+    Bytes(Vec<u8>),
+}
+
+/// Row of a result, with each column as text. `NULL` is the empty text.
+pub(crate) struct SqlRow(pub(crate) Vec<String>);
+
+impl SqlRow {
+    pub(crate) fn text(&self, column: usize) -> &str {
+        &self.0[column]
+    }
+
+    /// Returns a column as a number; 0 for `NULL`.
+    pub(crate) fn number(&self, column: usize) -> i64 {
+        self.text(column).parse().unwrap_or(0)
+    }
+}
+
+/// Expressions that differ between the kinds of databases.
+pub(crate) struct SqlDialect {
+    /// Current time, as a value for the column `at`.
+    pub(crate) now: &'static str,
+    /// Current time in milliseconds since 1970.
+    pub(crate) now_ms: &'static str,
+    /// Column `at` in milliseconds since 1970.
+    pub(crate) at_ms: &'static str,
+    /// Expression that is 1 on a replica, and 0 on a primary.
+    pub(crate) is_read_only: &'static str,
+    /// Beginning and end of an `INSERT` that does nothing if the key exists.
+    pub(crate) insert_if_absent: (&'static str, &'static str),
+}
+
+/// Connection of an outbox, for statements of which each is a transaction of its own.
+#[async_trait]
+pub(crate) trait PortableSql: Table {
+    fn dialect(&self) -> &'static SqlDialect;
+
+    /// Executes a statement, and returns the number of changed rows.
+    async fn change(&self, sql: &str, parameters: &[SqlParameter]) -> Result<u64, Failure>;
+
+    /// Executes a query whose columns are `bigint`, text or bytes.
+    async fn select(&self, sql: &str, parameters: &[SqlParameter]) -> Result<Vec<SqlRow>, Failure>;
+}
+
+/// Formats numbers as a list for SQL. As parameters, they would need a separate prepared statement for each number of
+/// elements.
+pub(crate) fn number_list(numbers: &[i64]) -> String {
+    numbers.iter().map(i64::to_string).collect::<Vec<_>>().join(", ")
+}
