@@ -4,6 +4,7 @@
 mod cells;
 mod damage;
 mod doubts;
+mod journal;
 mod program;
 mod sites;
 mod stage;
