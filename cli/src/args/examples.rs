@@ -190,6 +190,16 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "journal status",
+        &[
+            r#"printf '[[resource]]\nname="bank"\nurl="%s"\n[journal]\n' "$BANK_URL" >j.toml"#,
+            "oarlock agent --config j.toml &",
+            "oarlock journal status --config j.toml",
+        ],
+    ),
+    ("journal check", &["oarlock journal check --config j.toml --all"]),
+    ("journal reconcile", &["oarlock journal reconcile --config j.toml --since '1h ago'"]),
+    (
         "shim",
         &["oarlock shim --name bank --listen 127.0.0.1:0 \\
     --backend http://127.0.0.1:9000 # until interrupted"],

@@ -23,7 +23,7 @@ pub enum JournalVerb {
         /// Flags of the comparison.
         #[command(flatten)]
         check: JournalCheckArgs,
-        /// Stop waiting for a relay after it has sent nothing for this long. The repairs stay in the outbox.
+        /// Timeout for a relay that sends nothing. The repairs then stay in the outbox.
         #[arg(long, value_name = "TIME", default_value = "30s", value_parser = crate::text::time)]
         wait: Duration,
     },

@@ -31,7 +31,7 @@ async fn marks_only_advance(url: &str) {
     assert_eq!(newest_mark(url).await, Some(first + 2000));
     for round in 1..=10 {
         let times = [4, 1, 3, 2].map(|second| first + 2000 + (4 * round + second) * 1000);
-        let are_written = futures::future::join_all(times.map(|time_ms| write(time_ms))).await;
+        let are_written = futures::future::join_all(times.map(&write)).await;
         let highest = times
             .into_iter()
             .zip(are_written)

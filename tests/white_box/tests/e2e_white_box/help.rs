@@ -127,7 +127,8 @@ async fn every_example_in_the_help_does_what_it_says() {
     let has_databases = databases.len() == servers.len();
     let mut shell = Shell::open(&directory, &cluster.endpoints(), &databases);
     for (verb, examples) in oarlock_cli::EXAMPLES {
-        if ["atomic ", "outbox "].iter().any(|family| verb.starts_with(family)) && !has_databases {
+        if ["atomic ", "outbox ", "journal "].iter().any(|family| verb.starts_with(family)) && !has_databases
+        {
             println!("left out, without databases: {verb}");
             continue;
         }
