@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// Timeout of statements on a few rows.
-pub(super) const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of statements that may read a whole table.
 const LONG_TIMEOUT: Duration = Duration::from_secs(300);
 /// Maximum number of rows in a result, and of ids in a query.
@@ -106,13 +106,14 @@ impl JournalDatabase {
         })
     }
 
-    pub(super) async fn select(
-        &self,
-        timeout: Duration,
-        sql: &str,
-        parameters: &[SqlParameter],
-    ) -> Result<Vec<SqlRow>, Failure> {
-        self.within(timeout, self.connection().select(sql, parameters)).await
+    /// Executes a query on the primary.
+    async fn select(&self, sql: &str, parameters: &[SqlParameter]) -> Result<Vec<SqlRow>, Failure> {
+        self.within(LONG_TIMEOUT, self.connection().select(sql, parameters)).await
+    }
+
+    /// Executes a query of a few rows, on a replica if there is no primary.
+    pub(super) async fn select_on_any(&self, sql: &str) -> Result<Vec<SqlRow>, Failure> {
+        self.within(SHORT_TIMEOUT, self.connection().select_on_any(sql)).await
     }
 
     pub(super) async fn change(&self, sql: &str, parameters: &[SqlParameter]) -> Result<u64, Failure> {
@@ -122,7 +123,7 @@ impl JournalDatabase {
     /// Returns the database's time in milliseconds since 1970, and whether the database is a replica.
     pub(super) async fn clock_and_role(&self) -> Result<(i64, bool), Failure> {
         let SqlDialect { now_ms, is_read_only, .. } = self.dialect();
-        let rows = self.select(SHORT_TIMEOUT, &format!("SELECT {now_ms}, {is_read_only}"), &[]).await?;
+        let rows = self.select_on_any(&format!("SELECT {now_ms}, {is_read_only}")).await?;
         Ok(rows.first().map_or((0, false), |row| (row.number(0), row.number(1) == 1)))
     }
 
@@ -140,7 +141,7 @@ impl JournalDatabase {
                 "SELECT {OUTBOX_COLUMNS}, CASE WHEN number < {KEPT_END} THEN {at_ms} END FROM oarlock_outbox \
                  WHERE {after} {condition} ORDER BY number LIMIT {PAGE}"
             );
-            let page = self.select(LONG_TIMEOUT, &query, parameters).await?;
+            let page = self.select(&query, parameters).await?;
             found.extend(page.iter().map(JournalRow::of));
             if page.len() < PAGE {
                 return Ok(found);
@@ -183,7 +184,7 @@ impl JournalDatabase {
     }
 
     pub(super) async fn is_outbox_empty(&self) -> Result<bool, Failure> {
-        Ok(self.select(LONG_TIMEOUT, "SELECT number FROM oarlock_outbox LIMIT 1", &[]).await?.is_empty())
+        Ok(self.select("SELECT number FROM oarlock_outbox LIMIT 1", &[]).await?.is_empty())
     }
 
     /// Makes the relay send kept rows again.
@@ -225,7 +226,7 @@ impl JournalDatabase {
             let after = found.last().map_or_else(|| format!("{consumer}/"), |(id, _)| id.clone());
             // The character 0 follows the slash.
             let range = [after, format!("{consumer}0")].map(SqlParameter::Text);
-            let page = self.select(LONG_TIMEOUT, &query, &range).await?;
+            let page = self.select(&query, &range).await?;
             found.extend(page.iter().map(|row| (row.text(0).to_owned(), row.number(1))));
             if page.len() < PAGE {
                 return Ok(found);
@@ -239,12 +240,7 @@ impl JournalDatabase {
         for chunk in ids.chunks(PAGE) {
             let (list, parameters) = id_list(chunk);
             let query = format!("SELECT id FROM oarlock_receipts WHERE id IN ({list})");
-            found.extend(
-                self.select(LONG_TIMEOUT, &query, &parameters)
-                    .await?
-                    .iter()
-                    .map(|row| row.text(0).to_owned()),
-            );
+            found.extend(self.select(&query, &parameters).await?.iter().map(|row| row.text(0).to_owned()));
         }
         Ok(found)
     }

@@ -2,7 +2,7 @@
 //!
 //! Their ids contain `@`, like those of positions in logs, so no [purge](crate::purge) removes them.
 
-use super::database::{JournalDatabase, SHORT_TIMEOUT};
+use super::database::JournalDatabase;
 use super::{Journal, millis, now_ms};
 use crate::error::Error;
 use crate::outbox::portable_sql::SqlParameter;
@@ -88,7 +88,7 @@ impl JournalDatabase {
 
     async fn stored_mark(&self) -> Result<Option<String>, Failure> {
         let query = format!("SELECT result FROM oarlock_receipts WHERE id = '{MARK_ID}'");
-        Ok(self.select(SHORT_TIMEOUT, &query, &[]).await?.first().map(|row| row.text(0).to_owned()))
+        Ok(self.select_on_any(&query).await?.first().map(|row| row.text(0).to_owned()))
     }
 
     /// Writes a mark, and returns it. Returns `None` if the database has a later mark, or one that is nearly as new.
@@ -140,11 +140,7 @@ impl JournalDatabase {
         let query = format!(
             "SELECT id, result FROM oarlock_receipts WHERE id > '{from}' AND id < '{to}' ORDER BY id"
         );
-        self.select(SHORT_TIMEOUT, &query, &[])
-            .await?
-            .iter()
-            .map(|row| decode(row.text(0), row.text(1)))
-            .collect()
+        self.select_on_any(&query).await?.iter().map(|row| decode(row.text(0), row.text(1))).collect()
     }
 
     async fn drop_gaps(&self, age: Duration) -> Result<(), Failure> {

@@ -49,6 +49,11 @@ pub(crate) trait PortableSql: Table {
 
     /// Executes a query whose columns are `bigint`, text or bytes.
     async fn select(&self, sql: &str, parameters: &[SqlParameter]) -> Result<Vec<SqlRow>, Failure>;
+
+    /// Executes a query like [`select`](Self::select), on a replica if the address leads to no primary.
+    async fn select_on_any(&self, sql: &str) -> Result<Vec<SqlRow>, Failure> {
+        self.select(sql, &[]).await
+    }
 }
 
 /// Formats numbers as a list for SQL. As parameters, they would need a separate prepared statement for each number of

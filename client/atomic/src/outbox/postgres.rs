@@ -68,6 +68,8 @@ const DISCARD: &str = "DELETE FROM oarlock_outbox WHERE number = $1 AND aside";
 pub struct PostgresOutbox {
     database: DatabaseAccess,
     client: Arc<Mutex<Option<Arc<Client>>>>,
+    /// Connection to a replica, for reading marks.
+    replica: Arc<Mutex<Option<Arc<Client>>>>,
     renewed: Arc<Mutex<Option<Instant>>>,
 }
 
@@ -92,7 +94,7 @@ impl PostgresOutbox {
     }
 
     fn reached(database: DatabaseAccess) -> Self {
-        Self { database, client: Arc::default(), renewed: Arc::default() }
+        Self { database, client: Arc::default(), replica: Arc::default(), renewed: Arc::default() }
     }
 
     /// Returns the connection, or opens a new one if it was lost.
@@ -115,6 +117,25 @@ impl PostgresOutbox {
             }
         };
         Ok(client.insert(Arc::new(opened)).clone())
+    }
+
+    /// Returns a connection to the primary, or else to a replica.
+    async fn client_of_any(&self) -> Result<Arc<Client>, Failure> {
+        let DatabaseAccess::Connector(connector) = &self.database else { return self.client().await };
+        for known in [&self.client, &self.replica] {
+            if let Some(open) = known.lock().await.clone().filter(|client| !client.is_closed()) {
+                return Ok(open);
+            }
+        }
+        let (opened, connection, is_replica) = connector.connect_to_any().await?;
+        tokio::spawn(async move { connection.await.ok() });
+        let opened = Arc::new(opened);
+        // Another of several hosts may become the primary, so a replica among them is not remembered.
+        if !(is_replica && connector.has_several_hosts()) {
+            let known = if is_replica { &self.replica } else { &self.client };
+            *known.lock().await = Some(opened.clone());
+        }
+        Ok(opened)
     }
 
     async fn execute(&self, sql: &str, values: &SqlValues<'_>) -> Result<u64, Failure> {
@@ -331,12 +352,24 @@ impl PortableSql for PostgresOutbox {
 
     async fn select(&self, sql: &str, parameters: &[SqlParameter]) -> Result<Vec<SqlRow>, Failure> {
         let rows = self.query(&with_numbered_parameters(sql), &typed(parameters)).await?;
-        let columns = |row: &tokio_postgres::Row| -> Result<SqlRow, Failure> {
-            let texts = (0..row.len()).map(|column| column_text(row, column).map(Option::unwrap_or_default));
-            texts.collect::<Result<_, _>>().map(SqlRow).map_err(failure)
-        };
-        rows.iter().map(columns).collect()
+        rows.iter().map(row_texts).collect()
     }
+
+    async fn select_on_any(&self, sql: &str) -> Result<Vec<SqlRow>, Failure> {
+        self.client_of_any()
+            .await?
+            .query_typed(sql, &[])
+            .await
+            .map_err(failure)?
+            .iter()
+            .map(row_texts)
+            .collect()
+    }
+}
+
+fn row_texts(row: &tokio_postgres::Row) -> Result<SqlRow, Failure> {
+    let texts = (0..row.len()).map(|column| column_text(row, column).map(Option::unwrap_or_default));
+    texts.collect::<Result<_, _>>().map(SqlRow).map_err(failure)
 }
 
 /// Replaces each `?` by `$1`, `$2` and so on.

@@ -131,6 +131,18 @@ impl PostgresConnector {
         Ok((client, connection))
     }
 
+    /// Connects like [`connect`](Self::connect), but to a replica if no primary is reachable. Also returns whether it
+    /// is a replica.
+    pub(crate) async fn connect_to_any(&self) -> Result<(Client, PostgresConnection, bool), Failure> {
+        let OpenedConnection { client, connection, is_replica, .. } = self.open(None, true).await?;
+        Ok((client, connection, is_replica))
+    }
+
+    /// Returns whether the address names more than one host.
+    pub(crate) fn has_several_hosts(&self) -> bool {
+        self.servers.len() > 1
+    }
+
     /// Connects like [`connect`](Self::connect), with additional connection options. With `accepts_replica`, connects
     /// to a replica if no primary is reachable.
     pub(super) async fn open(

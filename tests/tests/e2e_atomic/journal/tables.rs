@@ -21,7 +21,7 @@ fn relay(database: &PlainSql, listeners: &HttpListeners) -> Relay {
     Relay::between(table, Arc::new(Webhook::new(&listeners.url).expect("the address is right")))
 }
 
-/// Checks that a late mark replaces no newer one, also if many writers race. It would move the cut, and look like a loss.
+/// Checks that a late mark replaces no newer one, also if writers race. That would move the cut, and look like a loss.
 async fn marks_only_advance(url: &str) {
     let database = JournalDatabase::open(url).expect("the address is right");
     let write = async |time_ms| database.write_mark(time_ms, 1, None).await.expect("it answers").is_some();
