@@ -2,7 +2,9 @@
 
 use super::ConfiguredJournal;
 use crate::output::{self, say};
-use oarlock_atomic::journal::{FindingCounts, Journal, JournalDatabaseState, JournalReport, JournalScope};
+use oarlock_atomic::journal::{
+    FindingCounts, JournalDatabaseState, JournalReport, JournalScope, MessageJournal,
+};
 use oarlock_client::Client;
 use oarlock_client::recipes::cron::{CronTask, Missed};
 use oarlock_client::recipes::singleton::Running;
@@ -85,7 +87,7 @@ impl RunningJournal {
     }
 }
 
-fn key(journal: &Journal, name: &str) -> String {
+fn key(journal: &MessageJournal, name: &str) -> String {
     format!("{}/{name}", journal.settings().root.trim_end_matches('/'))
 }
 
@@ -103,7 +105,7 @@ fn print_marks(is_json: bool, name: &str, error: Option<&oarlock_atomic::Error>)
 
 async fn scheduled_check(
     client: &Client,
-    journal: &Journal,
+    journal: &MessageJournal,
     is_json: bool,
 ) -> Result<(), oarlock_client::Error> {
     let report = journal.check(JournalScope { is_complete: true, ..JournalScope::default() }).await;
@@ -116,9 +118,7 @@ async fn scheduled_check(
     if is_json {
         output::print_json(&json!({ "journal": "check", "open": report.open, "skipped": report.skipped() }));
     } else {
-        say!(
-            "the journal's check has found {broken} broken, {dangling} dangling and {disagreeing} disagreeing references"
-        );
+        say!("the journal's check has found {broken} broken, {dangling} dangling, {disagreeing} disagreeing");
         report.skipped().iter().for_each(|reason| say!("the journal's check has left out {reason}"));
     }
     store_summary(client, journal, &report).await
@@ -127,7 +127,7 @@ async fn scheduled_check(
 /// Stores the result of a complete check for the metrics.
 pub(super) async fn store_summary(
     client: &Client,
-    journal: &Journal,
+    journal: &MessageJournal,
     report: &JournalReport,
 ) -> Result<(), oarlock_client::Error> {
     let summary = JournalSummary {

@@ -11,7 +11,7 @@ use crate::error::{CommandError, ExitResult};
 use crate::output;
 use crate::stop::StopSignal;
 use oarlock_atomic::Failure;
-use oarlock_atomic::journal::{Journal, JournalDatabaseState, JournalReport, JournalScope};
+use oarlock_atomic::journal::{JournalDatabaseState, JournalReport, JournalScope, MessageJournal};
 use oarlock_client::Client;
 use oarlock_client::recipes::singleton::Running;
 use serde_json::json;
@@ -62,7 +62,7 @@ pub async fn reconcile_file(
     reconcile(client, path, scope, RELAY_PATIENCE).await
 }
 
-fn load(client: &Client, path: &Path) -> Result<(Journal, OutboxRelays), CommandError> {
+fn load(client: &Client, path: &Path) -> Result<(MessageJournal, OutboxRelays), CommandError> {
     let config = Config::load(path)?;
     let missing = || CommandError::Usage(format!("{} has no table [journal]", path.display()));
     let journal = ConfiguredJournal::of(client, &config)?.ok_or_else(missing)?.journal;

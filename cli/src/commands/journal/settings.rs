@@ -4,7 +4,7 @@ use crate::commands::agent_file::{Config, JournalSection, ListenerSection};
 use crate::commands::atomic::KnownDatabases;
 use crate::commands::outbox::database_place;
 use crate::error::CommandError;
-use oarlock_atomic::journal::{Journal, JournalDatabase, JournalListener, JournalSettings};
+use oarlock_atomic::journal::{JournalDatabase, JournalListener, JournalSettings, MessageJournal};
 use oarlock_atomic::outbox::Webhook;
 use oarlock_client::recipes::cron::Schedule;
 use oarlock_client::{Client, Tls};
@@ -15,7 +15,7 @@ const NIGHTLY: &str = "0 3 * * *";
 
 /// Journal of an agent's file.
 pub struct ConfiguredJournal {
-    pub(super) journal: Journal,
+    pub(super) journal: MessageJournal,
     /// Times of the scheduled check, unless it is off.
     pub(super) schedule: Option<Schedule>,
     /// Digest of the databases' addresses. It differs between sites.
@@ -40,7 +40,7 @@ impl ConfiguredJournal {
     pub fn of(client: &Client, config: &Config) -> Result<Option<Self>, CommandError> {
         let Some(section) = &config.journal else { return Ok(None) };
         let known = KnownDatabases::from_environment(config.resource.clone(), &[])?;
-        let mut journal = Journal::new(client, section.settings()).map_err(wrong)?;
+        let mut journal = MessageJournal::new(client, section.settings()).map_err(wrong)?;
         let mut addresses = crc32fast::Hasher::new();
         // Brokers among the resources have no tables.
         for (name, url) in known.urls().iter().filter(|(_, url)| !url.starts_with("amqp")) {

@@ -8,7 +8,7 @@ use super::listener::{JournalListener, UNDO_PREFIX};
 use super::report::{
     DatabaseReport, FindingKind, FindingState, JournalFinding, JournalRepair, JournalReport, ListenerReport,
 };
-use super::{Journal, POLL, millis, now_ms};
+use super::{MessageJournal, POLL, millis, now_ms};
 use crate::resource::Failure;
 use std::collections::{HashMap, HashSet};
 use std::time::Instant;
@@ -25,7 +25,7 @@ pub(super) struct SourceRow<'a> {
 
 /// Comparison of one listener with its sources.
 pub(super) struct ListenerComparison<'a> {
-    journal: &'a Journal,
+    journal: &'a MessageJournal,
     report: &'a JournalReport,
     pub(super) listener: &'a JournalListener,
     allows_empty: bool,
@@ -45,7 +45,7 @@ pub(super) struct ListenerResult {
 impl<'a> ListenerComparison<'a> {
     /// Compares from the report's `from_ms` on, with the databases that the report calls usable.
     pub(super) async fn run(
-        journal: &'a Journal,
+        journal: &'a MessageJournal,
         report: &'a JournalReport,
         listener: &'a JournalListener,
         allows_empty: bool,

@@ -3,7 +3,7 @@
 //! Their ids contain `@`, like those of positions in logs, so no [purge](crate::purge) removes them.
 
 use super::database::JournalDatabase;
-use super::{Journal, millis, now_ms};
+use super::{MessageJournal, millis, now_ms};
 use crate::error::Error;
 use crate::outbox::portable_sql::SqlParameter;
 use crate::resource::Failure;
@@ -150,7 +150,7 @@ impl JournalDatabase {
     }
 }
 
-impl Journal {
+impl MessageJournal {
     /// Writes a mark into each database every second, for ever. Any number of processes may do this at once. Replicas
     /// are left out until they are promoted.
     ///

@@ -6,11 +6,12 @@
 //!
 //! * Relays [keep](crate::outbox::Relay::keep) sent messages in the outbox.
 //! * Listeners write a receipt with the effect of each message, as the [inbox](crate::inbox) does.
-//! * [`Journal::write_marks`] writes a mark into each database every second, and a copy of it into Oarlock. A database
-//!   whose mark is older than the copy has lost the time between them. The earliest moment at which a database stopped
-//!   is the *common cut*.
+//! * [`MessageJournal::write_marks`] writes a mark into each database every second, and a copy of it into Oarlock. A
+//!   database whose mark is older than the copy has lost the time between them. The earliest moment at which a database
+//!   stopped is the *common cut*.
 //!
-//! [`Journal::check`] compares messages and receipts from the common cut on, and [`Journal::reconcile`] repairs:
+//! [`MessageJournal::check`] compares messages and receipts from the common cut on, and
+//! [`MessageJournal::reconcile`] repairs:
 //!
 //! | finding | evidence | repair |
 //! | --- | --- | --- |
@@ -31,11 +32,11 @@
 //!   Reconcile before programs write again.
 //!
 //! ```no_run
-//! use oarlock_atomic::journal::{Journal, JournalDatabase, JournalListener, JournalScope, JournalSettings};
+//! use oarlock_atomic::journal::{MessageJournal, JournalDatabase, JournalListener, JournalScope, JournalSettings};
 //! use std::time::Duration;
 //!
 //! # async fn example(client: oarlock_client::Client) -> Result<(), oarlock_atomic::Error> {
-//! let journal = Journal::new(&client, JournalSettings::default())?
+//! let journal = MessageJournal::new(&client, JournalSettings::default())?
 //!     .database("bank", JournalDatabase::open("postgres://app@10.0.0.5/bank")?)
 //!     .database("shop", JournalDatabase::open("mariadb://app@10.0.0.6/shop")?)
 //!     .listener(JournalListener::new("shop", "shop", &["bank"])?)?;
@@ -111,14 +112,14 @@ pub struct JournalScope {
 
 /// Databases that exchange messages through outboxes, and the listeners of these messages.
 #[derive(Clone)]
-pub struct Journal {
+pub struct MessageJournal {
     client: Client,
     settings: JournalSettings,
     databases: BTreeMap<String, JournalDatabase>,
     listeners: Vec<JournalListener>,
 }
 
-impl Journal {
+impl MessageJournal {
     /// Creates a journal without databases.
     ///
     /// # Errors

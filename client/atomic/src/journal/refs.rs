@@ -10,7 +10,7 @@ pub const REFS_HEADER: &str = "refs";
 /// Characters that are escaped as `%XX` in the name of an entity.
 const IN_NAME: &AsciiSet = &CONTROLS.add(b'%').add(b',').add(b'@').add(b';').add(b' ');
 
-/// One element of the header `refs`: `container/9`, `order/17@3` or `order/17@4;deleted`.
+/// Element of the header `refs`: `container/9`, `order/17@3` or `order/17@4;deleted`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EntityRef {
     /// Name of the entity, such as `order/17`.

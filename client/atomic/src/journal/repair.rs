@@ -5,7 +5,7 @@ use super::listener::JournalListener;
 use super::report::{
     FindingKind, FindingState, JournalDatabaseState, JournalFinding, JournalRepair, JournalReport,
 };
-use super::{Journal, JournalScope, POLL};
+use super::{JournalScope, MessageJournal, POLL};
 use crate::message::Message;
 use crate::resource::Failure;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -25,11 +25,11 @@ struct RepairBatch {
     undo_messages: Vec<Message>,
 }
 
-impl Journal {
+impl MessageJournal {
     /// Finds differences like [`check`](Self::check), and repairs those that can be repaired. The outboxes' relays
     /// must run. The wait for them ends when they have sent nothing for `patience`; the rest stays queued.
     ///
-    /// It is safe to interrupt and to repeat this.
+    /// A reconciliation may be interrupted and repeated.
     pub async fn reconcile(&self, scope: JournalScope, patience: Duration) -> JournalReport {
         let mut report = self.check(scope).await;
         let mut attempted = HashSet::new();

@@ -3,14 +3,14 @@
 use super::database::JournalDatabase;
 use super::marks::{JournalGap, JournalMark};
 use super::report::{DatabaseReport, JournalDatabaseState};
-use super::{Journal, millis, now_ms};
+use super::{MessageJournal, millis, now_ms};
 use crate::resource::Failure;
 use std::time::Duration;
 
 /// Timeout for the cluster. Without it, only the lost time is unknown.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(10);
 
-impl Journal {
+impl MessageJournal {
     /// Returns the state of each database. Leaves out gaps that had ended before `since_ms`.
     pub async fn survey(&self, since_ms: Option<i64>) -> Vec<DatabaseReport> {
         let written =

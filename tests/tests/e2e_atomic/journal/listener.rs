@@ -76,7 +76,8 @@ impl HttpListeners {
             }
             let effect = match body.split_once(' ') {
                 Some((entity, version)) if topic == "set" => format!(
-                    "DELETE FROM entity WHERE name = '{entity}'; INSERT INTO entity VALUES ('{entity}', {version}, '{id}')"
+                    "DELETE FROM entity WHERE name = '{entity}'; \
+                     INSERT INTO entity VALUES ('{entity}', {version}, '{id}')"
                 ),
                 _ => format!("DELETE FROM entity WHERE message = '{body}'"),
             };

@@ -4,7 +4,7 @@ use super::listener::HttpListeners;
 use super::sql::{EntityChange, PlainSql, changes};
 use super::{FAST_MARIADB, FAST_POSTGRES, JournalCluster, newest_mark, now_ms, wait_until};
 use oarlock_atomic::journal::{
-    FindingCounts, Journal, JournalDatabase, JournalListener, JournalScope, JournalSettings,
+    FindingCounts, JournalDatabase, JournalListener, JournalScope, JournalSettings, MessageJournal,
 };
 use oarlock_atomic::outbox::{self, EntryFilter, Relay, Webhook};
 use oarlock_client::Client;
@@ -66,7 +66,7 @@ async fn repairs_come_first(client: &Client, database: &PlainSql, listeners: &Ht
     database.insert([change("first", 1), change(&long, 2), change(&format!("{long}y"), 3)]).await;
     assert_eq!(relay(database, listeners).keep(HOUR).pass().await, Ok(3));
     let settings = JournalSettings { settle: Duration::ZERO, ..JournalSettings::default() };
-    let journal = Journal::new(client, settings).expect("they are valid");
+    let journal = MessageJournal::new(client, settings).expect("they are valid");
     let journal =
         journal.database("own", JournalDatabase::open(&database.url).expect("the address is right"));
     let journal =
