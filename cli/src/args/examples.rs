@@ -193,7 +193,7 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
         "journal status",
         &[
             r#"printf '[[resource]]\nname="bank"\nurl="%s"\n[journal]\n' "$BANK_URL" >j.toml"#,
-            "oarlock agent --config j.toml &",
+            "oarlock agent --config j.toml # until interrupted",
             "oarlock journal status --config j.toml",
         ],
     ),
