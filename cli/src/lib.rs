@@ -101,6 +101,7 @@ async fn run(arguments: Arguments) -> Result<ExitCode, CommandError> {
         Verb::Elect(verb) => elect::run(&common, verb).await,
         Verb::Pool(verb) => pool::run(&common, verb).await,
         Verb::Service(verb) => service::run(&common, verb).await,
+        Verb::Name(verb) => commands::name::run(&common, verb).await,
         Verb::Agent(agent) => agent::run(&common, agent).await,
         Verb::Atomic(atomic) => atomic::run(&common, atomic).await,
         Verb::Outbox(outbox) => outbox::run(&common, outbox).await,

@@ -141,6 +141,8 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
         ],
     ),
     ("service deregister", &["oarlock service deregister web 2"]),
+    ("name point", &["oarlock name point orders b       # exit code 3"]),
+    ("name ls", &["oarlock name ls"]),
     (
         "agent",
         &[

@@ -13,6 +13,7 @@ mod hints;
 mod kv;
 mod lock;
 mod login;
+mod name;
 mod once;
 mod outbox;
 mod plan;
@@ -47,6 +48,7 @@ pub use examples::EXAMPLES;
 pub use kv::{AddArgs, CasArgs, DeleteArgs, GetArgs, HistoryArgs, LsArgs, PutArgs, TxnArgs, WatchArgs};
 pub use lock::{AcquireArgs, ElectVerb, HoldArgs, LockArgs, LockRunArgs, LockVerb, SemaphoreArgs};
 pub use login::{LoginArgs, ask_secretly, login_hint, typed_password_variable};
+pub use name::NameVerb;
 pub use once::OnceArgs;
 pub use outbox::OutboxArgs;
 #[cfg(feature = "atomic")]
@@ -231,6 +233,9 @@ pub enum Verb {
     /// Register and discover services, and override their health.
     #[command(subcommand)]
     Service(ServiceVerb),
+    /// Point the traffic of a service at one site, or at a responder that answers 503.
+    #[command(subcommand)]
+    Name(NameVerb),
     /// Register and check the services of a machine, and decide transactions for its programs.
     Agent(AgentArgs),
     /// Inspect and repair transactions over several databases.

@@ -100,10 +100,13 @@ pub struct RegisterArgs {
     /// A tag by which callers can filter instances. May be repeated.
     #[arg(long)]
     pub tag: Vec<String>,
+    /// The target that the instance belongs to. It is usable only while `oarlock name point` has chosen that.
+    #[arg(long)]
+    pub target: Option<String>,
     /// Metadata for callers. May be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     pub meta: Vec<String>,
-    /// A health check: http=URL, tcp=HOST:PORT, grpc=URL, ttl=TIME, or command=WORDS for a shell.
+    /// A health check: http=URL, actuator=URL, tcp=HOST:PORT, grpc=URL, ttl=TIME, or command=WORDS for a shell.
     ///
     /// May be repeated; the worst result is the health of the instance.
     #[arg(long, value_name = "KIND=TARGET")]

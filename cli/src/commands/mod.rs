@@ -25,6 +25,7 @@ pub mod lock_admin;
 mod lock_intent;
 #[cfg(not(all(feature = "server", feature = "atomic")))]
 mod missing_features;
+pub mod name;
 pub mod once;
 #[cfg(feature = "atomic")]
 pub mod outbox;

@@ -226,6 +226,11 @@ pub trait Follower: Send + Sync {
     /// name. A follower without receipts passes the name on, so that the recipient can recognise them.
     async fn deliver(&self, branch: &BranchName, payload: &Bytes) -> Result<(), Failure>;
 
+    /// Checks that the follower can be reached, for health checks. By default, checks nothing.
+    async fn ping(&self) -> Result<(), Failure> {
+        Ok(())
+    }
+
     /// Returns the follower itself if it has receipts. Old ones are then purged like those of databases.
     fn with_receipts(self: Arc<Self>) -> Option<Arc<dyn Resource>> {
         None

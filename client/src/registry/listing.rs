@@ -97,7 +97,7 @@ impl Registry {
 }
 
 /// Parses a key and its value; returns `None` if they are not the record of an instance.
-fn listed(key: &[u8], value: &[u8]) -> Option<Listed> {
+pub(super) fn listed(key: &[u8], value: &[u8]) -> Option<Listed> {
     let (_, id) = parse_key(key)?;
     Some(Listed { id: id.to_owned(), record: serde_json::from_slice(value).ok()? })
 }

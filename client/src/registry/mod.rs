@@ -39,18 +39,20 @@
 //! * A resolved instance may die a moment later. Callers report failures ([`Pick::failed`]) and try the next
 //!   instance.
 //!
-//! Modules in reading order: [`registration`], [`check`], [`resolver`], [`balance`].
+//! Modules in reading order: [`registration`], [`check`], [`resolver`], [`balance`], [`names`].
 
 pub mod balance;
 pub mod check;
 mod desired;
 mod listing;
+pub mod names;
 pub mod registration;
 mod registration_task;
 pub mod resolver;
 
 pub use check::Check;
 pub use listing::Listed;
+pub use names::{NameStatus, PointName};
 pub use oarlock_proto::registry::{Health, Instance};
 pub use registration::{Register, Registration, RegistrationState};
 pub use resolver::{Change, Pick, Policy, Resolver, ResolverBuilder, Table};

@@ -3,6 +3,7 @@
 use super::check::{self, Check, CheckResult};
 use super::check_name;
 use super::desired::DesiredRegistration;
+use super::names::TargetOfName;
 use super::registration_task::{RegistrationStatus, RegistrationTask, SessionSource};
 use crate::error::{Error, Result};
 use futures::Stream;
@@ -47,12 +48,13 @@ pub struct Register {
     record: Instance,
     checks: Vec<Check>,
     remove_after: Option<Duration>,
+    target: Option<String>,
 }
 
 impl Register {
     pub(super) fn new(source: SessionSource, service: &str, instance: &str, record: Instance) -> Self {
         let (service, instance) = (service.to_owned(), instance.to_owned());
-        Self { source, service, instance, record, checks: Vec::new(), remove_after: None }
+        Self { source, service, instance, record, checks: Vec::new(), remove_after: None, target: None }
     }
 
     /// Sets how long the cluster waits for a sign of life of this process before it removes the instance.
@@ -77,6 +79,13 @@ impl Register {
         self
     }
 
+    /// Makes the service a [name](super::names), and the instance a part of this target. The instance is then usable
+    /// only while the name points at it. The caller needs permission to read the name's key.
+    pub fn target(mut self, target: impl Into<String>) -> Self {
+        self.target = Some(target.into());
+        self
+    }
+
     /// Checks names, address and health checks as [`start`](Self::start) does, without registering.
     ///
     /// # Errors
@@ -84,6 +93,7 @@ impl Register {
     pub fn validate(&self) -> Result<()> {
         check_name("service", &self.service)?;
         check_name("instance", &self.instance)?;
+        self.target.iter().try_for_each(|target| check_name("target", target))?;
         self.record.check().map_err(|message| Error::Invalid { message })?;
         self.checks.iter().try_for_each(Check::validate)
     }
@@ -122,6 +132,7 @@ impl Register {
         let task = RegistrationTask::new(
             self.source,
             key,
+            self.target.map(|target| TargetOfName::new(&self.service, &self.instance, target)),
             self.remove_after,
             desired.clone(),
             reports.clone(),

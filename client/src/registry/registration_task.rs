@@ -6,6 +6,7 @@
 
 use super::check::CheckResult;
 use super::desired::DesiredRegistration;
+use super::names::{TargetOfName, is_standby};
 use super::registration::RegistrationState;
 use crate::client::Client;
 use crate::error::{Error, Result};
@@ -82,6 +83,8 @@ enum RegistrationEnd {
 pub(super) struct RegistrationTask {
     source: SessionSource,
     key: String,
+    /// Target of the instance, if its service is a name.
+    target: Option<TargetOfName>,
     remove_after: Option<Duration>,
     desired: Arc<watch::Sender<DesiredRegistration>>,
     reports: Arc<watch::Sender<Option<CheckResult>>>,
@@ -133,6 +136,7 @@ impl RegistrationTask {
     pub(super) fn new(
         source: SessionSource,
         key: String,
+        target: Option<TargetOfName>,
         remove_after: Option<Duration>,
         desired: Arc<watch::Sender<DesiredRegistration>>,
         reports: Arc<watch::Sender<Option<CheckResult>>>,
@@ -142,6 +146,7 @@ impl RegistrationTask {
         Self {
             source,
             key,
+            target,
             remove_after,
             desired,
             reports,
@@ -198,6 +203,7 @@ impl RegistrationTask {
     async fn run_under_session(&mut self) -> std::result::Result<String, RegistrationEnd> {
         let session = self.source.session().await.map_err(RegistrationEnd::Retry)?;
         let mut known = self.claim(&session).await?;
+        self.refresh_target().await?;
         (self.session_before, self.timeline_before) = (session.id(), timeline_of(known.seen));
         let mut changes = self.desired.subscribe();
         let mut watch: Option<Watch> = None;
@@ -231,13 +237,18 @@ impl RegistrationTask {
         }
     }
 
+    async fn refresh_target(&mut self) -> std::result::Result<(), RegistrationEnd> {
+        let Some(target) = &mut self.target else { return Ok(()) };
+        target.refresh(self.source.client()).await.map_err(RegistrationEnd::Retry)
+    }
+
     fn follow(&self, from: u64) -> Watch {
         self.source.client().watch(self.key.clone()).from(from).resync().start()
     }
 
     /// Returns the record that the key should contain now; `None` if the key should not exist.
     fn wanted(&mut self, desired: &DesiredRegistration) -> Option<Instance> {
-        let record = desired.record();
+        let record = self.target.iter().fold(desired.record(), |record, target| target.apply_to(record));
         if record.health == Health::Critical {
             self.critical_since.get_or_insert_with(Instant::now);
         } else {
@@ -293,7 +304,7 @@ impl RegistrationTask {
     }
 
     async fn write(
-        &self,
+        &mut self,
         known: &mut KnownKey<'_>,
         wanted: Option<Instance>,
     ) -> std::result::Result<(), RegistrationEnd> {
@@ -306,14 +317,9 @@ impl RegistrationTask {
             }
             None => op::delete(key.clone()),
         };
-        let outcome = known
-            .session
-            .txn()
-            .when(compare::mod_revision(key.clone()).eq(known.revision))
-            .then(then)
-            .otherwise(op::get(key))
-            .await;
-        let outcome = match outcome {
+        let txn = known.session.txn().when(compare::mod_revision(key.clone()).eq(known.revision));
+        let txn = self.target.iter().fold(txn, |txn, target| txn.when(target.is_unchanged()));
+        let outcome = match txn.then(then).otherwise(op::get(key)).await {
             Ok(outcome) => outcome,
             Err(error @ Error::Unknown { .. }) => {
                 known.unconfirmed.truncate(UNCONFIRMED_MAX - 1);
@@ -324,7 +330,12 @@ impl RegistrationTask {
             Err(error) => return Err(RegistrationEnd::Retry(error)),
         };
         if !outcome.succeeded {
-            return self.note_change(known, outcome.first_record().as_ref(), outcome.revision);
+            self.refresh_target().await?;
+            let current = outcome.first_record();
+            if current.as_ref().map_or(0, |current| current.mod_revision) == known.revision {
+                return Ok(()); // only the name's key has changed
+            }
+            return self.note_change(known, current.as_ref(), outcome.revision);
         }
         known.revision = if wanted.is_some() { outcome.revision } else { 0 };
         (known.seen, known.may_take_from) = (outcome.revision, FormerOwner::Nobody);
@@ -374,6 +385,9 @@ impl RegistrationTask {
     /// Uses the health that another client has written as an override. It also counts as a report, so that any program
     /// that can write keys can report to a check that waits for reports.
     fn take_over_health(&self, foreign: &Instance) {
+        if self.target.is_some() && is_standby(foreign) {
+            return; // the name's key decides about standby; an override would outlast its next change
+        }
         self.desired.send_modify(|desired| desired.override_health(foreign));
         if foreign.health != Health::Draining {
             let report = CheckResult::new(foreign.health, foreign.health_reason.clone());

@@ -7,6 +7,7 @@ mod groups;
 mod holds;
 mod input;
 mod locks;
+mod monitor;
 mod once;
 mod outbox;
 mod output;

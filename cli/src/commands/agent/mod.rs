@@ -4,6 +4,7 @@
 
 #[cfg(feature = "atomic")]
 mod atomic;
+mod hold;
 mod local_api;
 mod replicas;
 mod shims;
@@ -44,6 +45,7 @@ pub async fn run(common: &CommonArgs, args: AgentArgs) -> Result<ExitCode, Comma
     let registry = client.registry();
     let prepared = config.service.iter().map(|service| prepare_registration(&registry, &config, service));
     let prepared = prepared.collect::<Result<Vec<_>, _>>()?;
+    let (responders, of_responders) = hold::prepare(&registry, &config)?;
     let plan = TransactionSettings::of(&config)?;
     let shims = Shims::of(&client, &config.shim, common.is_json())?;
     let relays = OutboxRelays::of(&client, &config)?;
@@ -53,7 +55,8 @@ pub async fn run(common: &CommonArgs, args: AgentArgs) -> Result<ExitCode, Comma
         return Ok(ExitCode::SUCCESS);
     }
     let shims = shims.start().await?;
-    let registrations = prepared.into_iter().map(Register::start_in_background);
+    let _responders = hold::start(responders).await?;
+    let registrations = prepared.into_iter().chain(of_responders).map(Register::start_in_background);
     let registrations: Arc<[Registration]> = registrations.collect::<Result<Vec<_>, _>>()?.into();
     let transactions = plan.map(|plan| plan.start(&client, common.is_json()));
     let relays = relays.start(common.is_json());
@@ -86,7 +89,11 @@ async fn serve(
     let printers = futures::future::join_all(printers);
     let printing = async {
         printers.await;
-        if transactions.is_some() || !config.shim.is_empty() || !config.replica.is_empty() {
+        if transactions.is_some()
+            || !config.shim.is_empty()
+            || !config.replica.is_empty()
+            || !config.hold.is_empty()
+        {
             std::future::pending::<()>().await; // these go on without services
         }
     };
@@ -111,11 +118,14 @@ fn prepare_registration(
     config: &Config,
     service: &Service,
 ) -> Result<Register, CommandError> {
-    let checks = service.checks()?;
+    let checks = service.checks(&config.resource)?;
     let mut register =
         registry.register(&service.name, &service.instance, service.record()).timeout(config.session_timeout);
     for check in checks {
         register = register.check(check);
+    }
+    if let Some(target) = &service.target {
+        register = register.target(target);
     }
     if let Some(critical) = service.remove_after {
         register = register.remove_after(critical);

@@ -1,10 +1,13 @@
 //! The agent's configuration file.
 
+mod hold;
 mod outbox;
 mod replica;
+mod resource_check;
 mod shim;
 mod values;
 
+pub use hold::HoldOf;
 pub use outbox::OutboxOf;
 pub use replica::{ReplicaOf, check_replicas};
 pub use shim::ShimOf;
@@ -13,6 +16,7 @@ use crate::args::CheckTlsArgs;
 use crate::error::CommandError;
 use crate::text;
 use oarlock_client::registry::{Check, Instance};
+use resource_check::resource_check;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Debug, Formatter};
@@ -38,6 +42,9 @@ pub struct Config {
     /// Services to register.
     #[serde(default)]
     pub service: Vec<Service>,
+    /// Responders that answer 503.
+    #[serde(default)]
+    pub hold: Vec<HoldOf>,
     /// Prefix of the keys that hold the decisions of transactions. The default is that of `oarlock atomic`.
     pub atomic_root: Option<String>,
     /// Time that programs have from the beginning of a transaction to its commit. All agents and coordinators that use
@@ -83,6 +90,8 @@ impl Debug for Resource {
 pub struct Service {
     pub name: String,
     pub instance: String,
+    /// Target of the instance, if the service is a name.
+    pub target: Option<String>,
     address: String,
     #[serde(default, deserialize_with = "number")]
     port: u16,
@@ -103,11 +112,13 @@ pub struct Service {
     check: Vec<CheckOf>,
 }
 
-/// A health check: exactly one of the first five fields, and its timing.
+/// A health check: exactly one of the first seven fields, and its timing.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct CheckOf {
     http: Option<String>,
+    actuator: Option<String>,
+    resource: Option<String>,
     tcp: Option<String>,
     grpc: Option<String>,
     #[serde(default, deserialize_with = "maybe_time")]
@@ -139,9 +150,14 @@ impl Config {
     fn parse(text: &str) -> Result<Self, String> {
         // The parser's whole message quotes the line, which may contain a password.
         let config: Self = toml::from_str(text).map_err(|error| describe_error(text, &error))?;
-        let Self { service, resource, shim, replica, .. } = &config;
-        if service.is_empty() && resource.is_empty() && shim.is_empty() && replica.is_empty() {
-            return Err("it names no [[service]], [[resource]], [[shim]] or [[replica]]".into());
+        let Self { service, resource, shim, replica, hold, .. } = &config;
+        if service.is_empty()
+            && resource.is_empty()
+            && shim.is_empty()
+            && replica.is_empty()
+            && hold.is_empty()
+        {
+            return Err("it names no [[service]], [[resource]], [[shim]], [[replica]] or [[hold]]".into());
         }
         if let Some(http) = config.http.filter(|http| !http.ip().is_loopback()) {
             return Err(format!("http = \"{http}\" is not a loopback address; anybody could report there"));
@@ -152,7 +168,7 @@ impl Config {
             if !names.insert((name, instance)) {
                 return Err(format!("{name}/{instance} is there twice"));
             }
-            service.checks().map_err(|error| format!("{name}/{instance}: {error}"))?;
+            service.checks(&config.resource).map_err(|error| format!("{name}/{instance}: {error}"))?;
         }
         Ok(config)
     }
@@ -185,16 +201,18 @@ impl Service {
         }
     }
 
-    pub fn checks(&self) -> Result<Vec<Check>, CommandError> {
-        self.check.iter().map(CheckOf::check).collect()
+    pub fn checks(&self, resources: &[Resource]) -> Result<Vec<Check>, CommandError> {
+        self.check.iter().map(|check| check.check(resources)).collect()
     }
 }
 
 impl CheckOf {
-    fn check(&self) -> Result<Check, CommandError> {
+    fn check(&self, resources: &[Resource]) -> Result<Check, CommandError> {
         let service = self.grpc_service.clone();
         let kinds: Vec<Check> = [
             self.http.clone().map(Check::http),
+            self.actuator.clone().map(Check::actuator),
+            self.resource.as_ref().map(|name| resource_check(resources, name)).transpose()?,
             self.tcp.clone().map(Check::tcp),
             self.grpc.clone().map(|url| Check::grpc_service(url, service)),
             self.ttl.map(Check::ttl),
@@ -206,7 +224,7 @@ impl CheckOf {
         let one = <[Check; 1]>::try_from(kinds).map_err(|kinds| {
             let count = kinds.len();
             CommandError::Usage(format!(
-                "a check is exactly one of http, tcp, grpc, ttl, command, not {count}"
+                "a check is exactly one of http, actuator, resource, tcp, grpc, ttl, command, not {count}"
             ))
         });
         let [mut check] = one?;
@@ -275,7 +293,7 @@ mod tests {
         assert_eq!((web.record().weight, web.record().authority().as_str()), (100, "10.0.0.7:8080"));
         let http = Check::http("http://127.0.0.1:8080/healthz").every(two_seconds()).failures(3);
         let grpc = Check::grpc("https://127.0.0.1:50051").authorities("ca.crt").server_name("web.example");
-        assert_eq!(web.checks().expect("checked"), [http, Check::ttl(ten_seconds()), grpc]);
+        assert_eq!(web.checks(&[]).expect("checked"), [http, Check::ttl(ten_seconds()), grpc]);
         assert_eq!(web.remove_after, Some(Duration::from_secs(300)));
     }
 
@@ -286,7 +304,7 @@ mod tests {
         let (one, other) = (Config::parse(FULL).expect("valid"), Config::parse(&same).expect("valid"));
         let (one, other) = (&one.service[0], &other.service[0]);
         assert_eq!(one.record(), other.record());
-        assert_eq!(one.checks().expect("valid"), other.checks().expect("valid"));
+        assert_eq!(one.checks(&[]).expect("valid"), other.checks(&[]).expect("valid"));
     }
 
     #[test]

@@ -95,7 +95,7 @@ struct ClientTls {
 /// The certificate with which a replica listens.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct ListenTls {
+pub(super) struct ListenTls {
     cert: PathBuf,
     key: PathBuf,
     /// Serve only clients with a certificate of this authority.
@@ -147,7 +147,7 @@ impl ClientTls {
 }
 
 impl ListenTls {
-    fn certificate(&self) -> Result<ServerCertificate, String> {
+    pub(super) fn certificate(&self) -> Result<ServerCertificate, String> {
         let certificate = ServerCertificate::new(&self.cert, &self.key);
         let certificate = self.client_cacert.iter().fold(certificate, ServerCertificate::client_authorities);
         certificate.check().map_err(|error| error.to_string())?;

@@ -119,6 +119,16 @@ impl KnownDatabases {
         })
     }
 
+    /// Returns the participant with this name.
+    ///
+    /// # Errors
+    /// The name is not known, or its URL is wrong.
+    pub fn participant(&self, name: &str) -> Result<Participant, CommandError> {
+        let url =
+            self.urls.get(name).ok_or_else(|| database_error(name, "is not known; add a [[resource]]"))?;
+        connect(url).map_err(|error| database_error(name, &format!("has a wrong address: {error}")))
+    }
+
     /// Returns the databases that vote.
     ///
     /// # Errors

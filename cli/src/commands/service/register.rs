@@ -29,6 +29,9 @@ pub(super) async fn run(common: &CommonArgs, args: RegisterArgs) -> Result<ExitC
     for check in checks {
         register = register.check(check);
     }
+    if let Some(target) = &args.target {
+        register = register.target(target);
+    }
     if let Some(critical) = args.remove_after {
         register = register.remove_after(critical);
     }

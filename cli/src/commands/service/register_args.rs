@@ -35,16 +35,17 @@ pub(super) fn checks(args: &RegisterArgs) -> Result<Vec<Check>, CommandError> {
 /// True if `KIND=TARGET` has an `https://` URL as its target.
 fn is_secure(word: &str) -> bool {
     let (kind, target) = word.split_once('=').unwrap_or_default();
-    matches!(kind, "http" | "grpc") && target.to_ascii_lowercase().starts_with("https://")
+    matches!(kind, "http" | "actuator" | "grpc") && target.to_ascii_lowercase().starts_with("https://")
 }
 
 /// Parses `KIND=TARGET`, and applies the timing from the arguments.
 fn check(args: &RegisterArgs, word: &str) -> Result<Check, CommandError> {
-    let kinds = "http=URL, tcp=HOST:PORT, grpc=URL, ttl=TIME or command=WORDS";
+    let kinds = "http=URL, actuator=URL, tcp=HOST:PORT, grpc=URL, ttl=TIME or command=WORDS";
     let bad = |why: &str| CommandError::Usage(format!("check {word:?} {why}; there are {kinds}"));
     let (kind, target) = word.split_once('=').ok_or_else(|| bad("is not of the form KIND=TARGET"))?;
     let check = match kind {
         "http" => Check::http(target),
+        "actuator" => Check::actuator(target),
         "tcp" => Check::tcp(target),
         "grpc" => Check::grpc(target),
         "command" => Check::command(["sh", "-c", target]),

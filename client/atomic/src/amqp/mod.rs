@@ -168,6 +168,10 @@ impl Follower for RabbitMq {
         let message = Message::from_payload(branch.to_string(), payload).map_err(refused)?;
         self.publish(&[&message]).await.pop().unwrap_or(Ok(()))
     }
+
+    async fn ping(&self) -> Result<(), Failure> {
+        self.connections.channel(connections::Direction::Publish, self.patience).await.map(drop)
+    }
 }
 
 #[cfg(test)]

@@ -109,6 +109,10 @@ impl Follower for Sqlite {
         format!("SQLite at {}", self.path.display())
     }
 
+    async fn ping(&self) -> Result<(), Failure> {
+        self.write(|_| Ok(())).await
+    }
+
     async fn deliver(&self, branch: &BranchName, payload: &Bytes) -> Result<(), Failure> {
         const RECORD: &str = "INSERT INTO oarlock_receipts (id) VALUES (?) ON CONFLICT (id) DO NOTHING";
         let statements = Statements::read(payload)

@@ -27,6 +27,8 @@
 //!     Check::http("https://127.0.0.1:8443/healthz").authorities("/etc/web/ca.crt").server_name("web.example");
 //! ```
 
+mod actuator;
+mod custom;
 mod probe;
 mod run;
 mod streak;
@@ -35,8 +37,11 @@ mod tls;
 pub(super) use run::run;
 
 use crate::error::{Error, Result};
+use custom::CustomProbe;
+use futures::FutureExt;
 use oarlock_proto::registry::Health;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 use tls::CheckTls;
 
@@ -68,6 +73,10 @@ pub(super) enum Probe {
     Ttl(Duration),
     /// GET must return a status from 200 to 299.
     Http(String),
+    /// GET must return a health document in which everything is `UP`.
+    Actuator(String),
+    /// The function must return `Ok`.
+    Custom(CustomProbe),
     /// A TCP connection must be possible.
     Tcp(String),
     /// `grpc.health.v1` must report that the service is serving.
@@ -106,6 +115,25 @@ impl Check {
     /// Redirects are not followed.
     pub fn http(url: impl Into<String>) -> Self {
         Self::new(Probe::Http(url.into()))
+    }
+
+    /// Creates a check of a health endpoint of Spring Boot Actuator or MicroProfile Health, such as
+    /// `http://127.0.0.1:8080/actuator/health`. A component that is not `UP` makes the instance critical, and is the
+    /// reason.
+    pub fn actuator(url: impl Into<String>) -> Self {
+        Self::new(Probe::Actuator(url.into()))
+    }
+
+    /// Creates a check by a function. Its error makes the instance critical, and is the reason, after the `name`. After
+    /// the timeout, the function's future is dropped.
+    pub fn custom<F>(name: impl Into<String>, probe: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = std::result::Result<(), String>> + Send + 'static,
+    {
+        Self::new(Probe::Custom(CustomProbe {
+            name: name.into(),
+            function: Arc::new(move || probe().boxed()),
+        }))
     }
 
     /// Creates a check by TCP: a connection to `host:port` must be possible.
@@ -187,15 +215,17 @@ impl Check {
         }
         match &self.probe {
             Probe::Ttl(silence) if silence.is_zero() => invalid("a ttl must be above zero".into()),
-            Probe::Http(url) | Probe::Grpc { url, .. } if tls::scheme(url).is_none() => {
+            Probe::Http(url) | Probe::Actuator(url) | Probe::Grpc { url, .. }
+                if tls::scheme(url).is_none() =>
+            {
                 invalid(format!("{url:?} is not a URL such as http://127.0.0.1:8080/healthz"))
             }
             Probe::Tcp(address) if !is_address(address) => {
                 invalid(format!("{address:?} is not an address such as 127.0.0.1:8080"))
             }
             Probe::Command(words) if words.is_empty() => invalid("a command needs a program".into()),
-            Probe::Http(url) | Probe::Grpc { url, .. } => self.tls.validate(Some(url)),
-            Probe::Ttl(_) | Probe::Tcp(_) | Probe::Command(_) => self.tls.validate(None),
+            Probe::Http(url) | Probe::Actuator(url) | Probe::Grpc { url, .. } => self.tls.validate(Some(url)),
+            Probe::Ttl(_) | Probe::Tcp(_) | Probe::Command(_) | Probe::Custom(_) => self.tls.validate(None),
         }
     }
 }
@@ -210,6 +240,8 @@ impl std::fmt::Display for Check {
         match &self.probe {
             Probe::Ttl(silence) => write!(out, "ttl {silence:?}"),
             Probe::Http(url) => write!(out, "http {url}"),
+            Probe::Actuator(url) => write!(out, "actuator {url}"),
+            Probe::Custom(custom) => out.write_str(&custom.name),
             Probe::Tcp(address) => write!(out, "tcp {address}"),
             Probe::Grpc { url, service } if service.is_empty() => write!(out, "grpc {url}"),
             Probe::Grpc { url, service } => write!(out, "grpc {url} {service}"),

@@ -4,6 +4,7 @@ use super::tls::scheme;
 use super::{CheckResult, Probe};
 use crate::error::root;
 use crate::secure::Secure;
+use http_body_util::{BodyExt, Limited};
 use hyper_util::client::legacy::Client as HttpClient;
 use hyper_util::rt::TokioExecutor;
 use oarlock_proto::registry::Health;
@@ -20,6 +21,8 @@ use tonic_health::pb::{
 
 /// Maximum length of a stored reason, in characters.
 const REASON_CHARS_MAX: usize = 200;
+/// Maximum size of a health document, in bytes.
+const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 
 /// Result of a probe, or a message that describes what went wrong.
 type ProbeResult = Result<CheckResult, String>;
@@ -31,6 +34,11 @@ pub(super) async fn run_probe(probe: &Probe, tls: &Tls, timeout: Duration) -> Ch
             // Instances report their health themselves. A probe is made only when a report is missing.
             Probe::Ttl(silence) => Err(format!("no report for {silence:?}")),
             Probe::Http(url) => http(url, tls).await,
+            Probe::Actuator(url) => actuator(url, tls).await,
+            Probe::Custom(custom) => match (custom.function)().await {
+                Ok(()) => passing(),
+                Err(reason) => Err(format!("{}: {reason}", custom.name)),
+            },
             Probe::Tcp(address) => tcp(address).await,
             Probe::Grpc { url, service } => grpc(url, service, tls, timeout).await,
             Probe::Command(words) => command(words).await,
@@ -53,7 +61,7 @@ fn passing() -> ProbeResult {
     Ok(CheckResult::new(Health::Passing, ""))
 }
 
-async fn http(url: &str, tls: &Tls) -> ProbeResult {
+async fn get(url: &str, tls: &Tls) -> Result<http::Response<hyper::body::Incoming>, String> {
     // A new connection each time, because the check includes accepting connections.
     let client: HttpClient<Connector, tonic::body::Body> =
         HttpClient::builder(TokioExecutor::new()).pool_max_idle_per_host(0).build(Connector::new(tls, None));
@@ -61,8 +69,18 @@ async fn http(url: &str, tls: &Tls) -> ProbeResult {
         .header(http::header::USER_AGENT, concat!("oarlock-check/", env!("CARGO_PKG_VERSION")))
         .body(tonic::body::Body::empty())
         .map_err(|error| format!("{url} cannot be asked: {error}"))?;
-    let answer = client.request(request).await.map_err(|error| format!("{url}: {}", why(&error)))?;
-    match answer.status() {
+    client.request(request).await.map_err(|error| format!("{url}: {}", why(&error)))
+}
+
+async fn actuator(url: &str, tls: &Tls) -> ProbeResult {
+    let (head, body) = get(url, tls).await?.into_parts();
+    let body = Limited::new(body, DOCUMENT_BYTES_MAX).collect().await;
+    let body = body.map_err(|error| format!("cannot read the response of {url}: {error}"))?.to_bytes();
+    super::actuator::problem(url, head.status, &body).map_or_else(passing, Err)
+}
+
+async fn http(url: &str, tls: &Tls) -> ProbeResult {
+    match get(url, tls).await?.status() {
         status if status.is_success() => passing(),
         status => Err(format!("{url} answers {status}")),
     }

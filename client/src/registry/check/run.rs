@@ -16,7 +16,7 @@ pub(in crate::registry) async fn run(
 ) {
     match check.probe {
         Probe::Ttl(silence) => listen(silence, reports, tell).await,
-        Probe::Http(_) | Probe::Tcp(_) | Probe::Grpc { .. } | Probe::Command(_) => {
+        _ => {
             let tls = check.tls.tls();
             let mut streak = ResultStreak::new(check.failures, check.successes);
             let mut beat = tokio::time::interval(check.interval);

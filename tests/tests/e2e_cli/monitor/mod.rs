@@ -1,0 +1,5 @@
+//! Tests of what agents do for disaster recovery: names, checks of dependencies, summaries of sites, and rules.
+
+mod checks;
+mod names;
+mod support;
