@@ -142,6 +142,7 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
     ),
     ("service deregister", &["oarlock service deregister web 2"]),
     ("name point", &["oarlock name point orders b       # exit code 3"]),
+    ("monitor status", &["oarlock monitor status"]),
     ("name ls", &["oarlock name ls"]),
     (
         "agent",

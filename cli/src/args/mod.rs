@@ -10,9 +10,11 @@ mod cluster;
 mod connection;
 mod examples;
 mod hints;
+mod journal;
 mod kv;
 mod lock;
 mod login;
+mod monitor;
 mod name;
 mod once;
 mod outbox;
@@ -45,9 +47,13 @@ pub use cluster::{
 };
 pub use connection::{ChildVariable, SettingsFileArgs};
 pub use examples::EXAMPLES;
+pub use journal::JournalVerb;
+#[cfg(feature = "atomic")]
+pub use journal::{JournalCheckArgs, JournalFileArgs};
 pub use kv::{AddArgs, CasArgs, DeleteArgs, GetArgs, HistoryArgs, LsArgs, PutArgs, TxnArgs, WatchArgs};
 pub use lock::{AcquireArgs, ElectVerb, HoldArgs, LockArgs, LockRunArgs, LockVerb, SemaphoreArgs};
 pub use login::{LoginArgs, ask_secretly, login_hint, typed_password_variable};
+pub use monitor::MonitorVerb;
 pub use name::NameVerb;
 pub use once::OnceArgs;
 pub use outbox::OutboxArgs;
@@ -242,6 +248,9 @@ pub enum Verb {
     Atomic(AtomicArgs),
     /// Relay the messages of a transactional outbox to a broker.
     Outbox(OutboxArgs),
+    /// Compare databases that exchange messages, and repair them after a failover.
+    #[command(subcommand)]
+    Journal(JournalVerb),
     /// List and settle unfinished calls, messages and transactions.
     Work(WorkArgs),
     /// Run a proxy for an HTTP service, so that no call to it is executed twice.
@@ -260,6 +269,9 @@ pub enum Verb {
     /// Show the sites of the cluster, switch over to another one, or fail over.
     #[command(subcommand)]
     Site(SiteVerb),
+    /// Show the health of each site, and the recovery runs that rules propose.
+    #[command(subcommand)]
+    Monitor(MonitorVerb),
     /// Show the progress of a rolling upgrade.
     ///
     /// Hold the upgrade if you want to be able to roll back.

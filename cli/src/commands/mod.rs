@@ -18,6 +18,8 @@ pub mod elect;
 pub mod ephemeral;
 pub mod history;
 mod invite;
+#[cfg(feature = "atomic")]
+pub mod journal;
 pub mod kv;
 mod listing;
 pub mod lock;
@@ -25,6 +27,7 @@ pub mod lock_admin;
 mod lock_intent;
 #[cfg(not(all(feature = "server", feature = "atomic")))]
 mod missing_features;
+pub mod monitor;
 pub mod name;
 pub mod once;
 #[cfg(feature = "atomic")]
@@ -52,4 +55,4 @@ use missing_features::archived_keys;
 #[cfg(not(feature = "server"))]
 pub use missing_features::{archive, dev, snapshot_files};
 #[cfg(not(feature = "atomic"))]
-pub use missing_features::{atomic, outbox};
+pub use missing_features::{atomic, journal, outbox};

@@ -1,6 +1,8 @@
 //! The agent's configuration file.
 
 mod hold;
+mod journal;
+mod monitor;
 mod outbox;
 mod replica;
 mod resource_check;
@@ -8,6 +10,10 @@ mod shim;
 mod values;
 
 pub use hold::HoldOf;
+pub use journal::JournalSection;
+#[cfg(feature = "atomic")]
+pub use journal::ListenerSection;
+pub use monitor::{MonitorOf, MonitorRuleOf};
 pub use outbox::OutboxOf;
 pub use replica::{ReplicaOf, check_replicas};
 pub use shim::ShimOf;
@@ -42,6 +48,8 @@ pub struct Config {
     /// Services to register.
     #[serde(default)]
     pub service: Vec<Service>,
+    /// The monitor of this machine's site.
+    pub monitor: Option<MonitorOf>,
     /// Responders that answer 503.
     #[serde(default)]
     pub hold: Vec<HoldOf>,
@@ -58,6 +66,8 @@ pub struct Config {
     /// Destinations for the messages of outboxes.
     #[serde(default)]
     pub outbox: Vec<OutboxOf>,
+    /// Marks in the databases, and comparisons between them.
+    pub journal: Option<JournalSection>,
     /// Shims in front of services of this machine.
     #[serde(default)]
     pub shim: Vec<ShimOf>,
@@ -156,11 +166,17 @@ impl Config {
             && shim.is_empty()
             && replica.is_empty()
             && hold.is_empty()
+            && config.monitor.is_none()
         {
-            return Err("it names no [[service]], [[resource]], [[shim]], [[replica]] or [[hold]]".into());
+            return Err(
+                "it names no [[service]], [[resource]], [[shim]], [[replica]], [[hold]] or [monitor]".into(),
+            );
         }
         if let Some(http) = config.http.filter(|http| !http.ip().is_loopback()) {
             return Err(format!("http = \"{http}\" is not a loopback address; anybody could report there"));
+        }
+        if config.journal.is_some() && config.resource.is_empty() {
+            return Err("[journal] needs the databases, each as a [[resource]]".into());
         }
         let mut names = BTreeSet::new();
         for service in &config.service {

@@ -2,4 +2,5 @@
 
 mod checks;
 mod names;
+mod rules;
 mod support;
