@@ -38,7 +38,11 @@ impl MarkedDatabases {
 
     async fn read_one(name: &str, database: &JournalDatabase) -> MonitoredDatabase {
         let no_marks = || "it has no marks; an agent with [journal] writes them".to_owned();
-        let mark = super::in_time(database.newest_mark()).await.and_then(|mark| mark.ok_or_else(no_marks));
+        // The read goes on after our timeout, because only its own timeout replaces a connection that hangs.
+        let database = database.clone();
+        let read = tokio::spawn(async move { database.newest_mark().await });
+        let mark = super::in_time(read).await.and_then(|read| read.map_err(|failure| failure.to_string()));
+        let mark = mark.and_then(|mark| mark.ok_or_else(no_marks));
         let lag_seconds = mark.as_ref().ok().map(|mark| mark.age().as_secs_f64());
         MonitoredDatabase { name: name.to_owned(), lag_seconds, error: mark.err() }
     }
