@@ -56,6 +56,7 @@ if [ "${1:-}" = --tests ]; then
   need "command -v ip" iproute2 # a network for what the documentation says to type
   need "command -v setpriv" util-linux # servers that end with their test
   need "command -v dig" bind9-dnsutils # asks for services as the documentation does
+  need "command -v prometheus" prometheus # answers the queries of the monitor's rules
   # Tests of transactions start these in temporary directories. The packages have services, too: see below.
   need "ls /usr/lib/postgresql/*/bin/postgres" postgresql
   need "ls /usr/sbin/mariadbd" mariadb-server-core # the program alone, without a service

@@ -15,6 +15,8 @@ mod journal;
 mod kv;
 mod lock;
 mod login;
+mod monitor;
+mod name;
 mod once;
 mod outbox;
 mod plan;
@@ -53,6 +55,8 @@ pub use journal::{JournalCheckArgs, JournalFileArgs};
 pub use kv::{AddArgs, CasArgs, DeleteArgs, GetArgs, HistoryArgs, LsArgs, PutArgs, TxnArgs, WatchArgs};
 pub use lock::{AcquireArgs, ElectVerb, HoldArgs, LockArgs, LockRunArgs, LockVerb, SemaphoreArgs};
 pub use login::{LoginArgs, ask_secretly, login_hint, typed_password_variable};
+pub use monitor::MonitorVerb;
+pub use name::NameVerb;
 pub use once::OnceArgs;
 pub use outbox::OutboxArgs;
 #[cfg(feature = "atomic")]
@@ -237,6 +241,9 @@ pub enum Verb {
     /// Register and discover services, and override their health.
     #[command(subcommand)]
     Service(ServiceVerb),
+    /// Point the traffic of a service at one site, or at a responder that answers 503.
+    #[command(subcommand)]
+    Name(NameVerb),
     /// Register and check the services of a machine, and decide transactions for its programs.
     Agent(AgentArgs),
     /// Inspect and repair transactions over several databases.
@@ -268,6 +275,9 @@ pub enum Verb {
     /// Show the sites of the cluster, switch over to another one, or fail over.
     #[command(subcommand)]
     Site(SiteVerb),
+    /// Show the health of each site, and the recovery runs that rules propose.
+    #[command(subcommand)]
+    Monitor(MonitorVerb),
     /// Show the progress of a rolling upgrade.
     ///
     /// Hold the upgrade if you want to be able to roll back.
