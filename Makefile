@@ -28,7 +28,7 @@ STORE ?= $(HOME)/.cache/oarlock/jepsen
 # The folder for Debian packages, tarball, Dockerfile and Kubernetes manifests.
 DIST ?= dist
 
-.PHONY: packages check-packages help setup setup-tests build fast release cluster stop test nightly env keep previous quick conformance jepsen atomic services outages sites controls fmt lint licenses advisories package doc sim planted soak bench micro compare scale lists archive tail tls transfers pace clean clients
+.PHONY: recovery packages check-packages help setup setup-tests build fast release cluster stop test nightly env keep previous quick conformance jepsen atomic services outages sites controls fmt lint licenses advisories package doc sim planted soak bench micro compare scale lists archive tail tls transfers pace clean clients
 
 help: ## this list
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -86,7 +86,7 @@ test: setup-tests ## every test that belongs in CI
 # Each part runs even if an earlier one fails.
 nightly: export OARLOCK_REQUIRE = all
 nightly: ## what CI has no time for, in ten hours: docs/testing.md says what runs when
-	@failed=; for part in check-packages conformance "soak MINUTES=300" "atomic MINUTES=60" "services MINUTES=60" "controls MINUTES=30"; do \
+	@failed=; for part in check-packages conformance recovery "soak MINUTES=300" "atomic MINUTES=60" "services MINUTES=60" "controls MINUTES=30"; do \
 	  $(MAKE) $$part || failed+=" make $$part;"; \
 	done; [ -z "$$failed" ] || { echo "failed:$$failed"; exit 1; }
 
@@ -172,6 +172,11 @@ outages: setup-tests ## how long nothing can be written: after 50 losses of the 
 sites: setup-tests ## two sites with 50 ms between them: lag, switchovers, 50 kills of a site: docs/benchmarks/sites.md
 	$(BUILD) $(SERVED) --bin oarlock-jepsen
 	$(BIN)/oarlock-jepsen sites --page docs/benchmarks/sites.md
+
+recovery: export OARLOCK_REQUIRE = all
+recovery: setup-tests ## whole failovers with PostgreSQL by one command, timed, and with kills at every step: docs/runbooks.md
+	$(BUILD) $(SERVED) --test e2e_cli
+	cargo test $(CARGO_FLAGS) --workspace --test e2e_cli -- --ignored --nocapture --test-threads=1 recovery:: runbook::
 
 controls: setup-tests ## etcd, ZooKeeper and Oarlock's etcd API under the same faults, each for: make controls MINUTES=10
 	$(BUILD) $(SERVED) --bin oarlock-jepsen

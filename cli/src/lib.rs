@@ -111,6 +111,7 @@ async fn run(arguments: Arguments) -> Result<ExitCode, CommandError> {
         Verb::Status(status) => status::run(&common, status).await,
         Verb::Member(verb) => cluster::member(&common, verb).await,
         Verb::Site(verb) => commands::site::run(&common, verb).await,
+        Verb::Runbook(verb) => commands::runbook::run(&common, verb).await,
         Verb::Upgrade(upgrade) => upgrade::run(&common, upgrade).await,
         Verb::Auth(verb) => auth::run(&common, verb).await,
         Verb::Quota(verb) => quota::run(&common, verb).await,

@@ -273,6 +273,15 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
             "oarlock site lost a1 a2 --after-revision 1204290      # exit code 2",
         ],
     ),
+    (
+        "runbook run",
+        &[
+            r#"printf '[[step]]\nrun = "echo hello"\n' >drill.toml"#,
+            "oarlock runbook run drill.toml --dry-run",
+            "oarlock runbook run drill.toml",
+        ],
+    ),
+    ("runbook status", &["oarlock runbook status", "oarlock runbook status drill"]),
     ("upgrade", &["oarlock upgrade"]),
     ("upgrade hold", &["oarlock upgrade hold"]),
     ("upgrade resume", &["oarlock upgrade resume"]),

@@ -20,6 +20,7 @@ mod pool;
 mod quota;
 mod recipes;
 mod restore;
+mod runbook;
 mod service;
 mod session;
 mod settings_file;
@@ -56,6 +57,7 @@ pub use pool::{PoolDrainArgs, PoolJoinArgs, PoolPlanArgs, PoolVerb};
 pub use quota::{QuotaKind, QuotaOfArgs, QuotaVerb, SetQuotaArgs};
 pub use recipes::{BarrierEnterArgs, BarrierVerb, QueueRunArgs, QueueVerb};
 pub use restore::PrefixRestoreArgs;
+pub use runbook::{RunbookRunArgs, RunbookStatusArgs, RunbookVerb};
 pub use service::{AgentArgs, RegisterArgs, ResolveArgs, ServiceVerb};
 pub use session::{EphemeralArgs, SessionVerb};
 pub use settings_file::{ClientSettingsFile, ClusterSettings, user_settings_path};
@@ -255,6 +257,9 @@ pub enum Verb {
     /// Show the sites of the cluster, switch over to another one, or fail over.
     #[command(subcommand)]
     Site(SiteVerb),
+    /// Run a whole failover from a file: sites, databases and traffic.
+    #[command(subcommand)]
+    Runbook(RunbookVerb),
     /// Show the progress of a rolling upgrade.
     ///
     /// Hold the upgrade if you want to be able to roll back.

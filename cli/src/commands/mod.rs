@@ -33,6 +33,7 @@ pub mod pool;
 pub mod queue;
 pub mod quota;
 pub mod restore;
+pub mod runbook;
 pub mod service;
 pub mod session;
 pub mod shim;

@@ -52,6 +52,12 @@ CARGO
 chmod +x "$scratch/tools/cargo"
 # Only the system's Python finds the database drivers, which are Debian packages.
 if [ -x /usr/bin/python3 ]; then ln -s /usr/bin/python3 "$scratch/tools/python3"; fi
+# This shell is root only in its own namespace. PostgreSQL refuses to run as root, so it gets another number.
+for program in /usr/lib/postgresql/*/bin/{initdb,pg_ctl,pg_rewind,pg_basebackup}; do
+  [ -x "$program" ] || continue
+  printf '#!/bin/sh\nexec unshare --map-user=1000 --map-group=1000 %s "$@"\n' "$program" >"$scratch/tools/${program##*/}"
+  chmod +x "$scratch/tools/${program##*/}"
+done
 export PATH=$scratch/tools:$PATH
 
 cd "$checkout"

@@ -12,5 +12,7 @@ mod outbox;
 mod output;
 mod plan;
 mod recipes;
+mod recovery;
 mod restore;
+mod runbook;
 mod settings_file;

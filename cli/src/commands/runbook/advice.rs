@@ -1,0 +1,77 @@
+//! Messages that tell the operator what to type next.
+
+use super::file::Runbook;
+use super::record::RunbookRecord;
+use super::status;
+use crate::error::CommandError;
+use crate::output::escaped_line;
+use crate::text::shell_word;
+use oarlock_client::Error;
+
+/// Flags whose values may be secrets.
+const SECRET_FLAGS: [&str; 3] = ["--user", "--password", "--auth-jwt-token"];
+
+/// Returns the command line of this process as one that resumes the run: without `--again`, and without secrets.
+fn resume_command() -> String {
+    let mut command = vec!["oarlock".to_owned()];
+    let mut words = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
+    while let Some(word) = words.next() {
+        let (flag, value) =
+            word.split_once('=').map_or((word.as_str(), None), |(flag, value)| (flag, Some(value)));
+        if SECRET_FLAGS.contains(&flag) {
+            if value.is_none() {
+                words.next();
+            }
+            command.push(format!("{flag} …"));
+        } else if flag.starts_with('-') && word != "--again" {
+            command
+                .push(value.map_or_else(|| flag.to_owned(), |value| format!("{flag}={}", shell_word(value))));
+        } else if word != "--again" {
+            command.push(shell_word(&word));
+        }
+    }
+    command.join(" ")
+}
+
+pub(super) fn failed_step(runbook: &Runbook, index: usize, reason: &str) -> String {
+    let (command, number) = (resume_command(), index + 1);
+    format!(
+        "{}: line {}: {} failed: {}\n\
+         To try it again and go on, type: {command}\n\
+         If you have done it by hand, type: {command} --skip {number}",
+        runbook.path.display(),
+        runbook.steps[index].line,
+        runbook.title(index),
+        escaped_line(reason.as_bytes())
+    )
+}
+
+pub(super) fn already_done(record: &RunbookRecord) -> String {
+    let (run, command) = (status::summary(record), resume_command());
+    format!("nothing to do: {run} is done. To start a new run, type: {command} --again")
+}
+
+pub(super) fn changed_runbook(change: &str) -> String {
+    format!("{change}. Undo that change of the file, or start a new run with: {} --again", resume_command())
+}
+
+pub(super) fn interrupted() -> String {
+    format!("the run was interrupted. To resume it, type: {}", resume_command())
+}
+
+/// Adds the next command to an error of the cluster that has ended a run.
+pub(super) fn add_to(mut error: CommandError, runbook: &Runbook) -> CommandError {
+    if let CommandError::Client(
+        Error::NotProposed { message, .. }
+        | Error::Unknown { message }
+        | Error::SessionLost { cause: message, .. },
+    ) = &mut error
+    {
+        if runbook.failover().is_none() {
+            *message +=
+                "\nIf the leading site is gone, first type at the other site: oarlock site failover SITE";
+        }
+        *message += &format!("\nTo resume the run, type: {}", resume_command());
+    }
+    error
+}

@@ -1,0 +1,133 @@
+//! Finds, before the first step, the reasons why the remaining steps of a run would fail.
+
+use super::file::{Runbook, RunbookAction, RunbookStep};
+use super::record::RunbookRecord;
+use super::{journal, shell};
+use crate::error::CommandError;
+use oarlock_client::Client;
+use oarlock_client::wire::SiteStatusResponse;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Time that agents get to register their instances again after a failover.
+const REGISTRATION_TIME: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The cluster as a run finds it.
+pub(super) struct RunbookPreflight<'a> {
+    pub client: &'a Client,
+    pub runbook: &'a Runbook,
+    pub status: &'a SiteStatusResponse,
+    /// The leading site is gone, so nothing can be written before the failover.
+    pub is_outage: bool,
+    /// The failover of this run has just happened.
+    pub is_after_failover: bool,
+}
+
+impl RunbookPreflight<'_> {
+    /// Fails with all problems of the unfinished steps, each with its line.
+    pub async fn check(&self, record: &RunbookRecord) -> Result<(), CommandError> {
+        let mut problems = Vec::new();
+        let deadline =
+            Instant::now() + if self.is_after_failover { REGISTRATION_TIME } else { Duration::ZERO };
+        for index in record.unfinished() {
+            let step = &self.runbook.steps[index];
+            problems.extend(self.order_problem(index).map(|problem| (step.line, problem)));
+            problems.extend(self.step_problems(step, deadline).await?);
+        }
+        if problems.is_empty() {
+            return Ok(());
+        }
+        let path = self.runbook.path.display();
+        let lines: Vec<_> =
+            problems.iter().map(|(line, why)| format!("{path}: line {line}: {why}")).collect();
+        Err(CommandError::ConditionFailed(lines.join("\n")))
+    }
+
+    /// Finds a step that needs the cluster, but comes before the failover.
+    fn order_problem(&self, index: usize) -> Option<String> {
+        let (step, (failover, site)) = (&self.runbook.steps[index], self.runbook.failover()?);
+        let needs_cluster = !matches!(step.action, RunbookAction::Command { .. });
+        (index < failover && needs_cluster && !step.may_fail).then(|| {
+            format!("this step needs a cluster with a leader, so it must come after \"failover {site}\"")
+        })
+    }
+
+    async fn step_problems(
+        &self,
+        step: &RunbookStep,
+        deadline: Instant,
+    ) -> Result<Vec<(usize, String)>, CommandError> {
+        let mut problems = Vec::new();
+        match &step.action {
+            RunbookAction::Command { run, check } => {
+                for command in std::iter::once(run).chain(check) {
+                    let problem = shell::validate(command, self.runbook.directory()).await.err();
+                    problems.extend(problem.map(|problem| (command.line, problem)));
+                }
+            }
+            RunbookAction::Names(_) if step.may_fail => {}
+            RunbookAction::Names(names) => {
+                for (name, target) in names {
+                    problems.extend(
+                        self.target_problem(name, target, deadline).await?.map(|why| (step.line, why)),
+                    );
+                }
+            }
+            RunbookAction::Failover { site, .. }
+            | RunbookAction::Switchover { site }
+            | RunbookAction::Return { site } => {
+                let is_returned =
+                    |step: &RunbookStep| step.action == RunbookAction::Return { site: site.clone() };
+                let problem = self.site_problem(site, self.runbook.steps.iter().any(is_returned));
+                problems.extend(problem.map(|problem| (step.line, problem)));
+            }
+            RunbookAction::Reconcile { config } => {
+                let problem = journal::validate(&self.runbook.directory().join(config)).err();
+                problems.extend(problem.map(|problem| (step.line, problem)));
+            }
+        }
+        Ok(problems)
+    }
+
+    async fn target_problem(
+        &self,
+        name: &str,
+        target: &str,
+        deadline: Instant,
+    ) -> Result<Option<String>, CommandError> {
+        // The registry cannot be read without a leader. The run checks its names again after the failover.
+        if self.is_outage {
+            return Ok(None);
+        }
+        loop {
+            match self.client.registry().name(name).await.and_then(|status| status.check_target(target)) {
+                Ok(()) => return Ok(None),
+                Err(oarlock_client::Error::Invalid { .. }) if Instant::now() < deadline => {
+                    sleep(POLL_INTERVAL).await
+                }
+                Err(oarlock_client::Error::Invalid { message }) => return Ok(Some(message)),
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    fn site_problem(&self, site: &str, is_returned: bool) -> Option<String> {
+        let SiteStatusResponse { sites, former_members, .. } = self.status;
+        let former = former_members.iter().map(|member| member.site.as_str());
+        let known: BTreeSet<&str> = sites.iter().map(|site| site.name.as_str()).chain(former).collect();
+        match sites.iter().find(|progress| progress.name == site) {
+            _ if !known.contains(site) => {
+                let known: Vec<&str> = known.into_iter().collect();
+                Some(format!("there is no site {site:?}; the sites are {}", known.join(", ")))
+            }
+            _ if is_returned || self.is_outage || self.status.leading_site == site => None,
+            None => {
+                Some(format!("a failover has removed site {site}; add the step site = \"return {site}\""))
+            }
+            Some(progress) if !progress.reachable => Some(format!("site {site} does not answer")),
+            Some(_) => None,
+        }
+    }
+}

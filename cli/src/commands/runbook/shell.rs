@@ -1,0 +1,129 @@
+//! Runs the commands of steps. A command ends at its timeout, with the runner, and when the run's lock is lost.
+
+use super::file::ShellLine;
+use crate::child::CommandSpec;
+use crate::error::CommandError;
+use crate::guard::format_token;
+use crate::stop::StopSignal;
+use oarlock_client::lock::Hold;
+use oarlock_client::{Error, Session, Token};
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+/// Script that runs its second argument as a command, in the directory that the first one names.
+const IN_DIRECTORY: &str = r#"CDPATH= cd -- "$1" && exec sh -c "$2""#;
+/// Time between SIGTERM and SIGKILL for a command that has exceeded its timeout.
+const TIMEOUT_GRACE: Duration = Duration::from_secs(2);
+/// Time in which a signal that the terminal has sent to the command reaches this program, too.
+const SIGNAL_DELAY_MAX: Duration = Duration::from_millis(100);
+
+/// The lock of a run, with the token under which it was granted.
+pub(super) struct RunbookLock {
+    pub session: Session,
+    pub hold: Hold,
+    pub token: Token,
+}
+
+impl RunbookLock {
+    /// Fails if another runner may have the lock by now.
+    pub fn check(&self) -> Result<(), CommandError> {
+        self.hold.token().map(drop).map_err(|_| self.loss())
+    }
+
+    /// Returns the error for a lock that is lost.
+    pub fn loss(&self) -> CommandError {
+        let cause = "this runner has lost the lock of the run, and stops".to_owned();
+        Error::SessionLost { session: self.session.id(), cause }.into()
+    }
+}
+
+/// Completes with an error when the runner must stop: after a signal, or without its lock.
+pub(super) async fn must_stop(stop: &StopSignal, lock: Option<&RunbookLock>) -> CommandError {
+    let lost = async {
+        let Some(lock) = lock else { return std::future::pending().await };
+        lock.hold.lost().await;
+        lock.loss()
+    };
+    tokio::select! {
+        () = stop.requested() => CommandError::ConditionFailed(super::advice::interrupted()),
+        error = lost => error,
+    }
+}
+
+/// Environment in which the commands of a runbook run.
+pub(super) struct StepShell<'a> {
+    pub directory: &'a Path,
+    pub stop: &'a StopSignal,
+    /// `None` before a failover, and in a dry run.
+    pub lock: Option<&'a RunbookLock>,
+}
+
+impl StepShell<'_> {
+    /// Runs a shell command, and returns its exit code, or `None` after the timeout. The command's output goes to
+    /// standard error, because standard output is for the run's result.
+    pub async fn run(&self, command: &ShellLine, timeout: Duration) -> Result<Option<u8>, CommandError> {
+        let directory = self.directory.to_string_lossy();
+        let command = ["sh", "-c", IN_DIRECTORY, "sh", &directory, &command.text].map(str::to_owned);
+        let mut variables = Vec::new();
+        if let Some(lock) = self.lock {
+            lock.check()?;
+            variables.push(("OARLOCK_TOKEN", lock.token.revision.to_string()));
+            variables.push(("OARLOCK_GUARD", format_token(&lock.token)));
+        }
+        let spec = CommandSpec {
+            stdin: Stdio::null(),
+            stdout: std::io::stderr().into(),
+            ..CommandSpec::new(&command, variables)
+        };
+        let mut running = spec.spawn().await?;
+        if let Some(session) = self.lock.map(|lock| lock.session.clone()) {
+            running.while_valid(move || Some(session.valid_for()));
+        }
+        let code = tokio::select! {
+            biased;
+            code = running.wait() => Some(code?),
+            error = must_stop(self.stop, self.lock) => {
+                running.end(TIMEOUT_GRACE, self.stop.requested_twice()).await?;
+                return Err(error);
+            }
+            () = tokio::time::sleep(timeout) => {
+                running.end(TIMEOUT_GRACE, self.stop.requested_twice()).await?;
+                None
+            }
+        };
+        // A command that Ctrl-C or the end of the lock has killed has not failed, so `may_fail` must not apply.
+        if code != Some(0)
+            && let Ok(error) = tokio::time::timeout(SIGNAL_DELAY_MAX, must_stop(self.stop, self.lock)).await
+        {
+            return Err(error);
+        }
+        Ok(code)
+    }
+}
+
+/// Finds the mistakes in a command that show without running it: wrong syntax, and a first word that is no program.
+pub(super) async fn validate(command: &ShellLine, directory: &Path) -> Result<(), String> {
+    let shell = async |arguments: &[&str]| {
+        let mut shell = tokio::process::Command::new("sh");
+        let output = shell.args(arguments).current_dir(directory).stdin(Stdio::null()).output().await;
+        output.map_err(|error| format!("cannot run sh: {error}"))
+    };
+    let syntax = shell(&["-n", "-c", &command.text]).await?;
+    if !syntax.status.success() {
+        return Err(format!(
+            "the shell cannot read the command: {}",
+            String::from_utf8_lossy(&syntax.stderr).trim()
+        ));
+    }
+    let first = command.text.split_whitespace().next().unwrap_or_default();
+    // Only the shell can tell what a word with quotes, variables or other syntax means.
+    if !first.chars().all(|c| c.is_alphanumeric() || "./_-".contains(c)) {
+        return Ok(());
+    }
+    let is_found = match first.contains('/') {
+        true => crate::text::is_program(&directory.join(first).to_string_lossy()),
+        false => shell(&["-c", r#"command -v -- "$1""#, "sh", first]).await?.status.success(),
+    };
+    if is_found { Ok(()) } else { Err(format!("the program {first} is missing, or not executable")) }
+}

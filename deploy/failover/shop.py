@@ -1,0 +1,50 @@
+"""The shop of the game day: python3 shop.py ADDRESS OTHER_ADDRESS
+
+POST /orders stores an order, and a message in the outbox. The agent delivers that message to POST /reservations, which
+reserves the goods in the second database.
+"""
+
+import sys
+from contextlib import closing
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import psycopg2
+
+ORDERS, STORAGE = 5441, 5442
+address, other_address = sys.argv[1:]
+
+
+def connect(port):
+    hosts = f"{address},{other_address}"
+    return closing(psycopg2.connect(host=hosts, port=port, user="postgres", target_session_attrs="read-write"))
+
+
+def take_order(item):
+    with connect(ORDERS) as database, database, database.cursor() as cursor:
+        cursor.execute("INSERT INTO orders (item) VALUES (%s)", [item])
+        cursor.execute("INSERT INTO oarlock_outbox (topic, body) VALUES ('placed', %s)", [item.encode()])
+
+
+def reserve(message_id, item):
+    with connect(STORAGE) as database, database, database.cursor() as cursor:
+        cursor.execute("INSERT INTO oarlock_receipts (id) VALUES (%s) ON CONFLICT DO NOTHING", [f"storage/{message_id}"])
+        if cursor.rowcount:  # otherwise the message was handled before
+            cursor.execute("INSERT INTO reservations (item) VALUES (%s)", [item])
+
+
+class Shop(BaseHTTPRequestHandler):
+    def do_POST(self):
+        item = self.rfile.read(int(self.headers.get("Content-Length", 0))).decode()
+        try:
+            if self.path == "/reservations":
+                reserve(self.headers["Oarlock-Id"], item)
+            else:
+                take_order(item)
+            self.send_response(201)
+        except psycopg2.OperationalError:
+            self.send_response(503)
+        self.send_header("Content-Length", "0")
+        self.end_headers()
+
+
+ThreadingHTTPServer((address, 8080), Shop).serve_forever()

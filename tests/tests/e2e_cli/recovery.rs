@@ -1,0 +1,197 @@
+//! Whole recoveries with the example in `deploy/failover`: two sites, and two PostgreSQL databases with a streaming
+//! replica each. These tests take minutes; `make recovery` runs them.
+
+use oarlock_tests::documentation::terminal::Terminal;
+use oarlock_tests::root;
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+/// Time from the loss of a site to the first order at the other one.
+const RECOVERY_TIME_MAX: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_secs(300);
+const SITE_A: &str = "127.0.1.1:2379";
+const SITE_B: &str = "127.0.1.2:2379";
+
+/// Shell function that runs a runbook, and kills the runner whenever it reports the start or the end of a step for the
+/// first time. Each new runner uses the next endpoint, and has a state file of its own, as on another machine.
+const RUN_WITH_KILLS: &str = r#"run_with_kills() {
+  local file=$1 endpoints=("${@:2}") runner=0 line event pid is_killed=1 seen=
+  while [ -n "$is_killed" ]; do
+    is_killed= runner=$((runner + 1))
+    exec 7< <(exec oarlock runbook run $file --ttl 5s --state-file state-$runner -e ${endpoints[runner % ${#endpoints[@]}]} 2>&1)
+    pid=$!
+    while IFS= read -r line <&7; do
+      echo "$line"
+      case $line in step*': started'*) event="${line%% of*} starts;" ;; step*) event="${line%% of*} ends;" ;; *) continue ;; esac
+      if [[ $seen != *"$event"* && -z $is_killed ]]; then seen+=$event is_killed=1; kill -KILL $pid; echo killed; fi
+    done
+  done
+}"#;
+
+/// A shell with a network of its own, in a copy of the example. All its servers end with it.
+struct GameDay {
+    terminal: Terminal,
+    _scratch: tempfile::TempDir,
+}
+
+impl GameDay {
+    /// Starts both sites. Site `a` serves.
+    fn start() -> Option<Self> {
+        let scratch = tempfile::tempdir().expect("a temporary directory");
+        let terminal = Terminal::open(&root(), scratch.path(), PATIENCE);
+        let terminal = terminal.inspect_err(|lacking| oarlock_skip::skip("namespaces", lacking)).ok()?;
+        let mut day = Self { terminal, _scratch: scratch };
+        day.run("PATH=~/.cache/oarlock/target/release:$PATH; cp -r deploy/failover ~/east; cd ~/east");
+        day.run("./game-day start");
+        Some(day)
+    }
+
+    /// Runs a command that must succeed, and returns its output.
+    fn run(&mut self, command: &str) -> String {
+        let result = self.terminal.run("recovery", command);
+        if result.code != Some(0) {
+            let logs = self.terminal.run("logs", "tail -n 8 data/*/*.log").printed;
+            panic!("{command} ended with {:?}:\n{}\n{logs}", result.code, result.printed);
+        }
+        result.printed
+    }
+
+    /// Places an order as soon as it is taken, and returns the address that has taken it.
+    fn order(&mut self, item: &str) -> String {
+        let printed = self.run(&format!("until ./game-day order {item}; do sleep 0.1; done | tail -n 1"));
+        printed.split(':').next().unwrap_or_default().to_owned()
+    }
+
+    /// Waits until both databases of a site have exactly these items.
+    fn expect_items(&mut self, site: &str, items: &str) {
+        let (expected, deadline) =
+            (format!("orders: {items}\nreservations: {items}\n"), Instant::now() + PATIENCE / 5);
+        loop {
+            let shown = self.run(&format!("./game-day show {site}"));
+            if shown == expected {
+                return;
+            }
+            assert!(Instant::now() < deadline, "at site {site}, not {items}:\n{shown}");
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    }
+
+    /// Places two orders, and lets the replica of `storage` miss the second one and at least two seconds.
+    fn let_replicas_diverge(&mut self) {
+        self.order("apples");
+        self.expect_items("b", "apples");
+        self.run("./game-day cut storage");
+        self.order("bread");
+        self.expect_items("a", "apples bread");
+        self.run("sleep 4");
+        assert_eq!(self.run("./game-day show b"), "orders: apples bread\nreservations: apples\n");
+    }
+
+    fn record(&mut self, name: &str) -> Value {
+        let printed = self.run(&format!("oarlock -e {SITE_B} -o json runbook status {name}"));
+        serde_json::from_str(&printed).expect("the status is JSON")
+    }
+
+    /// Runs a runbook with a kill at each step boundary, and checks that no step was begun after its end.
+    fn run_with_kills(&mut self, name: &str, endpoints: &[&str]) {
+        self.run(RUN_WITH_KILLS);
+        let printed = self.run(&format!("run_with_kills {name}.toml {}", endpoints.join(" ")));
+        let record = self.record(name);
+        assert_eq!((&record["state"], &record["number"]), (&"done".into(), &1.into()), "{printed}");
+        let mut ended = BTreeSet::new();
+        for (step, event) in
+            printed.lines().filter(|line| line.starts_with("step ")).filter_map(|line| line.split_once(": "))
+        {
+            assert!(!(event.starts_with("started") && ended.contains(step)), "{step} runs twice:\n{printed}");
+            if !event.starts_with("started") {
+                ended.insert(step);
+            }
+        }
+        let (kills, steps) =
+            (printed.matches("killed\n").count(), record["steps"].as_array().expect("a list").len());
+        assert!(kills > steps, "{printed}");
+        println!("{name}: {steps} steps, {kills} kills");
+    }
+}
+
+#[test]
+#[ignore = "takes a minute: make recovery"]
+fn one_command_recovers_within_a_minute() {
+    let Some(mut day) = GameDay::start() else { return };
+    day.let_replicas_diverge();
+    let killed = Instant::now();
+    day.run("./game-day kill a");
+    day.run("(until ./game-day order cheese; do sleep 0.2; done >customer) &");
+    println!("{}", day.run(&format!("oarlock -e {SITE_B} runbook run failover.toml")));
+    day.run("until grep -q taken customer; do sleep 0.05; done");
+    let recovery_time = killed.elapsed();
+    println!("from the kill to the first order at the other site: {recovery_time:.1?}");
+
+    let answers =
+        "127.0.1.1:8080 does not answer\n127.0.1.2:8503 answers 503\n127.0.1.2:8080 has taken the order\n";
+    // The dead site's responder is listed until its session ends.
+    assert_eq!(day.run("grep -v 127.0.1.1:8503 customer | grep -v 'the name' | uniq"), answers);
+    day.expect_items("b", "apples bread cheese");
+    let record = day.record("failover");
+    let figure =
+        |figure: &Value| figure.as_f64().unwrap_or_else(|| panic!("a figure is missing in {record}"));
+    let (orders, storage) =
+        (figure(&record["seconds_lost"]["orders"]), figure(&record["seconds_lost"]["storage"]));
+    assert!(storage >= 2.0 && orders < storage, "{record}");
+    assert!(
+        (figure(&record["seconds_without_service"]) - recovery_time.as_secs_f64()).abs() < 10.0,
+        "{record}"
+    );
+    // The old primary comes back read-only.
+    assert_eq!(
+        day.run("(. ./sites.sh; start_postgres a orders; sql a orders 'SELECT pg_is_in_recovery()')"),
+        "t\n"
+    );
+    assert!(recovery_time < RECOVERY_TIME_MAX);
+}
+
+#[test]
+#[ignore = "takes five minutes: make recovery"]
+fn a_recovery_and_the_way_back_survive_a_kill_at_each_step() {
+    let Some(mut day) = GameDay::start() else { return };
+    day.let_replicas_diverge();
+    day.run("./game-day kill a");
+    day.run_with_kills("failover", &[SITE_B]);
+    assert_eq!(day.order("cheese"), "127.0.1.2");
+    day.run("./game-day restart a");
+    day.run_with_kills("hand-back", &[SITE_A, SITE_B]);
+    assert_eq!(day.order("dates"), "127.0.1.1");
+    day.expect_items("a", "apples bread cheese dates");
+    day.expect_items("b", "apples bread cheese dates");
+}
+
+#[test]
+#[ignore = "takes two minutes: make recovery"]
+fn one_site_of_a_pair_serves_both_halves_and_hands_back() {
+    let Some(mut day) = GameDay::start() else { return };
+    day.run("mkdir ~/west; cp $(ls | grep -vx data) ~/west; cd ~/west; sed -i s/127.0.1./127.0.2./g sites.sh agent-?.toml");
+    day.run("./game-day start b");
+    assert_eq!(day.order("w1"), "127.0.2.2");
+    day.run("cd ~/east");
+    assert_eq!(day.order("e1"), "127.0.1.1");
+    day.expect_items("b", "e1");
+
+    day.run("./game-day kill a; cd ~/west; ./game-day kill a");
+    day.run("./game-day order w2; cd ~/east");
+    day.run(&format!("oarlock -e {SITE_B} runbook run failover.toml"));
+    assert_eq!(day.order("e2"), "127.0.1.2");
+    day.run("cd ~/west; ./game-day order w3");
+
+    day.run("./game-day restart a; (. ./sites.sh; start_postgres a orders; start_postgres a storage); cd ~/east; ./game-day restart a");
+    println!("{}", day.run(&format!("oarlock -e {SITE_B} runbook run hand-back.toml")));
+    assert_eq!(day.order("e3"), "127.0.1.1");
+    let lost = &day.record("hand-back")["seconds_lost"];
+    assert!(["orders", "storage"].iter().all(|database| lost[database] == 0.0), "{lost}");
+    for site in ["a", "b"] {
+        day.run("cd ~/east");
+        day.expect_items(site, "e1 e2 e3");
+        day.run("cd ~/west");
+        day.expect_items(site, "w1 w2 w3");
+    }
+}
