@@ -46,7 +46,7 @@ pub async fn run(common: &CommonArgs, args: AgentArgs) -> Result<ExitCode, Comma
     let prepared = config.service.iter().map(|service| prepare_registration(&registry, &config, service));
     let prepared = prepared.collect::<Result<Vec<_>, _>>()?;
     let (responders, of_responders) = hold::prepare(&registry, &config)?;
-    let plan = TransactionSettings::of(&config)?;
+    let plan = TransactionSettings::of(&client, &config)?;
     let shims = Shims::of(&client, &config.shim, common.is_json())?;
     let relays = OutboxRelays::of(&client, &config)?;
     check_replicas(&config.replica)?;

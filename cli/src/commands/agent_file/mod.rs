@@ -1,6 +1,7 @@
 //! The agent's configuration file.
 
 mod hold;
+mod journal;
 mod outbox;
 mod replica;
 mod resource_check;
@@ -8,6 +9,9 @@ mod shim;
 mod values;
 
 pub use hold::HoldOf;
+pub use journal::JournalSection;
+#[cfg(feature = "atomic")]
+pub use journal::ListenerSection;
 pub use outbox::OutboxOf;
 pub use replica::{ReplicaOf, check_replicas};
 pub use shim::ShimOf;
@@ -58,6 +62,8 @@ pub struct Config {
     /// Destinations for the messages of outboxes.
     #[serde(default)]
     pub outbox: Vec<OutboxOf>,
+    /// Marks in the databases, and comparisons between them.
+    pub journal: Option<JournalSection>,
     /// Shims in front of services of this machine.
     #[serde(default)]
     pub shim: Vec<ShimOf>,
@@ -161,6 +167,9 @@ impl Config {
         }
         if let Some(http) = config.http.filter(|http| !http.ip().is_loopback()) {
             return Err(format!("http = \"{http}\" is not a loopback address; anybody could report there"));
+        }
+        if config.journal.is_some() && config.resource.is_empty() {
+            return Err("[journal] needs the databases, each as a [[resource]]".into());
         }
         let mut names = BTreeSet::new();
         for service in &config.service {
