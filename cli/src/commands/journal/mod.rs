@@ -46,13 +46,11 @@ pub async fn run(common: &CommonArgs, verb: JournalVerb) -> ExitResult {
 }
 
 /// Checks that an agent's file describes a journal. Connects to nothing.
-#[allow(dead_code, reason = "an interface for failover runs")]
 pub fn check_file(path: &Path) -> Result<(), CommandError> {
     load(&Client::builder().connect_lazy(["http://unused.invalid:1"])?, path).map(drop)
 }
 
 /// Reconciles the journal of an agent's file, and prints nothing. Leaves out gaps that had ended before `since_ms`.
-#[allow(dead_code, reason = "an interface for failover runs")]
 pub async fn reconcile_file(
     client: &Client,
     path: &Path,

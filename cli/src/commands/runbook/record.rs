@@ -94,7 +94,7 @@ pub(super) struct RunbookRecord {
     pub outage_unix_ms: Option<u64>,
     pub steps: Vec<RunbookStepRecord>,
     pub seconds_without_service: Option<f64>,
-    /// Upper bound of the writes that each database has lost. `None` if it is not known.
+    /// Length of the history that each database has lost, by its marks. `None` if it is not known.
     pub seconds_lost: BTreeMap<String, Option<f64>>,
 }
 

@@ -39,8 +39,8 @@ impl Drop for AgentWithFile {
 
 /// Returns the message with which `agent --dry-run` refuses a file.
 pub fn refusal_of(file: &str) -> String {
-    let output =
-        Oarlock::new(&["127.0.0.1:1".into()]).run_with(&["agent", "--dry-run", "--config", "/dev/stdin"], file);
+    let output = Oarlock::new(&["127.0.0.1:1".into()])
+        .run_with(&["agent", "--dry-run", "--config", "/dev/stdin"], file);
     assert_eq!(output.code, 2, "{file}: {output:?}");
     output.err
 }
