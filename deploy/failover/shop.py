@@ -27,7 +27,8 @@ def take_order(item):
 
 def reserve(message_id, item):
     with connect(STORAGE) as database, database, database.cursor() as cursor:
-        cursor.execute("INSERT INTO oarlock_receipts (id) VALUES (%s) ON CONFLICT DO NOTHING", [f"storage/{message_id}"])
+        receipt = f"storage/{message_id}"
+        cursor.execute("INSERT INTO oarlock_receipts (id, at) VALUES (%s, now()) ON CONFLICT DO NOTHING", [receipt])
         if cursor.rowcount:  # otherwise the message was handled before
             cursor.execute("INSERT INTO reservations (item) VALUES (%s)", [item])
 
