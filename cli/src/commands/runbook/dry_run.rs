@@ -26,7 +26,7 @@ pub(super) async fn run(invocation: &RunbookInvocation<'_>) -> Result<(), Comman
             (invocation.adapt(invocation.current_run(stored, &status, again))?, status)
         }
     };
-    invocation.preflight(&status, is_outage, false).check(&record).await?;
+    invocation.preflight(&status, is_outage).check(&record).await?;
     let mut plans = Vec::new();
     for (index, recorded) in record.steps.iter().enumerate() {
         let plan = match recorded.state.is_finished() {

@@ -26,7 +26,7 @@ use crate::args::{CommonArgs, RunbookRunArgs, RunbookVerb};
 use crate::error::{CommandError, ExitResult};
 use crate::output;
 use crate::stop::StopSignal;
-use file::Runbook;
+use file::{Runbook, RunbookAction};
 use oarlock_client::wire::SiteStatusResponse;
 use oarlock_client::{Client, Session};
 use preflight::RunbookPreflight;
@@ -119,7 +119,7 @@ impl RunbookInvocation<'_> {
                 path.display()
             );
             let record = self.record_during_outage(&status)?;
-            self.preflight(&status, true, false).check(&record).await?;
+            self.preflight(&status, true).check(&record).await?;
             RunbookRunner { invocation: self, store: RunbookStore::File(&file), record }
                 .run_steps(failover + 1)
                 .await?;
@@ -195,12 +195,18 @@ impl RunbookInvocation<'_> {
         if let Some(refusal) = self.failover_refusal(&record, &status) {
             return Err(CommandError::ConditionFailed(refusal));
         }
-        self.preflight(&status, false, record.outage_unix_ms.is_some()).check(&record).await?;
+        self.preflight(&status, false).check(&record).await?;
         if !record.by.is_empty() && !had_outage {
             eprintln!("resuming {}", status::summary(&record));
         }
         record.timeline = status.timeline;
         let mut runner = RunbookRunner { invocation: self, store: RunbookStore::Cluster(&lock), record };
+        for index in runner.record.unfinished() {
+            if matches!(self.runbook.steps[index].action, RunbookAction::Return { .. }) {
+                runner.run_steps(index + 1).await?;
+                self.preflight(&self.client.site_status().await?, false).check(&runner.record).await?;
+            }
+        }
         runner.run_steps(self.runbook.steps.len()).await?;
         runner.finish().await
     }
@@ -250,13 +256,8 @@ impl RunbookInvocation<'_> {
         })
     }
 
-    fn preflight<'s>(
-        &'s self,
-        status: &'s SiteStatusResponse,
-        is_outage: bool,
-        is_after_failover: bool,
-    ) -> RunbookPreflight<'s> {
-        RunbookPreflight { client: self.client, runbook: self.runbook, status, is_outage, is_after_failover }
+    fn preflight<'s>(&'s self, status: &'s SiteStatusResponse, is_outage: bool) -> RunbookPreflight<'s> {
+        RunbookPreflight { client: self.client, runbook: self.runbook, status, is_outage }
     }
 
     fn step_failure(&self, record: &RunbookRecord, index: usize) -> CommandError {

@@ -2,7 +2,7 @@
 
 use super::file::{Runbook, RunbookAction, RunbookStep};
 use super::record::RunbookRecord;
-use super::{journal, shell};
+use super::{journal, shell, sites};
 use crate::error::CommandError;
 use oarlock_client::Client;
 use oarlock_client::wire::SiteStatusResponse;
@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Time that agents get to register their instances again after a failover.
-const REGISTRATION_TIME: Duration = Duration::from_secs(10);
+/// Time that agents get to register their instances again after a failover, or after the return of their site.
+const REGISTRATION_TIME: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The cluster as a run finds it.
@@ -21,20 +21,26 @@ pub(super) struct RunbookPreflight<'a> {
     pub status: &'a SiteStatusResponse,
     /// The leading site is gone, so nothing can be written before the failover.
     pub is_outage: bool,
-    /// The failover of this run has just happened.
-    pub is_after_failover: bool,
 }
 
 impl RunbookPreflight<'_> {
     /// Fails with all problems of the unfinished steps, each with its line.
     pub async fn check(&self, record: &RunbookRecord) -> Result<(), CommandError> {
         let mut problems = Vec::new();
-        let deadline =
-            Instant::now() + if self.is_after_failover { REGISTRATION_TIME } else { Duration::ZERO };
+        let is_return = |step: &RunbookStep| matches!(step.action, RunbookAction::Return { .. });
+        let agents_reconnect = record.outage_unix_ms.is_some() || self.runbook.steps.iter().any(is_return);
+        let wait = if agents_reconnect { REGISTRATION_TIME } else { Duration::ZERO };
+        // Instances cannot be listed without a leader, and those of a removed site cannot register. The run checks its
+        // names again after the failover or the return.
+        let mut targets_by = (!self.is_outage).then(|| Instant::now() + wait);
         for index in record.unfinished() {
             let step = &self.runbook.steps[index];
             problems.extend(self.order_problem(index).map(|problem| (step.line, problem)));
-            problems.extend(self.step_problems(step, deadline).await?);
+            problems.extend(self.step_problems(step, targets_by).await?);
+            if matches!(&step.action, RunbookAction::Return { site } if !sites::has_returned(self.status, site))
+            {
+                targets_by = None;
+            }
         }
         if problems.is_empty() {
             return Ok(());
@@ -54,10 +60,11 @@ impl RunbookPreflight<'_> {
         })
     }
 
+    /// Returns the problems of a step, with their lines. Its targets must be registered by `targets_by`, if that is set.
     async fn step_problems(
         &self,
         step: &RunbookStep,
-        deadline: Instant,
+        targets_by: Option<Instant>,
     ) -> Result<Vec<(usize, String)>, CommandError> {
         let mut problems = Vec::new();
         match &step.action {
@@ -67,8 +74,8 @@ impl RunbookPreflight<'_> {
                     problems.extend(problem.map(|problem| (command.line, problem)));
                 }
             }
-            RunbookAction::Names(_) if step.may_fail => {}
             RunbookAction::Names(names) => {
+                let Some(deadline) = targets_by.filter(|_| !step.may_fail) else { return Ok(problems) };
                 for (name, target) in names {
                     problems.extend(
                         self.target_problem(name, target, deadline).await?.map(|why| (step.line, why)),
@@ -97,10 +104,6 @@ impl RunbookPreflight<'_> {
         target: &str,
         deadline: Instant,
     ) -> Result<Option<String>, CommandError> {
-        // The registry cannot be read without a leader. The run checks its names again after the failover.
-        if self.is_outage {
-            return Ok(None);
-        }
         loop {
             match self.client.registry().name(name).await.and_then(|status| status.check_target(target)) {
                 Ok(()) => return Ok(None),
