@@ -24,6 +24,7 @@ mod pool;
 mod quota;
 mod recipes;
 mod restore;
+mod runbook;
 mod service;
 mod session;
 mod settings_file;
@@ -66,6 +67,7 @@ pub use pool::{PoolDrainArgs, PoolJoinArgs, PoolPlanArgs, PoolVerb};
 pub use quota::{QuotaKind, QuotaOfArgs, QuotaVerb, SetQuotaArgs};
 pub use recipes::{BarrierEnterArgs, BarrierVerb, QueueRunArgs, QueueVerb};
 pub use restore::PrefixRestoreArgs;
+pub use runbook::{RunbookRunArgs, RunbookStatusArgs, RunbookVerb};
 pub use service::{AgentArgs, RegisterArgs, ResolveArgs, ServiceVerb};
 pub use session::{EphemeralArgs, SessionVerb};
 pub use settings_file::{ClientSettingsFile, ClusterSettings, user_settings_path};
@@ -278,6 +280,9 @@ pub enum Verb {
     /// Show the health of each site, and the recovery runs that rules propose.
     #[command(subcommand)]
     Monitor(MonitorVerb),
+    /// Run a whole failover from a file: sites, databases and traffic.
+    #[command(subcommand)]
+    Runbook(RunbookVerb),
     /// Show the progress of a rolling upgrade.
     ///
     /// Hold the upgrade if you want to be able to roll back.
