@@ -164,6 +164,12 @@ services: setup-tests ## shops that pay a bank through shims, with random kills:
 	$(BUILD) $(SERVED) --example shop_replica --test e2e_services
 	SHOPS_SECONDS=$$((60 * $(or $(MINUTES),10))) cargo test $(CARGO_FLAGS) --workspace --test e2e_services -- --nocapture whoever_dies
 
+.PHONY: offline
+offline: setup-tests ## tills sell through losses of a site, and minutes without any: make offline TILLS=50 LOSSES=20 MINUTES=10
+	$(BUILD) $(SERVED) --test e2e_objects
+	OFFLINE_TILLS=$(or $(TILLS),50) OFFLINE_LOSSES=$(or $(LOSSES),20) OFFLINE_OUTAGE_SECONDS=$$((60 * $(or $(MINUTES),10))) \
+	OFFLINE_MEMBERS=3 cargo test $(CARGO_FLAGS) --workspace --test e2e_objects -- --nocapture tills_lose_nothing
+
 outages: setup-tests ## how long nothing can be written: after 50 losses of the leader, and under each fault beside etcd
 	$(BUILD) $(SERVED) --bin oarlock-jepsen
 	$(BIN)/oarlock-jepsen failover --page docs/benchmarks/failover.md

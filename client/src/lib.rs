@@ -28,7 +28,7 @@
 //!
 //! Modules in reading order: [`error`], [`types`], [`client`], [`credentials`], [`kv`], [`txn`],
 //! [`session`], [`watch`], [`history`], [`lock`], [`election`], [`fencing`], [`pool`], [`cluster`], [`auth`],
-//! [`upgrade`], [`site`], [`recipes`], [`registry`], [`secure`].
+//! [`upgrade`], [`site`], [`offline`], [`recipes`], [`registry`], [`secure`].
 
 mod atomic_file;
 pub mod auth;
@@ -48,6 +48,7 @@ mod liveness_probe;
 pub mod lock;
 mod member_discovery;
 mod milliseconds;
+pub mod offline;
 pub mod pool;
 pub mod recipes;
 pub mod registry;

@@ -44,6 +44,26 @@ async fn a_balanced_channel_loses_no_call() {
     succeeds(&cluster, "balanced", &[]);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_till_sells_while_the_cluster_is_down() {
+    let mut cluster = Cluster::start(1, &[]).await;
+    let oarlock = oarlock_test_cluster::Oarlock::new(&cluster.endpoints());
+    let folder = cluster.directory().join("till").display().to_string();
+    let run_until = |cluster: &Cluster, article: &[&str], words: &str| {
+        let deadline = Instant::now() + PATIENCE;
+        while !succeeds(cluster, "till", &[&[folder.as_str()], article].concat()).contains(words) {
+            assert!(Instant::now() < deadline, "the till never said {words:?}");
+        }
+    };
+    oarlock.text(&["put", "/menu/tea", "250"]);
+    run_until(&cluster, &["tea"], "sale 1: tea for 250");
+    cluster.members[0].kill();
+    assert!(succeeds(&cluster, "till", &[&folder, "tea"]).contains("sale 2: tea for 250"));
+    cluster.members[0].start();
+    run_until(&cluster, &[], "0 sales wait");
+    assert_eq!(oarlock.json(&["queue", "stats", "/queues/sales"])["waiting"], 2);
+}
+
 /// A process that writes into the ledger of an example.
 struct Writer {
     child: Child,

@@ -2,6 +2,7 @@
 
 mod discovery;
 mod locks;
+mod offline;
 mod pools;
 mod recipes;
 mod registry;

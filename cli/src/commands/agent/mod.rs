@@ -5,6 +5,7 @@
 #[cfg(feature = "atomic")]
 mod atomic;
 mod local_api;
+mod offline;
 mod replicas;
 mod shims;
 #[cfg(not(feature = "atomic"))]
@@ -52,13 +53,15 @@ pub async fn run(common: &CommonArgs, args: AgentArgs) -> Result<ExitCode, Comma
         eprintln!("{} is valid", args.config.display());
         return Ok(ExitCode::SUCCESS);
     }
+    let offline = offline::start(&client, config.offline.as_ref()).await?;
     let shims = shims.start().await?;
     let registrations = prepared.into_iter().map(Register::start_in_background);
     let registrations: Arc<[Registration]> = registrations.collect::<Result<Vec<_>, _>>()?.into();
     let transactions = plan.map(|plan| plan.start(&client, common.is_json()));
     let relays = relays.start(common.is_json());
     let replicas = Replicas::start(&client, &config.replica, config.session_timeout, common.is_json());
-    let outcome = serve(common.is_json(), &config, &stop, registrations.clone(), transactions.as_ref()).await;
+    let outcome =
+        serve(common.is_json(), &config, &stop, registrations.clone(), transactions.as_ref(), offline).await;
     // Replicas may still call through the shims, so they stop first.
     replicas.stop().await;
     let _ = futures::future::join_all(shims.into_iter().map(Running::stop)).await;
@@ -81,16 +84,21 @@ async fn serve(
     stop: &StopSignal,
     registrations: Arc<[Registration]>,
     transactions: Option<&RunningTransactions>,
+    offline: axum::Router,
 ) -> Result<ExitCode, CommandError> {
     let printers = registrations.iter().map(|registration| print_states(is_json, registration));
     let printers = futures::future::join_all(printers);
     let printing = async {
         printers.await;
-        if transactions.is_some() || !config.shim.is_empty() || !config.replica.is_empty() {
+        if transactions.is_some()
+            || !config.shim.is_empty()
+            || !config.replica.is_empty()
+            || config.offline.is_some()
+        {
             std::future::pending::<()>().await; // these go on without services
         }
     };
-    let reports = local_api::reports(registrations.clone());
+    let reports = local_api::reports(registrations.clone()).merge(offline);
     let routes = match transactions {
         Some(transactions) => reports.merge(transactions.routes()),
         None => reports,

@@ -1,10 +1,12 @@
 //! The agent's configuration file.
 
+mod offline;
 mod outbox;
 mod replica;
 mod shim;
 mod values;
 
+pub use offline::OfflineOf;
 pub use outbox::OutboxOf;
 pub use replica::{ReplicaOf, check_replicas};
 pub use shim::ShimOf;
@@ -51,6 +53,8 @@ pub struct Config {
     /// Destinations for the messages of outboxes.
     #[serde(default)]
     pub outbox: Vec<OutboxOf>,
+    /// Cache and outbox for programs that must work without the cluster.
+    pub offline: Option<OfflineOf>,
     /// Shims in front of services of this machine.
     #[serde(default)]
     pub shim: Vec<ShimOf>,
@@ -140,8 +144,10 @@ impl Config {
         // The parser's whole message quotes the line, which may contain a password.
         let config: Self = toml::from_str(text).map_err(|error| describe_error(text, &error))?;
         let Self { service, resource, shim, replica, .. } = &config;
-        if service.is_empty() && resource.is_empty() && shim.is_empty() && replica.is_empty() {
-            return Err("it names no [[service]], [[resource]], [[shim]] or [[replica]]".into());
+        if let Some(offline) = &config.offline {
+            offline.check(config.http.is_some())?;
+        } else if service.is_empty() && resource.is_empty() && shim.is_empty() && replica.is_empty() {
+            return Err("it names no [[service]], [[resource]], [[shim]], [[replica]] or [offline]".into());
         }
         if let Some(http) = config.http.filter(|http| !http.ip().is_loopback()) {
             return Err(format!("http = \"{http}\" is not a loopback address; anybody could report there"));

@@ -12,6 +12,7 @@
 //! | messages come from | source |
 //! | --- | --- |
 //! | a queue in Oarlock | [`Items`] |
+//! | offline outboxes, through a queue | [`OfflineEntries`] |
 //! | RabbitMQ | [`Deliveries`](crate::amqp::Deliveries) |
 //! | a log with partitions, or anything else | an implementation of [`Source`] |
 //!
@@ -56,12 +57,14 @@
 //! ```
 
 mod items;
+mod offline;
 mod source;
 mod work;
 
 pub use crate::mark::{Consumer, Identity, Mark};
 pub(crate) use items::failure as oarlock_failure;
 pub use items::{Item, Items};
+pub use offline::{OfflineDelivery, OfflineEntries};
 pub use source::{Delivery, Source};
 pub use work::{Incoming, Work};
 

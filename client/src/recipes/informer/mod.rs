@@ -205,6 +205,11 @@ impl<T: Send + Sync + 'static> Informer<T> {
         self.inner.shared.state().confirmed.map(|at| at.elapsed())
     }
 
+    /// Waits until the records have an [age](Self::age), whatever fails meanwhile.
+    pub(crate) async fn confirmed(&self) {
+        self.wait(|state| state.confirmed).await;
+    }
+
     /// Returns why the informer cannot be updated at the moment, if it cannot.
     pub fn failure(&self) -> Option<Error> {
         self.inner.shared.state().failure.clone()

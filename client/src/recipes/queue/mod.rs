@@ -56,6 +56,7 @@
 //! ```
 
 mod claim;
+mod head;
 mod id;
 mod inspection;
 mod item_watches;
@@ -63,6 +64,7 @@ mod search;
 mod worker;
 
 pub use claim::{Claim, Fate};
+pub use head::HeadItem;
 pub use inspection::{DeadItem, DelayedItem, PendingItem, Stats};
 pub use worker::Worker;
 
