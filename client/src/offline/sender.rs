@@ -65,9 +65,6 @@ impl OutboxSender {
                 });
             }
         }
-        // Another member may be in the right timeline.
-        let generation = self.client.connection_for_stream().await?.generation;
-        self.client.inner.endpoints.give_up(generation);
         Ok(())
     }
 
@@ -83,6 +80,11 @@ impl OutboxSender {
                 Some(format!("somebody has overwritten {last}. Nothing is sent until you repair the outbox"))
             }
         };
+        if mismatch.is_some() && position.is_some_and(|position| position.number < header.covered) {
+            // Another member may be in the right timeline.
+            let generation = self.client.connection_for_stream().await?.generation;
+            self.client.inner.endpoints.give_up(generation);
+        }
         let position = position.filter(|_| mismatch.is_none());
         self.outbox.state.send_modify(|state| match position {
             // A repair has changed the id meanwhile.
@@ -97,7 +99,7 @@ impl OutboxSender {
     async fn next_batch(&self, most: usize) -> Vec<OutboxRecord> {
         self.outbox
             .state
-            .send_if_modified(|state| state.sent == state.header.accepted && state.failure.take().is_some());
+            .send_if_modified(|state| state.next_batch(1).is_empty() && state.failure.take().is_some());
         self.outbox.wait_for(|state| state.header.accepted > state.header.covered).await;
         let _ = timeout(PAUSE, self.outbox.wait_for(|state| !state.next_batch(1).is_empty())).await;
         self.outbox.state.borrow().next_batch(most)
