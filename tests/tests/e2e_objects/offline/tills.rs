@@ -179,6 +179,8 @@ async fn tills_lose_nothing_when_sites_are_lost() {
     let running: Vec<_> = (0..tills).map(start).collect();
     let (mut leading, mut following) = ("a", "b");
     for loss in 0..losses {
+        // A site can take over only if it knows that it has caught up.
+        eventually(&sites, leading, &["put", "/whole", "yes", "--covered"]).await;
         ledger.wait_for(counters.sold.load(SeqCst) + tills).await;
         // Two of three losses take sales with them that are booked already. The third comes without a warning.
         let has_tail = loss % 3 != 1;
