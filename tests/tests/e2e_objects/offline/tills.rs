@@ -30,6 +30,8 @@ fn setting(name: &str, default: u64) -> u64 {
 #[derive(Default)]
 struct TillCounters {
     sold: AtomicU64,
+    /// Keeps the tills from selling, so that the backlog of the inboxes stays small on a slow machine.
+    is_paused: AtomicBool,
     is_closing: AtomicBool,
 }
 
@@ -50,6 +52,9 @@ async fn run_till(
                 let status = offline.status();
                 assert_eq!((status.lost, status.mismatch), (None, None), "till {till}");
                 return sold;
+            }
+            while counters.is_paused.load(SeqCst) {
+                sleep(pause).await;
             }
             sold += 1;
             for queue in [SALES, AUDIT] {
@@ -163,6 +168,21 @@ async fn eventually(sites: &TwoSites, site: &str, arguments: &[&str]) {
     until(&arguments.join(" "), async || sites.oarlock(site).run(arguments).code == 0).await;
 }
 
+/// Starts a lost site, and lets it follow. An order reaches only the members that answer in time, so it is repeated.
+async fn bring_back(sites: &mut TwoSites, lost: &str, leading: &str) {
+    sites.restart(lost);
+    let oarlock = sites.oarlock(leading);
+    let have_all_returned = async || {
+        oarlock.run(&["site", "return", lost]);
+        let status = sites.wait_for_status(leading, |status| status["has_leader"] == true).await;
+        let counts =
+            status["sites"].as_array().into_iter().flatten().filter_map(|site| site["members"].as_u64());
+        counts.sum::<u64>() == sites.cluster.members.len() as u64
+    };
+    until("all members return", have_all_returned).await;
+    sites.wait_until_whole().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tills_lose_nothing_when_sites_are_lost() {
     let _turn = turn().await;
@@ -181,6 +201,9 @@ async fn tills_lose_nothing_when_sites_are_lost() {
     for loss in 0..losses {
         // A site can take over only if it knows that it has caught up.
         eventually(&sites, leading, &["put", "/whole", "yes", "--covered"]).await;
+        counters.is_paused.store(true, SeqCst);
+        ledger.wait_for(counters.sold.load(SeqCst)).await;
+        counters.is_paused.store(false, SeqCst);
         ledger.wait_for(counters.sold.load(SeqCst) + tills).await;
         // Two of three losses take sales with them that are booked already. The third comes without a warning.
         let has_tail = loss % 3 != 1;
@@ -196,9 +219,7 @@ async fn tills_lose_nothing_when_sites_are_lost() {
             sites.restart(following);
         }
         eventually(&sites, following, &["site", "failover", following, "--pause", "0"]).await;
-        sites.restart(leading);
-        eventually(&sites, following, &["site", "return", leading]).await;
-        sites.wait_until_whole().await;
+        bring_back(&mut sites, leading, following).await;
         println!(
             "loss {}: site {following} leads, {} sold, {} booked",
             loss + 1,
