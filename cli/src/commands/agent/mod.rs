@@ -6,6 +6,7 @@
 mod atomic;
 mod hold;
 mod local_api;
+mod offline;
 mod replicas;
 mod shims;
 #[cfg(not(feature = "atomic"))]
@@ -56,6 +57,7 @@ pub async fn run(common: &CommonArgs, args: AgentArgs) -> Result<ExitCode, Comma
         eprintln!("{} is valid", args.config.display());
         return Ok(ExitCode::SUCCESS);
     }
+    let offline = offline::start(&client, config.offline.as_ref()).await?;
     let shims = shims.start().await?;
     let _responders = hold::start(responders).await?;
     let registrations = prepared.into_iter().chain(of_responders).map(Register::start_in_background);
@@ -71,6 +73,7 @@ pub async fn run(common: &CommonArgs, args: AgentArgs) -> Result<ExitCode, Comma
         registrations.clone(),
         transactions.as_ref(),
         monitor.as_ref(),
+        offline,
     )
     .await;
     futures::future::join_all(monitor.map(RunningMonitor::stop)).await;
@@ -97,6 +100,7 @@ async fn serve(
     registrations: Arc<[Registration]>,
     transactions: Option<&RunningTransactions>,
     monitor: Option<&RunningMonitor>,
+    offline: axum::Router,
 ) -> Result<ExitCode, CommandError> {
     let printers = registrations.iter().map(|registration| print_states(is_json, registration));
     let printers = futures::future::join_all(printers);
@@ -107,11 +111,12 @@ async fn serve(
             || !config.replica.is_empty()
             || !config.hold.is_empty()
             || monitor.is_some()
+            || config.offline.is_some()
         {
             std::future::pending::<()>().await; // these go on without services
         }
     };
-    let reports = local_api::reports(registrations.clone());
+    let reports = local_api::reports(registrations.clone()).merge(offline);
     let reports = monitor.iter().fold(reports, |routes, monitor| routes.merge(monitor.routes()));
     let routes = match transactions {
         Some(transactions) => reports.merge(transactions.routes()),

@@ -3,6 +3,7 @@
 mod hold;
 mod journal;
 mod monitor;
+mod offline;
 mod outbox;
 mod replica;
 mod resource_check;
@@ -14,6 +15,7 @@ pub use journal::JournalSection;
 #[cfg(feature = "atomic")]
 pub use journal::ListenerSection;
 pub use monitor::{MonitorOf, MonitorRuleOf};
+pub use offline::OfflineOf;
 pub use outbox::OutboxOf;
 pub use replica::{ReplicaOf, check_replicas};
 pub use shim::ShimOf;
@@ -68,6 +70,8 @@ pub struct Config {
     pub outbox: Vec<OutboxOf>,
     /// Marks in the databases, and comparisons between them.
     pub journal: Option<JournalSection>,
+    /// Cache and outbox for programs that must work without the cluster.
+    pub offline: Option<OfflineOf>,
     /// Shims in front of services of this machine.
     #[serde(default)]
     pub shim: Vec<ShimOf>,
@@ -161,7 +165,9 @@ impl Config {
         // The parser's whole message quotes the line, which may contain a password.
         let config: Self = toml::from_str(text).map_err(|error| describe_error(text, &error))?;
         let Self { service, resource, shim, replica, hold, .. } = &config;
-        if service.is_empty()
+        if let Some(offline) = &config.offline {
+            offline.check(config.http.is_some())?;
+        } else if service.is_empty()
             && resource.is_empty()
             && shim.is_empty()
             && replica.is_empty()
@@ -169,7 +175,7 @@ impl Config {
             && config.monitor.is_none()
         {
             return Err(
-                "it names no [[service]], [[resource]], [[shim]], [[replica]], [[hold]] or [monitor]".into(),
+                "it names no [[service]], [[resource]], [[shim]], [[replica]], [[hold]], [monitor] or [offline]".into(),
             );
         }
         if let Some(http) = config.http.filter(|http| !http.ip().is_loopback()) {
