@@ -89,7 +89,11 @@ async fn a_failover_keeps_covered_writes_and_the_old_site_returns_with_a_list_of
         assert!(Instant::now() < deadline, "the old site goes on");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    eventually(&at_a, &["site", "return", "a"]).await;
+    sites.members("a")[2].kill();
+    let first = at_b.run(&["site", "return", "a"]);
+    assert!(first.err.contains("n3 did not answer"), "{first:?}");
+    sites.members("a")[2].start();
+    eventually(&at_b, &["site", "return", "a"]).await;
     sites.wait_until_whole().await;
     sites.cluster.wait_equal_digests(PATIENCE).await;
     let old_data = |member: &MemberProcess| {

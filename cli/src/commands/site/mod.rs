@@ -27,13 +27,15 @@ pub async fn run(common: &CommonArgs, verb: SiteVerb) -> ExitResult {
             print(common, &json!({ "leading": site }), &format!("site {site} leads"));
         }
         SiteVerb::Return { site } => {
-            let members = client()?.return_site(&site).await?;
+            let client = client()?;
+            let members = client.return_site(&site).await?;
             let text = format!(
                 "site {site} returns with {}. They copy the state of the leading site, and keep their old data in \
                  member-of-… in their data directories. `oarlock site status` shows when they have caught up",
                 members.join(", ")
             );
             print(common, &json!({ "site": site, "members": members }), &text);
+            warn_of_absent_members(&client, &site, &members).await;
         }
         SiteVerb::Rename { from, to } => {
             client()?.rename_site(&from, &to).await?;
@@ -41,6 +43,19 @@ pub async fn run(common: &CommonArgs, verb: SiteVerb) -> ExitResult {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Names the members of a site that have missed its return.
+async fn warn_of_absent_members(client: &oarlock_client::Client, site: &str, returned: &[String]) {
+    // The return has succeeded, so a missing status is no error.
+    let Some(status) = client.site_statuses().await.into_iter().flatten().next() else { return };
+    let is_back =
+        |name: &String| returned.contains(name) || status.members.iter().any(|one| one.name == *name);
+    let absent = status.former_members.iter().filter(|former| former.site == site && !is_back(&former.name));
+    let absent: Vec<&str> = absent.map(|former| former.name.as_str()).collect();
+    if !absent.is_empty() {
+        eprintln!("oarlock: {} did not answer; start them and repeat the command", absent.join(", "));
+    }
 }
 
 fn print(common: &CommonArgs, json: &Value, text: &str) {
