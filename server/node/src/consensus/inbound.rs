@@ -44,6 +44,7 @@ impl Replica {
             self.last_heard.insert(message.from, self.ticks);
         }
         if message.msg_type() == MessageType::MsgTimeoutNow && self.would_win_too_early() {
+            self.delayed_campaign = Some(message);
             return;
         }
         if self.step_before_cut(&message) {

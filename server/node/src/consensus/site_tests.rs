@@ -113,6 +113,20 @@ fn a_successor_campaigns_although_it_is_asked_before_it_has_applied_the_change()
 }
 
 #[test]
+fn a_lone_successor_writes_the_last_entries_before_it_campaigns() {
+    let mut replica = start(&[1, 2], &MemoryLog::new((1, 1)));
+    replica.step(append(2, 1, vec![change(2, ConfChangeType::AddLearnerNode, 2)], 2)).expect("well-formed");
+    settle(&mut replica);
+    replica.step(append(2, 2, vec![empty(3)], 2)).expect("well-formed");
+    replica.step(message(MessageType::MsgTimeoutNow, 2)).expect("well-formed");
+    assert_eq!(replica.leadership().role, RaftRole::Follower);
+    settle(&mut replica);
+    replica.tick();
+    settle(&mut replica);
+    assert_eq!(replica.leadership().role, RaftRole::Leader);
+}
+
+#[test]
 fn a_distant_learner_gets_many_entries_in_one_message() {
     let options =
         ReplicaOptions { conf_state: conf::initial(&[MemberId(1)], &[MemberId(2)]), ..options(&[]) };

@@ -157,7 +157,9 @@ impl Replica {
     /// Returns whether this member would win an election before its log is synced. A single voter wins at once, and
     /// the raft crate requires its whole log to be on disk by then.
     pub(super) fn would_win_too_early(&self) -> bool {
-        self.awaits_disk() && !self.leads() && self.is_only_voter()
+        // Entries that have arrived since the last round are not even written yet.
+        let log = &self.raw.raft.raft_log;
+        (self.awaits_disk() || log.persisted < log.last_index()) && !self.leads() && self.is_only_voter()
     }
 
     /// Returns whether this member is the only voter.
