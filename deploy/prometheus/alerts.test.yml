@@ -31,6 +31,15 @@ tests:
         exp_samples: [{labels: '{alertname="no-answer", severity="broken"}', value: 1}]
       - &silent {eval_time: 4m, expr: ALERTS, exp_samples: []}
 
+  - name: unchecked
+    interval: 1m
+    input_series:
+      - {series: 'oarlock_unchecked{instance="n1"}', values: 1 1 1 1 1 1 0}
+    promql_expr_test:
+      - {eval_time: 4m, expr: *firing, exp_samples: []}
+      - {eval_time: 5m, expr: *firing, exp_samples: [{labels: '{alertname="unchecked", severity="advice"}', value: 1}]}
+      - {eval_time: 6m, expr: ALERTS, exp_samples: []}
+
   # Two members report a finding in the third minute. Exactly one alert fires then, and none in the fourth.
   - name: no-majority
     interval: 1m

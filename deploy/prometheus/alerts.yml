@@ -13,7 +13,7 @@ groups:
             (oarlock_available == on (job, cluster) group_left () max by (job, cluster) (oarlock_available))
           )
 
-      # The only alert that is no finding: `oarlock doctor` ends with exit code 6.
+      # No finding: `oarlock doctor` ends with exit code 6.
       - alert: no-answer
         expr: max by (job, cluster) (up{job=~"oarlock.*"}) == 0
         for: 10s
@@ -21,6 +21,15 @@ groups:
         annotations:
           summary: No member answers Prometheus
           manual: docs/monitoring.md#alerts
+
+      # No finding: the alerts about such a part are silent, whether it is healthy or not.
+      - alert: unchecked
+        expr: min by (job, cluster) (oarlock_unchecked) > 0
+        for: 5m
+        labels: {severity: advice}
+        annotations:
+          summary: A part of the cluster is not checked
+          manual: docs/findings.md#what-is-not-checked
 
       - alert: no-majority
         expr: oarlock:findings{code="no-majority"} > 0

@@ -31,8 +31,7 @@ def causes(*names):
 def check(stage, codes, cause, mend, subject=None):
     codes = codes.split()
     stage.silent(*codes)
-    # Members that have just started have pending findings, whose age would shorten the measured time.
-    wait_for("nothing is pending", lambda: not any(one["code"] in codes for one in stage.diagnosis()["pending"]))
+    # Members keep the age of a finding for a moment after its end, which would shorten the measured time.
     time.sleep(3)
     cause()
     stage.named(*codes, subject=subject)
@@ -193,7 +192,9 @@ def quota_full(stage):
     stage.start(1)
     wait_for_release_level(stage)
     stage.oarlock("quota", "set", "prefix", "/app/", "--keys=1")
-    check(stage, "quota-full", lambda: stage.oarlock("put", "/app/a", "1"), lambda: stage.oarlock("delete", "/app/a"))
+    stage.oarlock("quota", "set", "prefix", "/logs/", "--bytes=1000")
+    for key in ("/app/a", "/logs/a"):
+        check(stage, "quota-full", lambda: stage.oarlock("put", key, "x" * 960), lambda: stage.oarlock("delete", key))
 
 
 @causes("late-heartbeats")
@@ -223,6 +224,8 @@ def transactions(stage):
 
     acknowledge = lambda: stage.oarlock("atomic", "damage", "--config=agent.toml", "--acknowledge", forced[0])
     check(stage, "transaction-damaged", force, acknowledge, Bank.ROOT)
+    bank.sql("ALTER ROLE app NOLOGIN", "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'app'")
+    wait_for("the root is unchecked", lambda: "cannot reach a database" in stage.oarlock("doctor", codes=(0, 4)))
 
 
 @causes("unknown-calls")

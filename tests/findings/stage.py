@@ -232,6 +232,8 @@ class Stage:
     def silent(self, *codes):
         """Waits until nobody names these findings."""
         self.wait_for_all(f"is silent about {codes}", lambda found: not found & set(codes))
+        # A finding whose cause remains would be pending in a member that has just started.
+        wait_for("none is pending", lambda: not any(one["code"] in codes for one in self.diagnosis()["pending"]))
 
     def named(self, *codes, subject=None):
         """Checks that everybody names these findings in time, counted from now."""

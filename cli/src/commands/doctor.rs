@@ -5,10 +5,10 @@ use crate::error::{CommandError, ExitResult};
 use crate::output::{self, say};
 use oarlock_client::wire::{DiagnoseResponse, DiagnosedFinding, DiagnosedMember};
 use oarlock_client::{Client, Error};
-use oarlock_findings::Severity;
+use oarlock_findings::{COUNTS_AFTER_MS, Severity};
 use serde_json::{Value, json};
 use std::process::ExitCode;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 /// Exit code for a finding that is worse than advice: a condition is false.
 const UNHEALTHY: u8 = 4;
@@ -24,7 +24,7 @@ pub async fn run(common: &CommonArgs, args: DoctorArgs) -> ExitResult {
     if let Some(pause) = args.watch {
         return watch(common, &client, &args.ignore, pause.max(PAUSE_MIN)).await;
     }
-    let diagnosis = diagnose(&client, &args.ignore).await?;
+    let diagnosis = diagnose_outage(&client, &args.ignore).await?;
     if common.is_json() {
         output::print_json(&as_json(&diagnosis));
     } else {
@@ -39,6 +39,25 @@ async fn diagnose(client: &Client, ignored: &[String]) -> Result<DiagnoseRespons
         findings.retain(|finding| !ignored.contains(&finding.code));
     }
     Ok(diagnosis)
+}
+
+/// Waits to see whether an outage is only an election. The time is counted here, too, because a member that restarts
+/// again and again never sees an outage last.
+async fn diagnose_outage(client: &Client, ignored: &[String]) -> Result<DiagnoseResponse, Error> {
+    let (begun, is_broken) =
+        (Instant::now(), |finding: &DiagnosedFinding| severity(finding) == Severity::Broken);
+    loop {
+        let mut diagnosis = diagnose(client, ignored).await?;
+        if diagnosis.available || !diagnosis.pending.iter().any(is_broken) {
+            return Ok(diagnosis);
+        }
+        if begun.elapsed() >= Duration::from_millis(COUNTS_AFTER_MS) {
+            let broken = diagnosis.pending.extract_if(.., |finding| is_broken(finding));
+            diagnosis.findings.splice(..0, broken);
+            return Ok(diagnosis);
+        }
+        tokio::time::sleep(PAUSE_MIN).await;
+    }
 }
 
 /// Names the missing role, which the member's refusal does not.

@@ -29,8 +29,10 @@ impl InDoubtPublisher {
         &mut self,
         branches: usize,
         oldest: Option<Duration>,
+        unreachable: usize,
     ) -> oarlock_client::Result<()> {
-        let record = record(branches, oldest, SystemTime::now());
+        let record =
+            InDoubtRecord { unreachable: unreachable as u64, ..record(branches, oldest, SystemTime::now()) };
         let session = match self.session.take().filter(|session| !session.is_over()) {
             Some(session) => session,
             None => {
@@ -61,11 +63,12 @@ fn record(branches: usize, oldest: Option<Duration>, now: SystemTime) -> InDoubt
     since.map_or_else(InDoubtRecord::default, |since| InDoubtRecord {
         branches: branches as u64,
         since: micros(since),
+        unreachable: 0,
     })
 }
 
 fn is_same(a: InDoubtRecord, b: InDoubtRecord) -> bool {
-    a.branches == b.branches && a.since.abs_diff(b.since) < SAME_SINCE_US
+    (a.branches, a.unreachable) == (b.branches, b.unreachable) && a.since.abs_diff(b.since) < SAME_SINCE_US
 }
 
 #[cfg(test)]
@@ -82,7 +85,7 @@ mod tests {
             )
         };
         assert_eq!(at(3, 40, 100), InDoubtRecord::default());
-        assert_eq!(at(3, 6_000, 100), InDoubtRecord { branches: 3, since: 94_000_000 });
+        assert_eq!(at(3, 6_000, 100), InDoubtRecord { branches: 3, since: 94_000_000, unreachable: 0 });
         assert!(is_same(at(3, 6_000, 100), at(3, 66_020, 160)));
         assert!(!is_same(at(3, 6_000, 100), at(2, 66_000, 160)));
         assert!(!is_same(at(3, 6_000, 100), at(3, 30_000, 160)));

@@ -110,6 +110,8 @@ pub(crate) struct InDoubtRecord {
     pub(crate) branches: u64,
     /// Time since which the oldest has been in doubt, in microseconds since 1970.
     pub(crate) since: u64,
+    /// Number of databases that did not answer. Their branches are not counted.
+    pub(crate) unreachable: u64,
 }
 
 impl TransactionKeys {

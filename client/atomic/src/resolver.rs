@@ -316,8 +316,12 @@ impl ResolverContext {
                 let latest = reports.borrow_and_update().clone();
                 if latest.len() == self.resources.len() {
                     let branches = latest.values().map(|(report, _)| report.in_doubt).sum();
+                    let is_unreachable = |event: &Event| matches!(event, Event::Unreachable { .. });
+                    let unreachable =
+                        latest.values().filter(|(report, _)| report.events.iter().any(is_unreachable));
+                    let unreachable = unreachable.count();
                     // The next pass tries again, and the passes report that Oarlock is unreachable.
-                    let _ = publisher.publish(branches, oldest_in_doubt(&latest)).await;
+                    let _ = publisher.publish(branches, oldest_in_doubt(&latest), unreachable).await;
                 }
             }
         };

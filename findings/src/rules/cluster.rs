@@ -87,7 +87,7 @@ fn apart(facts: &ClusterFacts, member: &ObservedMember) -> Option<Finding> {
         finding(
             Code::PeersApart,
             &member.name,
-            format!("{} cannot reach {others}, although both sides run.", member.name),
+            format!("{} cannot connect to {others}, which other members can reach.", member.name),
             "An election may fail, or leave a member without a leader.",
             "Check firewalls, routes and certificates for the members' peer URLs.",
         )

@@ -29,7 +29,7 @@ pub(crate) fn unchecked(facts: &ClusterFacts) -> Vec<UncheckedPart> {
             MemberAnswer::OlderRelease => "its release does not report them".to_owned(),
             MemberAnswer::Silent(_) => format!("it does not answer {}", facts.observer),
         };
-        let reason = format!("Its disk, clock and certificates were not checked: {cause}.");
+        let reason = format!("Its progress, disk, clock and certificates were not checked: {cause}.");
         Some(UncheckedPart { subject: member.name.clone(), reason })
     });
     members.chain(facts.records.unchecked.iter().cloned()).collect()

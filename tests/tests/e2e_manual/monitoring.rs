@@ -38,7 +38,7 @@ fn every_finding_has_an_alert_with_a_test() {
     let (alerts, tests) = (read(ALERTS), read(ALERT_TESTS));
     let names = alerts.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
     assert_eq!(
-        names.filter(|name| *name != "no-answer").collect::<Vec<_>>(),
+        names.filter(|name| !["no-answer", "unchecked"].contains(name)).collect::<Vec<_>>(),
         expected(|code| code.name().into())
     );
     for labels in

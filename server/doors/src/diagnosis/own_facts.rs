@@ -24,6 +24,8 @@ use tokio::sync::Semaphore;
 
 /// Time for the core's status. A core that takes longer is described by the status that it has published last.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(150);
+/// Time without a status after which the core counts as stuck.
+const STUCK_AFTER: Duration = Duration::from_secs(3);
 /// Number of samples, one a second, over which syncs and late heartbeats are counted. It is less than the time that a
 /// finding must last, so that a single stall is no finding.
 const RECENT_SAMPLES: usize = 5;
@@ -40,6 +42,8 @@ pub(super) struct OwnFacts {
     /// The facts that never change.
     fixed: MemberFacts,
     started: Instant,
+    /// Status that the core has published last, and the time at which it was first seen.
+    published: Mutex<(Arc<MemberStatus>, Instant)>,
     /// The latest samples, the oldest first.
     samples: Mutex<VecDeque<CounterSample>>,
     /// Permits for the connections of clients, and their total number.
@@ -82,6 +86,7 @@ impl OwnFacts {
             transport: node.transport().clone(),
             fixed,
             started: Instant::now(),
+            published: Mutex::new((node.handle().status_now(), Instant::now())),
             samples: Mutex::default(),
             connections: OnceLock::new(),
             answering: Mutex::default(),
@@ -141,7 +146,8 @@ impl OwnFacts {
             now_ms: unix_ms(SystemTime::now()),
             uptime_ms: millis(self.started.elapsed()),
             term: status.term,
-            leader: status.leader.get(),
+            // A member whose core is stuck neither leads nor follows.
+            leader: if self.is_core_stuck() { 0 } else { status.leader.get() },
             committed: status.committed,
             applied: status.applied,
             revision: status.revision.get(),
@@ -159,6 +165,15 @@ impl OwnFacts {
             archives: self.archives.aged(),
             ..self.fixed.clone()
         }
+    }
+
+    /// Returns true if the core has stopped publishing its status, which it does once a second.
+    fn is_core_stuck(&self) -> bool {
+        let (now, mut published) = (self.handle.status_now(), lock(&self.published));
+        if !Arc::ptr_eq(&now, &published.0) {
+            *published = (now, Instant::now());
+        }
+        published.1.elapsed() > STUCK_AFTER
     }
 
     fn certificates(&self) -> Vec<CertificateFacts> {

@@ -2,9 +2,9 @@
 //!
 //! The server never talks to databases or services. It reads the records that their clients keep below the default
 //! roots, which `client/atomic/src/records.rs`, `client/replicated/src/records.rs` and
-//! `client/replicated/src/shim/records.rs` describe. Values that are no such records are ignored.
+//! `client/replicated/src/shim/records.rs` describe.
 
-use super::read_state;
+use super::{RECORDS_PAUSE_MAX, read_state};
 use bytes::Bytes;
 use oarlock_findings::{RecordFacts, StuckKind, StuckWork, UncheckedPart};
 use oarlock_node::handle::Handle;
@@ -31,7 +31,7 @@ const FOLDERS_MAX: usize = 1_000;
 /// Limits on the records that are read from one folder.
 const RECORDS_MAX: u64 = 2_000;
 const BYTES_MAX: u64 = 2 << 20;
-/// Pause that the next scan must wait for each read, record and byte: about a hundred times their processor time. The
+/// Each read, record and byte lengthens the pause before the next scan, by about 100 times its processor time. The
 /// elapsed time would not do, because it also grows when the member is busy with other work.
 const PAUSE_PER_READ: Duration = Duration::from_millis(5);
 const PAUSE_PER_RECORD: Duration = Duration::from_micros(300);
@@ -51,6 +51,8 @@ struct InDoubtFields {
     branches: u64,
     #[serde(default)]
     since: u64,
+    #[serde(default)]
+    unreachable: u64,
 }
 
 #[derive(Deserialize)]
@@ -115,8 +117,11 @@ pub(super) async fn read(handle: &Handle) -> Result<(RecordFacts, Duration), Ref
     Ok((scan.facts, scan.pause))
 }
 
+/// A write that would cross a limit is refused, so bytes rarely reach theirs: 95 % count as full.
 fn is_full(QuotaInfo { limits, used, .. }: &QuotaInfo) -> bool {
-    used.keys >= limits.keys || used.bytes >= limits.bytes || used.sessions >= limits.sessions
+    used.keys >= limits.keys
+        || used.bytes >= limits.bytes - limits.bytes / 20
+        || used.sessions >= limits.sessions
 }
 
 /// One read of all records. All paths of folders and roots end with a slash.
@@ -138,6 +143,12 @@ impl RecordScan<'_> {
         self.note(StuckKind::DamagedBranches, root, times.collect());
         // Several resolvers may report the same branches.
         let reports = self.records::<InDoubtFields>(root, "in-doubt/").await?;
+        if reports.values().map(|report| report.unreachable).min().is_some_and(|count| count > 0) {
+            self.skip(
+                root,
+                "Some branches in doubt were not checked: its resolvers cannot reach a database.",
+            );
+        }
         match reports.values().max_by_key(|report| report.branches) {
             None => self.skip(root, "Branches in doubt were not checked: no resolver reports them."),
             Some(InDoubtFields { branches: 0, .. }) => {}
@@ -169,7 +180,8 @@ impl RecordScan<'_> {
             return Ok(());
         }
         // Read after the calls: a shim that starts in between has no old calls.
-        let shims = self.range(RangeQuery::of(KeyRange::prefix(format!("{root}shims/").as_bytes()))).await?;
+        let all = RangeQuery::of(KeyRange::prefix(format!("{root}shims/").as_bytes()));
+        let shims = self.range(RangeQuery { limit: RECORDS_MAX, keys_only: true, ..all }).await?;
         let runs = |key: &str| shims.records.iter().any(|shim| shim.key == key.as_bytes());
         let unknown =
             calls.values().filter_map(|call| match (call.why.is_empty(), call.waiting.is_empty()) {
@@ -229,17 +241,25 @@ impl RecordScan<'_> {
         folder: &str,
     ) -> Result<BTreeMap<Bytes, T>, Refusal> {
         let prefix = format!("{root}{folder}");
+        if self.pause > RECORDS_PAUSE_MAX {
+            self.skip(&prefix, "Its records were not checked: other roots have too many.");
+            return Ok(BTreeMap::new());
+        }
         let all = RangeQuery::of(KeyRange::prefix(prefix.as_bytes()));
         let page = self.range(RangeQuery { limit: RECORDS_MAX, byte_budget: BYTES_MAX, ..all }).await?;
         if page.more {
             self.skip(&prefix, &format!("Only the first {} records were checked.", page.records.len()));
         }
         let records = page.records.iter();
-        Ok(records
+        let parsed: BTreeMap<Bytes, T> = records
             .filter_map(|record| {
                 Some((record.key.slice(prefix.len()..), serde_json::from_slice(&record.value).ok()?))
             })
-            .collect())
+            .collect();
+        if parsed.len() < page.records.len() {
+            self.skip(&prefix, "Some values were not checked: they are no such records.");
+        }
+        Ok(parsed)
     }
 
     async fn exists(&mut self, key: Bytes) -> Result<bool, Refusal> {

@@ -1,5 +1,5 @@
-//! Removes the facts that a caller may not see, and lists them as unchecked. The role `operator` permits neither reading
-//! keys nor listing quotas.
+//! Removes the facts that a caller may not see, and lists them as unchecked. The role `operator` permits neither
+//! reading keys nor listing quotas.
 
 use super::read_state;
 use super::records::{PREFIXES, name, read_range};
@@ -46,7 +46,7 @@ pub(super) async fn restrict(
     // The number of full quotas is no secret: `/metrics` has it.
     if !facts.full_quotas.is_empty() {
         facts.full_quotas =
-            vec![format!("{} of the tenants; the role root sees which", facts.full_quotas.len())];
+            vec![format!("{} of the tenants (log in as root to see their names)", facts.full_quotas.len())];
     }
     Ok(())
 }
