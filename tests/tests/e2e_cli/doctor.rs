@@ -59,6 +59,8 @@ async fn a_killed_leader_is_a_finding_only_after_ten_seconds() {
     let mut watched = BufReader::new(watch.0.stdout.take().expect("a pipe")).lines().map(Result::unwrap);
     assert!(watched.any(|line| line.ends_with(HEALTHY)));
 
+    // A member that has started late was silent, and a finding that returns within 2.5 s keeps its age.
+    tokio::time::sleep(Duration::from_secs(4)).await;
     let leader = cluster.leader().await;
     let (name, killed) = (cluster.members[leader].name().to_owned(), Instant::now());
     cluster.members[leader].kill();
