@@ -119,12 +119,12 @@ pub fn banner(visit: &Visit, earlier_leader: Option<MemberId>) -> Markup {
 
 /// Tells the revision and the age of what the page shows, and who serves it.
 pub fn stamp(visit: &Visit) -> Markup {
-    let (member, status) = (visit.console.handle.local_member(), visit.console.handle.status_now());
+    let member = visit.console.handle.local_member();
     html! {
         "Revision " (visit.revision.0) ", "
-        @match status.sites.leader_silent_ms {
+        @match visit.console.leader_contact.age_ms() {
             _ if visit.is_current => { "confirmed by a majority at " (date(now_ms())) }
-            Some(silent_ms) => { "last heard from a leader " (duration(silent_ms)) " ago" }
+            Some(silent_ms) => { "last heard from a leader about " (duration(silent_ms)) " ago" }
             None => { "of unknown age: no leader since the member's start" }
         }
         " · served by " (name(&member.name)) " · Oarlock " (member.version)

@@ -6,7 +6,7 @@
 //! | module | holds |
 //! | --- | --- |
 //! | `guard`, `login` | which requests are served, and for whom |
-//! | `visit` | a request for a page, and its queries |
+//! | `visit`, `leader_contact` | a request for a page, and its queries; the age of the member's state |
 //! | `pages`, `actions` | the content of the pages; the forms that change something |
 //! | `frame`, `widgets`, `text`, `address`, `assets` | what pages are made of |
 //! | `shim_records` | the records of calls at a shim |
@@ -18,6 +18,7 @@ mod assets;
 mod error;
 mod frame;
 mod guard;
+mod leader_contact;
 mod live;
 mod login;
 mod pages;
@@ -32,6 +33,7 @@ use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::any;
+use leader_contact::LeaderContact;
 use login::BrowserLogin;
 use maud::html;
 use oarlock_base::config::{ConsoleMode, Web};
@@ -56,6 +58,7 @@ pub struct Console {
     mode: ConsoleMode,
     closing: ConnectionShutdown,
     streams: Arc<Semaphore>,
+    leader_contact: LeaderContact,
 }
 
 impl Console {
@@ -69,7 +72,8 @@ impl Console {
     ) -> Self {
         let origins = Origins::new(handle.clone(), web.clone());
         let streams = Arc::new(Semaphore::new(live::STREAMS_MAX));
-        Self { handle, authenticator, doctor, origins, mode: web.console, closing, streams }
+        let leader_contact = LeaderContact::track(handle.clone(), &closing);
+        Self { handle, authenticator, doctor, origins, leader_contact, mode: web.console, closing, streams }
     }
 
     /// Returns the routes; none with `--console off`. They check origins themselves, and must not be put behind the

@@ -59,6 +59,9 @@ impl Visit {
             return Ok(None);
         }
         let is_current = console.confirm_state().await;
+        if is_current {
+            console.leader_contact.note();
+        }
         let revision = handle.revision_now();
         let mut visit = Self {
             console: console.clone(),
