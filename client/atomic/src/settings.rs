@@ -17,7 +17,8 @@ pub struct Settings {
     /// locks of abandoned branches are held longer.
     pub max_prepared: Duration,
     /// Minimum time for which receipts are kept. It must exceed the longest time after which a message can be delivered
-    /// again. The outcome of older transactions cannot be queried.
+    /// again. The outcome of older transactions cannot be queried. With a [journal](crate::journal), it must also exceed
+    /// the journal's `keep`, or a reconciliation repeats messages that were handled.
     pub keep: Duration,
     /// Additional time for which receipts are kept after `keep`, because the clocks of databases and processes differ.
     pub clock_margin: Duration,

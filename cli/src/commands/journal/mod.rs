@@ -77,7 +77,7 @@ fn scope(args: &JournalCheckArgs) -> JournalScope {
     JournalScope { is_complete: args.all, since_ms: since_ms(&args.file), allows_empty: args.allow_empty }
 }
 
-/// Reconciles. The file's relays stand for election meanwhile, so that the repairs are sent even if no agent runs.
+/// Reconciles. The file's relays stand for election once the repairs are queued, so these are sent without an agent.
 async fn reconcile(
     client: &Client,
     path: &Path,
@@ -85,9 +85,9 @@ async fn reconcile(
     wait: Duration,
 ) -> Result<JournalReport, CommandError> {
     let (journal, relays) = load(client, path)?;
-    let relays = relays.start_silently();
-    let report = journal.reconcile(scope, wait).await;
-    futures::future::join_all(relays.into_iter().map(Running::stop)).await;
+    let mut running = Vec::new();
+    let report = journal.reconcile_with_relays(scope, wait, || running = relays.start_silently()).await;
+    futures::future::join_all(running.into_iter().map(Running::stop)).await;
     if scope.is_complete
         && let Err(error) = in_agent::store_summary(client, &journal, &report).await
     {
@@ -128,7 +128,7 @@ fn require_complete(skipped: &[String]) -> ExitResult {
     if skipped.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
-    let reason = format!("it has left out\n  {}", skipped.join("\n  "));
+    let reason = format!("these were not compared:\n  {}", skipped.join("\n  "));
     Err(oarlock_atomic::Error::from(Failure::Unreachable { resource: "the journal".to_owned(), reason })
         .into())
 }

@@ -13,17 +13,15 @@ pub(super) fn databases(databases: &[DatabaseReport]) {
     let seconds =
         |time: Option<f64>| time.map_or_else(|| "unknown".to_owned(), |time| format!("{time:.1} s"));
     let mut rows = table::with_header(&["DATABASE", "STATE", "NEWEST MARK", "REVISION", "LAG", "LOST"]);
-    for DatabaseReport { name, state, mark, lag_seconds, lost_seconds, .. } in databases {
+    for DatabaseReport { name, state, mark, lag_seconds, lost_seconds, lost_seconds_max, .. } in databases {
         let (time, revision) =
             mark.map(|mark| (moment(mark.time_ms), mark.revision.to_string())).unwrap_or_default();
-        rows.add_row([
-            name.clone(),
-            words(state),
-            time,
-            revision,
-            seconds(*lag_seconds),
-            seconds(*lost_seconds),
-        ]);
+        let lost = match (*lost_seconds, *lost_seconds_max) {
+            (Some(least), Some(most)) if most > least => format!("{least:.1} to {most:.1} s"),
+            (None, Some(most)) if most > 0.0 => format!("at most {most:.1} s"),
+            (least, _) => seconds(least),
+        };
+        rows.add_row([name.clone(), words(state), time, revision, seconds(*lag_seconds), lost]);
     }
     table::print(rows, &["REVISION"]);
 }

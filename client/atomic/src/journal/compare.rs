@@ -5,10 +5,11 @@
 
 use super::database::{JournalDatabase, JournalRow};
 use super::listener::{JournalListener, UNDO_PREFIX};
+use super::marks::JournalGap;
 use super::report::{
     DatabaseReport, FindingKind, FindingState, JournalFinding, JournalRepair, JournalReport, ListenerReport,
 };
-use super::{MessageJournal, POLL, millis, now_ms};
+use super::{JournalScope, MessageJournal, POLL, millis, now_ms};
 use crate::resource::Failure;
 use std::collections::{HashMap, HashSet};
 use std::time::Instant;
@@ -28,7 +29,7 @@ pub(super) struct ListenerComparison<'a> {
     journal: &'a MessageJournal,
     report: &'a JournalReport,
     pub(super) listener: &'a JournalListener,
-    allows_empty: bool,
+    scope: JournalScope,
     /// Sources that can be compared.
     sources: Vec<&'a DatabaseReport>,
     pub(super) result: ListenerResult,
@@ -48,14 +49,21 @@ impl<'a> ListenerComparison<'a> {
         journal: &'a MessageJournal,
         report: &'a JournalReport,
         listener: &'a JournalListener,
-        allows_empty: bool,
+        scope: JournalScope,
     ) -> ListenerResult {
         let (name, resource) = (listener.name.clone(), listener.resource.clone());
-        let extent =
-            ListenerReport { name, resource, messages: 0, receipts: 0, compared: Vec::new(), skipped: None };
+        let extent = ListenerReport {
+            name,
+            resource,
+            messages: 0,
+            receipts: 0,
+            compared: Vec::new(),
+            skipped: None,
+            agreeing: HashSet::new(),
+        };
         let result = ListenerResult { report: extent, findings: Vec::new(), empty_sources: Vec::new() };
         let sources = listener.sources.iter().filter_map(|name| report.usable(name)).collect();
-        let mut comparison = Self { journal, report, listener, allows_empty, sources, result };
+        let mut comparison = Self { journal, report, listener, scope, sources, result };
         comparison.result.report.skipped = comparison.compare().await.err();
         comparison.result
     }
@@ -71,6 +79,7 @@ impl<'a> ListenerComparison<'a> {
             receipts.into_iter().map(|(id, at_ms)| (id, at_ms - own.clock_ahead_ms)).collect();
         let rows = self.rows_since(report.from_ms - millis(self.journal.settings.margin)).await?;
         let missing = self.find_broken(&rows, &receipts).await?;
+        self.find_reused_ids(&rows, &missing).await?;
         // A receipt may belong to the source that cannot be read.
         if let Some(name) = listener.sources.iter().find(|name| report.usable(name).is_none()) {
             return Err(unusable(name));
@@ -161,6 +170,33 @@ impl<'a> ListenerComparison<'a> {
         Ok(missing.into_iter().map(|one| one.receipt.clone()).collect())
     }
 
+    /// Finds messages that the listener has dropped as duplicates, because they have the id of one that it has undone.
+    async fn find_reused_ids(
+        &mut self,
+        rows: &[SourceRow<'a>],
+        missing: &HashSet<String>,
+    ) -> Result<(), String> {
+        let listener = self.listener;
+        if listener.undo.is_none() {
+            return Ok(());
+        }
+        let received = rows.iter().filter(|one| {
+            one.row.was_sent() && listener.expects(&one.row) && !missing.contains(&one.receipt)
+        });
+        let undo_receipt =
+            |one: &SourceRow<'a>| listener.receipt_id(&listener.undo_id(listener.message_id(&one.receipt)));
+        let received: Vec<_> = received.map(|one| (undo_receipt(one), one)).collect();
+        let undone =
+            self.existing_receipts(&received.iter().map(|(id, _)| id.as_str()).collect::<Vec<_>>()).await?;
+        for (id, SourceRow { source, row, .. }) in received.iter().filter(|(id, _)| undone.contains(id)) {
+            let detail =
+                format!("it has the id of an undone message. Apply it yourself, and delete the receipt {id}");
+            let finding = self.finding(FindingKind::Broken, &row.id, detail);
+            self.result.findings.push(JournalFinding { source: Some(source.name.clone()), ..finding });
+        }
+        Ok(())
+    }
+
     /// Finds receipts whose message no source has, and that the listener has not undone.
     async fn find_dangling(
         &mut self,
@@ -190,7 +226,7 @@ impl<'a> ListenerComparison<'a> {
             unknown.iter().map(|(_, id)| *id).chain(undo_ids.iter().map(String::as_str)).collect();
         let older = self.rows_with_ids(&ids).await?;
         unknown.retain(|(_, id)| !older.contains_key(&listener.receipt_id(id)));
-        if !unknown.is_empty() && !self.allows_empty {
+        if !unknown.is_empty() && !self.scope.allows_empty {
             self.refuse_empty_sources(unknown.len()).await?;
         }
         for (at_ms, id) in unknown {
@@ -237,19 +273,22 @@ impl<'a> ListenerComparison<'a> {
         }
     }
 
-    /// Describes a dangling reference. It is undone only if a gap in a source explains it: otherwise the row was
+    /// Describes a dangling reference. It is undone only if a loss in a source explains it: otherwise the row was
     /// probably deleted, and the message is valid.
     fn dangling(&self, id: &str, received_ms: i64) -> JournalFinding {
         let margin = millis(self.journal.settings.margin);
-        let has_lost_it = |source: &&&DatabaseReport| {
-            source.gaps.iter().any(|gap| {
-                received_ms >= gap.from_ms - CLOCK_TOLERANCE_MS
-                    && gap.until_ms.is_none_or(|until| received_ms <= until + margin)
-            })
+        let covers = |gap: &JournalGap| {
+            received_ms >= gap.from_ms - CLOCK_TOLERANCE_MS
+                && gap.until_ms.is_none_or(|until| received_ms <= until + margin)
         };
-        let Some(source) = self.sources.iter().find(has_lost_it) else {
-            let detail =
-                "no source has the message, or a gap at that time. Does a relay delete sent messages?";
+        // A restart of the agent leaves a gap, too. With `since_ms`, the caller says that there was a failover.
+        let is_loss = |gap: &JournalGap| covers(gap) && (gap.lost_ms() > 0 || self.scope.since_ms.is_some());
+        let Some(source) = self.sources.iter().find(|source| source.gaps.iter().any(is_loss)) else {
+            let detail = if self.sources.iter().any(|source| source.gaps.iter().any(covers)) {
+                "no source has the message, and the marks paused at that time. After a failover, pass --since"
+            } else {
+                "no source has the message, and none lost data at that time. Does a relay delete sent messages?"
+            };
             return self.finding(FindingKind::Dangling, id, detail.to_owned());
         };
         let finding =

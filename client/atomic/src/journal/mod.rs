@@ -7,7 +7,7 @@
 //! * Relays [keep](crate::outbox::Relay::keep) sent messages in the outbox.
 //! * Listeners write a receipt with the effect of each message, as the [inbox](crate::inbox) does.
 //! * [`MessageJournal::write_marks`] writes a mark into each database every second, and a copy of it into Oarlock. A
-//!   database whose mark is older than the copy has lost the time between them. The earliest moment at which a database
+//!   database whose mark is older than the copy has lost at least the time between them. The earliest moment at which a database
 //!   stopped is the *common cut*.
 //!
 //! [`MessageJournal::check`] compares messages and receipts from the common cut on, and
@@ -27,9 +27,9 @@
 //!
 //! # Failure model
 //! * A relay that does not keep messages makes their receipts look dangling. They are reported, and undone only if the
-//!   source has a gap in its marks at that time.
+//!   source has lost marks at that time, or has a gap then and [`JournalScope::since_ms`] is set.
 //! * A message that is sent again arrives after later messages with the same key that the listener has got meanwhile.
-//!   Reconcile before programs write again.
+//!   Reconcile before programs write again, and [before relays start](MessageJournal::reconcile_with_relays).
 //!
 //! ```no_run
 //! use oarlock_atomic::journal::{MessageJournal, JournalDatabase, JournalListener, JournalScope, JournalSettings};
@@ -85,7 +85,7 @@ pub struct JournalSettings {
     pub root: String,
     /// Time for which relays keep sent messages; at most 6 days. Default: 26 hours, so that a nightly check sees all.
     pub keep: Duration,
-    /// Time before the common cut that is compared, too. It must exceed the time that a message takes from the relay
+    /// Time by which the comparison starts before the cut. It must exceed the time that a message takes from the relay
     /// to its receipt. Default: 5 minutes.
     pub margin: Duration,
     /// Time without any new receipt after which recently sent messages count as missing. Default: 5 s.
@@ -105,6 +105,7 @@ pub struct JournalScope {
     /// True to compare all messages that are kept.
     pub is_complete: bool,
     /// Time in milliseconds since 1970. Gaps that had ended before it count neither for the cut nor as lost time.
+    /// The other gaps count as failovers: dangling references in them are undone even if no mark was lost.
     pub since_ms: Option<i64>,
     /// True if an outbox without any rows has really lost them all.
     pub allows_empty: bool,
@@ -190,7 +191,7 @@ impl MessageJournal {
     async fn compare(&self, report: &mut JournalReport, scope: JournalScope) {
         let mut comparisons = Vec::new();
         for listener in &self.listeners {
-            comparisons.push(ListenerComparison::run(self, report, listener, scope.allows_empty));
+            comparisons.push(ListenerComparison::run(self, report, listener, scope));
         }
         let results = futures::future::join_all(comparisons).await;
         (report.listeners, report.findings) = (Vec::new(), Vec::new());

@@ -31,16 +31,34 @@ impl MessageJournal {
     ///
     /// A reconciliation may be interrupted and repeated.
     pub async fn reconcile(&self, scope: JournalScope, patience: Duration) -> JournalReport {
+        self.reconcile_with_relays(scope, patience, || ()).await
+    }
+
+    /// Like [`reconcile`](Self::reconcile), for relays that do not run yet. Calls `start_relays` once the first repairs
+    /// are queued, so that no unsent message overtakes them. Does not call it if there is nothing to repair.
+    pub async fn reconcile_with_relays(
+        &self,
+        scope: JournalScope,
+        patience: Duration,
+        start_relays: impl FnOnce(),
+    ) -> JournalReport {
+        let mut start_relays = Some(start_relays);
         let mut report = self.check(scope).await;
         let mut attempted = HashSet::new();
         for round in 0..ROUNDS {
             let due = report.findings.iter().filter(|one| one.repair.is_some() && attempted.insert(key(one)));
             let batches = self.plan(due);
-            let is_queued = report.findings.iter().any(|one| one.state == FindingState::Queued);
+            let is_queued = report
+                .findings
+                .iter()
+                .any(|one| matches!(one.state, FindingState::Queued | FindingState::Refused));
             if batches.is_empty() && !(round == 0 && is_queued) {
                 break;
             }
             self.queue_repairs(&batches, &mut report).await;
+            if let Some(start) = start_relays.take() {
+                start();
+            }
             let sources: BTreeSet<&String> =
                 report.findings.iter().filter_map(|one| one.source.as_ref()).collect();
             let usable = sources.into_iter().filter(|name| report.usable(name).is_some());
@@ -165,6 +183,8 @@ fn merge(earlier: Vec<JournalFinding>, latest: &JournalReport) -> Vec<JournalFin
 fn was_compared(finding: &JournalFinding, report: &JournalReport) -> bool {
     let listener =
         report.listeners.iter().find(|one| one.name == finding.listener && one.resource == finding.resource);
-    listener.is_some_and(|listener| listener.compared.contains(&finding.kind))
-        && finding.source.as_ref().is_none_or(|source| report.usable(source).is_some())
+    listener.is_some_and(|listener| {
+        listener.compared.contains(&finding.kind)
+            && finding.entity.as_ref().is_none_or(|entity| listener.agreeing.contains(entity))
+    }) && finding.source.as_ref().is_none_or(|source| report.usable(source).is_some())
 }

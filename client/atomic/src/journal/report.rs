@@ -3,13 +3,14 @@
 use super::database::JournalRow;
 use super::marks::{JournalGap, JournalMark};
 use serde::{Deserialize, Serialize};
+use std::collections::HashSet;
 
 /// Result of a check or a reconciliation.
 #[derive(Clone, Debug, Serialize)]
 pub struct JournalReport {
     /// Common cut: the time up to which all usable databases are complete, in milliseconds since 1970.
     pub cut_ms: Option<i64>,
-    /// Time from which receipts and messages were compared.
+    /// Start of the compared period.
     pub from_ms: i64,
     /// Databases, by name.
     pub databases: Vec<DatabaseReport>,
@@ -36,8 +37,11 @@ pub struct DatabaseReport {
     pub mark: Option<JournalMark>,
     /// Age of the newest mark.
     pub lag_seconds: Option<f64>,
-    /// Time that the database has lost in `gaps`, exact to about a second. `None` if it is unknown.
+    /// Lower bound of the time that the database has lost in `gaps`. It is too low if Oarlock has lost its copies of
+    /// the marks, too, or if no marks were written before the failure. `None` if it is unknown.
     pub lost_seconds: Option<f64>,
+    /// Upper bound of that time: the whole length of `gaps`. `None` if it is unknown.
+    pub lost_seconds_max: Option<f64>,
     /// Recent periods without marks, oldest first.
     pub gaps: Vec<JournalGap>,
     /// Milliseconds by which the database's clock is ahead of this machine's.
@@ -78,13 +82,16 @@ pub struct ListenerReport {
     pub compared: Vec<FindingKind>,
     /// Reason why the comparison is incomplete.
     pub skipped: Option<String>,
+    /// Entities whose versions were compared, and agree.
+    #[serde(skip)]
+    pub(super) agreeing: HashSet<String>,
 }
 
 /// Kind of a difference between databases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FindingKind {
-    /// A message was sent, and the listener has no receipt.
+    /// A message was sent, and the listener has no receipt, or has undone an earlier message with the same id.
     Broken,
     /// The listener has a receipt, and no source has the message.
     Dangling,

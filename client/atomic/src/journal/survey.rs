@@ -24,6 +24,7 @@ impl MessageJournal {
                 mark: None,
                 lag_seconds: None,
                 lost_seconds: None,
+                lost_seconds_max: None,
                 gaps: Vec::new(),
                 clock_ahead_ms: 0,
             };
@@ -61,8 +62,16 @@ impl MessageJournal {
         }
         gaps.retain(|gap| gap.until_ms.is_none_or(|until| until >= oldest.max(since_ms.unwrap_or(0))));
         let is_loss_known = written.is_some() && gaps.iter().all(|gap| gap.from_ms > 0);
-        let stopped =
-            gaps.iter().filter(|gap| gap.lost_ms() > 0).map(|gap| gap.from_ms).min().unwrap_or(mark.time_ms);
+        // A loss that could be repaired when its gap ended must not block checks when its beginning leaves `keep`.
+        let is_pending_or_long = |gap: &JournalGap| {
+            gap.until_ms.is_none_or(|until| until - gap.from_ms > millis(self.settings.keep))
+        };
+        let losses = gaps.iter().filter(|gap| gap.lost_ms() > 0 && is_pending_or_long(gap));
+        let stopped = losses.map(|gap| gap.from_ms).min().unwrap_or(mark.time_ms);
+        let length_ms = |gap: &JournalGap| {
+            (gap.from_ms > 0).then(|| gap.until_ms.unwrap_or(now).max(gap.written_ms) - gap.from_ms)
+        };
+        report.lost_seconds_max = gaps.iter().map(length_ms).sum::<Option<i64>>().map(|ms| ms as f64 / 1e3);
         report.mark = Some(mark);
         report.lag_seconds = Some(millis(mark.age()) as f64 / 1e3);
         report.lost_seconds =

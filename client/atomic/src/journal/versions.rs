@@ -30,8 +30,12 @@ impl<'a> ListenerComparison<'a> {
         let mut newest = self.newest_refs(rows, missing);
         newest.retain(|_, newest| newest.is_settled);
         let held = ask_versions(url, &newest.keys().map(String::as_str).collect::<Vec<_>>()).await?;
-        newest.retain(|entity, newest| {
-            held.get(entity).is_some_and(|held| !newest.reference.agrees_with(*held))
+        newest.retain(|entity, newest| match held.get(entity) {
+            Some(held) if newest.reference.agrees_with(*held) => {
+                self.result.report.agreeing.insert(entity.clone());
+                false
+            }
+            answer => answer.is_some(),
         });
         if !newest.is_empty() {
             // The listener's answer may be the effect of a message that was not among the rows.
@@ -40,10 +44,16 @@ impl<'a> ListenerComparison<'a> {
             newest.retain(|entity, newest| {
                 again.get(entity).is_some_and(|again| again.is_settled && again.reference == newest.reference)
             });
-        }
-        for (entity, newest) in newest {
-            let finding = self.disagreeing(&newest, held[&entity]);
-            self.result.findings.push(finding);
+            let is_superseded = |EntityRef { entity, version, .. }: &EntityRef| {
+                let sent = again.get(entity).and_then(|newest| newest.reference.version);
+                version.is_some() && *version < sent.max(held.get(entity).copied().flatten())
+            };
+            for (entity, newest) in newest {
+                let references = EntityRef::parse_list(&newest.message.row.refs).unwrap_or_default();
+                let superseded = references.iter().find(|one| one.entity != entity && is_superseded(one));
+                let finding = self.disagreeing(&newest, held[&entity], superseded);
+                self.result.findings.push(finding);
+            }
         }
         for SourceRow { source, row, .. } in rows.iter().filter(|one| listener.expects(&one.row)) {
             if let Err(reason) = EntityRef::parse_list(&row.refs) {
@@ -78,18 +88,28 @@ impl<'a> ListenerComparison<'a> {
         all
     }
 
-    fn disagreeing(&self, newest: &NewestRef<'_, 'a>, held: Option<u64>) -> JournalFinding {
+    /// Describes a disagreeing reference. `superseded` is another reference of the same message that has a later version.
+    fn disagreeing(
+        &self,
+        newest: &NewestRef<'_, 'a>,
+        held: Option<u64>,
+        superseded: Option<&EntityRef>,
+    ) -> JournalFinding {
         let NewestRef { reference, message: SourceRow { source, row, .. }, .. } = newest;
         let has =
             held.map_or_else(|| "does not have it".to_owned(), |version| format!("has version {version}"));
-        let finding = self.finding(
+        let mut finding = self.finding(
             FindingKind::Disagreeing,
             &row.id,
             format!("{reference} was sent, the listener {has}"),
         );
         // A message can neither take back a later version, nor create an entity that it only mentions.
         let is_behind = reference.version > held;
-        let repair = (self.listener.reapplies && is_behind).then_some(JournalRepair::Reapply(row.number));
+        let mut repair = (self.listener.reapplies && is_behind).then_some(JournalRepair::Reapply(row.number));
+        if let (Some(_), Some(other)) = (repair, superseded) {
+            finding.detail = format!("{}. Repeating the message would go back to {other}", finding.detail);
+            repair = None;
+        }
         JournalFinding {
             source: Some(source.name.clone()),
             entity: Some(reference.entity.clone()),

@@ -14,7 +14,7 @@ fn listener(name: &str, sources: &str) -> String {
 }
 
 /// Writes marks with these ages in seconds.
-async fn write_marks(database: &PlainSql, ages: &[i64]) {
+pub(super) async fn write_marks(database: &PlainSql, ages: &[i64]) {
     let (marks, now) = (JournalDatabase::open(&database.url).expect("the address is right"), now_ms());
     for age in ages {
         marks.write_mark(now - 1000 * age, 1, None).await.expect("it answers").expect("it is newer");
@@ -103,9 +103,6 @@ async fn messages_that_a_relay_has_deleted_are_not_undone() {
     cluster.oarlock.text(&relay);
     cluster.wait_for_marks(&["orders", "shop"]).await;
     stop(&mut agent).await;
-    // A stall of a busy machine would be a gap, and a mark in the future prevents one from now on.
-    write_marks(&orders, &[-600]).await;
-    orders.run("DELETE FROM oarlock_receipts WHERE id LIKE '%@gap/%'").await;
 
     let report = cluster.journal(4, &file, "reconcile --wait 0s");
     assert_eq!(found(&report, "shop", "dangling", "reported"), ids("deleted", 0..2), "{report}");

@@ -103,7 +103,9 @@ async fn sound_databases_under_load_have_no_findings() {
         "{status}"
     );
 
-    // The same check does report a fault.
+    // The same check does report a fault. A message that is still on its way would overwrite it.
+    let sent = orders.count("oarlock_outbox").await;
+    wait_until("all has arrived", async || search.count("effect").await == sent).await;
     search.run("UPDATE entity SET version = 0 WHERE name = 'order/0-1'").await;
     search.run("INSERT INTO oarlock_receipts (id, at) VALUES ('search/unheard-of', now())").await;
     wait_until("the metrics show both", async || metrics(port).await.starts_with(&[0, 1, 1, 0])).await;

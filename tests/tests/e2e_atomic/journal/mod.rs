@@ -4,6 +4,7 @@ mod failover;
 mod failures;
 mod listener;
 mod load;
+mod repairs;
 mod sql;
 mod tables;
 
