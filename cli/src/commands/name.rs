@@ -22,8 +22,10 @@ async fn point(common: &CommonArgs, name: &str, target: &str, is_dry_run: bool) 
     let before = registry.name(name).await?;
     before.check_target(target).map_err(|error| CommandError::NotFound(error.to_string()))?;
     let status = if is_dry_run { before.clone() } else { registry.point(name, target).send().await? };
+    let healthy = status.healthy_of(target).count();
     if common.is_json() {
         let mut document = as_json(&status);
+        document["healthy"] = json!(healthy);
         document["before"] = json!(before.target);
         output::print_json(&document);
     } else if is_dry_run {
@@ -33,7 +35,7 @@ async fn point(common: &CommonArgs, name: &str, target: &str, is_dry_run: bool) 
         let before = before.map(|before| format!(" (before: {})", escaped_line(before.as_bytes())));
         say!("{name} points at {target}{}", before.unwrap_or_default());
     }
-    if !is_dry_run && status.usable().next().is_none() {
+    if healthy == 0 {
         eprintln!("no instance of {target} is healthy yet; see `oarlock service resolve {name} --all`");
     }
     Ok(ExitCode::SUCCESS)

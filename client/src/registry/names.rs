@@ -18,8 +18,9 @@
 //! # Guarantees
 //! Instances of other targets are on *standby*: their health is `draining`. [`Registry::point`] changes the key and
 //! all records in one transaction, so it needs no help from their processes. A registration with a
-//! [target](super::Register::target) writes its record only if the key is still as it has read it. So two targets are
-//! never usable at the same revision, even if a lost site comes back.
+//! [target](super::Register::target) writes its record only if the key is still as it has read it. So a lost site
+//! that comes back takes no traffic. Only an operator who sets a standby instance to `passing` makes it usable, until
+//! its registration has corrected the record.
 
 use super::listing::listed;
 use super::{Health, Instance, Listed, Registry, check_name};
@@ -38,6 +39,8 @@ const NAMES_PREFIX: &str = "/oarlock/names/";
 const TARGET_METADATA: &str = "oarlock-target";
 /// Reason in the record of an instance on standby.
 const STANDBY_REASON: &str = "standby: the name does not point here";
+/// Reason in the record of an instance that has just left standby, until its registration writes the real health.
+const CHOSEN_REASON: &str = "the name points here";
 
 /// A name with its instances, at one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,11 +64,22 @@ impl NameStatus {
         self.instances.iter().map(|listed| listed.target().unwrap_or(&listed.id)).collect()
     }
 
+    /// Returns the instances that would be usable if the name pointed at this target.
+    pub fn healthy_of(&self, target: &str) -> impl Iterator<Item = &Listed> {
+        let is_healthy = |listed: &Listed| listed.record.health.is_usable() || listed.is_standby();
+        self.instances.iter().filter(move |listed| listed.belongs_to(target) && is_healthy(listed))
+    }
+
     /// Checks that the name can be pointed at a target.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if no instance of the target is registered.
+    /// [`Error::Invalid`] if no instance of the target is registered, or if the service has no targets at all.
     pub fn check_target(&self, target: &str) -> Result<()> {
+        if !self.instances.is_empty() && self.instances.iter().all(|listed| listed.target().is_none()) {
+            let message =
+                format!("{} is not a name: none of its instances is registered with a target", self.name);
+            return Err(Error::Invalid { message });
+        }
         if self.instances.iter().any(|listed| listed.belongs_to(target)) {
             return Ok(());
         }
@@ -101,7 +115,7 @@ impl Listed {
         }
         self.is_standby().then(|| Instance {
             health: Health::Passing,
-            health_reason: String::new(),
+            health_reason: CHOSEN_REASON.to_owned(),
             ..record
         })
     }
@@ -200,7 +214,7 @@ impl PointName {
 }
 
 /// Target of a registration, and the last known state of its name's key.
-pub(super) struct TargetOfName {
+pub(super) struct RegistrationTarget {
     key: String,
     instance: String,
     target: String,
@@ -209,7 +223,7 @@ pub(super) struct TargetOfName {
     revision: u64,
 }
 
-impl TargetOfName {
+impl RegistrationTarget {
     pub(super) fn new(name: &str, instance: &str, target: String) -> Self {
         Self { key: name_key(name), instance: instance.to_owned(), target, pointed_at: None, revision: 0 }
     }
@@ -235,7 +249,12 @@ impl TargetOfName {
     }
 }
 
-pub(super) fn is_standby(record: &Instance) -> bool {
+/// Returns whether the health in a record comes from a change of the name's target, and not from an operator.
+pub(super) fn is_set_by_name(record: &Instance) -> bool {
+    is_standby(record) || record.health_reason == CHOSEN_REASON
+}
+
+fn is_standby(record: &Instance) -> bool {
     record.health == Health::Draining && record.health_reason == STANDBY_REASON
 }
 

@@ -3,7 +3,7 @@
 use super::check::{self, Check, CheckResult};
 use super::check_name;
 use super::desired::DesiredRegistration;
-use super::names::TargetOfName;
+use super::names::RegistrationTarget;
 use super::registration_task::{RegistrationStatus, RegistrationTask, SessionSource};
 use crate::error::{Error, Result};
 use futures::Stream;
@@ -132,7 +132,7 @@ impl Register {
         let task = RegistrationTask::new(
             self.source,
             key,
-            self.target.map(|target| TargetOfName::new(&self.service, &self.instance, target)),
+            self.target.map(|target| RegistrationTarget::new(&self.service, &self.instance, target)),
             self.remove_after,
             desired.clone(),
             reports.clone(),

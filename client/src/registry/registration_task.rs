@@ -6,7 +6,7 @@
 
 use super::check::CheckResult;
 use super::desired::DesiredRegistration;
-use super::names::{TargetOfName, is_standby};
+use super::names::{RegistrationTarget, is_set_by_name};
 use super::registration::RegistrationState;
 use crate::client::Client;
 use crate::error::{Error, Result};
@@ -84,7 +84,7 @@ pub(super) struct RegistrationTask {
     source: SessionSource,
     key: String,
     /// Target of the instance, if its service is a name.
-    target: Option<TargetOfName>,
+    target: Option<RegistrationTarget>,
     remove_after: Option<Duration>,
     desired: Arc<watch::Sender<DesiredRegistration>>,
     reports: Arc<watch::Sender<Option<CheckResult>>>,
@@ -136,7 +136,7 @@ impl RegistrationTask {
     pub(super) fn new(
         source: SessionSource,
         key: String,
-        target: Option<TargetOfName>,
+        target: Option<RegistrationTarget>,
         remove_after: Option<Duration>,
         desired: Arc<watch::Sender<DesiredRegistration>>,
         reports: Arc<watch::Sender<Option<CheckResult>>>,
@@ -385,8 +385,8 @@ impl RegistrationTask {
     /// Uses the health that another client has written as an override. It also counts as a report, so that any program
     /// that can write keys can report to a check that waits for reports.
     fn take_over_health(&self, foreign: &Instance) {
-        if self.target.is_some() && is_standby(foreign) {
-            return; // the name's key decides about standby; an override would outlast its next change
+        if self.target.is_some() && is_set_by_name(foreign) {
+            return; // this is no report, and as an override it would outlast the name's next change
         }
         self.desired.send_modify(|desired| desired.override_health(foreign));
         if foreign.health != Health::Draining {

@@ -1,7 +1,7 @@
 //! Responders that answer every request with 503 and `Retry-After`. While a name points at them, callers learn at once
 //! that they should come back later, instead of waiting for a site that is gone.
 
-use crate::commands::agent_file::{Config, HoldOf};
+use crate::commands::agent_file::{Config, HoldSection};
 use crate::error::CommandError;
 use axum::Router;
 use axum::body::Body;
@@ -16,7 +16,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 /// The target with which all responders are registered.
-const HOLD_TARGET: &str = "hold";
+pub(in crate::commands) const HOLD_TARGET: &str = "hold";
 /// Longest time for which the body of a request is read before the response.
 const BODY_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -68,7 +68,7 @@ pub(super) async fn start(responders: Vec<HoldResponder>) -> Result<JoinSet<()>,
 }
 
 impl HoldResponder {
-    fn of(hold: &HoldOf) -> Result<Self, String> {
+    fn of(hold: &HoldSection) -> Result<Self, String> {
         let retry_after_seconds = hold.retry_after.as_millis().div_ceil(1000);
         let usual = || format!("The service is not available. Try again in {retry_after_seconds} s.\n");
         let message = hold.message.clone().unwrap_or_else(usual);

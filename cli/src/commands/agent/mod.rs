@@ -4,7 +4,7 @@
 
 #[cfg(feature = "atomic")]
 mod atomic;
-mod hold;
+pub(super) mod hold;
 mod local_api;
 mod replicas;
 mod shims;

@@ -11,7 +11,7 @@ use std::time::Duration;
 /// A table `[[hold]]`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct HoldOf {
+pub struct HoldSection {
     listen: String,
     listen_tls: Option<ListenTls>,
     /// Names that can be pointed at this responder.
@@ -29,7 +29,7 @@ pub struct HoldOf {
     pub message: Option<String>,
 }
 
-impl HoldOf {
+impl HoldSection {
     /// Returns the address to listen on.
     pub fn listen(&self) -> Result<String, String> {
         crate::args::listen(&self.listen)

@@ -9,11 +9,11 @@ mod resource_check;
 mod shim;
 mod values;
 
-pub use hold::HoldOf;
+pub use hold::HoldSection;
 pub use journal::JournalSection;
 #[cfg(feature = "atomic")]
 pub use journal::ListenerSection;
-pub use monitor::{MonitorOf, MonitorRuleOf};
+pub use monitor::{MonitorRuleSection, MonitorSection};
 pub use outbox::OutboxOf;
 pub use replica::{ReplicaOf, check_replicas};
 pub use shim::ShimOf;
@@ -49,10 +49,10 @@ pub struct Config {
     #[serde(default)]
     pub service: Vec<Service>,
     /// The monitor of this machine's site.
-    pub monitor: Option<MonitorOf>,
+    pub monitor: Option<MonitorSection>,
     /// Responders that answer 503.
     #[serde(default)]
-    pub hold: Vec<HoldOf>,
+    pub hold: Vec<HoldSection>,
     /// Prefix of the keys that hold the decisions of transactions. The default is that of `oarlock atomic`.
     pub atomic_root: Option<String>,
     /// Time that programs have from the beginning of a transaction to its commit. All agents and coordinators that use

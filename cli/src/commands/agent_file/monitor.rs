@@ -9,7 +9,7 @@ use std::time::Duration;
 /// The table `[monitor]`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct MonitorOf {
+pub struct MonitorSection {
     pub site: String,
     /// Zones whose instances belong to the site. Default: the zone with the site's name.
     #[serde(default, deserialize_with = "list")]
@@ -29,13 +29,13 @@ pub struct MonitorOf {
     #[serde(default)]
     pub notify: Vec<String>,
     #[serde(default)]
-    pub rule: Vec<MonitorRuleOf>,
+    pub rule: Vec<MonitorRuleSection>,
 }
 
 /// A table `[[monitor.rule]]`: exactly one of the four measures, and one of the two limits.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct MonitorRuleOf {
+pub struct MonitorRuleSection {
     pub name: String,
     pub usable: Option<String>,
     pub database_lag: Option<String>,
@@ -59,8 +59,8 @@ pub struct MonitorRuleOf {
 }
 
 /// Shows the site only, because the URL and the headers may contain secrets.
-impl std::fmt::Debug for MonitorOf {
+impl std::fmt::Debug for MonitorSection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "MonitorOf({:?}, ..)", self.site)
+        write!(f, "MonitorSection({:?}, ..)", self.site)
     }
 }

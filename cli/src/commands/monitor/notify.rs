@@ -5,8 +5,8 @@ use crate::output::{self, escaped_line, say};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::process::Stdio;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::task::JoinSet;
 
 /// Time after which the command is killed.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
@@ -18,8 +18,8 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
 pub(super) struct ProposalNotifier {
     command: Vec<String>,
     is_json: bool,
-    /// Announced proposals by their rule, each with the task that runs the command.
-    announced: BTreeMap<String, JoinSet<()>>,
+    /// Announced proposals by their rule, each with a handle that keeps the retries of its command going.
+    announced: BTreeMap<String, Arc<()>>,
 }
 
 impl ProposalNotifier {
@@ -53,19 +53,20 @@ impl ProposalNotifier {
         } else {
             say!("{sentence}");
         }
-        let mut delivery = JoinSet::new();
+        let retries = Arc::new(());
         if let Some((program, arguments)) = self.command.split_first() {
             let mut command = tokio::process::Command::new(program);
             command.args(arguments).stdin(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true);
             command.env("OARLOCK_PROPOSAL", sentence).env("OARLOCK_PROPOSAL_RULE", &proposal.rule);
             command.env("OARLOCK_PROPOSAL_SITE", site);
-            delivery.spawn(run_until_success(program.clone(), command));
+            tokio::spawn(run_until_success(program.clone(), command, Arc::downgrade(&retries)));
         }
-        self.announced.insert(proposal.rule.clone(), delivery);
+        self.announced.insert(proposal.rule.clone(), retries);
     }
 }
 
-async fn run_until_success(program: String, mut command: tokio::process::Command) {
+/// Runs the command, and repeats it after failures while the proposal stands. An attempt is never cut short for that.
+async fn run_until_success(program: String, mut command: tokio::process::Command, retries: Weak<()>) {
     let mut pause = RETRY_PAUSE;
     loop {
         let failure = match tokio::time::timeout(COMMAND_TIMEOUT, command.status()).await {
@@ -76,6 +77,9 @@ async fn run_until_success(program: String, mut command: tokio::process::Command
         };
         eprintln!("notify: {program} failed ({failure}); trying again in {pause:?}");
         tokio::time::sleep(pause).await;
+        if retries.strong_count() == 0 {
+            return;
+        }
         pause = (pause * 2).min(RETRY_PAUSE_MAX);
     }
 }

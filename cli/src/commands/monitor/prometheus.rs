@@ -1,6 +1,6 @@
 //! Instant queries to Prometheus, or to another server with its HTTP API.
 
-use crate::commands::agent_file::MonitorOf;
+use crate::commands::agent_file::MonitorSection;
 use axum::body::{Body, to_bytes};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Uri};
 use hyper_util::client::legacy::Client as HttpClient;
@@ -23,7 +23,7 @@ pub(super) struct PrometheusClient {
 
 impl PrometheusClient {
     /// Creates the client, if the file names a Prometheus. Messages quote neither the URL nor the headers' values.
-    pub(super) fn of(monitor: &MonitorOf) -> Result<Option<Self>, String> {
+    pub(super) fn of(monitor: &MonitorSection) -> Result<Option<Self>, String> {
         let Some(url) = &monitor.prometheus else { return Ok(None) };
         let is_usable =
             |url: &Uri| matches!(url.scheme_str(), Some("http" | "https")) && url.query().is_none();

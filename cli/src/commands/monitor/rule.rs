@@ -1,7 +1,7 @@
 //! Rules: a measure, a limit and a duration. Pure code without a clock or a network.
 
 use super::summary::{RuleReading, RunProposal};
-use crate::commands::agent_file::MonitorRuleOf;
+use crate::commands::agent_file::MonitorRuleSection;
 use crate::text;
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,7 @@ pub(super) enum RuleMeasure {
 }
 
 impl RuleMeasure {
-    fn of(rule: &MonitorRuleOf) -> Result<Self, String> {
+    fn of(rule: &MonitorRuleSection) -> Result<Self, String> {
         if rule.expected.is_some() && rule.usable.is_none() {
             return Err("expected belongs to the measure usable".into());
         }
@@ -86,7 +86,7 @@ pub(super) struct MonitorRule {
 }
 
 impl MonitorRule {
-    pub(super) fn of(rule: &MonitorRuleOf) -> Result<Self, String> {
+    pub(super) fn of(rule: &MonitorRuleSection) -> Result<Self, String> {
         let measure = RuleMeasure::of(rule)?;
         let limit = match (&rule.above, &rule.below) {
             (Some(limit), None) | (None, Some(limit)) => measure.parse_limit(limit)?,
@@ -113,8 +113,8 @@ impl MonitorRule {
         values.into_iter().reduce(if self.is_upper_limit { f64::max } else { f64::min }).unwrap_or(self.limit)
     }
 
-    /// Takes a measurement, or the reason why there is none. Only a value within the limit withdraws a proposal: a
-    /// source that fails in the middle of a disaster is no sign of recovery.
+    /// Takes a measurement, or the reason why there is none. Only a value within the limit ends a breach: a source
+    /// that fails in the middle of a disaster is no sign of recovery.
     pub(super) fn evaluate(
         &mut self,
         measured: Result<f64, String>,
@@ -126,8 +126,10 @@ impl MonitorRule {
             Ok(value) => value < self.limit,
             Err(_) => self.unknown_is_breach || self.is_firing,
         };
-        self.breached_since = is_breached.then(|| self.breached_since.unwrap_or((now, unix_ms)));
-        self.is_firing = self.breached_since.is_some_and(|(since, _)| now - since >= self.duration);
+        if is_breached || measured.is_ok() {
+            self.breached_since = is_breached.then(|| self.breached_since.unwrap_or((now, unix_ms)));
+            self.is_firing = self.breached_since.is_some_and(|(since, _)| now - since >= self.duration);
+        }
         let state = match (self.is_firing, is_breached, &measured) {
             (true, ..) => "firing",
             (false, true, _) => "pending",
@@ -175,10 +177,10 @@ mod tests {
     }
 
     #[test]
-    fn a_breach_must_last_without_a_break() {
+    fn only_a_good_value_ends_a_breach() {
         let (good, bad) = (Some(5.0), Some(5.1));
         assert_eq!(states("", &[bad, bad, good, bad, bad, bad]), "pending pending ok pending pending firing");
-        assert_eq!(states("", &[bad, bad, None, bad]), "pending pending unknown pending");
+        assert_eq!(states("", &[bad, bad, None, bad]), "pending pending unknown firing");
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Reads the health of a site's instances from the registry, and the status of the sites from the members.
 
 use super::summary::{MonitoredService, MonitoredSite};
+use crate::commands::agent::hold::HOLD_TARGET;
 use futures::TryStreamExt;
 use oarlock_client::registry::{Health, Listed};
 use oarlock_client::wire::{SiteProgress, SiteStatusResponse};
@@ -36,7 +37,8 @@ impl SiteInstances {
             let mut records = Box::pin(client.range(prefix(range)).max_staleness(STALENESS_MAX).stream());
             while let Some(stored) = records.try_next().await? {
                 let Some((name, listed)) = instance_in(&stored) else { continue };
-                if self.zones.contains(&listed.record.zone) {
+                // A responder that answers 503 would hide the loss of the entrances.
+                if self.zones.contains(&listed.record.zone) && listed.target() != Some(HOLD_TARGET) {
                     let unseen = || MonitoredService { name: name.to_owned(), ..Default::default() };
                     count(services.entry(name.to_owned()).or_insert_with(unseen), &listed);
                 }

@@ -7,7 +7,7 @@ use super::rule::{MonitorRule, RuleMeasure};
 use super::sources::{self, SiteInstances};
 use super::summary::{MonitorSummary, MonitoredService, SUMMARIES_PREFIX};
 use super::{SOURCE_TIMEOUT, in_time};
-use crate::commands::agent_file::{Config, MonitorOf};
+use crate::commands::agent_file::{Config, MonitorSection};
 use crate::error::CommandError;
 use crate::output::{self, say};
 use crate::text;
@@ -84,7 +84,7 @@ impl MonitorWorker {
         Ok(Some(worker))
     }
 
-    fn add_rules(&mut self, monitor: &MonitorOf) -> Result<(), String> {
+    fn add_rules(&mut self, monitor: &MonitorSection) -> Result<(), String> {
         let mut names = BTreeSet::new();
         for of in &monitor.rule {
             check_word("the name of a rule", &of.name)?;
@@ -143,7 +143,7 @@ impl MonitorWorker {
     }
 
     async fn summarize(&mut self) -> MonitorSummary {
-        // The members get half of the deadline. Then the answers of the others count, although one is silent.
+        // `site_status` waits for silent members for half of its deadline, so it ends before our timeout.
         let impatient = self.client.with_deadline(SOURCE_TIMEOUT);
         let (status, services, databases, answers) = tokio::join!(
             in_time(impatient.site_status()),

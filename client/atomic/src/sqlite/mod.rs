@@ -110,7 +110,17 @@ impl Follower for Sqlite {
     }
 
     async fn ping(&self) -> Result<(), Failure> {
-        self.write(|_| Ok(())).await
+        // Only reads, so that a long transaction of the application does not fail the check.
+        let path = self.path.clone();
+        let read = move || {
+            let file = Connection::open_with_flags(&path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
+            file.busy_timeout(BUSY_TIMEOUT)?;
+            file.query_row("PRAGMA schema_version", [], |_| Ok(()))
+        };
+        let ended = tokio::task::spawn_blocking(read).await;
+        let ended = ended
+            .map_err(|error| Failure::Unreachable { resource: self.describe(), reason: error.to_string() })?;
+        ended.map_err(|error| self.failure(&error))
     }
 
     async fn deliver(&self, branch: &BranchName, payload: &Bytes) -> Result<(), Failure> {

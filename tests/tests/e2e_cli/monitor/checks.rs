@@ -72,6 +72,19 @@ async fn an_instance_is_critical_when_its_broker_is_down() {
     check_until_killed(&mut broker).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_of_sqlite_passes_while_it_exists_even_during_a_write() {
+    let cluster = Cluster::start(1, &[]).await;
+    let (oarlock, path) = (Oarlock::new(&cluster.endpoints()), cluster.directory().join("till.db"));
+    let writer = rusqlite::Connection::open(&path).expect("it is created");
+    writer.execute_batch("CREATE TABLE sales (id); BEGIN IMMEDIATE").expect("it is writable");
+    let resource = format!("[[resource]]\nname = 'till'\nurl = 'sqlite:{}'\n", path.display());
+    let _agent = AgentWithFile::start(&oarlock, &format!("{}{resource}", file_with("resource = 'till'")));
+    wait_for(&oarlock, "passing", "").await;
+    std::fs::remove_file(&path).expect("it exists");
+    wait_for(&oarlock, "critical", "resource till: ").await;
+}
+
 #[test]
 fn checks_that_could_never_pass_are_refused() {
     assert!(refusal_of(&file_with("resource = 'bank'")).contains("add a [[resource]]"));

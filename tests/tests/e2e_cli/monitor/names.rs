@@ -79,6 +79,11 @@ async fn dns_answers_with_the_target_alone_and_the_responder_says_when_to_retry(
     oarlock.text(&["name", "point", "east", "b"]);
     assert_eq!(usable(&oarlock, "east"), ["b-1"]);
     eventually(async || resolve(&dns, "east").await, |found| found == &[[127, 0, 0, 12]]).await;
+    oarlock.text(&["service", "health", "west", "b-1", "critical"]);
+    let dry_run = oarlock.run(&["name", "point", "west", "b", "--dry-run"]);
+    assert!(dry_run.err.contains("no instance of b is healthy"), "{dry_run:?}");
+    oarlock.text(&["put", "/oarlock/services/web/1", r#"{"address":"127.0.0.1"}"#]);
+    assert!(oarlock.fails(3, &["name", "point", "web", "1"]).contains("not a name"));
     let listed = oarlock.json(&["name", "ls"]);
     assert_eq!((&listed["target"], &listed["addresses"]), (&json!("b"), &json!(["127.0.0.12:0"])));
 }
@@ -136,6 +141,15 @@ async fn registrations_that_write_during_a_switch_do_not_undo_it() {
     expect_usable(&[]).await;
     b.set_health(Health::Passing, "").await.expect("written");
     expect_usable(&["b"]).await;
+
+    // An override outlasts the standby.
+    registry.impose("east", "b", Health::Warning, "slow").await.expect("written");
+    eventually(async || b.record().health, |health| *health == Health::Warning).await;
+    for target in ["a", "b"] {
+        registry.point("east", target).send().await.expect("pointed");
+    }
+    b.set_weight(99).await.expect("written");
+    assert_eq!(b.record().health, Health::Warning);
 }
 
 #[test]

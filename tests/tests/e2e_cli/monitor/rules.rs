@@ -34,9 +34,15 @@ async fn one_agent_publishes_and_proposes_and_another_takes_over() {
     let oarlock = Oarlock::new(&cluster.endpoints());
     let web =
         |(id, zone)| format!("[[service]]\nname='web'\ninstance='{id}'\naddress='::1'\nzone='{zone}'\n");
+    let port = free_ports(1)[0];
+    let hold = format!("[[hold]]\nlisten='127.0.0.1:{port}'\nnames='web'\ninstance='h'\nzone='main'\n");
     let _instances =
-        AgentWithFile::start(&oarlock, &[(1, "main"), (2, "main"), (3, "far")].map(web).concat());
-    eventually(async || printed(&oarlock, &["service", "resolve", "web"]).len(), |count| *count == 3).await;
+        AgentWithFile::start(&oarlock, &([(1, "main"), (2, "main"), (3, "far")].map(web).concat() + &hold));
+    eventually(
+        async || printed(&oarlock, &["service", "resolve", "web", "--all"]).len(),
+        |count| *count == 4,
+    )
+    .await;
     let few = rule("few", "usable = 'web'\nexpected = 4\nbelow = '50%'");
     let file = format!("session_timeout = 4\n{}{few}", monitor("main"));
     let first = AgentWithFile::start(&oarlock, &file);
