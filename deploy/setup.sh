@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # Installs the packages that a bare Debian with a Rust toolchain lacks to build Oarlock. With --tests also those that its
 # tests need, with --lint cargo-deny, with --pgo those for builds for speed, with --packages those for `make packages`,
-# with --check-packages those for `make check-packages`, and with --old-glibc the compiler for `make release`. Does
-# nothing, and asks for no rights, if nothing is missing.
+# with --check-packages those for `make check-packages`, with --findings those for `make findings`, with
+# --console those for `make console`, and with
+# --old-glibc the compiler for `make release`. Does nothing, and asks for no rights, if nothing is missing.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -27,6 +28,13 @@ if [ "${1:-}" = --packages ]; then
   need "command -v help2man" help2man
   need "command -v python3" python3 # collects the licenses
 fi
+if [ "${1:-}" = --console ]; then
+  need "command -v chromium" chromium
+  need "command -v chromedriver" chromium-driver
+  need "/usr/bin/python3 -c 'import selenium'" python3-selenium
+  need "ls /usr/share/fonts/*/inter" fonts-inter # for screenshots; the console loads no fonts
+  need "command -v npm" npm # installs axe-core
+fi
 if [ "${1:-}" = --check-packages ]; then
   need "command -v mmdebstrap" mmdebstrap # installs a bare Debian in a folder
   need "command -v systemd-nspawn" systemd-container # boots it
@@ -37,7 +45,11 @@ if [ "${1:-}" = --check-packages ]; then
   need "command -v openssl" openssl
   need "command -v pgrep" procps
 fi
+if [ "${1:-}" = --findings ]; then
+  need "python3 -c 'import ensurepip'" python3-venv # for Grafana's library of types
+fi
 if [ "${1:-}" = --tests ]; then
+  need "command -v promtool && command -v prometheus" prometheus # tests the alert rules
   need "ls /usr/lib/*/faketime/libfaketimeMT.so.1" libfaketime # clocks that jump
   need "command -v python3" python3 # the reports of benchmarks
   need "command -v valgrind" valgrind # counts instructions, which no other work on the machine disturbs
@@ -100,6 +112,11 @@ newer() { # PACKAGE VERSION PROGRAM [OTHER_PACKAGE=VERSION...]
     "$1=$2" "${@:4}" >/dev/null ||
     { rm -rf "$folder"; echo "$1 $2 cannot be installed; what needs it is skipped" >&2; }
 }
+axe="$HOME/.cache/oarlock/axe-core" # checks the accessibility of pages
+if [ "${1:-}" = --console ] && [ ! -e "$axe/node_modules/axe-core/axe.min.js" ]; then
+  mkdir -p "$axe"
+  npm install --silent --ignore-scripts --prefix "$axe" axe-core@4.14.1
+fi
 if [ "${1:-}" = --lint ]; then
   newer cargo-deny 0.19 bin/cargo-deny
 fi
@@ -118,4 +135,11 @@ if [ "${1:-}" = --tests ]; then
   newer rabbitmq-server 4.2 bin/rabbitmq-server
   # For etcd's own clients. A Go that is installed is used if it is new enough.
   (cd tests/conformance/go && GOTOOLCHAIN=local go list -m >/dev/null 2>&1) || newer go 1.26 bin/go
+fi
+if [ "${1:-}" = --findings ]; then
+  folder="${OARLOCK_SERVERS:-$HOME/.cache/oarlock/servers}/grafana-sdk"
+  if ! "$folder/bin/python" -c 'import grafana_foundation_sdk' >/dev/null 2>&1; then
+    python3 -m venv --clear "$folder"
+    "$folder/bin/pip" install --quiet 'grafana-foundation-sdk==1769699998!10.1.0'
+  fi
 fi

@@ -7,8 +7,9 @@
 //! [`passwords`] hashes and compares passwords on threads of their own, in the order of the queues in `login_queue`.
 //! [`tokens`] issues and checks tokens of two kinds, `simple` and `jwt`. `jwt_key` reads the keys of the second kind.
 //! `token_cache` keeps tokens that were checked. `lockout` refuses changes that would lock all administrators out.
-//! `site_login` checks passwords while no leader exists.
+//! `site_login` checks passwords while no leader exists, and `console_login` issues tokens then.
 
+mod console_login;
 mod jwt;
 mod jwt_key;
 mod lockout;
@@ -81,6 +82,8 @@ pub enum AdminAction {
     Failover,
     /// Lets a site follow again after a failover.
     ReturnSite,
+    /// Reads the findings about the cluster.
+    Diagnose,
 }
 
 impl AdminAction {
@@ -89,6 +92,7 @@ impl AdminAction {
             Self::SaveState | Self::FollowLog => Duty::Backup,
             Self::Defragment | Self::SetAlarm | Self::HoldUpgrade | Self::MoveLeader => Duty::Operation,
             Self::AddSite | Self::Switchover | Self::Failover | Self::ReturnSite => Duty::Operation,
+            Self::Diagnose => Duty::Operation,
             Self::ReadHash | Self::SetPassword => Duty::Administration,
         }
     }
@@ -109,6 +113,7 @@ impl AdminAction {
             Self::Switchover => ("switchover", false),
             Self::Failover => ("failover", false),
             Self::ReturnSite => ("return_site", false),
+            Self::Diagnose => ("diagnose", false),
         }
     }
 
