@@ -41,6 +41,6 @@ async fn the_console_shows_summaries_proposals_and_runs() {
     .await;
     let client = Client::connect(cluster.endpoints()).await.expect("it runs");
     let session = client.session().open().await.expect("it opens");
-    let _hold = session.lock("/oarlock/runs/failover").acquire().await.expect("it is free");
+    let _hold = session.mutex("/oarlock/runs/failover").acquire().await.expect("it is free");
     page_with(&cluster, &[">running<"]).await;
 }
