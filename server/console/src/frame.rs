@@ -12,13 +12,14 @@ use oarlock_doors::auth::tokens::now_ms;
 use oarlock_types::{Caller, MemberId};
 
 /// Paths and titles of the main pages.
-const NAVIGATION: [(&str, &str); 7] = [
+const NAVIGATION: [(&str, &str); 8] = [
     ("", "Cluster"),
     ("keys", "Keys"),
     ("locks", "Locks"),
     ("sessions", "Sessions"),
     ("pools", "Pools"),
     ("work", "Work"),
+    ("recovery", "Recovery"),
     ("access", "Access"),
 ];
 

@@ -7,6 +7,7 @@ mod folders;
 pub mod key;
 pub mod locks;
 pub mod pools;
+mod recovery;
 mod search;
 mod services;
 pub mod sessions;
@@ -46,6 +47,7 @@ pub async fn render(visit: &Visit, path: &str) -> (StatusCode, PageContent) {
         "pools" if has("pool") => pools::detail(visit).await,
         "pools" => pools::list(visit).await,
         "work" => work::list(visit).await,
+        "recovery" => recovery::overview(visit).await,
         "access" => access::overview(visit).await,
         "search" => search::results(visit).await,
         _ => Err(PageError::Missing("The console has no page at this address.".to_owned())),

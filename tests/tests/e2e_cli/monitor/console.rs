@@ -1,0 +1,46 @@
+//! Tests the console's page for disaster recovery.
+
+use super::support::{AgentWithFile, eventually};
+use oarlock_client::Client;
+use oarlock_test_cluster::{Cluster, Oarlock};
+use serde_json::json;
+
+const AGENT: &str = "[[service]]\nname = 'web'\ninstance = '1'\naddress = '::1'\nzone = 'main'\n\
+    [monitor]\nsite = 'main'\nevery = '200ms'\n\
+    [[monitor.rule]]\nname = 'few'\nusable = 'web'\nbelow = 1\nfor = 0\npropose = 'failover.toml'\n";
+
+/// Waits until the page has all these texts, and returns its markup.
+async fn page_with(cluster: &Cluster, texts: &[&str]) -> String {
+    let load = async || cluster.members[0].http_get("/console/recovery").await.unwrap_or_default();
+    eventually(load, |page| texts.iter().all(|text| page.contains(text))).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_console_shows_summaries_proposals_and_runs() {
+    let cluster = Cluster::start(1, &[]).await;
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    page_with(&cluster, &["No site has a summary", "No runbook has been run"]).await;
+    let _agent = AgentWithFile::start(&oarlock, AGENT);
+    page_with(&cluster, &[">current<", "1 of 1 usable", "No rule proposes a run"]).await;
+    oarlock.text(&["service", "health", "web", "1", "critical", "--reason", "<planted>"]);
+    let page =
+        page_with(&cluster, &[">firing<", "oarlock runbook run failover.toml", "&lt;planted&gt;"]).await;
+    assert!(!page.contains("<planted>"), "{page}");
+
+    let steps = json!([{ "name": "fence", "state": "ignored" }, { "name": "promote", "state": "running" }]);
+    let running = json!({ "state": "running", "steps": steps });
+    let done = json!({ "state": "done", "seconds_without_service": 14.2, "seconds_lost": { "bank": 0.8 } });
+    oarlock.text(&["put", "/oarlock/runs/failover", &running.to_string()]);
+    oarlock.text(&["put", "/oarlock/runs/drill", &done.to_string()]);
+    oarlock.text(&["put", "/oarlock/runs/broken", "no JSON"]);
+    oarlock.text(&["put", "/oarlock/monitor/sites/far", r#"{"unix_ms":1}"#]);
+    page_with(
+        &cluster,
+        &[">interrupted<", "1 of 2", "promote", "14.2 s", "0.8 s", "invalid record", ">stale<"],
+    )
+    .await;
+    let client = Client::connect(cluster.endpoints()).await.expect("it runs");
+    let session = client.session().open().await.expect("it opens");
+    let _hold = session.mutex("/oarlock/runs/failover").acquire().await.expect("it is free");
+    page_with(&cluster, &[">running<"]).await;
+}
