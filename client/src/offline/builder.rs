@@ -48,8 +48,8 @@ impl OfflineBuilder {
         self
     }
 
-    /// Sets the prefix of the outbox's own keys in the cluster, which the client must be allowed to read and write. It
-    /// must not change while the folder has writes that are not covered. Default: `/oarlock/offline`.
+    /// Sets the prefix of the outbox's own keys in the cluster, which the client must be allowed to read and write. A
+    /// change is refused while the folder has writes that are not covered. Default: `/oarlock/offline`.
     pub fn root(mut self, root: impl Into<String>) -> Self {
         self.root = root.into();
         self
@@ -71,8 +71,8 @@ impl OfflineBuilder {
         let Self { client, folder, ranges, root, max_bytes } = self;
         let keys = OutboxKeys::new(&root)?;
         let folder = Arc::new(blocking(move || LockedFolder::open(folder)).await?);
-        let locked = folder.clone();
-        let outbox = Arc::new(blocking(move || DiskOutbox::open(locked, max_bytes)).await?);
+        let (locked, root) = (folder.clone(), keys.root_hash());
+        let outbox = Arc::new(blocking(move || DiskOutbox::open(locked, root, max_bytes)).await?);
         let opening = ranges.into_iter().map(|range| CachedRange::open(&client, &folder, range));
         let prefetched: Arc<[CachedRange]> = futures::future::join_all(opening).await.into();
         let id = outbox.state.borrow().header.id;

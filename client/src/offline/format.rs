@@ -1,7 +1,7 @@
 //! Format of the outbox's file, and its parser.
 //!
 //! ```text
-//! header   "oarlock outbox 1", six numbers, checksum               72 bytes, overwritten in place
+//! header   "oarlock outbox 1", seven numbers, checksum             80 bytes, overwritten in place
 //! record   length (4), its checksum (4), checksum (8), protobuf    appended, one for each write
 //! ```
 //!
@@ -16,17 +16,21 @@ use prost::Message;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 const MAGIC: &[u8; 16] = b"oarlock outbox 1";
-pub(super) const HEADER_BYTES: usize = 72;
+pub(super) const HEADER_BYTES: usize = 80;
 /// Size of a record's length and checksums.
 const FRAME_BYTES: usize = 16;
+/// Size of the smallest record, which has only an id and a number.
+const RECORD_BYTES_MIN: usize = FRAME_BYTES + 11;
 
 /// Start of the file. It lies within one sector, which a disk writes completely or not at all.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct OutboxHeader {
     /// Random id of the outbox. A new folder gets a new one, so its numbers never meet those of a lost folder.
     pub(super) id: u64,
-    /// Number of the last write that was covered under an earlier id.
-    pub(super) base: u64,
+    /// Hash of the prefix of the outbox's keys in the cluster; 0 if unknown.
+    pub(super) root: u64,
+    /// Number of the last write that was covered under an earlier id or root.
+    pub(super) covered_before_move: u64,
     /// Number of the last covered write. Records up to it are obsolete.
     pub(super) covered: u64,
     /// Tag of that write.
@@ -39,10 +43,12 @@ pub(super) struct OutboxHeader {
 
 impl OutboxHeader {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let Self { id, base, covered, covered_tag, covered_revision, accepted } = *self;
+        let Self { id, root, covered_before_move, covered, covered_tag, covered_revision, accepted } = *self;
         let mut bytes = MAGIC.to_vec();
         bytes.extend(
-            [id, base, covered, covered_tag, covered_revision, accepted].map(u64::to_le_bytes).concat(),
+            [id, root, covered_before_move, covered, covered_tag, covered_revision, accepted]
+                .map(u64::to_le_bytes)
+                .concat(),
         );
         bytes.extend(xxh3_64(&bytes).to_le_bytes());
         bytes
@@ -50,9 +56,10 @@ impl OutboxHeader {
 
     fn decode(file: &[u8]) -> Option<Self> {
         let fields = checked_header(file)?.strip_prefix(MAGIC)?;
-        let fields: [[u8; 8]; 6] = fields.as_chunks().0.try_into().ok()?;
-        let [id, base, covered, covered_tag, covered_revision, accepted] = fields.map(u64::from_le_bytes);
-        Some(Self { id, base, covered, covered_tag, covered_revision, accepted })
+        let fields: [[u8; 8]; 7] = fields.as_chunks().0.try_into().ok()?;
+        let [id, root, covered_before_move, covered, covered_tag, covered_revision, accepted] =
+            fields.map(u64::from_le_bytes);
+        Some(Self { id, root, covered_before_move, covered, covered_tag, covered_revision, accepted })
     }
 }
 
@@ -77,6 +84,8 @@ pub(super) enum RecordKind {
     Put = 2,
     Delete = 3,
     Cas = 4,
+    /// Placeholder for a write that the cluster rejected and the program gave up.
+    Discarded = 5,
 }
 
 /// Write in the outbox.
@@ -170,14 +179,18 @@ pub(super) struct ParsedOutbox {
     pub(super) end: u64,
     /// Description of the damage, if something that was accepted is unreadable.
     pub(super) damage: Option<String>,
+    /// True if `header` was derived from the records.
+    pub(super) is_header_lost: bool,
 }
 
 /// Reads all that is readable in a file. `new_id` is for a file in which no id is readable.
 pub(super) fn parse(file: &[u8], new_id: u64) -> ParsedOutbox {
     let (mut readable, mut offset, mut end) = (Vec::new(), HEADER_BYTES, HEADER_BYTES);
+    let mut first_offset = None;
     while offset < file.len() {
         match OutboxRecord::at(file, offset) {
             Some((record, next)) => {
+                first_offset.get_or_insert(offset);
                 readable.push(record);
                 (offset, end) = (next, next);
             }
@@ -187,7 +200,9 @@ pub(super) fn parse(file: &[u8], new_id: u64) -> ParsedOutbox {
     let stored = OutboxHeader::decode(file);
     let mut header = stored.unwrap_or_else(|| {
         let (id, first) = readable.first().map_or((new_id, 1), |first| (first.outbox, first.number));
-        OutboxHeader { id, covered: first.saturating_sub(1), ..OutboxHeader::default() }
+        // As many writes as fit before the first readable one get placeholders. The cluster knows which of them it has.
+        let destroyed = first_offset.map_or(0, |offset| (offset - HEADER_BYTES) / RECORD_BYTES_MIN) as u64;
+        OutboxHeader { id, covered: first.saturating_sub(1 + destroyed), ..OutboxHeader::default() }
     });
     let (mut records, mut missing, mut last) = (Vec::new(), Vec::new(), header.covered);
     let placeholder = |number| OutboxRecord { outbox: header.id, number, ..OutboxRecord::default() };
@@ -210,7 +225,7 @@ pub(super) fn parse(file: &[u8], new_id: u64) -> ParsedOutbox {
             Some(format!("{} of the writes {first} to {last} are unreadable", missing.len()))
         }
     };
-    ParsedOutbox { header, records, end: end as u64, damage }
+    ParsedOutbox { header, records, end: end as u64, damage, is_header_lost: stored.is_none() }
 }
 
 #[cfg(test)]
@@ -241,7 +256,8 @@ mod tests {
                     0 => vec![0; length],
                     1 => (0..length).map(|_| random.random()).collect(),
                     // A value may look like a later record.
-                    _ => OutboxRecord { outbox: 7, number: 999, ..Default::default() }.frame(72),
+                    _ => OutboxRecord { outbox: 7, number: 999, ..Default::default() }
+                        .frame(HEADER_BYTES as u64),
                 };
                 let write = OutboxRecord::new(RecordKind::Put, "k".into(), value.into());
                 let (record, start) = (OutboxRecord { outbox: 7, number, tag: number, ..write }, file.len());

@@ -23,11 +23,12 @@
 //! # Guarantees
 //! * An accepted write takes effect in the cluster exactly once, after all earlier writes of its outbox.
 //! * A [conditional write](Offline::cas) that finds another value changes nothing, and becomes a [`WriteConflict`].
-//! * Reads are local, show the program's own writes, and have an upper limit for their age.
+//! * Reads are local, show the program's own writes, and have an upper limit for their age. If the cache cannot be
+//!   updated or saved, a read may show the value from before a covered write.
 //!
 //! # Failure model
-//! * A write that the cluster rejects, for example for a missing permission, is tried again for ever, and later writes
-//!   wait. [`Offline::status`] has the reason.
+//! * A write that the cluster rejects, for example for a missing permission, is tried again, and later writes wait,
+//!   until you [discard](Offline::discard) it. [`Offline::status`] has the reason.
 //! * A full disk and a damaged file refuse new writes: [`OfflineError`]. Accepted writes are still sent.
 //! * An inbox may book a queue entry that a failover then loses. The entry comes again with the same
 //!   [id](OfflineEntry::id), by which the inbox recognises it.
@@ -56,7 +57,7 @@ pub use builder::OfflineBuilder;
 pub use conflict::WriteConflict;
 pub use entry::OfflineEntry;
 pub use error::OfflineError;
-pub use state::OfflineStatus;
+pub use state::{OfflineStatus, OutboxRepair};
 
 use crate::client::Client;
 use crate::types::prefix;
@@ -129,7 +130,7 @@ impl Offline {
             return LocalValue::default();
         };
         let view = range.view();
-        match state.unseen_write(key, view.revision()) {
+        match state.pending_write(key, view.revision()) {
             Some(record) => LocalValue { value: record.new_value(), age: view.age, is_pending: true },
             None => LocalValue { value: view.get(key), age: view.age, is_pending: false },
         }
@@ -156,8 +157,8 @@ impl Offline {
     }
 
     /// Puts an entry with a name, such as the number of a sale. An inbox books only the first of this outbox's entries
-    /// with the same name. So after a crash you can repeat a write of which you do not know whether it was accepted.
-    /// A name has 1 to 128 visible ASCII characters.
+    /// with the same queue and name. So after a crash you can repeat a write of which you do not know whether it was
+    /// accepted, but not after the repair of a mismatch, which changes the outbox's id. A name has 1 to 128 visible ASCII characters.
     pub async fn enqueue_named(
         &self,
         queue: &str,
@@ -202,7 +203,7 @@ impl Offline {
         let cache = self.0.conflicts.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let (state, view) = (self.0.outbox.state.borrow(), cache.view());
         let open =
-            view.records().into_iter().filter(|(key, _)| state.unseen_write(key, view.revision()).is_none());
+            view.records().into_iter().filter(|(key, _)| state.pending_write(key, view.revision()).is_none());
         open.filter_map(|(_, value)| WriteConflict::decode(value).ok()).collect()
     }
 
@@ -239,20 +240,43 @@ impl Offline {
     }
 
     /// Lets the outbox go on after [damage](OfflineStatus::damage) or a [mismatch](OfflineStatus::mismatch), and does
-    /// nothing otherwise. Returns the numbers of the writes that are unreadable and not known to be in the cluster.
+    /// nothing otherwise. Returns the numbers of the unreadable writes.
     ///
     /// After damage, it keeps a copy of the file, and skips the unreadable writes. After a mismatch, the outbox gets a
     /// new id, and sends all writes that it has: an inbox recognises repeated entries, but keys may be written twice.
-    pub async fn repair(&self) -> Result<Vec<u64>, OfflineError> {
+    ///
+    /// # Errors
+    /// [`OfflineError::Invalid`] if the member's site seems to be left behind by a failover, and the errors of the disk.
+    pub async fn repair(&self) -> Result<OutboxRepair, OfflineError> {
+        self.repair_outbox(false).await
+    }
+
+    /// Repairs like [`repair`](Self::repair), and also accepts a cluster in an earlier timeline. If that is really an
+    /// abandoned site, the writes that are sent there are lost.
+    pub async fn repair_for_new_cluster(&self) -> Result<OutboxRepair, OfflineError> {
+        self.repair_outbox(true).await
+    }
+
+    /// Gives up the [rejected](OfflineStatus::rejected) write, so that later ones are sent. The write still takes
+    /// effect if the cluster accepts an attempt that is under way.
+    ///
+    /// # Errors
+    /// [`OfflineError::Invalid`] for any other number, [`OfflineError::Damaged`], and the errors of the disk.
+    pub async fn discard(&self, number: u64) -> Result<(), OfflineError> {
+        let outbox = self.0.outbox.clone();
+        blocking(move || outbox.discard(number)).await
+    }
+
+    async fn repair_outbox(&self, is_new_cluster: bool) -> Result<OutboxRepair, OfflineError> {
         let (open, before) = (&self.0, self.outbox_id());
         let outbox = open.outbox.clone();
-        let skipped = blocking(move || outbox.repair()).await?;
+        let report = blocking(move || outbox.repair(is_new_cluster)).await?;
         if self.outbox_id() != before {
             let range = prefix(open.keys.conflicts(self.outbox_id()));
             let cache = CachedRange::open(&open.client, &open.folder, range).await;
             *open.conflicts.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(cache);
         }
-        Ok(skipped)
+        Ok(report)
     }
 
     fn outbox_id(&self) -> u64 {

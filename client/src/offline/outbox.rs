@@ -3,7 +3,7 @@
 use super::OfflineError;
 use super::file::{LockedFolder, OutboxFile};
 use super::format::{OutboxHeader, OutboxRecord, RecordKind, encode_file};
-use super::state::{OutboxState, SentPosition};
+use super::state::{OutboxRepair, OutboxState, SentPosition};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::watch;
@@ -20,9 +20,25 @@ pub(super) struct DiskOutbox {
 }
 
 impl DiskOutbox {
-    pub(super) fn open(folder: Arc<LockedFolder>, max_bytes: u64) -> Result<Self, OfflineError> {
-        let (file, parsed) = OutboxFile::open(folder)?;
-        let mut state = OutboxState::new(parsed.header, parsed.records);
+    /// Opens the outbox for the root with this hash.
+    pub(super) fn open(folder: Arc<LockedFolder>, root: u64, max_bytes: u64) -> Result<Self, OfflineError> {
+        let (mut file, parsed) = OutboxFile::open(folder)?;
+        let mut header = OutboxHeader { root, ..parsed.header };
+        if ![0, root].contains(&parsed.header.root) {
+            if header.covered < header.accepted {
+                return Err(OfflineError::Invalid(format!(
+                    "the root has changed, but {} has writes that are not covered, which would be sent twice. Use the \
+                     previous root until they are covered",
+                    file.path.display()
+                )));
+            }
+            header.covered_before_move = header.covered;
+        }
+        if header != parsed.header && parsed.damage.is_none() {
+            file.note_covered(&header).map_err(|error| OfflineError::of_file(&file.path, error))?;
+        }
+        let mut state = OutboxState::new(header, parsed.records);
+        state.is_header_lost = parsed.is_header_lost;
         state.damage = parsed.damage.map(|damage| {
             let path = file.path.display();
             format!("{path} is damaged: {damage}. New writes are refused until you repair the outbox")
@@ -82,19 +98,25 @@ impl DiskOutbox {
     }
 
     /// Ends damage and a mismatch; see [`Offline::repair`](super::Offline::repair).
-    pub(super) fn repair(&self) -> Result<Vec<u64>, OfflineError> {
+    pub(super) fn repair(&self, is_new_cluster: bool) -> Result<OutboxRepair, OfflineError> {
         let mut file = self.file();
         let state = self.state.borrow();
-        let (is_damaged, is_foreign) = (state.damage.is_some(), state.mismatch.is_some());
+        let is_damaged = state.damage.is_some();
+        // With a new id, the outbox would send its writes into the abandoned site.
+        let is_foreign = state.mismatch.is_some() && (is_new_cluster || !state.is_left_behind);
         if !is_damaged && !is_foreign {
-            return Ok(Vec::new());
+            let refusal = state.mismatch.clone().map(OfflineError::Invalid);
+            return refusal.map_or(Ok(OutboxRepair::default()), Err);
         }
-        let unreadable =
-            state.records_after(state.sent).filter(|record| record.kind() == RecordKind::Unreadable);
-        let skipped = unreadable.map(|record| record.number).collect();
+        let report = state.unreadable();
         let mut header = state.header;
         if is_foreign {
-            header = OutboxHeader { id: rand::random(), base: header.covered, covered_revision: 0, ..header };
+            header = OutboxHeader {
+                id: rand::random(),
+                covered_before_move: header.covered,
+                covered_revision: 0,
+                ..header
+            };
         }
         let adopt = |record: &OutboxRecord| OutboxRecord { outbox: header.id, ..record.clone() };
         let records: Vec<_> = state.records_after(header.covered).map(adopt).collect();
@@ -104,9 +126,37 @@ impl DiskOutbox {
         written.map_err(|error| OfflineError::of_file(&file.path, error))?;
         self.state.send_modify(|state| match is_foreign {
             true => *state = OutboxState::new(header, records),
-            false => state.damage = None,
+            false => (state.damage, state.is_header_lost) = (None, false),
         });
-        Ok(skipped)
+        Ok(report)
+    }
+
+    /// Replaces the rejected write with a placeholder; see [`Offline::discard`](super::Offline::discard).
+    pub(super) fn discard(&self, number: u64) -> Result<(), OfflineError> {
+        let mut file = self.file();
+        let state = self.state.borrow();
+        if let Some(damage) = &state.damage {
+            return Err(OfflineError::Damaged(damage.clone()));
+        }
+        let rejected = state.records_after(state.sent).next().filter(|_| state.rejected() == Some(number));
+        let Some(&OutboxRecord { outbox, tag, .. }) = rejected else {
+            let message =
+                format!("write {number} cannot be discarded, because the cluster is not rejecting it");
+            return Err(OfflineError::Invalid(message));
+        };
+        // The tag stays, because an attempt that is under way may still succeed.
+        let kind = RecordKind::Discarded.into();
+        let placeholder = OutboxRecord { outbox, number, tag, kind, ..OutboxRecord::default() };
+        let records = state.records_after(state.header.covered);
+        let records = records.map(|record| if record.number == number { &placeholder } else { record });
+        let content = encode_file(&state.header, records);
+        drop(state);
+        file.rewrite(&content).map_err(|error| OfflineError::of_file(&file.path, error))?;
+        self.state.send_modify(|state| {
+            state.replace(placeholder);
+            state.last_rejected = None;
+        });
+        Ok(())
     }
 
     /// Writes the file anew from memory.
@@ -129,7 +179,7 @@ mod tests {
     use std::path::Path;
 
     fn open(folder: &Path) -> DiskOutbox {
-        DiskOutbox::open(Arc::new(LockedFolder::open(folder.to_owned()).unwrap()), u64::MAX).unwrap()
+        DiskOutbox::open(Arc::new(LockedFolder::open(folder.to_owned()).unwrap()), 1, u64::MAX).unwrap()
     }
 
     fn append(outbox: &DiskOutbox, bytes: usize) -> u64 {

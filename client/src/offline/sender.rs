@@ -55,12 +55,20 @@ impl OutboxSender {
         while let Some(mut position) = self.read_position().await? {
             loop {
                 let batch = self.next_batch(*batch_max).await;
-                let Some(next) = self.send(&position, &batch).await? else { break };
+                let sent = self.send(&position, &batch).await;
+                if let (Err(error), [only]) = (&sent, &batch[..]) {
+                    let rejected = (!error.is_passing()).then_some(only.number);
+                    self.outbox.state.send_modify(|state| state.last_rejected = rejected);
+                }
+                let Some(next) = sent? else { break };
                 (position, *batch_max) = (next, BATCH_ENTRIES_MAX.min(*batch_max * 2));
                 self.outbox.state.send_modify(|state| {
                     if state.header.id == position.outbox {
                         state.note_position(position);
                         state.failure = None;
+                        if batch[0].kind() == RecordKind::Unreadable {
+                            state.lost = Some(position.number..=position.number);
+                        }
                     }
                 });
             }
@@ -80,7 +88,9 @@ impl OutboxSender {
                 Some(format!("somebody has overwritten {last}. Nothing is sent until you repair the outbox"))
             }
         };
-        if mismatch.is_some() && position.is_some_and(|position| position.number < header.covered) {
+        let is_left_behind =
+            mismatch.is_some() && position.is_some_and(|position| position.number < header.covered);
+        if is_left_behind {
             // Another member may be in the right timeline.
             let generation = self.client.connection_for_stream().await?.generation;
             self.client.inner.endpoints.give_up(generation);
@@ -90,7 +100,7 @@ impl OutboxSender {
             // A repair has changed the id meanwhile.
             _ if state.header.id != header.id => {}
             Some(position) => state.note_position(position),
-            None => state.mismatch = mismatch,
+            None => (state.mismatch, state.is_left_behind) = (mismatch, is_left_behind),
         });
         Ok(position)
     }
@@ -115,6 +125,14 @@ impl OutboxSender {
         // The revision stands for number and tag, because no two timelines share a revision.
         let is_unchanged = compare::mod_revision(last.clone()).eq(position.revision);
         let mut txn = self.client.txn().when(is_unchanged).then(op::put(last, next.value()));
+        // Once `last` has moved on, nothing else shows that the cluster lacks these writes.
+        let oldest = &batch[0];
+        let last_lost = oldest.number - u64::from(oldest.kind() != RecordKind::Unreadable);
+        if position.number < last_lost {
+            let first = position.number + 1;
+            txn =
+                txn.then(op::put(self.keys.lost(position.outbox, first), format!("{first} to {last_lost}")));
+        }
         for record in batch {
             txn = self.add_write(txn, record).await?;
         }
@@ -125,7 +143,7 @@ impl OutboxSender {
     async fn add_write(&self, txn: Txn, record: &OutboxRecord) -> Result<Txn> {
         let (name, value) = (record.key.clone(), record.value.clone());
         Ok(match record.kind() {
-            RecordKind::Unreadable => txn,
+            RecordKind::Unreadable | RecordKind::Discarded => txn,
             RecordKind::Enqueue => {
                 txn.then(Queue::new(&self.client, String::from_utf8_lossy(&name)).item(value))
             }

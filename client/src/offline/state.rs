@@ -28,14 +28,30 @@ pub struct OfflineStatus {
     pub bytes: u64,
     /// Error of the last attempt to reach the cluster or to write there, if it failed.
     pub send_failure: Option<Error>,
+    /// Number of the write that the cluster rejects, and that you can [discard](super::Offline::discard).
+    pub rejected: Option<u64>,
     /// Reason why a prefetched range is not updated or not saved.
     pub cache_failure: Option<String>,
     /// Description of the damage to the outbox's file. Writes are refused until a [repair](super::Offline::repair).
     pub damage: Option<String>,
     /// Reason why the cluster's record of this outbox does not fit the folder. Writes are accepted, but not sent.
     pub mismatch: Option<String>,
-    /// Writes that were covered, and that the cluster no longer has, for example after a restore from a backup.
+    /// Latest writes found to be in neither the cluster nor the outbox: after a restore of the cluster from a backup,
+    /// or because they are unreadable. The keys below `{root}/{outbox}/lost/` list all losses, also after a restart.
     pub lost: Option<RangeInclusive<u64>>,
+}
+
+/// Result of a [repair](super::Offline::repair).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OutboxRepair {
+    /// Numbers of the unreadable writes that the cluster does not have.
+    pub skipped: Vec<u64>,
+    /// Numbers of the unreadable writes that the cluster may have, or may still lose in a failover. Those that turn
+    /// out to be missing are reported as [lost](OfflineStatus::lost).
+    pub unknown: Vec<u64>,
+    /// True if the file's header was unreadable. Writes after the last readable one may then be missing from the lists.
+    pub is_header_lost: bool,
 }
 
 /// Keys that outboxes keep in the cluster.
@@ -55,6 +71,15 @@ impl OutboxKeys {
 
     pub(super) fn is_reserved(&self, key: &[u8]) -> bool {
         key.starts_with(self.root.as_bytes())
+    }
+
+    /// Returns a hash of the root that is never 0.
+    pub(super) fn root_hash(&self) -> u64 {
+        xxhash_rust::xxh3::xxh3_64(self.root.as_bytes()).max(1)
+    }
+
+    pub(super) fn lost(&self, outbox: u64, first: u64) -> String {
+        format!("{}{outbox:016x}/lost/{first:020}", self.root)
     }
 
     pub(super) fn last(&self, outbox: u64) -> String {
@@ -84,10 +109,13 @@ impl SentPosition {
     /// Reads the key; `None` if an outbox has not written its value.
     pub(super) fn of(header: &OutboxHeader, last: Option<&KeyValue>) -> Option<Self> {
         let outbox = header.id;
-        let Some(last) = last else { return Some(Self { outbox, number: header.base, tag: 0, revision: 0 }) };
+        let start = Self { outbox, number: header.covered_before_move, tag: 0, revision: 0 };
+        let Some(last) = last else { return Some(start) };
         let text = last.text();
         let (number, tag) = text.split_once(' ')?;
         let (number, tag) = (number.parse().ok()?, u64::from_str_radix(tag, 16).ok()?);
+        // A lower number is left from an earlier use of this root.
+        let (number, tag) = if number < start.number { (start.number, 0) } else { (number, tag) };
         Some(Self { outbox, number, tag, revision: last.mod_revision })
     }
 
@@ -118,7 +146,14 @@ pub(super) struct OutboxState {
     pub(super) failure: Option<Error>,
     pub(super) damage: Option<String>,
     pub(super) mismatch: Option<String>,
-    lost: Option<RangeInclusive<u64>>,
+    /// True if the mismatch may only be that of a member whose site a failover has left behind.
+    pub(super) is_left_behind: bool,
+    pub(super) is_header_lost: bool,
+    /// True if the cluster has told its position since the folder was opened.
+    is_position_known: bool,
+    /// Number of the last write that the cluster rejected when it was sent alone.
+    pub(super) last_rejected: Option<u64>,
+    pub(super) lost: Option<RangeInclusive<u64>>,
 }
 
 impl OutboxState {
@@ -151,7 +186,7 @@ impl OutboxState {
     }
 
     /// Returns the latest write of a key, unless a cache at this revision has its outcome.
-    pub(super) fn unseen_write(&self, key: &[u8], revision: u64) -> Option<&OutboxRecord> {
+    pub(super) fn pending_write(&self, key: &[u8], revision: u64) -> Option<&OutboxRecord> {
         let write = self.write(*self.latest.get(key)?)?;
         (write.record.number > self.sent || write.revision > revision).then_some(&write.record)
     }
@@ -192,14 +227,15 @@ impl OutboxState {
         } else if number < header.covered && timeline < known {
             Some(format!(
                 "the member is in timeline {timeline}, but this outbox has written in timeline {known}: its site was \
-                 left behind by a failover. If it belongs to a new cluster instead, repair the outbox"
+                 left behind by a failover. Connect to the other site. Only if this is a new cluster, \
+                 repair the outbox for a new cluster"
             ))
         } else {
             None
         }
     }
 
-    /// Records a position that fits. If it is lower than before, the writes behind it are sent again.
+    /// Records a position that fits. If it is lower than before, the later writes are sent again.
     pub(super) fn note_position(&mut self, position: SentPosition) {
         let covered = self.header.covered;
         if position.number < covered {
@@ -209,6 +245,34 @@ impl OutboxState {
         let arrived = (self.sent.min(sent) - covered) as usize..(sent - covered) as usize;
         self.writes.range_mut(arrived).for_each(|write| write.revision = position.revision);
         (self.sent, self.position, self.mismatch) = (sent, position, None);
+        (self.is_position_known, self.is_left_behind) = (true, false);
+    }
+
+    /// Returns the number of the write that holds up the others because the cluster rejects it.
+    pub(super) fn rejected(&self) -> Option<u64> {
+        let is_rejection = self.failure.as_ref().is_some_and(|error| !error.is_passing());
+        self.last_rejected.filter(|number| is_rejection && *number == self.sent + 1)
+    }
+
+    /// Replaces the kept write that has the same number.
+    pub(super) fn replace(&mut self, record: OutboxRecord) {
+        let kept = &mut self.writes[(record.number - self.header.covered - 1) as usize].record;
+        self.bytes = self.bytes - kept.size() + record.size();
+        *kept = record;
+        let changes = self.writes.iter().map(|write| &write.record).filter(|record| record.changes_key());
+        self.latest.clear();
+        self.latest.extend(changes.map(|record| (record.key.clone(), record.number)));
+    }
+
+    /// Sorts the unreadable writes by what is known of their arrival.
+    pub(super) fn unreadable(&self) -> OutboxRepair {
+        let is_known = self.is_position_known && self.mismatch.is_none();
+        let (skipped, unknown) = self
+            .records_after(self.header.covered)
+            .filter(|record| record.kind() == RecordKind::Unreadable)
+            .map(|record| record.number)
+            .partition(|number| is_known && *number > self.sent);
+        OutboxRepair { skipped, unknown, is_header_lost: self.is_header_lost }
     }
 
     /// Drops the writes up to a position that is covered.
@@ -234,6 +298,7 @@ impl OutboxState {
             covered: self.header.covered,
             bytes: self.bytes,
             send_failure: self.failure.clone(),
+            rejected: self.rejected(),
             cache_failure: None,
             damage: self.damage.clone(),
             mismatch: self.mismatch.clone(),
@@ -271,11 +336,11 @@ mod tests {
         assert_eq!(batch(&state), [1, 2]);
         state.note_position(at(4, 40));
         assert!(batch(&state).is_empty());
-        assert!(state.unseen_write(b"k", 39).is_some() && state.unseen_write(b"k", 40).is_none());
+        assert!(state.pending_write(b"k", 39).is_some() && state.pending_write(b"k", 40).is_none());
         state.forget(&at(1, 10));
         state.note_position(at(2, 20));
         assert_eq!((batch(&state), state.lost.clone()), (vec![3], None));
-        assert_eq!(state.unseen_write(b"k", 99).map(|record| record.number), Some(4));
+        assert_eq!(state.pending_write(b"k", 99).map(|record| record.number), Some(4));
     }
 
     #[test]

@@ -10,7 +10,8 @@
 //! POST   /v1/offline/delete                {"key"}
 //! GET    /v1/offline/conflicts             conditional writes that found another value
 //! DELETE /v1/offline/conflicts/{number}    dismisses one
-//! POST   /v1/offline/repair                goes on after damage or a mismatch
+//! POST   /v1/offline/repair                goes on after damage or a mismatch; ?new_cluster=true
+//! DELETE /v1/offline/rejected/{number}     discards the write that the cluster rejects
 //! ```
 
 use crate::commands::agent_file::OfflineOf;
@@ -61,6 +62,7 @@ pub(super) async fn start(client: &Client, settings: Option<&OfflineOf>) -> Resu
         .route("/v1/offline/conflicts", get(conflicts))
         .route("/v1/offline/conflicts/{number}", delete(dismiss))
         .route("/v1/offline/repair", post(repair))
+        .route("/v1/offline/rejected/{number}", delete(discard))
         .with_state(offline))
 }
 
@@ -71,8 +73,7 @@ async fn print_problems(offline: Offline) {
         let status = offline.status();
         let rejection =
             status.send_failure.filter(|error| !error.is_passing()).map(|error| error.to_string());
-        let lost =
-            status.lost.map(|lost| format!("the cluster has lost writes {} to {}", lost.start(), lost.end()));
+        let lost = status.lost.map(|lost| format!("writes {} to {} are lost", lost.start(), lost.end()));
         let problems: Vec<String> =
             [status.damage, status.mismatch, rejection, lost].into_iter().flatten().collect();
         for problem in problems.iter().filter(|problem| !printed.contains(*problem)) {
@@ -196,8 +197,30 @@ async fn dismiss(State(offline): State<Offline>, Path(number): Path<u64>) -> Wri
     Ok(accepted(offline.dismiss(number).await?))
 }
 
-async fn repair(State(offline): State<Offline>) -> Result<Json<Value>, OfflineApiError> {
-    Ok(Json(json!({ "skipped": offline.repair().await? })))
+async fn discard(
+    State(offline): State<Offline>,
+    Path(number): Path<u64>,
+) -> Result<Json<Value>, OfflineApiError> {
+    offline.discard(number).await?;
+    Ok(Json(json!({ "discarded": number })))
+}
+
+async fn repair(
+    State(offline): State<Offline>,
+    Query(query): Query<OfflineRepairQuery>,
+) -> Result<Json<Value>, OfflineApiError> {
+    let report =
+        if query.new_cluster { offline.repair_for_new_cluster().await? } else { offline.repair().await? };
+    Ok(Json(
+        json!({ "skipped": report.skipped, "unknown": report.unknown, "header_lost": report.is_header_lost }),
+    ))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct OfflineRepairQuery {
+    #[serde(default)]
+    new_cluster: bool,
 }
 
 #[derive(Deserialize)]
@@ -240,6 +263,7 @@ async fn status(State(offline): State<Offline>) -> Json<Value> {
         "bytes": status.bytes,
         "conflicts": offline.conflicts().len(),
         "send_failure": status.send_failure.map(|error| error.to_string()),
+        "rejected": status.rejected,
         "cache_failure": status.cache_failure,
         "damage": status.damage,
         "mismatch": status.mismatch,

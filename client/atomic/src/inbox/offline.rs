@@ -35,7 +35,9 @@ impl OfflineEntries {
     async fn head(&self) -> oarlock_client::Result<OfflineDelivery> {
         let item = Queue::new(&self.client, self.path.as_str()).head().await?;
         if let Some(entry) = OfflineEntry::parse(item.payload()) {
-            return Ok(OfflineDelivery { item, entry });
+            // Queues may share an inbox's receipts, and a name is unique only within its queue.
+            let id = format!("{}/{}", self.path, entry.id);
+            return Ok(OfflineDelivery { item, entry: OfflineEntry { id, ..entry } });
         }
         // Other items have the same identity as with `Items`, which does not last over a failover.
         self.client.cover_before_acting(item.put_at()).await?;

@@ -143,3 +143,25 @@ async fn a_full_disk_refuses_writes_and_loses_none_that_it_has_accepted() {
     agent.all_covered().await;
     assert_eq!(entries(&cluster, SALES).await, accepted);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_rejected_write_can_be_discarded_and_later_ones_then_go_on() {
+    let cluster = Cluster::start(1, &["--max-request-bytes", "100000"]).await;
+    let agent = OfflineAgent::start(&cluster, "unlimited").await;
+    agent.write("put", json!({ "key": "/menu/tea", "value": "x".repeat(200_000) })).await;
+    agent.write("enqueue", json!({ "queue": SALES, "value": "behind" })).await;
+    until("the write is named", async || agent.get("").await["rejected"] == 1).await;
+    assert_eq!(agent.ask("DELETE", "/rejected/2", "").await.0, 400);
+    assert_eq!(agent.ask("DELETE", "/rejected/1", "").await, (200, json!({ "discarded": 1 })));
+    assert_eq!(agent.ask("GET", "/get?key=/menu/tea", "").await.0, 404);
+    drop(agent);
+
+    let agent = OfflineAgent::start(&cluster, "unlimited").await;
+    agent.all_covered().await;
+    assert_eq!(entries(&cluster, SALES).await, ["behind"]);
+    assert_eq!(agent.get("").await["lost"], Value::Null);
+    let nothing = json!({ "skipped": [], "unknown": [], "header_lost": false });
+    for path in ["/repair", "/repair?new_cluster=true"] {
+        assert_eq!(agent.ask("POST", path, "").await, (200, nothing.clone()));
+    }
+}

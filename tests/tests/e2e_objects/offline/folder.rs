@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 
 /// Accepts entries, and closes the folder.
-async fn sell(cluster: &Cluster, folder: &Path, bodies: &[&'static str]) {
+pub(super) async fn sell(cluster: &Cluster, folder: &Path, bodies: &[&'static str]) {
     let offline = open(cluster, folder).await;
     for body in bodies {
         offline.enqueue(SALES, *body).await.expect("accepted");
@@ -30,7 +30,7 @@ async fn a_damaged_file_refuses_writes_and_keeps_the_other_entries() {
     assert!(matches!(&refused, Err(OfflineError::Damaged(why)) if why.contains("write 2 is")), "{refused:?}");
     in_time("the entry before the damage is sent", offline.wait_until_covered(1)).await;
     assert_eq!(entries(&cluster, SALES).await, ["first"], "nothing overtakes the unreadable entry");
-    assert_eq!(offline.repair().await.expect("the disk works"), [2]);
+    assert_eq!(offline.repair().await.expect("the disk works").skipped, [2]);
     offline.enqueue(SALES, "fourth").await.expect("accepted");
     all_covered(&offline).await;
     assert_eq!(entries(&cluster, SALES).await, ["first", "third", "fourth"]);
@@ -85,7 +85,7 @@ async fn a_folder_from_a_backup_loses_none_of_its_new_writes() {
     let offline = open(&cluster, &backup).await;
     until("the mismatch is named", async || offline.status().mismatch.is_some()).await;
     assert_eq!(entries(&cluster, SALES).await, ["original"]);
-    assert!(offline.repair().await.expect("the disk works").is_empty());
+    assert!(offline.repair().await.expect("the disk works").skipped.is_empty());
     offline.cas("/absent", Some("x".into()), "y").await.expect("accepted");
     all_covered(&offline).await;
     assert_eq!(entries(&cluster, SALES).await, ["original", "same number", "next"]);

@@ -3,6 +3,7 @@
 mod agent;
 mod folder;
 mod keys;
+mod repair;
 mod tills;
 
 use oarlock_client::offline::{Offline, OfflineEntry};

@@ -164,7 +164,7 @@ fn assert_once_in_order(list: &str, sales: &[String], sold: &[u64]) {
     assert_eq!(seen, sold, "{list}: the last sale of each till");
 }
 
-async fn eventually(sites: &TwoSites, site: &str, arguments: &[&str]) {
+pub(super) async fn eventually(sites: &TwoSites, site: &str, arguments: &[&str]) {
     until(&arguments.join(" "), async || sites.oarlock(site).run(arguments).code == 0).await;
 }
 
@@ -282,4 +282,19 @@ async fn a_failing_entry_holds_up_later_ones_until_it_is_set_aside() {
     queue.put("from another program").await.expect("it serves");
     ledger.wait_for(3).await;
     assert_eq!(ledger.sales(), ["first", "second", "from another program"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_name_in_two_queues_is_booked_for_each() {
+    let cluster = Cluster::start(1, &[]).await;
+    let (ledger, client) = (SalesLedger::start(&cluster, 0), lazy_client(&cluster));
+    let (offline, mut database) =
+        (open(&cluster, &cluster.directory().join("till")).await, connect(&ledger.path));
+    for queue in [SALES, AUDIT] {
+        offline.enqueue_named(queue, "sale-1", "tea").await.expect("accepted");
+        let mut inbox = Inbox::new("ledger", OfflineEntries::new(&client, queue)).expect("the name is valid");
+        let sale = in_time("the entry arrives", inbox.next()).await.expect("the cluster serves");
+        let work = sale.begin(database.transaction().expect("begun")).await.expect("SQLite works");
+        work.expect("it is no repeat").commit().await.expect("SQLite works");
+    }
 }
