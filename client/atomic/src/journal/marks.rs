@@ -2,8 +2,8 @@
 //!
 //! Their ids contain `@`, like those of positions in logs, so no [purge](crate::purge) removes them.
 
-use super::database::{JournalDatabase, SHORT_TIMEOUT};
-use super::{Journal, millis, now_ms};
+use super::database::JournalDatabase;
+use super::{MessageJournal, millis, now_ms};
 use crate::error::Error;
 use crate::outbox::portable_sql::SqlParameter;
 use crate::resource::Failure;
@@ -88,7 +88,7 @@ impl JournalDatabase {
 
     async fn stored_mark(&self) -> Result<Option<String>, Failure> {
         let query = format!("SELECT result FROM oarlock_receipts WHERE id = '{MARK_ID}'");
-        Ok(self.select(SHORT_TIMEOUT, &query, &[]).await?.first().map(|row| row.text(0).to_owned()))
+        Ok(self.select_on_any(&query).await?.first().map(|row| row.text(0).to_owned()))
     }
 
     /// Writes a mark, and returns it. Returns `None` if the database has a later mark, or one that is nearly as new.
@@ -140,11 +140,7 @@ impl JournalDatabase {
         let query = format!(
             "SELECT id, result FROM oarlock_receipts WHERE id > '{from}' AND id < '{to}' ORDER BY id"
         );
-        self.select(SHORT_TIMEOUT, &query, &[])
-            .await?
-            .iter()
-            .map(|row| decode(row.text(0), row.text(1)))
-            .collect()
+        self.select_on_any(&query).await?.iter().map(|row| decode(row.text(0), row.text(1))).collect()
     }
 
     async fn drop_gaps(&self, age: Duration) -> Result<(), Failure> {
@@ -154,7 +150,7 @@ impl JournalDatabase {
     }
 }
 
-impl Journal {
+impl MessageJournal {
     /// Writes a mark into each database every second, for ever. Any number of processes may do this at once. Replicas
     /// are left out until they are promoted.
     ///

@@ -4,7 +4,7 @@ use super::listener::HttpListeners;
 use super::sql::{EntityChange, PlainSql, changes};
 use super::{FAST_MARIADB, FAST_POSTGRES, JournalCluster, newest_mark, now_ms, wait_until};
 use oarlock_atomic::journal::{
-    FindingCounts, Journal, JournalDatabase, JournalListener, JournalScope, JournalSettings,
+    FindingCounts, JournalDatabase, JournalListener, JournalScope, JournalSettings, MessageJournal,
 };
 use oarlock_atomic::outbox::{self, EntryFilter, Relay, Webhook};
 use oarlock_client::Client;
@@ -21,7 +21,7 @@ fn relay(database: &PlainSql, listeners: &HttpListeners) -> Relay {
     Relay::between(table, Arc::new(Webhook::new(&listeners.url).expect("the address is right")))
 }
 
-/// Checks that a late mark replaces no newer one, also if many writers race. It would move the cut, and look like a loss.
+/// Checks that a late mark replaces no newer one, also if writers race. That would move the cut, and look like a loss.
 async fn marks_only_advance(url: &str) {
     let database = JournalDatabase::open(url).expect("the address is right");
     let write = async |time_ms| database.write_mark(time_ms, 1, None).await.expect("it answers").is_some();
@@ -31,7 +31,7 @@ async fn marks_only_advance(url: &str) {
     assert_eq!(newest_mark(url).await, Some(first + 2000));
     for round in 1..=10 {
         let times = [4, 1, 3, 2].map(|second| first + 2000 + (4 * round + second) * 1000);
-        let are_written = futures::future::join_all(times.map(|time_ms| write(time_ms))).await;
+        let are_written = futures::future::join_all(times.map(&write)).await;
         let highest = times
             .into_iter()
             .zip(are_written)
@@ -66,7 +66,7 @@ async fn repairs_come_first(client: &Client, database: &PlainSql, listeners: &Ht
     database.insert([change("first", 1), change(&long, 2), change(&format!("{long}y"), 3)]).await;
     assert_eq!(relay(database, listeners).keep(HOUR).pass().await, Ok(3));
     let settings = JournalSettings { settle: Duration::ZERO, ..JournalSettings::default() };
-    let journal = Journal::new(client, settings).expect("they are valid");
+    let journal = MessageJournal::new(client, settings).expect("they are valid");
     let journal =
         journal.database("own", JournalDatabase::open(&database.url).expect("the address is right"));
     let journal =
