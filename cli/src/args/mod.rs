@@ -14,6 +14,7 @@ mod journal;
 mod kv;
 mod lock;
 mod login;
+mod monitor;
 mod name;
 mod once;
 mod outbox;
@@ -53,6 +54,7 @@ pub use journal::{JournalCheckArgs, JournalFileArgs};
 pub use kv::{AddArgs, CasArgs, DeleteArgs, GetArgs, HistoryArgs, LsArgs, PutArgs, TxnArgs, WatchArgs};
 pub use lock::{AcquireArgs, ElectVerb, HoldArgs, LockArgs, LockRunArgs, LockVerb, SemaphoreArgs};
 pub use login::{LoginArgs, ask_secretly, login_hint, typed_password_variable};
+pub use monitor::MonitorVerb;
 pub use name::NameVerb;
 pub use once::OnceArgs;
 pub use outbox::OutboxArgs;
@@ -272,6 +274,9 @@ pub enum Verb {
     /// Run a whole failover from a file: sites, databases and traffic.
     #[command(subcommand)]
     Runbook(RunbookVerb),
+    /// Show the health of each site, and the recovery runs that rules propose.
+    #[command(subcommand)]
+    Monitor(MonitorVerb),
     /// Show the progress of a rolling upgrade.
     ///
     /// Hold the upgrade if you want to be able to roll back.

@@ -12,6 +12,7 @@ mod shims;
 mod without_drivers;
 
 use super::agent_file::{Config, Service, check_replicas};
+use super::monitor::{MonitorWorker, RunningMonitor};
 #[cfg(feature = "atomic")]
 use super::outbox::OutboxRelays;
 use crate::args::{AgentArgs, CommonArgs};
@@ -49,6 +50,7 @@ pub async fn run(common: &CommonArgs, args: AgentArgs) -> Result<ExitCode, Comma
     let plan = TransactionSettings::of(&client, &config)?;
     let shims = Shims::of(&client, &config.shim, common.is_json())?;
     let relays = OutboxRelays::of(&client, &config)?;
+    let monitor = MonitorWorker::of(&client, &config)?;
     check_replicas(&config.replica)?;
     if args.dry_run {
         eprintln!("{} is valid", args.config.display());
@@ -61,7 +63,17 @@ pub async fn run(common: &CommonArgs, args: AgentArgs) -> Result<ExitCode, Comma
     let transactions = plan.map(|plan| plan.start(&client, common.is_json()));
     let relays = relays.start(common.is_json());
     let replicas = Replicas::start(&client, &config.replica, config.session_timeout, common.is_json());
-    let outcome = serve(common.is_json(), &config, &stop, registrations.clone(), transactions.as_ref()).await;
+    let monitor = monitor.map(|monitor| monitor.start(common.is_json()));
+    let outcome = serve(
+        common.is_json(),
+        &config,
+        &stop,
+        registrations.clone(),
+        transactions.as_ref(),
+        monitor.as_ref(),
+    )
+    .await;
+    futures::future::join_all(monitor.map(RunningMonitor::stop)).await;
     // Replicas may still call through the shims, so they stop first.
     replicas.stop().await;
     let _ = futures::future::join_all(shims.into_iter().map(Running::stop)).await;
@@ -84,6 +96,7 @@ async fn serve(
     stop: &StopSignal,
     registrations: Arc<[Registration]>,
     transactions: Option<&RunningTransactions>,
+    monitor: Option<&RunningMonitor>,
 ) -> Result<ExitCode, CommandError> {
     let printers = registrations.iter().map(|registration| print_states(is_json, registration));
     let printers = futures::future::join_all(printers);
@@ -93,11 +106,13 @@ async fn serve(
             || !config.shim.is_empty()
             || !config.replica.is_empty()
             || !config.hold.is_empty()
+            || monitor.is_some()
         {
             std::future::pending::<()>().await; // these go on without services
         }
     };
     let reports = local_api::reports(registrations.clone());
+    let reports = monitor.iter().fold(reports, |routes, monitor| routes.merge(monitor.routes()));
     let routes = match transactions {
         Some(transactions) => reports.merge(transactions.routes()),
         None => reports,

@@ -2,6 +2,7 @@
 
 mod hold;
 mod journal;
+mod monitor;
 mod outbox;
 mod replica;
 mod resource_check;
@@ -12,6 +13,7 @@ pub use hold::HoldOf;
 pub use journal::JournalSection;
 #[cfg(feature = "atomic")]
 pub use journal::ListenerSection;
+pub use monitor::{MonitorOf, MonitorRuleOf};
 pub use outbox::OutboxOf;
 pub use replica::{ReplicaOf, check_replicas};
 pub use shim::ShimOf;
@@ -46,6 +48,8 @@ pub struct Config {
     /// Services to register.
     #[serde(default)]
     pub service: Vec<Service>,
+    /// The monitor of this machine's site.
+    pub monitor: Option<MonitorOf>,
     /// Responders that answer 503.
     #[serde(default)]
     pub hold: Vec<HoldOf>,
@@ -162,8 +166,11 @@ impl Config {
             && shim.is_empty()
             && replica.is_empty()
             && hold.is_empty()
+            && config.monitor.is_none()
         {
-            return Err("it names no [[service]], [[resource]], [[shim]], [[replica]] or [[hold]]".into());
+            return Err(
+                "it names no [[service]], [[resource]], [[shim]], [[replica]], [[hold]] or [monitor]".into(),
+            );
         }
         if let Some(http) = config.http.filter(|http| !http.ip().is_loopback()) {
             return Err(format!("http = \"{http}\" is not a loopback address; anybody could report there"));
