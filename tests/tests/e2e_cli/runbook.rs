@@ -137,6 +137,7 @@ async fn a_wrong_runbook_is_refused_before_its_first_step() {
         ("run = 'true'\npause = 0", USAGE, "line 6: pause belongs to a failover"),
         ("names = { orders = '' }", USAGE, "line 5: the name \"orders\" has no target"),
         ("site = 'explode b'", USAGE, "line 5: write \"failover SITE\""),
+        ("site = 'failover b'", USAGE, "line 3: a command before the failover needs a check"),
         ("journal = 'burn'", USAGE, "line 5: the only step of the journal"),
         ("run = './missing b'", CONDITION, "line 5: the program ./missing is missing"),
         ("run = 'true'\ncheck = 'missing-program'", CONDITION, "line 6: the program missing-program"),
@@ -242,6 +243,35 @@ async fn an_interrupted_step_has_not_failed() {
     assert_eq!(directory.effects(), "one two");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_check_that_times_out_does_not_repeat_a_command() {
+    let cluster = Cluster::start(1, &[]).await;
+    cluster.wait_risen(PATIENCE).await;
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    let check = "check = 'test -e effects && sleep 600'\ntimeout = '2s'\n";
+    let directory = RunbookDirectory::new(&format!("{}{check}", unchecked_step("one")));
+    for _ in 0..2 {
+        assert!(directory.run(&oarlock, CONDITION, &[]).err.contains("its outcome is unknown"));
+    }
+    assert_eq!(directory.effects(), "one");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_run_is_not_resumed_after_a_failover_has_undone_its_switchover() {
+    let mut sites = TwoSites::start(1, 1, &[]).await;
+    let at_b = sites.oarlock("b");
+    let steps = "[[step]]\nsite = 'switchover a'\n[[step]]\nrun = 'test -e fixed'\n";
+    let directory = RunbookDirectory::new(&format!("{steps}{}", unchecked_step("fence")));
+    directory.run(&sites.oarlock("a"), CONDITION, &[]);
+    sites.oarlock("a").text(&["put", "/covered", "yes", "--covered"]);
+    sites.kill("a");
+    at_b.text(&["site", "failover", "b", "--pause", "0"]);
+    revoke_lock(sites.endpoints("b")).await;
+    directory.write("fixed", "");
+    assert!(directory.run(&at_b, CONDITION, &[]).err.contains("a failover may have undone step 1"));
+    assert_eq!(directory.effects(), "");
+}
+
 /// Returns a planned switch with steps that have checks, and others that have none.
 fn planned_switch() -> RunbookDirectory {
     let switchover = "[[step]]\nsite = 'switchover b'\n".to_owned();
@@ -308,9 +338,10 @@ async fn a_failover_begins_in_a_file_and_runs_once_for_two_people() {
     let (at_a, at_b) = (sites.oarlock("a"), sites.oarlock("b"));
     let failover = "[[step]]\nsite = 'failover b'\npause = '1s'\n".to_owned();
     let directory = RunbookDirectory::new(
-        &[unchecked_step("one"), gated_step("two"), failover, unchecked_step("three")].concat(),
+        &[gated_step("one"), gated_step("two"), failover, unchecked_step("three")].concat(),
     );
-    assert!(directory.run(&at_b, CONDITION, &[]).err.contains("line 9: site a leads and works"));
+    assert!(directory.run(&at_b, CONDITION, &[]).err.contains("line 10: site a leads and works"));
+    assert!(directory.run(&at_b, CONDITION, &["--skip", "3"]).err.contains("site a leads and works"));
     directory.run(&at_b, 0, &["--dry-run"]);
     assert_eq!(directory.effects(), "");
 
@@ -340,6 +371,6 @@ async fn a_failover_begins_in_a_file_and_runs_once_for_two_people() {
     sites.kill("a");
     at_b.text(&["site", "failover", "b", "--pause", "0"]);
     directory.run(&at_b, 0, &[]);
-    assert_eq!(directory.effects(), "one two three one three");
-    assert_eq!(states(&at_b), "done: done skipped skipped done");
+    assert_eq!(directory.effects(), "one two three three");
+    assert_eq!(states(&at_b), "done: skipped skipped skipped done");
 }

@@ -35,14 +35,26 @@ fn resume_command() -> String {
 
 pub(super) fn failed_step(runbook: &Runbook, index: usize, reason: &str) -> String {
     let (command, number) = (resume_command(), index + 1);
-    format!(
+    let mut message = format!(
         "{}: line {}: {} failed: {}\n\
-         To try it again and go on, type: {command}\n\
-         If you have done it by hand, type: {command} --skip {number}",
+         To try it again and go on, type: {command}",
         runbook.path.display(),
         runbook.steps[index].line,
         runbook.title(index),
         escaped_line(reason.as_bytes())
+    );
+    // The runner recognizes a failover that was done by hand.
+    if runbook.failover().is_none_or(|(failover, _)| failover != index) {
+        message += &format!("\nIf you have done it by hand, type: {command} --skip {number}");
+    }
+    message
+}
+
+pub(super) fn outdated_run(runbook: &Runbook, index: usize) -> String {
+    format!(
+        "the run cannot be resumed, because a failover may have undone {}. To start a new run, type: {} --again",
+        runbook.title(index),
+        resume_command()
     )
 }
 

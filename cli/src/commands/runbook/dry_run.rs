@@ -23,7 +23,7 @@ pub(super) async fn run(invocation: &RunbookInvocation<'_>) -> Result<(), Comman
             // After a run that is done, the question is whether the next one would work.
             let again =
                 invocation.args.again || stored.as_ref().is_some_and(|run| run.state == RunbookState::Done);
-            (invocation.adapt(invocation.current_run(stored, &status, again))?, status)
+            (invocation.prepare_record(invocation.current_run(stored, &status, again))?, status)
         }
     };
     invocation.preflight(&status, is_outage).check(&record).await?;
@@ -64,7 +64,7 @@ async fn plan(
         return Ok("would run; its targets are not known without a leader");
     }
     let shell = StepShell { directory: runbook.directory(), stop: invocation.stop, lock: None };
-    match is_done(invocation.client, &shell, step).await {
+    match is_done(invocation.client, &shell, step, false).await {
         Ok(Some(true)) => Ok("nothing to do at present"),
         Ok(Some(false)) => Ok("would run"),
         Ok(None) => Ok("would run; has no check"),

@@ -123,6 +123,13 @@ impl Runbook {
         if let Some(second) = steps.iter().filter(|step| step.failover_site().is_some()).nth(1) {
             return Err(format!("line {}: a runbook may have only one failover", second.line));
         }
+        // No lock and no shared record keep another machine from repeating these commands.
+        let failover = steps.iter().position(|step| step.failover_site().is_some()).unwrap_or(0);
+        let is_unchecked =
+            |step: &&RunbookStep| matches!(step.action, RunbookAction::Command { check: None, .. });
+        if let Some(step) = steps[..failover].iter().find(is_unchecked) {
+            return Err(format!("line {}: a command before the failover needs a check", step.line));
+        }
         let name = match &written.name {
             Some(name) => source.name(name)?,
             None => path.file_stem().unwrap_or_default().to_string_lossy().into_owned(),

@@ -136,7 +136,7 @@ impl RunbookInvocation<'_> {
         let stored =
             state_file::read(&self.state_path(), &self.runbook.name, status.timeline, outage_unix_ms);
         let new = || RunbookRecord { outage_unix_ms, ..RunbookRecord::new(self.runbook, 1, status.timeline) };
-        self.adapt(stored.filter(|_| !self.args.again).unwrap_or_else(new))
+        self.prepare_record(stored.filter(|_| !self.args.again).unwrap_or_else(new))
     }
 
     /// Copies the state file's record into the cluster, unless a run has begun there since the failover. No lock is
@@ -183,7 +183,7 @@ impl RunbookInvocation<'_> {
         // Two people who start a run at the same time mean the same run, also with `--again`.
         let other_has_worked = stored != seen;
         let again = self.args.again && !had_outage && !other_has_worked;
-        let mut record = self.adapt(self.current_run(stored, &status, again))?;
+        let mut record = self.prepare_record(self.current_run(stored, &status, again))?;
         if record.state == RunbookState::Done && record.unfinished().is_empty() {
             eprintln!("{}", advice::already_done(&record));
             return Ok(record);
@@ -194,6 +194,9 @@ impl RunbookInvocation<'_> {
         }
         if let Some(refusal) = self.failover_refusal(&record, &status) {
             return Err(CommandError::ConditionFailed(refusal));
+        }
+        if let Some(index) = self.outdated_site_step(&record, &status) {
+            return Err(CommandError::ConditionFailed(advice::outdated_run(self.runbook, index)));
         }
         self.preflight(&status, false).check(&record).await?;
         if !record.by.is_empty() && !had_outage {
@@ -233,19 +236,19 @@ impl RunbookInvocation<'_> {
     }
 
     /// Adapts a record to the runbook as it is now, and to `--skip`.
-    fn adapt(&self, mut record: RunbookRecord) -> Result<RunbookRecord, CommandError> {
+    fn prepare_record(&self, mut record: RunbookRecord) -> Result<RunbookRecord, CommandError> {
         record
-            .adopt(self.runbook)
+            .match_steps(self.runbook)
             .map_err(|change| CommandError::ConditionFailed(advice::changed_runbook(&change)))?;
         record.skip(&self.args.skip);
         Ok(record)
     }
 
-    /// Explains why the run's failover would be refused by a cluster that works. No step may run then: the steps before
-    /// it would fence databases that are in use.
+    /// Explains why the run's failover would be refused by a cluster that works. No step may run then, even if
+    /// the failover is finished or skipped: the other steps would fence databases that are in use.
     fn failover_refusal(&self, record: &RunbookRecord, status: &SiteStatusResponse) -> Option<String> {
         let (index, site) = self.runbook.failover()?;
-        (!record.steps[index].state.is_finished() && status.leading_site != site).then(|| {
+        (!record.unfinished().is_empty() && status.leading_site != site).then(|| {
             format!(
                 "{}: line {}: site {} leads and works, so a failover is refused. A runbook with \"switchover {site}\" \
                  loses nothing",
@@ -253,6 +256,18 @@ impl RunbookInvocation<'_> {
                 self.runbook.steps[index].line,
                 status.leading_site
             )
+        })
+    }
+
+    /// Returns the index of a finished switchover or return that a later failover may have undone. The remaining steps
+    /// rely on it, and could promote stale replicas.
+    fn outdated_site_step(&self, record: &RunbookRecord, status: &SiteStatusResponse) -> Option<usize> {
+        if record.timeline == status.timeline || record.unfinished().is_empty() {
+            return None;
+        }
+        self.runbook.steps.iter().zip(&record.steps).position(|(step, recorded)| {
+            matches!(step.action, RunbookAction::Switchover { .. } | RunbookAction::Return { .. })
+                && recorded.state.is_finished()
         })
     }
 

@@ -39,7 +39,7 @@ pub(super) enum RunbookStepState {
 }
 
 impl RunbookStepState {
-    /// Returns whether a run goes on behind the step, and never returns to it.
+    /// Returns whether the step is never run again.
     pub fn is_finished(self) -> bool {
         matches!(self, Self::Done | Self::Skipped | Self::Ignored)
     }
@@ -120,7 +120,7 @@ impl RunbookRecord {
 
     /// Adapts the record to a runbook that the operator may have edited since. Finished steps must keep their names
     /// and places; the error names the first that has not.
-    pub fn adopt(&mut self, runbook: &Runbook) -> Result<(), String> {
+    pub fn match_steps(&mut self, runbook: &Runbook) -> Result<(), String> {
         let mut steps = Self::new(runbook, self.number, self.timeline).steps;
         for (index, recorded) in self.steps.iter().enumerate() {
             match steps.get_mut(index).filter(|step| step.name == recorded.name) {

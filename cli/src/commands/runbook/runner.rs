@@ -44,16 +44,22 @@ impl From<Error> for RunbookStepError {
 }
 
 /// Returns whether the effect of a step is there, by its check. `None` if the step has no check.
+/// With `needs_answer`, a check that times out fails the step, because an earlier attempt may have completed it.
 pub(super) async fn is_done(
     client: &Client,
     shell: &StepShell<'_>,
     step: &RunbookStep,
+    needs_answer: bool,
 ) -> Result<Option<bool>, RunbookStepError> {
     Ok(Some(match &step.action {
         RunbookAction::Command { check: None, .. } | RunbookAction::Reconcile { .. } => return Ok(None),
         RunbookAction::Command { check: Some(check), .. } => match shell.run(check, step.timeout).await? {
             Some(code) if NOT_EXECUTED.contains(&code) => {
                 let reason = format!("its check in line {} cannot be run (exit code {code})", check.line);
+                return Err(RunbookStepError::Failed(reason));
+            }
+            None if needs_answer => {
+                let reason = format!("its check in line {} timed out, so its outcome is unknown", check.line);
                 return Err(RunbookStepError::Failed(reason));
             }
             code => code == Some(0),
@@ -131,7 +137,8 @@ impl<'a> RunbookRunner<'a> {
         if self.invocation.stop.is_requested() {
             return Err(must_stop(self.invocation.stop, None).await.into());
         }
-        if is_done(client, &self.shell(), step).await? == Some(true) {
+        let was_attempted = self.record.steps[index].attempts > 0;
+        if is_done(client, &self.shell(), step, was_attempted).await? == Some(true) {
             return Ok(match was_interrupted {
                 true => (RunbookStepState::Done, "the interrupted attempt had completed it".to_owned()),
                 false => (RunbookStepState::Skipped, "nothing to do".to_owned()),
@@ -153,7 +160,7 @@ impl<'a> RunbookRunner<'a> {
         let (client, shell) = (self.invocation.client, self.shell());
         let outcome = match &step.action {
             RunbookAction::Command { run, .. } => match shell.run(run, step.timeout).await? {
-                Some(0) if is_done(client, &shell, step).await? == Some(false) => {
+                Some(0) if is_done(client, &shell, step, true).await? == Some(false) => {
                     Err(RunbookStepError::Failed("the command succeeded, but its check still fails".into()))
                 }
                 Some(0) => Ok(()),
@@ -222,7 +229,7 @@ impl<'a> RunbookRunner<'a> {
         let detail = escaped_line(detail.as_bytes());
         let outcome = match (state, recorded.seconds()) {
             (RunbookStepState::Done, Some(seconds)) if detail.is_empty() => format!("done in {seconds:.1} s"),
-            (RunbookStepState::Ignored, _) => format!("failed, and may fail: {detail}"),
+            (RunbookStepState::Ignored, _) => format!("failed; continuing because of may_fail: {detail}"),
             (RunbookStepState::Failed, _) => "failed".to_owned(),
             _ => format!("{}: {detail}", state.word()),
         };

@@ -29,7 +29,11 @@ pub(super) async fn outage(
     // The runner may be unable to reach the leader's client port, although the members reach the leader.
     match client.with_deadline(PROBE_TIMEOUT).get(key).await {
         Ok(_) => Ok(None),
-        Err(_) => Ok(Some(client.site_status().await?).filter(|status| status.leading_site != site)),
+        Err(Error::NotProposed { .. } | Error::Unknown { .. }) => {
+            Ok(Some(client.site_status().await?).filter(|status| status.leading_site != site))
+        }
+        // A refusal, such as that for a missing permission, is no sign of an outage.
+        Err(error) => Err(error),
     }
 }
 
