@@ -28,8 +28,7 @@ STORE ?= $(HOME)/.cache/oarlock/jepsen
 # The folder for Debian packages, tarball, Dockerfile and Kubernetes manifests.
 DIST ?= dist
 
-.PHONY: findings recovery
-.PHONY: packages check-packages help setup setup-tests build fast release cluster stop test nightly env keep previous quick conformance jepsen atomic services outages sites controls fmt lint licenses advisories package doc sim planted soak bench micro compare scale lists archive tail tls transfers pace clean clients
+.PHONY: packages check-packages help setup setup-tests build fast release cluster stop test nightly env keep previous quick conformance jepsen atomic services outages sites controls fmt lint licenses advisories package doc sim planted soak bench micro compare scale lists archive tail tls transfers pace clean clients console console-scale findings offline recovery
 
 help: ## this list
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -87,7 +86,7 @@ test: setup-tests ## every test that belongs in CI
 # Each part runs even if an earlier one fails.
 nightly: export OARLOCK_REQUIRE = all
 nightly: ## what CI has no time for, in ten hours: docs/testing.md says what runs when
-	@failed=; for part in check-packages conformance console recovery "soak MINUTES=300" "atomic MINUTES=60" "services MINUTES=60" "controls MINUTES=30"; do \
+	@failed=; for part in check-packages conformance console findings offline recovery "soak MINUTES=300" "atomic MINUTES=60" "services MINUTES=60" "controls MINUTES=30"; do \
 	  $(MAKE) $$part || failed+=" make $$part;"; \
 	done; [ -z "$$failed" ] || { echo "failed:$$failed"; exit 1; }
 
@@ -165,7 +164,6 @@ services: setup-tests ## shops that pay a bank through shims, with random kills:
 	$(BUILD) $(SERVED) --example shop_replica --test e2e_services
 	SHOPS_SECONDS=$$((60 * $(or $(MINUTES),10))) cargo test $(CARGO_FLAGS) --workspace --test e2e_services -- --nocapture whoever_dies
 
-.PHONY: console console-scale
 console: setup ## the web console in Chromium, with screenshots of every page
 	@./deploy/setup.sh --console
 	$(BUILD) $(SERVED)
@@ -180,7 +178,6 @@ findings: setup-tests ## cause each finding, and check doctor, console and alert
 	$(BUILD) $(SERVED)
 	OARLOCK_PREVIOUS=$${OARLOCK_PREVIOUS:-$$(./deploy/previous.sh)} ./tests/findings/run.py $(BIN) $(ONLY)
 
-.PHONY: offline
 offline: setup-tests ## tills sell through losses of a site, and minutes without any: make offline TILLS=50 LOSSES=20 MINUTES=10
 	$(BUILD) $(SERVED) --test e2e_objects
 	OFFLINE_TILLS=$(or $(TILLS),50) OFFLINE_LOSSES=$(or $(LOSSES),20) OFFLINE_OUTAGE_SECONDS=$$((60 * $(or $(MINUTES),10))) \

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Installs the packages that a bare Debian with a Rust toolchain lacks to build Oarlock. With --tests also those that its
 # tests need, with --lint cargo-deny, with --pgo those for builds for speed, with --packages those for `make packages`,
-# with --check-packages those for `make check-packages`, with --findings those for `make findings`, with
-# --console those for `make console`, and with
-# --old-glibc the compiler for `make release`. Does nothing, and asks for no rights, if nothing is missing.
+# with --check-packages those for `make check-packages`, with --findings those for `make findings`, with --console those
+# for `make console`, and with --old-glibc the compiler for `make release`. Does nothing, and asks for no rights, if nothing
+# is missing.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -49,14 +49,13 @@ if [ "${1:-}" = --findings ]; then
   need "python3 -c 'import ensurepip'" python3-venv # for Grafana's library of types
 fi
 if [ "${1:-}" = --tests ]; then
-  need "command -v promtool && command -v prometheus" prometheus # tests the alert rules
+  need "command -v promtool && command -v prometheus" prometheus # tests the alert rules, and the monitor's queries
   need "ls /usr/lib/*/faketime/libfaketimeMT.so.1" libfaketime # clocks that jump
   need "command -v python3" python3 # the reports of benchmarks
   need "command -v valgrind" valgrind # counts instructions, which no other work on the machine disturbs
   need "command -v ip" iproute2 # a network for what the documentation says to type
   need "command -v setpriv" util-linux # servers that end with their test
   need "command -v dig" bind9-dnsutils # asks for services as the documentation does
-  need "command -v prometheus" prometheus # answers the queries of the monitor's rules
   # Tests of transactions start these in temporary directories. The packages have services, too: see below.
   need "ls /usr/lib/postgresql/*/bin/postgres" postgresql
   need "ls /usr/sbin/mariadbd" mariadb-server-core # the program alone, without a service
