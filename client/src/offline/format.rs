@@ -173,7 +173,7 @@ pub(super) fn encode_file<'r>(
 #[derive(Debug)]
 pub(super) struct ParsedOutbox {
     pub(super) header: OutboxHeader,
-    /// All writes after `header.covered`, up to `header.accepted`, with placeholders for the unreadable ones.
+    /// Writes after `header.covered`, up to `header.accepted`, with placeholders for the unreadable ones.
     pub(super) records: Vec<OutboxRecord>,
     /// Offset behind the last readable record.
     pub(super) end: u64,

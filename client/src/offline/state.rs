@@ -134,7 +134,7 @@ struct KeptWrite {
 #[derive(Default)]
 pub(super) struct OutboxState {
     pub(super) header: OutboxHeader,
-    /// All writes after `header.covered`, in order.
+    /// Writes after `header.covered`, in order.
     writes: VecDeque<KeptWrite>,
     /// Number of the latest of these writes for each key.
     latest: BTreeMap<Bytes, u64>,

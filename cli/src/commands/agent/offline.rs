@@ -14,7 +14,7 @@
 //! DELETE /v1/offline/rejected/{number}     discards the write that the cluster rejects
 //! ```
 
-use crate::commands::agent_file::OfflineOf;
+use crate::commands::agent_file::OfflineSection;
 use crate::error::CommandError;
 use crate::output::insert_bytes;
 use axum::Router;
@@ -37,7 +37,10 @@ const PROBLEM_POLL: Duration = Duration::from_secs(1);
 type WriteAccepted = Result<(StatusCode, Json<Value>), OfflineApiError>;
 
 /// Opens the folder, and returns the routes of the API. Without `[offline]` there are none.
-pub(super) async fn start(client: &Client, settings: Option<&OfflineOf>) -> Result<Router, CommandError> {
+pub(super) async fn start(
+    client: &Client,
+    settings: Option<&OfflineSection>,
+) -> Result<Router, CommandError> {
     let Some(settings) = settings else { return Ok(Router::new()) };
     let mut builder = client.offline(&settings.dir);
     for start in &settings.prefetch {

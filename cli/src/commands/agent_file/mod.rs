@@ -15,7 +15,7 @@ pub use journal::JournalSection;
 #[cfg(feature = "atomic")]
 pub use journal::ListenerSection;
 pub use monitor::{MonitorRuleSection, MonitorSection};
-pub use offline::OfflineOf;
+pub use offline::OfflineSection;
 pub use outbox::OutboxOf;
 pub use replica::{ReplicaOf, check_replicas};
 pub use shim::ShimOf;
@@ -71,7 +71,7 @@ pub struct Config {
     /// Marks in the databases, and comparisons between them.
     pub journal: Option<JournalSection>,
     /// Cache and outbox for programs that must work without the cluster.
-    pub offline: Option<OfflineOf>,
+    pub offline: Option<OfflineSection>,
     /// Shims in front of services of this machine.
     #[serde(default)]
     pub shim: Vec<ShimOf>,

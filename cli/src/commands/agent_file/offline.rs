@@ -7,7 +7,7 @@ use std::path::PathBuf;
 /// The table `[offline]`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct OfflineOf {
+pub struct OfflineSection {
     /// Folder of the cache and the outbox.
     pub dir: PathBuf,
     /// Prefixes of the keys to keep on disk.
@@ -20,7 +20,7 @@ pub struct OfflineOf {
     pub max_bytes: Option<u64>,
 }
 
-impl OfflineOf {
+impl OfflineSection {
     /// Refuses settings that cannot work. `has_http` says whether the agent serves programs.
     pub(super) fn check(&self, has_http: bool) -> Result<(), String> {
         if !has_http {

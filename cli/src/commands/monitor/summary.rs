@@ -17,7 +17,7 @@ pub(super) struct MonitorSummary {
     /// Interval between two summaries.
     pub every_ms: u64,
     pub has_leader: bool,
-    /// All sites of the cluster; empty if no member has answered.
+    /// Sites of the cluster; empty if no member has answered.
     pub sites: Vec<MonitoredSite>,
     /// Services with instances at this site, those with the smallest healthy share first.
     pub services: Vec<MonitoredService>,

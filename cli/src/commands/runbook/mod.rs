@@ -61,7 +61,7 @@ pub async fn run(common: &CommonArgs, verb: RunbookVerb) -> ExitResult {
     Ok(ExitCode::SUCCESS)
 }
 
-/// One use of `oarlock runbook run`.
+/// Invocation of `oarlock runbook run`.
 struct RunbookInvocation<'a> {
     common: &'a CommonArgs,
     args: &'a RunbookRunArgs,

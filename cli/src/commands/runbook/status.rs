@@ -147,7 +147,7 @@ fn print_figures(record: &RunbookRecord) {
     for (database, seconds) in &record.seconds_lost {
         match seconds {
             Some(seconds) => {
-                say!("lost in {}: {seconds:.1} s", text(database))
+                say!("lost in {}: at least {seconds:.1} s", text(database))
             }
             None => say!("lost in {}: not known", text(database)),
         }

@@ -107,9 +107,9 @@ pub enum FindingState {
     Reported,
     /// A message that repairs it waits in the outbox.
     Queued,
-    /// That message was refused, and the relay tries again.
+    /// The message was refused, and the relay tries again.
     Refused,
-    /// That message was refused too often, and is set aside.
+    /// The message was refused too often, and is set aside.
     SetAside,
     /// A second comparison has shown that the difference is gone.
     Repaired,
