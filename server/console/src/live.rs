@@ -25,7 +25,7 @@ const TICK: Duration = Duration::from_secs(1);
 /// Time after which a page is rendered again although no revision was added, because ages and findings change.
 const REFRESH: Duration = Duration::from_secs(4);
 /// Ratio of the rest after rendering to the time that rendering took.
-const REST_FACTOR: u32 = 150;
+const REST_FACTOR: u32 = 400;
 /// Longest rest. On an overloaded machine, most of the time of rendering is spent waiting.
 const REST_MAX: Duration = Duration::from_secs(15);
 /// Time for which a page tells of a new leader.
