@@ -1,4 +1,4 @@
-//! One key: its value as text, JSON or bytes, and its history.
+//! Page of a single key: its value as text, JSON or bytes, and its history.
 
 use super::folders::heading_in_folders;
 use crate::address::{PageAddress, page};

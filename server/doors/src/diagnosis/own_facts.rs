@@ -1,4 +1,4 @@
-//! This member's facts: its log, disk, certificates and connections.
+//! Collects the facts about the local member: log, disk, certificates and connections.
 
 use super::archives::ArchiveReports;
 use super::{lock, millis, unix_ms};

@@ -124,7 +124,7 @@ fn is_full(QuotaInfo { limits, used, .. }: &QuotaInfo) -> bool {
         || used.sessions >= limits.sessions
 }
 
-/// One read of all records. All paths of folders and roots end with a slash.
+/// State of a scan of all records. All paths of folders and roots end with a slash.
 struct RecordScan<'a> {
     handle: &'a Handle,
     facts: RecordFacts,

@@ -1,4 +1,4 @@
-//! One round of questions to all members, combined with the facts from this member's state.
+//! Asks all members for their facts, and combines them with those from the local state.
 
 use super::own_facts::OwnFacts;
 use super::peers::FactsLink;
