@@ -12,8 +12,7 @@ use std::path::{Path, PathBuf};
 
 /// Kinds of entries that are newer than the last recorded log. When the next release has recorded its log, remove them
 /// from this list.
-const NOT_KEPT_YET: [&str; 7] =
-    ["site", "site: add", "site: rename", "site: count", "site: failover", "site: resume", "site: succeeded"];
+const NOT_KEPT_YET: [&str; 0] = [];
 
 /// Returns the recorded logs of all releases.
 fn logs() -> Vec<(PathBuf, Log)> {
