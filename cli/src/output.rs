@@ -8,7 +8,6 @@ use serde_json::{Map, Value, json};
 use std::io::{IsTerminal, Write};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::SystemTime;
 
 /// The format that `--output` chose.
 static FORMAT: OnceLock<OutputFormat> = OnceLock::new();
@@ -111,10 +110,7 @@ pub fn session_id(id: u64) -> Value {
 }
 
 /// A time as JSON has it: milliseconds since 1970.
-pub fn unix_ms(time: SystemTime) -> u64 {
-    let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
-}
+pub use oarlock_client::milliseconds::to_unix_ms as unix_ms;
 
 /// Prints a result for programs, in the format that `--output` chose.
 pub fn print_json(value: &Value) {

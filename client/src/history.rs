@@ -14,6 +14,7 @@
 
 use crate::client::Client;
 use crate::error::Result;
+use crate::milliseconds::to_unix_ms;
 use crate::rpc;
 use crate::types::KeyRange;
 use crate::watch::WatchEvent;
@@ -141,8 +142,7 @@ impl HistoryOf {
     /// Finds the revision that was current at a time, by the leader's clock. [`Range::at`](crate::kv::Range::at) reads
     /// the keys as they were then.
     pub async fn revision_at(self, at: SystemTime) -> Result<RevisionAt> {
-        let since_1970 = at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let at_time_ms = u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX).max(1);
+        let at_time_ms = to_unix_ms(at).max(1);
         // A member of release 0.2 ignores the time and sends changes; the limit keeps its response small.
         let request =
             v1::HistoryRequest { range: Some(self.range), at_time_ms, limit: 1, ..Default::default() };

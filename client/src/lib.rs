@@ -48,7 +48,9 @@ pub mod kv;
 mod liveness_probe;
 pub mod lock;
 mod member_discovery;
-mod milliseconds;
+// Shared with Oarlock's other crates. It is not part of the API.
+#[doc(hidden)]
+pub mod milliseconds;
 pub mod offline;
 pub mod pool;
 pub mod recipes;

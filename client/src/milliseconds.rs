@@ -1,6 +1,16 @@
-//! Conversions between times and the milliseconds of the API.
+//! The current time in milliseconds, and conversions between times and the milliseconds of the API.
 
 use std::time::{Duration, SystemTime};
+
+/// Returns the current wall-clock time in milliseconds since 1970.
+pub fn now_ms() -> u64 {
+    to_unix_ms(SystemTime::now())
+}
+
+/// Converts a time to whole milliseconds since 1970. An earlier time gives 0.
+pub fn to_unix_ms(time: SystemTime) -> u64 {
+    whole_ms(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default())
+}
 
 /// Converts milliseconds since 1970 to a time.
 pub(crate) fn unix_ms(ms: u64) -> SystemTime {

@@ -24,12 +24,13 @@ use crate::message::{Request, Response, ResponseBody, shortened};
 use crate::records::{BODY_BYTES_MAX, StateValues};
 use axum::body::Body;
 use http::{Method, StatusCode, header};
+use oarlock_client::milliseconds::to_unix_ms;
 use oarlock_tls::Tls;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 /// Number of bits of a random number that every language can read exactly.
 const RANDOM_BITS: u32 = 53;
@@ -147,12 +148,12 @@ async fn run(
     ctx: &Ctx,
     body: &str,
 ) -> Result<String> {
-    let since = ctx.now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let now_unix_ms = to_unix_ms(ctx.now());
     let mut question = ProgramRequest {
         handler: name,
         key: ctx.key(),
         id: ctx.request_id(),
-        now_unix_ms: u64::try_from(since.as_millis()).unwrap_or(u64::MAX),
+        now_unix_ms,
         random: ctx.random() >> (u64::BITS - RANDOM_BITS),
         request: serde_json::from_str(body)?,
         state: ctx.run.values(),

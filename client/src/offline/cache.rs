@@ -5,7 +5,7 @@
 use super::file::{CACHE, LockedFolder};
 use super::{AbortOnDrop, OfflineError, blocking};
 use crate::client::Client;
-use crate::milliseconds::whole_ms;
+use crate::milliseconds::{now_ms, whole_ms};
 use crate::recipes::informer::{Informer, Snapshot};
 use crate::types::KeyRange;
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Minimum time between two saves of a range that keeps changing.
@@ -211,8 +211,4 @@ impl RangeSaver {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn now_ms() -> u64 {
-    whole_ms(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }

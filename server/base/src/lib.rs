@@ -7,3 +7,4 @@ pub mod observe;
 pub mod open_files;
 pub mod tasks;
 pub mod tls;
+pub mod wall_clock;

@@ -8,7 +8,7 @@ use crate::{actions, assets};
 use axum::http::StatusCode;
 use axum::response::{Html, IntoResponse, Response};
 use maud::{DOCTYPE, Markup, html};
-use oarlock_doors::auth::tokens::now_ms;
+use oarlock_base::wall_clock::now_ms;
 use oarlock_types::{Caller, MemberId};
 
 /// Paths and titles of the main pages.

@@ -4,7 +4,7 @@
 //! change the direction of text, and invalid UTF-8. So two different names never look the same because of them.
 
 use maud::{Markup, html};
-use oarlock_doors::auth::tokens::now_ms;
+use oarlock_base::wall_clock::now_ms;
 use std::time::{Duration, UNIX_EPOCH};
 
 /// Bytes of markup after which a name is cut.

@@ -1,10 +1,11 @@
 //! archive run: starts the archiver's tasks, and holds what they share.
 
-use super::{explain, follow, metrics, now_ms, progress, shown, snapshots};
+use super::{explain, follow, metrics, progress, shown, snapshots};
 use crate::args::{ArchiveRunArgs, CommonArgs};
 use crate::error::CommandError;
 use crate::stop::StopSignal;
 use oarlock_client::Client;
+use oarlock_client::milliseconds::now_ms;
 use oarlock_node::archive::ArchiveWriter;
 use std::fmt::Display;
 use std::sync::atomic::AtomicU64;

@@ -1,10 +1,10 @@
 //! Follows the log of one member after another, and passes it to the archive's writer.
 
 use super::archiver::{Archiver, FailureLog};
-use super::now_ms;
 use crate::args::CommonArgs;
 use crate::error::CommandError;
 use futures::TryStreamExt;
+use oarlock_client::milliseconds::now_ms;
 use oarlock_client::{Client, Error};
 use oarlock_node::archive::BatchOutcome;
 use oarlock_node::storage::StorageError;

@@ -1,10 +1,10 @@
 //! Metrics of the archiver, in Prometheus's text format.
 
 use super::archiver::Archiver;
-use super::now_ms;
 use crate::error::CommandError;
 use axum::extract::State;
 use axum::routing::get;
+use oarlock_client::milliseconds::now_ms;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::net::TcpListener;

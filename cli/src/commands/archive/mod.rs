@@ -13,6 +13,7 @@ pub use restore::restore;
 use crate::args::{ArchiveVerb, CommonArgs};
 use crate::error::{CommandError, ExitResult};
 use crate::moment::Moment;
+use oarlock_client::milliseconds::now_ms;
 use oarlock_node::archive::{Archive, ArchiveError, ArchivePoint, OutOfReach, RestoreTarget};
 use std::path::Path;
 use std::process::ExitCode;
@@ -72,10 +73,6 @@ fn moment(time_ms: u64, at: Option<&Moment>) -> Moment {
 /// A moment of an archive, for a sentence.
 fn shown(point: ArchivePoint, at: Option<&Moment>) -> String {
     format!("{} (revision {})", moment(point.time_ms, at).short(), point.revision)
-}
-
-fn now_ms() -> u64 {
-    crate::output::unix_ms(std::time::SystemTime::now())
 }
 
 /// Time since a moment, in seconds.

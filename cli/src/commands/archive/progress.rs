@@ -1,7 +1,7 @@
 //! Reports the age of the archive to the cluster, so that `oarlock doctor` notices when the archiver dies or stalls.
 
 use super::archiver::Archiver;
-use super::now_ms;
+use oarlock_client::milliseconds::now_ms;
 use oarlock_client::wire::ReportArchiveRequest;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

@@ -1,10 +1,10 @@
 //! The archiver's tasks beside the log: taking snapshots, and removing expired files.
 
 use super::archiver::{Archiver, FailureLog};
-use super::now_ms;
 use crate::output::human_bytes;
 use futures::TryStreamExt;
 use oarlock_client::Client;
+use oarlock_client::milliseconds::now_ms;
 use oarlock_node::archive::{self, SnapshotPolicy, SnapshotProgress};
 use std::sync::Arc;
 use std::time::Duration;

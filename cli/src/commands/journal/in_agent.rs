@@ -6,12 +6,13 @@ use oarlock_atomic::journal::{
     FindingCounts, JournalDatabaseState, JournalReport, JournalScope, MessageJournal,
 };
 use oarlock_client::Client;
+use oarlock_client::milliseconds::now_ms;
 use oarlock_client::recipes::cron::{CronTask, Missed};
 use oarlock_client::recipes::singleton::Running;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use tokio::task::JoinHandle;
 
 /// Timeout for the cluster while Prometheus waits.
@@ -130,10 +131,6 @@ pub(super) async fn store_summary(
     journal: &MessageJournal,
     report: &JournalReport,
 ) -> Result<(), oarlock_client::Error> {
-    let summary = JournalSummary {
-        time_ms: output::unix_ms(SystemTime::now()),
-        open: report.open,
-        skipped: report.skipped(),
-    };
+    let summary = JournalSummary { time_ms: now_ms(), open: report.open, skipped: report.skipped() };
     client.put(key(journal, "last-check"), json!(summary).to_string()).await.map(drop)
 }

@@ -5,11 +5,11 @@ use crate::args::CommonArgs;
 use crate::error::ExitResult;
 use crate::output::{self, escaped_line, say};
 use crate::table;
+use oarlock_client::milliseconds::now_ms;
 use oarlock_client::prefix;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::process::ExitCode;
-use std::time::SystemTime;
 
 /// Delay of the next summary, in milliseconds, from which the last one counts as stale.
 const STALE_AFTER_MS: u64 = 5_000;
@@ -25,7 +25,7 @@ pub(super) async fn run(common: &CommonArgs) -> ExitResult {
             Err(error) => eprintln!("{} is not a summary: {error}", escaped_line(&stored.key)),
         }
     }
-    let now_ms = output::unix_ms(SystemTime::now());
+    let now_ms = now_ms();
     if common.is_json() {
         for summary in &summaries {
             let mut document = json!(summary);

@@ -14,12 +14,13 @@ use crate::text;
 use axum::routing::get;
 use axum::{Json, Router};
 use futures::future::join_all;
+use oarlock_client::milliseconds::now_ms;
 use oarlock_client::recipes::singleton::{Running, Singleton, Standing, Term};
 use oarlock_client::{Client, Error};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
@@ -156,7 +157,7 @@ impl MonitorWorker {
         let mut summary = MonitorSummary {
             site: self.site.clone(),
             worker: self.name.clone(),
-            unix_ms: output::unix_ms(SystemTime::now()),
+            unix_ms: now_ms(),
             every_ms: u64::try_from(self.every.as_millis()).unwrap_or(u64::MAX),
             has_leader: status.as_ref().is_ok_and(sources::has_leader),
             sites: status.as_ref().map(sources::sites_in).unwrap_or_default(),

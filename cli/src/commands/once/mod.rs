@@ -17,6 +17,7 @@ use crate::output;
 use crate::stop::StopSignal;
 use crate::text::shell_word;
 use oarlock_client::lock::{Hold, PlaceState};
+use oarlock_client::milliseconds::now_ms;
 use oarlock_client::{Client, Error, Session, key};
 use record::{JobRecord, JobState, PREFIX};
 use serde_json::json;
@@ -82,7 +83,7 @@ impl OnceJob<'_> {
     async fn run(&self) -> ExitResult {
         let client = self.session.client();
         // Hosts that come after the job's end need no lock, so they cannot block each other under `--try`.
-        let known = record::read(client, &self.key, output::unix_ms(SystemTime::now())).await?;
+        let known = record::read(client, &self.key, now_ms()).await?;
         if let Some(done) = known.filter(|record| record.state == JobState::Done) {
             return Ok(self.skip(&done));
         }

@@ -12,11 +12,11 @@ use crate::output::{self, say};
 use crate::text::shell_word;
 use archive::ArchivedFile;
 use members::{FoundingMember, PlannedCluster};
+use oarlock_client::milliseconds::now_ms;
 use serde_json::json;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::SystemTime;
 use user_context::{NewContext, SavedContext};
 
 /// File in the plan's folder that records its members.
@@ -112,7 +112,7 @@ fn write_archive(
         file("client.toml", 0o644, cluster.client_settings().into_bytes()),
     ];
     let path = directory.join(format!("{}.tar", member.name));
-    write_private(&path, archive::tar(&files, output::unix_ms(SystemTime::now()) / 1000))?;
+    write_private(&path, archive::tar(&files, now_ms() / 1000))?;
     Ok(path.display().to_string())
 }
 

@@ -2,12 +2,12 @@
 
 use super::file::{Runbook, RunbookAction};
 use crate::error::CommandError;
-use crate::output::{escaped_line, unix_ms};
+use crate::output::escaped_line;
 use crate::text::shell_word;
+use oarlock_client::milliseconds::now_ms;
 use oarlock_client::{Client, KeyValue};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::time::SystemTime;
 
 /// Prefix of the keys of all records. The lock of a run has the name of its key.
 pub(super) const PREFIX: &str = "/oarlock/runs/";
@@ -198,10 +198,6 @@ impl RunbookRecord {
 /// Returns the key of a runbook's record, which is also the name of its lock.
 pub(super) fn key_of(name: &str) -> String {
     format!("{PREFIX}{name}")
-}
-
-pub(super) fn now_ms() -> u64 {
-    unix_ms(SystemTime::now())
 }
 
 pub(super) fn seconds_between(begin_ms: u64, end_ms: u64) -> f64 {

@@ -1,13 +1,14 @@
 //! Executes the steps of a run, and records the intent before each action and the outcome after it.
 
 use super::file::{Runbook, RunbookAction, RunbookStep};
-use super::record::{RunbookRecord, RunbookState, RunbookStepState, key_of, now_ms};
+use super::record::{RunbookRecord, RunbookState, RunbookStepState, key_of};
 use super::shell::{RunbookLock, StepShell, must_stop};
 use super::state_file::RunbookStateFile;
 use super::{RunbookInvocation, journal, sites};
 use crate::commands::lock;
 use crate::error::CommandError;
 use crate::output::escaped_line;
+use oarlock_client::milliseconds::now_ms;
 use oarlock_client::{Client, Error};
 
 /// Exit codes of a shell for a program that it cannot execute or find.

@@ -1,6 +1,6 @@
 //! Steps that change which site leads, and the state of the sites that they depend on.
 
-use super::record::now_ms;
+use oarlock_client::milliseconds::now_ms;
 use oarlock_client::site::Failover;
 use oarlock_client::wire::SiteStatusResponse;
 use oarlock_client::{Client, Error};

@@ -1,11 +1,12 @@
 //! runbook status: shows the records of runs as tables, JSON or metrics.
 
-use super::record::{PREFIX, RunbookRecord, RunbookState, RunbookStepState, key_of, now_ms, seconds_between};
+use super::record::{PREFIX, RunbookRecord, RunbookState, RunbookStepState, key_of, seconds_between};
 use crate::args::{CommonArgs, RunbookStatusArgs};
 use crate::error::{CommandError, ExitResult};
 use crate::moment::Moment;
 use crate::output::{self, escaped_line, say};
 use crate::table;
+use oarlock_client::milliseconds::now_ms;
 use oarlock_client::{Client, prefix};
 use serde_json::{Value, json};
 use std::process::ExitCode;

@@ -70,7 +70,7 @@ use crate::error::Error;
 use compare::ListenerComparison;
 use oarlock_client::Client;
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 /// Interval between queries while the journal waits for a relay or a listener.
 const POLL: Duration = Duration::from_millis(200);
@@ -211,6 +211,7 @@ fn millis(time: Duration) -> i64 {
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
+/// Returns the current time as a signed number, as the databases store it.
 fn now_ms() -> i64 {
-    millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
+    i64::try_from(oarlock_client::milliseconds::now_ms()).unwrap_or(i64::MAX)
 }

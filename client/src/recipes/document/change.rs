@@ -3,13 +3,12 @@
 use super::head::{StoredVersion, version};
 use super::{Document, DocumentError, HEAD, Head, Rollout, Version};
 use crate::error::Error;
-use crate::milliseconds::whole_ms;
+use crate::milliseconds::now_ms;
 use crate::recipes::common::RecipeKeys;
 use crate::txn::{Txn, compare, op};
 use crate::types::{KeyRange, between};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Document<T> {
     /// Creates a new version and makes it the current one.
@@ -161,8 +160,7 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Document<T> {
         note: &str,
     ) -> Result<Version<T>, DocumentError> {
         self.check(&value)?;
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let written_ms = whole_ms(now);
+        let written_ms = now_ms();
         let stored = StoredVersion { author: author.to_owned(), note: note.to_owned(), written_ms, value };
         let bytes = serde_json::to_vec(&stored).map_err(|error| DocumentError::Refused {
             reason: format!("it does not become JSON: {error}"),

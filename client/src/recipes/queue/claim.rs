@@ -2,6 +2,7 @@
 
 use super::{ATTEMPTS, CLAIMS, DEAD, HOLDS, ITEMS, Queue, REASONS, id};
 use crate::error::{Error, Result};
+use crate::milliseconds::now_ms;
 use crate::recipes::common::spawn_cleanup;
 use crate::session::Session;
 use crate::txn::{Txn, compare, op};
@@ -202,7 +203,7 @@ impl Claim {
         if pause.is_zero() {
             return txn;
         }
-        txn.then(op::put(self.part(HOLDS), id::due(id::now_ms(), pause).to_string()))
+        txn.then(op::put(self.part(HOLDS), id::due(now_ms(), pause).to_string()))
     }
 
     fn burial(&self, reason: &str) -> Txn {

@@ -7,6 +7,7 @@
 use super::claim::cut;
 use super::{ATTEMPTS, DEAD, HOLDS, ITEMS, Queue, REASONS, id};
 use crate::error::Result;
+use crate::milliseconds::now_ms;
 use crate::txn::{Txn, compare, op};
 use crate::types::{KeyValue, key};
 use crate::watch::WatchItem;
@@ -47,7 +48,7 @@ impl Queue {
             let pages = client.ranges(reads).await?;
             let number = |index: usize| pages.get(index)?.records.first()?.text().parse::<u64>().ok();
             let (failures, due) = (number(0).unwrap_or(0), number(1).unwrap_or(0));
-            match due.saturating_sub(id::now_ms()) {
+            match due.saturating_sub(now_ms()) {
                 0 => return Ok(HeadItem { queue: self.clone(), id, item, attempt: failures + 1 }),
                 left => tokio::time::sleep(Duration::from_millis(left).min(RECHECK)).await,
             }
@@ -83,7 +84,7 @@ impl HeadItem {
 
     /// Counts a failed attempt, and pauses the item. All later items wait, too.
     pub async fn fail_for(self, reason: &str, pause: Duration) -> Result<()> {
-        let due = id::due(id::now_ms(), pause).to_string();
+        let due = id::due(now_ms(), pause).to_string();
         let txn = self.txn().then(op::put(self.part(ATTEMPTS), self.attempt.to_string()));
         txn.then(op::put(self.part(REASONS), cut(reason)))
             .then(op::put(self.part(HOLDS), due))

@@ -1,16 +1,11 @@
 //! Ids of items, which determine their order in the queue.
 
 use crate::milliseconds::whole_ms;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 /// Returns the prefix of all ids with a priority. The server appends a number.
 pub(super) fn prefix(priority: u8) -> String {
     format!("{priority:03}-")
-}
-
-/// Returns milliseconds since 1970 by this machine's clock.
-pub(super) fn now_ms() -> u64 {
-    whole_ms(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
 /// Returns the time that is `delay` after now, in milliseconds since 1970.

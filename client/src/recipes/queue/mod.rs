@@ -70,6 +70,7 @@ pub use worker::Worker;
 
 use super::common::{RecipeKeys, Via};
 use crate::error::{Error, Result};
+use crate::milliseconds::now_ms;
 use crate::session::Session;
 use crate::txn::op;
 use bytes::Bytes;
@@ -148,7 +149,7 @@ impl Queue {
             let made = self.via.txn().then(op::put_sequential(prefix, payload)).await?.first_key()?;
             return self.id_of(ITEMS, &made);
         }
-        let id = id::delayed(id::now_ms(), options.delay, options.priority);
+        let id = id::delayed(now_ms(), options.delay, options.priority);
         self.via.put(self.key(DELAYED, &id), payload).await?;
         Ok(id)
     }

@@ -4,10 +4,11 @@
 //! position up to which all items were claimed. They are still claimed if there are as many claims as items up to that
 //! position. The server counts both without sending them. In that case, the search starts after that position.
 
-use super::{CLAIMS, HOLDS, ITEMS, id};
+use super::{CLAIMS, HOLDS, ITEMS};
 use crate::client::Client;
 use crate::error::Result;
 use crate::kv::{Page, Range};
+use crate::milliseconds::now_ms;
 use crate::recipes::common::RecipeKeys;
 use crate::types::{KeyRange, KeyValue, between};
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,7 +55,7 @@ async fn scan(
     claimed: &mut String,
     enough: usize,
 ) -> Result<Option<SearchResult>> {
-    let now = id::now_ms();
+    let now = now_ms();
     let mut result = SearchResult::default();
     let mut after = claimed.clone();
     loop {

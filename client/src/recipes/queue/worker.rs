@@ -5,6 +5,7 @@ use super::item_watches::ItemWatches;
 use super::search::{self, SearchResult};
 use super::{ATTEMPTS, CLAIMS, DELAYED, HOLDS, ITEMS, Queue, id};
 use crate::error::Result;
+use crate::milliseconds::now_ms;
 use crate::recipes::common::while_alive;
 use crate::session::Session;
 use crate::txn::{compare, op};
@@ -98,7 +99,7 @@ impl Worker {
         let due = async {
             match next_due {
                 Some(due) => {
-                    tokio::time::sleep(Duration::from_millis(due.saturating_sub(id::now_ms()))).await;
+                    tokio::time::sleep(Duration::from_millis(due.saturating_sub(now_ms()))).await;
                 }
                 None => std::future::pending().await,
             }
@@ -129,7 +130,7 @@ impl Worker {
         let delayed = self.queue.keys.range(DELAYED);
         loop {
             let page = self.session.client().range(delayed.clone()).keys_only().limit(DUE).await?;
-            let now = id::now_ms();
+            let now = now_ms();
             for record in &page.records {
                 let parsed = self.queue.keys.rest(DELAYED, &record.key).and_then(id::parse_delayed);
                 let Some((due, priority)) = parsed else { continue };

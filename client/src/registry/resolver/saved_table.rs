@@ -2,7 +2,7 @@
 
 use crate::atomic_file;
 use crate::error::{Error, Result};
-use crate::milliseconds::whole_ms;
+use crate::milliseconds::to_unix_ms;
 use oarlock_proto::registry::Instance;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ pub(super) struct SavedTable {
 impl SavedTable {
     /// Creates an empty table that was current at the time `at`.
     pub(super) fn new(service: &str, revision: u64, at: SystemTime) -> Self {
-        let current_unix_ms = whole_ms(at.duration_since(UNIX_EPOCH).unwrap_or_default());
+        let current_unix_ms = to_unix_ms(at);
         Self { service: service.to_owned(), revision, current_unix_ms, instances: BTreeMap::new() }
     }
 

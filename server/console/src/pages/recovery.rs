@@ -12,9 +12,9 @@ use crate::widgets::TableColumn::Text;
 use crate::widgets::{PageContent, Tone, commas, empty, heading, none, section, short_table, state};
 use bytes::Bytes;
 use maud::{Markup, html};
+use oarlock_base::wall_clock::now_ms;
 use oarlock_types::command::{KeyRange, KeyValue};
 use serde_json::Value;
-use std::time::{Duration, SystemTime};
 
 const SUMMARIES_PREFIX: &[u8] = b"/oarlock/monitor/sites/";
 const RUNS_PREFIX: &[u8] = b"/oarlock/runs/";
@@ -85,9 +85,8 @@ fn seconds(value: &Value) -> String {
 }
 
 fn is_stale(summary: &Value) -> bool {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let due_ms = whole(&summary["unix_ms"]).saturating_add(whole(&summary["every_ms"]));
-    now > Duration::from_millis(due_ms.saturating_add(STALE_AFTER_MS))
+    now_ms() > due_ms.saturating_add(STALE_AFTER_MS)
 }
 
 fn proposals(summaries: &[RecoveryRecord]) -> Markup {

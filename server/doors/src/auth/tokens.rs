@@ -4,11 +4,11 @@ use super::jwt::Jwt;
 use super::jwt_key::KeyError;
 use super::simple::SimpleTokens;
 use oarlock_base::config::TokenKind;
+use oarlock_base::wall_clock::now_ms;
 use oarlock_state::auth::AuthSettings;
 use oarlock_types::Caller;
-use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Issues and checks tokens.
+/// Issues and checks tokens. They expire by the wall clock, and live for much longer than members' clocks may differ.
 pub enum Tokens {
     /// Tokens that are signed with the cluster's own secret.
     Simple(SimpleTokens),
@@ -55,10 +55,4 @@ impl Tokens {
             Self::Jwt(jwt) => jwt.check(token, now_ms()),
         }
     }
-}
-
-/// Milliseconds since 1970. Tokens live for much longer than members' clocks may differ.
-pub fn now_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,13 +1,14 @@
 //! Collects the facts about the local member: log, disk, certificates and connections.
 
 use super::archives::ArchiveReports;
-use super::{lock, millis, unix_ms};
+use super::{lock, millis};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use oarlock_base::config::{Config, Url};
 use oarlock_base::observe::Metrics;
 use oarlock_base::observe::log::lost_lines;
 use oarlock_base::observe::sync_times::SyncTotals;
+use oarlock_base::wall_clock::{now_ms, to_unix_ms};
 use oarlock_findings::{CertificateFacts, MemberFacts};
 use oarlock_node::handle::Handle;
 use oarlock_node::lifecycle::disk_bytes;
@@ -19,7 +20,7 @@ use oarlock_types::{Caller, MemberId};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, OnceLock};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 
 /// Time for the core's status. A core that takes longer is described by the status that it has published last.
@@ -143,7 +144,7 @@ impl OwnFacts {
         let answering = lock(&self.answering).clone();
         let reached = answering.into_iter().filter(|member| self.transport.is_connected(*member));
         MemberFacts {
-            now_ms: unix_ms(SystemTime::now()),
+            now_ms: now_ms(),
             uptime_ms: millis(self.started.elapsed()),
             term: status.term,
             // A member whose core is stuck neither leads nor follows.
@@ -181,7 +182,7 @@ impl OwnFacts {
         shown
             .map(|(whom, store)| CertificateFacts {
                 shown_to: whom.to_owned(),
-                ends_ms: unix_ms(store.until()),
+                ends_ms: to_unix_ms(store.until()),
                 missing_hosts: store.missing_hosts(),
             })
             .collect()

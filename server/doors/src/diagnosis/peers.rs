@@ -1,14 +1,13 @@
 //! Asks another member for its facts, over a connection that is kept between surveys.
 
-use super::unix_ms;
 use futures::future::BoxFuture;
+use oarlock_base::wall_clock::now_ms;
 use oarlock_findings::{MemberAnswer, MemberFacts};
 use oarlock_node::peer::PeerTransport;
 use oarlock_node::peer::facts::FactsConnection;
 use oarlock_node::peer::frame::FrameError;
 use oarlock_node::peer::handshake::HandshakeError;
 use oarlock_types::MemberId;
-use std::time::SystemTime;
 use tokio::time::{Instant, timeout_at};
 
 /// The connection to one member.
@@ -59,9 +58,9 @@ impl FactsLink {
 
     /// Keeps the connection only after a complete reply, so that no late reply is taken for that of the next request.
     async fn ask_on(&mut self, mut connection: FactsConnection) -> Result<MemberAnswer, String> {
-        let sent_ms = unix_ms(SystemTime::now());
+        let sent_ms = now_ms();
         let json = connection.ask().await.map_err(reason)?;
-        let received_ms = unix_ms(SystemTime::now());
+        let received_ms = now_ms();
         let facts: Box<MemberFacts> =
             serde_json::from_slice(&json).map_err(|error| format!("its facts cannot be read: {error}"))?;
         self.connection = Some(connection);

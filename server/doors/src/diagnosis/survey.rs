@@ -2,8 +2,8 @@
 
 use super::own_facts::OwnFacts;
 use super::peers::FactsLink;
-use super::unix_ms;
 use futures::future::join_all;
+use oarlock_base::wall_clock::now_ms;
 use oarlock_findings::{ClusterFacts, MemberAnswer, ObservedMember, SiteFacts};
 use oarlock_node::handle::Handle;
 use oarlock_node::peer::PeerTransport;
@@ -14,7 +14,7 @@ use oarlock_types::MemberId;
 use oarlock_types::command::{AlarmKind, ClusterMember};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// Time in which a member must answer.
@@ -57,7 +57,7 @@ impl MemberSurvey {
         };
         let mut facts = ClusterFacts {
             observer: self.handle.local_member().name.clone(),
-            now_ms: unix_ms(SystemTime::now()),
+            now_ms: now_ms(),
             members,
             is_auth_enabled: self.handle.auth_enabled(),
             release_level: status.upgrade.level.get(),

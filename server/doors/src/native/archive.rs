@@ -8,6 +8,7 @@ use super::door::NativeDoor;
 use super::errors::{self, status};
 use crate::auth::AdminAction;
 use crate::port::snapshots::Messages;
+use oarlock_base::wall_clock::now_ms;
 use oarlock_findings::ArchiveFacts;
 use oarlock_node::log_feed::{LogExcerpt, LogRead, LogReadError};
 use oarlock_node::request::{Consistency, MemberRequest, Refusal};
@@ -15,7 +16,7 @@ use oarlock_proto::v1::{self, archive_server::Archive};
 use oarlock_types::auth::{AuthQuery, Duty};
 use oarlock_types::{Caller, Query};
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, mpsc};
 use tonic::{Request, Response, Status};
 
@@ -150,10 +151,10 @@ impl LogStream {
     /// Waits until this member has applied all that the cluster has acknowledged. Returns the time at which the wait
     /// began, in milliseconds since 1970, or 0 if no quorum answered.
     async fn confirm(&self) -> u64 {
-        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        let begun_ms = now_ms();
         let confirmed =
             self.door.handle().call_as(&Caller::Server, read(Query::Members, Consistency::Linearizable));
-        confirmed.await.map_or(0, |_| now_ms)
+        confirmed.await.map_or(0, |_| begun_ms)
     }
 
     fn advance(&mut self, entries: u64) {

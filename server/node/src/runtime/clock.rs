@@ -1,7 +1,8 @@
 //! The clocks of this machine.
 
 use crate::io::Now;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use oarlock_base::wall_clock::now_ms;
+use std::time::{Duration, Instant};
 
 /// Clock that returns the time since its creation, and the wall-clock time.
 pub(super) struct Clock {
@@ -20,7 +21,7 @@ impl Clock {
 
     pub(super) fn now(&self) -> Now {
         // 64 bits are enough for half a million years. The state machine treats a time before 1970 as 1970.
-        let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Now { mono_us: self.begun.elapsed().as_micros() as u64, wall_ms: wall.as_millis() as u64 }
+        let wall_ms = now_ms();
+        Now { mono_us: self.begun.elapsed().as_micros() as u64, wall_ms }
     }
 }

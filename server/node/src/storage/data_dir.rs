@@ -19,6 +19,7 @@ use super::checked_file;
 use super::dir_changes::{remove_dir, rename, sync_dir};
 use super::rocks::RocksBase;
 use super::{REPLACE_MEMBER, StorageError, StorageResult, io_error, log};
+use oarlock_base::wall_clock::now_ms;
 use oarlock_types::{ClusterId, MemberId};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -26,7 +27,6 @@ use std::io::{Read, Write};
 use std::ops::Not;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 const FORMAT: u32 = 2;
 /// Subdirectory for everything except the lock.
@@ -276,14 +276,13 @@ impl DataDir {
 
 impl DirectoryMarker {
     fn new(identity: &DirectoryOwner) -> Self {
-        let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Self {
             format: FORMAT,
             cluster_id: identity.cluster_id,
             member_id: identity.member_id,
             name: identity.name.clone(),
             boots: 1,
-            created_ms: since_1970.as_millis() as u64,
+            created_ms: now_ms(),
             ready: false,
             former_cluster: 0,
             went_alone: false,

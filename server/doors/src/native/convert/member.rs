@@ -2,8 +2,8 @@
 
 use super::outcome::{Out, answer, unexpected};
 use super::{Form, invalid};
-use crate::auth::tokens::now_ms;
 use crate::native::errors;
+use oarlock_base::wall_clock::now_ms;
 use oarlock_node::request::{
     AdminRequest, MemberReply, MemberStatus, PeerProgress, RaftRole, UpgradeBlocker, UpgradeStatus,
 };
