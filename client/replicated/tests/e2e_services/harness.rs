@@ -8,33 +8,31 @@ use hyper_util::rt::TokioExecutor;
 use oarlock_client::wire::status_response::Role;
 use oarlock_client::{Client, ClientBuilder, Session, Tls};
 use oarlock_replicated::shim::{Running, Shim};
+use oarlock_test_cluster::{Cluster, MemberProcess};
 use std::ffi::OsStr;
+use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Stdio, id};
 use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 use std::time::Duration;
-use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 use tokio::sync::mpsc;
 
 /// Timeout for an expected state. The machine may be busy with other work.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(50);
+/// The server's default size of a log file, 64 MiB. [`Cluster`] would choose a smaller one.
+const SEGMENT_FLAG: [&str; 2] = ["--log-segment-bytes", "67108864"];
 
 /// Cluster of real servers. It ends when this value is dropped, or with the test's process.
 pub struct ServerCluster {
     pub client: Client,
     /// Endpoints of the members.
     pub urls: Vec<String>,
-    peers: Vec<String>,
-    members: Vec<Child>,
-    /// Additional flags of each member.
-    flags: Vec<String>,
-    oarlockd: PathBuf,
-    data: TempDir,
+    servers: Cluster,
 }
 
 /// Creates the command for a program that the test starts. The kernel ends the program with the test.
@@ -42,6 +40,17 @@ pub fn program(path: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL", "--"]).arg(path).kill_on_drop(true);
     command
+}
+
+/// Starts a member as a [`program`], so that the kernel ends it with the test.
+fn launch(member: &mut MemberProcess) {
+    let log = File::options().create(true).append(true).open(member.log_path());
+    let log = log.expect("temporary files can be written");
+    member.start_with(|usual| {
+        let mut command = program(usual.get_program()).into_std();
+        command.args(usual.get_args()).stdout(Stdio::null()).stderr(log);
+        command
+    });
 }
 
 /// Returns an address that no other test uses: 127.72.0.0 plus the process id, and a new port.
@@ -81,84 +90,58 @@ impl ServerCluster {
 
     /// Starts a cluster. Returns `None` if `oarlockd` is missing.
     pub async fn of(members: usize) -> Option<Self> {
-        Self::start_with(members, "http", Client::builder(), Vec::new()).await
+        Self::start_with(members, Client::builder(), &[]).await
     }
 
     /// Starts a cluster of one member that accepts only clients with this certificate. Its common name is their user.
     /// The member uses the same certificate. Returns `None` if `oarlockd` is missing.
     pub async fn with_certificate(certificate: &Path, key: &Path) -> Option<Self> {
         let tls = Tls::new().authorities(certificate).certificate(certificate, key);
-        let files = [("cert-file", certificate), ("key-file", key), ("trusted-ca-file", certificate)];
-        let mut flags = vec!["--client-cert-auth=true".to_owned()];
-        flags.extend(files.map(|(flag, file)| format!("--{flag}={}", file.display())));
-        Self::start_with(1, "https", Client::builder().tls(tls), flags).await
+        let certificate = certificate.to_str().expect("the path is text");
+        let key = key.to_str().expect("the path is text");
+        let flags = [
+            "--client-cert-auth=true",
+            "--cert-file",
+            certificate,
+            "--key-file",
+            key,
+            "--trusted-ca-file",
+            certificate,
+        ];
+        Self::start_with(1, Client::builder().tls(tls), &flags).await
     }
 
-    async fn start_with(
-        members: usize,
-        scheme: &str,
-        client: ClientBuilder,
-        flags: Vec<String>,
-    ) -> Option<Self> {
+    async fn start_with(members: usize, client: ClientBuilder, flags: &[&str]) -> Option<Self> {
         let oarlockd = built("oarlockd")?;
-        let data = tempfile::tempdir().expect("temporary files can be written");
-        let urls =
-            |scheme: &str| (0..members).map(|_| format!("{scheme}://{}", own_address())).collect::<Vec<_>>();
-        let (urls, peers) = (urls(scheme), urls("http"));
+        let mut flags = flags.to_vec();
+        flags.extend(SEGMENT_FLAG);
+        let mut servers = Cluster::prepare(members, &flags);
+        for member in &mut servers.members {
+            member.options.program = Some(oarlockd.clone());
+            launch(member);
+        }
+        let urls = servers.endpoints();
         let client = client.discover(false).connect_lazy(&urls).expect("URLs");
-        let mut cluster = Self { client, urls, peers, members: Vec::new(), flags, oarlockd, data };
-        cluster.members = (0..members).map(|member| cluster.launch(member)).collect();
-        until("the cluster serves", async || cluster.client.get("/").await.is_ok()).await;
-        Some(cluster)
-    }
-
-    fn launch(&self, member: usize) -> Child {
-        let (url, peer) = (&self.urls[member], &self.peers[member]);
-        let all = self.peers.iter().enumerate().map(|(member, peer)| format!("n{member}={peer}"));
-        let mut command = program(&self.oarlockd);
-        command.args(["--name", &format!("n{member}"), "--data-dir"]);
-        command.arg(self.data.path().join(format!("n{member}")));
-        command.args(["--listen-client-urls", url, "--advertise-client-urls", url]);
-        command.args(["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]);
-        command.args([
-            "--initial-cluster",
-            &all.collect::<Vec<_>>().join(","),
-            "--initial-cluster-token",
-            "e2e",
-        ]);
-        command.args(&self.flags);
-        let log = self.data.path().join(format!("n{member}.log"));
-        let log = std::fs::File::options().create(true).append(true).open(log);
-        command.stdout(Stdio::null()).stderr(log.expect("temporary files can be written"));
-        command.spawn().expect("util-linux has setpriv")
+        until("the cluster serves", async || client.get("/").await.is_ok()).await;
+        Some(Self { client, urls, servers })
     }
 
     /// Adds the site `b` with one member, and waits until it has caught up.
+    /// That member ends when the cluster is dropped, but not when the test's process is killed.
     pub async fn add_second_site(&mut self) {
-        let (member, peer) = (self.members.len(), format!("http://{}", own_address()));
-        until("the release level allows sites", async || self.client.add_site("b").await.is_ok()).await;
-        let added = self.client.add_member_at("b".into(), format!("n{member}"), vec![peer.clone()], false);
-        added.await.expect("a healthy cluster accepts a member");
-        self.urls.push(format!("http://{}", own_address()));
-        self.peers.push(peer);
-        self.flags.push("--initial-cluster-state=existing".to_owned());
-        self.members.push(self.launch(member));
-        until("the second site follows", async || {
-            let sites = self.client.site_status().await.unwrap_or_default().sites;
-            sites.len() == 2 && sites.iter().all(|site| site.reachable && site.uncounted.is_empty())
-        })
-        .await;
+        self.servers.add_second_site(&self.client).await;
+        self.urls = self.servers.endpoints();
     }
 
     /// Kills a member with `kill -9`.
-    pub async fn kill(&mut self, member: usize) {
-        self.members[member].kill().await.expect("our own child can be killed");
+    pub fn kill(&mut self, member: usize) {
+        self.servers.members[member].kill();
     }
 
     /// Kills a member with `kill -9`, and starts it again with the same data.
-    pub async fn restart(&mut self, member: usize) {
-        self.kill(member).await;
-        self.members[member] = self.launch(member);
+    pub fn restart(&mut self, member: usize) {
+        self.kill(member);
+        launch(&mut self.servers.members[member]);
     }
 
     /// Returns the leader, if a member knows it.

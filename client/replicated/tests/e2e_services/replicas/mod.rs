@@ -67,7 +67,7 @@ async fn every_request_has_one_reply_while_replicas_and_the_server_die() {
     tokio::time::sleep(Duration::from_millis(700)).await;
     drop(replicas.remove(1));
     tokio::time::sleep(Duration::from_millis(700)).await;
-    cluster.restart(0).await;
+    cluster.restart(0);
     let mut replies = Vec::new();
     for ask in asks {
         replies.push(ask.await.expect("it has a reply"));

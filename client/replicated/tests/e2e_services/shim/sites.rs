@@ -47,7 +47,7 @@ async fn a_shim_waits_for_the_second_site_unless_that_is_silent() {
         assert!(covered >= 8, "{coverages:?}");
     }
 
-    cluster.kill(1).await;
+    cluster.kill(1);
     let paid = tokio::time::timeout(PATIENCE / 2, pay(shim.address(), "order-x", "order-x")).await;
     assert_eq!(paid.expect("the shim does not wait for a silent site").body, "paid");
     assert_eq!(coverage_of(&observer, "order-x").await, Coverage::SiteSilent);

@@ -26,7 +26,9 @@ pub(super) struct Identity {
 
 /// Creates a certificate for this machine, with this common name.
 pub(super) fn identity(directory: &TempDir, name: &str) -> Identity {
-    let mut wanted = CertificateParams::new([own_address().ip().to_string()]).expect("an address");
+    // Services and shims listen on the test's own address, and members on 127.0.0.1.
+    let addresses = [own_address().ip().to_string(), "127.0.0.1".to_owned()];
+    let mut wanted = CertificateParams::new(addresses).expect("an address");
     wanted.distinguished_name.push(DnType::CommonName, name);
     let key = KeyPair::generate().expect("a key");
     let made = wanted.self_signed(&key).expect("made");

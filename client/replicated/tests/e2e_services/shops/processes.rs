@@ -141,7 +141,7 @@ impl ShopProcesses {
         let victim = rand::rng().random_range(0..=self.members.len());
         if victim == self.members.len() {
             if let Some(leader) = self.cluster.leader().await {
-                self.cluster.restart(leader).await;
+                self.cluster.restart(leader);
             }
             return "leader";
         }
