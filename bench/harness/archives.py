@@ -4,10 +4,14 @@ import hashlib
 import json
 import os
 import shutil
-import socket
 import subprocess
+import sys
 import time
 from contextlib import contextmanager
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tests/cluster"))
+from members import Member, Processes, WaitTimeout, free_ports, wait_until
 
 from .runs import Running
 from .servers import Trouble
@@ -109,31 +113,26 @@ class Archiver:
         raise Trouble(f"the archive does not reach revision {revision}: {seen}")
 
 
-def wait_for_port(url):
-    """Waits until a server listens. The command line gives up at once if its connection is refused."""
-    deadline = time.monotonic() + PATIENCE
-    while time.monotonic() < deadline:
-        with socket.socket() as probe:
-            if probe.connect_ex(("127.0.0.1", int(url.rpartition(":")[2]))) == 0:
-                return
-        time.sleep(0.05)
-    raise Trouble(f"nothing listens at {url}")
+def wait_for_port(member):
+    """Waits until a member listens. The command line gives up at once if its connection is refused."""
+    try:
+        wait_until(member.is_listening, f"{member.name} listens", PATIENCE)
+    except WaitTimeout:
+        raise Trouble(f"nothing listens at {member.url}") from None
 
 
 @contextmanager
 def restored_member(oarlock, archive, revision, scratch):
     """Restores a cluster of one member, and starts it. Yields its endpoint, and the cost of the restore."""
-    data = scratch / "restored"
-    with socket.create_server(("127.0.0.1", 0)) as first, socket.create_server(("127.0.0.1", 0)) as second:
-        client, peer = (f"http://127.0.0.1:{listener.getsockname()[1]}" for listener in (first, second))
-    member = ["--data-dir", data, "--name", "restored", "--initial-cluster", f"restored={peer}"]
-    urls = ["--listen-client-urls", client, "--advertise-client-urls", client]
-    urls += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]
+    processes = Processes()
+    member = Member(processes, oarlock.binaries, "restored", scratch / "restored", *free_ports(2))
+    flags = ["--data-dir", member.data, "--name", member.name, "--initial-cluster", f"{member.name}={member.peer_url}"]
     try:
-        cost = oarlock.timed("snapshot", "restore", archive, "--revision", revision, *member)
-        with Running([oarlock.binaries / "oarlockd", *member, *urls], subprocess.DEVNULL):
-            wait_for_port(client)
-            oarlock.run("--endpoints", client, "--timeout", PATIENCE, "ls", "--limit", 1)
-            yield client, cost
+        cost = oarlock.timed("snapshot", "restore", archive, "--revision", revision, *flags)
+        with processes:
+            member.start()
+            wait_for_port(member)
+            oarlock.run("--endpoints", member.url, "--timeout", PATIENCE, "ls", "--limit", 1)
+            yield member.url, cost
     finally:
-        shutil.rmtree(data, ignore_errors=True)
+        shutil.rmtree(member.data, ignore_errors=True)

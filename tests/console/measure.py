@@ -39,15 +39,15 @@ def processor_seconds(pid):
 
 def core_percent(cluster, seconds):
     """Returns the share of a core that n1 uses, while a key changes each second so that open pages have news."""
-    before, began = processor_seconds(cluster.members["n1"].pid), time.monotonic()
+    before, began = processor_seconds(cluster.members["n1"].process.pid), time.monotonic()
     for _ in range(seconds):
         cluster.put_all([(b"/clock", b"tick")])
         time.sleep(1)
-    return 100 * (processor_seconds(cluster.members["n1"].pid) - before) / (time.monotonic() - began)
+    return 100 * (processor_seconds(cluster.members["n1"].process.pid) - before) / (time.monotonic() - began)
 
 
 def percent_with_open_page(cluster, page, seconds):
-    connection = http.client.HTTPConnection("127.0.0.1", cluster.ports["n1"])
+    connection = http.client.HTTPConnection("127.0.0.1", cluster.members["n1"].port)
     connection.request("GET", f"/console/{page}", headers={"Accept": "text/event-stream"})
     stream, is_done, events = connection.getresponse(), threading.Event(), []
     assert b'"content"' in stream.readline()
@@ -69,7 +69,7 @@ def percent_with_open_page(cluster, page, seconds):
 def measure(arguments):
     """Prints the figures, and returns whether all are within their budgets."""
     over = []
-    with Cluster(arguments.programs, 3, "--console=write") as cluster:
+    with Cluster(arguments.programs, 3, {"console": "write"}) as cluster:
         fill(cluster, arguments.keys, arguments.locks)
         print(f"{arguments.keys} keys, {arguments.locks} locks; median and slowest of {LOADS} loads")
         for page in PAGES:

@@ -63,7 +63,7 @@ def leader_and_followers(cluster, browser):
     browser.open(f"{cluster.url()}/console/")
     browser.wait_for("3 of 3 members agree")
     leader = browser.text(".facts dd")
-    return leader, [name for name in cluster.ports if name != leader]
+    return leader, [name for name in cluster.members if name != leader]
 
 
 def find_the_holder(cluster, browser):
@@ -91,12 +91,12 @@ def put_the_old_value_back(cluster, browser):
 
 def find_the_member_that_lags(cluster, browser):
     slow = next(name for name in leader_and_followers(cluster, browser)[1] if name != "n1")
-    cluster.members[slow].send_signal(signal.SIGSTOP)
+    cluster.members[slow].process.send_signal(signal.SIGSTOP)
     try:
         cluster.run("put", "/config/motd", "Hello")
         browser.wait_for(f"{slow}\tsilent")
     finally:
-        cluster.members[slow].send_signal(signal.SIGCONT)
+        cluster.members[slow].process.send_signal(signal.SIGCONT)
     browser.wait_for(f"{slow}\tup to date")
 
 
@@ -222,7 +222,7 @@ def leader_dies(cluster, browser, arguments):
         browser.script("window.isSamePage = true")
         cluster.run("put", "/config/motd", f"before {is_at_leader}")
         browser.wait_for(f"before {is_at_leader}")
-        cluster.kill(leader)
+        cluster.members[leader].kill()
         began = time.monotonic()
         notice = wait_until(lambda: browser.text("[role=status]").strip(), "a notice")
         seconds = time.monotonic() - began
@@ -230,10 +230,10 @@ def leader_dies(cluster, browser, arguments):
         assert seconds < NOTICE_SECONDS_MAX
         browser.screenshot("light", arguments.out / f"{'member' if is_at_leader else 'leader'}-dead.png")
         cluster.run("put", "/config/motd", f"after {is_at_leader}")
-        cluster.start(leader)
+        cluster.members[leader].start()
         browser.wait_for(f"after {is_at_leader}")
         assert browser.script("return window.isSamePage") and not browser.text("#connection")
-        wait_until(lambda: cluster.is_ready(leader), "the former leader")
+        wait_until(cluster.members[leader].is_ready, "the former leader")
 
 
 def main():
@@ -256,7 +256,7 @@ def main():
     from browser import Browser
     arguments.out.mkdir(parents=True, exist_ok=True)
     failed = []
-    with Cluster(arguments.programs, 3, "--cors=*") as cluster, Browser() as browser:
+    with Cluster(arguments.programs, 3, {"cors": "*"}) as cluster, Browser() as browser:
         fill(cluster)
         browser.log_in(f"{cluster.url()}/console/", "root")
         for name in arguments.only or checks:

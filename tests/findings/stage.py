@@ -7,6 +7,7 @@ import json
 import os
 import re
 import subprocess
+import sys
 import threading
 import time
 import urllib.parse
@@ -14,16 +15,21 @@ import urllib.request
 from http.client import HTTPConnection
 from pathlib import Path
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tests/cluster"))
+import members
+
 ROOT = Path(__file__).resolve().parents[2]
 # An address of the run's own network that is not loopback.
 OTHER_ADDRESS = "192.0.2.1"
 # Seconds for everything but the naming of a finding. `log-lost` stays for a minute.
 PATIENCE = 90
+REQUEST_TIMEOUT = 10
 
 _ports = itertools.count(10_000)
 
 
 def free_port():
+    """Returns each port only once, so parallel scenarios cannot collide. The run has a network of its own."""
     return next(_ports)
 
 
@@ -35,60 +41,31 @@ def known_codes():
 def http(url, body=None, headers=None, tls=None):
     handlers = [urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=tls)]
     request = urllib.request.Request(url, None if body is None else json.dumps(body).encode(), headers or {})
-    with urllib.request.build_opener(*handlers).open(request, timeout=10) as response:
+    with urllib.request.build_opener(*handlers).open(request, timeout=REQUEST_TIMEOUT) as response:
         return response.read().decode()
 
 
 def wait_for(what, condition):
     """Returns the first true result of `condition`. A server that does not answer counts as false."""
-    deadline, error = time.monotonic() + PATIENCE, None
-    while time.monotonic() < deadline:
-        try:
-            if result := condition():
-                return result
-        except OSError as failure:
-            error = failure
-        time.sleep(0.4)
-    raise AssertionError(f"not within {PATIENCE} s: {what}; last error: {error}")
+    return members.wait_until(condition, what, PATIENCE, interval=0.4, retry_on=(OSError,))
 
 
-class Member:
-    """The settings of a member, which a scenario may change before each start, and its process."""
+class Member(members.Member):
+    """A member of a scenario, with a metrics port for Prometheus and small log segments."""
 
     def __init__(self, stage, name):
-        self.stage, self.name, self.process = stage, name, None
-        self.port, self.peer_port = free_port(), free_port()
-        self.url, self.peer_url = f"http://127.0.0.1:{self.port}", f"http://127.0.0.1:{self.peer_port}"
-        self.metrics_url = f"http://127.0.0.1:{free_port()}"
-        self.data = stage.folder / name
-        self.command, self.flags, self.environment = [stage.options.programs / "oarlockd"], {}, {}
+        super().__init__(stage.processes, stage.options.programs, name, stage.folder / name, free_port(), free_port())
+        self.metrics_url = members.loopback_url(free_port())
+        self.founders = stage.founders
 
-    def start(self):
-        flags = {
-            "name": self.name,
-            "data-dir": self.data,
-            "listen-client-urls": self.url,
-            "advertise-client-urls": self.url,
-            "listen-metrics-urls": self.metrics_url,
-            "listen-peer-urls": f"http://127.0.0.1:{self.peer_port}",
-            "initial-advertise-peer-urls": self.peer_url,
-            "initial-cluster": ",".join(f"{member.name}={member.peer_url}" for member in self.stage.founders),
-            "log-segment-bytes": 1 << 20,
-            **self.flags,
-        }
-        words = [f"--{flag}={value}" for flag, value in flags.items() if value is not None]
-        self.process = self.stage.spawn(self.name, [*self.command, *words], self.environment)
+    def default_flags(self):
+        return {**super().default_flags(), "log-segment-bytes": 1 << 20}
 
     def wait_until_ready(self):
-        wait_for(f"{self.name} is ready", lambda: http(f"{self.metrics_url}/readyz"))
-
-    def kill(self):
-        self.process.kill()
-        self.process.wait()
+        wait_for(f"{self.name} is ready", lambda: self.check_ready(REQUEST_TIMEOUT))
 
     def restart(self):
-        self.process.terminate()
-        self.process.wait()
+        self.terminate()
         self.start()
         self.wait_until_ready()
 
@@ -98,7 +75,9 @@ class Stage:
 
     def __init__(self, folder, options):
         self.folder, self.options, self.report = folder, options, []
-        self.founders, self.members, self.processes, self.mounts = [], [], [], []
+        self.founders, self.members, self.mounts = [], [], []
+        self.environment = {name: value for name, value in os.environ.items() if not name.startswith("OARLOCK_")}
+        self.processes = members.Processes(logs=folder, cwd=folder, environment=self.environment)
         # Findings that were named too late. The scenario goes on, and fails at its end.
         self.late = []
         self.closed = threading.Event()
@@ -107,7 +86,8 @@ class Stage:
         self.login, self.tls, self.console_headers = [], None, {}
 
     def prepare(self, count):
-        self.founders = [Member(self, f"n{number + 1}") for number in range(count)]
+        # Changed in place, because the members share this list.
+        self.founders[:] = [Member(self, f"n{number + 1}") for number in range(count)]
         self.members = list(self.founders)
         return self.founders
 
@@ -129,15 +109,8 @@ class Stage:
         wait_for("Prometheus sees a working cluster", lambda: self.query("oarlock_available == 1"))
         return self.founders
 
-    def spawn(self, name, command, environment=None):
-        with open(self.folder / f"{name}.log", "ab") as log:
-            process = subprocess.Popen(command, env=self.environment(environment), cwd=self.folder,
-                                       stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        self.processes.append(process)
-        return process
-
-    def environment(self, more=None):
-        return {name: value for name, value in os.environ.items() if not name.startswith("OARLOCK_")} | (more or {})
+    def spawn(self, name, command):
+        return self.processes.spawn(name, command)
 
     def command(self, *words):
         endpoints = ",".join(member.url for member in self.founders)
@@ -145,7 +118,7 @@ class Stage:
 
     def oarlock(self, *words, codes=(0,)):
         """Runs the command line, and returns its output. Raises OSError for an unexpected exit code."""
-        done = subprocess.run(self.command(*words), env=self.environment(), cwd=self.folder, text=True,
+        done = subprocess.run(self.command(*words), env=self.environment, cwd=self.folder, text=True,
                               stdin=subprocess.DEVNULL, capture_output=True)
         if done.returncode not in codes:
             raise OSError(f"oarlock {words} ended with {done.returncode}: {done.stderr}")
@@ -184,9 +157,7 @@ class Stage:
 
     def close(self):
         self.closed.set()
-        for process in self.processes:
-            process.kill()
-            process.wait()
+        self.processes.kill_all()
         for path in self.mounts:
             subprocess.run(["umount", path], check=True)
 
