@@ -1,6 +1,7 @@
 //! Generates the Rust types of all schemas, without an installed `protoc`.
 
 use prost::Message;
+use prost_build::{Service, ServiceGenerator};
 use std::path::PathBuf;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -30,9 +31,61 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     // Boxed because this rare message would determine the size of every message between members.
     let rare = ".oarlock.internal.peer.AdminForward.what.change";
-    tonic_prost_build::configure().bytes(".").boxed(rare).compile_fds(descriptors)?;
+    let services = Box::new(WithMethodLists(tonic_prost_build::configure().service_generator()));
+    prost_build::Config::new()
+        .bytes(["."])
+        .boxed(rare)
+        .service_generator(services)
+        .compile_fds(descriptors)?;
     for schema in &schemas {
         println!("cargo:rerun-if-changed={schema}");
     }
     Ok(())
+}
+
+/// Generates tonic's clients and servers, and implements the traits of `src/methods.rs` for them.
+struct WithMethodLists(Box<dyn ServiceGenerator>);
+
+impl ServiceGenerator for WithMethodLists {
+    fn generate(&mut self, service: Service, code: &mut String) {
+        code.push_str(&method_list(&service));
+        self.0.generate(service, code);
+    }
+
+    fn finalize(&mut self, code: &mut String) {
+        self.0.finalize(code);
+    }
+}
+
+fn method_list(service: &Service) -> String {
+    let mut messages = String::new();
+    let mut visits = String::new();
+    for method in &service.methods {
+        let path = format!("/{}.{}/{}", service.package, service.proto_name, method.proto_name);
+        let call = format!("|service, request| service.{}(request)", method.name);
+        let input = &method.input_type;
+        let output = &method.output_type;
+        visits += &match (method.client_streaming, method.server_streaming) {
+            (false, false) => {
+                messages += &format!(
+                    "impl crate::methods::UnaryMessage for {input} {{
+                        type Response = {output};
+                        const PATH: &'static str = {path:?};
+                    }}"
+                );
+                format!("visitor.unary::<{input}>({call});")
+            }
+            (false, true) => format!("visitor.server_streaming({path:?}, {call});"),
+            (true, true) => format!("visitor.streaming({path:?}, {call});"),
+            (true, false) => panic!("{path}: `MethodVisitor` has no function for client streaming yet"),
+        };
+    }
+    let name = &service.name;
+    let module = format!("{}_server", name.to_lowercase());
+    format!(
+        "{messages}
+        impl<S: {module}::{name}> crate::methods::MethodList<S> for {module}::{name}Server<S> {{
+            fn visit(visitor: &mut impl crate::methods::MethodVisitor<S>) {{ {visits} }}
+        }}"
+    )
 }

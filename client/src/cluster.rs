@@ -170,9 +170,7 @@ impl Client {
     /// Downloads the endpoint's complete state as one file with a checksum, in chunks.
     pub async fn snapshot(&self) -> Result<impl Stream<Item = Result<v1::SnapshotChunk>>> {
         use futures::StreamExt;
-        let stream = self
-            .call(true, |connection| rpc::maintenance::snapshot(connection, v1::SnapshotRequest {}))
-            .await?;
+        let stream = self.call(true, |connection| rpc::snapshot(connection, v1::SnapshotRequest {})).await?;
         Ok(stream.map(|chunk| chunk.map_err(|status| Error::from_status(&status))))
     }
 
@@ -181,7 +179,7 @@ impl Client {
     pub async fn follow_log(&self, next_index: u64) -> Result<impl Stream<Item = Result<v1::LogBatch>>> {
         use futures::StreamExt;
         let request = v1::FollowLogRequest { next_index };
-        let stream = self.call(true, |connection| rpc::archive::follow_log(connection, request)).await?;
+        let stream = self.call(true, |connection| rpc::follow_log(connection, request)).await?;
         Ok(stream.map(|batch| batch.map_err(|status| Error::from_status(&status))))
     }
 

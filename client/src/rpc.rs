@@ -1,20 +1,24 @@
 //! Unary calls and calls with a stream of responses.
 //!
 //! Each call is a function without type parameters that returns a boxed future. An `async fn` is compiled again in
-//! every crate that awaits it, together with everything that it awaits. tonic's machinery for each kind of message,
-//! which is behind these functions, is compiled only once, here.
+//! every crate that awaits it, together with everything that it awaits. All unary calls share one copy of tonic's
+//! code, which passes encoded messages.
 //!
 //! Each call contains the client's token, and is repeated with a new one if the server requires that.
 
 use crate::credentials::{AuthenticatedCall, Login};
 use crate::endpoints::MESSAGE_BYTES_MAX;
+use bytes::Bytes;
 use futures::future::BoxFuture;
+use http::uri::PathAndQuery;
 use oarlock_proto::etcd::etcdserverpb as pb;
-use oarlock_proto::v1;
+use oarlock_proto::methods::{RawCodec, UnaryMessage, decode};
+use oarlock_proto::v1::{self, archive_client::ArchiveClient, maintenance_client::MaintenanceClient};
 use std::sync::Arc;
 use std::time::Duration;
+use tonic::client::Grpc;
 use tonic::transport::Channel;
-use tonic::{Response, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 
 /// Future response of a server.
 pub(crate) type ResponseFuture<T> = BoxFuture<'static, Result<Response<T>, Status>>;
@@ -38,30 +42,88 @@ impl CallConnection {
     }
 }
 
+/// Function that says how a call is authenticated.
+type Authentication = fn(Arc<Login>, Channel) -> AuthenticatedCall;
+
+/// Sends `message` with `send`, and again with a new token if the server requires that.
+async fn send_authenticated<M: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
+    connection: CallConnection,
+    authentication: Authentication,
+    message: M,
+    send: impl Fn(Channel, Request<M>) -> F,
+) -> Result<Response<T>, Status> {
+    let CallConnection { channel, login, .. } = connection;
+    let Some(login) = login else { return send(channel, Request::new(message)).await };
+    let mut call = authentication(login, channel.clone());
+    loop {
+        match send(channel.clone(), call.authorize(message.clone())).await {
+            Ok(response) => return Ok(response),
+            Err(refused) => call.renew_after(refused).await?,
+        }
+    }
+}
+
+/// Returns a client for `channel`, once the channel accepts a call.
+async fn ready(channel: Channel) -> Result<Grpc<Channel>, Status> {
+    let mut grpc = Grpc::new(channel)
+        .max_decoding_message_size(MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(MESSAGE_BYTES_MAX);
+    // The same status as that of tonic's generated clients.
+    grpc.ready().await.map_err(|error| Status::unknown(format!("Service was not ready: {error}")))?;
+    Ok(grpc)
+}
+
+fn unary<M: UnaryMessage>(
+    connection: CallConnection,
+    authentication: Authentication,
+    message: &M,
+) -> ResponseFuture<M::Response> {
+    let sent = raw_unary(connection, authentication, M::PATH, message.encode_to_vec().into());
+    Box::pin(async move {
+        let (metadata, message, extensions) = sent.await?.into_parts();
+        Ok(Response::from_parts(metadata, decode(message)?, extensions))
+    })
+}
+
+fn raw_unary(
+    connection: CallConnection,
+    authentication: Authentication,
+    path: &'static str,
+    message: Bytes,
+) -> ResponseFuture<Bytes> {
+    Box::pin(send_authenticated(connection, authentication, message, move |channel, request| async move {
+        ready(channel).await?.unary(request, PathAndQuery::from_static(path), RawCodec).await
+    }))
+}
+
+pub(crate) fn follow_log(
+    connection: CallConnection,
+    message: v1::FollowLogRequest,
+) -> ResponseFuture<Streaming<v1::LogBatch>> {
+    Box::pin(send_authenticated(connection, AuthenticatedCall::new, message, |channel, request| async {
+        ArchiveClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX).follow_log(request).await
+    }))
+}
+
+pub(crate) fn snapshot(
+    connection: CallConnection,
+    message: v1::SnapshotRequest,
+) -> ResponseFuture<Streaming<v1::SnapshotChunk>> {
+    Box::pin(send_authenticated(connection, AuthenticatedCall::new, message, |channel, request| async {
+        MaintenanceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX).snapshot(request).await
+    }))
+}
+
+/// Defines a module for each service, with a function for each unary method. The request message determines the path.
 macro_rules! services {
-    ($api:ident, $authenticated:ident; $($service:ident: $module:ident::$client:ident {
-        $($method:ident($request:ident) -> $answer:ty;)*
+    ($api:ident, $authentication:ident; $($service:ident {
+        $($method:ident($request:ident) -> $response:ty;)*
     })*) => {$(
         pub(crate) mod $service {
             use super::*;
 
-            $(pub(crate) fn $method(connection: CallConnection, request: $api::$request) -> ResponseFuture<$answer> {
-                let CallConnection { channel, login, .. } = connection;
-                let call = login.map(|login| AuthenticatedCall::$authenticated(login, channel.clone()));
-                let mut service = $api::$module::$client::new(channel)
-                    .max_decoding_message_size(MESSAGE_BYTES_MAX)
-                    .max_encoding_message_size(MESSAGE_BYTES_MAX);
-                let Some(mut call) = call else {
-                    return Box::pin(async move { service.$method(request).await });
-                };
-                Box::pin(async move {
-                    loop {
-                        match service.$method(call.authorize(request.clone())).await {
-                            Ok(answer) => return Ok(answer),
-                            Err(refused) => call.renew_after(refused).await?,
-                        }
-                    }
-                })
+            $(pub(crate) fn $method(connection: CallConnection, request: $api::$request) -> ResponseFuture<$response> {
+                unary(connection, AuthenticatedCall::$authentication, &request)
             })*
         }
     )*};
@@ -69,7 +131,7 @@ macro_rules! services {
 
 services! {
     v1, new;
-    kv: kv_client::KvClient {
+    kv {
         range(RangeRequest) -> v1::RangeResponse;
         put(PutRequest) -> v1::PutResponse;
         delete(DeleteRequest) -> v1::DeleteResponse;
@@ -78,13 +140,13 @@ services! {
         check_token(CheckTokenRequest) -> v1::CheckTokenResponse;
         history(HistoryRequest) -> v1::HistoryResponse;
     }
-    sessions: sessions_client::SessionsClient {
+    sessions {
         open(OpenSessionRequest) -> v1::OpenSessionResponse;
         close(CloseSessionRequest) -> v1::CloseSessionResponse;
         get(GetSessionRequest) -> v1::GetSessionResponse;
         list(ListSessionsRequest) -> v1::ListSessionsResponse;
     }
-    locks: locks_client::LocksClient {
+    locks {
         list(ListObjectsRequest) -> v1::ObjectAnswer;
         describe(DescribeObjectRequest) -> v1::ObjectAnswer;
         of_session(ObjectsOfSessionRequest) -> v1::ObjectAnswer;
@@ -92,7 +154,7 @@ services! {
         revoke(RevokeRequest) -> v1::ObjectResponse;
         request_revocation(RequestRevocationRequest) -> v1::ObjectResponse;
     }
-    pools: pools_client::PoolsClient {
+    pools {
         create(CreatePoolRequest) -> v1::PoolResponse;
         set_policy(SetPoolPolicyRequest) -> v1::PoolResponse;
         delete(DeletePoolRequest) -> v1::PoolResponse;
@@ -110,7 +172,7 @@ services! {
         explain(ExplainShardRequest) -> v1::ExplainShardResponse;
         plan(PlanPoolRequest) -> v1::PlanPoolResponse;
     }
-    cluster: cluster_client::ClusterClient {
+    cluster {
         list_members(ListMembersRequest) -> v1::ListMembersResponse;
         add_member(AddMemberRequest) -> v1::AddMemberResponse;
         remove_member(RemoveMemberRequest) -> v1::RemoveMemberResponse;
@@ -122,7 +184,7 @@ services! {
         list_invitations(ListInvitationsRequest) -> v1::ListInvitationsResponse;
         withdraw_invitation(WithdrawInvitationRequest) -> v1::WithdrawInvitationResponse;
     }
-    auth: auth_client::AuthClient {
+    auth {
         status(AuthStatusRequest) -> v1::AuthStatusResponse;
         enable(EnableAuthRequest) -> v1::AuthResponse;
         disable(DisableAuthRequest) -> v1::AuthResponse;
@@ -139,20 +201,18 @@ services! {
         revoke_permission(RevokePermissionRequest) -> v1::AuthResponse;
         explain(ExplainAccessRequest) -> v1::ExplainAccessResponse;
     }
-    archive: archive_client::ArchiveClient {
-        follow_log(FollowLogRequest) -> Streaming<v1::LogBatch>;
+    archive {
         report_archive(ReportArchiveRequest) -> v1::ReportArchiveResponse;
     }
-    maintenance: maintenance_client::MaintenanceClient {
+    maintenance {
         status(StatusRequest) -> v1::StatusResponse;
         compact(CompactRequest) -> v1::CompactResponse;
-        snapshot(SnapshotRequest) -> Streaming<v1::SnapshotChunk>;
         rotate_token_key(RotateTokenKeyRequest) -> v1::RotateTokenKeyResponse;
         set_quota(SetQuotaRequest) -> v1::SetQuotaResponse;
         remove_quota(RemoveQuotaRequest) -> v1::RemoveQuotaResponse;
         list_quotas(ListQuotasRequest) -> v1::ListQuotasResponse;
     }
-    coverage: sites_client::SitesClient {
+    coverage {
         wait_until_covered(WaitUntilCoveredRequest) -> v1::WaitUntilCoveredResponse;
     }
 }
@@ -160,7 +220,7 @@ services! {
 // Calls that must work while there is no leader, and so no login.
 services! {
     v1, with_password;
-    sites: sites_client::SitesClient {
+    sites {
         status(SiteStatusRequest) -> v1::SiteStatusResponse;
         add(AddSiteRequest) -> v1::AddSiteResponse;
         rename(RenameSiteRequest) -> v1::RenameSiteResponse;
@@ -168,7 +228,7 @@ services! {
         failover(FailoverRequest) -> v1::FailoverResponse;
         r#return(ReturnSiteRequest) -> v1::ReturnSiteResponse;
     }
-    doctor: doctor_client::DoctorClient {
+    doctor {
         diagnose(DiagnoseRequest) -> v1::DiagnoseResponse;
     }
 }
@@ -176,7 +236,7 @@ services! {
 // Calls of etcd's API, which members of every release support.
 services! {
     pb, new;
-    etcd: maintenance_client::MaintenanceClient {
+    etcd {
         status(StatusRequest) -> pb::StatusResponse;
         downgrade(DowngradeRequest) -> pb::DowngradeResponse;
     }

@@ -11,6 +11,8 @@
     reason = "generated code; the schemas carry the comments"
 )]
 
+#[doc(hidden)]
+pub mod methods;
 pub mod registry;
 
 /// The native client API.

@@ -23,6 +23,7 @@ pub mod recipes;
 pub mod snapshot_file;
 pub mod watch;
 
+use crate::port::grpc::add_service;
 use crate::port::h2::{CallTable, Limit};
 use crate::port::snapshots::SnapshotSource;
 use auth::EtcdAuthService;
@@ -40,7 +41,6 @@ use oarlock_proto::etcd::etcdserverpb::maintenance_server::MaintenanceServer;
 use oarlock_proto::etcd::etcdserverpb::watch_server::WatchServer;
 use oarlock_proto::etcd::v3electionpb::election_server::ElectionServer;
 use oarlock_proto::etcd::v3lockpb::lock_server::LockServer;
-use oversize::Oversize;
 use recipes::election::ElectionService;
 use recipes::lock::EtcdLockService;
 use std::sync::Arc;
@@ -60,30 +60,32 @@ pub struct EtcdSetup {
 }
 
 /// Adds etcd's services to those of the port.
-pub fn add_to(routes: Routes, door: &Arc<EtcdDoor>, kv: &EtcdKvService, setup: &EtcdSetup) -> Routes {
-    let bytes = message_bytes(door);
+pub fn add_to(mut routes: Routes, door: &Arc<EtcdDoor>, kv: &EtcdKvService, setup: &EtcdSetup) -> Routes {
+    let limit = Limit::of(message_bytes(door));
     let maintenance = EtcdMaintenanceService::new(door.clone(), setup.clone());
+    add_service::<KvServer<_>, _>(&mut routes, kv.clone(), kv_limit(door));
+    add_service::<AuthServer<_>, _>(&mut routes, EtcdAuthService::new(door.clone()), limit);
+    add_service::<LeaseServer<_>, _>(&mut routes, LeaseService::new(door.clone()), limit);
+    add_service::<WatchServer<_>, _>(&mut routes, EtcdWatchService::new(door.clone()), limit);
+    add_service::<LockServer<_>, _>(&mut routes, EtcdLockService::new(door.clone()), limit);
+    add_service::<ElectionServer<_>, _>(&mut routes, ElectionService::new(door.clone()), limit);
+    add_service::<ClusterServer<_>, _>(&mut routes, EtcdClusterService::new(door.clone()), limit);
+    add_service::<MaintenanceServer<_>, _>(&mut routes, maintenance, limit);
     routes
-        .add_service(AuthServer::new(EtcdAuthService::new(door.clone())).max_decoding_message_size(bytes))
-        .add_service(Oversize(KvServer::new(kv.clone()).max_decoding_message_size(bytes)))
-        .add_service(LeaseServer::new(LeaseService::new(door.clone())).max_decoding_message_size(bytes))
-        .add_service(WatchServer::new(EtcdWatchService::new(door.clone())).max_decoding_message_size(bytes))
-        .add_service(LockServer::new(EtcdLockService::new(door.clone())).max_decoding_message_size(bytes))
-        .add_service(ElectionServer::new(ElectionService::new(door.clone())).max_decoding_message_size(bytes))
-        .add_service(
-            ClusterServer::new(EtcdClusterService::new(door.clone())).max_decoding_message_size(bytes),
-        )
-        .add_service(MaintenanceServer::new(maintenance).max_decoding_message_size(bytes))
 }
 
 /// Adds the most frequent calls of etcd's clients to the table of calls that are served without a task of their own.
 pub fn add_calls(table: CallTable, kv: &EtcdKvService) -> CallTable {
-    let limit = Limit { bytes: message_bytes(kv.door()), refuse: oversize::refused };
+    let limit = kv_limit(kv.door());
     table
         .with::<calls::RangeCall>(kv, limit)
         .with::<calls::PutCall>(kv, limit)
         .with::<calls::DeleteRangeCall>(kv, limit)
         .with::<calls::TxnCall>(kv, limit)
+}
+
+fn kv_limit(door: &EtcdDoor) -> Limit {
+    Limit { bytes: message_bytes(door), refuse: oversize::refused }
 }
 
 /// Returns the maximum size of a message in bytes. As in etcd, a request that is slightly too large gets an error of

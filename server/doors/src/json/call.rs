@@ -1,10 +1,10 @@
 //! Calls to the port's own gRPC services, within the process and with messages that stay encoded.
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::Bytes;
 use futures::Stream;
 use http::uri::PathAndQuery;
+use oarlock_proto::methods::RawCodec;
 use tonic::client::Grpc;
-use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
 use tonic::{Extensions, Request, Status, Streaming};
@@ -58,41 +58,5 @@ impl ServiceChannel {
         let mut grpc = Grpc::new(self.services.clone()).max_decoding_message_size(usize::MAX);
         let Ok(()) = grpc.ready().await;
         Ok(grpc)
-    }
-}
-
-/// Codec that leaves messages as they are.
-struct RawCodec;
-
-impl Codec for RawCodec {
-    type Encode = Bytes;
-    type Decode = Bytes;
-    type Encoder = Self;
-    type Decoder = Self;
-
-    fn encoder(&mut self) -> Self {
-        Self
-    }
-    fn decoder(&mut self) -> Self {
-        Self
-    }
-}
-
-impl Encoder for RawCodec {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn encode(&mut self, item: Bytes, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        buffer.put(item);
-        Ok(())
-    }
-}
-
-impl Decoder for RawCodec {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
-        Ok(Some(buffer.copy_to_bytes(buffer.remaining())))
     }
 }

@@ -40,6 +40,7 @@ pub mod watch_ids;
 #[cfg(test)]
 mod tests;
 
+use crate::port::grpc::{DEFAULT_MESSAGE_BYTES, add_service};
 use crate::port::h2::{CallTable, Limit};
 use archive::ArchiveService;
 use auth::AuthService;
@@ -76,35 +77,32 @@ const OVERHEAD_BYTES: usize = 512 * 1024;
 /// The embedded schemas cannot be read, which is a bug of the build.
 pub fn routes(door: Arc<NativeDoor>) -> Result<(Routes, HealthReporter), tonic_reflection::server::Error> {
     let NativeLimits { request_bytes, frame_bytes, .. } = *door.limits();
-    let message_bytes = request_bytes + OVERHEAD_BYTES;
     let (reporter, health) = tonic_health::server::health_reporter();
     let reflection = || {
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(oarlock_proto::DESCRIPTORS)
     };
-    let mut routes = Routes::new(health);
-    routes = routes
-        .add_service(reflection().build_v1()?)
-        .add_service(reflection().build_v1alpha()?)
-        .add_service(KvServer::new(KvService::new(door.clone())).max_decoding_message_size(message_bytes))
-        .add_service(
-            SessionsServer::new(SessionService::new(door.clone())).max_decoding_message_size(frame_bytes),
-        )
-        .add_service(
-            WatchServer::new(WatchService::new(door.clone())).max_decoding_message_size(message_bytes),
-        )
-        .add_service(
-            LocksServer::new(LockService::new(door.clone())).max_decoding_message_size(message_bytes),
-        )
-        .add_service(
-            PoolsServer::new(PoolService::new(door.clone())).max_decoding_message_size(message_bytes),
-        )
-        .add_service(ClusterServer::new(ClusterService::new(door.clone())))
-        .add_service(ArchiveServer::new(ArchiveService::new(door.clone())))
-        .add_service(SitesServer::new(SiteService::new(door.clone())))
-        .add_service(DoctorServer::new(DoctorService::new(door.clone())))
-        .add_service(AuthServer::new(AuthService::new(door.clone())))
-        .add_service(MaintenanceServer::new(MaintenanceService::new(door)));
+    let mut routes =
+        Routes::new(health).add_service(reflection().build_v1()?).add_service(reflection().build_v1alpha()?);
+    add_service::<SessionsServer<_>, _>(
+        &mut routes,
+        SessionService::new(door.clone()),
+        Limit::of(frame_bytes),
+    );
+
+    let limit = Limit::of(request_bytes + OVERHEAD_BYTES);
+    add_service::<KvServer<_>, _>(&mut routes, KvService::new(door.clone()), limit);
+    add_service::<WatchServer<_>, _>(&mut routes, WatchService::new(door.clone()), limit);
+    add_service::<LocksServer<_>, _>(&mut routes, LockService::new(door.clone()), limit);
+    add_service::<PoolsServer<_>, _>(&mut routes, PoolService::new(door.clone()), limit);
+
+    let limit = Limit::of(DEFAULT_MESSAGE_BYTES);
+    add_service::<ClusterServer<_>, _>(&mut routes, ClusterService::new(door.clone()), limit);
+    add_service::<ArchiveServer<_>, _>(&mut routes, ArchiveService::new(door.clone()), limit);
+    add_service::<SitesServer<_>, _>(&mut routes, SiteService::new(door.clone()), limit);
+    add_service::<DoctorServer<_>, _>(&mut routes, DoctorService::new(door.clone()), limit);
+    add_service::<AuthServer<_>, _>(&mut routes, AuthService::new(door.clone()), limit);
+    add_service::<MaintenanceServer<_>, _>(&mut routes, MaintenanceService::new(door), limit);
     Ok((routes, reporter))
 }
 

@@ -2,6 +2,7 @@
 //! health checks.
 
 pub mod call_counter;
+pub mod grpc;
 pub mod h2;
 pub mod health;
 pub mod http;
