@@ -44,6 +44,7 @@ mod run;
 mod schedule;
 mod silence;
 mod tally;
+mod unoptimized;
 mod watchers;
 mod work;
 
@@ -117,7 +118,14 @@ pub fn run(
 ) -> LocalBoxFuture<'_, Result<(), BenchError>> {
     Box::pin(async move {
         let leftovers = leftovers::note(&args.kind);
-        measure(args, endpoints, caller, json, say).await?;
+        let is_measurement = !matches!(args.kind, BenchVerb::Plot(_));
+        if is_measurement {
+            login::begin(caller, endpoints).await?;
+        }
+        measure(args, endpoints, json, say).await?;
+        if is_measurement {
+            unoptimized::warn(endpoints).await;
+        }
         if let Some(note) = leftovers {
             eprintln!("{note}");
         }
@@ -128,13 +136,9 @@ pub fn run(
 async fn measure(
     args: BenchArgs,
     endpoints: &[String],
-    caller: Caller,
     json: bool,
     say: PrintLine,
 ) -> Result<(), BenchError> {
-    if !matches!(args.kind, BenchVerb::Plot(_)) {
-        login::begin(caller, endpoints).await?;
-    }
     let work: Arc<dyn work::Work> = match args.kind {
         BenchVerb::Put(work) => Arc::new(work),
         BenchVerb::Get(work) => Arc::new(work),

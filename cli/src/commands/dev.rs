@@ -79,6 +79,9 @@ async fn serve(
         wait_until_ready(endpoints).await?;
         say!("export OARLOCK_ENDPOINTS={}", endpoints.join(","));
         eprintln!("web console: {}/console/", endpoints[0]);
+        if cfg!(debug_assertions) {
+            eprintln!("this build is not optimized, and several times slower than a release");
+        }
         eprintln!("the cluster runs until you press ctrl-c; then everything is removed");
         std::future::pending().await
     };

@@ -48,6 +48,7 @@ impl Maintenance for MaintenanceService {
             uptime_ms: door.uptime_ms(),
             // Clients also call this to find out whether a slow member is alive, so it must cost little.
             resident_bytes: resident_bytes(),
+            unoptimized: cfg!(debug_assertions),
             ..member::status_response(*node)
         }))
     }
