@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Starts or stops three nodes on loopback: deploy/cluster.sh start|stop|status|endpoints BIN_DIR
+# Starts or stops three nodes on loopback: deploy/cluster.sh start|serve|usage|stop|status|endpoints BIN_DIR
+# `serve` starts them, and needs no `oarlock` unless TLS is on. `usage` says how to use `oarlock`. `start` does both.
 # Nodes that run already go on. If BIN_DIR has another oarlockd than they run, they are restarted one after the other, so
 # that the cluster serves all the time.
 # Data and logs are in $OARLOCK_CLUSTER_DIR (default: ~/.cache/oarlock/cluster). $OARLOCK_CLUSTER_SHIFT
@@ -7,7 +8,7 @@
 # TLS with certificates; such a cluster has a directory of its own.
 set -euo pipefail
 
-action=${1:?start, stop, status or endpoints}
+action=${1:?start, serve, usage, stop, status or endpoints}
 bin=${2:?directory of oarlockd and oarlock}
 tls=${TLS:-}
 dir=${OARLOCK_CLUSTER_DIR:-$HOME/.cache/oarlock/cluster${tls:+-tls}}
@@ -18,9 +19,8 @@ names=(n1 n2 n3)
 
 client_port() { case $1 in n1) p=2379 ;; n2) p=22379 ;; n3) p=32379 ;; esac; echo $((p + shift_by)); }
 peer_port() { echo $(($(client_port "$1") + 1)); }
-join_by_comma() { local IFS=,; echo "$*"; }
-endpoints() { join_by_comma $(for n in "${names[@]}"; do echo "$scheme://127.0.0.1:$(client_port "$n")"; done); }
-members() { join_by_comma $(for n in "${names[@]}"; do echo "$n=$scheme://127.0.0.1:$(peer_port "$n")"; done); }
+endpoints() { for n in "${names[@]}"; do echo "$scheme://127.0.0.1:$(client_port "$n")"; done | paste -sd ,; }
+members() { for n in "${names[@]}"; do echo "$n=$scheme://127.0.0.1:$(peer_port "$n")"; done | paste -sd ,; }
 # Whether a node runs. Its process id may belong to another process by now, or to one that has ended but was not reaped.
 # For a moment after its start, the process is still this script.
 running() { # name
@@ -36,7 +36,9 @@ running() { # name
 outdated() { running "$1" && ! cmp -s "/proc/$(cat "$dir/$1.pid")/exe" "$bin/oarlockd"; }
 
 make_certificates() {
-  "$bin/oarlock" certs make "$certs" --user me $(for n in "${names[@]}"; do echo "--member $n=127.0.0.1"; done) >/dev/null
+  local name flags=()
+  for name in "${names[@]}"; do flags+=(--member "$name=127.0.0.1"); done
+  "$bin/oarlock" certs make "$certs" --user me "${flags[@]}" >/dev/null
 }
 
 start_node() { # name
@@ -93,22 +95,35 @@ stop_node() { # name
   rm -f "$dir/$1.pid"
 }
 
-case $action in
-  start)
-    mkdir -p "$dir"
-    [ -z "$tls" ] || make_certificates
-    started=()
-    for name in "${names[@]}"; do running "$name" || started+=("$name"); start_node "$name"; done
-    wait_ready || { for name in "${started[@]}"; do stop_node "$name"; done; exit 1; }
-    for name in "${names[@]}"; do
-      outdated "$name" || continue
-      echo "$name runs another program than $bin/oarlockd and is restarted"
-      stop_node "$name"
-      start_node "$name"
-      wait_ready || exit 1
-    done
-    cat <<END
+serve() {
+  local name started=()
+  mkdir -p "$dir"
+  [ -z "$tls" ] || make_certificates
+  for name in "${names[@]}"; do running "$name" || started+=("$name"); start_node "$name"; done
+  wait_ready || { for name in "${started[@]}"; do stop_node "$name"; done; exit 1; }
+  for name in "${names[@]}"; do
+    outdated "$name" || continue
+    echo "$name runs another program than $bin/oarlockd and is restarted"
+    stop_node "$name"
+    start_node "$name"
+    wait_ready || exit 1
+  done
+  local url
+  url=$scheme://127.0.0.1:$(client_port n1)
+  cat <<END
+
 Three nodes serve. Data and logs: $dir
+
+  web console: $url/console/
+  curl ${tls:+--cacert $certs/ca.crt --cert $certs/user-me.crt --key $certs/user-me.key }$url/health
+
+END
+}
+
+usage() {
+  cat <<END
+
+To use the cluster from the command line:
 
   export OARLOCK_ENDPOINTS=$(endpoints)${tls:+
   export OARLOCK_CACERT=$certs/ca.crt OARLOCK_CERT=$certs/user-me.crt OARLOCK_CERT_KEY=$certs/user-me.key}
@@ -118,8 +133,17 @@ Three nodes serve. Data and logs: $dir
   oarlock get /greeting
   oarlock watch --prefix /           # in another terminal
 
-Stop them with: make stop${tls:+ TLS=1}
+Stop it with: make stop${tls:+ TLS=1}
 END
+}
+
+case $action in
+  start)
+    serve
+    usage
+    ;;
+  serve | usage)
+    "$action"
     ;;
   stop)
     for name in "${names[@]}"; do stop_node "$name"; done
@@ -132,7 +156,7 @@ END
     endpoints
     ;;
   *)
-    echo "unknown action: $action (start, stop, status or endpoints)" >&2
+    echo "unknown action: $action (start, serve, usage, stop, status or endpoints)" >&2
     exit 2
     ;;
 esac

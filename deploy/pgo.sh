@@ -20,7 +20,7 @@ bin=$scratch/$host/speed counts=$scratch/counts
 rm -rf "$OARLOCK_CLUSTER_DIR" "$OARLOCK_CLUSTER_DIR-tls" "$counts"
 # The names of functions in the counts depend on what is built together, so the same packages are selected as in `make fast`.
 CARGO_TARGET_DIR=$scratch RUSTFLAGS="${RUSTFLAGS:-} -Cprofile-generate=$counts" \
-  cargo build --profile speed --locked --workspace --example ask_member --target "$host" --bin oarlockd --bin oarlock
+  cargo build --profile speed --locked --workspace --target "$host" --bin oarlockd --bin oarlock
 trap 'deploy/cluster.sh stop "$bin" >/dev/null; TLS=1 OARLOCK_CLUSTER_DIR=$OARLOCK_CLUSTER_DIR-tls deploy/cluster.sh stop "$bin" >/dev/null' EXIT
 
 load() { # arguments of `oarlock bench`

@@ -1,18 +1,44 @@
 #!/usr/bin/env bash
-# Compiles the RocksDB of the crate librocksdb-sys into DIR/librocksdb.a, unless it is there: deploy/rocksdb.sh DIR
+# Compiles the RocksDB of the crate librocksdb-sys into DIR/librocksdb.a, unless it is there:
+#
+#   deploy/rocksdb.sh [--or-download OTHER_DIR] DIR
+#
+# With --or-download, it compiles only if deploy/download-rocksdb.sh cannot put RocksDB's own build into OTHER_DIR.
 #
 # The crate's own build script compiles each of 343 files alone, and reading the same headers is most of that work. In
 # pieces of some twenty files it takes a third of the time. Without ROCKSDB_LIB_DIR cargo runs the crate's script.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+download=
+if [ "$1" = --or-download ]; then
+  download=$2
+  shift 2
+fi
 to=$1 pieces=$1/pieces
 [ ! -e "$to/librocksdb.a" ] || exit 0
 
 # The flags below are those of the build script of this version.
 version=0.19.0+11.8.1
 if ! grep -A 1 '^name = "librocksdb-sys"' Cargo.lock | grep -qF "\"$version\""; then
-  echo "Cargo.lock has another librocksdb-sys than $version: compare the flags in its build.rs with $0" >&2
+  echo "Cargo.lock has another librocksdb-sys than $version: compare the flags in its build.rs with $0," \
+    "and change version and checksum in deploy/download-rocksdb.sh" >&2
   exit 1
+fi
+
+# Prints an estimate of the time. The figures are minutes of CPU time on a 2 GHz Xeon.
+cores=$(nproc)
+announce() { # work, CPU minutes
+  echo "$1 takes about $((($2 + cores - 1) / cores)) minutes on $cores idle cores of 2 GHz."
+}
+first_build() {
+  [ -d "$(dirname "$to")/debug" ] || announce "The first build of both programs" 17
+}
+if [ "$download" ]; then
+  [ ! -e "$download/librocksdb.so" ] || exit 0
+  deploy/download-rocksdb.sh "$download" && code=0 || code=$?
+  [ "$code" -eq 0 ] || [ "$code" -eq 3 ] || exit "$code"
+  first_build
+  [ "$code" -eq 3 ] || exit 0
 fi
 
 # Another checkout may be compiling it.
@@ -21,14 +47,7 @@ exec {lock}>"$to/lock"
 flock "$lock"
 [ ! -e "$to/librocksdb.a" ] || exit 0
 
-# Without any RocksDB this is the first build. It takes 33 minutes of processor time, a quarter of it for RocksDB.
-cores=$(nproc) first=
-compgen -G "$(dirname "$to")/rocksdb-*/librocksdb.a" >/dev/null || first=yes
-if [ "$first" ]; then
-  echo "This is the first build. On $cores idle cores the programs take about $((4 + 33 / cores)) minutes," \
-    "on busy or slow ones twice as long."
-  echo "They need 2 GB in $(dirname "$to"). Later builds compile only what has changed."
-fi
+announce "RocksDB must be compiled first. That is needed once, and" 16
 
 # Cargo knows where the sources are, and gets them if they are missing.
 packages=$(cargo metadata --locked --format-version 1 --filter-platform "$(rustc -vV | sed -n 's/^host: //p')")
@@ -63,4 +82,4 @@ printf '%s\0' "$@" |
   while read -r; do echo "RocksDB: $((++compiled)) of $# pieces, after $((SECONDS / 60)) min $((SECONDS % 60)) s"; done
 ar crs "$pieces/librocksdb.a" "$pieces"/*.o
 mv "$pieces/librocksdb.a" "$to/" # whole or not at all
-echo "RocksDB is compiled.${first:+ The Rust crates take about three times as long.}"
+echo "RocksDB is compiled."

@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# Installs the packages that a bare Debian with a Rust toolchain lacks to build Oarlock. With --tests also those that its
-# tests need, with --lint cargo-deny, with --pgo those for builds for speed, with --packages those for `make packages`,
-# with --check-packages those for `make check-packages`, with --findings those for `make findings`, with --console those
-# for `make console`, and with --old-glibc the compiler for `make release`. Does nothing, and asks for no rights, if nothing
-# is missing.
+# Installs the packages that a bare Debian with a Rust toolchain lacks to build Oarlock. Does nothing, and asks for no rights,
+# if nothing is missing. An option adds what one of make's targets needs:
+#
+#   --quick-tests  make test          --lint      make lint, licenses    --packages        make packages
+#   --tests        make test-all      --findings  make findings          --check-packages  make check-packages
+#   --pgo          make fast          --console   make console           --old-glibc       make release
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -18,6 +19,16 @@ need "ls /usr/include/google/protobuf/descriptor.proto" libprotobuf-dev # schema
 # RocksDB's bindings. libclang-cpp.so is another library, and often there without this one.
 need "ls /usr/lib/llvm-*/lib/libclang.so* || ls /usr/lib/*/libclang-[0-9]*.so*" libclang-dev
 need "command -v curl" curl
+need "! command -v mvn || command -v unzip" unzip # unpacks RocksDB's own build, which mvn downloads
+if [ "${1:-}" = --quick-tests ] || [ "${1:-}" = --tests ]; then
+  need "command -v setpriv" util-linux # servers that end with their test
+  need "command -v openssl" openssl # makes certificates as users do
+  need "command -v script" bsdutils # a terminal for the command line
+fi
+if [ "${1:-}" = --lint ]; then
+  need "command -v shellcheck" shellcheck
+  need "python3 -c 'import ensurepip'" python3-venv # for ruff and mypy
+fi
 if [ "${1:-}" = --pgo ]; then
   # Reads what programs of the same compiler count; older ones do not.
   own="$(rustc --print sysroot)/lib/rustlib/*/bin"
@@ -54,7 +65,6 @@ if [ "${1:-}" = --tests ]; then
   need "command -v python3" python3 # the reports of benchmarks
   need "command -v valgrind" valgrind # counts instructions, which no other work on the machine disturbs
   need "command -v ip" iproute2 # a network for what the documentation says to type
-  need "command -v setpriv" util-linux # servers that end with their test
   need "command -v dig" bind9-dnsutils # asks for services as the documentation does
   # Tests of transactions start these in temporary directories. The packages have services, too: see below.
   need "ls /usr/lib/postgresql/*/bin/postgres" postgresql
@@ -118,6 +128,11 @@ if [ "${1:-}" = --console ] && [ ! -e "$axe/node_modules/axe-core/axe.min.js" ];
 fi
 if [ "${1:-}" = --lint ]; then
   newer cargo-deny 0.19 bin/cargo-deny
+  folder="${OARLOCK_SERVERS:-$HOME/.cache/oarlock/servers}/python-linters"
+  if [ ! -x "$folder/bin/ruff" ] || [ ! -x "$folder/bin/mypy" ]; then
+    python3 -m venv --clear "$folder"
+    "$folder/bin/pip" install --quiet --disable-pip-version-check ruff==0.17.8 mypy==2.5.0
+  fi
 fi
 if [ "${1:-}" = --old-glibc ] && [ "$(uname -m)" = x86_64 ]; then
   newer gxx_linux-64 14 bin/x86_64-conda-linux-gnu-g++ sysroot_linux-64=2.28

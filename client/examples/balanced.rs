@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! make cluster
-//! OARLOCK_ENDPOINTS=http://127.0.0.1:2379 cargo run --release -p oarlock-client --example balanced
+//! OARLOCK_ENDPOINTS=http://127.0.0.1:2379 cargo run --example balanced
 //! ```
 //!
 //! The program starts its servers as separate processes (of itself, with `serve NAME`). Each server registers

@@ -6,8 +6,8 @@
 //! transaction of the write. Oarlock's log refuses the guarded put.
 //!
 //! ```text
-//! cargo run --release -p oarlock-client --example fenced_writer -- ledger.db anna &
-//! cargo run --release -p oarlock-client --example fenced_writer -- ledger.db otto &
+//! cargo run --example fenced_writer -- ledger.db anna &
+//! cargo run --example fenced_writer -- ledger.db otto &
 //! kill -STOP %1; sleep 5; kill -CONT %1      # anna wakes up and is refused, twice
 //! ```
 //!

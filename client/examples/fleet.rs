@@ -1,5 +1,5 @@
 //! A fleet of workers that share shards, while some of them are killed or drained. The program fails unless every shard
-//! has a worker, and never more than one at a time: `cargo run --release -p oarlock-client --example fleet --
+//! has a worker, and never more than one at a time: `cargo run --example fleet --
 //! [SECONDS]`
 
 use bytes::Bytes;

@@ -1,5 +1,5 @@
 //! Writes a key, reads it back, and changes it only if nobody else did.
-//! Run it against a cluster: `cargo run --release -p oarlock-client --example hello`
+//! Run it against a cluster: `cargo run --example hello`
 
 use oarlock_client::{Client, Result};
 

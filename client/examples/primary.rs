@@ -3,8 +3,8 @@
 //! never mixed. With a name, it runs one instance, to be started and killed by hand.
 //!
 //! ```text
-//! cargo run --release -p oarlock-client --example primary            # the demonstration
-//! cargo run --release -p oarlock-client --example primary -- NAME    # one instance
+//! cargo run --example primary            # the demonstration
+//! cargo run --example primary -- NAME    # one instance
 //! ```
 
 use futures::StreamExt;

@@ -1,5 +1,5 @@
 //! Announces this process under an ephemeral key while it is alive, and prints the state of its session:
-//! `cargo run --release -p oarlock-client --example session -- NAME`
+//! `cargo run --example session -- NAME`
 
 use oarlock_client::{Client, Result};
 use std::time::Duration;

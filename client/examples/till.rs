@@ -1,5 +1,5 @@
 //! A till that sells with or without the cluster. Run it, stop the cluster, run it again, and start the cluster:
-//! `cargo run --release -p oarlock-client --example till -- FOLDER coffee cake`
+//! `cargo run --example till -- FOLDER coffee cake`
 
 use oarlock_client::{Client, prefix};
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! Follows every change under a prefix, with its cause:
-//! `cargo run --release -p oarlock-client --example watch -- /services/`
+//! `cargo run --example watch -- /services/`
 
 use futures::StreamExt;
 use oarlock_client::{Client, Result, WatchItem, prefix};

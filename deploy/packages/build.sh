@@ -8,6 +8,17 @@ set -euo pipefail
 for program in oarlock oarlockd; do
   [ -x "$1/$program" ] || { echo "there is no program $1/$program; \`make packages\` builds it" >&2; exit 1; }
 done
+for program in oarlock oarlockd; do
+  # Unoptimized builds lack jemalloc. Its messages begin with this text.
+  if ! grep -qF '<jemalloc>' "$1/$program"; then
+    echo "$1/$program lacks jemalloc, so it is a build for development; \`make packages\` builds the right one" >&2
+    exit 1
+  fi
+  if ldd "$1/$program" | grep -q rocksdb; then
+    echo "$1/$program needs a RocksDB outside of itself; \`make packages\` builds one that contains it" >&2
+    exit 1
+  fi
+done
 for tool in dh dpkg-buildpackage help2man objdump python3 strip; do
   command -v $tool >/dev/null || { echo "$tool is missing; deploy/setup.sh --packages installs it" >&2; exit 1; }
 done

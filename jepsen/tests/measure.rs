@@ -8,7 +8,7 @@ fn measure(arguments: &str) -> Option<Output> {
         oarlock_skip::skip("namespaces", lacking);
         return None;
     }
-    let mut command = Command::new(env!("CARGO_BIN_EXE_oarlock-jepsen"));
+    let mut command = Command::new(oarlock_test_cluster::binary("oarlock-jepsen"));
     Some(command.args(arguments.split(' ')).output().expect("the program of this crate can be started"))
 }
 

@@ -6,12 +6,7 @@ use oarlock_jepsen::nemesis::{Requirement, any_needs};
 use oarlock_jepsen::workload;
 use std::io::Write;
 use std::process::Command;
-use std::sync::Mutex;
 use std::time::{SystemTime, UNIX_EPOCH};
-
-/// Lock that each run holds, so that runs follow one another. Three servers are enough work for a machine with two
-/// cores.
-static TURN: Mutex<()> = Mutex::new(());
 
 /// Runs a workload with these faults, and fails unless every check finds the history valid. Keeps the directory of a
 /// failed run.
@@ -22,15 +17,13 @@ fn keeps_its_promises(workload: &str, nemesis: &str) {
     {
         return oarlock_skip::skip("fuse", lacking);
     }
-    let _turn = TURN.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let seed = u64::try_from(since_1970.as_millis()).unwrap_or(0);
     // Written directly, because the test harness hides the output of passing tests. A seed is part of a bug report.
     let told = writeln!(std::io::stderr(), "oarlock-jepsen: {workload} with {nemesis}, seed {seed}");
     told.expect("standard error is open");
     let store = tempfile::Builder::new().prefix("oarlock-jepsen-").tempdir().expect("a temporary directory");
-    let program = env!("CARGO_BIN_EXE_oarlock-jepsen");
-    let ran = Command::new(program)
+    let ran = Command::new(oarlock_test_cluster::binary("oarlock-jepsen"))
         .args(["run", "--workload", workload, "--nemesis", nemesis, "--time", "12s"])
         .args(["--fault-lasts", "2s", "--fault-pause", "2s", "--seed", &seed.to_string(), "--store"])
         .arg(store.path())

@@ -16,11 +16,13 @@ use std::process::ExitCode;
 
 /// jemalloc: measured to be faster than the system's allocator for the server's many small, short-lived allocations on
 /// several threads. It also returns freed memory to the system.
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Options of jemalloc: freed memory is returned to the system after a second, and all threads share one arena. With
 /// them, three members need an eighth less memory and the same processor time.
+#[cfg(feature = "jemalloc")]
 #[allow(unsafe_code, reason = "jemalloc looks for this name, and nothing else has it")]
 #[unsafe(export_name = "_rjem_malloc_conf")]
 pub static ALLOCATOR_OPTIONS: &[u8; 47] = b"dirty_decay_ms:1000,muzzy_decay_ms:0,narenas:1\0";
@@ -47,6 +49,9 @@ fn wrong_settings(message: String) -> ExitCode {
 }
 
 fn run(config: &Config, logger: &Logger) -> u8 {
+    if cfg!(debug_assertions) {
+        warn!(logger, "this build is not optimized, and several times slower than a release");
+    }
     loop {
         match serve::run(config, logger) {
             // The next start replaces this member's state, which differs from that of the others, by another member's.

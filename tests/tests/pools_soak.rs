@@ -11,7 +11,7 @@ use futures::StreamExt;
 use oarlock_client::Client;
 use oarlock_client::pool::{Assignment, Member, MemberHandle, Policy, Shards};
 use oarlock_proto::v1::{self, pool_event, watch_client::WatchClient, watch_frame, watch_request};
-use oarlock_test_cluster::{Cluster, turn};
+use oarlock_test_cluster::Cluster;
 use oarlock_tests::shards::{Disturbance, Event, History, OwnerEventKind, Round};
 use rand::prelude::*;
 use rand::rngs::SmallRng;
@@ -355,7 +355,6 @@ async fn join(runner: Runner) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_shard_has_two_owners_whatever_happens_to_members() {
-    let _turn = turn().await;
     let seed = number("OARLOCK_POOL_SOAK_SEED", rand::random());
     let length = Duration::from_secs(number("OARLOCK_POOL_SOAK_SECONDS", 20));
     eprintln!("seed {seed}: OARLOCK_POOL_SOAK_SEED={seed} does the same to the same members");

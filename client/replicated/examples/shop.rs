@@ -1,7 +1,7 @@
 //! A web shop that makes payments through a bank. Start as many replicas as you like:
 //!
 //! ```sh
-//! cargo run --release --example shop -- http://127.0.0.1:2379 127.0.0.1:7001 http://127.0.0.1:8080
+//! cargo run --example shop -- http://127.0.0.1:2379 127.0.0.1:7001 http://127.0.0.1:8080
 //! curl -X POST localhost:7001/checkout/anna -H 'Idempotency-Key: order-1' -d '{"cents": 500}'
 //! ```
 //! The bank is behind a shim here. Kill the shop at any moment, start it again, and repeat the request: the payment is

@@ -2,7 +2,7 @@
 //! through a bank, books the payment, and counts the customer's orders.
 //!
 //! ```sh
-//! cargo run --release --example shop_replica -- 127.0.0.1:7001 http://127.0.0.1:8080
+//! cargo run --example shop_replica -- 127.0.0.1:7001 http://127.0.0.1:8080
 //! ```
 //! The bank is behind a shim there. The environment variable `OARLOCK_ENDPOINTS` contains the addresses of the cluster.
 

@@ -2,7 +2,6 @@
 
 use crate::{MemberOptions, MemberProcess, call, free_ports, member::scheme};
 use oarlock_proto::v1::{self, cluster_client::ClusterClient, maintenance_client::MaintenanceClient};
-use std::fs::File;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -14,19 +13,6 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Interval between two checks of the members' state.
 const PAUSE: Duration = Duration::from_millis(50);
-
-/// Waits until no other test, in this or another program, measures time or needs all cores. The caller must keep the
-/// returned file until the end of the test, because it holds the lock.
-pub async fn turn() -> File {
-    let waiting = tokio::task::spawn_blocking(|| {
-        let programs = std::env::current_exe()?.with_file_name("");
-        // Lock the directory of the programs, so that there is no lock file to remove.
-        let turn = File::open(programs)?;
-        turn.lock()?;
-        Ok::<_, std::io::Error>(turn)
-    });
-    waiting.await.expect("nothing panics there").expect("the directory of this program can be locked")
-}
 
 /// A cluster of processes.
 pub struct Cluster {

@@ -15,12 +15,12 @@ mod second_site;
 mod sites;
 
 pub use certificates::Certificates;
-pub use cluster::{Cluster, turn};
+pub use cluster::Cluster;
 pub use command::{CommandOutput, Oarlock};
 pub use member::{MemberOptions, MemberProcess};
 pub use ports::free_ports;
 pub use process::ServerProcess;
-pub use programs::{binary, previous};
+pub use programs::{binary, previous, programs};
 pub use retry::call;
 pub use second_site::wait_for_sites;
 pub use sites::TwoSites;

@@ -2,16 +2,27 @@
 
 use std::path::PathBuf;
 
-/// Returns the path of a program of this workspace, which is built beside the running test.
+/// Returns the path of a program of this workspace. It is in the directory that `TEST_PROGRAMS` names, or else was built
+/// beside the running test.
 ///
 /// # Panics
 /// If it is not built.
 pub fn binary(name: &str) -> PathBuf {
+    let path = programs().join(name);
+    assert!(path.is_file(), "{} is not built; `make test` builds it", path.display());
+    path
+}
+
+/// Returns the directory of this workspace's programs.
+pub fn programs() -> PathBuf {
+    if let Some(directory) = std::env::var_os("TEST_PROGRAMS") {
+        return directory.into();
+    }
     let test = std::env::current_exe().expect("a running program has a path");
-    let mut directories = test.ancestors().skip(1);
-    directories
-        .find_map(|directory| Some(directory.join(name)).filter(|path| path.is_file()))
-        .unwrap_or_else(|| panic!("{name} is not built; run `cargo build --release --workspace` first"))
+    let directory = test.parent().expect("a program is in a directory");
+    // Cargo puts tests and examples one directory below the programs.
+    let is_below = directory.ends_with("deps") || directory.ends_with("examples");
+    if is_below { directory.with_file_name("") } else { directory.to_owned() }
 }
 
 /// Returns the path of the previous release's `oarlockd` from `OARLOCK_PREVIOUS`. Skips the running test if the

@@ -1,6 +1,5 @@
 //! Runs `pipeline` for a short time: each message must take effect once, and the comparison must find a deliberate bug.
 
-use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 /// Exit code if a database or the broker is not installed, so that nothing was tested.
@@ -9,7 +8,7 @@ const NOTHING_TRIED: i32 = 3;
 /// Runs `pipeline`. Skips the running test if `oarlockd` is not built, or if a database is not installed, which
 /// `pipeline` reports.
 fn run(arguments: &[&str]) -> Option<Output> {
-    let pipeline = Path::new(env!("CARGO_BIN_EXE_pipeline"));
+    let pipeline = oarlock_test_cluster::binary("pipeline");
     if std::env::var_os("OARLOCKD").is_none() && !pipeline.with_file_name("oarlockd").is_file() {
         oarlock_skip::skip("oarlockd", "not built");
         return None;

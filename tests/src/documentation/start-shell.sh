@@ -27,7 +27,9 @@ if [ -d /etc/oarlock ]; then mount -t tmpfs -o mode=755 settings /etc/oarlock; f
 grep -q localhost /etc/hosts || echo "127.0.0.1 localhost" >/etc/hosts
 
 mkdir -p "$HOME/.cache/oarlock/target" "$scratch/tools"
-ln -s "$programs" "$HOME/.cache/oarlock/target/release"
+for profile in debug release; do ln -s "$programs" "$HOME/.cache/oarlock/target/$profile"; done
+mkdir "$HOME/.cache/oarlock/target/bin"
+ln -s "$programs/oarlock" "$programs/oarlockd" "$HOME/.cache/oarlock/target/bin"
 echo no-progress-meter >"$HOME/.curlrc" # as when the output is a terminal
 # All programs were built before the test, perhaps with other options than those on a page.
 export ROCKSDB_LIB_DIR=$scratch

@@ -6,7 +6,7 @@ use crate::stage::{CENTS, FORGETFUL, ROOT, Stage, words};
 use crate::{PATIENCE, stand};
 use oarlock_atomic::{Answer, Error};
 use oarlock_client::Client;
-use oarlock_test_cluster::{Oarlock, turn};
+use oarlock_test_cluster::Oarlock;
 use std::time::{Duration, Instant};
 use tokio::task::block_in_place;
 
@@ -36,7 +36,6 @@ pub async fn transfer(stage: &Stage, root: &str, account: i32) -> (Program, Stri
 /// An operator rolls back a branch although the commit was decided.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_branch_that_was_ended_by_hand_is_told_by_name() {
-    let _turn = turn().await;
     let Some(stage) = Stage::open(2).await else { return };
     let mut ids = Vec::new();
     for (account, name) in [(0, "bank"), (1, "shop")] {
@@ -72,7 +71,6 @@ async fn a_branch_that_was_ended_by_hand_is_told_by_name() {
 /// prepared.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_database_from_an_old_copy_lacks_what_is_told_by_name() {
-    let _turn = turn().await;
     let Some(mut stage) = Stage::open(2).await else { return };
     let (mut coordinator, again) = stand(&stage, "--account=0 --stop=decided").await;
     let copy = block_in_place(|| stage.bank.copy());
@@ -109,7 +107,6 @@ async fn forgotten(stage: &Stage, id: &str) {
 /// aborted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_cluster_presumes_nothing() {
-    let _turn = turn().await;
     let Some(mut stage) = Stage::open(3).await else { return };
     // This creates the root before the backup is made.
     drop(transfer(&stage, ROOT, 2).await);

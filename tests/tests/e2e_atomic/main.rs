@@ -11,7 +11,6 @@ mod stage;
 
 use cells::{CellResult, Victim, column, table};
 use oarlock_atomic::Answer;
-use oarlock_test_cluster::turn;
 use oarlock_transfers::gate::ResolverMoment;
 use oarlock_transfers::point::Point;
 use program::Program;
@@ -25,7 +24,6 @@ const PATIENCE: Duration = Duration::from_secs(40);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn everybody_dies_at_every_step() {
-    let _turn = turn().await;
     let victims = [
         ("the coordinator", Victim::Coordinator),
         ("PostgreSQL", Victim::Bank),
@@ -89,7 +87,6 @@ async fn stand(stage: &Stage, further: &str) -> (Program, String) {
 /// A frozen coordinator continues after its session has ended, and must not decide anything.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_frozen_coordinator_decides_nothing() {
-    let _turn = turn().await;
     let Some(stage) = Stage::open(2).await else { return };
     let _resolver = stage.resolver(ROOT).await;
     let (mut coordinator, id) = stand(&stage, "--account=0 --stop=prepared").await;
@@ -111,7 +108,6 @@ async fn a_frozen_coordinator_decides_nothing() {
 /// The database or Oarlock executes a request, but the response is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_answer_is_no_lost_money() {
-    let _turn = turn().await;
     let losses = [
         // The coordinator does not know whether the branch is prepared, so it aborts the transaction.
         ("prepare-bank", "aborted"),

@@ -6,7 +6,7 @@ use crate::{PATIENCE, stand};
 use oarlock_atomic::{Answer, Coordinator, Error};
 use oarlock_client::Client;
 use oarlock_client::site::Failover;
-use oarlock_test_cluster::{turn, wait_for_sites};
+use oarlock_test_cluster::wait_for_sites;
 use std::time::{Duration, Instant};
 
 /// Switches over. A busy machine may leave the site behind for a moment, and the switch is refused then.
@@ -30,7 +30,6 @@ async fn switchovers_change_nothing(stage: &Stage) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_transfer_ends_half_done_when_sites_change() {
-    let _turn = turn().await;
     let Some(mut stage) = Stage::open(5).await else { return };
     let b = stage.cluster.add_second_site(&stage.client).await;
     switchovers_change_nothing(&stage).await;

@@ -1,6 +1,6 @@
 //! Tests every verb of the command line with real servers: text, JSON, and exit codes.
 
-use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock, turn};
+use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock};
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
@@ -202,7 +202,6 @@ async fn ephemerals(oarlock: &Oarlock) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_and_leadership() {
-    let _turn = turn().await;
     let cluster = Cluster::start(3, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     assert!(oarlock.text(&["status"]).contains("leader"));
@@ -233,7 +232,6 @@ async fn members_and_leadership() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_founds_another_cluster() {
-    let _turn = turn().await;
     let mut old = Cluster::start(1, &[]).await;
     let before = Oarlock::new(&old.endpoints());
     for number in 0..50 {

@@ -1,7 +1,7 @@
 //! Tests `oarlock bench` with a real server: every kind of work over each API that supports it, the reports, and
 //! refused combinations.
 
-use oarlock_test_cluster::{Cluster, Oarlock, turn};
+use oarlock_test_cluster::{Cluster, Oarlock};
 use serde_json::Value;
 
 /// Exit code for wrong usage, from the documentation.
@@ -23,7 +23,6 @@ fn report(oarlock: &Oarlock, arguments: &[&[&str]]) -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_kind_over_every_way() {
-    let _turn = turn().await;
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     let pid = cluster.members[0].pid().expect("it runs").to_string();
@@ -57,7 +56,6 @@ async fn every_kind_over_every_way() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_held_and_figures() {
-    let _turn = turn().await;
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     for api in [[].as_slice(), &["--api", "etcd"]] {
@@ -84,7 +82,6 @@ async fn what_is_held_and_figures() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_open_loop_its_files_and_pictures() {
-    let _turn = turn().await;
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     let directory = tempfile::tempdir().expect("a directory for the test");

@@ -1,7 +1,7 @@
 //! Checks that a command that `oarlock` runs under a lock or for a shard never runs longer than `oarlock`, however that
 //! ends. After a signal, both end in order.
 
-use oarlock_test_cluster::{Cluster, Oarlock, turn};
+use oarlock_test_cluster::{Cluster, Oarlock};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ExitStatus};
 use std::time::{Duration, Instant};
@@ -160,7 +160,6 @@ async fn a_worker_that_is_told_to_end_gives_its_item_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_candidate_whose_command_fails_takes_its_time_and_ends_on_one_signal() {
-    let _turn = turn().await;
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     let file = cluster.directory().join("terms");
@@ -178,7 +177,6 @@ async fn a_candidate_whose_command_fails_takes_its_time_and_ends_on_one_signal()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whoever_is_alone_in_a_pool_leaves_at_once_and_a_second_signal_waits_for_nothing() {
-    let _turn = turn().await;
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     oarlock.text(&["pool", "create", "p", "--slots", "2"]);

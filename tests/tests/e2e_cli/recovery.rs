@@ -42,7 +42,7 @@ impl GameDay {
         let terminal = Terminal::open(&root(), scratch.path(), PATIENCE);
         let terminal = terminal.inspect_err(|lacking| oarlock_skip::skip("namespaces", lacking)).ok()?;
         let mut day = Self { terminal, _scratch: scratch };
-        day.run("PATH=~/.cache/oarlock/target/release:$PATH; cp -r deploy/failover ~/east; cd ~/east");
+        day.run("PATH=~/.cache/oarlock/target/bin:$PATH; cp -r deploy/failover ~/east; cd ~/east");
         day.run("./game-day start");
         Some(day)
     }

@@ -1,7 +1,7 @@
 //! Tests `deploy/cluster.sh`, which `make cluster` runs: it starts three members, and restarts running members with a
 //! new build.
 
-use oarlock_test_cluster::{Oarlock, binary, turn};
+use oarlock_test_cluster::{Oarlock, binary};
 use oarlock_tests::root;
 use std::io::Write;
 use std::net::TcpListener;
@@ -66,7 +66,6 @@ fn free_shift() -> i32 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_build_reaches_the_nodes_that_run() {
-    let _turn = turn().await;
     let members = Nodes { directory: tempfile::tempdir().expect("a directory"), shift: free_shift() };
     std::fs::create_dir(members.programs()).expect("the directory is writable");
     let program = members.programs().join("oarlockd");

@@ -2,7 +2,7 @@
 
 use futures::StreamExt;
 use oarlock_proto::v1::{self, kv_client::KvClient, sessions_client::SessionsClient};
-use oarlock_test_cluster::{Cluster, MemberProcess, call, turn};
+use oarlock_test_cluster::{Cluster, MemberProcess, call};
 use oarlock_tests::{Writer, put, read};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -52,7 +52,6 @@ fn longest_gap(successes: &[Instant], from: Instant, to: Instant) -> Duration {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_kills_lose_nothing_and_repeat_nothing() {
-    let _turn = turn().await;
     let kills = size("OARLOCK_E2E_KILLS", 2);
     let mut cluster = Cluster::start(3, &[]).await;
     let run = Arc::new(Run::default());
@@ -91,7 +90,6 @@ async fn leader_kills_lose_nothing_and_repeat_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_leader_is_replaced_before_an_election_timeout() {
-    let _turn = turn().await;
     let mut cluster = Cluster::start(3, &[]).await;
     let run = Arc::new(Run::default());
     let mut writers = tokio::task::JoinSet::new();
@@ -144,7 +142,6 @@ async fn everything_survives_killing_all_at_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_that_starts_again_waits_for_no_election_timeout() {
     const ELECTION: Duration = Duration::from_secs(10);
-    let _turn = turn().await;
     let mut cluster = Cluster::start(3, &["--election-timeout", "10000"]).await;
     let mut times = Vec::new();
     for round in 0..size("OARLOCK_E2E_RESTARTS", 3) as usize {
@@ -190,7 +187,6 @@ async fn a_paused_leader_answers_no_stale_read_when_it_wakes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ephemeral_keys_go_in_time_and_never_early() {
-    let _turn = turn().await;
     let timeout = Duration::from_secs(2);
     let mut cluster = Cluster::start(3, &[]).await;
     let member = &cluster.members[cluster.follower().await];
@@ -245,7 +241,6 @@ async fn fill(url: &str, from: u64, to: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_far_behind_catches_up_by_snapshot_while_writes_go_on() {
-    let _turn = turn().await;
     // Write enough to fill several log files, so that the first one is removed.
     let writes = size("OARLOCK_E2E_WRITES", 200);
     let mut cluster = Cluster::start(3, &["--snapshot-count", "10", "--overlay-bytes", "1048576"]).await;

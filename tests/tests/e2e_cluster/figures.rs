@@ -6,7 +6,7 @@
 use oarlock_proto::etcd::etcdserverpb as pb;
 use oarlock_proto::etcd::etcdserverpb::cluster_client::ClusterClient;
 use oarlock_proto::etcd::etcdserverpb::kv_client::KvClient;
-use oarlock_test_cluster::{Cluster, MemberProcess, turn};
+use oarlock_test_cluster::{Cluster, MemberProcess};
 use oarlock_tests::EtcdWatch;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -152,7 +152,6 @@ async fn every_figure_of_etcds_alerts_and_dashboards_is_served() {
 /// `etcdDatabaseHighFragmentationRatio` is never true, because space is reclaimed without defragmentation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_goes_wrong_moves_what_alerts_read() {
-    let _turn = turn().await;
     let mut cluster = Cluster::start(3, &[]).await;
     let (leader, gone) = (cluster.leader().await, cluster.follower().await);
     let last = 3 - leader - gone;

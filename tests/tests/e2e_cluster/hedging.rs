@@ -7,9 +7,8 @@ use futures::StreamExt;
 use futures::future::join_all;
 use oarlock_client::kv::Put;
 use oarlock_client::{Client, ClientBuilder, Session, WatchItem};
-use oarlock_test_cluster::{Cluster, turn};
+use oarlock_test_cluster::Cluster;
 use oarlock_tests::DelayingProxy;
-use std::fs::File;
 use std::time::{Duration, Instant};
 
 const LATE: Duration = Duration::from_millis(400);
@@ -23,19 +22,17 @@ struct Scene {
     proxies: Vec<DelayingProxy>,
     /// Client that does not use the proxies.
     direct: Client,
-    _turn: File,
 }
 
 impl Scene {
     async fn start() -> Self {
-        let _turn = turn().await;
         let cluster = Cluster::start(3, &[]).await;
         let leader = cluster.leader().await;
         let port = |step: usize| cluster.members[(leader + step) % 3].options.client_port;
         let proxies = join_all([1, 2].map(|step| DelayingProxy::start(port(step)))).await;
         let direct =
             Client::builder().deadline(PATIENCE).connect(cluster.endpoints()).await.expect("it serves");
-        Self { cluster, proxies, direct, _turn }
+        Self { cluster, proxies, direct }
     }
 
     /// Returns a client of both proxies that knows the usual response time, and has a budget for hedged requests.

@@ -1,6 +1,7 @@
 //! Tests of real members in operation: started, killed, moved, upgraded and monitored.
 
 mod archive;
+mod builds;
 mod deploy;
 mod faults;
 mod figures;

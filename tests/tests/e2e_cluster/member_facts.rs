@@ -3,7 +3,7 @@
 use oarlock_proto::etcd::etcdserverpb as pb;
 use oarlock_proto::etcd::etcdserverpb::cluster_client::ClusterClient;
 use oarlock_proto::etcd::etcdserverpb::maintenance_client::MaintenanceClient;
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, turn};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock};
 use oarlock_tests::put;
 use serde_json::Value;
 use std::time::{Duration, Instant};
@@ -13,7 +13,6 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whoever_asks_a_new_member_for_addresses_gets_its_own() {
-    let _turn = turn().await;
     let cluster = Cluster::spawn(3, &[]);
     let node = &cluster.members[1];
     let deadline = Instant::now() + PATIENCE;
@@ -38,7 +37,6 @@ async fn whoever_asks_a_new_member_for_addresses_gets_its_own() {
 /// Ids of members are shown in hexadecimal without leading zeros, as in etcd.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_members_id_is_shown_in_one_way() {
-    let _turn = turn().await;
     let mut cluster = Cluster::start(3, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     let ids: Vec<u64> = cluster.list_members(0).await.iter().map(|member| member.id).collect();
@@ -69,7 +67,6 @@ async fn a_members_id_is_shown_in_one_way() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn small_answers_are_true_from_the_first_one_on() {
-    let _turn = turn().await;
     let cluster = Cluster::start(3, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     let leader = &cluster.members[cluster.leader().await];

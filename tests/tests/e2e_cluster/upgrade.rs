@@ -7,7 +7,7 @@ use oarlock_client::{Client, WatchItem, prefix};
 use oarlock_proto::etcd::etcdserverpb::downgrade_request::DowngradeAction;
 use oarlock_proto::etcd::etcdserverpb::{DowngradeRequest, maintenance_client::MaintenanceClient};
 use oarlock_proto::v1::{self, kv_client::KvClient};
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, previous, turn};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, previous};
 use oarlock_tests::{DIGEST_EVERY, LEVEL, Load, PREVIOUS_LEVEL};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -91,7 +91,6 @@ async fn digests_are_compared(cluster: &Cluster) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_become_new_one_by_one_under_writes_and_two_of_three_step_back_on_the_way() {
     let Some(previous) = previous() else { return };
-    let _turn = turn().await;
     let old = Some(&previous);
     let mut cluster = Cluster::start_with(&previous, 3, &[]).await;
     let load = Load::begin(&cluster).await;
@@ -119,7 +118,6 @@ async fn members_become_new_one_by_one_under_writes_and_two_of_three_step_back_o
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_order_of_upgrading_survives_the_deaths_of_leaders() {
     let Some(previous) = previous() else { return };
-    let _turn = turn().await;
     for leaders_turn in 0..3 {
         let mut cluster = Cluster::start_with(&previous, 3, &[]).await;
         let first = cluster.leader().await;
@@ -188,7 +186,6 @@ fn verbs_work(oarlock: &Oarlock, own: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_are_forwarded_from_either_release_to_a_leader_of_the_other() {
     let Some(previous) = previous() else { return };
-    let _turn = turn().await;
     let mut cluster = Cluster::start_with(&previous, 3, &[]).await;
     replace(&mut cluster, 0, None).await;
     for (leader, through) in [(0, 1), (1, 0)] {
@@ -240,7 +237,6 @@ async fn needs_a_snapshot(cluster: &mut Cluster, away: usize, program: Option<&P
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshots_pass_between_the_releases() {
     let Some(previous) = previous() else { return };
-    let _turn = turn().await;
     let mut cluster = Cluster::start_with(&previous, 3, FORGETFUL).await;
     cluster.lead(0).await;
     needs_a_snapshot(&mut cluster, 1, None).await;
@@ -288,7 +284,6 @@ async fn votes(cluster: &Cluster, name: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_member_joins_and_keeps_the_level_down_and_once_it_rose_is_refused() {
     let Some(previous) = previous_with_lower_level() else { return };
-    let _turn = turn().await;
     let mut cluster = Cluster::start_with(&previous, 3, &[]).await;
     replace(&mut cluster, 0, None).await;
     replace(&mut cluster, 1, None).await;
@@ -343,7 +338,6 @@ async fn starts_in_vain(member: &mut MemberProcess, previous: &Path) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lone_member_rises_at_once_unless_it_is_held_and_only_then_steps_back() {
     let Some(previous) = previous_with_lower_level() else { return };
-    let _turn = turn().await;
     let mut cluster = Cluster::start_with(&previous, 1, &[]).await;
     cluster.wait_risen(PATIENCE).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
@@ -383,7 +377,6 @@ async fn a_lone_member_rises_at_once_unless_it_is_held_and_only_then_steps_back(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_that_step_back_too_late_stop_and_nothing_is_lost() {
     let Some(previous) = previous_with_lower_level() else { return };
-    let _turn = turn().await;
     let mut cluster = Cluster::start(3, &[]).await;
     wait_level(&cluster, LEVEL, &[]).await;
     let load = Load::begin(&cluster).await;
@@ -416,7 +409,6 @@ async fn step_back_too_late(cluster: &mut Cluster, position: usize, previous: &P
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn todays_command_line_and_library_work_with_old_members() {
     let Some(previous) = previous() else { return };
-    let _turn = turn().await;
     let cluster = Cluster::start_with(&previous, 1, &[]).await;
     verbs_work(&at(&cluster.members[0]), "old");
     let client = Client::connect(cluster.endpoints()).await.expect("it answers");

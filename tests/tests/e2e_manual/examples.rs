@@ -1,6 +1,6 @@
 //! Runs the examples of the client library that demonstrate a behaviour, with three real servers.
 
-use oarlock_test_cluster::{Cluster, binary, turn};
+use oarlock_test_cluster::{Cluster, binary};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -24,7 +24,6 @@ fn succeeds(cluster: &Cluster, name: &str, arguments: &[&str]) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_standby_takes_over() {
-    let _turn = turn().await;
     let cluster = Cluster::start(3, &[]).await;
     let told = succeeds(&cluster, "primary", &[]);
     assert!(told.contains("took over after"), "{told}");
@@ -32,14 +31,12 @@ async fn a_standby_takes_over() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fleet_works_on_every_shard_by_one_worker_at_a_time() {
-    let _turn = turn().await;
     let cluster = Cluster::start(3, &[]).await;
     succeeds(&cluster, "fleet", &["10"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_balanced_channel_loses_no_call() {
-    let _turn = turn().await;
     let cluster = Cluster::start(3, &[]).await;
     succeeds(&cluster, "balanced", &[]);
 }
@@ -119,7 +116,6 @@ fn rows(database: &Path) -> Vec<(String, i64)> {
 /// refuse.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_writer_that_slept_is_refused_by_table_and_log() {
-    let _turn = turn().await;
     let cluster = Cluster::start(3, &[]).await;
     let directory = tempfile::tempdir().expect("the temporary directory is writable");
     let database = directory.path().join("ledger.db");

@@ -1,6 +1,6 @@
 //! Checks the lists of the manual against the product: metrics, settings, error messages, and the index of pages.
 
-use oarlock_test_cluster::{Certificates, Cluster, binary, free_ports, turn};
+use oarlock_test_cluster::{Certificates, Cluster, binary, free_ports};
 use oarlock_tests::documentation::page::pages;
 use oarlock_tests::root;
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,7 +44,6 @@ async fn ask_dns(address: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_metrics_of_a_member_are_listed() {
-    let _turn = turn().await;
     // Some metrics exist only with TLS, and some only after the first request that they count.
     let certificates = Certificates::make(&[]);
     let dns = format!("127.0.0.1:{}", free_ports(1)[0]);

@@ -4,7 +4,7 @@
 use futures::StreamExt;
 use oarlock_client::{Client, Error, Hold, LossCause, Observed, Session, Token};
 use oarlock_proto::v1::object_refusal::Reason;
-use oarlock_test_cluster::{Cluster, turn};
+use oarlock_test_cluster::Cluster;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -43,7 +43,6 @@ async fn queue(client: &Client, name: &'static str) -> Vec<u64> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn twenty_waiters_are_granted_in_order_while_the_leader_is_killed() {
     const WAITERS: usize = 20;
-    let _turn = turn().await;
     let mut cluster = Cluster::start(3, &[]).await;
     let client = client(&cluster).await;
     let session = session(&client, Duration::from_secs(30)).await;
@@ -253,7 +252,6 @@ async fn value(observed: &mut oarlock_client::Observation) -> Option<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn elections_are_observed_handed_over_and_survive_a_killed_leader() {
-    let _turn = turn().await;
     let mut cluster = Cluster::start(3, &[]).await;
     let client = client(&cluster).await;
     let (one, two) = (session(&client, PATIENCE).await, session(&client, PATIENCE).await);

@@ -6,7 +6,7 @@ use futures::StreamExt;
 use oarlock_client::pool::{Assignment, Policy, ShardLoss, Shards, slot_of};
 use oarlock_client::wire::pool_refusal::Reason;
 use oarlock_client::{Client, Error};
-use oarlock_test_cluster::{Cluster, Oarlock, turn};
+use oarlock_test_cluster::{Cluster, Oarlock};
 use oarlock_tests::pools::{ActiveWorkers, RouteRecord, Worker};
 use serde_json::Value;
 use std::time::{Duration, Instant};
@@ -51,7 +51,6 @@ async fn worker(cluster: &Cluster, name: &str, active: &ActiveWorkers) -> Worker
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fleet_whose_members_come_and_go() {
-    let _turn = turn().await;
     let mut cluster = Cluster::start(3, &[]).await;
     let client = Client::connect(cluster.endpoints()).await.expect("connected");
     client.pools().create("fleet", Shards::Slots(SLOTS), Policy::default()).await.expect("made");
@@ -103,7 +102,6 @@ async fn a_fleet_whose_members_come_and_go() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn orders_tokens_and_routes() {
-    let _turn = turn().await;
     let mut cluster = Cluster::start(3, &[]).await;
     let client = Client::connect(cluster.endpoints()).await.expect("connected");
     let pools = client.pools();
@@ -204,7 +202,6 @@ async fn fencing(client: &Client, one: &Worker, two: &Worker) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn named_shards_come_and_go() {
-    let _turn = turn().await;
     let cluster = Cluster::start(1, &[]).await;
     let client = Client::connect(cluster.endpoints()).await.expect("connected");
     let pools = client.pools();
@@ -274,7 +271,6 @@ async fn named_shards_come_and_go() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restart_under_the_same_name_waits_for_the_old_session() {
-    let _turn = turn().await;
     let cluster = Cluster::start(1, &[]).await;
     let client = Client::connect(cluster.endpoints()).await.expect("connected");
     let policy = Policy { reassign_delay: Duration::from_secs(30), ..Policy::default() };
@@ -302,7 +298,6 @@ const USAGE: i32 = 2;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_command_line() {
-    let _turn = turn().await;
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     oarlock.text(&["pool", "create", "jobs", "--slots", "4", "--handoff", "20s", "--moves-max", "2"]);

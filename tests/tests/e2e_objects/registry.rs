@@ -3,7 +3,7 @@
 
 use oarlock_client::registry::{Check, Instance, Registration, RegistrationState, Resolver};
 use oarlock_client::{Client, Error};
-use oarlock_test_cluster::{Cluster, Oarlock, free_ports, turn};
+use oarlock_test_cluster::{Cluster, Oarlock, free_ports};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -89,7 +89,6 @@ impl Drop for Registrant {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_registrant_that_dies_is_gone_within_its_timeout() {
-    let _turn = turn().await;
     let cluster = Cluster::start(3, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     let client = client(&cluster).await;
@@ -206,7 +205,6 @@ async fn a_command_runs_while_it_is_registered_and_drains_before_it_stops() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_resolver_keeps_answering_while_the_cluster_is_away() {
-    let _turn = turn().await;
     let cluster = Cluster::start(3, &[]).await;
     let client = client(&cluster).await;
     let file = cluster.directory().join("web.json");
@@ -400,7 +398,6 @@ async fn call_on(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_balanced_channel_keeps_serving_while_instances_come_go_and_die() {
-    let _turn = turn().await;
     let cluster = Cluster::start(3, &[]).await;
     let client = client(&cluster).await;
     let resolver = resolver(&client, "health").await;

@@ -4,7 +4,7 @@ use futures::StreamExt;
 use oarlock_client::{Client, Credentials, Error, SessionState, WatchItem, prefix};
 use oarlock_proto::etcd::authpb::{Permission, permission::Type};
 use oarlock_proto::etcd::etcdserverpb::{self as pb, auth_client::AuthClient};
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, binary, free_ports, turn};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, binary, free_ports};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -169,7 +169,6 @@ async fn a_token_that_ended_is_renewed_once_for_all_who_wait() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whoever_leaves_a_silent_member_is_known_to_the_next() {
-    let _turn = turn().await;
     let cluster = Cluster::start(3, &["--bcrypt-cost=4", "--auth-token-ttl=2"]).await;
     let follower = cluster.follower().await;
     let mut operator = Operator::of(&cluster.members[0]).await;

@@ -7,7 +7,7 @@ use oarlock_proto::etcd::authpb::{Permission, permission::Type};
 use oarlock_proto::etcd::etcdserverpb::{
     self as pb, auth_client::AuthClient, kv_client::KvClient, watch_client::WatchClient,
 };
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, call, turn};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, call};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -64,7 +64,6 @@ async fn write(mut kv: KvClient<Channel>, token: String, number: usize, refused:
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flood_of_one_tenant_ends_no_session_of_another_and_locks_nobody_out() {
-    let _turn = turn().await;
     let cluster = Cluster::start(1, &["--bcrypt-cost=4"]).await;
     let member = &cluster.members[0];
     users(member).await;

@@ -72,7 +72,7 @@ pub async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
 /// Returns the path of a program of this workspace, from an environment variable or the build directory. Without the
 /// program, the running test is skipped.
 pub fn built(name: &str) -> Option<PathBuf> {
-    let beside = std::env::current_exe().ok()?.parent()?.parent()?.join(name);
+    let beside = oarlock_test_cluster::programs().join(name);
     let variable = name.trim_start_matches("examples/").to_uppercase();
     let path = std::env::var_os(&variable).map_or(beside, PathBuf::from);
     if !path.is_file() {

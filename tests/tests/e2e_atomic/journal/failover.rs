@@ -6,7 +6,6 @@ use super::{
     FAST_MARIADB, FAST_POSTGRES, JournalCluster, database, found, ids, newest_mark, now_ms, resources,
     wait_until,
 };
-use oarlock_test_cluster::turn;
 use oarlock_test_databases::{Server, mariadb, postgres, postgres_replica};
 use serde_json::{Value, json};
 use std::ops::RangeInclusive;
@@ -141,7 +140,6 @@ fn assert_losses(report: &Value, [storage, orders, end]: &[StopTime; 3]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn planted_faults_are_all_found_and_repaired() {
-    let _turn = turn().await;
     let servers = block_in_place(|| postgres(&FAST_POSTGRES).zip(mariadb(&FAST_MARIADB)));
     let Some((primary, mut storage_server)) = servers else { return };
     let orders = PlainSql::create(&primary.url()).await;

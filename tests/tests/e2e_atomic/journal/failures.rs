@@ -4,7 +4,7 @@ use super::listener::HttpListeners;
 use super::sql::{PlainSql, changes};
 use super::{JournalCluster, database, found, ids, now_ms, resources, stop};
 use oarlock_atomic::journal::JournalDatabase;
-use oarlock_test_cluster::{free_ports, turn};
+use oarlock_test_cluster::free_ports;
 use serde_json::json;
 
 fn listener(name: &str, sources: &str) -> String {
@@ -23,7 +23,6 @@ pub(super) async fn write_marks(database: &PlainSql, ages: &[i64]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unusable_databases_are_named_and_the_others_are_reconciled() {
-    let _turn = turn().await;
     let cluster = JournalCluster::start().await;
     let names = ["orders", "shop", "unmarked", "old", "empty", "mail"];
     let all =
@@ -84,7 +83,6 @@ async fn unusable_databases_are_named_and_the_others_are_reconciled() {
 /// A relay that deletes what it has sent, as older releases do, must not make a listener undo valid messages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_that_a_relay_has_deleted_are_not_undone() {
-    let _turn = turn().await;
     let cluster = JournalCluster::start().await;
     let (orders, shop) =
         (PlainSql::create(&cluster.sqlite("o")).await, PlainSql::create(&cluster.sqlite("s")).await);
@@ -111,7 +109,6 @@ async fn messages_that_a_relay_has_deleted_are_not_undone() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mistakes_in_the_file_are_named() {
-    let _turn = turn().await;
     let cluster = JournalCluster::start().await;
     let databases = resources(&[("orders", &cluster.sqlite("o")), ("shop", &cluster.sqlite("s"))]);
     let good = listener("shop", "orders");

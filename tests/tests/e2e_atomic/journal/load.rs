@@ -3,7 +3,7 @@
 use super::listener::HttpListeners;
 use super::sql::{EntityChange, PlainSql};
 use super::{FAST_POSTGRES, JournalCluster, now_ms, resources, wait_until};
-use oarlock_test_cluster::{free_ports, turn};
+use oarlock_test_cluster::free_ports;
 use oarlock_test_databases::postgres;
 use serde_json::json;
 use std::sync::Arc;
@@ -45,7 +45,6 @@ async fn metrics(port: u16) -> Vec<i64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sound_databases_under_load_have_no_findings() {
-    let _turn = turn().await;
     let Some(server) = block_in_place(|| postgres(&FAST_POSTGRES)) else { return };
     let orders = PlainSql::create(&server.url()).await;
     orders.run("CREATE DATABASE search").await;

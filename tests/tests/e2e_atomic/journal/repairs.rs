@@ -5,7 +5,6 @@ use super::listener::HttpListeners;
 use super::sql::{EntityChange, PlainSql, changes};
 use super::{JournalCluster, database, found, ids, now_ms, resources};
 use oarlock_atomic::journal::{JournalDatabase, JournalMark};
-use oarlock_test_cluster::turn;
 use serde_json::json;
 use std::sync::Arc;
 
@@ -60,7 +59,6 @@ fn change(entity: &str, version: usize) -> EntityChange {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unsent_message_does_not_overtake_a_repair() {
-    let _turn = turn().await;
     let test = OrdersAndShop::start(&[0]).await;
     test.orders.insert([change("cart", 1)]).await;
     test.relay();
@@ -74,7 +72,6 @@ async fn unsent_message_does_not_overtake_a_repair() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pause_of_marks_is_a_loss_only_with_since_and_reused_ids_are_reported() {
-    let _turn = turn().await;
     let test = OrdersAndShop::start(&[60, 0]).await;
     let mark = JournalDatabase::open(&test.orders.url).expect("it is right").newest_mark().await;
     let copy = json!(mark.expect("it answers")).to_string();
@@ -105,7 +102,6 @@ async fn pause_of_marks_is_a_loss_only_with_since_and_reused_ids_are_reported() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn past_loss_is_too_old_only_if_it_was_longer_than_keep() {
-    let _turn = turn().await;
     let test = OrdersAndShop::start(&[4000]).await;
     for (database, age) in [(&test.orders, 3000), (&test.shop, 10)] {
         let lost = JournalMark { time_ms: now_ms() - 3_900_000, revision: 1, first_ms: 1 };
@@ -119,7 +115,6 @@ async fn past_loss_is_too_old_only_if_it_was_longer_than_keep() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reapply_takes_no_other_entity_back() {
-    let _turn = turn().await;
     let test = OrdersAndShop::start(&[0]).await;
     test.orders.insert([change("a", 1), change("b", 2)]).await;
     test.orders.run(r#"UPDATE oarlock_outbox SET headers = '{"refs": "a@1,b@1"}' WHERE id = 'a1'"#).await;
@@ -133,7 +128,6 @@ async fn reapply_takes_no_other_entity_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn entity_that_was_not_compared_again_is_not_repaired() {
-    let _turn = turn().await;
     let test = OrdersAndShop::start(&[0]).await;
     test.orders.insert([change("ahead", 1), change("lost", 1)]).await;
     test.relay();

@@ -8,7 +8,6 @@ use oarlock_atomic::journal::{
 };
 use oarlock_atomic::outbox::{self, EntryFilter, Relay, Webhook};
 use oarlock_client::Client;
-use oarlock_test_cluster::turn;
 use oarlock_test_databases::{mariadb, postgres};
 use std::sync::Arc;
 use std::time::Duration;
@@ -91,7 +90,6 @@ async fn repairs_come_first(client: &Client, database: &PlainSql, listeners: &Ht
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_database_keeps_marks_and_repeats() {
-    let _turn = turn().await;
     let Some(servers) = block_in_place(|| postgres(&FAST_POSTGRES).zip(mariadb(&FAST_MARIADB))) else {
         return;
     };

@@ -6,7 +6,7 @@ use super::{PATIENCE, SALES, all_covered, entries, in_time, lazy_client, open, u
 use oarlock_atomic::inbox::{Inbox, OfflineEntries};
 use oarlock_client::Client;
 use oarlock_client::recipes::Queue;
-use oarlock_test_cluster::{Cluster, TwoSites, turn};
+use oarlock_test_cluster::{Cluster, TwoSites};
 use rusqlite::Connection;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -185,7 +185,6 @@ async fn bring_back(sites: &mut TwoSites, lost: &str, leading: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tills_lose_nothing_when_sites_are_lost() {
-    let _turn = turn().await;
     let (tills, losses) = (setting("OFFLINE_TILLS", 5), setting("OFFLINE_LOSSES", 2));
     let members = setting("OFFLINE_MEMBERS", 1) as usize;
     let mut outage = Duration::from_secs(setting("OFFLINE_OUTAGE_SECONDS", 2));

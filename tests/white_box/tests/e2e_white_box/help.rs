@@ -1,6 +1,6 @@
 //! Checks the help of `oarlock`: every verb must have examples, and every example must work.
 
-use oarlock_test_cluster::{Cluster, Oarlock, binary, turn};
+use oarlock_test_cluster::{Cluster, Oarlock, binary};
 use std::fs::{File, read_to_string};
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::os::unix::process::CommandExt;
@@ -112,7 +112,6 @@ fn expected(example: &str) -> Vec<i32> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_example_in_the_help_does_what_it_says() {
-    let _turn = turn().await;
     let cluster = Cluster::start(3, &[]).await;
     // Examples with `--at` and `--since` need changes with times.
     cluster.wait_risen(Duration::from_secs(60)).await;

@@ -1,0 +1,99 @@
+//! `run-tests`: runs one set of the tests that cargo has built, many at once, because most of them wait for servers.
+//!
+//! `tests/sets.toml` says which tests belong to which set. The last line of the output counts the tests.
+
+mod job;
+mod plan;
+mod program;
+mod report;
+mod sets;
+
+use clap::Parser;
+use job::Job;
+use plan::Plan;
+use program::TestProgram;
+use report::Report;
+use sets::{Sets, TestSet};
+use std::error::Error;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::{Mutex, mpsc};
+
+/// Run one set of tests. Start it in the root of the checkout.
+#[derive(Parser)]
+struct Args {
+    /// The set of tests.
+    set: TestSet,
+    /// Output of `cargo build --message-format=json`. A program in a later file replaces the same one in an earlier file.
+    #[arg(required = true)]
+    builds: Vec<PathBuf>,
+    /// A shell command that runs beside the tests.
+    #[arg(long, value_name = "COMMAND")]
+    also: Vec<String>,
+    /// Number of processes at the same time. Default: two for each core, and one more.
+    #[arg(long, env = "TEST_JOBS")]
+    jobs: Option<std::num::NonZeroUsize>,
+}
+
+fn main() -> ExitCode {
+    match run(&Args::parse()) {
+        Ok(report) if report.is_success() => ExitCode::SUCCESS,
+        Ok(_) => ExitCode::FAILURE,
+        Err(error) => {
+            eprintln!("error: {error}");
+            ExitCode::from(2)
+        }
+    }
+}
+
+fn run(args: &Args) -> Result<Report, Box<dyn Error>> {
+    let sets = Sets::read("tests/sets.toml".as_ref())?;
+    let programs = TestProgram::of_builds(&args.builds)?;
+    let plan = Plan::new(&sets, args.set, &programs, &args.also)?;
+    let at_once = match args.jobs {
+        Some(jobs) => jobs.get(),
+        None => 2 * std::thread::available_parallelism()?.get() + 1,
+    };
+
+    let mut report = Report::default();
+    // `.ci/run` waits for this line.
+    println!("starting {} processes, {at_once} at once", plan.together.len());
+    run_all(&plan.together, at_once, &mut report);
+    if !plan.alone.is_empty() {
+        println!("\n{} tests measure time, and run one after another", plan.alone.len());
+        run_all(&plan.alone, 1, &mut report);
+    }
+    report.print_slowest();
+    if !plan.left_out.is_empty() {
+        println!("\nLeft to `make test-all`:");
+        for (reason, count) in &plan.left_out {
+            println!("{count:6}  {reason}");
+        }
+    }
+    report.print_summary();
+    Ok(report)
+}
+
+/// Runs the jobs in their order, at most `at_once` at the same time.
+fn run_all(jobs: &[Job], at_once: usize, report: &mut Report) {
+    let waiting = Mutex::new(jobs.iter());
+    let next = || waiting.lock().expect("nothing panics with this lock").next();
+    let (sender, outcomes) = mpsc::channel();
+    std::thread::scope(|scope| {
+        for _ in 0..at_once {
+            let sender = sender.clone();
+            scope.spawn(move || {
+                while let Some(job) = next() {
+                    // Without a receiver, the output was closed, and no further job starts.
+                    if sender.send(job.run()).is_err() {
+                        break;
+                    }
+                }
+            });
+        }
+        drop(sender);
+        for outcome in outcomes {
+            report.add(outcome);
+        }
+    });
+}

@@ -1,0 +1,90 @@
+//! Prints the outcome of each job, and counts the tests.
+
+use crate::job::JobOutcome;
+use std::time::Duration;
+
+/// Number of jobs in the list of the slowest.
+const SLOWEST: usize = 30;
+
+/// Outcomes of a run so far.
+#[derive(Default)]
+pub struct Report {
+    passed: usize,
+    failed: usize,
+    failed_jobs: Vec<String>,
+    times: Vec<(Duration, String)>,
+}
+
+impl Report {
+    /// Counts the tests of a job, and prints its outcome. Of a job that has passed, only seeds and skipped tests are shown.
+    pub fn add(&mut self, outcome: JobOutcome) {
+        let JobOutcome { name, elapsed, output, failure } = outcome;
+        let seconds = elapsed.as_secs_f64();
+        self.passed += count(&output, "passed;");
+        if let Some(failure) = failure {
+            // A program that crashes prints no counts.
+            self.failed += count(&output, "failed;").max(1);
+            println!("FAILED {seconds:6.1} s  {name}: {failure}\n{output}");
+            self.failed_jobs.push(name.clone());
+        } else {
+            println!("ok     {seconds:6.1} s  {name}");
+            for line in output.lines().filter(|line| is_notable(line)) {
+                println!("{:17}{line}", "");
+            }
+        }
+        self.times.push((elapsed, name));
+    }
+
+    pub fn is_success(&self) -> bool {
+        self.failed == 0 && self.passed > 0
+    }
+
+    pub fn print_slowest(&mut self) {
+        self.times.sort_by(|one, other| other.cmp(one));
+        println!("\nThe slowest:");
+        for (elapsed, name) in self.times.iter().take(SLOWEST) {
+            println!("{:6} s  {name}", elapsed.as_secs());
+        }
+    }
+
+    pub fn print_summary(&self) {
+        println!();
+        for name in &self.failed_jobs {
+            println!("error: failed: {name}");
+        }
+        println!("{} passed, {} failed", self.passed, self.failed);
+    }
+}
+
+/// Adds up the numbers before `word` in the closing lines of Rust's test harness.
+fn count(output: &str, word: &str) -> usize {
+    let number = |line: &str| line.split_once(word)?.0.split_whitespace().last()?.parse::<usize>().ok();
+    output.lines().filter(|line| line.starts_with("test result: ")).filter_map(number).sum()
+}
+
+/// Returns whether a line reports a skipped test or a random seed.
+fn is_notable(line: &str) -> bool {
+    line.contains("skipped: ") || line.contains(" seed ") || line.contains(" seeds ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn outcome(output: &str, failure: Option<&str>) -> JobOutcome {
+        let failure = failure.map(str::to_owned);
+        JobOutcome { name: "job".into(), elapsed: Duration::ZERO, output: output.into(), failure }
+    }
+
+    #[test]
+    fn a_crash_is_a_failure_and_a_run_without_tests_no_success() {
+        let mut report = Report::default();
+        assert!(!report.is_success());
+        report.add(outcome("test result: ok. 12 passed; 0 failed; 1 ignored\n", None));
+        assert!(report.is_success());
+        report.add(outcome("running 3 tests\n", Some("signal: 11")));
+        assert!(!report.is_success());
+        report.add(outcome("test result: FAILED. 1 passed; 2 failed; 0 ignored\n", Some("exit status: 101")));
+        assert_eq!((report.passed, report.failed), (13, 3));
+    }
+}

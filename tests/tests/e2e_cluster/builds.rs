@@ -1,0 +1,84 @@
+//! Tests what distinguishes the builds: unoptimized programs say so and are not packed, and only a RocksDB with the right
+//! checksum is used.
+
+use oarlock_test_cluster::{Cluster, Oarlock, binary, programs};
+use oarlock_tests::root;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::Path;
+use std::process::Command;
+
+/// Checks that a member's status, its log and `oarlock bench` all say whether it is optimized, and that it has jemalloc
+/// exactly if it is.
+async fn check_member(is_optimized: bool) {
+    let cluster = Cluster::start(1, &[]).await;
+    let member = &cluster.members[0];
+    assert_eq!(member.status().await.expect("it runs").unoptimized, !is_optimized);
+
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    let bench = oarlock.run(&["bench", "put", "--seconds", "1", "--warm-up", "0", "--clients", "1"]);
+    assert_eq!(bench.code, 0, "{}", bench.err);
+    let warning = bench.err.lines().find(|line| line.contains("not optimized")).unwrap_or_default();
+    assert_eq!(warning.contains("member n1"), !is_optimized, "{}", bench.err);
+    assert_eq!(warning.contains("this oarlock"), cfg!(debug_assertions), "{}", bench.err);
+
+    let log = std::fs::read_to_string(member.log_path()).expect("it has a log");
+    assert_eq!(log.contains("not optimized"), !is_optimized, "{log}");
+    let search = Command::new("grep").args(["-qF", "<jemalloc>"]).arg(binary("oarlockd")).status();
+    assert_eq!(search.expect("grep is installed").success(), is_optimized);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unoptimized_programs_say_so() {
+    check_member(!cfg!(debug_assertions)).await;
+}
+
+/// `make test-all` sets the variable, and promises an optimized server.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_optimized_server_has_jemalloc_and_no_warning() {
+    check_member(!cfg!(debug_assertions) || std::env::var_os("TEST_PROGRAMS").is_some()).await;
+}
+
+#[test]
+#[cfg_attr(not(debug_assertions), ignore = "it needs unoptimized programs")]
+fn unoptimized_programs_are_not_packed() {
+    let out = tempfile::tempdir().expect("a temporary directory");
+    let packed =
+        Command::new(root().join("deploy/packages/build.sh")).arg(programs()).arg(out.path()).output();
+    let packed = packed.expect("the script can be run");
+    let errors = String::from_utf8_lossy(&packed.stderr);
+    assert!(!packed.status.success() && errors.contains("lacks jemalloc"), "{errors}");
+}
+
+/// Runs the download on a machine whose `mvn` is this script, or that has none. Returns the exit code and the output.
+fn download(mvn: Option<&str>) -> (Option<i32>, String) {
+    let scratch = tempfile::tempdir().expect("a temporary directory");
+    let tools = scratch.path();
+    for tool in ["bash", "realpath", "uname", "mkdir", "mktemp", "rm", "timeout", "head", "sha256sum"] {
+        let paths = ["/usr/bin", "/bin"].map(|directory| Path::new(directory).join(tool));
+        let path = paths.iter().find(|path| path.exists()).expect("every Debian has it");
+        symlink(path, tools.join(tool)).expect("the directory is ours");
+    }
+    if let Some(script) = mvn {
+        std::fs::write(tools.join("mvn"), format!("#!/bin/sh\n{script}\n")).expect("the directory is ours");
+        std::fs::set_permissions(tools.join("mvn"), PermissionsExt::from_mode(0o755)).expect("it is ours");
+    }
+    let library = tools.join("rocksdb");
+    let mut command = Command::new(root().join("deploy/download-rocksdb.sh"));
+    let output = command.arg(&library).env("PATH", tools).output().expect("the script can be run");
+    assert_eq!(std::fs::read_dir(library).into_iter().flatten().count(), 0, "something was stored");
+    (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+}
+
+#[test]
+fn rocksdb_is_compiled_if_it_cannot_be_downloaded() {
+    let (code, output) = download(None);
+    assert!(code == Some(3) && output.contains("mvn, which is not installed"), "{code:?} {output}");
+    let (code, output) = download(Some("echo no mirror answers; exit 1"));
+    assert!(code == Some(3) && output.contains("no mirror answers"), "{code:?} {output}");
+}
+
+#[test]
+fn a_rocksdb_with_another_checksum_stops_the_build() {
+    let (code, output) = download(Some("echo forged >rocksdbjni-11.8.1-linux64.jar"));
+    assert!(code == Some(1) && output.contains("SHA-256"), "{code:?} {output}");
+}
