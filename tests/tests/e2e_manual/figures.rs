@@ -1,36 +1,43 @@
-//! Checks that the figures in the README are equal to those of the page to which it links.
+//! Checks that the figures in the README are equal to those of the pages to which it links.
 
 use oarlock_tests::root;
 use std::fs::read_to_string;
 
-/// Returns the cells of a row in the table of goals.
-fn goal<'p>(page: &'p str, work: &str, against: &str) -> Vec<&'p str> {
-    let begin = format!("| {work} | {against} |");
-    let row = page.lines().find(|line| line.starts_with(&begin));
-    row.unwrap_or_else(|| panic!("compare.md has no row {begin}")).split('|').map(str::trim).collect()
+/// Returns the cells of the last row of a table that begins with these cells.
+fn row<'p>(page: &'p str, begin: &str) -> Vec<&'p str> {
+    let row = page.lines().rfind(|line| line.starts_with(&format!("| {begin} |")));
+    row.unwrap_or_else(|| panic!("there is no row {begin}")).split('|').map(str::trim).skip(1).collect()
 }
 
-/// Formats a number with at most one decimal.
-fn rounded(number: f64) -> String {
-    format!("{number:.1}").trim_end_matches(".0").to_owned()
+/// Returns the number with which a cell begins.
+fn number(cell: &str) -> f64 {
+    cell.split(' ').next().and_then(|word| word.parse().ok()).unwrap_or_else(|| panic!("no number: {cell}"))
 }
 
 #[test]
 fn the_readme_has_the_figures_of_the_comparison() {
     let read = |name: &str| read_to_string(root().join(name)).expect("the file is in the tree");
-    let page = read("docs/benchmarks/compare.md");
-    let ratio = |work| goal(&page, work, "etcd")[6].parse::<f64>().expect("a ratio");
-    let writes = rounded(ratio("puts through etcd's API, 64 clients"));
-    let reads = rounded(ratio("linearizable gets through etcd's API, 64 clients"));
-    let outage = goal(&page, "time without writes after kill -9 of the leader", "etcd")[5];
-    let outage: f64 = outage.split(' ').next().expect("a time").parse().expect("milliseconds");
-    let outage = rounded(outage / 1000.0);
+    let clients = read("docs/benchmarks/clients.md");
+    let ratios = |work: &str| {
+        let ratio = |library| number(row(&clients, &format!("{work} | 64 | `{library}`"))[3]);
+        let [rust, go] = ["etcd-client", "clientv3"].map(ratio);
+        format!("{:.1} to {:.1}", rust.min(go), rust.max(go))
+    };
+    let failover = read("docs/benchmarks/failover.md");
+    let faults = ["freeze", "partition", "power-cut"];
+    let longest_ms = faults.map(|fault| number(row(&failover, fault)[5])).into_iter().fold(0.0, f64::max);
+    let with_library = longest_ms / 1000.0;
+    let outages = read("docs/benchmarks/outages.md");
+    let faults = ["kill-leader", "pause-leader", "partition-leader"];
+    let through_etcd = faults.map(|fault| number(row(&outages, fault)[4])).into_iter().fold(0.0, f64::max);
+
     let text = read("README.md").split_whitespace().collect::<Vec<_>>().join(" ");
     for figure in [
-        format!("{writes} times as many writes per second as etcd"),
-        format!("{reads} times as many linearizable reads"),
-        format!("writes continue after about {outage} s"),
+        format!("{} times as many writes per second as etcd", ratios("put")),
+        format!("{} times as many linearizable reads", ratios("get, linearizable")),
+        format!("[about {with_library:.1} s](docs/benchmarks/failover.md)"),
+        format!("[about {through_etcd:.1} s](docs/benchmarks/outages.md)"),
     ] {
-        assert!(text.contains(&figure), "docs/benchmarks/compare.md says, and the README does not: {figure}");
+        assert!(text.contains(&figure), "the benchmarks say, and the README does not: {figure}");
     }
 }
