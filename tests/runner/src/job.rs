@@ -1,4 +1,4 @@
-//! One process of a run: tests of one program, or a shell command.
+//! Runs one process: tests of one program, or a shell command.
 
 use crate::program::TestProgram;
 use std::fmt;
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 const TIMEOUT_SECONDS: &str = "1500";
 
 /// A process to run.
-pub enum Job<'a> {
+pub enum TestJob<'a> {
     Tests { program: &'a TestProgram, tests: Vec<&'a str> },
     Shell(&'a str),
 }
@@ -25,7 +25,7 @@ pub struct JobOutcome {
     pub failure: Option<String>,
 }
 
-impl Job<'_> {
+impl TestJob<'_> {
     pub fn run(&self) -> JobOutcome {
         let started = Instant::now();
         let (output, failure) = match self.execute() {
@@ -62,7 +62,7 @@ impl Job<'_> {
     }
 }
 
-impl fmt::Display for Job<'_> {
+impl fmt::Display for TestJob<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Shell(line) => f.write_str(line),

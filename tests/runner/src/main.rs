@@ -9,10 +9,10 @@ mod report;
 mod sets;
 
 use clap::Parser;
-use job::Job;
-use plan::Plan;
+use job::TestJob;
+use plan::TestPlan;
 use program::TestProgram;
-use report::Report;
+use report::TestReport;
 use sets::{Sets, TestSet};
 use std::error::Error;
 use std::path::PathBuf;
@@ -46,16 +46,16 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(args: &Args) -> Result<Report, Box<dyn Error>> {
+fn run(args: &Args) -> Result<TestReport, Box<dyn Error>> {
     let sets = Sets::read("tests/sets.toml".as_ref())?;
     let programs = TestProgram::of_builds(&args.builds)?;
-    let plan = Plan::new(&sets, args.set, &programs, &args.also)?;
+    let plan = TestPlan::new(&sets, args.set, &programs, &args.also)?;
     let at_once = match args.jobs {
         Some(jobs) => jobs.get(),
         None => 2 * std::thread::available_parallelism()?.get() + 1,
     };
 
-    let mut report = Report::default();
+    let mut report = TestReport::default();
     // `.ci/run` waits for this line.
     println!("starting {} processes, {at_once} at once", plan.together.len());
     run_all(&plan.together, at_once, &mut report);
@@ -75,7 +75,7 @@ fn run(args: &Args) -> Result<Report, Box<dyn Error>> {
 }
 
 /// Runs the jobs in their order, at most `at_once` at the same time.
-fn run_all(jobs: &[Job], at_once: usize, report: &mut Report) {
+fn run_all(jobs: &[TestJob], at_once: usize, report: &mut TestReport) {
     let waiting = Mutex::new(jobs.iter());
     let next = || waiting.lock().expect("nothing panics with this lock").next();
     let (sender, outcomes) = mpsc::channel();

@@ -1,22 +1,22 @@
 //! Divides the tests of a set into jobs, and orders them.
 
-use crate::job::Job;
+use crate::job::TestJob;
 use crate::program::TestProgram;
 use crate::sets::{Sets, TestSet};
 use std::collections::BTreeMap;
 
 /// The jobs of one run.
 #[derive(Default)]
-pub struct Plan<'a> {
+pub struct TestPlan<'a> {
     /// Jobs that run beside each other, in the order of their starts.
-    pub together: Vec<Job<'a>>,
+    pub together: Vec<TestJob<'a>>,
     /// Jobs that run afterwards, one after another.
-    pub alone: Vec<Job<'a>>,
+    pub alone: Vec<TestJob<'a>>,
     /// Number of tests that are left to the other set, by reason.
     pub left_out: BTreeMap<&'a str, usize>,
 }
 
-impl<'a> Plan<'a> {
+impl<'a> TestPlan<'a> {
     /// Plans the tests of `set`, and the shell `commands` beside them.
     ///
     /// # Errors
@@ -36,14 +36,14 @@ impl<'a> Plan<'a> {
         }
 
         let mut plan = Self::default();
-        plan.together.extend(commands.iter().map(|command| Job::Shell(command)));
+        plan.together.extend(commands.iter().map(|command| TestJob::Shell(command)));
         for program in programs {
             plan.add(sets, set, program);
         }
         // Unit tests keep the processors busy, so they run before the end-to-end tests, which have timeouts.
         plan.together.sort_by_key(|job| match job {
-            Job::Shell(_) => (0, false),
-            Job::Tests { program, tests } => {
+            TestJob::Shell(_) => (0, false),
+            TestJob::Tests { program, tests } => {
                 (sets.start_order(&program.name, tests[0]), program.is_end_to_end())
             }
         });
@@ -53,7 +53,7 @@ impl<'a> Plan<'a> {
     fn add(&mut self, sets: &'a Sets, set: TestSet, program: &'a TestProgram) {
         let mut in_one_process = Vec::new();
         for test in &program.tests {
-            let own_job = Job::Tests { program, tests: vec![test] };
+            let own_job = TestJob::Tests { program, tests: vec![test] };
             match (set, sets.group_of(&program.name, test)) {
                 (TestSet::Quick, Some(group)) => *self.left_out.entry(&group.reason).or_default() += 1,
                 (TestSet::Rest, None) => {}
@@ -63,7 +63,7 @@ impl<'a> Plan<'a> {
             }
         }
         if !in_one_process.is_empty() {
-            self.together.push(Job::Tests { program, tests: in_one_process });
+            self.together.push(TestJob::Tests { program, tests: in_one_process });
         }
     }
 }
@@ -93,21 +93,21 @@ mod tests {
         vec![program("e2e_a", &["db::one", "db::timed", "put", "long"]), program("unit", &["x", "slow", "y"])]
     }
 
-    fn names(jobs: &[Job]) -> Vec<String> {
-        jobs.iter().map(Job::to_string).collect()
+    fn names(jobs: &[TestJob]) -> Vec<String> {
+        jobs.iter().map(TestJob::to_string).collect()
     }
 
     #[test]
     fn each_test_runs_in_exactly_one_set() {
         let sets = toml::from_str(SETS).unwrap();
         let programs = programs();
-        let quick = Plan::new(&sets, TestSet::Quick, &programs, &[]).unwrap();
+        let quick = TestPlan::new(&sets, TestSet::Quick, &programs, &[]).unwrap();
         assert_eq!(names(&quick.together), ["e2e_a long", "unit (2 tests)", "e2e_a put"]);
         assert!(quick.alone.is_empty());
         assert_eq!(quick.left_out, BTreeMap::from([("databases", 2), ("time", 1)]));
 
         let commands = ["true".to_owned()];
-        let rest = Plan::new(&sets, TestSet::Rest, &programs, &commands).unwrap();
+        let rest = TestPlan::new(&sets, TestSet::Rest, &programs, &commands).unwrap();
         assert_eq!(names(&rest.together), ["true", "unit slow", "e2e_a db::one"]);
         assert_eq!(names(&rest.alone), ["e2e_a db::timed"]);
     }
@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn a_pattern_without_a_test_is_refused() {
         let sets = toml::from_str(&SETS.replace("unit slow", "unit renamed")).unwrap();
-        let error = Plan::new(&sets, TestSet::Quick, &programs(), &[]).err().unwrap();
+        let error = TestPlan::new(&sets, TestSet::Quick, &programs(), &[]).err().unwrap();
         assert!(error.contains("unit renamed"), "{error}");
     }
 }

@@ -8,14 +8,14 @@ const SLOWEST: usize = 30;
 
 /// Outcomes of a run so far.
 #[derive(Default)]
-pub struct Report {
+pub struct TestReport {
     passed: usize,
     failed: usize,
     failed_jobs: Vec<String>,
     times: Vec<(Duration, String)>,
 }
 
-impl Report {
+impl TestReport {
     /// Counts the tests of a job, and prints its outcome. Of a job that has passed, only seeds and skipped tests are shown.
     pub fn add(&mut self, outcome: JobOutcome) {
         let JobOutcome { name, elapsed, output, failure } = outcome;
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn a_crash_is_a_failure_and_a_run_without_tests_no_success() {
-        let mut report = Report::default();
+        let mut report = TestReport::default();
         assert!(!report.is_success());
         report.add(outcome("test result: ok. 12 passed; 0 failed; 1 ignored\n", None));
         assert!(report.is_success());

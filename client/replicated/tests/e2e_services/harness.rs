@@ -127,7 +127,7 @@ impl ServerCluster {
     }
 
     /// Adds the site `b` with one member, and waits until it has caught up.
-    /// That member ends when the cluster is dropped, but not when the test's process is killed.
+    /// The new member ends when the cluster is dropped, but not when the test's process is killed.
     pub async fn add_second_site(&mut self) {
         self.servers.add_second_site(&self.client).await;
         self.urls = self.servers.endpoints();
