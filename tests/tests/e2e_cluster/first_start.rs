@@ -148,3 +148,22 @@ async fn a_member_without_its_data_is_refused_however_it_starts() {
         assert!(lost.log()[before..].contains("cannot be reused"), "{way}: {}", lost.last_words());
     }
 }
+
+/// Founding members probe each other before they start. If one that probes did not answer, all would wait for a timeout.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn founding_members_that_start_together_do_not_wait_for_each_other() {
+    const SET_UP: &str = "data directory set up";
+    let mut cluster = Cluster::prepare(3, &[]);
+    let third = tokio::net::TcpListener::bind(("127.0.0.1", cluster.members[2].options.peer_port)).await;
+    let third = third.expect("the port is free");
+    let next_probe = async || tokio::time::timeout(PATIENCE, third.accept()).await.expect("a member probes");
+
+    // The first member's probe stays without an answer, so that member keeps probing. The second member's fails at once.
+    cluster.members[0].start();
+    let _unanswered = next_probe().await;
+    cluster.members[1].start();
+    drop(next_probe().await);
+
+    wait_for_log(&cluster.members[1], 0, SET_UP).await;
+    assert!(!cluster.members[0].log().contains(SET_UP), "the second member has waited for the first");
+}

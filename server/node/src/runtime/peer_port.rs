@@ -4,7 +4,7 @@ use crate::lifecycle::{MemberIdentity, MemberStartError};
 use crate::peer::PeerTransport;
 use crate::peer::empty_member::answer_probes;
 use crate::storage::data_dir::DataDir;
-use oarlock_base::config::{Config, Url};
+use oarlock_base::config::{ClusterStart, Config, Url};
 use oarlock_base::net;
 use oarlock_base::net::listen::TransportSecurity;
 use oarlock_base::observe::Metrics;
@@ -32,8 +32,8 @@ impl PeerPort {
         Ok(Self { listeners, certificates: shelf, source })
     }
 
-    /// Finds the identity of this member. One that waits for all founding members answers their probes meanwhile,
-    /// because they wait for it, too.
+    /// Finds the identity of this member. A founding member without data first probes the other founding members. It
+    /// answers their probes meanwhile, because they may be waiting for it in the same way.
     pub(super) async fn find_identity(
         &self,
         config: &Config,
@@ -41,7 +41,8 @@ impl PeerPort {
         logger: &Logger,
     ) -> Result<MemberIdentity, MemberStartError> {
         let tasks = Tasks::new(tokio::runtime::Handle::current());
-        if config.missing_invitation.is_some() && !DataDir::has_member(&config.data_dir) {
+        let is_founder = matches!(config.start, ClusterStart::New { .. });
+        if (is_founder || config.missing_invitation.is_some()) && !DataDir::has_member(&config.data_dir) {
             for (listener, is_secure) in &self.listeners {
                 let copy =
                     listener.as_fd().try_clone_to_owned().and_then(|copy| TcpListener::from_std(copy.into()));
