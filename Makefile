@@ -50,7 +50,7 @@ setup: #o install the packages that a bare Debian lacks, and get RocksDB
 	@./deploy/setup.sh
 	@$(if $(YOUR_ROCKSDB),,./deploy/rocksdb.sh --or-download "$(DOWNLOADED_ROCKSDB)" "$(ROCKSDB)")
 
-# Programs that are handed out or measured contain a RocksDB that was compiled from source.
+# Programs that are handed out, kept or measured contain a RocksDB that was compiled from source.
 setup-optimized:
 	@./deploy/setup.sh
 	@$(if $(YOUR_ROCKSDB),,./deploy/rocksdb.sh "$(ROCKSDB)")
@@ -60,8 +60,8 @@ setup-tests: setup
 
 # With TLS=1 members and clients use TLS and certificates. `oarlock` makes them, so the members must wait for it.
 cluster stop: export TLS ?=
-cluster: $(if $(OPTIMIZED),build,setup) ## start three members on this machine, or give them the new build. Also: TLS=1, OPTIMIZED=1
-ifdef OPTIMIZED
+cluster: $(if $(filter-out 0,$(OPTIMIZED)),build,setup) ## start three members on this machine, or give them the new build. Also: TLS=1, OPTIMIZED=1
+ifneq ($(filter-out 0,$(OPTIMIZED)),)
 	@./deploy/cluster.sh start $(LINKS)
 else
 	$(DEV_BUILD) $(if $(TLS),$(SERVED),--bin oarlockd)
@@ -86,10 +86,11 @@ optimized-tests: setup
 	  $(DESCRIBE) >$(TARGET)/optimized-tests.json
 
 # Tests wait for servers most of the time, so there are more threads than cores.
-test test-rest: export RUST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc))))
+test test-rest test-optimized: export RUST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc))))
 test: dev-tests ## the quick tests: every part of the coordination service, on real members
 	@./deploy/setup.sh --quick-tests
 	seed=$$(date +%s); $(DEV_BIN)/run-tests quick $(TARGET)/dev-tests.json \
+	  --also-left-out "examples in doc comments, etcd's clients, and the tests of the benchmarks' reports" \
 	  --also "$(DEV_BIN)/sim --seeds $$seed..$$((seed + 3)) --jobs 1"
 
 test-all: test ## the quick tests and all others that belong in CI: databases, faults, the manual, etcd's clients
@@ -97,10 +98,15 @@ test-all: test ## the quick tests and all others that belong in CI: databases, f
 
 # Tests and programs look for each other in one folder. This one has hard links to the unoptimized programs, and to the
 # optimized server.
-test-rest: export TEST_PROGRAMS := $(TARGET)/tested
-test-rest: setup-tests dev-tests optimized-tests
+test-programs test-rest test-optimized: export TEST_PROGRAMS := $(TARGET)/tested
+test-programs: dev-tests optimized-tests
 	@rm -rf $(TEST_PROGRAMS) && mkdir -p $(TEST_PROGRAMS) && cp -al $(DEV_BIN)/examples $(TEST_PROGRAMS)/
 	@find $(DEV_BIN) -maxdepth 1 -type f -executable -exec ln -t $(TEST_PROGRAMS) {} + && ln -f $(BIN)/oarlockd $(TEST_PROGRAMS)/
+
+test-optimized: test-programs #t the quick tests, with the optimized server
+	$(DEV_BIN)/run-tests quick $(TARGET)/dev-tests.json
+
+test-rest: setup-tests test-programs
 	-./tests/conformance/run.sh --prepare --quick $(TEST_PROGRAMS)
 	$(DEV_BIN)/run-tests rest $(TARGET)/dev-tests.json $(TARGET)/optimized-tests.json \
 	  --also "cargo test $(DEV_FLAGS) --workspace --doc" \
@@ -109,7 +115,7 @@ test-rest: setup-tests dev-tests optimized-tests
 
 quick: setup ## some tests, soon after a change: make quick TEST=e2e_etcd ONLY=kv::, or make quick CRATE=oarlock-doors
 ifdef TEST
-	$(DEV_BUILD) $(SERVED) --test $(TEST)
+	$(DEV_BUILD) $(if $(filter e2e_atomic e2e_manual e2e_services,$(TEST)),--bins --examples,$(SERVED)) --test $(TEST)
 	cargo test $(DEV_FLAGS) --workspace --test $(TEST) $(ONLY)
 else
 	cargo test --locked -p $(or $(CRATE),oarlock-state) --lib $(ONLY)
@@ -162,7 +168,7 @@ release: #r the same as `make packages`, but compiled for speed and for glibc 2.
 # Each part runs even if an earlier one fails.
 nightly: export OARLOCK_REQUIRE = all
 nightly: #t what CI has no time for, in ten hours: docs/testing.md says what runs when
-	@failed=; for part in check-clone check-packages test-all conformance console findings offline recovery "soak MINUTES=300" "atomic MINUTES=60" "services MINUTES=60" "controls MINUTES=30"; do \
+	@failed=; for part in check-clone check-packages test-all test-optimized conformance console findings offline recovery "soak MINUTES=300" "atomic MINUTES=60" "services MINUTES=60" "controls MINUTES=30"; do \
 	  $(MAKE) $$part || failed+=" make $$part;"; \
 	done; [ -z "$$failed" ] || { echo "failed:$$failed"; exit 1; }
 
@@ -181,7 +187,7 @@ conformance: setup #t other people's etcd clients, on real etcd and on Oarlock
 	./tests/conformance/run.sh $(BIN)
 
 previous: #r build the previous release's oarlockd, for tests beside its members, and print its path
-	@$(MAKE) -s setup >&2
+	@$(MAKE) -s setup-optimized >&2
 	@./deploy/previous.sh
 
 licenses: #r check the licences and sources of all packages: deny.toml
@@ -242,7 +248,7 @@ console-scale: setup-optimized setup-tests #m time, size and processor cost of t
 	$(BUILD) $(SERVED)
 	tests/console/run.py $(BIN) --measure --keys $(or $(KEYS),1000000) --locks $(or $(LOCKS),10000)
 
-findings: setup-tests #t cause each finding, and check doctor, console and alerts: make findings ONLY="slow-disk dashboard"
+findings: setup-optimized setup-tests #t cause each finding, and check doctor, console and alerts: make findings ONLY="slow-disk dashboard"
 	@./deploy/setup.sh --findings
 	$(BUILD) $(SERVED)
 	OARLOCK_PREVIOUS=$${OARLOCK_PREVIOUS:-$$(./deploy/previous.sh)} ./tests/findings/run.py $(BIN) $(ONLY)

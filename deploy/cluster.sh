@@ -112,7 +112,7 @@ serve() {
   url=$scheme://127.0.0.1:$(client_port n1)
   cat <<END
 
-Three nodes serve. Data and logs: $dir
+Three members serve. Data and logs: $dir
 
   web console: $url/console/
   curl ${tls:+--cacert $certs/ca.crt --cert $certs/user-me.crt --key $certs/user-me.key }$url/health

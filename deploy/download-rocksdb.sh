@@ -25,16 +25,19 @@ command -v mvn >/dev/null || unavailable "it is downloaded with mvn, which is no
 mkdir -p "$to"
 scratch=$(mktemp -d -p "$to")
 trap 'rm -rf "$scratch"' EXIT
+# mvn handles Ctrl-C itself, and then ends as after a failed download.
+trap 'exit 130' INT
 cd "$scratch"
 echo "downloading RocksDB $version with mvn"
+jar=rocksdbjni-$version-linux64.jar
 if ! MAVEN_OPTS="-XX:TieredStopAtLevel=1 ${MAVEN_OPTS:-}" timeout --foreground 600 mvn --batch-mode --quiet \
   org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy \
-  -Dartifact="org.rocksdb:rocksdbjni:$version:jar:linux64" -DoutputDirectory=. >mvn.log 2>&1 </dev/null; then
+  -Dartifact="org.rocksdb:rocksdbjni:$version:jar:linux64" -DoutputDirectory=. >mvn.log 2>&1 </dev/null ||
+  [ ! -f "$jar" ]; then
   head -n 3 mvn.log
   unavailable "the download failed"
 fi
 
-jar=rocksdbjni-$version-linux64.jar
 if ! sha256sum --check --status <<<"$sha256  $jar"; then
   echo "$jar does not have the SHA-256 $sha256, so it is not the file that RocksDB has published." >&2
   echo "Remove org/rocksdb/rocksdbjni from your local Maven repository (~/.m2/repository), and check your mirror." >&2

@@ -31,7 +31,7 @@ announce() { # work, CPU minutes
   echo "$1 takes about $((($2 + cores - 1) / cores)) minutes on $cores idle cores of 2 GHz."
 }
 first_build() {
-  [ -d "$(dirname "$to")/debug" ] || announce "The first build of both programs" 17
+  [ -d "$(dirname "$to")/debug" ] || announce "The first build of both programs" 20
 }
 if [ "$download" ]; then
   [ ! -e "$download/librocksdb.so" ] || exit 0

@@ -158,6 +158,12 @@ fn print_table(answers: &[&StatusAnswer]) {
     for error in answers.iter().filter_map(|(_, status)| status.as_ref().err()) {
         eprintln!("{error}");
     }
+    let statuses = answers.iter().filter_map(|(_, status)| status.as_ref().ok());
+    let unoptimized: Vec<&str> =
+        statuses.filter(|status| status.unoptimized).map(|status| &*status.name).collect();
+    if !unoptimized.is_empty() {
+        eprintln!("not optimized, and several times slower than a release: {}", unoptimized.join(", "));
+    }
 }
 
 fn row(endpoint: &str, status: &StatusResponse, newest: u64, has_ids: bool) -> Vec<String> {
@@ -217,6 +223,7 @@ fn as_json((endpoint, status): &StatusAnswer) -> Value {
         "watches": status.watches,
         "digest": status.digest,
         "version": status.version,
+        "unoptimized": status.unoptimized,
         "uptime_ms": status.uptime_ms,
     })
 }

@@ -30,6 +30,9 @@ struct Args {
     /// A shell command that runs beside the tests.
     #[arg(long, value_name = "COMMAND")]
     also: Vec<String>,
+    /// Tests outside of the test programs that this run leaves out, for the list at its end.
+    #[arg(long, value_name = "DESCRIPTION")]
+    also_left_out: Option<String>,
     /// Number of processes at the same time. Default: two for each core, and one more.
     #[arg(long, env = "TEST_JOBS")]
     jobs: Option<std::num::NonZeroUsize>,
@@ -68,6 +71,9 @@ fn run(args: &Args) -> Result<TestReport, Box<dyn Error>> {
         println!("\nLeft to `make test-all`:");
         for (reason, count) in &plan.left_out {
             println!("{count:6}  {reason}");
+        }
+        if let Some(description) = &args.also_left_out {
+            println!("{:>6}  {description}", "and");
         }
     }
     report.print_summary();

@@ -27,7 +27,9 @@ impl TestReport {
             println!("FAILED {seconds:6.1} s  {name}: {failure}\n{output}");
             self.failed_jobs.push(name.clone());
         } else {
-            println!("ok     {seconds:6.1} s  {name}");
+            let is_ignored = count(&output, "passed;") == 0 && count(&output, "ignored;") > 0;
+            let verdict = if is_ignored { "ignored" } else { "ok" };
+            println!("{verdict:7}{seconds:6.1} s  {name}");
             for line in output.lines().filter(|line| is_notable(line)) {
                 println!("{:17}{line}", "");
             }

@@ -9,12 +9,15 @@ use std::process::Command;
 
 /// Checks that a member's status, its log and `oarlock bench` all say whether it is optimized, and that it has jemalloc
 /// exactly if it is.
-async fn check_member(is_optimized: bool) {
+async fn check_member() {
+    // Targets of make that set the variable promise an optimized server.
+    let is_optimized = !cfg!(debug_assertions) || std::env::var_os("TEST_PROGRAMS").is_some();
     let cluster = Cluster::start(1, &[]).await;
     let member = &cluster.members[0];
-    assert_eq!(member.status().await.expect("it runs").unoptimized, !is_optimized);
-
     let oarlock = Oarlock::new(&cluster.endpoints());
+    assert_eq!(oarlock.json(&["status"])[0]["unoptimized"], !is_optimized);
+    assert_eq!(oarlock.run(&["status"]).err.contains("not optimized"), !is_optimized);
+
     let bench = oarlock.run(&["bench", "put", "--seconds", "1", "--warm-up", "0", "--clients", "1"]);
     assert_eq!(bench.code, 0, "{}", bench.err);
     let warning = bench.err.lines().find(|line| line.contains("not optimized")).unwrap_or_default();
@@ -29,13 +32,13 @@ async fn check_member(is_optimized: bool) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unoptimized_programs_say_so() {
-    check_member(!cfg!(debug_assertions)).await;
+    check_member().await;
 }
 
-/// `make test-all` sets the variable, and promises an optimized server.
+/// `tests/sets.toml` leaves this one to the optimized server of `make test-all`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_optimized_server_has_jemalloc_and_no_warning() {
-    check_member(!cfg!(debug_assertions) || std::env::var_os("TEST_PROGRAMS").is_some()).await;
+    check_member().await;
 }
 
 #[test]
@@ -81,4 +84,12 @@ fn rocksdb_is_compiled_if_it_cannot_be_downloaded() {
 fn a_rocksdb_with_another_checksum_stops_the_build() {
     let (code, output) = download(Some("echo forged >rocksdbjni-11.8.1-linux64.jar"));
     assert!(code == Some(1) && output.contains("SHA-256"), "{code:?} {output}");
+}
+
+/// `mvn` handles Ctrl-C itself, and then ends as after a failed download.
+#[test]
+fn an_interrupted_download_starts_no_compiler() {
+    let interrupt_script = "read -r _ _ _ script _ </proc/$PPID/stat; kill -INT $script; exit 130";
+    let (code, output) = download(Some(interrupt_script));
+    assert_eq!(code, Some(130), "{output}");
 }
