@@ -175,8 +175,10 @@ async fn bring_back(sites: &mut TwoSites, lost: &str, leading: &str) {
     let have_all_returned = async || {
         oarlock.run(&["site", "return", lost]);
         let status = sites.wait_for_status(leading, |status| status["has_leader"] == true).await;
+        // Until its first member returns, a lost site is listed with its former members.
+        let listed = status["sites"].as_array().into_iter().flatten();
         let counts =
-            status["sites"].as_array().into_iter().flatten().filter_map(|site| site["members"].as_u64());
+            listed.filter(|site| site["role"] != "removed").filter_map(|site| site["members"].as_u64());
         counts.sum::<u64>() == sites.cluster.members.len() as u64
     };
     until("all members return", have_all_returned).await;
