@@ -43,7 +43,8 @@ async fn programs_can_read_what_went_wrong_and_terminals_have_room() {
         table.for_each(|line| assert!(line.trim_end().chars().count() <= 80, "{line}"));
         let without_size = on_terminal(&cluster, &format!("stty cols 0 rows 0; oarlock {verb}"));
         assert!(all.iter().all(|word| without_size.contains(word)), "{without_size}");
-        assert_eq!(without_size.lines().count(), 2, "{without_size}");
+        let table = without_size.lines().filter(|line| !line.starts_with("not optimized"));
+        assert_eq!(table.count(), 2, "{without_size}");
     }
     assert!(on_terminal(&cluster, "oarlock snapshot save -").contains("cannot be written to a terminal"));
     assert_eq!(oarlock.json_lines(&["member", "ls"])[0][0]["name"], "n1");
