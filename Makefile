@@ -127,7 +127,7 @@ fmt: ## rewrite the formatting
 lint: setup ## check formatting, and run clippy, ruff, mypy and shellcheck
 	@./deploy/setup.sh --lint
 	@failed=0; check() { echo "$$*"; "$$@" || failed=1; }; \
-	check cargo clippy --locked --workspace --all-targets -- -D warnings; \
+	check cargo clippy $(DEV_FLAGS) --workspace --all-targets -- -D warnings; \
 	check cargo clippy --locked --workspace --no-default-features --bin oarlock --example ask_member -- -D warnings; \
 	check cargo fmt --all --check; \
 	check ./deploy/lint-scripts.sh; \

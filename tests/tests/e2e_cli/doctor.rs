@@ -131,14 +131,14 @@ async fn a_rolling_upgrade_is_only_advice_and_old_members_are_not_silent() {
     let Some(previous) = previous() else { return };
     let mut cluster = Cluster::start_with(&previous, 3, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints()[2..]);
-    assert!(oarlock.fails(USAGE, &["doctor"]).contains("a release without findings"));
+    until(&oarlock, &[], is_healthy).await;
     for position in 0..3 {
         cluster.members[position].replace(None, PATIENCE).await;
         cluster.wait_ready(PATIENCE).await;
         let (code, result) = until(&oarlock, &[], |result| {
             assert!(result["worst"].is_null() || result["worst"] == "advice", "{result:#}");
             let unchecked = result["unchecked"].as_array().map(Vec::len);
-            result["headline"] == HEALTHY && result["pending"] == json!([]) && unchecked == Some(2 - position)
+            result["headline"] == HEALTHY && result["pending"] == json!([]) && unchecked == Some(0)
         })
         .await;
         assert_eq!((code, &result["silent"]), (0, &json!([])));

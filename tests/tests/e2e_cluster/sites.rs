@@ -142,12 +142,13 @@ async fn the_old_history_can_be_chosen_after_a_mistaken_failover() {
     assert_ne!(at_b.run(&["get", "/only-b"]).code, 0);
 }
 
+/// The release level does not allow sites before every member has said which level it knows.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_of_the_previous_release_is_named_until_it_is_upgraded() {
+async fn a_member_of_the_previous_release_is_named_until_it_runs() {
     let Some(old) = previous() else { return };
     let mut cluster = Cluster::prepare(3, &[]);
     cluster.members[2].options.program = Some(old);
-    cluster.members.iter_mut().for_each(MemberProcess::start);
+    cluster.members[..2].iter_mut().for_each(MemberProcess::start);
     cluster.wait_ready(PATIENCE).await;
     let oarlock = Oarlock::new(&cluster.endpoints()[..1]);
     let add = ["member", "add", "b1", "--peer-urls", "http://127.0.0.1:9", "--site", "b"];
@@ -156,6 +157,8 @@ async fn a_member_of_the_previous_release_is_named_until_it_is_upgraded() {
         assert!(refusal.code != 0 && refusal.err.contains("n3"), "{arguments:?}: {refusal:?}");
     }
 
+    cluster.members[2].start();
+    cluster.wait_ready(PATIENCE).await;
     cluster.members[2].replace(None, PATIENCE).await;
     let mut sites = TwoSites::with_first_site(cluster, &[]).await;
     sites.add_to_b();

@@ -296,14 +296,11 @@ async fn an_old_member_joins_and_keeps_the_level_down_and_once_it_rose_is_refuse
     cluster.lead(0).await;
     let told = wait_level(&cluster, PREVIOUS_LEVEL, &["n4"]).await;
     println!("{told}\n{}", at(&cluster.members[0]).text(&["upgrade"]));
-    let add_site = ["member", "add", "b1", "--site", "b", "--peer-urls", "http://127.0.0.1:1"];
-    for command in [&add_site[..], &["site", "rename", "main", "a"], &["site", "switchover", "b"]] {
-        let refused = at(&cluster.members[0]).run(command);
-        assert!(refused.code != 0 && refused.err.contains("\"n4\" runs an earlier release"), "{refused:?}");
-    }
+    // The previous release knows sites already.
+    at(&cluster.members[0]).text(&["site", "rename", "main", "east"]);
     replace(&mut cluster, early, None).await;
     wait_level(&cluster, LEVEL, &[]).await;
-    at(&cluster.members[0]).text(&["site", "rename", "main", "a"]);
+    at(&cluster.members[0]).text(&["site", "rename", "east", "a"]);
 
     let late = cluster.admit("n5").await;
     cluster.members[late].options.program = Some(previous.clone());
