@@ -143,7 +143,10 @@ async fn a_rolling_upgrade_is_only_advice_and_old_members_are_not_silent() {
         .await;
         assert_eq!((code, &result["silent"]), (0, &json!([])));
         if position == 0 {
-            assert!(findings(&result).contains(&"upgrade-waits cluster".to_owned()), "{result:#}");
+            // Only an upgraded member knows that there is a higher level.
+            let upgraded = Oarlock::new(&cluster.endpoints()[..1]);
+            until(&upgraded, &[], |result| findings(result).contains(&"upgrade-waits cluster".to_owned()))
+                .await;
         }
     }
     until(&oarlock, &[], is_healthy).await;
