@@ -1,6 +1,6 @@
 # Two commands do everything on a fresh Debian machine with a Rust toolchain:
-#   make cluster   install what is missing, build, start three nodes on loopback
-#   make test      the same set-up, then the tests
+#   make cluster   install what is missing, build, start three members on loopback
+#   make test      the same set-up, then the quick tests
 # The rest is for those who work on Oarlock. `make help` lists it.
 
 # Outside of the checkout, so that every clone reuses what is compiled.
@@ -104,6 +104,7 @@ test-programs: dev-tests optimized-tests
 	@find $(DEV_BIN) -maxdepth 1 -type f -executable -exec ln -t $(TEST_PROGRAMS) {} + && ln -f $(BIN)/oarlockd $(TEST_PROGRAMS)/
 
 test-optimized: test-programs #t the quick tests, with the optimized server
+	@./deploy/setup.sh --quick-tests
 	$(DEV_BIN)/run-tests quick $(TARGET)/dev-tests.json
 
 test-rest: setup-tests test-programs

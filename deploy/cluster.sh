@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Starts or stops three nodes on loopback: deploy/cluster.sh start|serve|usage|stop|status|endpoints BIN_DIR
+# Starts or stops three members on loopback: deploy/cluster.sh start|serve|usage|stop|status|endpoints BIN_DIR
 # `serve` starts them, and needs no `oarlock` unless TLS is on. `usage` says how to use `oarlock`. `start` does both.
 # Nodes that run already go on. If BIN_DIR has another oarlockd than they run, they are restarted one after the other, so
 # that the cluster serves all the time.
