@@ -85,8 +85,13 @@ impl Pool {
 
     async fn join(&self, number: u64) {
         let session = SessionId(number);
-        let open =
-            OpenSession { id: session, secret: [0; 16], timeout_ms: 600_000, principal: String::new() };
+        let open = OpenSession {
+            id: session,
+            secret: [0; 16],
+            timeout_ms: 600_000,
+            principal: String::new(),
+            is_lease: false,
+        };
         self.ask(MemberRequest::Write(WriteRequest::of(Command::OpenSession(open)))).await;
         let join = PoolJoin {
             instance: instance(number),

@@ -14,7 +14,9 @@ use oarlock_node::storage::snapshot::SnapshotStore;
 use oarlock_node::storage::state::{StateOptions, StateStore};
 use oarlock_state::{Machine, View, keys};
 use oarlock_types::command::{KvOp, KvPut, KvTxn, OpenSession};
-use oarlock_types::{Command, EntryBody, Index, LogEntry, Proposal, ProposalId, RequestId, SessionId, Term};
+use oarlock_types::{
+    Command, EntryBody, EntryStamp, Index, LogEntry, Proposal, ProposalId, RequestId, SessionId, Term,
+};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -40,8 +42,13 @@ fn put(key: &'static str, owner: u64) -> Command {
 
 /// Log entries 2 to [`INDEX`]: open a session, and put an ephemeral and a permanent key.
 fn entries() -> Vec<LogEntry> {
-    let open =
-        OpenSession { id: SessionId(7), secret: [0; 16], timeout_ms: 10_000, principal: String::new() };
+    let open = OpenSession {
+        id: SessionId(7),
+        secret: [0; 16],
+        timeout_ms: 10_000,
+        principal: String::new(),
+        is_lease: false,
+    };
     let request = Some(RequestId { session: SessionId(7), sequence: 1, acked_up_to: 0 });
     let commands = [
         proposal(Command::OpenSession(open)),
@@ -51,7 +58,7 @@ fn entries() -> Vec<LogEntry> {
     let entry = |(place, proposal): (usize, Proposal)| LogEntry {
         index: Index(2 + place as u64),
         term: Term(TERM),
-        body: EntryBody::Proposals { stamp_ms: 1_000, proposals: vec![proposal] },
+        body: EntryBody::Proposals { stamp: EntryStamp::single(1_000), proposals: vec![proposal] },
     };
     commands.into_iter().enumerate().map(entry).collect()
 }

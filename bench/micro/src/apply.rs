@@ -7,7 +7,7 @@ use bytes::Bytes;
 use oarlock_state::{AppliedEntry, Machine, MemoryView};
 use oarlock_types::command::{Compare, CompareOp, CompareTarget, KeyRange, KvOp, KvPut, KvTxn, OpenSession};
 use oarlock_types::lock::{Acquire, LockClaim, LockKind, LockMode, LockOp, LockSpec};
-use oarlock_types::{Command, EntryBody, LogEntry, Proposal, RequestId, SessionId, Term};
+use oarlock_types::{Command, EntryBody, EntryStamp, LogEntry, Proposal, RequestId, SessionId, Term};
 use std::hint::black_box;
 
 /// A state with keys and sessions.
@@ -47,7 +47,7 @@ impl MemoryState {
     }
 
     pub(super) fn entry(&self, proposals: Vec<Proposal>) -> LogEntry {
-        let body = EntryBody::Proposals { stamp_ms: 1, proposals };
+        let body = EntryBody::Proposals { stamp: EntryStamp::single(1), proposals };
         LogEntry { index: self.machine.applied().next(), term: Term(1), body }
     }
 }
@@ -63,7 +63,8 @@ fn sessions() -> impl Iterator<Item = SessionId> {
 }
 
 pub(super) fn open(id: SessionId) -> Command {
-    let open = OpenSession { id, secret: [0; 16], timeout_ms: 10_000, principal: String::new() };
+    let open =
+        OpenSession { id, secret: [0; 16], timeout_ms: 10_000, principal: String::new(), is_lease: false };
     Command::OpenSession(open)
 }
 
@@ -121,6 +122,6 @@ pub(super) fn expiries() -> Run {
 pub(super) fn delete_all(machine: &Machine) -> LogEntry {
     let delete = KvOp::Delete { range: KeyRange::prefix(b""), want_previous: false, limit: 0 };
     let proposals = vec![proposal(Command::Txn(KvTxn { then: vec![delete], ..KvTxn::default() }))];
-    let body = EntryBody::Proposals { stamp_ms: 1, proposals };
+    let body = EntryBody::Proposals { stamp: EntryStamp::single(1), proposals };
     LogEntry { index: machine.applied().next(), term: Term(1), body }
 }

@@ -10,7 +10,7 @@ use oarlock_state::machine::stepped_read::{RangeCounts, ReadResult, SteppedRead}
 use oarlock_state::{Machine, Mutation, View};
 use oarlock_types::command::{IdempotencyKey, KeyRange, QueryReply, RangeQuery};
 use oarlock_types::lock::{LockClaim, LockOp};
-use oarlock_types::{Caller, Command, EntryBody, LogEntry, Proposal, Query, SessionId, Term};
+use oarlock_types::{Caller, Command, EntryBody, EntryStamp, LogEntry, Proposal, Query, SessionId, Term};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -77,7 +77,7 @@ impl StoredState {
     }
 
     fn apply_at(&mut self, stamp_ms: u64, proposals: Vec<Proposal>) {
-        let body = EntryBody::Proposals { stamp_ms, proposals };
+        let body = EntryBody::Proposals { stamp: EntryStamp::single(stamp_ms), proposals };
         let entry = LogEntry { index: self.machine.applied().next(), term: Term(1), body };
         let applied = self.machine.apply(&self.store, &entry);
         let refused = applied.outcomes.iter().find(|(_, outcome)| outcome.is_err());

@@ -5,6 +5,7 @@ use oarlock_node::log_format::{decode_batch, encode_batch};
 use oarlock_node::storage::LogStore;
 use oarlock_node::storage::disk::RealDisk;
 use oarlock_node::storage::log::{LogOptions, SegmentedLog};
+use oarlock_types::EntryStamp;
 use oarlock_types::Proposal;
 use raft::eraftpb::{Entry, HardState};
 use std::hint::black_box;
@@ -17,12 +18,12 @@ fn puts() -> Vec<Proposal> {
 pub(super) fn encode() -> Run {
     let proposals = puts();
     Box::new(move || {
-        black_box(encode_batch(1, &proposals));
+        black_box(encode_batch(EntryStamp::single(1), &proposals));
     })
 }
 
 pub(super) fn decode() -> Run {
-    let payload = encode_batch(1, &puts());
+    let payload = encode_batch(EntryStamp::single(1), &puts());
     Box::new(move || {
         black_box(decode_batch(payload.clone()).expect("it was just encoded"));
     })
@@ -30,7 +31,7 @@ pub(super) fn decode() -> Run {
 
 pub(super) fn append() -> Run {
     let (mut log, dir) = open();
-    let data = encode_batch(1, &puts()[..1]).to_vec();
+    let data = encode_batch(EntryStamp::single(1), &puts()[..1]).to_vec();
     Box::new(move || {
         let _kept = &dir;
         let next = log.last_index() + 1;

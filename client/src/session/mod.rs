@@ -82,13 +82,14 @@ struct SessionInner {
 pub struct SessionBuilder {
     client: Client,
     timeout: Duration,
+    is_lease: bool,
 }
 
 impl Client {
     /// Returns the builder of a session, with a timeout of 10 s by default:
     /// `client.session().timeout(..).open().await?`.
     pub fn session(&self) -> SessionBuilder {
-        SessionBuilder { client: self.clone(), timeout: Duration::from_secs(10) }
+        SessionBuilder { client: self.clone(), timeout: Duration::from_secs(10), is_lease: false }
     }
 }
 
@@ -100,6 +101,13 @@ impl SessionBuilder {
         self
     }
 
+    /// Marks the session as the time to live of its keys, like a lease of etcd. A restore from a backup ends all other
+    /// sessions, but keeps this one and its keys, unless it has a lock or is in a pool.
+    pub fn lease(mut self) -> Self {
+        self.is_lease = true;
+        self
+    }
+
     /// Opens the session.
     pub async fn open(self) -> Result<Session> {
         let secret: [u8; 16] = rand::random();
@@ -107,6 +115,7 @@ impl SessionBuilder {
             timeout_ms: whole_ms(self.timeout),
             secret: secret.to_vec().into(),
             id: 0,
+            is_lease: self.is_lease,
         };
         let sent = tokio::time::Instant::now();
         // A repeated request may open two sessions. The unused one expires.

@@ -107,6 +107,9 @@ fn read_excerpt(read: LogRead, replica: &mut Replica, machine: &Machine) -> Resu
     if machine.sites().succeeded_by.is_some() {
         return Err(LogReadError::Unavailable("another site has taken over"));
     }
+    if machine.is_recovering() {
+        return Err(LogReadError::Unavailable("the restored cluster has not begun yet"));
+    }
     let applied = machine.applied().get();
     let first = if read.first == 0 { applied + 1 } else { read.first };
     replica.keep_for_archive(if read.first == 0 { applied } else { read.keep_after });
@@ -126,7 +129,7 @@ fn read_excerpt(read: LogRead, replica: &mut Replica, machine: &Machine) -> Resu
         cluster_id: machine.cluster_id(),
         applied,
         revision: machine.revision().get(),
-        stamp_ms: machine.stamp_ms(),
+        stamp_ms: machine.wall_ms(),
         digest: machine.digest_without_secrets(),
         cuts,
     })
@@ -178,7 +181,7 @@ fn erase_token_keys(data: &mut Bytes) -> FormatResult<()> {
     if BatchOutline::decode(data.clone())?.proposals.iter().all(|proposal| proposal.auth.is_none()) {
         return Ok(());
     }
-    let (stamp_ms, mut proposals) = decode_batch(data.clone())?;
+    let (stamp, mut proposals) = decode_batch(data.clone())?;
     let mut has_key = false;
     for proposal in &mut proposals {
         if let Command::Auth(
@@ -190,7 +193,7 @@ fn erase_token_keys(data: &mut Bytes) -> FormatResult<()> {
         }
     }
     if has_key {
-        *data = encode_batch(stamp_ms, &proposals);
+        *data = encode_batch(stamp, &proposals);
     }
     Ok(())
 }
@@ -198,6 +201,7 @@ fn erase_token_keys(data: &mut Bytes) -> FormatResult<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use oarlock_types::EntryStamp;
     use oarlock_types::auth::op::AuthSecret;
     use oarlock_types::{Caller, Proposal, ProposalId, Revision};
 
@@ -218,7 +222,7 @@ mod tests {
             caller: Caller::Server,
             command,
         });
-        encode_batch(1_000, &proposals)
+        encode_batch(EntryStamp::single(1_000), &proposals)
     }
 
     #[test]

@@ -49,7 +49,8 @@ impl MemberCore {
     pub fn round(&mut self, now: Now) -> StorageResult<bool> {
         let Self { driver, applier } = self;
         driver.take_messages(now, applier.to_driver.drain(..));
-        let mut has_more = driver.round(now, &mut applier.outputs)?;
+        applier.advance_clocks(now);
+        let mut has_more = driver.round(now, applier.stamp(now), &mut applier.outputs)?;
         has_more |= applier.round(now, driver.to_applier.drain(..), &mut driver.writes)?;
         applier.start_flush(driver.durable_index());
         driver.note_state_waits(now, applier.waits_for_disk());

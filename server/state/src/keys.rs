@@ -31,6 +31,7 @@
 //! | | `i` | cluster id | yes |
 //! | | `s` | site record, unless it is the default | yes |
 //! | | `a`, member u64, kind byte | empty: this alarm is raised | yes |
+//! | | `t` | the last jumps of the wall time | yes |
 //! | | `g` | the release that operators are about to return to | yes |
 //! | | `n`, member u64 | member | yes |
 //! | | `j`, name | invitation of a member of this name | yes |
@@ -150,6 +151,8 @@ pub fn overlaps_space(from: &[u8], to: &[u8], space: Space) -> bool {
 
 /// Key of the counters.
 pub const COUNTERS: &[u8] = b"mc";
+/// Key of the last jumps of the wall time.
+pub(crate) const CLOCK_STEPS: &[u8] = b"mt";
 /// Key of the digests at recent indexes.
 pub const DIGESTS: &[u8] = b"md";
 /// Key of the progress of reclaiming.

@@ -275,6 +275,7 @@ impl Pair {
                     secret: [0; 16],
                     timeout_ms: 1000,
                     principal: String::new(),
+                    is_lease: false,
                 };
                 self.command(Command::OpenSession(open), |model| model.open(id));
             }
@@ -484,7 +485,7 @@ proptest! {
     fn what_is_remembered_does_not_depend_on_what_comes_between(entries in prop::collection::vec(streams(), 1..4)) {
         let (mut together, mut apart) = (World::new(), World::new());
         for world in [&mut together, &mut apart] {
-            let open = |id| OpenSession { id: SessionId(id), secret: [0; 16], timeout_ms: 1000, principal: String::new() };
+            let open = |id| OpenSession { id: SessionId(id), secret: [0; 16], timeout_ms: 1000, principal: String::new(), is_lease: false };
             let proposals = [1, 2].map(|id| world.proposal(Command::OpenSession(open(id))));
             world.propose(proposals.into());
         }

@@ -204,7 +204,7 @@ impl Story {
             Step::Open(id) => {
                 let id = SessionId(id);
                 let (secret, principal) = ([0; 16], String::new());
-                let open = OpenSession { id, secret, timeout_ms: 10_000, principal };
+                let open = OpenSession { id, secret, timeout_ms: 10_000, principal, is_lease: false };
                 let opened = self.apply(Command::OpenSession(open)).0.is_ok();
                 assert_eq!(opened, self.model.sessions.insert(id));
             }

@@ -349,7 +349,7 @@ impl Story {
             machine.compacted(),
             machine.applied(),
             machine.applied_term(),
-            machine.stamp_ms(),
+            machine.log_ms(),
             machine.cluster_id(),
             machine.conf_state()
         )
@@ -419,7 +419,13 @@ fn open(words: &mut Words) -> Result<Command, Fault> {
     };
     let id = words.next().map_or(Ok(0), |word| text(&word)?.parse().map_err(Fault::from))?;
     let secret = *b"0123456789abcdef";
-    Ok(Command::OpenSession(OpenSession { id: SessionId(id), secret, timeout_ms, principal }))
+    Ok(Command::OpenSession(OpenSession {
+        id: SessionId(id),
+        secret,
+        timeout_ms,
+        principal,
+        is_lease: false,
+    }))
 }
 
 /// Executes a query outside of the log.

@@ -87,6 +87,12 @@ pub enum Gate {
     EventTimes,
     /// Sites and timelines. A cluster that is founded from a saved state begins a timeline.
     Sites,
+    /// A log time that is separate from the wall time; see [`time`](crate::time).
+    LogTime,
+    /// Recoveries whose first revision depends on the date.
+    DatedRecovery,
+    /// Sessions that a restore keeps, because they are the time to live of keys.
+    Leases,
 }
 
 impl Gate {
@@ -105,6 +111,7 @@ impl Gate {
             | Self::Quota
             | Self::Invitations => ReleaseLevel(2),
             Self::EventTimes | Self::Sites => ReleaseLevel(3),
+            Self::LogTime | Self::DatedRecovery | Self::Leases => ReleaseLevel(4),
         }
     }
 
@@ -124,6 +131,9 @@ impl Gate {
             Self::EventTimes => "a history with times",
             Self::Invitations => "an invitation of a member",
             Self::Sites => "a cluster with sites",
+            Self::LogTime => "a time that does not follow the wall clock",
+            Self::DatedRecovery => "a recovery whose revisions depend on the date",
+            Self::Leases => "a time to live that survives a restore",
         }
     }
 }

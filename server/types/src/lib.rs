@@ -20,6 +20,7 @@ pub mod pool;
 pub mod quota;
 pub mod site;
 pub mod size;
+pub mod time;
 pub mod tree;
 
 pub use auth::{Caller, Principal};
@@ -28,3 +29,4 @@ pub use event::{Cause, Event, EventKind, SessionChange};
 pub use ids::{ClusterId, Index, MemberId, ProposalId, RequestId, Revision, SessionId, Term};
 pub use level::{Gate, ReleaseLevel};
 pub use site::{SiteId, Timeline};
+pub use time::EntryStamp;

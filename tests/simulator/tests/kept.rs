@@ -7,6 +7,7 @@ use oarlock_simulator::kept::kinds;
 use oarlock_simulator::kept::log::{Log, Payload, Story};
 use oarlock_simulator::kept::story::{LogCoverage, record};
 use oarlock_types::EntryBody;
+use oarlock_types::EntryStamp;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -68,16 +69,16 @@ fn the_least_difference_is_found() {
 
     // If an entry is applied a millisecond later, the state changes, because it stores the time.
     let later = refusal(story, middle, |payload| {
-        let Ok(EntryBody::Proposals { stamp_ms, proposals }) = payload.body() else { unreachable!() };
-        *payload = Payload::Proposals(encode_batch(stamp_ms + 3_600_000, &proposals));
+        let Ok(EntryBody::Proposals { stamp, proposals }) = payload.body() else { unreachable!() };
+        *payload = Payload::Proposals(encode_batch(EntryStamp::single(stamp.log_ms + 3_600_000), &proposals));
     });
     assert!(later.contains("another state"), "{later}");
 
     // Changing a byte in the id of a waiter changes only the reply.
     let renamed = refusal(story, batches[0], |payload| {
-        let Ok(EntryBody::Proposals { stamp_ms, mut proposals }) = payload.body() else { unreachable!() };
+        let Ok(EntryBody::Proposals { stamp, mut proposals }) = payload.body() else { unreachable!() };
         proposals[0].id.count += 1;
-        *payload = Payload::Proposals(encode_batch(stamp_ms, &proposals));
+        *payload = Payload::Proposals(encode_batch(stamp, &proposals));
     });
     assert!(renamed.contains("the state is the same"), "{renamed}");
 

@@ -154,6 +154,7 @@ pub async fn grant(door: &EtcdDoor, client: &EtcdCaller, id: i64, ttl: i64) -> R
         secret: rand::random(),
         timeout_ms: seconds * 1_000,
         principal: String::new(),
+        is_lease: true,
     };
     match door.ask(client, MemberRequest::Write(WriteRequest::of(Command::OpenSession(open)))).await? {
         MemberReply::Written(CommandReply {

@@ -68,6 +68,7 @@ impl Applier {
     ) {
         self.unreclaimed_events += self.store.latest_events().len();
         self.count_index_pace.new_events += self.store.latest_events().len();
+        self.follow_stamp(entry);
         self.update_session_tracker(now, entry, applied);
         let source = MachineReader { machine: &self.machine, view: &self.store };
         self.hub.publish(self.store.latest_events(), applied.revision, &source, &mut self.frames);
@@ -119,6 +120,9 @@ impl Applier {
     fn update_session_tracker(&mut self, now: Now, entry: &LogEntry, applied: &AppliedEntry) {
         let term = entry.term.get();
         self.tracker.applied(term, &applied.sessions);
+        if matches!(entry.body, EntryBody::Proposals { stamp, .. } if stamp.wall_ms.is_some()) {
+            self.tracker.note_log_time(self.machine.log_ms(), &applied.sessions);
+        }
         if !self.leads() || self.leader_term.term != term {
             return;
         }
@@ -177,6 +181,7 @@ impl Applier {
         super::planted_bugs::installed(self.options.node, index);
         (self.store, self.machine) = (store, machine.with_count_index(self.options.count_index));
         self.installing = false;
+        self.reset_log_clock();
         self.tracker.reload(sessions(&self.machine, &self.store).into_iter());
         let source = MachineReader { machine: &self.machine, view: &self.store };
         self.hub.state_replaced(&source);

@@ -8,6 +8,7 @@ mod apply;
 mod cluster;
 mod count_index;
 pub mod heavy_entry;
+mod log_clock;
 mod long_reads;
 mod planted_bugs;
 mod range_counts;
@@ -26,6 +27,7 @@ use crate::storage::StorageResult;
 use crate::storage::state::{FlushJob, StateStore};
 use crate::watch::hub::{AddressedFrame, Hub, HubOptions};
 use heavy_entry::HeavyEntry;
+use log_clock::LogClock;
 use long_reads::LongReads;
 use oarlock_state::machine::range_delete::RangeDeleteCheck;
 use oarlock_state::{LoadError, Machine};
@@ -52,6 +54,7 @@ pub struct Applier {
     pub(crate) machine: Machine,
     store: StateStore,
     tracker: Tracker,
+    log_clock: LogClock,
     reads: PendingReads,
     long_reads: LongReads,
     /// Writes whose keys are being counted, oldest first. The driver limits their number when it admits them.
@@ -108,6 +111,7 @@ impl Applier {
         let tracker = Tracker::new(tracker_options(options), sessions(&machine, &store).into_iter());
         let hub = Hub::new(hub_options(options), machine.revision());
         let mut applier = Self {
+            log_clock: LogClock::new(machine.log_ms(), tracker.fair_us()),
             tracker,
             hub,
             reads: PendingReads::default(),
@@ -163,7 +167,6 @@ impl Applier {
         messages: impl Iterator<Item = ToApplier>,
         writes: &mut PendingWrites,
     ) -> StorageResult<bool> {
-        self.tracker.advance(now.mono_us);
         for message in messages {
             self.take(now, message, writes)?;
         }
@@ -300,6 +303,7 @@ fn sessions(machine: &Machine, store: &StateStore) -> Vec<TrackedSessionInfo> {
             session: found.session,
             timeout_ms: found.timeout_ms,
             last_touch: found.last_touch,
+            touched_ms: found.touched_ms,
             owner: found.principal,
         }));
         match all.last() {

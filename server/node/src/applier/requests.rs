@@ -185,6 +185,9 @@ impl Applier {
         });
         if leader_term.role == RaftRole::Leader {
             if !was_leader {
+                if let Some(log_ms) = self.log_time_ms() {
+                    self.tracker.count_from_log_time(log_ms);
+                }
                 self.tracker.begin_leadership(leader_term.term, now.mono_us);
             }
             return;
@@ -268,6 +271,7 @@ impl Applier {
         if std::mem::take(&mut self.ticked) {
             self.remove_idle_znodes(now);
             self.release_overdue(now);
+            self.store_log_time(now);
         }
         self.tracker.has_more()
     }

@@ -94,7 +94,7 @@ impl ArchivedState {
 
     /// Time of the last write, in milliseconds since 1970.
     pub fn stamp_ms(&self) -> u64 {
-        self.machine.stamp_ms()
+        self.machine.wall_ms()
     }
 
     /// Answers a query, without checking permissions.
@@ -167,12 +167,11 @@ impl ArchivedState {
         visit: EventVisitor<'_>,
     ) -> Result<ControlFlow<()>, ArchiveError> {
         if let ReplayEnd::Time(time_ms) = end {
-            let ReadEntry::Decoded(LogEntry { body: EntryBody::Proposals { stamp_ms, .. }, .. }) = &entry
-            else {
+            let ReadEntry::Decoded(LogEntry { body: EntryBody::Proposals { stamp, .. }, .. }) = &entry else {
                 self.deferred.push(entry);
                 return Ok(ControlFlow::Continue(()));
             };
-            if *stamp_ms > time_ms {
+            if stamp.date_ms() > time_ms {
                 return Ok(ControlFlow::Break(()));
             }
             for earlier in std::mem::take(&mut self.deferred) {
@@ -213,7 +212,7 @@ impl ArchivedState {
                 return Ok(());
             }
         }
-        applied.events.iter().for_each(|event| visit(event, self.machine.stamp_ms()));
+        applied.events.iter().for_each(|event| visit(event, self.machine.wall_ms()));
         self.store.write_with_events(applied.events, applied.mutations, applied.index.get());
         Ok(self.flush_in_background()?)
     }

@@ -13,7 +13,8 @@ use oarlock_state::Machine;
 use oarlock_types::command::{KeyRange, KvOp, KvPut, KvTxn, QueryReply, RangeQuery};
 use oarlock_types::site::SiteOp;
 use oarlock_types::{
-    Caller, Command, Proposal, ProposalId, Query, ReleaseLevel, Revision, SessionId, SiteId, Timeline,
+    Caller, Command, EntryStamp, Proposal, ProposalId, Query, ReleaseLevel, Revision, SessionId, SiteId,
+    Timeline,
 };
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -68,7 +69,11 @@ impl ModelCluster {
             command,
         };
         let proposals: Vec<Proposal> = commands.into_iter().map(proposal).collect();
-        let data = if proposals.is_empty() { Bytes::new() } else { encode_batch(self.now_ms, &proposals) };
+        let data = if proposals.is_empty() {
+            Bytes::new()
+        } else {
+            encode_batch(EntryStamp::single(self.now_ms), &proposals)
+        };
         let index = self.machine.applied().get() + 1;
         let entry = crate::consensus::RawEntry { term: 1, kind: 0, data: data.clone() };
         let applied = self.machine.apply(&self.store, &entry.decode(index, &Bytes::new()).expect("valid"));
@@ -141,7 +146,7 @@ impl ModelCluster {
             cluster_id: self.machine.cluster_id(),
             index: self.machine.applied().get(),
             revision: self.revision(),
-            stamp_ms: self.machine.stamp_ms(),
+            stamp_ms: self.machine.wall_ms(),
             digest: self.machine.digest_without_secrets().to_be_bytes().to_vec().into(),
             ended: ended.collect(),
         }

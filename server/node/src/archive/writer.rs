@@ -71,11 +71,13 @@ struct ArchiveEnd {
     mark: Option<DigestMark>,
 }
 
-/// Field of `Batch` in `log.proto` with the time. Decoding skips all others.
+/// Fields of `Batch` in `log.proto` with the times. Decoding skips all others.
 #[derive(Message)]
 struct BatchStamp {
     #[prost(uint64, tag = "1")]
     stamp_ms: u64,
+    #[prost(uint64, optional, tag = "3")]
+    wall_ms: Option<u64>,
 }
 
 /// The only writer of an archive, as long as it exists.
@@ -195,7 +197,8 @@ impl ArchiveWriter {
             (end.last_index, end.last_entry_crc) = (end.last_index + 1, Some(file::entry_checksum(&entry)));
             if entry.is_normal() {
                 // An entry that cannot be decoded is archived as it is, and reported by a replay.
-                let stamp_ms = BatchStamp::decode(entry.data).map_or(0, |batch| batch.stamp_ms);
+                let stamp_ms =
+                    BatchStamp::decode(entry.data).map_or(0, |batch| batch.wall_ms.unwrap_or(batch.stamp_ms));
                 end.point.time_ms = end.point.time_ms.max(stamp_ms);
             }
         }

@@ -89,9 +89,9 @@ fn proposals(index: u64, data: Vec<u8>) -> StorageResult<EntryBody> {
         return Ok(EntryBody::Empty);
     }
     let read = decode_batch(data.into());
-    let (stamp_ms, proposals) =
+    let (stamp, proposals) =
         read.map_err(|error| StorageError::Unreadable { index, what: error.to_string() })?;
-    Ok(EntryBody::Proposals { stamp_ms, proposals })
+    Ok(EntryBody::Proposals { stamp, proposals })
 }
 
 impl Replica {
@@ -113,7 +113,7 @@ impl Replica {
         let body = match conf_change_in(&entry)? {
             Some((change, membership)) => self.reconfigure(index, &change, membership),
             None => match self.proposal_cache.take((index, term)) {
-                Some((stamp_ms, proposals)) => EntryBody::Proposals { stamp_ms, proposals },
+                Some((stamp, proposals)) => EntryBody::Proposals { stamp, proposals },
                 None => proposals(index, entry.data)?,
             },
         };

@@ -13,7 +13,7 @@ use super::sync::UnsyncedRound;
 use super::{NotProposed, ReplicaOptions, ReplicaStartError, conf, election_timeout, start};
 use crate::log_format::encode_batch;
 use crate::storage::LogStore;
-use oarlock_types::{MemberId, Proposal};
+use oarlock_types::{EntryStamp, MemberId, Proposal};
 use raft::RawNode;
 use raft::eraftpb::{self, ConfChangeV2, HardState};
 use slog::{Drain, Level, LevelFilter, Logger, info, o};
@@ -172,19 +172,18 @@ impl Replica {
         self.campaign_after_start();
     }
 
-    /// Proposes all `proposals` as one entry, to be applied in order. `stamp_ms` is the leader's wall clock, in
-    /// milliseconds since 1970.
+    /// Proposes all `proposals` as one entry, to be applied in order.
     ///
     /// # Errors
     /// Nothing was proposed, and nothing will be. The proposals are returned.
     pub fn propose(
         &mut self,
-        stamp_ms: u64,
+        stamp: EntryStamp,
         proposals: Vec<Proposal>,
     ) -> Result<(), (Vec<Proposal>, NotProposed)> {
         self.assert_not_installing();
         let proposed = self.may_propose().and_then(|()| {
-            let data = encode_batch(stamp_ms, &proposals);
+            let data = encode_batch(stamp, &proposals);
             if data.len() > ENTRY_BYTES_MAX {
                 return Err(NotProposed::TooLarge { bytes: data.len() });
             }
@@ -199,7 +198,7 @@ impl Replica {
         match proposed {
             Ok(()) => {
                 let raft = &self.raw.raft;
-                self.proposal_cache.add((raft.raft_log.last_index(), raft.term), stamp_ms, proposals);
+                self.proposal_cache.add((raft.raft_log.last_index(), raft.term), stamp, proposals);
                 Ok(())
             }
             Err(reason) => Err((proposals, reason)),

@@ -6,7 +6,7 @@ use super::*;
 use crate::storage::LogStore;
 use bytes::Bytes;
 use oarlock_types::site::{SiteId, Timeline};
-use oarlock_types::{EntryBody, MemberId};
+use oarlock_types::{EntryBody, EntryStamp, MemberId};
 use prost_raft::Message as _;
 use raft::eraftpb::{ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType};
 
@@ -137,7 +137,7 @@ fn a_distant_learner_gets_many_entries_in_one_message() {
     replica.set_distant_learners(&[MemberId(2)]);
     settle(&mut replica);
     for key in ["a", "b", "c"] {
-        replica.propose(0, vec![put(key)]).expect("it leads");
+        replica.propose(EntryStamp::single(0), vec![put(key)]).expect("it leads");
         replica.announce_commit();
         assert_eq!(sent(&mut replica), Vec::new());
     }
@@ -162,7 +162,7 @@ fn a_voter_gets_its_entries_before_learners_that_catch_up() {
     }
     let first = log.last_index();
     for _ in 0..100 {
-        replica.propose(0, vec![put("a")]).expect("it leads");
+        replica.propose(EntryStamp::single(0), vec![put("a")]).expect("it leads");
     }
     settle(&mut replica);
 

@@ -6,7 +6,7 @@ use super::*;
 use crate::log_format::{MembershipProposal, encode_batch, encode_membership};
 use crate::storage::{LogStore, StorageError};
 use bytes::Bytes;
-use oarlock_types::{EntryBody, MemberId};
+use oarlock_types::{EntryBody, EntryStamp, MemberId};
 use prost_raft::Message as _;
 use raft::eraftpb::{
     ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState, Message, MessageType,
@@ -101,7 +101,7 @@ fn a_leader_sends_while_its_disk_works_and_commits_after() {
     let mut replica = leader_of_two(&log);
     acknowledge(&mut replica, log.last_index());
     settle(&mut replica);
-    replica.propose(0, vec![put("a")]).expect("it leads");
+    replica.propose(EntryStamp::single(0), vec![put("a")]).expect("it leads");
     let ready = replica.ready().expect("entries are readable").expect("there is an entry");
     assert!(ready.send.iter().any(|(to, _)| *to == MemberId(2)), "the entry leaves at once");
     let job = replica.begin_sync().expect("there is an entry to make durable");
@@ -199,7 +199,7 @@ fn a_vote_is_promised_only_after_it_is_written() {
 fn a_round_syncs_once_and_a_mere_commit_not_at_all() {
     let log = MemoryLog::new((1, 1));
     let mut replica = leader_of_two(&log);
-    replica.propose(0, vec![put("a"), put("b")]).expect("it leads");
+    replica.propose(EntryStamp::single(0), vec![put("a"), put("b")]).expect("it leads");
     let before = log.syncs();
     settle(&mut replica);
     assert_eq!(log.syncs(), before + 1, "one sync for the whole batch");
@@ -234,7 +234,7 @@ fn the_only_voter_waits_for_its_disk_before_it_leads() {
 fn applied_entries_may_be_reported_at_any_time() {
     let log = MemoryLog::new((1, 1));
     let mut replica = lone_leader(&log);
-    replica.propose(0, vec![put("a")]).expect("it leads");
+    replica.propose(EntryStamp::single(0), vec![put("a")]).expect("it leads");
     let _written = replica.ready().expect("entries are readable").expect("there is an entry to write");
     replica.applied_to(2);
     assert_eq!(replica.log_status().applied, 2);
@@ -275,15 +275,18 @@ fn messages_that_are_not_for_us_are_refused() {
 #[test]
 fn refused_proposals_come_back() {
     let mut follower = start(&[1, 2], &MemoryLog::new((1, 1)));
-    let (back, reason) = follower.propose(0, vec![put("a")]).expect_err("it follows");
+    let (back, reason) = follower.propose(EntryStamp::single(0), vec![put("a")]).expect_err("it follows");
     assert_eq!((back, reason), (vec![put("a")], NotProposed::NotLeader { leader: None }));
 
     let log = MemoryLog::new((1, 1));
     let mut leader = leader_of_two(&log);
     let large = put(&"x".repeat(options::ENTRY_BYTES_MAX));
-    assert!(matches!(leader.propose(0, vec![large]), Err((_, NotProposed::TooLarge { .. }))));
+    assert!(matches!(
+        leader.propose(EntryStamp::single(0), vec![large]),
+        Err((_, NotProposed::TooLarge { .. }))
+    ));
     let mebibyte = put(&"x".repeat(1 << 20));
-    let refused = (0..100).find_map(|_| leader.propose(0, vec![mebibyte.clone()]).err());
+    let refused = (0..100).find_map(|_| leader.propose(EntryStamp::single(0), vec![mebibyte.clone()]).err());
     assert_eq!(refused.map(|(_, reason)| reason), Some(NotProposed::Full));
 }
 
@@ -305,7 +308,7 @@ fn a_follower_that_is_behind_is_sent_a_part_in_each_round() {
     let log = MemoryLog::new((1, 1));
     let mut replica = leader_of_two(&log);
     for _ in 0..20 {
-        replica.propose(0, vec![put(&"x".repeat(100 << 10))]).expect("it leads");
+        replica.propose(EntryStamp::single(0), vec![put(&"x".repeat(100 << 10))]).expect("it leads");
         settle(&mut replica);
     }
     acknowledge(&mut replica, 2);
@@ -345,14 +348,14 @@ fn the_kind_of_an_entry_comes_before_its_data() {
         entry(2, EntryType::EntryNormal, Vec::new()),
         entry(3, EntryType::EntryConfChangeV2, Vec::new()),
         entry(4, EntryType::EntryConfChange, add.encode_to_vec()),
-        entry(5, EntryType::EntryNormal, encode_batch(42, &[put("a")]).into()),
+        entry(5, EntryType::EntryNormal, encode_batch(EntryStamp::single(42), &[put("a")]).into()),
     ]);
     let bodies: Vec<EntryBody> = settle(&mut start(&[1], &log)).into_iter().map(|entry| entry.body).collect();
     let [
         EntryBody::Empty,
         EntryBody::Empty,
         EntryBody::Membership(change),
-        EntryBody::Proposals { stamp_ms: 42, proposals },
+        EntryBody::Proposals { stamp: EntryStamp { log_ms: 42, wall_ms: None }, proposals },
     ] = bodies.as_slice()
     else {
         panic!("unexpected {bodies:?}");

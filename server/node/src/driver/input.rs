@@ -20,7 +20,7 @@ use crate::writes::PendingWrite;
 use bytes::Bytes;
 use oarlock_types::auth::AuthRejection;
 use oarlock_types::command::{Alarm, AlarmKind};
-use oarlock_types::{Caller, Command, MemberId, Proposal};
+use oarlock_types::{Caller, Command, EntryStamp, MemberId, Proposal};
 use std::net::IpAddr;
 
 /// Limit on the administrative requests that wait on one member.
@@ -32,6 +32,7 @@ const ADMIN_TIMEOUTS: u64 = 4;
 const DEFERRED_MAX: usize = 10_000;
 /// Number of copies of a write on disk before tables are merged: in the log, under its key, and in history.
 const COPIES_PER_WRITE: u64 = 3;
+const LONGEST_STAMP: EntryStamp = EntryStamp { log_ms: u64::MAX, wall_ms: Some(u64::MAX) };
 
 impl RaftDriver {
     /// Processes an input, or defers it while a snapshot is installed.
@@ -260,14 +261,15 @@ impl RaftDriver {
 
     /// Adds a write to the queue for the log.
     pub(super) fn queue_write(&mut self, now: Now, request: IncomingWrite) -> Result<(), Refusal> {
-        let IncomingWrite { origin, caller, from, write, bytes } = request;
+        let IncomingWrite { origin, caller, from, mut write, bytes } = request;
+        write.drop_fields_above(self.cluster.level);
         self.check_gate(|| write.command.gate())?;
         self.check_space(&write.command)?;
         self.check_queue(&write.command, bytes)?;
         let WriteRequest { request, idempotency, guards, command, timeout_ms } = write;
         let id = self.writes.next_id();
         let proposal = Proposal { id, request, idempotency, guards, caller, command };
-        check_size(now, &proposal, bytes)?;
+        check_size(&proposal, bytes)?;
         let (limit, origin) = (self.time_limit(now, timeout_ms), Some(origin));
         let write = PendingWrite { origin, proposal, from, limit, bytes, may_be_in_snapshot: false };
         self.writes.add(write, now.mono_us)?;
@@ -405,11 +407,11 @@ impl RaftDriver {
 
 /// Refuses a write that is too large for a log entry, because the leader would drop it without an outcome. The size of
 /// a request is never below its size in the log, so nearly all requests can be accepted without encoding them.
-fn check_size(now: Now, proposal: &Proposal, bytes: usize) -> Result<(), Refusal> {
+fn check_size(proposal: &Proposal, bytes: usize) -> Result<(), Refusal> {
     if bytes <= ENTRY_BYTES_MAX {
         return Ok(());
     }
-    let bytes = encode_batch(now.wall_ms, std::slice::from_ref(proposal)).len();
+    let bytes = encode_batch(LONGEST_STAMP, std::slice::from_ref(proposal)).len();
     if bytes <= ENTRY_BYTES_MAX {
         return Ok(());
     }

@@ -61,7 +61,7 @@ use keep_alives::PendingKeepAlives;
 use latency::MemberLatencies;
 use oarlock_proto::internal::peer::Envelope;
 use oarlock_proto::internal::peer::envelope::Body;
-use oarlock_types::{Command, MemberId};
+use oarlock_types::{Command, EntryStamp, MemberId};
 use propose::RunningSync;
 use range_deletes::RangeDeleteQueue;
 use read_index::{PendingReadIndex, ReadIndexCaller, ReadIndexRounds};
@@ -89,6 +89,8 @@ pub struct RaftDriver {
     applied: u64,
     /// Term of the entry at `applied`.
     applied_term: u64,
+    /// Stamp for the entries of this round.
+    stamp: EntryStamp,
     range_deletes: RangeDeleteQueue,
     /// Writes of this member. The applier uses them, too, during its round.
     pub(super) writes: PendingWrites,
@@ -148,6 +150,7 @@ impl RaftDriver {
             state_bytes: 0,
             applied: 0,
             applied_term: 0,
+            stamp: EntryStamp::default(),
             range_deletes: RangeDeleteQueue::default(),
             writes: PendingWrites::new((options.node, options.boot), room, options.writes_each_ms),
             latencies: MemberLatencies::default(),
@@ -231,7 +234,7 @@ impl RaftDriver {
             self.fatal = self.replica.durable_to(durable).err().or(self.fatal.take());
         }
         // Some writes may have waited until the outcome of earlier ones was known.
-        self.writes.has_queued() && !self.waits_for_sync(now)
+        self.has_writes_to_propose() && !self.waits_for_sync(now)
             || self.pending_order().is_some()
             || self.replica.has_ready()
             || self.fatal.is_some()
@@ -249,7 +252,13 @@ impl RaftDriver {
     ///
     /// # Errors
     /// Local storage failed, or the leader has proof that this member lost log entries. The member must stop.
-    pub fn round(&mut self, now: Now, outputs: &mut Vec<CoreOutput>) -> StorageResult<bool> {
+    pub fn round(
+        &mut self,
+        now: Now,
+        stamp: EntryStamp,
+        outputs: &mut Vec<CoreOutput>,
+    ) -> StorageResult<bool> {
+        self.stamp = stamp;
         let leader_term = self.leader_term;
         self.hand_over_if_disk_stalls(now);
         self.finish_install(now)?;

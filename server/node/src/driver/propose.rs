@@ -44,7 +44,7 @@ impl RaftDriver {
         let leads = self.leads();
         let must_wait = if leads { self.waits_for_sync(now) } else { self.leader_term.leader.get() == 0 };
         self.is_collecting = leads && must_wait && self.has_writes_to_propose();
-        if must_wait {
+        if must_wait || leads && !self.may_stamp() {
             return;
         }
         if leads && self.pending_order().is_some() {
@@ -61,11 +61,17 @@ impl RaftDriver {
         }
     }
 
+    /// Returns true once this leader has applied all entries of earlier terms. Before that, its log clock may be ahead of
+    /// their stamps by more than the time that has passed.
+    fn may_stamp(&self) -> bool {
+        self.applied_term == self.leader_term.term || oarlock_state::planted("stamp_before_applied")
+    }
+
     /// Proposes the first command of a new timeline. All other writes wait until it is applied.
     fn begin_timeline(&mut self, now: Now) {
         let Some(command) = self.take_failover_command() else { return };
         let id = ProposalId { node: self.options.node, boot: LEADER_PROPOSAL, count: now.mono_us };
-        if self.replica.propose(now.wall_ms, vec![unnamed(id, command)]).is_err() {
+        if self.replica.propose(self.stamp, vec![unnamed(id, command)]).is_err() {
             self.reset_site_duties(now);
         }
     }
@@ -85,7 +91,7 @@ impl RaftDriver {
         waits.then_some(sync.began_us + SLOW_SYNC_US)
     }
 
-    fn has_writes_to_propose(&self) -> bool {
+    pub(super) fn has_writes_to_propose(&self) -> bool {
         !self.own_commands.is_empty() || !self.forwarded_writes.is_empty() || self.writes.has_queued()
     }
 
@@ -96,7 +102,7 @@ impl RaftDriver {
             return false;
         }
         let (may_hold, may_invite) = (self.may_hold(&batch), Self::may_invite(&batch));
-        match self.replica.propose(now.wall_ms, batch) {
+        match self.replica.propose(self.stamp, batch) {
             Ok(()) => {
                 if may_hold {
                     self.hold_proposed();

@@ -165,7 +165,7 @@ impl BackgroundStores {
             cluster_id: machine.cluster_id(),
         };
         self.snapshots.create(&*self.base, &meta)?;
-        Ok((meta, machine.revision(), machine.stamp_ms()))
+        Ok((meta, machine.revision(), machine.wall_ms()))
     }
 
     /// Replaces the state with a received snapshot.

@@ -6,21 +6,25 @@
 use super::{FormatResult, proposal_from_proto, proposal_to_proto};
 use bytes::{Buf, Bytes};
 use oarlock_proto::internal::log as pb;
-use oarlock_types::Proposal;
+use oarlock_types::{EntryStamp, Proposal};
 use prost::encoding::{DecodeContext, decode_key, message, skip_field, uint64};
 
-/// Field numbers of `Batch.stamp_ms` and `Batch.proposals`.
+/// Field numbers of `Batch.stamp_ms`, `Batch.proposals` and `Batch.wall_ms`.
 const STAMP: u32 = 1;
 const PROPOSALS: u32 = 2;
+const WALL: u32 = 3;
 
-/// Encodes the payload of a log entry: proposals in order, and the leader's wall clock in milliseconds since 1970.
-pub fn encode_batch(stamp_ms: u64, proposals: &[Proposal]) -> Bytes {
+/// Encodes the payload of a log entry: proposals in order, and the leader's stamp.
+pub fn encode_batch(stamp: EntryStamp, proposals: &[Proposal]) -> Bytes {
     let mut payload = Vec::new();
-    if stamp_ms != 0 {
-        uint64::encode(STAMP, &stamp_ms, &mut payload);
+    if stamp.log_ms != 0 {
+        uint64::encode(STAMP, &stamp.log_ms, &mut payload);
     }
     for proposal in proposals {
         message::encode(PROPOSALS, &proposal_to_proto(proposal), &mut payload);
+    }
+    if let Some(wall_ms) = &stamp.wall_ms {
+        uint64::encode(WALL, wall_ms, &mut payload);
     }
     payload.into()
 }
@@ -29,14 +33,15 @@ pub fn encode_batch(stamp_ms: u64, proposals: &[Proposal]) -> Bytes {
 ///
 /// # Errors
 /// The bytes are damaged, or were written by a later version.
-pub fn decode_batch(payload: Bytes) -> FormatResult<(u64, Vec<Proposal>)> {
-    let mut stamp_ms = 0;
+pub fn decode_batch(payload: Bytes) -> FormatResult<(EntryStamp, Vec<Proposal>)> {
+    let mut stamp = EntryStamp::default();
     let mut proposals = Vec::with_capacity(count_proposals(payload.clone()).unwrap_or(0));
     let mut rest = payload;
     while rest.has_remaining() {
         let context = DecodeContext::default();
         match decode_key(&mut rest)? {
-            (STAMP, wire_type) => uint64::merge(wire_type, &mut stamp_ms, &mut rest, context)?,
+            (STAMP, wire_type) => uint64::merge(wire_type, &mut stamp.log_ms, &mut rest, context)?,
+            (WALL, wire_type) => uint64::merge(wire_type, stamp.wall_ms.insert(0), &mut rest, context)?,
             (PROPOSALS, wire_type) => {
                 let mut proposal = pb::Proposal::default();
                 message::merge(wire_type, &mut proposal, &mut rest, context)?;
@@ -46,7 +51,7 @@ pub fn decode_batch(payload: Bytes) -> FormatResult<(u64, Vec<Proposal>)> {
             (tag, wire_type) => skip_field(wire_type, tag, &mut rest, context)?,
         }
     }
-    Ok((stamp_ms, proposals))
+    Ok((stamp, proposals))
 }
 
 /// Number of proposals, or `None` if the payload is invalid.

@@ -121,6 +121,7 @@ fn open_to_proto(open: &OpenSession) -> pb::OpenSession {
         secret: Bytes::copy_from_slice(&open.secret),
         timeout_ms: open.timeout_ms,
         principal: open.principal.clone(),
+        is_lease: open.is_lease,
     }
 }
 
@@ -130,6 +131,7 @@ fn open_from_proto(open: pb::OpenSession) -> FormatResult<OpenSession> {
         secret: sixteen_bytes("a session's secret", &open.secret)?,
         timeout_ms: open.timeout_ms,
         principal: open.principal,
+        is_lease: open.is_lease,
     })
 }
 

@@ -7,6 +7,7 @@ use super::samples::{
 use super::*;
 use bytes::Bytes;
 use oarlock_proto::internal::log as pb;
+use oarlock_types::EntryStamp;
 use oarlock_types::command::{
     ClusterMember, CompareOp, InvitationEffect, KeyRange, KvOp, KvPut, KvTxn, Update,
 };
@@ -48,16 +49,24 @@ fn membership() -> MembershipProposal {
 
 /// Expected content of `pinned.txt`.
 fn page() -> String {
-    let mut lines = vec![("guarded put", encode_batch(1000, &[guarded_put()]))];
+    let mut lines = vec![("guarded put", encode_batch(EntryStamp::single(1000), &[guarded_put()]))];
     for (name, command) in commands() {
-        lines.push((name, encode_batch(1000, &[proposal(command)])));
+        lines.push((name, encode_batch(EntryStamp::single(1000), &[proposal(command)])));
     }
     lines.push(("membership", encode_membership(&membership())));
-    lines.extend(additions().into_iter().map(|(name, proposal)| (name, encode_batch(1000, &[proposal]))));
+    lines.extend(
+        additions()
+            .into_iter()
+            .map(|(name, proposal)| (name, encode_batch(EntryStamp::single(1000), &[proposal]))),
+    );
     for (name, invited) in invitation_effects() {
         lines.push((name, encode_membership(&MembershipProposal { invited, ..membership() })));
     }
-    lines.extend(site_samples().into_iter().map(|(name, proposal)| (name, encode_batch(1000, &[proposal]))));
+    lines.extend(
+        site_samples()
+            .into_iter()
+            .map(|(name, proposal)| (name, encode_batch(EntryStamp::single(1000), &[proposal]))),
+    );
     let mut remote = membership();
     remote.put[0].site = SiteId(1);
     lines.push(("membership at a site", encode_membership(&remote)));
@@ -78,8 +87,8 @@ fn every_command_is_read_back() {
     proposals.extend(additions().into_iter().chain(site_samples()).map(|(_, proposal)| proposal));
     proposals.push(Proposal { caller: Caller::user("u", 300), ..guarded_put() });
     proposals.push(Proposal { caller: Caller::Server, ..guarded_put() });
-    let payload = encode_batch(1000, &proposals);
-    assert_eq!(decode_batch(payload), Ok((1000, proposals)));
+    let payload = encode_batch(EntryStamp::single(1000), &proposals);
+    assert_eq!(decode_batch(payload), Ok((EntryStamp::single(1000), proposals)));
     for invited in
         invitation_effects().into_iter().map(|(_, invited)| invited).chain([InvitationEffect::None])
     {
@@ -108,18 +117,22 @@ fn the_site_record_is_read_back() {
 }
 
 /// Decodes a batch as a single message, as the schema defines it.
-fn decode_as_one_message(payload: &Bytes) -> FormatResult<(u64, Vec<Proposal>)> {
+fn decode_as_one_message(payload: &Bytes) -> FormatResult<(EntryStamp, Vec<Proposal>)> {
     let batch = pb::Batch::decode(payload.clone())?;
     let proposals = batch.proposals.into_iter().map(proposal_from_proto).collect::<FormatResult<_>>()?;
-    Ok((batch.stamp_ms, proposals))
+    Ok((EntryStamp { log_ms: batch.stamp_ms, wall_ms: batch.wall_ms }, proposals))
 }
 
 #[test]
 fn a_batch_is_the_message_of_the_schema() {
     let proposals: Vec<_> = commands().into_iter().map(|(_, command)| proposal(command)).collect();
-    for stamp_ms in [0, 1_000] {
-        let message = pb::Batch { stamp_ms, proposals: proposals.iter().map(proposal_to_proto).collect() };
-        assert_eq!(encode_batch(stamp_ms, &proposals), message.encode_to_vec());
+    for (stamp_ms, wall_ms) in [(0, None), (1_000, None), (1_000, Some(7))] {
+        let message =
+            pb::Batch { stamp_ms, wall_ms, proposals: proposals.iter().map(proposal_to_proto).collect() };
+        assert_eq!(
+            encode_batch(EntryStamp { log_ms: stamp_ms, wall_ms }, &proposals),
+            message.encode_to_vec()
+        );
     }
 }
 
@@ -128,7 +141,7 @@ proptest! {
     #[test]
     fn damaged_batches_are_read_alike(changes in vec((any::<prop::sample::Index>(), any::<u8>()), 0..4), cut in 0..40_usize) {
         let proposals = [guarded_put(), proposal(whole_read()), guarded_by_a_shard(), guarded_put()];
-        let mut payload = encode_batch(1_000, &proposals).to_vec();
+        let mut payload = encode_batch(EntryStamp::single(1_000), &proposals).to_vec();
         for (place, byte) in changes {
             let place = place.index(payload.len());
             payload[place] = byte;
@@ -141,17 +154,18 @@ proptest! {
 
 #[test]
 fn a_lone_put_is_written_short() {
-    let short = encode_batch(0, &[guarded_put()]);
+    let short = encode_batch(EntryStamp::single(0), &[guarded_put()]);
     let Command::Txn(txn) = guarded_put().command else { unreachable!("the sample is a put") };
     let nested = KvTxn { then: vec![KvOp::Txn(txn)], ..KvTxn::default() };
-    let long = encode_batch(0, &[Proposal { command: Command::Txn(nested), ..guarded_put() }]);
+    let long =
+        encode_batch(EntryStamp::single(0), &[Proposal { command: Command::Txn(nested), ..guarded_put() }]);
     assert!(short.len() < long.len());
-    assert_eq!(decode_batch(short), Ok((0, vec![guarded_put()])));
+    assert_eq!(decode_batch(short), Ok((EntryStamp::single(0), vec![guarded_put()])));
 }
 
 #[test]
 fn values_are_not_copied() {
-    let payload = encode_batch(0, &[guarded_put()]);
+    let payload = encode_batch(EntryStamp::single(0), &[guarded_put()]);
     let range = payload.as_ptr_range();
     let (_, proposals) = decode_batch(payload.clone()).expect("it was just written");
     let name = proposals[0].idempotency.as_ref().expect("the sample has a name");
@@ -348,7 +362,8 @@ proptest! {
                 ..proposal(command)
             })
             .collect();
-        prop_assert_eq!(decode_batch(encode_batch(stamp_ms, &proposals)), Ok((stamp_ms, proposals)));
+        let stamp = EntryStamp { log_ms: stamp_ms, wall_ms: Some(!stamp_ms) };
+        prop_assert_eq!(decode_batch(encode_batch(stamp, &proposals)), Ok((stamp, proposals)));
     }
 
     #[test]

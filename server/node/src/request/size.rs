@@ -74,6 +74,7 @@ mod tests {
     use crate::log_format::{encode_batch, samples};
     use crate::request::Consistency;
     use bytes::Bytes;
+    use oarlock_types::EntryStamp;
     use oarlock_types::command::{KeyRange, NewInvitation, SecretHash, TokenScope};
     use oarlock_types::event::Keyspace;
     use oarlock_types::site::SiteId;
@@ -101,7 +102,8 @@ mod tests {
     fn nothing_weighs_less_than_its_bytes_in_the_log() {
         let additions = samples::additions().into_iter().map(|(name, proposal)| (name, proposal.command));
         for (name, command) in samples::commands().into_iter().chain(additions) {
-            let bytes = encode_batch(u64::MAX, &[samples::proposal(command.clone())]).len();
+            let bytes =
+                encode_batch(EntryStamp::single(u64::MAX), &[samples::proposal(command.clone())]).len();
             let weight = request_bytes(&MemberRequest::Write(WriteRequest::of(command)));
             assert!(weight >= bytes, "{name}: {weight} for {bytes} bytes");
         }

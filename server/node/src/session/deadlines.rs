@@ -25,6 +25,11 @@ impl Deadlines {
         self.guesses.extend(guesses.map(Reverse));
     }
 
+    /// The earliest time in the heap.
+    pub fn first_us(&self) -> Option<u64> {
+        self.guesses.peek().map(|Reverse((at_us, _))| *at_us)
+    }
+
     /// Returns whether a stored time is at or before `now_us`.
     pub fn is_due(&self, now_us: u64) -> bool {
         self.guesses.peek().is_some_and(|Reverse((at_us, _))| *at_us <= now_us)

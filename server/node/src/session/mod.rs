@@ -12,14 +12,16 @@
 //!    alive until some `e ≤ a + T`.
 //! 3. A leader proposes `ExpireSessions` only after it has applied an entry of its own term, and only for sessions
 //!    whose deadline has passed.
-//! 4. The deadline of a new leader is the time at which it applied the last touch (or the opening of the session),
-//!    plus `9/8 T`. It also waits for a quarter of `T` after it is ready to serve, so that clients can find it
-//!    ([`GRACE_DIVISOR`](tracker)).
+//! 4. The deadline of a new leader is the time of the last touch (or of the opening of the session), plus `9/8 T`. It
+//!    knows two times that are not before the touch, and takes the earlier one: when it applied the touch, and the age
+//!    of the touch in log time. It also waits for a quarter of `T`, at most 10 s, after it is ready to serve, so that
+//!    clients can find it.
 //!
 //! *The same leader:* by rule 1, its deadline is `≥ a + T ≥ e`.
 //!
 //! *Another leader L2:* the touch of rule 2(b) was committed. So L2, having applied an entry of its own term, has
-//! applied the touch, too, and not before it was proposed: at `≥ p` in real time. Its deadline is `≥ p + 9/8 T ≥ a −
+//! applied the touch, too, and not before it was proposed: at `≥ p` in real time. Log time is never faster than real
+//! time, so the other time of rule 4 is `≥ p` as well. Its deadline is `≥ p + 9/8 T ≥ a −
 //! T/8 + 9/8 T = a + T ≥ e`. An acknowledgement by the old leader *after* the election of L2 is impossible by 2(a):
 //! when its round began (after `a`), a quorum still followed the old leader. L2 proposes expiries later than that, in
 //! a log that contains the touch.
@@ -38,6 +40,7 @@
 //! | file | contents |
 //! | --- | --- |
 //! | [`tracker`] | all sessions, and the leader's proposals about them |
+//! | `tracked_session` | the times of one session |
 //! | [`acks`] | keep-alives that wait for a confirmation |
 //! | [`deadlines`] | a heap that finds expired sessions |
 //! | [`clock`] | a clock that ignores stalls |
@@ -45,6 +48,7 @@
 pub mod acks;
 pub mod clock;
 pub mod deadlines;
+mod tracked_session;
 pub mod tracker;
 
 #[cfg(test)]

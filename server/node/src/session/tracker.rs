@@ -3,6 +3,8 @@
 use super::acks::{KeepAliveDecision, KeepAliveQueue, KeepAliveReplies, QueuedKeepAlive};
 use super::clock::FairClock;
 use super::deadlines::Deadlines;
+use super::tracked_session::TrackedSession;
+pub use super::tracked_session::TrackedSessionInfo;
 use oarlock_types::command::Command;
 use oarlock_types::limits::SESSIONS_PER_ENTRY_MAX;
 use oarlock_types::{Index, MemberId, SessionChange, SessionId};
@@ -23,23 +25,8 @@ const DEADLINES_PER_ROUND: usize = 4_096;
 const EXPIRE_AGAIN_US: u64 = 5_000_000;
 /// Time after which an unconfirmed touch is proposed again, in microseconds.
 const TOUCH_AGAIN_US: u64 = 2_000_000;
-/// A new leader waits for the timeout divided by this number before it ends a session, so that clients can find it.
-const GRACE_DIVISOR: u64 = 4;
 
 const _: () = assert!(EXPIRIES_PER_ENTRY <= TOUCHES_PER_ENTRY && TOUCHES_PER_ENTRY <= SESSIONS_PER_ENTRY_MAX);
-
-/// Data about an existing session.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TrackedSessionInfo {
-    /// Id of the session.
-    pub session: SessionId,
-    /// Timeout, in milliseconds.
-    pub timeout_ms: u64,
-    /// Entry with the last touch, or with the opening.
-    pub last_touch: Index,
-    /// User that owns the session; empty if it has no owner.
-    pub owner: String,
-}
 
 /// Settings of the tracker. All times are in microseconds.
 #[derive(Clone, Copy, Debug)]
@@ -66,27 +53,6 @@ pub struct Tracker {
     leader: Option<LeaderDeadlines>,
 }
 
-#[derive(Debug)]
-struct TrackedSession {
-    /// Empty if the session has no owner.
-    owner: Box<str>,
-    timeout_us: u64,
-    last_touch: Index,
-    /// Fair time at which this member applied the opening or the last touch.
-    seen_us: u64,
-    /// Fair time of the deadline. Only valid on the leader.
-    deadline_us: u64,
-    /// Fair time with which the session is in the heap. If a session ended and a new one has the same id, the heap
-    /// may also contain an older time, which is ignored.
-    heap_time_us: u64,
-    /// Monotonic time at which this leader proposed the last applied touch.
-    touched_us: Option<u64>,
-    /// Monotonic time at which this leader proposed a touch that is not applied yet.
-    touching_us: Option<u64>,
-    /// The session is in `touches`, to be proposed.
-    queued: bool,
-}
-
 /// Additional data on the leader.
 #[derive(Debug)]
 struct LeaderDeadlines {
@@ -108,36 +74,6 @@ struct LeaderDeadlines {
     acks: KeepAliveQueue,
 }
 
-impl TrackedSession {
-    /// Extends the deadline after a sign of life at fair time `now_us`.
-    fn extend(&mut self, now_us: u64) {
-        if oarlock_state::planted("expire_early") {
-            self.deadline_us = self.deadline_us.max(now_us + self.timeout_us / 4);
-            return;
-        }
-        self.deadline_us = self.deadline_us.max(now_us + self.timeout_us);
-    }
-
-    /// Returns whether a touch that this leader proposed at `at_us` is recent enough to acknowledge a keep-alive from
-    /// `arrived_us`.
-    fn covers(&self, at_us: Option<u64>, arrived_us: u64) -> bool {
-        at_us.is_some_and(|at| at + self.timeout_us / 8 >= arrived_us)
-    }
-
-    /// Fair time at which the leader ends the session, unless its deadline is extended. `ready_us` is when the leader
-    /// was ready.
-    fn due_us(&self, ready_us: u64) -> u64 {
-        self.deadline_us.max(ready_us + self.timeout_us / GRACE_DIVISOR)
-    }
-
-    fn inherited_deadline_us(&self) -> u64 {
-        if oarlock_state::planted("inherit_nothing") {
-            return self.seen_us;
-        }
-        self.seen_us + self.timeout_us + self.timeout_us / 8
-    }
-}
-
 impl Tracker {
     /// Creates a tracker with the sessions of a state. Their last sign of life counts as the first call of
     /// [`advance`](Self::advance).
@@ -153,8 +89,7 @@ impl Tracker {
         tracker
     }
 
-    /// Replaces the sessions after the state was replaced. This member does not know when they were last alive, so it
-    /// uses the current time. Ends its leadership.
+    /// Replaces the sessions after the state was replaced. Ends this member's leadership.
     pub fn reload(&mut self, sessions: impl Iterator<Item = TrackedSessionInfo>) {
         self.leader = None;
         self.sessions.clear();
@@ -165,7 +100,7 @@ impl Tracker {
     pub fn restart_timeouts(&mut self) {
         let now_us = self.clock.now_us();
         for session in self.sessions.values_mut() {
-            session.seen_us = now_us;
+            session.see(now_us);
             session.extend(now_us);
         }
     }
@@ -187,6 +122,36 @@ impl Tracker {
             None => self.has_leader,
         };
         self.clock.advance(now_us, in_contact);
+    }
+
+    /// Fair time at the last call of [`advance`](Self::advance), in microseconds.
+    pub fn fair_us(&self) -> u64 {
+        self.clock.now_us()
+    }
+
+    /// Reports the log time of an applied entry with these changes, after [`applied`](Self::applied).
+    pub fn note_log_time(&mut self, log_ms: u64, changes: &[SessionChange]) {
+        for change in changes {
+            if let SessionChange::Opened { session, .. } | SessionChange::Touched { session, .. } = change
+                && let Some(known) = self.sessions.get_mut(session)
+            {
+                known.touched_ms = Some(log_ms);
+            }
+        }
+    }
+
+    /// Reports the log clock, before [`begin_leadership`](Self::begin_leadership).
+    pub fn count_from_log_time(&mut self, log_ms: u64) {
+        if oarlock_state::planted("session_counts_from_load") {
+            return;
+        }
+        let now_us = self.clock.now_us();
+        self.sessions.values_mut().for_each(|session| session.count_from_log_time(log_ms, now_us));
+    }
+
+    /// Time until the leader examines the next deadline, in microseconds; `None` if there is none.
+    pub fn next_deadline_in_us(&self) -> Option<u64> {
+        Some(self.leader.as_ref()?.deadlines.first_us()?.saturating_sub(self.clock.now_us()))
     }
 
     /// Reports that this member has become the leader of `term`.
@@ -232,6 +197,7 @@ impl Tracker {
                         session: *session,
                         timeout_ms: *timeout_ms,
                         last_touch: *last_touch,
+                        touched_ms: None,
                         owner: principal.clone(),
                     });
                 }
@@ -442,26 +408,14 @@ impl Tracker {
             return;
         };
         known.last_touch = last_touch;
-        known.seen_us = fair_us;
+        known.see(fair_us);
         if self.leader.as_ref().is_some_and(|leader| leader.term != term) {
             known.deadline_us = known.deadline_us.max(known.inherited_deadline_us());
         }
     }
 
     fn insert(&mut self, known: TrackedSessionInfo) {
-        let TrackedSessionInfo { session, timeout_ms, last_touch, owner } = known;
-        let state = TrackedSession {
-            owner: owner.into(),
-            timeout_us: timeout_ms * 1_000,
-            last_touch,
-            seen_us: self.clock.now_us(),
-            deadline_us: 0,
-            heap_time_us: 0,
-            touched_us: None,
-            touching_us: None,
-            queued: false,
-        };
-        self.sessions.insert(session, state);
+        self.sessions.insert(known.session, TrackedSession::new(known, self.clock.now_us()));
     }
 }
 

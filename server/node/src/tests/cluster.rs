@@ -349,7 +349,13 @@ impl SimulatedCluster {
 
     /// Opens a session.
     pub(crate) fn open_session(&mut self, id: u64, timeout_ms: u64) -> SessionId {
-        let open = OpenSession { id: SessionId(0), secret: [7; 16], timeout_ms, principal: String::new() };
+        let open = OpenSession {
+            id: SessionId(0),
+            secret: [7; 16],
+            timeout_ms,
+            principal: String::new(),
+            is_lease: false,
+        };
         match self.write(id, Command::OpenSession(open)) {
             Some(Ok(MemberReply::Written(reply))) => match reply.body {
                 ReplyBody::SessionOpened { session, .. } => session,

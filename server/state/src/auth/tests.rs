@@ -6,12 +6,12 @@ use bytes::Bytes;
 use oarlock_types::auth::{AuthOp, AuthSecret, Caller, Password, Permission, ResourceKind, Right};
 use oarlock_types::command::KeyRange;
 use oarlock_types::tree::{CreateZnode, TreeOp, TreeQuery, ZnodeKind};
-use oarlock_types::{Command, EntryBody, LogEntry, Proposal, ProposalId, Query, Rejection, Term};
+use oarlock_types::{Command, EntryBody, EntryStamp, LogEntry, Proposal, ProposalId, Query, Rejection, Term};
 
 fn propose(machine: &mut Machine, view: &mut MemoryView, caller: Caller, command: Command) -> bool {
     let id = ProposalId::default();
     let proposal = Proposal { id, request: None, idempotency: None, guards: Vec::new(), caller, command };
-    let body = EntryBody::Proposals { stamp_ms: 1, proposals: vec![proposal] };
+    let body = EntryBody::Proposals { stamp: EntryStamp::single(1), proposals: vec![proposal] };
     let applied = machine.apply(&*view, &LogEntry { index: machine.applied().next(), term: Term(1), body });
     view.take(&applied);
     !matches!(applied.outcomes[0].1, Err(Rejection::Auth(_)))

@@ -1,5 +1,7 @@
 //! Stored invitations. The leader checks an invitation before it proposes the membership change, and the entry with
 //! that change marks the invitation as used.
+//!
+//! An invitation ends at a wall time: it is a secret that must not stay valid while the cluster is down.
 
 use super::{membership, sites};
 use crate::codec::{Codec, RecordReader, RecordWriter};
@@ -68,12 +70,12 @@ pub(crate) fn execute(
     overlay: &mut EntryOverlay<'_>,
     op: &InvitationOp,
 ) -> Result<Vec<Invitation>, Rejection> {
-    let now_ms = overlay.counters.stamp_ms;
+    let now_ms = overlay.wall_ms();
     match op {
         InvitationOp::Invite(invite) => {
             sites::check_site_exists(&sites::load(overlay), invite.site)?;
             invite.check(&membership::all(overlay), &all(overlay), now_ms)?;
-            store_invitation(overlay, invite);
+            store_invitation(overlay, invite, now_ms);
         }
         InvitationOp::Withdraw { name } => {
             let key = keys::invitation(name);
@@ -88,7 +90,7 @@ pub(crate) fn execute(
             }
             overlay.delete(key);
         }
-        InvitationOp::Forget => delete_expired(overlay),
+        InvitationOp::Forget => delete_expired(overlay, now_ms),
     }
     Ok(all(overlay))
 }
@@ -110,10 +112,12 @@ pub(crate) fn apply_membership_change(
             }
         }
         InvitationEffect::InviteSuccessor { invite, stamp_ms } => {
-            // The clock of the state machine never runs backwards, as with proposals.
-            let clock = &mut overlay.counters.stamp_ms;
-            *clock = (*clock).max(*stamp_ms);
-            self::store_invitation(overlay, invite);
+            // The entry has no log time. With a single time, its stamp counts like that of proposals.
+            if overlay.counters.separate_wall_ms.is_none() {
+                overlay.counters.log_ms = overlay.counters.log_ms.max(*stamp_ms);
+            }
+            let now_ms = overlay.counters.separate_wall_ms.map_or(overlay.log_ms(), |_| *stamp_ms);
+            store_invitation(overlay, invite, now_ms);
         }
     }
     Some(all(overlay))
@@ -126,9 +130,8 @@ pub(crate) fn clear(overlay: &mut EntryOverlay<'_>) {
     }
 }
 
-fn store_invitation(overlay: &mut EntryOverlay<'_>, invite: &NewInvitation) {
-    delete_expired(overlay);
-    let now_ms = overlay.counters.stamp_ms;
+fn store_invitation(overlay: &mut EntryOverlay<'_>, invite: &NewInvitation, now_ms: u64) {
+    delete_expired(overlay, now_ms);
     // Used and ended invitations are deleted first to make room.
     let mut others = all(overlay);
     others.retain(|one| one.name != invite.name);
@@ -139,8 +142,7 @@ fn store_invitation(overlay: &mut EntryOverlay<'_>, invite: &NewInvitation) {
     overlay.put(keys::invitation(&invite.name), encode(&invite.at(now_ms)));
 }
 
-fn delete_expired(overlay: &mut EntryOverlay<'_>) {
-    let now_ms = overlay.counters.stamp_ms;
+fn delete_expired(overlay: &mut EntryOverlay<'_>, now_ms: u64) {
     for invitation in all(overlay).iter().filter(|one| one.is_over(now_ms)) {
         overlay.delete(keys::invitation(&invitation.name));
     }
@@ -196,7 +198,7 @@ mod tests {
     #[test]
     fn one_member_uses_it_up() {
         let view = MemoryView::default();
-        let mut overlay = EntryOverlay::new(&view, Counters { stamp_ms: 5000, ..Counters::FRESH });
+        let mut overlay = EntryOverlay::new(&view, Counters { log_ms: 5000, ..Counters::FRESH });
         let all = execute(&mut overlay, &InvitationOp::Invite(invite("a"))).expect("free");
         assert_eq!((all[0].until_ms, all[0].is_open(5999), all[0].is_open(6000)), (6000, true, false));
         let added = InvitationEffect::Used(invite("a").secret);
@@ -237,17 +239,17 @@ mod tests {
         let more = InvitationOp::Invite(invite("more"));
         assert!(reason(execute(&mut overlay, &more)).contains("invitations are open"));
         // The invitations have ended but are still stored. One of them is deleted to make room.
-        overlay.counters.stamp_ms = 2000;
+        overlay.counters.log_ms = 2000;
         assert_eq!(execute(&mut overlay, &more).expect("there is room").len(), INVITATIONS_MAX);
         // When the removal of a member is applied, it can no longer be rejected. So there must be room for its
         // successor.
-        overlay.counters.stamp_ms = 2000 + INVITATION_KEPT_MS;
+        overlay.counters.log_ms = 2000 + INVITATION_KEPT_MS;
         let invite = Box::new(NewInvitation { valid_for_ms: u64::MAX, ..invite("last") });
         let successor = InvitationEffect::InviteSuccessor { invite, stamp_ms: 10 };
         let all = apply_membership_change(&mut overlay, &successor, &[]).expect("it changes one");
         assert_eq!(names(&all), ["last", "more"]);
         assert_eq!(all[0].until_ms, 2000 + INVITATION_KEPT_MS + INVITATION_MS_MAX);
-        overlay.counters.stamp_ms += 1000;
+        overlay.counters.log_ms += 1000;
         assert_eq!(names(&execute(&mut overlay, &InvitationOp::Forget).expect("always")), ["last"]);
         clear(&mut overlay);
         assert!(super::all(&overlay).is_empty());

@@ -5,14 +5,16 @@ use crate::digest::{self, DigestSum};
 use crate::keys;
 use bytes::Bytes;
 use oarlock_types::ids::{Index, Revision, Term};
-use oarlock_types::level::ReleaseLevel;
+use oarlock_types::level::{Gate, ReleaseLevel};
 use thiserror::Error;
 
 /// Format of the counters' record at release level zero.
 const FORMAT_WITHOUT_LEVEL: u8 = 2;
-/// Format of the counters' record at any other release level. Programs that do not know release levels refuse to load
-/// it. The digest covers the format, too.
-const FORMAT: u8 = 3;
+/// Format of the counters' record at the release levels with a single time. Programs that do not know release levels
+/// refuse to load it. The digest covers the format, too.
+const FORMAT_WITH_LEVEL: u8 = 3;
+/// Format of the counters' record from [`Gate::LogTime`] on.
+const FORMAT: u8 = 4;
 
 /// The counters that change with nearly every entry: one small record, written once per entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,11 +27,17 @@ pub(crate) struct Counters {
     pub(crate) revision: Revision,
     /// Compacted revision: reads below it are rejected. Set by commands in the log, not by the progress of reclaiming.
     pub(crate) compacted: Revision,
-    /// Highest stamp so far, in milliseconds since 1970.
-    pub(crate) stamp_ms: u64,
+    /// Log time of the last entry, in milliseconds.
+    pub(crate) log_ms: u64,
+    /// Wall time of the last entry; `None` until an entry has had two times. See [`wall_ms`](Self::wall_ms).
+    pub(crate) separate_wall_ms: Option<u64>,
+    /// Wall time at which the last recovery of this state began to serve; zero for none.
+    pub(crate) recovered_ms: u64,
+    /// The state was restored, or has lost its other members, and has not chosen its first revision yet.
+    pub(crate) is_recovering: bool,
     /// Next session id that the log assigns. All ids that it assigned before are lower.
     pub(crate) next_session: u64,
-    /// Time before which no outcomes expire, in milliseconds since 1970.
+    /// Log time before which no outcomes expire.
     pub(crate) next_forget_ms: u64,
     /// The release level.
     pub(crate) level: ReleaseLevel,
@@ -44,7 +52,10 @@ impl Counters {
         term: Term(0),
         revision: Revision(1),
         compacted: Revision(0),
-        stamp_ms: 0,
+        log_ms: 0,
+        separate_wall_ms: None,
+        recovered_ms: 0,
+        is_recovering: false,
         next_session: 1,
         next_forget_ms: u64::MAX,
         level: ReleaseLevel(0),
@@ -52,17 +63,26 @@ impl Counters {
     };
 
     fn write(&self) -> RecordWriter {
-        let has_level = self.level != ReleaseLevel(0);
-        let mut writer = RecordWriter::new(if has_level { FORMAT } else { FORMAT_WITHOUT_LEVEL }, 64);
+        let format = match self.level {
+            ReleaseLevel::FIRST => FORMAT_WITHOUT_LEVEL,
+            level if level.allows(Gate::LogTime) => FORMAT,
+            _ => FORMAT_WITH_LEVEL,
+        };
+        let mut writer = RecordWriter::new(format, 80);
         writer.number(self.applied.get());
         writer.number(self.term.get());
         writer.number(self.revision.get());
         writer.number(self.compacted.get());
-        writer.number(self.stamp_ms);
+        writer.number(self.log_ms);
         writer.number(self.next_session);
         writer.number(self.next_forget_ms);
-        if has_level {
+        if format >= FORMAT_WITH_LEVEL {
             writer.number(self.level.get().into());
+        }
+        if format >= FORMAT {
+            writer.number(self.separate_wall_ms.unwrap_or(0));
+            writer.number(self.recovered_ms);
+            writer.flag(self.is_recovering);
         }
         writer
     }
@@ -80,7 +100,7 @@ impl Counters {
     /// A newer program wrote it.
     pub(crate) fn decode(record: &Bytes) -> Result<Self, LoadError> {
         let found = record.first().copied().unwrap_or(0);
-        if found != FORMAT && found != FORMAT_WITHOUT_LEVEL {
+        if !(FORMAT_WITHOUT_LEVEL..=FORMAT).contains(&found) {
             return Err(LoadError::Format { found, known: FORMAT });
         }
         let mut reader = RecordReader::new("counters", found, record);
@@ -89,10 +109,13 @@ impl Counters {
             term: Term(reader.number()),
             revision: Revision(reader.number()),
             compacted: Revision(reader.number()),
-            stamp_ms: reader.number(),
+            log_ms: reader.number(),
             next_session: reader.number(),
             next_forget_ms: reader.number(),
-            level: if found == FORMAT { ReleaseLevel(reader.number32()) } else { ReleaseLevel(0) },
+            level: ReleaseLevel(if found >= FORMAT_WITH_LEVEL { reader.number32() } else { 0 }),
+            separate_wall_ms: (found >= FORMAT).then(|| reader.number()).filter(|wall_ms| *wall_ms != 0),
+            recovered_ms: if found >= FORMAT { reader.number() } else { 0 },
+            is_recovering: found >= FORMAT && reader.flag(),
             sum: DigestSum(reader.wide()),
         };
         reader.end();
@@ -147,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_forms_are_pinned() {
+    fn all_forms_are_pinned() {
         let old = Counters { revision: Revision(2), next_forget_ms: 4, sum: DigestSum(5), ..Counters::FRESH };
         let mut bytes = b"\x02\x00\x00\x02\x00\x00\x01\x04\x05".to_vec();
         bytes.resize(bytes.len() + 15, 0);
@@ -159,6 +182,10 @@ mod tests {
         assert_eq!(new.encode(), bytes);
         assert_eq!(Counters::decode(&new.encode()), Ok(new));
         assert_ne!(new.digest(), old.digest(), "members of different levels must notice");
+        let times = Counters { separate_wall_ms: Some(6), recovered_ms: 7, is_recovering: true, ..old };
+        let with_times = Counters { level: Gate::LogTime.level(), ..times };
+        assert_eq!(with_times.encode()[..13], *b"\x04\x00\x00\x02\x00\x00\x01\x04\x04\x06\x07\x01\x05");
+        assert_eq!(Counters::decode(&with_times.encode()), Ok(with_times));
     }
 
     #[test]

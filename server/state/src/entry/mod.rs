@@ -3,6 +3,7 @@
 pub(crate) mod attachments;
 pub(crate) mod bytes_arena;
 mod changed_records;
+pub(crate) mod clock;
 pub(crate) mod counters;
 pub(crate) mod digests;
 pub(crate) mod overlay;

@@ -143,9 +143,14 @@ impl<'v> EntryOverlay<'v> {
         self.sub = None;
     }
 
-    /// The entry's stamp, never lower than an earlier one, in milliseconds since 1970.
-    pub(crate) fn stamp_ms(&self) -> u64 {
-        self.counters.stamp_ms
+    /// Log time of the entry, for durations.
+    pub(crate) fn log_ms(&self) -> u64 {
+        self.counters.log_ms
+    }
+
+    /// Wall time of the entry, for dates that are only shown.
+    pub(crate) fn wall_ms(&self) -> u64 {
+        self.counters.wall_ms()
     }
 
     /// Returns the current revision. Once the open transaction has changed something, this is its own revision.
@@ -195,7 +200,7 @@ impl<'v> EntryOverlay<'v> {
     ) {
         let ((revision, sub), cause, session) = (at, self.cause, self.actor);
         let users = self.users.clone();
-        let stamp_ms = if self.counters.level.allows(Gate::EventTimes) { self.stamp_ms() } else { 0 };
+        let stamp_ms = if self.counters.level.allows(Gate::EventTimes) { self.wall_ms() } else { 0 };
         self.events.push(Event {
             keyspace,
             revision,

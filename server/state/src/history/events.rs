@@ -1,12 +1,15 @@
 //! The history of the data: events by revision, and an index to those of each key.
 
 use crate::codec::{damaged, event};
+use crate::entry::clock;
 use crate::entry::counters::Counters;
 use crate::keys;
+use crate::planted;
 use crate::view::View;
 use oarlock_types::command::{QueryReply, Rejection};
 use oarlock_types::event::Event;
 use oarlock_types::ids::Revision;
+use oarlock_types::time::span_at;
 use std::ops::ControlFlow;
 
 /// Maximum number of changes of one revision that are read in one part. With fewer, a deletion of many keys is read in
@@ -86,17 +89,31 @@ pub(crate) fn previous(
     }
 }
 
-/// Finds the revision that was current at a time, by a binary search: the stamps of events never fall, and events
-/// without a stamp are older than all others.
+/// Finds the revision that was current at a wall time, by a binary search: between two clock steps the stamps of events
+/// never fall, and events without a stamp are older than all others.
 pub(crate) fn revision_at(view: &dyn View, counters: &Counters, stamp_ms: u64) -> QueryReply {
+    let steps = if planted("at_ignores_steps") { Vec::new() } else { clock::steps(view) };
+    let span = match span_at(&steps, stamp_ms) {
+        Ok(span) => span,
+        Err(steps) => return QueryReply::AmbiguousTime(steps),
+    };
+    // Before the oldest step that is kept, there may have been others.
+    let is_searchable = steps.len() < clock::STEPS_KEPT || span.after > 0;
+    let is_before = |revision: Revision, stamp: u64| {
+        is_searchable && (revision.get() <= span.after || revision.get() <= span.last && stamp <= stamp_ms)
+    };
     let end = counters.revision.next();
     // Older events are not searched, because each member reclaims them at its own pace.
-    let (mut low, mut high) = (counters.compacted, end);
+    let mut low =
+        if is_searchable { counters.compacted } else { counters.compacted.max(Revision(span.last)) };
+    let mut high = end;
     let (mut is_known, mut next_change) = (false, None);
     while low < high {
         let middle = Revision(low.get().midpoint(high.get()));
         match first_change(view, middle, end) {
-            Some((revision, stamp)) if stamp <= stamp_ms => (low, is_known) = (revision.next(), stamp > 0),
+            Some((revision, stamp)) if is_before(revision, stamp) => {
+                (low, is_known) = (revision.next(), stamp > 0)
+            }
             later => (high, next_change) = (middle, later),
         }
     }
@@ -130,7 +147,7 @@ mod tests {
         // Revisions 2 to 8. The first two are made below the gate, and revision 7 has no event.
         for stamp_ms in [10, 20, 30, 40, 40, 45, 50] {
             let level = if stamp_ms < 30 { ReleaseLevel(2) } else { Gate::EventTimes.level() };
-            let mut overlay = EntryOverlay::new(&view, Counters { stamp_ms, level, ..counters });
+            let mut overlay = EntryOverlay::new(&view, Counters { log_ms: stamp_ms, level, ..counters });
             overlay.begin(SessionId(0));
             let at = overlay.change();
             if stamp_ms != 45 {

@@ -165,7 +165,7 @@ fn new_claim(
         mode,
         priority: acquire.priority,
         ticket,
-        since_ms: overlay.stamp_ms(),
+        since_ms: overlay.wall_ms(),
         lock_delay_ms: acquire.lock_delay_ms,
         token: Revision(0),
         granted_ms: 0,

@@ -36,8 +36,9 @@ impl PendingGrants {
         name: &Bytes,
         record: &ClaimRecord,
         loss: LockLoss,
-        withheld_until_ms: u64,
+        mut withheld_until_ms: u64,
     ) {
+        overlay.counters.show_deadline(&mut withheld_until_ms);
         let at = overlay.change();
         store::remove_hold(overlay, name, record);
         let (claim, token) = (record.claim, record.token);
@@ -140,7 +141,7 @@ pub(super) fn add_holder(
     if crate::planted("token_is_ticket") {
         record.token = record.ticket;
     }
-    record.granted_ms = overlay.stamp_ms();
+    record.granted_ms = overlay.wall_ms();
     store::add_hold(overlay, name, &record);
     let ClaimRecord { claim, ticket, priority, mode, metadata, .. } = record;
     record_event(overlay, at, name, LockEvent::Granted { claim, ticket, priority, mode, metadata });

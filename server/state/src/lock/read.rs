@@ -1,6 +1,7 @@
 //! Queries about locks. Each reply is bounded.
 
 use crate::entry::attachments::attached_keys;
+use crate::entry::counters::Counters;
 use crate::keys;
 use crate::keys::StoredSpan;
 use crate::lock::execute::check_name;
@@ -12,7 +13,7 @@ use oarlock_types::command::Rejection;
 use oarlock_types::event::Keyspace;
 use oarlock_types::ids::{Revision, SessionId};
 use oarlock_types::limits::RANGE_BYTES_MAX;
-use oarlock_types::lock::reply::{ClaimInfo, LockInfo};
+use oarlock_types::lock::reply::{ClaimInfo, ClaimState, LockInfo};
 use oarlock_types::lock::{LockClaim, LockKind, LockQuery, LockRejection, LockReply};
 use std::ops::ControlFlow;
 
@@ -27,7 +28,23 @@ pub(crate) enum LockTokenScope {
 }
 
 /// Answers a query.
-pub(crate) fn read(view: &dyn View, query: &LockQuery) -> Result<LockReply, Rejection> {
+pub(crate) fn read(view: &dyn View, counters: &Counters, query: &LockQuery) -> Result<LockReply, Rejection> {
+    let mut reply = read_in_log_time(view, query)?;
+    // Only withheld claims have a deadline, and their sessions have ended.
+    let states: Vec<&mut ClaimState> = match &mut reply {
+        LockReply::Described(info) => info.withheld.iter_mut().map(|claim| &mut claim.state).collect(),
+        LockReply::WaitForGraph(graph) => graph.edges.iter_mut().map(|edge| &mut edge.state).collect(),
+        _ => Vec::new(),
+    };
+    for state in states {
+        if let ClaimState::Withheld { until_ms } = state {
+            counters.show_deadline(until_ms);
+        }
+    }
+    Ok(reply)
+}
+
+fn read_in_log_time(view: &dyn View, query: &LockQuery) -> Result<LockReply, Rejection> {
     match query {
         LockQuery::Describe { name, skip, limit } => Ok(describe(view, name, *skip, *limit)?),
         LockQuery::List { prefix, after, limit } => Ok(list(view, prefix, after, *limit)),
@@ -40,7 +57,7 @@ pub(crate) fn read(view: &dyn View, query: &LockQuery) -> Result<LockReply, Reje
     }
 }
 
-/// Time at which the next lock-delay ends, in milliseconds since 1970; `None` if there is none.
+/// Log time at which the next lock-delay ends; `None` if there is none.
 pub(crate) fn next_due(view: &dyn View) -> Option<u64> {
     let first = session_end::due_notes(view, u64::MAX, 1).into_iter().next();
     first.map(|(until_ms, _, _)| until_ms)

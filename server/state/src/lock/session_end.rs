@@ -75,14 +75,14 @@ fn end_hold_of_session(
         pending.end_hold(overlay, name, &record, loss, 0);
         return;
     }
-    let until_ms = overlay.stamp_ms().saturating_add(record.lock_delay_ms);
+    let until_ms = overlay.log_ms().saturating_add(record.lock_delay_ms);
     pending.end_hold(overlay, name, &record, loss, until_ms);
     store::withhold(overlay, name, &ClaimRecord { until_ms, ..record });
 }
 
 /// Ends the withheld holds whose time has passed, the earliest first.
 pub(super) fn elapse(overlay: &mut EntryOverlay<'_>) {
-    let now_ms = overlay.stamp_ms();
+    let now_ms = overlay.log_ms();
     let mut pending = PendingGrants::default();
     overlay.set_cause(Cause::TimedOut);
     for (_, ticket, name) in due_notes(overlay, now_ms, ELAPSED_PER_ENTRY_MAX) {

@@ -27,7 +27,7 @@ impl Machine {
     }
 
     /// Returns the mutations that turn the state in `view` into the founding state of a new cluster, at the same
-    /// applied index and term: other members, no sessions, a much higher revision, no history. Load the machine anew
+    /// applied index and term: other members, no sessions but leases, a much higher revision, no history. Load the machine anew
     /// afterwards. Equal states and arguments give equal mutations, so every founding member computes its own.
     ///
     /// `above` is the highest timeline that the old cluster is known to have begun since the save, at most

@@ -18,6 +18,7 @@
 use crate::auth::access::Access;
 use crate::auth::{self, AccessibleSessions, RequiredAccess};
 use crate::cluster::{invitations, membership, sites};
+use crate::entry::clock;
 use crate::entry::counters::{Counters, LoadError};
 use crate::entry::digests::RecentDigests;
 use crate::entry::overlay::EntryOverlay;
@@ -38,6 +39,7 @@ use oarlock_types::ids::{Index, ProposalId, Revision, Term};
 use oarlock_types::level::ReleaseLevel;
 use oarlock_types::quota::QuotaUsage;
 use oarlock_types::site::SiteRecord;
+use oarlock_types::time::EntryStamp;
 use std::sync::Arc;
 pub use subjects::DEADLINES;
 
@@ -183,7 +185,7 @@ impl Machine {
         );
         match &entry.body {
             EntryBody::Empty => {}
-            EntryBody::Proposals { stamp_ms, proposals } => execution.proposals(*stamp_ms, proposals),
+            EntryBody::Proposals { stamp, proposals } => execution.proposals(*stamp, proposals),
             EntryBody::Membership(change) => {
                 self.conf_state = change.conf_state.clone();
                 execution.membership(change);
@@ -354,9 +356,19 @@ impl Machine {
         self.digests.all()
     }
 
-    /// Highest stamp so far, in milliseconds since 1970.
-    pub fn stamp_ms(&self) -> u64 {
-        self.counters.stamp_ms
+    /// Log time of the last entry, in milliseconds.
+    pub fn log_ms(&self) -> u64 {
+        self.counters.log_ms
+    }
+
+    /// Wall time of the last entry, in milliseconds since 1970.
+    pub fn wall_ms(&self) -> u64 {
+        self.counters.wall_ms()
+    }
+
+    /// Returns true from a restore or `--force-new-cluster` until the first entry with a time, which raises the revision.
+    pub fn is_recovering(&self) -> bool {
+        self.counters.is_recovering
     }
 
     /// The release level.
@@ -400,7 +412,7 @@ struct EntryExecution<'v> {
     sites: Arc<SiteRecord>,
     /// Cluster id and configuration of the consensus, if the entry began a timeline.
     new_identity: Option<(u64, Bytes)>,
-    /// Highest stamp before this entry, in milliseconds since 1970.
+    /// Wall time before this entry, in milliseconds since 1970.
     previous_stamp_ms: u64,
 }
 
@@ -413,7 +425,7 @@ impl<'v> EntryExecution<'v> {
     ) -> Self {
         Self {
             index: overlay.counters.applied,
-            previous_stamp_ms: overlay.stamp_ms(),
+            previous_stamp_ms: overlay.wall_ms(),
             sites,
             new_identity: None,
             overlay,
@@ -436,10 +448,11 @@ impl<'v> EntryExecution<'v> {
         }
     }
 
-    fn proposals(&mut self, stamp_ms: u64, proposals: &[Proposal]) {
-        // Leaders' clocks may disagree, but the stamps of the log never run backwards.
-        let clock = &mut self.overlay.counters.stamp_ms;
-        *clock = (*clock).max(stamp_ms);
+    fn proposals(&mut self, stamp: EntryStamp, proposals: &[Proposal]) {
+        clock::advance(&mut self.overlay, stamp);
+        if self.overlay.counters.is_recovering {
+            refound::end_recovery(self);
+        }
         exactly_once::forget_due(&mut self.overlay);
         self.outcomes.reserve(proposals.len());
         for proposal in proposals {

@@ -33,7 +33,7 @@ pub(super) fn read(
         Query::Sessions { after, limit } => Ok(session::list(view, *after, *limit)),
         Query::Outcome { request } => {
             let names = IdempotencyScope { level: counters.level, owner, caller };
-            Ok(exactly_once::query(view, counters.stamp_ms, names, request))
+            Ok(exactly_once::query(view, counters.log_ms, names, request))
         }
         Query::CheckToken(guard) => Ok(QueryReply::TokenCurrent(guard::is_current(view, guard))),
         Query::Members => Ok(QueryReply::Members(membership::all(view))),

@@ -7,12 +7,16 @@
 //!   twice: to the first of a new timeline, or by [`REVISION_JUMP`] at release levels without timelines;
 //! * everything up to the founding revision is compacted, so that clients with an older watch learn that they must read
 //!   everything anew;
-//! * all sessions end, and their keys and locks are removed: their owners may hold the same ones in the old cluster;
+//! * sessions end, and their keys and locks are removed: their owners may hold the same ones in the old cluster. Only
+//!   leases stay, with their keys and the time that they had left;
 //! * invitations are removed, because the invited members would have joined the old cluster;
 //! * the key that signs login tokens is removed, so that the old cluster's tokens are invalid. The first login makes a
 //!   new key.
 //!
 //! Equal states and equal arguments give equal mutations, so each founding member computes its own.
+//!
+//! A second recovery of the same state must not use the revisions of the first one. Only the date tells them apart, and
+//! the members agree on it through the log: the first entry of the new cluster [raises the revision](end_recovery).
 //!
 //! A member that continues alone after the others are lost does the same with its latest state, but keeps the sessions:
 //! their owners know no other cluster and return to this one. The member may have missed the last entries of the old
@@ -23,21 +27,28 @@ use crate::cluster::{invitations, membership, sites};
 use crate::entry::counters::Counters;
 use crate::entry::overlay::EntryOverlay;
 use crate::keys;
+use crate::machine::EntryExecution;
 use crate::quota;
 use crate::session;
 use crate::view::{self, Mutation, View};
 use bytes::Bytes;
 use oarlock_types::command::ClusterMember;
 use oarlock_types::event::Cause;
-use oarlock_types::ids::Revision;
+use oarlock_types::ids::{Revision, SessionId};
 use oarlock_types::level::Gate;
 use oarlock_types::limits::{RESTORE_TIMELINE_GAP, REVISION_JUMP};
 use oarlock_types::site::{SiteRecord, Timeline};
 
+/// Date from which the first recovery of a state counts: 1 January 2026, in milliseconds since 1970.
+const FIRST_RECOVERY_MS: u64 = 1_767_225_600_000;
+/// Revisions that a recovery skips for each millisecond. Revisions then stay below 2^53, where Lua and Prometheus count
+/// exactly, for 30 years with 24 restores.
+const REVISIONS_PER_MS: u64 = 1 << 10;
+
 /// Occasion on which a cluster is founded anew.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RefoundKind {
-    /// A saved state is restored, and all sessions end.
+    /// A saved state is restored, and all sessions but leases end.
     Restore {
         /// Highest timeline that the old cluster is known to have begun since the save.
         above: Timeline,
@@ -67,7 +78,9 @@ pub(super) fn refound(
     match kind {
         RefoundKind::Restore { .. } => {
             for session in session::ids(view) {
-                session::end(&mut overlay, session, Cause::Admin);
+                if !session::survives_restore(view, session) {
+                    session::end(&mut overlay, session, Cause::Admin);
+                }
             }
             quota::restart_counting(&mut overlay);
         }
@@ -82,6 +95,7 @@ pub(super) fn refound(
     // The digests describe the state before.
     overlay.delete(Bytes::from_static(keys::DIGESTS));
     overlay.counters.compacted = overlay.counters.revision;
+    overlay.counters.is_recovering = counters.level.allows(Gate::DatedRecovery);
     into_mutations(overlay)
 }
 
@@ -103,6 +117,24 @@ fn begin_timeline(overlay: &mut EntryOverlay<'_>, members: &[ClusterMember], kin
         SiteRecord { names: old.names, leading: old.leading, timeline, counted, ..SiteRecord::default() };
     sites::store(overlay, &new);
     overlay.counters.revision = timeline.first_revision();
+}
+
+/// Raises the revision of a recovered cluster by about a million for each second since the last recovery of its data.
+/// No cluster writes that fast, so a later recovery begins above all revisions of an earlier one.
+pub(super) fn end_recovery(execution: &mut EntryExecution<'_>) {
+    let overlay = &mut execution.overlay;
+    let since_ms = overlay.counters.recovered_ms.max(FIRST_RECOVERY_MS);
+    let distance = overlay.wall_ms().saturating_sub(since_ms).saturating_mul(REVISIONS_PER_MS);
+    overlay.counters.recovered_ms = since_ms.max(overlay.wall_ms());
+    overlay.counters.is_recovering = false;
+    let first = execution.sites.timeline.revision_after(distance);
+    if first <= overlay.revision() || crate::planted("found_without_date") {
+        return;
+    }
+    overlay.counters.revision = Revision(first.get() - 1);
+    overlay.open_transaction(Cause::Admin, SessionId(0));
+    overlay.counters.compacted = overlay.change_silently();
+    execution.set_sites(SiteRecord { timeline: Timeline::of(first), ..SiteRecord::clone(&execution.sites) });
 }
 
 /// Returns the mutations that remove secrets from a copy of the state, and change nothing else.

@@ -306,6 +306,7 @@ mod tests {
     use crate::machine::Machine;
     use crate::view::MemoryView;
     use bytes::Bytes;
+    use oarlock_types::EntryStamp;
     use oarlock_types::command::{Compare, CompareOp, CompareTarget, KvOp, KvPut};
     use oarlock_types::{Command, EntryBody, LogEntry, Proposal, ProposalId, Term};
 
@@ -319,7 +320,7 @@ mod tests {
             let (id, caller) = (ProposalId::default(), Caller::Server);
             Proposal { id, request: None, idempotency: None, guards: Vec::new(), caller, command }
         });
-        let body = EntryBody::Proposals { stamp_ms: 1, proposals: proposals.collect() };
+        let body = EntryBody::Proposals { stamp: EntryStamp::single(1), proposals: proposals.collect() };
         let entry = LogEntry { index: machine.applied().next(), term: Term(1), body };
         let applied = machine.apply(&*view, &entry);
         view.take(&applied);

@@ -116,14 +116,14 @@ impl SubjectQuery for TreeQuery {
 }
 
 impl SubjectQuery for LockQuery {
-    fn read(&self, view: &dyn View, _: &Counters) -> Result<QueryReply, Rejection> {
-        Ok(QueryReply::Lock(lock::read(view, self)?))
+    fn read(&self, view: &dyn View, counters: &Counters) -> Result<QueryReply, Rejection> {
+        Ok(QueryReply::Lock(lock::read(view, counters, self)?))
     }
 }
 
 impl SubjectQuery for PoolQuery {
     fn read(&self, view: &dyn View, counters: &Counters) -> Result<QueryReply, Rejection> {
-        Ok(QueryReply::Pool(pool::read(view, (counters.stamp_ms, counters.level), self)?))
+        Ok(QueryReply::Pool(pool::read(view, counters, self)?))
     }
 }
 
@@ -146,7 +146,7 @@ pub const DEADLINES: usize = 3;
 
 impl Machine {
     /// Returns for each subject with deadlines, always in the same order, the command that handles the deadlines that
-    /// have passed, and the time of the earliest one, in milliseconds since 1970. There is no time while the
+    /// have passed, and the log time of the earliest one. There is no time while the
     /// command would be rejected, as in the pause after a failover.
     pub fn deadlines(&self, view: &dyn View) -> [(Command, Option<u64>); DEADLINES] {
         // A quota that is still counting has work to do immediately.

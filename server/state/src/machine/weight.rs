@@ -148,6 +148,7 @@ impl EntryWeighing<'_> {
 mod tests {
     use super::*;
     use crate::MemoryView;
+    use oarlock_types::EntryStamp;
     use oarlock_types::command::KvPut;
     use oarlock_types::{Caller, Index, Proposal, ProposalId, Term};
 
@@ -157,7 +158,11 @@ mod tests {
             Proposal { id, request: None, idempotency: None, guards: Vec::new(), caller, command }
         };
         let proposals = commands.into_iter().map(proposal).collect();
-        LogEntry { index, term: Term(1), body: EntryBody::Proposals { stamp_ms: 1, proposals } }
+        LogEntry {
+            index,
+            term: Term(1),
+            body: EntryBody::Proposals { stamp: EntryStamp::single(1), proposals },
+        }
     }
 
     #[test]

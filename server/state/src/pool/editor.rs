@@ -63,7 +63,7 @@ impl<'w, 'v> PoolEditor<'w, 'v> {
 
     /// The entry's stamp, in milliseconds since 1970.
     pub(super) fn now_ms(&self) -> u64 {
-        self.overlay.stamp_ms()
+        self.overlay.log_ms()
     }
 
     /// Returns true while the pool is paused: planned moves and reassignments wait.
@@ -78,7 +78,15 @@ impl<'w, 'v> PoolEditor<'w, 'v> {
 
     /// Makes the next event. Events of loads, weights and pins do not change the revision that plans are based on: each
     /// step of a plan is checked against pins anyway.
-    pub(super) fn record_event(&mut self, event: PoolEvent) {
+    pub(super) fn record_event(&mut self, mut event: PoolEvent) {
+        if let PoolEvent::Paused { until_ms: deadline_ms, .. }
+        | PoolEvent::Away { until_ms: deadline_ms, .. }
+        | PoolEvent::Preparing { deadline_ms, .. }
+        | PoolEvent::Draining { deadline_ms, .. }
+        | PoolEvent::Lost { withheld_until_ms: deadline_ms, .. } = &mut event
+        {
+            self.overlay.counters.show_deadline(deadline_ms);
+        }
         let at = self.overlay.change();
         if !matches!(event, PoolEvent::ShardTuned { .. }) {
             self.pool.changed = at.0;

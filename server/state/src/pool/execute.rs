@@ -102,7 +102,7 @@ fn create(
     let created = overlay.change_silently();
     let mut editor = PoolEditor::create(overlay, name, PoolRecord::new(shards, policy.clone(), created));
     editor.record_event(PoolEvent::Created { shards, policy: policy.clone() });
-    let slot = ShardRecord::new(1, editor.now_ms());
+    let slot = ShardRecord::new(1, editor.overlay.wall_ms());
     for number in 0..slots {
         editor.set_shard(&number.to_string().into(), None, Some(&slot));
     }
@@ -193,7 +193,7 @@ impl PoolEditor<'_, '_> {
                 return Err(PoolRejection::TooManyShards { pool: self.name.clone() });
             }
             None => {
-                let record = ShardRecord::new(weight, self.now_ms());
+                let record = ShardRecord::new(weight, self.overlay.wall_ms());
                 self.set_shard(shard, None, Some(&record));
             }
         }

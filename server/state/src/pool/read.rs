@@ -1,5 +1,6 @@
 //! Queries about pools.
 
+use crate::entry::counters::Counters;
 use crate::pool::editor::{self, check_name, is_name};
 use crate::pool::records::{PoolMemberRecord, PoolRecord, ShardRecord};
 use crate::pool::{layout, session_end};
@@ -7,30 +8,26 @@ use crate::view::View;
 use bytes::Bytes;
 use oarlock_types::command::Rejection;
 use oarlock_types::ids::Revision;
-use oarlock_types::level::ReleaseLevel;
 use oarlock_types::limits::RANGE_BYTES_MAX;
 use oarlock_types::limits::{NAME_BYTES_MAX, SHARD_NAME_BYTES_MAX};
+use oarlock_types::pool::reply::ShardPrimary;
 use oarlock_types::pool::{PoolQuery, PoolRejection, PoolReply, PoolState, ShardInfo, ShardSet};
 use std::ops::ControlFlow;
 
 /// Approximate size of a pool in a list, without its name.
 const SUMMARY_BYTES: u64 = 64;
 
-/// Answers a query, as of this stamp and release level.
-pub(crate) fn read(
-    view: &dyn View,
-    (stamp_ms, level): (u64, ReleaseLevel),
-    query: &PoolQuery,
-) -> Result<PoolReply, Rejection> {
+/// Answers a query. Deadlines in the reply are in wall time.
+pub(crate) fn read(view: &dyn View, counters: &Counters, query: &PoolQuery) -> Result<PoolReply, Rejection> {
     match query {
         PoolQuery::List { prefix, after, limit } => Ok(list(view, prefix, after, *limit)),
-        PoolQuery::State { pool } => Ok(PoolReply::State(Box::new(state(view, (stamp_ms, level), pool)?))),
-        PoolQuery::Shard { pool, shard } => Ok(PoolReply::Shard(one(view, pool, shard)?)),
+        PoolQuery::State { pool } => Ok(PoolReply::State(Box::new(state(view, counters, pool)?))),
+        PoolQuery::Shard { pool, shard } => Ok(PoolReply::Shard(one(view, counters, pool, shard)?)),
         PoolQuery::NextDue => Ok(PoolReply::NextDue(next_due(view))),
     }
 }
 
-/// Time of the next deadline, in milliseconds since 1970; `None` if there is none.
+/// Log time of the next deadline; `None` if there is none.
 pub(crate) fn next_due(view: &dyn View) -> Option<u64> {
     let first = session_end::due_notes(view, u64::MAX, 1).into_iter().next();
     first.map(|note| note.at_ms)
@@ -50,29 +47,45 @@ fn existing(view: &dyn View, pool: &Bytes) -> Result<PoolRecord, PoolRejection> 
     editor::pool(view, pool).ok_or_else(|| PoolRejection::PoolNotFound { pool: pool.clone() })
 }
 
-fn one(view: &dyn View, pool: &Bytes, shard: &Bytes) -> Result<ShardInfo, PoolRejection> {
+fn one(
+    view: &dyn View,
+    counters: &Counters,
+    pool: &Bytes,
+    shard: &Bytes,
+) -> Result<ShardInfo, PoolRejection> {
     existing(view, pool)?;
     let record = editor::shard(view, pool, shard);
     let absent = || PoolRejection::ShardNotFound { pool: pool.clone(), shard: shard.clone() };
-    Ok(record.ok_or_else(absent)?.info(shard.clone()))
+    Ok(shard_info(record.ok_or_else(absent)?, counters, shard.clone()))
+}
+
+fn shard_info(record: ShardRecord, counters: &Counters, shard: Bytes) -> ShardInfo {
+    let mut info = record.info(shard);
+    match &mut info.primary {
+        ShardPrimary::Moving { deadline_ms, .. } | ShardPrimary::Withheld { until_ms: deadline_ms, .. } => {
+            counters.show_deadline(deadline_ms);
+        }
+        ShardPrimary::Unassigned { .. } | ShardPrimary::Owned(_) => {}
+    }
+    info
 }
 
 /// Returns the whole pool. Its size is bounded by the limits of members and shards.
-fn state(
-    view: &dyn View,
-    (stamp_ms, level): (u64, ReleaseLevel),
-    name: &Bytes,
-) -> Result<PoolState, PoolRejection> {
-    let mut state = existing(view, name)?.state(name.clone(), stamp_ms, level);
+fn state(view: &dyn View, counters: &Counters, name: &Bytes) -> Result<PoolState, PoolRejection> {
+    let mut state = existing(view, name)?.state(name.clone(), counters.log_ms, counters.level);
+    state.stamp_ms = counters.wall_ms();
+    counters.show_deadline(&mut state.paused_until_ms);
     let part = |key: &[u8]| layout::parse_member_or_shard(key).map(|(_, part)| part).unwrap_or_default();
     let (from, to) = layout::members(name);
     view.scan(&from, &to, false, &mut |key, record| {
-        state.members.push(PoolMemberRecord::decode(record).info(part(key)));
+        let mut member = PoolMemberRecord::decode(record).info(part(key));
+        counters.show_deadline(&mut member.away_until_ms);
+        state.members.push(member);
         ControlFlow::Continue(())
     });
     let (from, to) = layout::shards(name);
     view.scan(&from, &to, false, &mut |key, record| {
-        state.shards.push(ShardRecord::decode(record).info(part(key)));
+        state.shards.push(shard_info(ShardRecord::decode(record), counters, part(key)));
         ControlFlow::Continue(())
     });
     match state.shards_of {

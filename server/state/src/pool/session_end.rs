@@ -269,8 +269,7 @@ impl PoolEditor<'_, '_> {
 /// Handles the deadlines that have passed, the earliest first.
 pub(super) fn elapse(overlay: &mut EntryOverlay<'_>) {
     overlay.set_cause(Cause::TimedOut);
-    for DueNote { pool, kind, name, .. } in due_notes(overlay, overlay.stamp_ms(), POOL_ELAPSED_PER_ENTRY_MAX)
-    {
+    for DueNote { pool, kind, name, .. } in due_notes(overlay, overlay.log_ms(), POOL_ELAPSED_PER_ENTRY_MAX) {
         let Ok(mut editor) = PoolEditor::open(overlay, &pool) else {
             damaged("pool", format_args!("a note speaks of {pool:?}, which does not exist"));
         };

@@ -31,8 +31,12 @@ impl PoolEditor<'_, '_> {
                 instance: instance.clone(),
             });
         }
-        let owner =
-            ShardOwner { instance: to.clone(), session, epoch: self.new_epoch(), granted_ms: self.now_ms() };
+        let owner = ShardOwner {
+            instance: to.clone(),
+            session,
+            epoch: self.new_epoch(),
+            granted_ms: self.overlay.wall_ms(),
+        };
         let (instance, epoch) = (to.clone(), owner.epoch);
         self.change_shard(shard, record, |record| {
             record.primary = ShardPrimary::Owned(owner);
@@ -49,7 +53,7 @@ impl PoolEditor<'_, '_> {
         let (ShardPrimary::Owned(owner) | ShardPrimary::Moving { from: owner, .. }) = &mut new.primary else {
             return;
         };
-        (owner.epoch, owner.granted_ms) = (self.new_epoch(), self.now_ms());
+        (owner.epoch, owner.granted_ms) = (self.new_epoch(), self.overlay.wall_ms());
         let ShardOwner { instance, session, epoch, .. } = owner.clone();
         self.set_shard(shard, Some(&old), Some(&new));
         self.record_event(PoolEvent::Granted { shard: shard.clone(), instance, session, epoch });
@@ -89,7 +93,7 @@ impl PoolEditor<'_, '_> {
             loss,
             withheld_until_ms,
         });
-        let since_ms = self.now_ms();
+        let since_ms = self.overlay.wall_ms();
         let record = self.change_shard(shard, record, |record| match delay {
             None => record.primary = ShardPrimary::Unassigned { since_ms },
             Some(WithholdPeriod { lock_ms, until_ms }) => {
@@ -107,7 +111,7 @@ impl PoolEditor<'_, '_> {
     /// Ends the withholding of a primary.
     pub(super) fn release_withheld(&mut self, shard: &Bytes, record: &ShardRecord) {
         self.record_event(PoolEvent::Available { shard: shard.clone() });
-        let since_ms = self.now_ms();
+        let since_ms = self.overlay.wall_ms();
         let record = self.change_shard(shard, record, |record| {
             record.primary = ShardPrimary::Unassigned { since_ms };
             (record.lock_ms, record.note_ms) = (0, 0);

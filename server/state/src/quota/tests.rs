@@ -10,7 +10,7 @@ use oarlock_types::limits::QUOTA_RECORDS_PER_ENTRY_MAX;
 use oarlock_types::quota::{
     QuotaInfo, QuotaLimits, QuotaOp, QuotaQuery, QuotaRejection, QuotaResource, QuotaScope, UNLIMITED,
 };
-use oarlock_types::{Caller, ProposalId, SessionId, Term};
+use oarlock_types::{Caller, EntryStamp, ProposalId, SessionId, Term};
 
 struct State {
     machine: Machine,
@@ -34,7 +34,11 @@ impl State {
         };
         let proposals = commands.into_iter().map(proposal).collect();
         let index = self.machine.applied().next();
-        let entry = LogEntry { index, term: Term(1), body: EntryBody::Proposals { stamp_ms: 1, proposals } };
+        let entry = LogEntry {
+            index,
+            term: Term(1),
+            body: EntryBody::Proposals { stamp: EntryStamp::single(1), proposals },
+        };
         let applied = self.machine.apply(&self.view, &entry);
         self.view.take(&applied);
         applied.outcomes.into_iter().map(|(_, outcome)| outcome).collect()
@@ -101,7 +105,7 @@ fn delete(prefix: &str) -> Command {
 
 fn open(id: u64, principal: &str) -> Command {
     let (id, principal) = (SessionId(id), principal.to_owned());
-    Command::OpenSession(OpenSession { id, secret: [0; 16], timeout_ms: 5_000, principal })
+    Command::OpenSession(OpenSession { id, secret: [0; 16], timeout_ms: 5_000, principal, is_lease: false })
 }
 
 #[test]

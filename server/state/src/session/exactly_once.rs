@@ -57,7 +57,7 @@ pub(crate) struct SessionWindow {
     pub(crate) acked_up_to: u64,
     /// Highest number of an executed write.
     pub(crate) last: u64,
-    /// Time at which the outcomes of an ended session expire, in milliseconds since 1970; `None` while the session
+    /// Log time at which the outcomes of an ended session expire; `None` while the session
     /// lives.
     pub(crate) forget_at_ms: Option<u64>,
     /// Owner of the ended session; empty while the session lives, because its own record has the owner.
@@ -120,10 +120,10 @@ pub(crate) struct IdempotencyScope<'c> {
 impl IdempotencyScope<'_> {
     /// Finds the outcome of the first request with the key, even if authentication was switched on or off since. An
     /// outcome from a time without authentication belongs to all users, like a session of that time.
-    fn find(self, view: &dyn View, stamp_ms: u64, key: &Bytes) -> Option<CommandResult> {
+    fn find(self, view: &dyn View, log_ms: u64, key: &Bytes) -> Option<CommandResult> {
         let find = |owner| {
             let found = idempotent(view, &keys::idempotency_key_of(owner, key))?;
-            (found.forget_at_ms > stamp_ms).then_some(found.outcome)
+            (found.forget_at_ms > log_ms).then_some(found.outcome)
         };
         if !self.level.allows(Gate::SwitchedNames) {
             return find(self.owner);
@@ -207,7 +207,7 @@ fn admit_idempotent(
     if let Err(rejection) = too_long {
         return ProposalAdmission::Rejected(rejection);
     }
-    match scope.find(overlay, overlay.stamp_ms(), &name.key) {
+    match scope.find(overlay, overlay.log_ms(), &name.key) {
         Some(outcome) => ProposalAdmission::Repeated(repeated(outcome)),
         None => ProposalAdmission::New,
     }
@@ -291,9 +291,9 @@ fn remember_idempotent(
 ) {
     let key = keys::idempotency_key_of(owner, &name.key);
     let retain_ms = name.retain_ms.min(IDEMPOTENCY_RETENTION_MS_MAX);
-    let forget_at_ms = overlay.stamp_ms().saturating_add(retain_ms);
+    let forget_at_ms = overlay.log_ms().saturating_add(retain_ms);
     if let Some(old) = idempotent(overlay, &key) {
-        debug_assert!(old.forget_at_ms <= overlay.stamp_ms(), "only an expired outcome is replaced");
+        debug_assert!(old.forget_at_ms <= overlay.log_ms(), "only an expired outcome is replaced");
         overlay.delete(keys::expiry_note(old.forget_at_ms, &OutcomeOwner::IdempotencyKey(key.clone())));
     }
     let mut writer = RecordWriter::new(FORMAT, outcome.len() + 10);
@@ -314,13 +314,13 @@ pub(crate) fn session_ended(overlay: &mut EntryOverlay<'_>, session: SessionId, 
 }
 
 fn note_session_expiry(overlay: &mut EntryOverlay<'_>, session: SessionId) -> u64 {
-    let at_ms = overlay.stamp_ms().saturating_add(OUTCOME_RETENTION_MS);
+    let at_ms = overlay.log_ms().saturating_add(OUTCOME_RETENTION_MS);
     note_expiry(overlay, at_ms, &OutcomeOwner::Session(session));
     at_ms
 }
 
 fn note_expiry(overlay: &mut EntryOverlay<'_>, at_ms: u64, what: &OutcomeOwner) {
-    assert!(at_ms >= overlay.stamp_ms(), "outcomes expire in the future");
+    assert!(at_ms >= overlay.log_ms(), "outcomes expire in the future");
     overlay.put(keys::expiry_note(at_ms, what), Bytes::new());
     overlay.counters.next_forget_ms = overlay.counters.next_forget_ms.min(at_ms);
 }
@@ -362,7 +362,7 @@ fn forget_outcomes(overlay: &mut EntryOverlay<'_>, session: SessionId, budget: u
 
 /// Removes expired outcomes, a bounded number of records.
 pub(crate) fn forget_due(overlay: &mut EntryOverlay<'_>) {
-    let now_ms = overlay.stamp_ms();
+    let now_ms = overlay.log_ms();
     if overlay.counters.next_forget_ms > now_ms {
         return;
     }
@@ -419,7 +419,7 @@ pub(crate) fn progress(view: &dyn View, session: SessionId) -> (u64, u64) {
 /// Queries the outcome of a request; `None` if it was never executed, or the outcome has expired.
 pub(crate) fn query(
     view: &dyn View,
-    stamp_ms: u64,
+    log_ms: u64,
     scope: IdempotencyScope<'_>,
     request: &OutcomeKey,
 ) -> QueryReply {
@@ -429,7 +429,7 @@ pub(crate) fn query(
             let page = OutcomePage::of(view, *session, *sequence);
             page.outcome(*sequence).filter(|_| *sequence > acked_up_to)
         }
-        OutcomeKey::Idempotency { key } => scope.find(view, stamp_ms, key),
+        OutcomeKey::Idempotency { key } => scope.find(view, log_ms, key),
     };
     QueryReply::Outcome(outcome.map(repeated))
 }

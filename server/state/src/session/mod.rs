@@ -3,7 +3,8 @@
 //! The leader keeps the deadlines, outside of the state. It learns of sessions from [`SessionChange`] and proposes
 //! their expiry, which is rejected if a session was touched since.
 
-use crate::codec::{Codec, damaged, impl_codec};
+use crate::codec::outcome::NotStored;
+use crate::codec::{Codec, RecordReader, RecordWriter, damaged, impl_codec};
 use crate::entry::attachments::{all_attached, attached_within_budget};
 use crate::entry::overlay::EntryOverlay;
 use crate::keys::{self, Space};
@@ -16,6 +17,7 @@ use bytes::Bytes;
 use oarlock_types::command::{OpenSession, QueryReply, Rejection, ReplyBody, SessionInfo};
 use oarlock_types::event::{Cause, Keyspace, SessionChange};
 use oarlock_types::ids::{Index, SessionId};
+use oarlock_types::level::Gate;
 use oarlock_types::limits::{
     self, PRINCIPAL_BYTES_MAX, RANGE_BYTES_MAX, SESSION_TIMEOUT_MS_MAX, SESSION_TIMEOUT_MS_MIN,
     SESSIONS_PER_ENTRY_MAX, SITES_MAX,
@@ -31,6 +33,8 @@ mod pinned;
 pub(crate) mod window_cache;
 
 const FORMAT: u8 = 1;
+/// Format of a session that was opened or touched at a log time. That time and `is_lease` follow the other fields.
+const FORMAT_WITH_LOG_TIME: u8 = 2;
 /// Ids fit into a signed 64-bit number, the type that clients of etcd and ZooKeeper use.
 const ID_MAX: u64 = i64::MAX as u64;
 /// An assigned id is the stamp, followed by this many bits of a counter.
@@ -47,19 +51,37 @@ pub(crate) struct SessionRecord {
     pub(crate) last_touch: Index,
     pub(crate) opened_ms: u64,
     pub(crate) principal: String,
+    /// Log time of the last touch, or of the opening.
+    pub(crate) touched_ms: Option<u64>,
+    pub(crate) is_lease: bool,
 }
 
 impl SessionRecord {
     pub(crate) fn encode(&self) -> Bytes {
-        self.to_record(FORMAT, self.principal.len() + 40)
+        let capacity = self.principal.len() + 48;
+        let Some(touched_ms) = self.touched_ms else { return self.to_record(FORMAT, capacity) };
+        let mut writer = RecordWriter::new(FORMAT_WITH_LOG_TIME, capacity);
+        self.write(&mut writer);
+        writer.number(touched_ms);
+        writer.flag(self.is_lease);
+        writer.finish()
     }
 
     pub(crate) fn decode(record: &Bytes) -> Self {
-        Self::of_record("session", FORMAT, record)
+        if record.first() != Some(&FORMAT_WITH_LOG_TIME) {
+            return Self::of_record("session", FORMAT, record);
+        }
+        let mut reader = RecordReader::new("session", FORMAT_WITH_LOG_TIME, record);
+        let older_fields = Self::read(&mut reader);
+        let session = Self { touched_ms: Some(reader.number()), is_lease: reader.flag(), ..older_fields };
+        reader.end();
+        session
     }
 }
 
-impl_codec! { struct SessionRecord { secret, timeout_ms, last_touch, opened_ms, principal } }
+impl_codec! { struct SessionRecord {
+    secret, timeout_ms, last_touch, opened_ms, principal, touched_ms as NotStored, is_lease as NotStored,
+} }
 
 fn get(view: &dyn View, session: SessionId) -> Option<SessionRecord> {
     view.get(&keys::session(session)).map(|record| SessionRecord::decode(&record))
@@ -86,13 +108,19 @@ pub(crate) fn open(
         secret: open.secret,
         timeout_ms,
         last_touch: overlay.counters.applied,
-        opened_ms: overlay.stamp_ms(),
+        opened_ms: overlay.wall_ms(),
         principal: principal.to_owned(),
+        touched_ms: touch_time(overlay),
+        is_lease: open.is_lease && overlay.counters.level.allows(Gate::Leases),
     };
     overlay.put(keys::session(session), record.encode());
     let SessionRecord { last_touch, principal, .. } = record;
     overlay.session_changed(SessionChange::Opened { session, timeout_ms, last_touch, principal });
     Ok(ReplyBody::SessionOpened { session, timeout_ms })
+}
+
+fn touch_time(overlay: &EntryOverlay<'_>) -> Option<u64> {
+    overlay.counters.level.allows(Gate::LogTime).then(|| overlay.log_ms())
 }
 
 fn requested_id(overlay: &mut EntryOverlay<'_>, id: SessionId) -> Result<SessionId, Rejection> {
@@ -107,13 +135,13 @@ fn requested_id(overlay: &mut EntryOverlay<'_>, id: SessionId) -> Result<Session
     Ok(id)
 }
 
-/// Returns an id that was never assigned before. Ids grow with the stamp, so that a cluster restored from an old copy
+/// Returns an id that was never assigned before. Ids grow with the wall time, so that a cluster restored from an old copy
 /// does not assign ids again that the original assigned after the copy.
 ///
 /// With several sites, the lowest four bits name the leading one: two timelines may run in the same millisecond, and a
 /// lease has no secret that would keep its owner from using another's.
 fn next_id(overlay: &mut EntryOverlay<'_>, sites: &SiteRecord) -> SessionId {
-    let stamp = overlay.stamp_ms().min(STAMP_MAX_MS);
+    let stamp = overlay.wall_ms().min(STAMP_MAX_MS);
     let mut id = overlay.counters.next_session.max(stamp << COUNTER_BITS).max(1);
     let is_of_other_site =
         |id: u64| sites.has_several_sites() && id % SITES_MAX as u64 != u64::from(sites.leading.0);
@@ -147,6 +175,7 @@ pub(crate) fn touch(overlay: &mut EntryOverlay<'_>, sessions: &[SessionId]) -> R
         };
         let mut record = SessionRecord::decode(&stored);
         record.last_touch = overlay.counters.applied;
+        record.touched_ms = touch_time(overlay);
         overlay.replace(key, Some(stored), Some(record.encode()));
         let change = SessionChange::Touched { session: *session, last_touch: record.last_touch };
         overlay.session_changed(change);
@@ -191,6 +220,13 @@ pub(crate) fn ids(view: &dyn View) -> Vec<SessionId> {
     ids
 }
 
+/// Returns true for a lease that has nothing but keys. Such a key has no owner that would write it again.
+pub(crate) fn survives_restore(view: &dyn View, session: SessionId) -> bool {
+    let [_keys, paths, objects, pools] = all_attached(view, session);
+    get(view, session).is_some_and(|record| record.is_lease)
+        && [paths, objects, pools].iter().all(Vec::is_empty)
+}
+
 /// Removes a session and everything attached to it, in one revision, in key order.
 pub(crate) fn end(overlay: &mut EntryOverlay<'_>, session: SessionId, cause: Cause) {
     overlay.open_transaction(cause, session);
@@ -219,6 +255,7 @@ fn info(view: &dyn View, session: SessionId, record: SessionRecord) -> SessionIn
         session,
         timeout_ms: record.timeout_ms,
         last_touch: record.last_touch,
+        touched_ms: record.touched_ms,
         principal: record.principal,
         secret: record.secret,
         opened_ms: record.opened_ms,
@@ -291,8 +328,13 @@ mod tests {
             last_touch: Index(2),
             opened_ms: 3,
             principal: "p".to_owned(),
+            touched_ms: None,
+            is_lease: false,
         };
         assert_eq!(record.encode(), b"\x010123456789abcdef\x01\x02\x03\x01p".as_slice());
         assert_eq!(SessionRecord::decode(&record.encode()), record);
+        let lease = SessionRecord { touched_ms: Some(4), is_lease: true, ..record };
+        assert_eq!(lease.encode(), b"\x020123456789abcdef\x01\x02\x03\x01p\x04\x01".as_slice());
+        assert_eq!(SessionRecord::decode(&lease.encode()), lease);
     }
 }

@@ -79,12 +79,13 @@ fn numbered(prefix: &[u8], number: u64) -> Bytes {
 }
 
 fn insert(overlay: &mut EntryOverlay, create: &CreateZnode, path: &Bytes) -> ZnodeRecord {
-    let (at, now_ms) = (overlay.change(), overlay.stamp_ms());
+    let (at, now_ms) = (overlay.change(), overlay.wall_ms());
     let znode = ZnodeRecord {
         czxid: at.0,
         changed: at,
         ctime_ms: now_ms,
         mtime_ms: now_ms,
+        mtime_log_ms: overlay.log_ms(),
         data_changes: 0,
         acl_changes: 0,
         kind: create.kind,

@@ -58,7 +58,7 @@ fn delete_idle(
     check_no_children(overlay, path)?;
     let counts = store::counts(overlay, path);
     let unchanged = counts.cversion() == cversion && znode.changed.0 == mzxid;
-    if !unchanged || !znode.is_idle(&counts, overlay.stamp_ms()) {
+    if !unchanged || !znode.is_idle(&counts, overlay.log_ms()) {
         return Err(TreeRejection::NotIdle { path: path.clone() });
     }
     overlay.set_cause(Cause::TimedOut);
@@ -78,7 +78,8 @@ fn set_data(
     check_version(path, version, shown_version(znode.data_changes))?;
     let previous = znode.changed;
     znode.changed = overlay.change();
-    znode.mtime_ms = overlay.stamp_ms();
+    znode.mtime_ms = overlay.wall_ms();
+    znode.mtime_log_ms = overlay.log_ms();
     znode.data_changes += 1;
     znode.data = data.clone();
     overlay.put(layout::znode(path), znode.encode());

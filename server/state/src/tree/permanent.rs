@@ -36,6 +36,7 @@ pub(crate) fn znode(path: &[u8]) -> Option<ZnodeRecord> {
         changed: (Revision(0), 0),
         ctime_ms: 0,
         mtime_ms: 0,
+        mtime_log_ms: 0,
         data_changes: 0,
         acl_changes: 0,
         kind: ZnodeKind::Persistent,

@@ -4,6 +4,7 @@
 //! record, so that adding a child to a znode with much data does not write that data again. A znode that never had a
 //! child has no `ChildrenRecord`.
 
+use crate::codec::outcome::NotStored;
 use crate::codec::{Codec, RecordReader, RecordWriter, RestOfRecord, impl_codec};
 use bytes::Bytes;
 use oarlock_types::ids::{Revision, SessionId};
@@ -16,10 +17,12 @@ pub(crate) struct ZnodeRecord {
     pub(crate) czxid: Revision,
     /// Revision and position of the event that last changed the data.
     pub(crate) changed: (Revision, u32),
-    /// Stamp of the creation, in milliseconds.
+    /// Wall time of the creation, in milliseconds.
     pub(crate) ctime_ms: u64,
-    /// Stamp of the last change of the data, in milliseconds.
+    /// Wall time of the last change of the data, in milliseconds.
     pub(crate) mtime_ms: u64,
+    /// Log time of that change, from which a time to live counts. Other kinds of znodes do not store it.
+    pub(crate) mtime_log_ms: u64,
     /// Changes of the data since creation.
     pub(crate) data_changes: u64,
     /// Changes of the access list since creation.
@@ -65,7 +68,7 @@ impl ZnodeRecord {
         counts.children == 0
             && match self.kind {
                 ZnodeKind::Container => counts.creates > 0,
-                ZnodeKind::Ttl(ttl_ms) => now_ms >= self.mtime_ms.saturating_add(ttl_ms),
+                ZnodeKind::Ttl(ttl_ms) => now_ms >= self.mtime_log_ms.saturating_add(ttl_ms),
                 ZnodeKind::Persistent | ZnodeKind::Ephemeral(_) => false,
             }
     }
@@ -98,22 +101,37 @@ impl ChildrenRecord {
 }
 
 const ZNODE_FORMAT: u8 = 1;
+/// Format of a znode with a time to live whose two times differ. The log time precedes the other fields.
+const ZNODE_FORMAT_WITH_LOG_TIME: u8 = 2;
 const CHILDREN_FORMAT: u8 = 1;
 
 impl ZnodeRecord {
     /// Encodes the record.
     pub(crate) fn encode(&self) -> Bytes {
-        self.to_record(ZNODE_FORMAT, self.acl.len() + self.data.len() + 48)
+        let capacity = self.acl.len() + self.data.len() + 48;
+        if !matches!(self.kind, ZnodeKind::Ttl(_)) || self.mtime_log_ms == self.mtime_ms {
+            return self.to_record(ZNODE_FORMAT, capacity);
+        }
+        let mut writer = RecordWriter::new(ZNODE_FORMAT_WITH_LOG_TIME, capacity);
+        writer.number(self.mtime_log_ms);
+        self.write(&mut writer);
+        writer.finish()
     }
 
     /// Decodes a record; access list and data share its memory.
     pub(crate) fn decode(record: &Bytes) -> Self {
-        Self::of_record("znode", ZNODE_FORMAT, record)
+        if record.first() != Some(&ZNODE_FORMAT_WITH_LOG_TIME) {
+            let znode = Self::of_record("znode", ZNODE_FORMAT, record);
+            return Self { mtime_log_ms: znode.mtime_ms, ..znode };
+        }
+        let mut reader = RecordReader::new("znode", ZNODE_FORMAT_WITH_LOG_TIME, record);
+        let mtime_log_ms = reader.number();
+        Self { mtime_log_ms, ..Self::read(&mut reader) }
     }
 }
 
 impl_codec! { struct ZnodeRecord {
-    czxid, changed, ctime_ms, mtime_ms, data_changes, acl_changes, kind, acl, data as RestOfRecord,
+    czxid, changed, ctime_ms, mtime_ms, mtime_log_ms as NotStored, data_changes, acl_changes, kind, acl, data as RestOfRecord,
 } }
 
 /// Encodes a kind as one byte and a number, which is 0 for kinds without one.
@@ -184,6 +202,7 @@ mod tests {
             changed: (Revision(300), 1),
             ctime_ms: 4,
             mtime_ms: 5,
+            mtime_log_ms: 5,
             data_changes: 6,
             acl_changes: 7,
             kind: ZnodeKind::Ephemeral(SessionId(8)),
@@ -208,5 +227,14 @@ mod tests {
         assert_eq!(counts(0, 1).cversion(), -1);
         assert_eq!(counts(3, 1).cversion(), 5);
         assert_eq!(counts(1 << 30, 0).cversion(), i32::MIN);
+    }
+
+    #[test]
+    fn a_time_to_live_counts_from_the_log_time_of_the_last_change() {
+        let plain = ZnodeRecord::decode(&Bytes::from_static(b"\x01\x01\x02\x03\x04\x05\0\0t\x0a\0"));
+        let znode = ZnodeRecord { mtime_log_ms: 100, ..plain };
+        assert_eq!(znode.encode(), b"\x02\x64\x01\x02\x03\x04\x05\0\0t\x0a\0"[..]);
+        assert_eq!(ZnodeRecord::decode(&znode.encode()), znode);
+        assert_eq!([109, 110].map(|now_ms| znode.is_idle(&ChildrenRecord::default(), now_ms)), [false, true]);
     }
 }

@@ -232,6 +232,7 @@ pub fn answer(answer: &QueryReply) -> String {
             format!("through {through}{events}")
         }
         QueryReply::RevisionAt { revision, next_change } => format!("{revision:?}, next {next_change:?}"),
+        QueryReply::AmbiguousTime(steps) => format!("{steps:?}"),
         QueryReply::Previous(None) => "a deletion".to_owned(),
         QueryReply::Previous(Some(record)) => key_value(record),
         QueryReply::Auth(answer) => super::auth::show(answer),

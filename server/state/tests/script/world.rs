@@ -7,7 +7,7 @@ use oarlock_state::{AppliedEntry, Machine, MemoryView};
 use oarlock_types::command::{Query, QueryReply};
 use oarlock_types::event::Keyspace;
 use oarlock_types::{
-    Caller, Command, EntryBody, Index, LogEntry, Proposal, ProposalId, Rejection, Term, Timeline,
+    Caller, Command, EntryBody, EntryStamp, Index, LogEntry, Proposal, ProposalId, Rejection, Term, Timeline,
 };
 
 /// A state with its machine.
@@ -101,7 +101,7 @@ impl World {
 
     /// Applies proposals in one entry.
     pub fn propose(&mut self, proposals: Vec<Proposal>) -> AppliedEntry {
-        self.apply(EntryBody::Proposals { stamp_ms: self.now_ms, proposals })
+        self.apply(EntryBody::Proposals { stamp: EntryStamp::single(self.now_ms), proposals })
     }
 
     /// Applies an entry on both replicas.

@@ -3,7 +3,8 @@
 use oarlock_state::{AppliedEntry, Machine, MemoryView};
 use oarlock_types::command::{Guard, OpenSession, QueryReply};
 use oarlock_types::{
-    Command, EntryBody, Index, LogEntry, Proposal, ProposalId, Query, Rejection, RequestId, SessionId, Term,
+    Command, EntryBody, EntryStamp, Index, LogEntry, Proposal, ProposalId, Query, Rejection, RequestId,
+    SessionId, Term,
 };
 
 /// The machine with its state.
@@ -44,7 +45,7 @@ impl World {
         let entry = LogEntry {
             index: Index(self.machine.applied().get() + 1),
             term: Term(1),
-            body: EntryBody::Proposals { stamp_ms: self.now_ms, proposals: vec![proposal] },
+            body: EntryBody::Proposals { stamp: EntryStamp::single(self.now_ms), proposals: vec![proposal] },
         };
         let applied = self.machine.apply(&self.view, &entry);
         self.view.take(&applied);
@@ -55,7 +56,13 @@ impl World {
     /// Opens a session with a chosen id.
     pub fn open(&mut self, id: SessionId) -> AppliedEntry {
         let (secret, principal) = ([0; 16], String::new());
-        self.apply(Command::OpenSession(OpenSession { id, secret, timeout_ms: 10_000, principal }))
+        self.apply(Command::OpenSession(OpenSession {
+            id,
+            secret,
+            timeout_ms: 10_000,
+            principal,
+            is_lease: false,
+        }))
     }
 
     /// The entry of a session's last touch; zero if there is no such session.

@@ -31,6 +31,7 @@ use crate::lock::LockOp;
 use crate::pool::PoolOp;
 use crate::quota::QuotaOp;
 use crate::site::SiteOp;
+use crate::time::EntryStamp;
 use crate::tree::TreeOp;
 use bytes::Bytes;
 
@@ -52,9 +53,8 @@ pub enum EntryBody {
     Empty,
     /// Proposals that the leader collected in one round, in order.
     Proposals {
-        /// Wall clock of the leader when it proposed the entry, in milliseconds since 1970. The state machine never
-        /// lets its clock run backwards. Retention periods and times to live are measured with it.
-        stamp_ms: u64,
+        /// The times at which the leader proposed the entry.
+        stamp: EntryStamp,
         /// Proposals, which are executed one after the other. Each of them is atomic.
         proposals: Vec<Proposal>,
     },
@@ -232,7 +232,7 @@ impl Command {
     pub fn content_bytes(&self) -> usize {
         match_command!(self, op => op.content_bytes(), {
             Self::Txn(txn) => txn.content_bytes(),
-            Self::OpenSession(OpenSession { id: _, secret: _, timeout_ms: _, principal }) => principal.len(),
+            Self::OpenSession(OpenSession { id: _, secret: _, timeout_ms: _, principal, is_lease: _ }) => principal.len(),
             Self::TouchSessions { sessions } => size_of_val(sessions.as_slice()),
             Self::ExpireSessions { sessions } => size_of_val(sessions.as_slice()),
             Self::PublishMember { node: _, name, client_urls, version } => {
@@ -297,4 +297,7 @@ pub struct OpenSession {
     pub timeout_ms: u64,
     /// Name of the owner. While authentication is on, the caller's name replaces it.
     pub principal: String,
+    /// The session is the time to live of its keys, and not the life of a client. A restore keeps it. Members clear
+    /// this while [`Gate::Leases`] is closed.
+    pub is_lease: bool,
 }

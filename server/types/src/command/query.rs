@@ -239,6 +239,8 @@ pub enum QueryReply {
         /// Revision and stamp of the first remembered change after the time.
         next_change: Option<(Revision, u64)>,
     },
+    /// The jumps of the wall time because of which a time does not name one revision.
+    AmbiguousTime(Vec<crate::time::ClockStep>),
     /// Result of a query about users and roles.
     Auth(AuthReply),
     /// Quotas: first those of prefixes, then those of users.
@@ -270,6 +272,7 @@ impl QueryReply {
             Self::Outcome(None | Some(Err(_)))
             | Self::TokenCurrent(_)
             | Self::Conditions(_)
+            | Self::AmbiguousTime(_)
             | Self::RevisionAt { revision: _, next_change: _ }
             | Self::LongestHold { .. } => 0,
         }
@@ -285,6 +288,8 @@ pub struct SessionInfo {
     pub timeout_ms: u64,
     /// Index of the entry that opened the session or last recorded a keep-alive.
     pub last_touch: Index,
+    /// Log time of the last touch; `None` if it was before the log had such a time.
+    pub touched_ms: Option<u64>,
     /// Name of the user that opened the session.
     pub principal: String,
     /// Secret that permits a client to attach to the session. API servers must not show it.

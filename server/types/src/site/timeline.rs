@@ -42,6 +42,14 @@ impl Timeline {
         Revision(self.0.saturating_mul(1 << REVISION_BITS))
     }
 
+    /// Returns the revision at this distance from the timeline's first. The distance counts only the lower half of each
+    /// timeline, so that a cluster which begins there has the upper half to write. The result is at most in
+    /// [`NAMED_MAX`](Self::NAMED_MAX), or in this timeline.
+    pub fn revision_after(self, distance: u64) -> Revision {
+        let timeline = Self(self.0 + distance / REVISION_GAP).min(Self::NAMED_MAX).max(self);
+        Revision(timeline.first_revision().get() + distance % REVISION_GAP)
+    }
+
     /// Site that may begin this timeline.
     pub const fn site(self) -> SiteId {
         SiteId((self.0 % SITES_MAX as u64) as u8)

@@ -1,10 +1,11 @@
-//! Checks that the locks of an expired session are withheld for the lock delay that their holder requested, measured by
-//! the timestamps of the log. Locks that were released in another way are not withheld.
+//! Checks that the locks of an expired session are withheld for the lock delay that their holder requested, measured in
+//! log time and in true time. Locks that were released in another way are not withheld.
 //!
 //! Sources: Burrows, "The Chubby lock service" (2006), section 2.4;
 //! `docs/decisions/0006-locks-in-the-state.md`.
 
 use super::exactly_once::Execution;
+use super::log_time::{EntryTime, measured_at_most};
 use super::{Checked, Violation};
 use bytes::Bytes;
 use oarlock_types::Command;
@@ -12,19 +13,10 @@ use oarlock_types::event::Event;
 use oarlock_types::lock::{LockClaim, LockEvent, LockLoss, LockOp};
 use std::collections::BTreeMap;
 
-/// Timestamp of an entry. Timestamps never fall from one entry to the next.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct EntryTime {
-    /// Revision after the entry.
-    pub revision: u64,
-    /// Milliseconds since 1970.
-    pub ms: u64,
-}
-
 /// Checks every lost hold and every end of a lock delay. `stamps` has one element for each entry, in order.
-pub fn check(executions: &[Execution], events: &[Event], stamps: &[EntryTime]) -> Checked {
+pub fn check(executions: &[Execution], events: &[Event], stamps: &[EntryTime], skew_ppm: u64) -> Checked {
     let mut delays: BTreeMap<(&Bytes, LockClaim), u64> = BTreeMap::new();
-    let mut due: BTreeMap<(&Bytes, LockClaim), u64> = BTreeMap::new();
+    let mut withheld: BTreeMap<(&Bytes, LockClaim), (&EntryTime, u64)> = BTreeMap::new();
     let mut executions = executions.iter().filter_map(granted_wish).peekable();
     for event in events {
         let Some(what) = event.lock() else { continue };
@@ -33,21 +25,28 @@ pub fn check(executions: &[Execution], events: &[Event], stamps: &[EntryTime]) -
             note(&mut delays, wish);
         }
         let entry = stamps.partition_point(|stamp| stamp.revision < revision);
-        let Some(now) = stamps.get(entry).map(|stamp| stamp.ms) else { continue };
+        let Some(now) = stamps.get(entry) else { continue };
         match what {
             LockEvent::Lost { claim, loss, withheld_until_ms, .. } => {
                 let place = (&event.key, *claim);
                 let delay = delays.get(&place).copied().unwrap_or(0);
-                let wanted = if *loss == LockLoss::Expired && delay > 0 { now + delay } else { 0 };
+                let wanted = if *loss == LockLoss::Expired && delay > 0 { now.wall_ms + delay } else { 0 };
                 if *withheld_until_ms != wanted {
-                    return Err(wrong(format!("{event:?} at stamp {now} asked for a delay of {delay} ms")));
+                    return Err(wrong(format!("{event:?} at {now:?} asked for a delay of {delay} ms")));
                 }
-                due.insert(place, *withheld_until_ms);
+                if wanted > 0 {
+                    withheld.insert(place, (now, delay));
+                }
             }
             LockEvent::Elapsed { claim, .. } => {
-                let until = due.remove(&(&event.key, *claim)).unwrap_or(u64::MAX);
-                if now < until {
-                    return Err(wrong(format!("{event:?} comes at stamp {now}, before {until}")));
+                let Some((lost, delay_ms)) = withheld.remove(&(&event.key, *claim)) else {
+                    return Err(wrong(format!("{event:?} ends a delay that never began")));
+                };
+                let passed = lost.proposed.zip(now.proposed).map(|(from, to)| to.saturating_sub(from));
+                let is_early =
+                    passed.is_some_and(|passed| measured_at_most(passed, skew_ppm) < delay_ms * 1_000);
+                if is_early || now.log_ms < lost.log_ms + delay_ms {
+                    return Err(wrong(format!("{event:?} at {now:?} is not {delay_ms} ms after {lost:?}")));
                 }
             }
             _ => {}
@@ -108,11 +107,18 @@ mod tests {
 
     #[test]
     fn a_delay_that_is_not_kept_is_found() {
-        let stamps = [(3, 50), (4, 60), (5, 100), (6, 160)].map(|(revision, ms)| EntryTime { revision, ms });
-        let judge = |events: &[Event]| check(&[set(3, 100)], events, &stamps);
+        let at = |(revision, ms, true_ms): (u64, u64, u64)| EntryTime {
+            revision,
+            log_ms: ms,
+            wall_ms: ms,
+            proposed: Some(true_ms * 1_000),
+        };
+        let stamps = [(3, 50, 50), (4, 60, 60), (5, 100, 100), (6, 160, 160), (7, 160, 70)].map(at);
+        let judge = |events: &[Event]| check(&[set(3, 100)], events, &stamps, 0);
         let expired = |until| lost(4, 1, 2, LockLoss::Expired, until);
         assert_eq!(judge(&[expired(160), elapsed(6)]), Ok(()));
         assert!(judge(&[expired(160), elapsed(5)]).is_err(), "too early");
+        assert!(judge(&[expired(160), elapsed(7)]).is_err(), "too early in true time");
         assert!(judge(&[expired(0)]).is_err(), "forgotten");
         assert!(judge(&[expired(150)]).is_err(), "too short");
         assert_eq!(judge(&[lost(4, 1, 2, LockLoss::Released, 0)]), Ok(()));

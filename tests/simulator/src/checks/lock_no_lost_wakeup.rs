@@ -43,6 +43,8 @@ pub struct FinalState {
     pub known: BTreeSet<LockClaim>,
     /// Current time in milliseconds since 1970, minus an allowance for elections and a round of the log.
     pub due_ms: u64,
+    /// Time before which every delay must end, in milliseconds since 1970; `None` while delays follow wall clocks.
+    pub latest_ms: Option<u64>,
 }
 
 /// Checks the state at the end of a run.
@@ -58,7 +60,9 @@ pub fn check_rest(rest: &FinalState) -> Checked {
             return Err(wrong(format!("{place:?} holds {name:?}, and its holder never heard of it")));
         }
         let is_late = |place: &&ClaimInfo| match place.state {
-            ClaimState::Withheld { until_ms } => until_ms < rest.due_ms,
+            ClaimState::Withheld { until_ms } => {
+                until_ms < rest.due_ms || rest.latest_ms.is_some_and(|latest_ms| until_ms > latest_ms)
+            }
             ClaimState::Waiting { .. } | ClaimState::Holding { .. } => false,
         };
         if let Some(place) = object.withheld.iter().find(is_late) {
@@ -141,7 +145,7 @@ mod tests {
         let none = Vec::new;
         let object = LockInfo { summary, holders: none(), withheld: none(), queue: none(), more: false };
         let sessions = BTreeSet::from([SessionId(1), SessionId(2)]);
-        FinalState { objects: vec![object], sessions, known: BTreeSet::new(), due_ms: 100 }
+        FinalState { latest_ms: None, objects: vec![object], sessions, known: BTreeSet::new(), due_ms: 100 }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! | about | checks |
 //! | --- | --- |
-//! | the log | [`election_safety`], [`log_matching`], [`committed_never_changes`] |
+//! | the log | [`election_safety`], [`log_matching`], [`committed_never_changes`], [`log_time`] |
 //! | the state | [`state_agreement`], [`revision_monotone`], [`exactly_once`], [`membership_agreement`],
 //!   [`release_level`] |
 //! | results of clients | [`linearizable`], [`revision_order`], [`errors_of_four_kinds`], [`answered_in_time`],
@@ -31,6 +31,7 @@ pub mod lock_exclusive;
 pub mod lock_fifo;
 pub mod lock_no_lost_wakeup;
 pub mod log_matching;
+pub mod log_time;
 pub mod membership_agreement;
 pub mod release_level;
 pub mod revision_monotone;

@@ -77,9 +77,7 @@ impl Payload {
     pub fn of(body: &EntryBody) -> Self {
         match body {
             EntryBody::Empty => Self::Empty,
-            EntryBody::Proposals { stamp_ms, proposals } => {
-                Self::Proposals(encode_batch(*stamp_ms, proposals))
-            }
+            EntryBody::Proposals { stamp, proposals } => Self::Proposals(encode_batch(*stamp, proposals)),
             EntryBody::Membership(MembershipChange { conf_state, put, remove, id, invited }) => {
                 let (put, remove, invited) = (put.clone(), remove.clone(), invited.clone());
                 let membership = MembershipProposal { put, remove, id: *id, invited };
@@ -97,9 +95,8 @@ impl Payload {
         Ok(match self {
             Self::Empty => EntryBody::Empty,
             Self::Proposals(payload) => {
-                let (stamp_ms, proposals) =
-                    decode_batch(payload.clone()).map_err(|error| error.to_string())?;
-                EntryBody::Proposals { stamp_ms, proposals }
+                let (stamp, proposals) = decode_batch(payload.clone()).map_err(|error| error.to_string())?;
+                EntryBody::Proposals { stamp, proposals }
             }
             Self::Membership { configuration, context } => {
                 let MembershipProposal { put, remove, id, invited } =

@@ -22,8 +22,7 @@ impl Clock {
         Self { skew_ppm, start_us, wall_offset_ms: 0 }
     }
 
-    /// Sets the wall clock to this difference from the correct time. Jumps are much shorter than retention periods,
-    /// which depend on the wall clock.
+    /// Sets the wall clock to this difference from the correct time.
     pub fn jump(&mut self, to_ms: i64) {
         self.wall_offset_ms = to_ms;
     }
@@ -46,6 +45,11 @@ impl Clock {
     /// Returns the true duration in which this clock advances by `us`.
     pub fn true_duration(&self, us: u64) -> Time {
         (i128::from(us) * 1_000_000 / i128::from(1_000_000 + self.skew_ppm)) as Time
+    }
+
+    /// Returns the true time at which the monotonic clock showed `mono_us`.
+    pub fn true_time(&self, mono_us: u64) -> Time {
+        self.true_duration(mono_us - self.start_us)
     }
 
     fn skewed(&self, now: Time) -> u64 {

@@ -13,7 +13,7 @@ use super::world::{ClientConnection, FaultEnd, ProcessId, SimEvent, World};
 use crate::checks::{Checked, Violation};
 use oarlock_node::request::{AdminRequest, MemberRequest, WriteRequest};
 use oarlock_types::site::SiteId;
-use oarlock_types::{Command, MemberId, Revision};
+use oarlock_types::{Command, Gate, MemberId, Revision};
 use std::collections::BTreeMap;
 
 /// Maximum number of members, including learners.
@@ -120,12 +120,7 @@ impl World {
                 self.slow.insert(victim, until);
             }
             Fault::Rot => self.rot(),
-            Fault::ClockJump => {
-                let to = self.chance.between(0, 600_000) as i64 - 300_000;
-                if let Some(node) = self.nodes.get_mut(&victim) {
-                    node.clock.jump(to);
-                }
-            }
+            Fault::ClockJump => self.jump_clock(victim),
             Fault::Partition | Fault::Clog | Fault::ClientCut => self.cut_links(fault, victim),
             Fault::MoveLeader => self.admin(AdminRequest::MoveLeader(MemberId(0))),
             Fault::Membership => self.change_membership(),
@@ -134,6 +129,16 @@ impl World {
             Fault::SlowLinks | Fault::Drop | Fault::Duplicate | Fault::Reorder | Fault::ClockSkew => {}
         }
         Ok(())
+    }
+
+    /// Sets a wall clock wrong by up to five minutes, or by up to a year once durations do not depend on it.
+    fn jump_clock(&mut self, victim: u64) {
+        let is_far = self.chance.one_in(2) && self.level.allows(Gate::LogTime);
+        let most_ms = if is_far { 365 * 86_400_000 } else { 300_000 };
+        let to_ms = self.chance.between(0, 2 * most_ms) as i64 - most_ms as i64;
+        if let Some(node) = self.nodes.get_mut(&victim) {
+            node.clock.jump(to_ms);
+        }
     }
 
     fn strike_client(&mut self, fault: Fault) {

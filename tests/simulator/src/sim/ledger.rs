@@ -9,9 +9,9 @@ use crate::checks::committed_never_changes::CommittedNeverChanges;
 use crate::checks::election_safety::ElectionSafety;
 use crate::checks::ephemeral_with_session::SessionEnd;
 use crate::checks::exactly_once::Execution;
-use crate::checks::lock_delay_kept::EntryTime;
 use crate::checks::lock_exclusive::RevokedHold;
 use crate::checks::log_matching::LogMatching;
+use crate::checks::log_time::EntryTime;
 use crate::checks::revision_monotone::RevisionMonotone;
 use crate::checks::session_not_early::Expiry;
 use crate::checks::state_agreement::StateAgreement;
@@ -160,11 +160,11 @@ impl Ledger {
         None
     }
 
-    /// Records an entry that a member has applied, and checks it.
+    /// Records an entry that a member has applied now, and checks it. For `proposed`, see [`EntryTime`].
     pub fn applied(
         &mut self,
         node: u64,
-        now: Time,
+        (now, proposed): (Time, Option<Time>),
         entry: &LogEntry,
         applied: &AppliedEntry,
         digest: u128,
@@ -183,14 +183,17 @@ impl Ledger {
         }
         self.last_applied = index;
         self.revision = applied.revision.get();
-        self.keep(now, entry, applied);
+        self.keep(now, proposed, entry, applied);
         Ok(())
     }
 
-    fn keep(&mut self, now: Time, entry: &LogEntry, applied: &AppliedEntry) {
-        if let EntryBody::Proposals { proposals, stamp_ms } = &entry.body {
-            let ms = self.stamps.last().map_or(0, |stamp| stamp.ms).max(*stamp_ms);
-            self.stamps.push(EntryTime { revision: self.revision, ms });
+    fn keep(&mut self, now: Time, proposed: Option<Time>, entry: &LogEntry, applied: &AppliedEntry) {
+        if let EntryBody::Proposals { proposals, stamp } = &entry.body {
+            let log_ms = self.stamps.last().map_or(0, |last| last.log_ms).max(stamp.log_ms);
+            let dated_ms =
+                applied.events.first().map(|event| event.stamp_ms).filter(|dated_ms| *dated_ms > 0);
+            let wall_ms = dated_ms.unwrap_or(log_ms);
+            self.stamps.push(EntryTime { revision: self.revision, log_ms, wall_ms, proposed });
             for (proposal, (_, outcome)) in proposals.iter().zip(&applied.outcomes) {
                 let (index, proposal, outcome) = (entry.index.get(), proposal.clone(), outcome.clone());
                 self.executions.push(Execution { index, proposal, outcome });
@@ -242,9 +245,9 @@ impl Ledger {
 
 /// Checks that a leader applies its own proposal in the form in which other members read it from the log.
 fn is_read_back(node: u64, entry: &LogEntry) -> Checked {
-    let EntryBody::Proposals { stamp_ms, proposals } = &entry.body else { return Ok(()) };
-    let read = decode_batch(encode_batch(*stamp_ms, proposals));
-    if matches!(&read, Ok((stamp, same)) if (stamp, same) == (stamp_ms, proposals)) {
+    let EntryBody::Proposals { stamp, proposals } = &entry.body else { return Ok(()) };
+    let read = decode_batch(encode_batch(*stamp, proposals));
+    if matches!(&read, Ok((stamp, same)) if (stamp, same) == (stamp, proposals)) {
         return Ok(());
     }
     let what = format!("member {node} applied {entry:?}, and others read {read:?}");

@@ -5,6 +5,7 @@ use super::queue::{MS, SECOND, Time};
 use super::thresholds::Thresholds;
 use super::world::World;
 use crate::checks::{Checked, release_level};
+use oarlock_node::messages::LEADER_PROPOSAL;
 use oarlock_node::request::MemberRequest;
 use oarlock_types::{Command, EntryBody, LogEntry};
 
@@ -30,7 +31,8 @@ impl World {
             let is_first = index > self.ledger.last_applied();
             let from = self.ledger.executions.len();
             let now = self.queue.now();
-            self.ledger.applied(id, now, &note.entry, &note.applied, note.digest)?;
+            let proposed = self.proposal_time(&note.entry);
+            self.ledger.applied(id, (now, proposed), &note.entry, &note.applied, note.digest)?;
             self.applied.insert(id, index);
             if is_first {
                 self.note_level(&note.entry)?;
@@ -55,9 +57,15 @@ impl World {
         }
         answers.rests(id)
     }
-}
 
-impl World {
+    /// Returns the true time at which a log clock has stamped an entry, if a command of the leader tells it.
+    fn proposal_time(&self, entry: &LogEntry) -> Option<Time> {
+        let EntryBody::Proposals { stamp, proposals } = &entry.body else { return None };
+        let id = proposals.first()?.id;
+        let is_known = stamp.wall_ms.is_some() && id.boot == LEADER_PROPOSAL;
+        is_known.then(|| self.nodes.get(&id.node.get()))?.map(|leader| leader.clock.true_time(id.count))
+    }
+
     /// Checks that the cluster adopts a release level only when the program of every member knows it.
     fn note_level(&mut self, entry: &LogEntry) -> Checked {
         let EntryBody::Proposals { proposals, .. } = &entry.body else { return Ok(()) };

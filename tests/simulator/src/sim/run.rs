@@ -19,7 +19,7 @@ use crate::model::objects::claim_requests;
 use oarlock_node::request::{AdminRequest, Consistency, MemberReply, MemberRequest};
 use oarlock_types::command::{KeyRange, QueryReply, RangeQuery};
 use oarlock_types::lock::{LockEvent, LockQuery, LockReply};
-use oarlock_types::{MemberId, Query, ReleaseLevel, SessionId};
+use oarlock_types::{Gate, MemberId, Query, ReleaseLevel, SessionId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Virtual time within which the cluster must recover.
@@ -294,7 +294,9 @@ impl World {
     fn judge_rest(&mut self, from: usize) -> Checked {
         let known = self.clients.iter().flat_map(SimulatedClient::known_claims).collect();
         let due_ms = WALL_START_MS + self.queue.now().saturating_sub(ELAPSE_BOUND) / MS;
-        let rest = FinalState { known, due_ms, ..FinalState::default() };
+        let latest_ms = WALL_START_MS + (self.queue.now() + ELAPSE_BOUND) / MS + objects::LOCK_DELAY_MS_MAX;
+        let latest_ms = self.level.allows(Gate::LogTime).then_some(latest_ms);
+        let rest = FinalState { known, due_ms, latest_ms, ..FinalState::default() };
         let mut by_member: BTreeMap<u64, (BTreeSet<u64>, FinalState)> = BTreeMap::new();
         for operation in self.history[from..].iter().filter(|operation| operation.client == READER) {
             let SimulatedOutcome::Done(MemberReply::Answer { answer, revision, .. }) = &operation.fate else {
@@ -406,7 +408,8 @@ impl World {
         checks::lock_exclusive::check(&asked, events, tenures, taken, promises, SKEW_PPM)?;
         checks::lock_fifo::check(&asked, events)?;
         checks::lock_no_lost_wakeup::check(&asked, events)?;
-        checks::lock_delay_kept::check(executions, events, stamps)
+        checks::lock_delay_kept::check(executions, events, stamps, SKEW_PPM)?;
+        checks::log_time::check(stamps, SKEW_PPM)
     }
 
     /// Checks the invariants of every member's state on disk.

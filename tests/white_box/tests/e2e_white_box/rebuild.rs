@@ -7,7 +7,7 @@ use oarlock_test_cluster::Cluster;
 use oarlock_tests::{put, read};
 use oarlock_types::command::{KvOp, KvPut, KvTxn};
 use oarlock_types::limits::DIGEST_EVERY;
-use oarlock_types::{Caller, Command, EntryBody, Index, LogEntry, Proposal, ProposalId, Term};
+use oarlock_types::{Caller, Command, EntryBody, EntryStamp, Index, LogEntry, Proposal, ProposalId, Term};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -27,7 +27,7 @@ fn stray_record() -> Mutation {
         caller: Caller::default(),
         command: Command::Txn(KvTxn { then: vec![KvOp::Put(stray)], ..KvTxn::default() }),
     };
-    let body = EntryBody::Proposals { stamp_ms: 0, proposals: vec![proposal] };
+    let body = EntryBody::Proposals { stamp: EntryStamp::single(0), proposals: vec![proposal] };
     let applied = machine.apply(&view, &LogEntry { index: Index(1), term: Term(1), body });
     let is_record = |mutation: &Mutation| mutation.key == keys::kv(KEY.as_bytes());
     applied.mutations.into_iter().find(is_record).expect("a put writes the key's record")

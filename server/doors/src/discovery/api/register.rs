@@ -225,7 +225,8 @@ async fn open(
     ttl: Duration,
 ) -> Result<(SessionId, u64), ServiceApiError> {
     let timeout_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-    let open = OpenSession { id: SessionId(0), secret, timeout_ms, principal: String::new() };
+    let open =
+        OpenSession { id: SessionId(0), secret, timeout_ms, principal: String::new(), is_lease: false };
     match write(api, caller, Command::OpenSession(open)).await? {
         (ReplyBody::SessionOpened { session, timeout_ms }, _) => Ok((session, timeout_ms)),
         _ => Err(unexpected()),

@@ -121,6 +121,10 @@ pub fn history(response: MemberReply) -> Out<v1::HistoryResponse> {
             let revision_at = Some(v1::RevisionAt { revision, next_revision: next.get(), next_time_ms });
             Ok(v1::HistoryResponse { header: Some(header), revision_at, ..v1::HistoryResponse::default() })
         }
+        QueryReply::AmbiguousTime(steps) => {
+            let reason = oarlock_types::time::describe_steps(&steps, "revision");
+            Err(errors::plain(&super::invalid(format!("{reason}. Name a revision instead (--revision)"))))
+        }
         _ => Err(errors::internal("a question for history was answered with something else")),
     }
 }

@@ -45,6 +45,7 @@ pub fn open(request: &v1::OpenSessionRequest, secret: [u8; SECRET_BYTES]) -> For
         secret,
         timeout_ms: request.timeout_ms.clamp(SESSION_TIMEOUT_MS_MIN, SESSION_TIMEOUT_MS_MAX),
         principal: String::new(),
+        is_lease: request.is_lease,
     }))
 }
 

@@ -5,6 +5,7 @@ use super::network::TestNetwork;
 use super::node::TestMember;
 use super::{learner, put, voter};
 use crate::consensus::{MembershipProposal, conf};
+use oarlock_types::EntryStamp;
 use oarlock_types::MemberId;
 
 const MEMBERS: [u64; 5] = [1, 2, 3, 4, 5];
@@ -90,7 +91,9 @@ fn act_at_random(network: &mut TestNetwork, chance: &mut RandomNumbers, count: u
             }
         }
         _ if is_up => {
-            let _ = network.replica(id).propose(count as u64, vec![put(&format!("key{count}"))]);
+            let _ = network
+                .replica(id)
+                .propose(EntryStamp::single(count as u64), vec![put(&format!("key{count}"))]);
             let _ = network.read(id, count as u64);
             network.settle(id);
         }

@@ -27,7 +27,7 @@ use super::{learner, put, voter};
 use crate::consensus::{MembershipProposal, conf};
 use bytes::Bytes;
 use goldenscript::{Argument, Command, Context, Runner};
-use oarlock_types::{MemberId, ProposalId};
+use oarlock_types::{EntryStamp, MemberId, ProposalId};
 use std::error::Error;
 
 type ScriptResult = Result<(), Box<dyn Error>>;
@@ -144,7 +144,7 @@ impl ReplicaScript {
             "tick" => replica.tick(),
             "propose" => {
                 let proposals = words[1..].iter().map(|key| put(key)).collect();
-                replica.propose(1000, proposals).map_err(|(_, reason)| reason)?;
+                replica.propose(EntryStamp::single(1000), proposals).map_err(|(_, reason)| reason)?;
             }
             "member" => replica.propose_membership(membership(keys)?)?,
             "gone" => replica.report_process_ended(MemberId(second()?)),

@@ -11,8 +11,6 @@ use oarlock_types::{Command, MemberId};
 #[derive(Debug, Default)]
 pub(super) struct SiteDuties {
     has_begun_timeline: bool,
-    /// Time at which this leader began to wait for the end of the pause, in microseconds on its monotonic clock.
-    pause_since_us: Option<u64>,
     has_resumed: bool,
     succeeded_by: Option<Timeline>,
     /// The member whose `Count` is on its way through the log.
@@ -64,14 +62,16 @@ impl RaftDriver {
         is_new.then_some(SiteOp::Succeeded { by })
     }
 
-    /// Ends the pause when its time is over. Each leader waits for the whole time, and for an eighth more because clocks
-    /// run at different speeds.
+    /// Ends the pause when its time is over, and an eighth more because clocks run at different speeds.
     fn end_pause(&mut self, now: Now) -> Option<SiteOp> {
-        let (duties, pause_ms) = (&mut self.sites.duties, self.cluster.sites.pause_ms);
-        if pause_ms == 0 || duties.has_resumed {
+        let timeline = self.cluster.sites.timeline;
+        let (_, since_us) = self.sites.paused_since.filter(|(paused, _)| *paused == timeline)?;
+        let pause_ms = self.cluster.sites.pause_ms;
+        let duties = &mut self.sites.duties;
+        if duties.has_resumed {
             return None;
         }
-        let waited_ms = (now.mono_us - *duties.pause_since_us.get_or_insert(now.mono_us)) / 1_000;
+        let waited_ms = (now.mono_us - since_us) / 1_000;
         duties.has_resumed = waited_ms >= pause_ms.saturating_add(pause_ms / 8);
         duties.has_resumed.then_some(SiteOp::Resume)
     }

@@ -59,6 +59,9 @@ pub(super) struct SiteTracker {
     /// Last report of each member to a leadership of this one.
     reports: BTreeMap<MemberId, MemberReport>,
     commit_times: CommitTimes,
+    /// The timeline that is paused, and the time since which this member has known that. It outlasts leaderships, or a
+    /// site whose leader changes often would never end the pause.
+    paused_since: Option<(Timeline, u64)>,
     duties: SiteDuties,
 }
 
@@ -155,6 +158,10 @@ impl RaftDriver {
     /// Does the periodic work. Must be called in each round, and is cheap unless something is due.
     pub(super) fn work_on_sites(&mut self, now: Now, outputs: &mut Vec<CoreOutput>) -> StorageResult<()> {
         if std::mem::take(&mut self.sites.has_new_view) {
+            let timeline = self.cluster.sites.timeline;
+            let earlier = self.sites.paused_since.filter(|(paused, _)| *paused == timeline);
+            let since = earlier.unwrap_or((timeline, now.mono_us));
+            self.sites.paused_since = self.cluster.sites.is_paused().then_some(since);
             let leading = self.cluster.sites.leading;
             let distant =
                 self.cluster.members.iter().filter(|member| member.learner && member.site != leading);

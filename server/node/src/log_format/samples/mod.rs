@@ -118,6 +118,7 @@ fn open() -> OpenSession {
         secret: *b"0123456789abcdef",
         timeout_ms: 5000,
         principal: "p".to_owned(),
+        is_lease: false,
     }
 }
 

@@ -12,7 +12,7 @@ use crate::storage::rocks::{RocksBase, RocksOptions};
 use crate::storage::state::{StateOptions, StateStore};
 use oarlock_state::Machine;
 use oarlock_types::command::{KeyRange, KvOp, KvPut, KvTxn};
-use oarlock_types::{Command, ReleaseLevel, Revision};
+use oarlock_types::{Command, EntryStamp, ReleaseLevel, Revision};
 use raft::eraftpb::{Entry, HardState};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -33,7 +33,12 @@ fn entries() -> Vec<Entry> {
 }
 
 fn entry(index: u64, term: u64, command: Command) -> Entry {
-    Entry { index, term, data: encode_batch(1000 * index, &[proposal(command)]).into(), ..Entry::default() }
+    Entry {
+        index,
+        term,
+        data: encode_batch(EntryStamp::single(1000 * index), &[proposal(command)]).into(),
+        ..Entry::default()
+    }
 }
 
 /// Creates a data directory whose state has the first `applied` entries.

@@ -7,7 +7,9 @@ use crate::storage::stream::StreamError;
 use bytes::Bytes;
 use oarlock_state::{Machine, Mutation, View};
 use oarlock_types::auth::{AuthOp, AuthSecret, Password};
-use oarlock_types::{Caller, Command, EntryBody, Index, LogEntry, Proposal, ProposalId, ReleaseLevel, Term};
+use oarlock_types::{
+    Caller, Command, EntryBody, EntryStamp, Index, LogEntry, Proposal, ProposalId, ReleaseLevel, Term,
+};
 use tempfile::TempDir;
 
 const CLUSTER: u64 = 5;
@@ -282,7 +284,7 @@ fn with_keys(keys: [&Bytes; 2], level: ReleaseLevel) -> (MemberDirectory, u64) {
         let id = ProposalId { count: index, ..ProposalId::default() };
         let (request, idempotency, guards, caller) = (None, None, Vec::new(), Caller::Server);
         let proposal = Proposal { id, request, idempotency, guards, caller, command };
-        let body = EntryBody::Proposals { stamp_ms: 1, proposals: vec![proposal] };
+        let body = EntryBody::Proposals { stamp: EntryStamp::single(1), proposals: vec![proposal] };
         let applied = machine.apply(&store, &LogEntry { index: Index(index), term: Term(2), body });
         assert!(applied.outcomes[0].1.is_ok(), "{applied:?}");
         store.write_with_events(applied.events, applied.mutations, index);

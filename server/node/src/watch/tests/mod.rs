@@ -17,8 +17,8 @@ use oarlock_types::event::Keyspace;
 use oarlock_types::level::ReleaseLevel;
 use oarlock_types::site::SiteOp;
 use oarlock_types::{
-    Command, EntryBody, Event, LogEntry, MemberId, Proposal, ProposalId, Rejection, Revision, SessionId,
-    SiteId, Term, Timeline,
+    Command, EntryBody, EntryStamp, Event, LogEntry, MemberId, Proposal, ProposalId, Rejection, Revision,
+    SessionId, SiteId, Term, Timeline,
 };
 use std::collections::BTreeMap;
 
@@ -88,7 +88,13 @@ impl TestHub {
         let mut world = Self::new(KEEP_ALL);
         let open = |id| {
             let id = SessionId(id);
-            let open = OpenSession { id, secret: [0; 16], timeout_ms: 10_000, principal: String::new() };
+            let open = OpenSession {
+                id,
+                secret: [0; 16],
+                timeout_ms: 10_000,
+                principal: String::new(),
+                is_lease: false,
+            };
             Command::OpenSession(open)
         };
         world.apply((1..=count).map(open).collect());
@@ -107,7 +113,11 @@ impl TestHub {
         };
         let proposals = commands.into_iter().map(named).collect();
         let index = self.state.machine.applied().next();
-        let entry = LogEntry { index, term: Term(1), body: EntryBody::Proposals { stamp_ms: 1, proposals } };
+        let entry = LogEntry {
+            index,
+            term: Term(1),
+            body: EntryBody::Proposals { stamp: EntryStamp::single(1), proposals },
+        };
         let applied = self.state.machine.apply(&self.state.view, &entry);
         self.state.view.take(&applied);
         applied

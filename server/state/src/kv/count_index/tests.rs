@@ -6,7 +6,8 @@ use crate::{Machine, MemoryView, View};
 use bytes::Bytes;
 use oarlock_types::command::{KeyRange, KvOp, KvPut, KvTxn, OpenSession, QueryReply, RangeQuery, RangeReply};
 use oarlock_types::{
-    Caller, Command, EntryBody, LogEntry, Proposal, ProposalId, Query, Rejection, Revision, SessionId, Term,
+    Caller, Command, EntryBody, EntryStamp, LogEntry, Proposal, ProposalId, Query, Rejection, Revision,
+    SessionId, Term,
 };
 use std::cell::Cell;
 use std::ops::ControlFlow;
@@ -34,7 +35,7 @@ impl TestState {
             let (id, caller) = (ProposalId::default(), Caller::Server);
             Proposal { id, request: None, idempotency: None, guards: Vec::new(), caller, command }
         });
-        let body = EntryBody::Proposals { stamp_ms: 1, proposals: proposals.collect() };
+        let body = EntryBody::Proposals { stamp: EntryStamp::single(1), proposals: proposals.collect() };
         let entry = LogEntry { index: self.machine.applied().next(), term: Term(1), body };
         let applied = self.machine.apply(&self.view, &entry);
         self.view.take(&applied);
@@ -189,6 +190,7 @@ impl RandomStory {
                 secret: [0; 16],
                 timeout_ms: 1_000,
                 principal: String::new(),
+                is_lease: false,
             }),
             _ => txn((0..=self.below(4)).map(|_| self.operation()).collect()),
         }

@@ -15,8 +15,8 @@ use oarlock_types::limits::SESSION_WINDOW;
 use oarlock_types::site::SiteId;
 use oarlock_types::tree::{TreeQuery, TreeReply};
 use oarlock_types::{
-    Caller, Command, EntryBody, Index, MemberId, Proposal, ProposalId, Query, ReleaseLevel, RequestId,
-    Revision, SessionId, Term,
+    Caller, Command, EntryBody, EntryStamp, Index, MemberId, Proposal, ProposalId, Query, ReleaseLevel,
+    RequestId, Revision, SessionId, Term,
 };
 
 /// Time at which the story begins, in milliseconds since 1970.
@@ -86,7 +86,8 @@ impl StoryWriter {
         commands.extend(pools::POOLS.map(|pool| Command::Pool(pools::create(&mut self.state_view(), pool))));
         commands.extend(users::root().map(Command::Auth));
         let proposals = commands.into_iter().map(|command| self.plain(command)).collect();
-        self.recorder.apply(self.term, EntryBody::Proposals { stamp_ms: self.now_ms, proposals });
+        self.recorder
+            .apply(self.term, EntryBody::Proposals { stamp: EntryStamp::single(self.now_ms), proposals });
     }
 
     fn go_on(&mut self) {
@@ -99,7 +100,7 @@ impl StoryWriter {
             _ => {
                 self.pass_time();
                 let proposals = (0..self.chance.between(1, 3)).map(|_| self.proposal()).collect();
-                EntryBody::Proposals { stamp_ms: self.now_ms, proposals }
+                EntryBody::Proposals { stamp: EntryStamp::single(self.now_ms), proposals }
             }
         };
         self.recorder.apply(self.term, body);
@@ -180,7 +181,13 @@ impl StoryWriter {
 
 fn open(id: SessionId, timeout_ms: u64) -> Command {
     let principal = "somebody".to_owned();
-    Command::OpenSession(OpenSession { id, secret: *b"0123456789abcdef", timeout_ms, principal })
+    Command::OpenSession(OpenSession {
+        id,
+        secret: *b"0123456789abcdef",
+        timeout_ms,
+        principal,
+        is_lease: false,
+    })
 }
 
 fn command(state_view: &mut StateView<'_>) -> Command {

@@ -32,7 +32,7 @@ fn create(state_view: &mut StateView<'_>) -> TreeOp {
 
 /// Removes a container or a znode with a time to live. Prefers one that is idle.
 fn delete_idle(state_view: &mut StateView<'_>) -> TreeOp {
-    let now_ms = state_view.replica.machine.stamp_ms();
+    let now_ms = state_view.replica.machine.log_ms();
     let query = TreeQuery::Idle { after: Bytes::new(), now_ms, limit: 10 };
     if let Some(QueryReply::Tree(TreeReply::Idle { nodes, .. })) = state_view.ask(&Query::Tree(query))
         && !nodes.is_empty()

@@ -69,6 +69,7 @@ impl SimulatedClient {
             secret: [self.number as u8; 16],
             timeout_ms: self.chance.between(1_000, 6_000),
             principal: principal.clone(),
+            is_lease: false,
         });
         let key = IdempotencyKey { key: principal.clone().into(), retain_ms: RETAIN_MS };
         let write = WriteRequest { idempotency: Some(key), ..WriteRequest::of(command) };

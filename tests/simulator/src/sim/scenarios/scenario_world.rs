@@ -289,7 +289,7 @@ impl ScenarioWorld {
     /// Opens a session.
     pub fn open_session(&mut self, node: u64, timeout_ms: u64) -> ScenarioStepResult<SessionId> {
         let principal = format!("hand {}", self.world.history.len());
-        let open = OpenSession { id: SessionId(0), secret: [7; 16], timeout_ms, principal };
+        let open = OpenSession { id: SessionId(0), secret: [7; 16], timeout_ms, principal, is_lease: false };
         let asked = self.write(node, Command::OpenSession(open));
         match self.written(asked)?.body {
             ReplyBody::SessionOpened { session, .. } => Ok(session),

@@ -174,7 +174,13 @@ impl SiteClient {
             }
             ClientStep::Open => {
                 let (secret, principal) = ([self.number as u8; 16], format!("client {}", self.number));
-                write(Command::OpenSession(OpenSession { id: SessionId(0), secret, timeout_ms, principal }))
+                write(Command::OpenSession(OpenSession {
+                    id: SessionId(0),
+                    secret,
+                    timeout_ms,
+                    principal,
+                    is_lease: false,
+                }))
             }
             ClientStep::KeepAlive => MemberRequest::KeepAlive { session },
             ClientStep::Describe => read(Query::Lock(LockQuery::Describe { name, skip: 0, limit: 1 })),
