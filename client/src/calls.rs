@@ -3,6 +3,9 @@
 //! If a member is silent, or does not respond for a long time, the call is also sent to the next member, and the first
 //! response counts. That is only safe for repeatable calls. Other calls are sent to one member at a time, and first
 //! make sure that it is alive. The module `hedging` asks a second member much sooner, for reads and writes of keys.
+//!
+//! The error of a call is that of its last attempt. A write that is repeated goes through `repeated_write`, which knows
+//! what the other attempts may have done.
 
 use crate::client::Client;
 use crate::endpoints::EndpointConnection;
@@ -56,18 +59,14 @@ impl<'a> RetriedCall<'a> {
 
     /// Runs until an attempt succeeds, a retry is pointless, or the time is over.
     async fn run(self, send: &SendRequest<'_>) -> Result<()> {
-        let mut lost = None;
         let mut attempts = FuturesUnordered::new();
         attempts.push(self.attempt(send, Duration::ZERO));
         loop {
             tokio::select! {
                 Some(AttemptResult { outcome, was_replaced }) = attempts.next() => {
                     let Err(error) = outcome else { return Ok(()) };
-                    if let Error::Unknown { .. } = &error {
-                        lost = Some(error.clone());
-                    }
                     if !self.may_retry(&error) || Instant::now() + PAUSE >= self.end {
-                        return Err(final_error(error, lost));
+                        return Err(error);
                     }
                     if !was_replaced {
                         // Jitter, so that the clients of a dead server do not reach the next one at the same
@@ -247,29 +246,7 @@ fn silent() -> Error {
 }
 
 /// The error for a request that was never sent.
-fn not_sent(what: &str) -> Error {
+pub(crate) fn not_sent(what: &str) -> Error {
     let message = format!("{what}; nothing was done");
     Error::NotProposed { code: v1::ErrorCode::Unavailable, message }
-}
-
-/// The error of a call whose last attempt ended with `error`. If the response of an earlier attempt was lost,
-/// that attempt may have succeeded, even if later ones were never sent.
-fn final_error(error: Error, lost: Option<Error>) -> Error {
-    match (error, lost) {
-        (Error::NotProposed { .. }, Some(lost)) => lost,
-        (error, _) => error,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_lost_response_outweighs_a_later_attempt_that_was_not_sent() {
-        let refused = Error::NotProposed { code: v1::ErrorCode::NoLeader, message: "no leader".into() };
-        let lost = Error::Unknown { message: "reset".into() };
-        assert!(!final_error(refused.clone(), Some(lost)).had_no_effect());
-        assert!(final_error(refused, None).had_no_effect());
-    }
 }

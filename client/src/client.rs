@@ -80,7 +80,8 @@ impl ClientBuilder {
     }
 
     /// Sets how long the servers remember writes that are made without a session, so that the client can
-    /// repeat them safely after a lost response. `None` turns this off: that is cheaper, but a lost response
+    /// repeat them safely after a lost response. They remember a write at least until its call has ended, and refuse
+    /// copies that arrive later. `None` turns this off: that is cheaper, but a lost response
     /// then becomes [`Error::Unknown`](crate::Error::Unknown). Default: one minute.
     pub fn remember_writes(mut self, retention: Option<Duration>) -> Self {
         self.remember_writes = retention;

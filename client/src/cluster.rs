@@ -123,7 +123,11 @@ impl Client {
 
     /// Returns the members, as the responding member knows them.
     pub(crate) async fn serializable_members(&self) -> Result<v1::ListMembersResponse> {
-        self.call(true, |connection| rpc::cluster::list_members(connection, SERIALIZABLE_MEMBERS)).await
+        let list = self
+            .call(true, |connection| rpc::cluster::list_members(connection, SERIALIZABLE_MEMBERS))
+            .await?;
+        self.inner.endpoints.log_time.set_first(list.header.unwrap_or_default().log_time_ms);
+        Ok(list)
     }
 
     /// Returns the status of one endpoint. Makes only one attempt, without failover.
@@ -150,7 +154,9 @@ impl Client {
     /// Limits the keys below a prefix, or the sessions of a user. Limits that are not set do not change, and `u64::MAX`
     /// removes one. The server first counts what exists, and refuses nothing until that is done.
     pub async fn set_quota(&self, request: v1::SetQuotaRequest) -> Result<()> {
-        self.call(true, |connection| rpc::maintenance::set_quota(connection, request.clone())).await.map(drop)
+        self.idempotent_write(|connection| rpc::maintenance::set_quota(connection, request.clone()))
+            .await
+            .map(drop)
     }
 
     /// Removes a quota.
@@ -209,7 +215,7 @@ impl Client {
     /// Ends a session of any client and removes the keys that it owns.
     pub async fn close_session(&self, session: u64) -> Result<()> {
         let request = v1::CloseSessionRequest { session, ..Default::default() };
-        self.call(true, |connection| rpc::sessions::close(connection, request.clone())).await?;
+        self.idempotent_write(|connection| rpc::sessions::close(connection, request.clone())).await?;
         Ok(())
     }
 }

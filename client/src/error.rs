@@ -151,6 +151,12 @@ impl Error {
         self.code() == Some(v1::ErrorCode::Fenced)
     }
 
+    /// Returns whether the cluster has stored this error as the outcome of a write with an idempotency key, so that all
+    /// copies of the write get it. Permissions are the exception: some are checked before the key is looked up.
+    pub(crate) fn is_stored_rejection(&self) -> bool {
+        matches!(self, Self::Rejected { code, .. } if *code != v1::ErrorCode::PermissionDenied)
+    }
+
     /// Returns whether a watch that ended with this error can be replaced after reading the current state.
     pub(crate) fn allows_new_watch(&self) -> bool {
         self.is_passing() || matches!(self.code(), Some(v1::ErrorCode::Compacted | v1::ErrorCode::Lagging))
@@ -184,8 +190,7 @@ impl Error {
     /// Converts the status of a failed call. Without details from the server the outcome is unknown, because
     /// the connection may have broken after the request was sent.
     pub(crate) fn from_status(status: &Status) -> Self {
-        let wire = status.metadata().get_bin("oarlock-error-bin").and_then(|value| value.to_bytes().ok());
-        if let Some(error) = wire.and_then(|bytes| v1::Error::decode(bytes).ok()) {
+        if let Some(error) = wire_error(status) {
             return Self::from_wire(error);
         }
         let message = status.source().map_or_else(|| status.message().to_owned(), describe_root);
@@ -203,6 +208,12 @@ impl Error {
             _ => Self::Unknown { message: format!("connection lost: {message}") },
         }
     }
+}
+
+/// Returns the server's details of a failed call, if it has sent some.
+pub(crate) fn wire_error(status: &Status) -> Option<v1::Error> {
+    let bytes = status.metadata().get_bin("oarlock-error-bin")?.to_bytes().ok()?;
+    v1::Error::decode(bytes).ok()
 }
 
 /// Returns whether the connection ended before the request was sent. This happens when a member asks its clients to

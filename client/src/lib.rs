@@ -55,6 +55,7 @@ pub mod offline;
 pub mod pool;
 pub mod recipes;
 pub mod registry;
+mod repeated_write;
 mod rpc;
 pub mod secure;
 pub mod session;

@@ -4,6 +4,7 @@ use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::hedging::requests::may_be_stale;
 use crate::hedging::{HedgeOptions, RepeatSafety, RevisionFloor};
+use crate::repeated_write::RepeatedWrite;
 use crate::rpc::{self, CallConnection};
 use crate::session::Session;
 use oarlock_proto::v1::{self, client_op::Op, server_item::Item};
@@ -35,13 +36,20 @@ macro_rules! write {
             let response = match self {
                 Self::Client(client) => {
                     let repetition = client.name_write(request.options.get_or_insert_default());
+                    let is_named = repetition != RepeatSafety::Unnamed;
+                    let write = RepeatedWrite::begin(client, is_named).await?;
                     let send = |connection| {
-                        let mut request = request.clone();
-                        request.options.get_or_insert_default().timeout_ms =
-                            client.timeout_ms(&connection, repetition != RepeatSafety::Unnamed);
-                        rpc::kv::$method(connection, request)
+                        write.send_copy(connection, |connection, not_after_ms| {
+                            let mut request = request.clone();
+                            let options = request.options.get_or_insert_default();
+                            options.timeout_ms = client.timeout_ms(&connection, is_named);
+                            options.not_after_ms = not_after_ms;
+                            rpc::kv::$method(connection, request)
+                        })
                     };
-                    client.hedged_call(HedgeOptions::of(&request, repetition), &send).await?
+                    let result =
+                        write.client.hedged_call(HedgeOptions::of(&request, repetition), &send).await;
+                    write.end(result, |response| response.header.as_ref())?
                 }
                 Self::Session(session) => {
                     let guards = request.options.take().map_or_else(Vec::new, |options| options.guards);

@@ -12,6 +12,7 @@
 )]
 
 #[doc(hidden)]
+pub mod call_attempts;
 pub mod methods;
 pub mod registry;
 

@@ -14,6 +14,7 @@ pub(crate) use slow::{MemberInUse, SecondMember};
 
 use crate::error::{Error, Result};
 use crate::hedging::{RevisionFloor, policy::HedgePolicy};
+use crate::repeated_write::KnownLogTime;
 use crate::site::KnownCoverage;
 use connect::is_secure;
 use futures::future::BoxFuture;
@@ -39,6 +40,7 @@ pub(crate) struct Endpoints {
     /// Highest revision in the responses to calls.
     pub(crate) floor: RevisionFloor,
     pub(crate) coverage: KnownCoverage,
+    pub(crate) log_time: KnownLogTime,
     /// The URLs from the caller. They always stay in the list.
     given: Vec<String>,
     /// Locked while a connection is set up, so that concurrent calls share one.
@@ -139,6 +141,7 @@ impl Endpoints {
             left,
             floor,
             coverage: KnownCoverage::default(),
+            log_time: KnownLogTime::default(),
             given,
             connecting,
             options,

@@ -22,8 +22,8 @@ use std::pin::{Pin, pin};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// Shortest retention of a write's name with which the write is hedged. A copy that arrives after that time would be
-/// executed again.
+/// Shortest retention of a write's name with which the write is hedged. Members of release 0.3 know no deadlines, and
+/// would execute a copy again that arrives after that time.
 const RETENTION_MIN: Duration = Duration::from_secs(10);
 
 /// Function that sends one copy of a request.
@@ -61,17 +61,17 @@ impl<T> HedgeOptions<T> {
     fn is_final(&self, outcome: &Result<T>) -> bool {
         match outcome {
             Ok(response) => !(self.lacks_results)(response),
-            // These come from the replicated state. Other errors may be those of one member.
-            Err(Error::Rejected { code, .. }) => matches!(
-                code,
-                ErrorCode::KeyExists
-                    | ErrorCode::KeyNotFound
-                    | ErrorCode::BadValue
-                    | ErrorCode::Fenced
-                    | ErrorCode::SessionNotFound
-                    | ErrorCode::Compacted
+            // Other errors may be those of one member.
+            Err(error) if self.repetition != RepeatSafety::Read => error.is_stored_rejection(),
+            Err(error) => matches!(
+                error.code(),
+                Some(
+                    ErrorCode::KeyNotFound
+                        | ErrorCode::BadValue
+                        | ErrorCode::SessionNotFound
+                        | ErrorCode::Compacted
+                )
             ),
-            Err(_) => false,
         }
     }
 
@@ -83,13 +83,7 @@ impl<T> HedgeOptions<T> {
         if self.is_final(&copy) {
             return copy;
         }
-        match (first, copy) {
-            (Ok(response), _) | (_, Ok(response)) => Ok(response),
-            (Err(_), Err(lost)) if !lost.had_no_effect() && self.repetition != RepeatSafety::Read => {
-                Err(lost)
-            }
-            (Err(error), Err(_)) => Err(error),
-        }
+        first.or_else(|error| copy.map_err(|_| error))
     }
 }
 
@@ -261,21 +255,9 @@ mod tests {
     }
 
     #[test]
-    fn a_write_had_no_effect_only_if_neither_copy_had_one() {
-        let write = options(RepeatSafety::NamedByClient);
-        let (denied, lost) = (|| Err(Error::denied("no")), || Err(crate::calls::too_late()));
-        let had_no_effect = |outcome: Result<u32>| outcome.is_err_and(|error| error.had_no_effect());
-        assert!(!write.is_final(&denied()));
-        assert!(had_no_effect(write.combine(denied(), denied())));
-        assert!(!had_no_effect(write.combine(denied(), lost())));
-        assert!(!had_no_effect(write.combine(lost(), denied())));
-        assert!(had_no_effect(options(RepeatSafety::Read).combine(denied(), lost())));
-        assert_eq!(write.combine(denied(), Ok(1)).ok(), Some(1));
-    }
-
-    #[test]
     fn the_response_with_results_counts() {
         let write = options(RepeatSafety::NamedByClient);
+        assert_eq!(write.combine(Err(Error::denied("no")), Ok(1)).ok(), Some(1));
         assert_eq!(write.combine(Ok(0), Ok(2)).ok(), Some(2));
         assert_eq!(write.combine(Ok(2), Ok(0)).ok(), Some(2));
         assert_eq!(write.combine(Err(crate::calls::too_late()), Ok(0)).ok(), Some(0));

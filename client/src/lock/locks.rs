@@ -40,15 +40,16 @@ macro_rules! read {
 
 macro_rules! write {
     ($self:ident, $method:ident, $request:expr) => {{
-        let mut request = $request;
+        let request = $request;
         let idempotency = $self.client.new_idempotency_key();
-        let named = idempotency.is_some();
-        request.options = Some(v1::WriteOptions { idempotency, ..Default::default() });
-        $self
-            .client
-            .call(named, |connection| rpc::locks::$method(connection, request.clone()))
-            .await
-            .map(drop)
+        let send = |connection, not_after_ms| {
+            let mut request = request.clone();
+            let idempotency = idempotency.clone();
+            request.options = Some(v1::WriteOptions { idempotency, not_after_ms, ..Default::default() });
+            rpc::locks::$method(connection, request)
+        };
+        let is_named = idempotency.is_some();
+        $self.client.named_write(is_named, send, |response| response.header.as_ref()).await.map(drop)
     }};
 }
 

@@ -36,13 +36,14 @@ macro_rules! writes {
                 options.idempotency = self.client.new_idempotency_key();
                 let named = options.idempotency.is_some();
                 let client = &self.client;
-                let answer = client
-                    .call(named, |connection| {
-                        let mut request = request.clone();
-                        request.options.get_or_insert_default().timeout_ms = client.timeout_ms(&connection, named);
-                        rpc::pools::$method(connection, request)
-                    })
-                    .await?;
+                let send = |connection, not_after_ms| {
+                    let mut request = request.clone();
+                    let options = request.options.get_or_insert_default();
+                    options.timeout_ms = client.timeout_ms(&connection, named);
+                    options.not_after_ms = not_after_ms;
+                    rpc::pools::$method(connection, request)
+                };
+                let answer = client.named_write(named, send, |response| response.header.as_ref()).await?;
                 Ok(answer.header.unwrap_or_default().revision)
             }
         )*

@@ -84,6 +84,11 @@ impl MemberCore {
         self.applier.revision()
     }
 
+    /// Reads the log clock, in milliseconds; `None` while the log has no time of its own.
+    pub fn log_time_ms(&self) -> Option<u64> {
+        self.applier.log_time_ms()
+    }
+
     /// Removes and returns the actions that the core requests, in order.
     pub fn take_outputs(&mut self) -> Vec<CoreOutput> {
         std::mem::take(&mut self.applier.outputs)

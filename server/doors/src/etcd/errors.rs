@@ -201,7 +201,7 @@ pub fn rejection_to_status(rejection: &Rejection) -> Status {
         Rejection::SessionNotFound { .. } => LEASE_NOT_FOUND,
         Rejection::SessionExists { .. } => LEASE_EXISTS,
         Rejection::MemberNotFound { .. } => MEMBER_NOT_FOUND,
-        Rejection::Paused | Rejection::Succeeded { .. } => {
+        Rejection::Paused | Rejection::Succeeded { .. } | Rejection::DeadlinePassed { .. } => {
             return Status::unavailable(format!("etcdserver: {rejection}"));
         }
         Rejection::MembershipRefused { obstacle, .. } => match membership_error(*obstacle) {

@@ -256,13 +256,14 @@ impl NativeDoor {
         (leader.get(), url.unwrap_or_default())
     }
 
-    /// Adds the cluster's id, this member's id, the term, and whether there are several sites to a header.
+    /// Adds the cluster's id, this member's id, the term, the log time, and whether there are several sites to a header.
     pub fn sign(&self, header: v1::Header) -> v1::Header {
         let (identity, status) = (self.handle.local_member(), self.handle.status_now());
         v1::Header {
             cluster_id: identity.cluster_id,
             member_id: identity.node.get(),
             term: status.term,
+            log_time_ms: self.handle.log_time_ms(),
             several_sites: has_several_sites(&status),
             ..header
         }

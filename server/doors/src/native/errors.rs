@@ -88,10 +88,8 @@ pub fn rejection(rejection: &Rejection) -> v1::Error {
         }
         Rejection::MembershipRefused { .. } => v1::ErrorCode::MembershipRefused,
         Rejection::Auth(error) => of_auth(*error),
-        Rejection::Paused | Rejection::Succeeded { .. } => {
-            let error = v1::Error { code: v1::ErrorCode::Unavailable.into(), ..v1::Error::default() };
-            return v1::Error { certainty: v1::Certainty::NotProposed.into(), ..rejected(rejection, error) };
-        }
+        Rejection::Paused | Rejection::Succeeded { .. } => return temporary(rejection),
+        Rejection::DeadlinePassed { log_ms } => return v1::Error { log_time_ms: *log_ms, ..temporary(rejection) },
     });
     let (oldest_revision, current_revision) = match rejection {
         Rejection::Compacted { oldest, .. } => (oldest.get(), 0),
@@ -100,6 +98,12 @@ pub fn rejection(rejection: &Rejection) -> v1::Error {
     };
     let error = v1::Error { code: code.into(), oldest_revision, current_revision, ..v1::Error::default() };
     rejected(rejection, error)
+}
+
+/// Converts a rejection that is not the write's outcome, so that the client may try again.
+fn temporary(rejection: &Rejection) -> v1::Error {
+    let error = v1::Error { code: v1::ErrorCode::Unavailable.into(), ..v1::Error::default() };
+    v1::Error { certainty: v1::Certainty::NotProposed.into(), ..rejected(rejection, error) }
 }
 
 /// Completes the error of a rejection with its certainty and its message.

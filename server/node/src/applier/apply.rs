@@ -3,7 +3,7 @@
 use super::{Applier, sessions};
 use crate::io::{CoreOutput, Now};
 use crate::messages::{LEADER_PROPOSAL, ToDriver};
-use crate::request::{MemberReply, Origin, Refusal, WatchSpec};
+use crate::request::{Origin, Refusal, WatchSpec};
 use crate::storage::state::StateStore;
 use crate::storage::{BaseStore, StorageError, StorageResult};
 use crate::watch::MachineReader;
@@ -77,7 +77,7 @@ impl Applier {
         // Publish this before the reply: a client that has changed users or members must find the change on this
         // member.
         self.update_cluster_view(entry, applied);
-        self.reply(std::mem::take(&mut applied.outcomes), writes);
+        self.reply(now, std::mem::take(&mut applied.outcomes), writes);
         if has_new_members {
             self.check_removal();
         }
@@ -106,10 +106,9 @@ impl Applier {
     }
 
     /// Replies to the clients of this member whose writes are in an entry.
-    fn reply(&mut self, outcomes: Vec<(ProposalId, CommandResult)>, writes: &mut PendingWrites) {
+    fn reply(&mut self, now: Now, outcomes: Vec<(ProposalId, CommandResult)>, writes: &mut PendingWrites) {
         for (id, outcome) in outcomes {
-            if let Some(origin) = writes.answer(id) {
-                let result = outcome.map(MemberReply::Written).map_err(Refusal::Rejected);
+            if let Some((origin, result)) = writes.answer(id, outcome, now.mono_us) {
                 self.outputs.push(CoreOutput::Reply { origin, result });
             }
         }

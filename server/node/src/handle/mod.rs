@@ -51,6 +51,8 @@ struct HandleShared {
     cluster: Mutex<Arc<ClusterView>>,
     /// Revision of the state after the last round.
     revision: AtomicU64,
+    /// The log clock in the last round.
+    log_time_ms: AtomicU64,
     status: Mutex<Arc<MemberStatus>>,
     sites: watch::Sender<Arc<SiteStatus>>,
     /// Time at which `sites` was current. It changes only while `sites` is locked.
@@ -75,6 +77,7 @@ impl Handle {
             auth_enabled: AtomicBool::new(false),
             cluster: Mutex::default(),
             revision: AtomicU64::new(0),
+            log_time_ms: AtomicU64::new(0),
             status: Mutex::new(Arc::new(status)),
             sites: watch::Sender::default(),
             sites_time: Mutex::new(Instant::now()),

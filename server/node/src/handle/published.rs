@@ -21,6 +21,11 @@ impl Handle {
         Revision(self.shared.revision.load(Relaxed))
     }
 
+    /// Returns this member's reading of the log time, in milliseconds; zero while the log has no time of its own.
+    pub fn log_time_ms(&self) -> u64 {
+        self.shared.log_time_ms.load(Relaxed)
+    }
+
     /// Returns true if authentication is on, as of the last entry that this member has applied. Costs nothing.
     pub fn auth_enabled(&self) -> bool {
         self.shared.auth_enabled.load(Relaxed)
@@ -34,6 +39,11 @@ impl Handle {
     /// Publishes the revision of the state. Must be called before replies with that revision are sent.
     pub(crate) fn publish_revision(&self, revision: Revision) {
         self.shared.revision.store(revision.get(), Relaxed);
+    }
+
+    /// Publishes the log clock. Must be called before the replies of a round are sent.
+    pub(crate) fn publish_log_time(&self, log_time_ms: Option<u64>) {
+        self.shared.log_time_ms.store(log_time_ms.unwrap_or(0), Relaxed);
     }
 
     /// Publishes a new status for [`status_now`](Self::status_now). Leader and members may have changed since the core

@@ -13,6 +13,7 @@ pub fn proposal_to_proto(proposal: &Proposal) -> pb::Proposal {
         request: proposal.request.map(request_to_proto),
         idempotency_key: idempotency.map(|name| name.key.clone()).unwrap_or_default(),
         idempotency_retain_ms: idempotency.map(|name| name.retain_ms).unwrap_or_default(),
+        not_after_ms: idempotency.map(|name| name.not_after_ms).unwrap_or_default(),
         guards: proposal.guards.iter().map(guard_to_proto).collect(),
         principal: principal_to_proto(&proposal.caller),
         by_server: proposal.caller == Caller::Server,
@@ -32,6 +33,7 @@ pub fn proposal_from_proto(proposal: pb::Proposal) -> FormatResult<Proposal> {
         idempotency: (!proposal.idempotency_key.is_empty()).then_some(IdempotencyKey {
             key: proposal.idempotency_key,
             retain_ms: proposal.idempotency_retain_ms,
+            not_after_ms: proposal.not_after_ms,
         }),
         guards: proposal.guards.into_iter().map(guard_from_proto).collect::<FormatResult<_>>()?,
         caller: caller_from_proto(proposal.principal, proposal.by_server),

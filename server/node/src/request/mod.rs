@@ -111,6 +111,9 @@ impl WriteRequest {
 
     /// Clears the optional fields that members of this release level may not know. The write works without them.
     pub fn drop_fields_above(&mut self, level: ReleaseLevel) {
+        if let Some(name) = self.idempotency.as_mut().filter(|_| !level.allows(Gate::LogTime)) {
+            name.not_after_ms = 0;
+        }
         if let Command::OpenSession(open) = &mut self.command {
             open.is_lease &= level.allows(Gate::Leases);
         }

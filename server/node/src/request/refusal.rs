@@ -140,6 +140,7 @@ impl Refusal {
             Self::Rejected(
                 Rejection::Auth(AuthRejection::NoToken | AuthRejection::Stale)
                 | Rejection::Paused
+                | Rejection::DeadlinePassed { .. }
                 | Rejection::Succeeded { .. },
             ) => Certainty::NotProposed,
             Self::Rejected(_) => Certainty::Rejected,

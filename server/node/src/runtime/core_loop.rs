@@ -161,6 +161,7 @@ impl CoreLoop {
             Err(error) => fatal::stop(&error),
         }
         self.handle.publish_revision(self.core.revision());
+        self.handle.publish_log_time(self.core.log_time_ms());
         self.dispatch_outputs();
         self.finish_install();
         // A member that could not follow its order is removed when it is returned, and must wait for its new id.

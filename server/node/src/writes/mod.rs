@@ -26,16 +26,22 @@
 //! later write is applied before the repeated one, the snapshot includes the repeated one. Its client is then told that
 //! the outcome is unknown, and the write leaves the list.
 //!
+//! **Late writes.** Once a client was told that the outcome is unknown, it may write something newer through another
+//! member. So its write is never sent to the leader again.
+//!
 //! **Order.** No write is handed out in a new term until the outcome of all writes from earlier terms is known. So the
 //! writes of a connection enter the log in the order in which they arrived.
 
 mod over_share;
+#[cfg(test)]
+mod tests;
 
 use crate::mailbox::queue_budget::{QueueBudget, QueueLoad};
 use crate::mailbox::tenants::Tenant;
-use crate::request::{Origin, Refusal};
+use crate::request::{MemberReply, Origin, Refusal, RequestResult};
 use crate::time_limit::TimeLimit;
-use oarlock_types::{MemberId, Proposal, ProposalId};
+use oarlock_types::command::KvTxn;
+use oarlock_types::{Caller, Command, CommandResult, MemberId, Proposal, ProposalId};
 use over_share::OverShareWrites;
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -81,6 +87,21 @@ impl PendingWrite {
 
     fn is_vital(&self) -> bool {
         self.proposal.command.only_releases()
+    }
+
+    fn to_send_again(&self) -> Proposal {
+        if self.origin.is_some() || oarlock_state::planted("forward_after_answer") {
+            return self.proposal.clone();
+        }
+        let command = Command::Txn(KvTxn::default());
+        Proposal {
+            id: self.proposal.id,
+            request: None,
+            idempotency: None,
+            guards: Vec::new(),
+            caller: Caller::Server,
+            command,
+        }
     }
 
     /// Refuses the write as unknown, because it may have been executed. Returns `None` if no client waits for it.
@@ -247,23 +268,43 @@ impl PendingWrites {
         write.origin
     }
 
-    /// Returns the handed-out writes with these counts, to send them again.
+    /// Returns the handed-out writes with these counts, to send them again. A write whose client was answered is
+    /// replaced by one without effects, so that the leader gets the same ids.
     pub fn handed_out_between(&self, first: u64, last: u64) -> Vec<Proposal> {
         let from = self.handed_out.partition_point(|write| write.count() < first);
         let wanted = self.handed_out.range(from..).take_while(|write| write.count() <= last);
-        wanted.map(|write| write.proposal.clone()).collect()
+        wanted.map(PendingWrite::to_send_again).collect()
     }
 
-    /// Returns the connection and tag for the reply to an applied proposal. Returns `None` if another process made the
+    /// Returns the reply to an applied proposal, with its connection and tag. Returns `None` if another process made the
     /// proposal, or if no client waits for it any more.
-    pub fn answer(&mut self, id: ProposalId) -> Option<Origin> {
+    ///
+    /// # Panics
+    /// If the proposal is of this process, which has not made it yet. A new write would get that proposal's outcome.
+    pub fn answer(
+        &mut self,
+        id: ProposalId,
+        outcome: CommandResult,
+        now_us: u64,
+    ) -> Option<(Origin, RequestResult)> {
         if (id.node, id.boot) != (self.next_id.node, self.next_id.boot) {
             return None;
         }
+        assert!(
+            id.count < self.next_id.count,
+            "this process was restored from a snapshot of its memory; start it again"
+        );
         self.applied = self.applied.max(Some(id.count));
         // After a snapshot, a write can be applied while it is in the queue to be repeated.
         let write = find(&mut self.handed_out, id.count).or_else(|| find(&mut self.queued, id.count))?;
-        write.origin.take()
+        match outcome {
+            Err(rejection) if write.may_be_in_snapshot && rejection.may_hide_outcome() => {
+                write.refuse_as_unknown(now_us).map(|(origin, refusal)| (origin, Err(refusal)))
+            }
+            outcome => {
+                Some((write.origin.take()?, outcome.map(MemberReply::Written).map_err(Refusal::Rejected)))
+            }
+        }
     }
 
     /// Handles the applier's progress: everything up to an entry of `term` was applied. Returns the highest count among
@@ -360,158 +401,4 @@ fn find(writes: &mut VecDeque<PendingWrite>, count: u64) -> Option<&mut PendingW
     let is_there = writes.get(guess).is_some_and(|write| write.count() == count);
     let position = if is_there { guess } else { writes.partition_point(|write| write.count() < count) };
     writes.get_mut(position).filter(|write| write.count() == count)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use oarlock_types::{Caller, Command, RequestId, SessionId};
-
-    const ORIGIN: Origin = Origin { conn: 7, tag: 1 };
-
-    fn write(origin: Origin) -> PendingWrite {
-        let command = Command::TouchSessions { sessions: Vec::new() };
-        let (id, request, idempotency, guards) = (ProposalId::default(), None, None, Vec::new());
-        let proposal = Proposal { id, request, idempotency, guards, caller: Caller::Server, command };
-        let limit = TimeLimit { deadline_us: 1_000, timeout_ms: 1 };
-        PendingWrite {
-            origin: Some(origin),
-            proposal,
-            from: None,
-            limit,
-            bytes: 1,
-            may_be_in_snapshot: false,
-        }
-    }
-
-    fn named(sequence: u64) -> PendingWrite {
-        let mut write = write(ORIGIN);
-        write.proposal.request = Some(RequestId { session: SessionId(1), sequence, acked_up_to: 0 });
-        write
-    }
-
-    fn none() -> PendingWrites {
-        PendingWrites::new((MemberId(1), 1), QueueLoad { requests: 100, bytes: 100 }, 2)
-    }
-
-    /// Applies these writes, which the log has in an entry of `term`. Returns how many replies were due.
-    fn apply(
-        writes: &mut PendingWrites,
-        term: u64,
-        counts: impl IntoIterator<Item = u64>,
-    ) -> (usize, RefusedWrites) {
-        let ids = counts.into_iter().map(|count| ProposalId { node: MemberId(1), boot: 1, count });
-        let answered = ids.filter(|id| writes.answer(*id).is_some()).count();
-        (answered, writes.applied(term, 0).1)
-    }
-
-    fn counts(batch: &[Proposal]) -> Vec<u64> {
-        batch.iter().map(|proposal| proposal.id.count).collect()
-    }
-
-    #[test]
-    fn an_entry_without_local_writes_does_not_adopt_those_of_an_earlier_term() {
-        let mut writes = none();
-        writes.add(write(ORIGIN), 0).expect("there is room");
-        writes.mark_handed_out(2, 1);
-        writes.add(write(ORIGIN), 0).expect("there is room");
-        // The new leader proposes forwarded writes before it has applied an entry of its term.
-        assert!(writes.next_batch(3, 100).is_empty(), "the first is undecided");
-        writes.mark_handed_out(3, 0);
-        assert!(writes.next_batch(3, 100).is_empty(), "it is still undecided");
-        assert_eq!(apply(&mut writes, 3, []), (0, Vec::new()));
-        assert_eq!(
-            counts(&writes.next_batch(3, 100)),
-            [1, 2],
-            "the first was lost, and goes before the second"
-        );
-    }
-
-    #[test]
-    fn a_write_that_a_snapshot_holds_is_not_waited_for_when_a_later_one_is_applied() {
-        let mut writes = none();
-        for sequence in 1..=3 {
-            writes.add(named(sequence), 0).expect("there is room");
-        }
-        writes.mark_handed_out(2, 2);
-        assert!(writes.snapshot_installed(0).is_empty(), "both have names");
-        assert_eq!(writes.next_batch(2, 100).len(), 3, "they are repeated");
-        writes.mark_handed_out(2, 3);
-        let (answered, refused) = apply(&mut writes, 2, [2]);
-        assert_eq!(answered, 1);
-        assert!(matches!(refused[..], [(ORIGIN, Refusal::Unknown { .. })]), "the first: {refused:?}");
-        assert_eq!(apply(&mut writes, 2, [3]), (1, Vec::new()), "the third was handed out once");
-        assert!(writes.is_empty() && writes.ordinary() == QueueLoad::default());
-    }
-
-    #[test]
-    fn a_write_is_answered_while_it_waits_to_be_repeated() {
-        let mut writes = none();
-        writes.add(named(1), 0).expect("there is room");
-        writes.mark_handed_out(2, 1);
-        writes.snapshot_installed(0);
-        assert_eq!(apply(&mut writes, 2, [1]), (1, Vec::new()), "by the first proposal");
-        writes.mark_handed_out(2, 1);
-        assert_eq!(apply(&mut writes, 2, [1]), (0, Vec::new()), "and once only");
-        assert!(writes.is_empty());
-    }
-
-    #[test]
-    fn a_write_that_a_snapshot_may_hold_is_unknown_when_it_expires() {
-        let mut writes = none();
-        writes.add(named(1), 0).expect("there is room");
-        writes.mark_handed_out(2, 1);
-        assert!(writes.snapshot_installed(0).is_empty(), "it is repeated");
-        let refused = writes.expire(u64::MAX, MemberId(0));
-        assert!(matches!(refused[..], [(ORIGIN, Refusal::Unknown { .. })]), "{refused:?}");
-    }
-
-    #[test]
-    fn proposals_of_another_process_answer_no_request() {
-        let mut writes = none();
-        writes.add(write(ORIGIN), 0).expect("there is room");
-        writes.mark_handed_out(2, 1);
-        for (node, boot) in [(MemberId(1), 2), (MemberId(2), 1)] {
-            assert_eq!(writes.answer(ProposalId { node, boot, count: 1 }), None);
-        }
-        assert_eq!(writes.applied(2, 0), (None, Vec::new()));
-        assert!(!writes.is_empty());
-    }
-
-    /// Adds a write of a user. Returns how many writes are queued.
-    fn put(writes: &mut PendingWrites, user: &str, conn: u64) -> usize {
-        let mut write = write(Origin { conn, tag: 1 });
-        write.proposal.caller = Caller::user(user, 1);
-        writes.add(write, 0).expect("there is room");
-        writes.next_batch(2, 100).len()
-    }
-
-    #[test]
-    fn a_tenant_with_neighbours_has_a_part_under_way_and_the_rest_follows() {
-        let mut writes = none();
-        let alone: Vec<_> = (0..4).map(|_| put(&mut writes, "flood", 1)).collect();
-        assert_eq!(alone, [1, 2, 3, 4], "no other tenant waits");
-        assert_eq!(put(&mut writes, "app", 2), 5);
-        assert_eq!([put(&mut writes, "flood", 1), put(&mut writes, "flood", 3)], [5, 5], "they wait");
-        assert_eq!(put(&mut writes, "app", 2), 6, "it has one of two");
-        writes.mark_handed_out(2, 6);
-        apply(&mut writes, 2, 1..=2);
-        assert!(!writes.has_queued(), "it has two still");
-        apply(&mut writes, 2, 3..=4);
-        assert_eq!(counts(&writes.next_batch(2, 100)), [7, 8]);
-        writes.mark_handed_out(2, 2);
-        apply(&mut writes, 2, 5..=8);
-        assert!(writes.is_empty() && writes.ordinary() == QueueLoad::default());
-    }
-
-    #[test]
-    fn where_members_are_far_more_is_under_way() {
-        let mut writes = none();
-        writes.set_latency(1_500);
-        assert_eq!(put(&mut writes, "app", 2), 1);
-        let queued = (0..6).map(|_| put(&mut writes, "flood", 1)).last();
-        assert_eq!(queued, Some(1 + 4), "two for each of two milliseconds");
-        assert_eq!(writes.expire(1_000, MemberId(1)).len(), 7);
-        assert!(writes.is_empty() && writes.ordinary() == QueueLoad::default());
-    }
 }

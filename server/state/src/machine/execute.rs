@@ -32,7 +32,7 @@ pub(super) fn execute(execution: &mut EntryExecution<'_>, proposal: &Proposal) -
     // 2. The session of a write must still exist.
     let is_next = execution.window_cache.admit(&mut execution.overlay, proposal, execution.auth.enabled);
     if !is_next {
-        match exactly_once::admit(&execution.overlay, proposal, owner) {
+        match exactly_once::admit(&mut execution.overlay, proposal, owner) {
             ProposalAdmission::Repeated(outcome) => return outcome,
             ProposalAdmission::Rejected(rejection) => return Err(rejection),
             ProposalAdmission::New => {}

@@ -23,6 +23,9 @@
 //! numbers, which may arrive in any order. Callers without a session may send an idempotency key instead, whose outcome
 //! is kept for a time. While authentication is on, each user has separate idempotency keys.
 //!
+//! No retention outlasts every delay, so such a write may also have a deadline. Its outcome is kept until the deadline,
+//! and from the deadline on it is rejected. Both use log time, so no clock's error can cause a second execution.
+//!
 //! The outcomes of consecutive writes share a record, a [page](OutcomePage): many writes of a session are mostly
 //! executed together, and a record for each would cost as much as the write. A page is removed when all its writes are
 //! acknowledged. Until then, its acknowledged outcomes are ignored.
@@ -119,11 +122,13 @@ pub(crate) struct IdempotencyScope<'c> {
 
 impl IdempotencyScope<'_> {
     /// Finds the outcome of the first request with the key, even if authentication was switched on or off since. An
-    /// outcome from a time without authentication belongs to all users, like a session of that time.
-    fn find(self, view: &dyn View, log_ms: u64, key: &Bytes) -> Option<CommandResult> {
+    /// outcome from a time without authentication belongs to all users, like a session of that time. Also returns
+    /// the key under which the outcome is stored.
+    fn find(self, view: &dyn View, log_ms: u64, key: &Bytes) -> Option<(Bytes, IdempotentOutcome)> {
         let find = |owner| {
-            let found = idempotent(view, &keys::idempotency_key_of(owner, key))?;
-            (found.forget_at_ms > log_ms).then_some(found.outcome)
+            let stored_key = keys::idempotency_key_of(owner, key);
+            let found = idempotent(view, &stored_key)?;
+            (found.forget_at_ms > log_ms).then_some((stored_key, found))
         };
         if !self.level.allows(Gate::SwitchedNames) {
             return find(self.owner);
@@ -148,7 +153,7 @@ pub(crate) enum ProposalAdmission {
 /// Looks a proposal up by its number and its idempotency key. `owner` is the user who owns the key, while
 /// authentication is on.
 pub(crate) fn admit(
-    overlay: &EntryOverlay<'_>,
+    overlay: &mut EntryOverlay<'_>,
     proposal: &Proposal,
     owner: Option<&str>,
 ) -> ProposalAdmission {
@@ -198,7 +203,7 @@ fn admit_request(overlay: &EntryOverlay<'_>, request: &RequestId) -> ProposalAdm
 }
 
 fn admit_idempotent(
-    overlay: &EntryOverlay<'_>,
+    overlay: &mut EntryOverlay<'_>,
     name: &IdempotencyKey,
     scope: IdempotencyScope<'_>,
 ) -> ProposalAdmission {
@@ -207,10 +212,24 @@ fn admit_idempotent(
     if let Err(rejection) = too_long {
         return ProposalAdmission::Rejected(rejection);
     }
-    match scope.find(overlay, overlay.log_ms(), &name.key) {
-        Some(outcome) => ProposalAdmission::Repeated(repeated(outcome)),
-        None => ProposalAdmission::New,
+    let log_ms = overlay.log_ms();
+    let deadline_passed = ProposalAdmission::Rejected(Rejection::DeadlinePassed { log_ms });
+    if name.not_after_ms > log_ms.saturating_add(IDEMPOTENCY_RETENTION_MS_MAX) {
+        // The outcome cannot be kept for that long.
+        return deadline_passed;
     }
+    if let Some((key, found)) = scope.find(overlay, log_ms, &name.key) {
+        // A new call with the caller's own key has a later deadline, until which its copies may arrive.
+        if name.not_after_ms > found.forget_at_ms && !crate::planted("repeat_does_not_extend") {
+            store_idempotent(overlay, key, name.not_after_ms, &outcome::encode(&found.outcome));
+        }
+        return ProposalAdmission::Repeated(repeated(found.outcome));
+    }
+    if (1..=log_ms).contains(&name.not_after_ms) && !crate::planted("deadline_ignored") {
+        // The write may have been executed, and its outcome forgotten.
+        return deadline_passed;
+    }
+    ProposalAdmission::New
 }
 
 fn repeated(outcome: CommandResult) -> CommandResult {
@@ -291,9 +310,13 @@ fn remember_idempotent(
 ) {
     let key = keys::idempotency_key_of(owner, &name.key);
     let retain_ms = name.retain_ms.min(IDEMPOTENCY_RETENTION_MS_MAX);
-    let forget_at_ms = overlay.log_ms().saturating_add(retain_ms);
+    let deadline_ms = if crate::planted("forget_before_deadline") { 0 } else { name.not_after_ms };
+    store_idempotent(overlay, key, overlay.log_ms().saturating_add(retain_ms).max(deadline_ms), outcome);
+}
+
+fn store_idempotent(overlay: &mut EntryOverlay<'_>, key: Bytes, forget_at_ms: u64, outcome: &Bytes) {
     if let Some(old) = idempotent(overlay, &key) {
-        debug_assert!(old.forget_at_ms <= overlay.log_ms(), "only an expired outcome is replaced");
+        assert!(old.forget_at_ms <= forget_at_ms, "no outcome is forgotten earlier than promised");
         overlay.delete(keys::expiry_note(old.forget_at_ms, &OutcomeOwner::IdempotencyKey(key.clone())));
     }
     let mut writer = RecordWriter::new(FORMAT, outcome.len() + 10);
@@ -429,7 +452,7 @@ pub(crate) fn query(
             let page = OutcomePage::of(view, *session, *sequence);
             page.outcome(*sequence).filter(|_| *sequence > acked_up_to)
         }
-        OutcomeKey::Idempotency { key } => scope.find(view, log_ms, key),
+        OutcomeKey::Idempotency { key } => scope.find(view, log_ms, key).map(|(_, found)| found.outcome),
     };
     QueryReply::Outcome(outcome.map(repeated))
 }

@@ -98,7 +98,7 @@ impl_codec! { enum Rejection: "refusal" {
     33 => Pool(error),
     34 => Quota(error),
     old 15 => read_refused_change,
-    never Paused | Succeeded
+    never Paused | Succeeded | DeadlinePassed
 } }
 
 /// A rejected change of the members, written by releases that did not tell the reasons apart.

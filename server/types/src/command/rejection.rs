@@ -145,6 +145,25 @@ pub enum Rejection {
         /// Timeline of the other site.
         by: Timeline,
     },
+    /// The deadline of a write has passed, or is more than a day ahead.
+    #[error("the write's deadline has passed, or is too far ahead; this attempt did nothing")]
+    DeadlinePassed {
+        /// Log time of the rejection, in milliseconds.
+        log_ms: u64,
+    },
+}
+
+impl Rejection {
+    /// Returns whether the state may give this rejection to the repetition of a write that it has executed.
+    pub const fn may_hide_outcome(&self) -> bool {
+        matches!(
+            self,
+            Self::Paused
+                | Self::Succeeded { .. }
+                | Self::DeadlinePassed { .. }
+                | Self::Auth(AuthRejection::NoToken | AuthRejection::Stale | AuthRejection::PermissionDenied)
+        )
+    }
 }
 
 /// Matches a [`Rejection`](crate::Rejection). A rejection by a subject is bound to a name and handled by one

@@ -36,6 +36,7 @@ names! {
         Rejection::MemberNotFound { .. } => "member not found",
         Rejection::MembershipRefused { .. } => "membership refused",
         Rejection::Paused => "paused",
+        Rejection::DeadlinePassed { .. } => "deadline passed",
         Rejection::Succeeded { .. } => "succeeded",
     }
 }
@@ -150,7 +151,7 @@ pub fn name(refusal: &Rejection) -> &'static str {
 pub(super) fn write(form: &mut EffectHasher, refusal: &Rejection) {
     form.word(name(refusal));
     match refusal {
-        Rejection::KeyEmpty | Rejection::Auth(_) | Rejection::Paused => {}
+        Rejection::KeyEmpty | Rejection::Auth(_) | Rejection::Paused | Rejection::DeadlinePassed { .. } => {}
         Rejection::Succeeded { by } => form.numbers([by.get()]),
         Rejection::TooLarge { what, size, limit } => {
             form.word(what);

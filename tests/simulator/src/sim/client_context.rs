@@ -15,6 +15,8 @@ use std::collections::BTreeMap;
 pub struct ClientContext<'w> {
     /// Current time.
     pub now: Time,
+    /// Estimate of the log time, once every running member has one.
+    pub log_time_ms: Option<u64>,
     /// Members that the client knows.
     pub nodes: &'w [u64],
     /// Kinds of writes in this run.

@@ -52,6 +52,8 @@ pub enum SimEvent {
         /// The request.
         request: MemberRequest,
     },
+    /// A request whose client has given up long ago arrives at some member.
+    HeldRequest(MemberRequest),
     /// An answer arrives at a client.
     Answer {
         /// The connection.

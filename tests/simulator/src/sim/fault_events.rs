@@ -124,6 +124,7 @@ impl World {
             Fault::Partition | Fault::Clog | Fault::ClientCut => self.cut_links(fault, victim),
             Fault::MoveLeader => self.admin(AdminRequest::MoveLeader(MemberId(0))),
             Fault::Membership => self.change_membership(),
+            Fault::HoldRequest => self.requests_to_hold += 2,
             Fault::Compaction => self.compact(),
             Fault::Silence | Fault::ClientFreeze | Fault::ClientDeath => self.strike_client(fault),
             Fault::SlowLinks | Fault::Drop | Fault::Duplicate | Fault::Reorder | Fault::ClockSkew => {}

@@ -80,11 +80,13 @@ pub enum Fault {
     ClientFreeze,
     /// A client dies, and another one takes its place.
     ClientDeath,
+    /// Writes with an idempotency key wait on their way for longer than they are remembered.
+    HoldRequest,
 }
 
 impl Fault {
     /// List of all faults.
-    pub const ALL: [Self; 33] = [
+    pub const ALL: [Self; 34] = [
         Self::Kill,
         Self::PowerCut,
         Self::PowerCutInWrite,
@@ -118,6 +120,7 @@ impl Fault {
         Self::Silence,
         Self::ClientFreeze,
         Self::ClientDeath,
+        Self::HoldRequest,
     ];
 
     /// Returns the name on the command line.

@@ -348,6 +348,11 @@ impl Node {
         Now { mono_us: self.clock.mono_us(now), wall_ms: self.clock.wall_ms(now) }
     }
 
+    /// Reads the log clock of the running process, if it has one.
+    pub fn log_time_ms(&self) -> Option<u64> {
+        self.process.as_ref()?.core.log_time_ms()
+    }
+
     /// Runs one round with all inputs. Returns whether there is work for another one.
     pub fn round(&mut self, now: Time) -> Result<bool, String> {
         let at = self.now(now);

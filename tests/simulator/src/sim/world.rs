@@ -88,6 +88,8 @@ pub struct World {
     pub struck: Vec<(u64, Fault)>,
     /// Number of future snapshots during which the sender or the receiver is killed.
     pub(super) doomed_snapshots: u64,
+    /// Number of future writes with an idempotency key that wait for long on their way.
+    pub(super) requests_to_hold: u64,
     /// Client whose requests a scenario controls.
     pub scenario_client: ScenarioClient,
     /// Number of machines, from which the next one gets its number.
@@ -135,6 +137,7 @@ impl World {
             last_strike: 0,
             struck: Vec::new(),
             doomed_snapshots: 0,
+            requests_to_hold: 0,
             scenario_client: ScenarioClient::default(),
             machines: settings.members,
             logger: logger(print),
@@ -230,6 +233,7 @@ impl World {
                 self.snapshot_arrives(from, to, checkpoint, message);
             }
             SimEvent::Ask { conn, tag, request } => self.request_arrives(conn, tag, request),
+            SimEvent::HeldRequest(request) => self.anonymous(request),
             SimEvent::Answer { conn, tag, result } => {
                 self.trace.note(format_args!("answer {conn}.{tag} {result:?}"));
                 self.hand_answered(conn, tag, &result);
@@ -426,9 +430,11 @@ impl World {
     ) {
         let nodes: Vec<u64> = self.nodes.values().filter(|node| !node.retired).map(|node| node.id).collect();
         let now = self.queue.now();
+        let log_time_ms = self.log_time_ms();
         let Some(client) = self.clients.get_mut(position) else { return };
         let mut context = ClientContext {
             now,
+            log_time_ms,
             nodes: &nodes,
             write_mix: &self.settings.write_mix,
             history: &mut self.history,

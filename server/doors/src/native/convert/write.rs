@@ -13,9 +13,12 @@ pub fn write(command: Command, options: Option<v1::WriteOptions>) -> Form<WriteR
     if options.request.is_some() && options.idempotency.is_some() {
         return Err(invalid("a write is named twice, by request and by idempotency; it can have one name"));
     }
+    if options.not_after_ms != 0 && options.idempotency.is_none() {
+        return Err(invalid("not_after_ms needs an idempotency key; add one, or leave the deadline out"));
+    }
     Ok(WriteRequest {
         request: options.request.map(request_id).transpose()?,
-        idempotency: options.idempotency.map(idempotency).transpose()?,
+        idempotency: options.idempotency.map(|name| idempotency(name, options.not_after_ms)).transpose()?,
         guards: key::guards(options.guards)?,
         command,
         timeout_ms: options.timeout_ms,
@@ -38,7 +41,7 @@ fn request_id(id: v1::RequestId) -> Form<RequestId> {
     Ok(RequestId { session: SessionId(id.session), sequence: id.sequence, acked_up_to: id.acked_up_to })
 }
 
-fn idempotency(name: v1::IdempotencyKey) -> Form<IdempotencyKey> {
+fn idempotency(name: v1::IdempotencyKey, not_after_ms: u64) -> Form<IdempotencyKey> {
     if name.key.is_empty() || name.key.len() > IDEMPOTENCY_KEY_BYTES_MAX {
         return Err(invalid(format!(
             "the idempotency key has {} bytes; it must have 1 to {IDEMPOTENCY_KEY_BYTES_MAX}",
@@ -48,7 +51,7 @@ fn idempotency(name: v1::IdempotencyKey) -> Form<IdempotencyKey> {
     if name.retain_ms == 0 {
         return Err(invalid("idempotency.retain_ms is 0; say for how long the outcome is to be remembered"));
     }
-    Ok(IdempotencyKey { key: name.key, retain_ms: name.retain_ms })
+    Ok(IdempotencyKey { key: name.key, retain_ms: name.retain_ms, not_after_ms })
 }
 
 /// Converts a put into an operation of a transaction, without its `options`.

@@ -3,12 +3,13 @@
 //! A client with a session gives its writes request ids, and repeats them until it knows their outcome, keeps the
 //! session alive, acquires locks and writes under their tokens. A client without a session sends each request once.
 //!
-//! Modules: `arrival` (messages from connections), `session` (opening and keep-alives), `claims` (use of locks and
+//! Modules: `arrival` (messages from connections), `deadline` (deadlines of writes), `session` (opening and keep-alives), `claims` (use of locks and
 //! elections), `claim` (knowledge about a single claim), `listener` (the watch of a lock).
 
 mod arrival;
 mod claim;
 mod claims;
+mod deadline;
 mod listener;
 mod session;
 
@@ -26,8 +27,9 @@ use bytes::Bytes;
 use oarlock_node::request::{
     Certainty, Consistency, MemberReply, MemberRequest, Refusal, RequestResult as Answered, WriteRequest,
 };
-use oarlock_types::command::{Guard, IdempotencyKey, OutcomeKey, ReplyBody, TokenScope};
-use oarlock_types::{Command, Query, Rejection, Revision, SessionId};
+use oarlock_proto::call_attempts::CallAttempts;
+use oarlock_types::command::{Guard, OutcomeKey, ReplyBody, TokenScope};
+use oarlock_types::{Command, Query, Rejection, Revision};
 use std::collections::BTreeMap;
 
 /// Maximum number of requests that a client has under way.
@@ -93,8 +95,7 @@ struct PendingRequest {
     deadline: Time,
     /// Time of the next attempt. Until then, no answer is expected.
     again_at: Option<Time>,
-    /// True if an attempt may have had an effect.
-    doubtful: bool,
+    attempts: CallAttempts,
     purpose: RequestPurpose,
 }
 
@@ -270,16 +271,7 @@ impl SimulatedClient {
         }
         match self.kind {
             ClientKind::Watcher | ClientKind::Absent => {}
-            ClientKind::Raw => {
-                let command = workload::command(context.write_mix, &mut self.chance, number, SessionId(0));
-                let key = || IdempotencyKey { key: number.to_string().into(), retain_ms: RETAIN_MS };
-                let idempotency = self.chance.one_in(3).then(key);
-                self.ask(
-                    context,
-                    MemberRequest::Write(WriteRequest { idempotency, ..WriteRequest::of(command) }),
-                    RequestPurpose::Plain,
-                );
-            }
+            ClientKind::Raw => self.begin_without_session(context, number),
             ClientKind::Session | ClientKind::Claimant => self.begin_named(context, number),
         }
     }
@@ -338,7 +330,7 @@ impl SimulatedClient {
             sent: 0,
             deadline: 0,
             again_at: None,
-            doubtful: false,
+            attempts: CallAttempts::default(),
             purpose,
         };
         self.send(context, call, request);
@@ -353,7 +345,13 @@ impl SimulatedClient {
         self.ask(context, request, RequestPurpose::Plain);
     }
 
-    fn send(&mut self, context: &mut ClientContext<'_>, mut call: PendingRequest, request: MemberRequest) {
+    fn send(
+        &mut self,
+        context: &mut ClientContext<'_>,
+        mut call: PendingRequest,
+        mut request: MemberRequest,
+    ) {
+        deadline::begin_copy(context, &mut call, &mut request);
         if self.link.is_none() && !context.nodes.is_empty() {
             let node = *self.chance.pick(context.nodes);
             *context.next_conn += 1;
@@ -376,11 +374,11 @@ impl SimulatedClient {
         let Some(mut call) = self.calls.remove(&tag) else { return };
         context.stats.count(outcome_name(&result));
         let may_repeat = self.may_repeat(&context.history[call.operation].request);
+        let may_repeat = deadline::end_copy(&mut call, &result) && may_repeat;
         if let Err(refusal) = &result
             && refusal.certainty() != Certainty::Rejected
             && !matches!(refusal, Refusal::Invalid { .. })
         {
-            call.doubtful |= refusal.certainty() == Certainty::Unknown;
             if !matches!(refusal, Refusal::Unknown { .. }) && self.chance.one_in(2) {
                 // Another member may answer. Requests that are under way over this connection are repeated there.
                 self.hang_up(context);
@@ -418,7 +416,10 @@ impl SimulatedClient {
     fn finish(&mut self, context: &mut ClientContext<'_>, call: PendingRequest, result: Answered) {
         let mut fate = SimulatedOutcome::of(result);
         let lost = matches!(&fate, SimulatedOutcome::Rejected(Rejection::SessionNotFound { .. }));
-        if call.doubtful && (lost || matches!(fate, SimulatedOutcome::NotDone(_))) {
+        let is_late = matches!(&fate, SimulatedOutcome::Rejected(Rejection::DeadlinePassed { .. }));
+        let may_have_effect =
+            call.attempts.may_have_effect() && !oarlock_state::planted("open_copy_no_effect");
+        if may_have_effect && (lost || is_late || matches!(fate, SimulatedOutcome::NotDone(_))) {
             fate = SimulatedOutcome::Unknown; // an earlier attempt may have been executed
         }
         let operation = &mut context.history[call.operation];

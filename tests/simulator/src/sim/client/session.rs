@@ -71,7 +71,7 @@ impl SimulatedClient {
             principal: principal.clone(),
             is_lease: false,
         });
-        let key = IdempotencyKey { key: principal.clone().into(), retain_ms: RETAIN_MS };
+        let key = IdempotencyKey { key: principal.clone().into(), retain_ms: RETAIN_MS, not_after_ms: 0 };
         let write = WriteRequest { idempotency: Some(key), ..WriteRequest::of(command) };
         self.ask(context, MemberRequest::Write(write), RequestPurpose::Open { principal });
     }

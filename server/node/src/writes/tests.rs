@@ -1,0 +1,172 @@
+//! Tests of the list of pending writes.
+
+use super::*;
+use oarlock_types::{Rejection, RequestId, SessionId};
+
+const ORIGIN: Origin = Origin { conn: 7, tag: 1 };
+
+fn write(origin: Origin) -> PendingWrite {
+    let command = Command::TouchSessions { sessions: Vec::new() };
+    let (id, request, idempotency, guards) = (ProposalId::default(), None, None, Vec::new());
+    let proposal = Proposal { id, request, idempotency, guards, caller: Caller::Server, command };
+    let limit = TimeLimit { deadline_us: 1_000, timeout_ms: 1 };
+    PendingWrite { origin: Some(origin), proposal, from: None, limit, bytes: 1, may_be_in_snapshot: false }
+}
+
+fn named(sequence: u64) -> PendingWrite {
+    let mut write = write(ORIGIN);
+    write.proposal.request = Some(RequestId { session: SessionId(1), sequence, acked_up_to: 0 });
+    write
+}
+
+fn none() -> PendingWrites {
+    PendingWrites::new((MemberId(1), 1), QueueLoad { requests: 100, bytes: 100 }, 2)
+}
+
+/// Applies these writes, which the log has in an entry of `term`. Returns how many replies were due.
+fn apply(
+    writes: &mut PendingWrites,
+    term: u64,
+    counts: impl IntoIterator<Item = u64>,
+) -> (usize, RefusedWrites) {
+    let ids = counts.into_iter().map(|count| ProposalId { node: MemberId(1), boot: 1, count });
+    let answered = ids.filter(|id| writes.answer(*id, Err(Rejection::KeyEmpty), 0).is_some()).count();
+    (answered, writes.applied(term, 0).1)
+}
+
+fn counts(batch: &[Proposal]) -> Vec<u64> {
+    batch.iter().map(|proposal| proposal.id.count).collect()
+}
+
+#[test]
+fn an_entry_without_local_writes_does_not_adopt_those_of_an_earlier_term() {
+    let mut writes = none();
+    writes.add(write(ORIGIN), 0).expect("there is room");
+    writes.mark_handed_out(2, 1);
+    writes.add(write(ORIGIN), 0).expect("there is room");
+    // The new leader proposes forwarded writes before it has applied an entry of its term.
+    assert!(writes.next_batch(3, 100).is_empty(), "the first is undecided");
+    writes.mark_handed_out(3, 0);
+    assert!(writes.next_batch(3, 100).is_empty(), "it is still undecided");
+    assert_eq!(apply(&mut writes, 3, []), (0, Vec::new()));
+    assert_eq!(counts(&writes.next_batch(3, 100)), [1, 2], "the first was lost, and goes before the second");
+}
+
+#[test]
+fn a_write_that_a_snapshot_holds_is_not_waited_for_when_a_later_one_is_applied() {
+    let mut writes = none();
+    for sequence in 1..=3 {
+        writes.add(named(sequence), 0).expect("there is room");
+    }
+    writes.mark_handed_out(2, 2);
+    assert!(writes.snapshot_installed(0).is_empty(), "both have names");
+    assert_eq!(writes.next_batch(2, 100).len(), 3, "they are repeated");
+    writes.mark_handed_out(2, 3);
+    let (answered, refused) = apply(&mut writes, 2, [2]);
+    assert_eq!(answered, 1);
+    assert!(matches!(refused[..], [(ORIGIN, Refusal::Unknown { .. })]), "the first: {refused:?}");
+    assert_eq!(apply(&mut writes, 2, [3]), (1, Vec::new()), "the third was handed out once");
+    assert!(writes.is_empty() && writes.ordinary() == QueueLoad::default());
+}
+
+#[test]
+fn a_write_is_answered_while_it_waits_to_be_repeated() {
+    let mut writes = none();
+    writes.add(named(1), 0).expect("there is room");
+    writes.mark_handed_out(2, 1);
+    writes.snapshot_installed(0);
+    assert_eq!(apply(&mut writes, 2, [1]), (1, Vec::new()), "by the first proposal");
+    writes.mark_handed_out(2, 1);
+    assert_eq!(apply(&mut writes, 2, [1]), (0, Vec::new()), "and once only");
+    assert!(writes.is_empty());
+}
+
+#[test]
+fn a_write_that_a_snapshot_may_hold_is_unknown_when_it_expires() {
+    let mut writes = none();
+    writes.add(named(1), 0).expect("there is room");
+    writes.mark_handed_out(2, 1);
+    assert!(writes.snapshot_installed(0).is_empty(), "it is repeated");
+    let refused = writes.expire(u64::MAX, MemberId(0));
+    assert!(matches!(refused[..], [(ORIGIN, Refusal::Unknown { .. })]), "{refused:?}");
+}
+
+#[test]
+fn proposals_of_another_process_answer_no_request() {
+    let mut writes = none();
+    writes.add(write(ORIGIN), 0).expect("there is room");
+    writes.mark_handed_out(2, 1);
+    for (node, boot) in [(MemberId(1), 2), (MemberId(2), 1)] {
+        assert_eq!(writes.answer(ProposalId { node, boot, count: 1 }, Err(Rejection::KeyEmpty), 0), None);
+    }
+    assert_eq!(writes.applied(2, 0), (None, Vec::new()));
+    assert!(!writes.is_empty());
+}
+
+/// Adds a write of a user. Returns how many writes are queued.
+fn put(writes: &mut PendingWrites, user: &str, conn: u64) -> usize {
+    let mut write = write(Origin { conn, tag: 1 });
+    write.proposal.caller = Caller::user(user, 1);
+    writes.add(write, 0).expect("there is room");
+    writes.next_batch(2, 100).len()
+}
+
+#[test]
+fn a_tenant_with_neighbours_has_a_part_under_way_and_the_rest_follows() {
+    let mut writes = none();
+    let alone: Vec<_> = (0..4).map(|_| put(&mut writes, "flood", 1)).collect();
+    assert_eq!(alone, [1, 2, 3, 4], "no other tenant waits");
+    assert_eq!(put(&mut writes, "app", 2), 5);
+    assert_eq!([put(&mut writes, "flood", 1), put(&mut writes, "flood", 3)], [5, 5], "they wait");
+    assert_eq!(put(&mut writes, "app", 2), 6, "it has one of two");
+    writes.mark_handed_out(2, 6);
+    apply(&mut writes, 2, 1..=2);
+    assert!(!writes.has_queued(), "it has two still");
+    apply(&mut writes, 2, 3..=4);
+    assert_eq!(counts(&writes.next_batch(2, 100)), [7, 8]);
+    writes.mark_handed_out(2, 2);
+    apply(&mut writes, 2, 5..=8);
+    assert!(writes.is_empty() && writes.ordinary() == QueueLoad::default());
+}
+
+#[test]
+fn where_members_are_far_more_is_under_way() {
+    let mut writes = none();
+    writes.set_latency(1_500);
+    assert_eq!(put(&mut writes, "app", 2), 1);
+    let queued = (0..6).map(|_| put(&mut writes, "flood", 1)).last();
+    assert_eq!(queued, Some(1 + 4), "two for each of two milliseconds");
+    assert_eq!(writes.expire(1_000, MemberId(1)).len(), 7);
+    assert!(writes.is_empty() && writes.ordinary() == QueueLoad::default());
+}
+
+#[test]
+fn a_write_is_not_sent_again_after_its_client_was_answered() {
+    let mut writes = none();
+    writes.add(named(1), 0).expect("there is room");
+    writes.mark_handed_out(2, 1);
+    let first = writes.handed_out_between(1, 1).remove(0);
+    assert_eq!(first.request, named(1).proposal.request);
+    assert_eq!(writes.expire(u64::MAX, MemberId(2)).len(), 1);
+    let again = writes.handed_out_between(1, 1).remove(0);
+    assert_eq!((again.id, again.request, again.command), (first.id, None, Command::Txn(KvTxn::default())));
+}
+
+#[test]
+fn a_rejection_that_may_hide_the_outcome_in_a_snapshot_is_unknown() {
+    let answer = |rejection: Rejection| {
+        let mut writes = none();
+        writes.add(named(1), 0).expect("there is room");
+        writes.mark_handed_out(2, 1);
+        writes.snapshot_installed(0);
+        writes.answer(ProposalId { node: MemberId(1), boot: 1, count: 1 }, Err(rejection), 0)
+    };
+    assert!(matches!(answer(Rejection::Paused), Some((ORIGIN, Err(Refusal::Unknown { .. })))));
+    assert!(matches!(answer(Rejection::KeyEmpty), Some((ORIGIN, Err(Refusal::Rejected(_))))));
+}
+
+#[test]
+#[should_panic(expected = "snapshot of its memory")]
+fn a_process_that_finds_its_own_future_stops() {
+    none().answer(ProposalId { node: MemberId(1), boot: 1, count: 1 }, Err(Rejection::KeyEmpty), 0);
+}
