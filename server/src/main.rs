@@ -1,12 +1,13 @@
 //! `oarlockd`: the server of an Oarlock cluster.
 //!
 //! Exit status: 0 after an orderly stop or a successful `--check`, 1 when it could not start, 2 for wrong settings, 3
-//! when the member was removed from the cluster. It aborts when it can no longer keep its promises; the last line of
-//! the log says why.
+//! when the member was removed from the cluster, 4 when its data must not be used any more. It aborts when it can no
+//! longer keep its promises; the last line of the log says why.
 
 use oarlock_base::config::{Config, ConfigError};
 use oarlock_base::fatal;
 use oarlock_base::observe::log;
+use oarlock_node::lifecycle::MemberStartError;
 use oarlock_node::runtime::ExitReason;
 use oarlock_node::storage::data_dir::DataDir;
 use oarlock_server::{check, serve};
@@ -59,11 +60,15 @@ fn run(config: &Config, logger: &Logger) -> u8 {
             Ok(ExitReason::SiteOrder) => warn!(logger, "starting again to carry out an order for this site"),
             Ok(ending) => {
                 info!(logger, "ended"; "because" => format!("{ending:?}"));
-                return if ending == ExitReason::Removed { 3 } else { 0 };
+                return match ending {
+                    ExitReason::Removed => 3,
+                    ExitReason::Untrusted => 4,
+                    _ => 0,
+                };
             }
             Err(error) => {
                 error!(logger, "cannot start"; "error" => %error);
-                return 1;
+                return if matches!(error, MemberStartError::Stopped { .. }) { 4 } else { 1 };
             }
         }
     }

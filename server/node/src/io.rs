@@ -3,6 +3,7 @@
 use super::applier::heavy_entry::{ApplyDone, ApplyJob};
 use crate::cluster_view::ClusterView;
 use crate::consensus::{SyncDone, SyncJob};
+use crate::peer_memory::PeerMemory;
 use crate::request::{MemberRequest, Origin, RaftRole, RequestResult, WatchFrame, request_bytes};
 use crate::sites::SiteStatus;
 use crate::storage::state::{DeferredDrop, FlushDone, FlushJob};
@@ -220,6 +221,13 @@ pub enum CoreOutput {
         term: u64,
         /// Id of the leader; zero if unknown.
         leader: MemberId,
+    },
+    /// Save what this member remembers of the others.
+    Remember {
+        /// The whole memory, for [`CoreOptions::memory`](crate::options::CoreOptions::memory) at the next start.
+        memory: Box<PeerMemory>,
+        /// The memory must be on disk before the next output is carried out.
+        is_urgent: bool,
     },
     /// Stop for good, because this member was removed from the cluster.
     Removed,

@@ -38,7 +38,7 @@
 //! | [`consensus`], [`storage`], [`log_format`] | agreement on the log; data on disk; entries as bytes |
 //! | [`session`], [`watch`] | lifetimes of sessions; events for watchers |
 //! | [`sites`] | status of sites; switchover, failover and return |
-//! | [`peer`] | connections between members |
+//! | [`peer`], [`peer_memory`] | connections between members; what they remember of each other |
 //! | [`runtime`] | the threads and tasks of a running member |
 //! | [`lifecycle`], [`initial_cluster`], [`restore`] | start of a member; a new cluster; a cluster from a saved state |
 //! | [`log_feed`], [`archive`] | the committed log for archivers; their files, and restores from them |
@@ -61,6 +61,7 @@ pub mod member_core;
 pub mod messages;
 pub mod options;
 pub mod peer;
+pub mod peer_memory;
 pub mod request;
 pub mod restore;
 pub mod runtime;

@@ -1,6 +1,7 @@
 //! Settings of a core, fixed at its start.
 
 use crate::consensus::FailoverOrder;
+use crate::peer_memory::PeerMemory;
 use crate::storage::state::StateOptions;
 use oarlock_state::CountIndexOptions;
 use oarlock_types::{MemberId, ReleaseLevel};
@@ -66,6 +67,8 @@ pub struct CoreOptions {
     pub state: StateOptions,
     /// The last order to begin a timeline that this member has taken.
     pub failover: Option<FailoverOrder>,
+    /// What earlier processes of this member have learned about the others.
+    pub memory: PeerMemory,
 }
 
 impl CoreOptions {
@@ -98,6 +101,7 @@ impl CoreOptions {
             quota_bytes: u64::MAX,
             state: StateOptions::default(),
             failover: None,
+            memory: PeerMemory::default(),
         }
     }
 

@@ -93,6 +93,8 @@ pub enum Gate {
     DatedRecovery,
     /// Sessions that a restore keeps, because they are the time to live of keys.
     Leases,
+    /// Members that remember each other's data directories, and compare their states with those of all voters.
+    MemberChecks,
 }
 
 impl Gate {
@@ -111,7 +113,7 @@ impl Gate {
             | Self::Quota
             | Self::Invitations => ReleaseLevel(2),
             Self::EventTimes | Self::Sites => ReleaseLevel(3),
-            Self::LogTime | Self::DatedRecovery | Self::Leases => ReleaseLevel(4),
+            Self::LogTime | Self::DatedRecovery | Self::Leases | Self::MemberChecks => ReleaseLevel(4),
         }
     }
 
@@ -134,6 +136,7 @@ impl Gate {
             Self::LogTime => "a time that does not follow the wall clock",
             Self::DatedRecovery => "a recovery whose revisions depend on the date",
             Self::Leases => "a time to live that survives a restore",
+            Self::MemberChecks => "a comparison of all members",
         }
     }
 }

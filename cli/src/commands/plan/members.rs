@@ -112,6 +112,7 @@ auto-compaction-retention = "24h"
 # Used only at the first start.
 initial-cluster = "{initial_cluster}"
 initial-cluster-token = "{token}"
+wait-for-all-members = true
 
 # Clients need a certificate of the cluster's CA.
 cert-file = "/etc/oarlock/member.crt"

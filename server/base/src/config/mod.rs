@@ -134,6 +134,8 @@ pub struct Config {
     pub start: ClusterStart,
     /// The file of `--join-token-file`, if it does not exist and `--initial-cluster` counts instead.
     pub missing_invitation: Option<PathBuf>,
+    /// At the first start, wait until all founding members answer.
+    pub wait_for_all_members: bool,
     /// Continue as the only member of a new cluster, with the data of this member.
     pub force_new_cluster: bool,
     /// Intervals of heartbeats and elections.
@@ -256,6 +258,7 @@ impl Config {
             data_dir,
             start,
             missing_invitation,
+            wait_for_all_members: settings.wait_for_all_members.unwrap_or(false),
             force_new_cluster: settings.force_new_cluster.unwrap_or(false),
             timing: Timing::from_settings(&settings)?,
             bounds,

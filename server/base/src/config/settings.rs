@@ -60,6 +60,8 @@ settings! {
     /// processes
     #[arg(hide_env_values = true)]
     join_token: Hidden, "LINE";
+    /// At the first start, wait until all members of --initial-cluster answer: one may know that this member lost its data [default: false]
+    wait_for_all_members: bool, "true|false";
     /// Go on alone, as a new cluster with this member's data: when most of the others are lost for good [default: false]
     force_new_cluster: bool, "true|false";
     /// As whom to ask for --join, if authentication is on: NAME:PASSWORD, or NAME and one of the flags below

@@ -1,5 +1,5 @@
-//! Errors of a replica. After all of them except [`ReplicaStartError`] and [`StepError::LogLost`], the replica
-//! continues unchanged.
+//! Errors of a replica. After all of them except [`ReplicaStartError`], [`StepError::LogLost`] and
+//! [`StepError::Contradiction`], the replica continues unchanged.
 
 use super::options::{ENTRY_BYTES_MAX, PENDING_READS_MAX};
 use crate::storage::StorageError;
@@ -76,14 +76,26 @@ pub enum StepError {
     /// The leader has a record that this member acknowledged entries which it no longer has. The member must stop:
     /// its votes and acknowledgements cannot be trusted.
     #[error(
-        "the leader knows that this member acknowledged entry {acknowledged}, but its log ends at {last}: \
-         data was lost. Stop this member, remove it from the cluster and add it anew"
+        "the leader knows that this member acknowledged entry {acknowledged}, but its log ends at {last}"
     )]
     LogLost {
         /// Last entry that this member acknowledged, according to the leader.
         acknowledged: u64,
         /// Last entry in the log.
         last: u64,
+    },
+    /// The leader has another entry in the place of one that this member knows to be committed. The member must stop:
+    /// it would serve a history that the others have abandoned.
+    #[error(
+        "entry {index} is committed with term {own_term} here, and the leader has it with term {leader_term}"
+    )]
+    Contradiction {
+        /// Index of the entry.
+        index: u64,
+        /// Term of this member's entry.
+        own_term: u64,
+        /// Term of the leader's entry.
+        leader_term: u64,
     },
 }
 

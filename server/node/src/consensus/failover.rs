@@ -7,6 +7,7 @@
 //! **Invariant:** configuration changes of earlier timelines reach the state as they did on every other member, but do
 //! not change who votes.
 
+use super::inbound::named_entries;
 use super::{Replica, ReplicaOptions, conf};
 use crate::storage::{LogStore, StorageResult};
 use bytes::Bytes;
@@ -144,14 +145,8 @@ impl Replica {
             start.conflict_term = None;
             return false;
         }
-        let snapshot = message.snapshot.as_ref().map(|snapshot| snapshot.get_metadata());
-        let first = match (message.msg_type(), snapshot) {
-            (MessageType::MsgAppend, _) => (message.index, message.log_term),
-            (MessageType::MsgSnapshot, Some(meta)) => (meta.index, meta.term),
-            _ => return false,
-        };
-        let named = message.entries.iter().map(|entry| (entry.index, entry.term));
-        let mut shared = std::iter::once(first).chain(named).take_while(|(index, _)| *index <= log.committed);
+        let Some(first) = named_entries(message).next() else { return false };
+        let mut shared = named_entries(message).take_while(|(index, _)| *index <= log.committed);
         let differs = |(index, term): (u64, u64)| {
             !start.is_old(term) || log.term(index).is_ok_and(|own| own != 0 && own != term)
         };

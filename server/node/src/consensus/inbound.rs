@@ -11,7 +11,7 @@ impl Replica {
     ///
     /// # Errors
     /// The message is invalid or not for this replica. It is dropped, which Raft tolerates. After
-    /// [`StepError::LogLost`], however, the caller must stop the member.
+    /// [`StepError::LogLost`] and [`StepError::Contradiction`], however, the caller must stop the member.
     pub fn step(&mut self, message: Bytes) -> Result<(), StepError> {
         let message = self.admit(message)?;
         if message.msg_type() == MessageType::MsgSnapshot {
@@ -50,10 +50,23 @@ impl Replica {
         if self.step_before_cut(&message) {
             return;
         }
+        let is_beyond_log = message.index > self.raw.raft.raft_log.last_index();
+        if message.msg_type() == MessageType::MsgAppendResponse
+            && is_beyond_log
+            && !message.reject
+            && message.term <= self.raw.raft.term
+        {
+            // The follower has acknowledged committed entries of another history, or answers an earlier leadership.
+            return;
+        }
         self.delay_campaign(&message);
         // The raft crate only refuses late replies from members that were removed.
         if let Err(error) = self.step_without_needless_reply(message) {
             slog::debug!(self.logger, "message dropped"; "reason" => %error);
+        }
+        if self.raw.snap().is_some() {
+            // The raft crate has taken the snapshot's configuration. An older change must not be applied on top of it.
+            self.held_back.clear();
         }
         self.pin_timeout();
     }
@@ -70,6 +83,7 @@ impl Replica {
         }
         check_entries(&message)?;
         self.check_acknowledged(&message)?;
+        self.check_committed(&message)?;
         Ok(message)
     }
 
@@ -85,6 +99,41 @@ impl Replica {
         }
         Ok(())
     }
+
+    /// Compares the committed entries with those that a leader names. They differ only if a member has voted after it
+    /// lost data. The raft crate would acknowledge them without a comparison.
+    fn check_committed(&self, message: &Message) -> Result<(), StepError> {
+        let log = &self.raw.raft.raft_log;
+        // After a failover, such a member is stranded, and waits to be returned.
+        let is_stranded = || {
+            self.timeline_start
+                .as_ref()
+                .is_some_and(|start| start.is_old(log.term(log.committed).unwrap_or(0)))
+        };
+        if message.term < self.raw.raft.term || oarlock_state::planted("committed_not_compared") {
+            return Ok(());
+        }
+        for (index, leader_term) in named_entries(message).take_while(|(index, _)| *index <= log.committed) {
+            // Entries before the log's base have the term zero.
+            let own_term = log.term(index).unwrap_or(0);
+            if own_term != 0 && own_term != leader_term && !is_stranded() {
+                return Err(StepError::Contradiction { index, own_term, leader_term });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns index and term of the entries that a leader's append or snapshot names, in order.
+pub(super) fn named_entries(message: &Message) -> impl Iterator<Item = (u64, u64)> {
+    let first = match (message.msg_type(), &message.snapshot) {
+        (MessageType::MsgAppend, _) => Some((message.index, message.log_term)),
+        (MessageType::MsgSnapshot, Some(snapshot)) => {
+            Some((snapshot.get_metadata().index, snapshot.get_metadata().term))
+        }
+        _ => None,
+    };
+    first.into_iter().chain(message.entries.iter().map(|entry| (entry.index, entry.term)))
 }
 
 /// Returns whether members send each other messages of this type. They do not forward proposals and reads, which

@@ -110,6 +110,22 @@ impl Replica {
         }
     }
 
+    /// Index and term of an entry that is committed and on this member's disk; zeros for none. No later log of this member
+    /// may lack it.
+    pub fn durable_committed_entry(&self) -> (u64, u64) {
+        let log = &self.raw.raft.raft_log;
+        let durable = if oarlock_state::planted("report_uncommitted") { u64::MAX } else { log.committed };
+        let index = durable.min(self.durable_index());
+        // The term is zero for an entry before a snapshot that is being installed.
+        log.term(index).ok().filter(|term| *term != 0).map_or((0, 0), |term| (index, term))
+    }
+
+    /// Returns whether the log has this entry, or begins after it.
+    pub fn has_entry(&self, index: u64, term: u64) -> bool {
+        let log = &self.raw.raft.raft_log;
+        index < log.first_index() || log.term(index) == Ok(term)
+    }
+
     /// Configuration after the last entry that was handed out, encoded by [`conf`].
     pub fn conf_state(&self) -> bytes::Bytes {
         conf::encode(&self.raw.raft.prs().conf().to_conf_state())

@@ -117,6 +117,7 @@ impl RaftDriver {
             CoreInput::Handshake { node, level } => {
                 self.levels.handshake(node, level);
                 self.replica.report_connection(node, level.is_some());
+                self.introduce_after_handshake(node, level);
             }
             CoreInput::AnswersPings { node, answers } => self.takeover.handshake(node, answers),
             CoreInput::RoundTrip { node, us } => {
@@ -126,6 +127,8 @@ impl RaftDriver {
             CoreInput::Successor(timeline) => self.hear_of_successor(timeline),
             CoreInput::SnapshotSent { .. } if oarlock_state::planted("snapshot_never_reported") => {}
             CoreInput::SnapshotSent { to, delivered } => self.replica.report_snapshot(to, delivered),
+            // The leader sends its snapshot again.
+            CoreInput::SnapshotStaged { .. } if self.introductions.are_awaited() => {}
             CoreInput::SnapshotStaged { index: _, message } => {
                 let stepped = self.replica.step_staged(message);
                 self.handle_step_result(stepped);
@@ -143,7 +146,10 @@ impl RaftDriver {
         match stepped {
             Ok(()) => {}
             Err(error @ StepError::LogLost { .. }) => {
-                self.fatal.get_or_insert(StorageError::State(error.to_string()));
+                self.fatal.get_or_insert(StorageError::DataLost(error.to_string()));
+            }
+            Err(error @ StepError::Contradiction { .. }) => {
+                self.fatal.get_or_insert(StorageError::Contradiction(error.to_string()));
             }
             Err(
                 error @ (StepError::Malformed(_)

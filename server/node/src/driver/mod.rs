@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | [`input`] | inputs, and the admission of requests |
 //! | [`peer_messages`] | messages from and to other members |
+//! | [`introductions`] | proof that a member has lost data |
 //! | [`propose`] | log entries, made of collected writes |
 //! | [`ticks`], [`leadership`], [`snapshot_install`], [`shutdown`] | reactions to these events |
 //! | [`takeover`] | replacement of a slow leader |
@@ -26,6 +27,7 @@ mod disk_space;
 mod forward;
 mod forwarded_writes;
 mod input;
+mod introductions;
 mod invitations;
 mod keep_alives;
 mod latency;
@@ -57,6 +59,7 @@ use bytes::Bytes;
 use disk_space::DiskSpaceRecovery;
 use forward::{ForwardReceiver, ForwardSender};
 use forwarded_writes::ForwardedWrites;
+use introductions::Introductions;
 use keep_alives::PendingKeepAlives;
 use latency::MemberLatencies;
 use oarlock_proto::internal::peer::Envelope;
@@ -109,6 +112,7 @@ pub struct RaftDriver {
     admin_requests: PendingAdminRequests,
     admin_queue: AdminQueue,
     levels: ReleaseLevels,
+    introductions: Introductions,
     /// Index of the last entry that this leader proposed and that may change an invitation.
     invitation_proposed: u64,
     outgoing: Vec<(MemberId, Body)>,
@@ -165,6 +169,7 @@ impl RaftDriver {
             admin_requests: PendingAdminRequests::new(options.boot),
             admin_queue: AdminQueue::new(options.node, options.boot),
             levels: ReleaseLevels::default(),
+            introductions: Introductions::new(options.memory.clone()),
             invitation_proposed: 0,
             outgoing: Vec::new(),
             ended_processes: Vec::new(),
@@ -243,6 +248,10 @@ impl RaftDriver {
     fn cluster_changed(&mut self, cluster: Arc<ClusterView>) {
         let response = self.admin_queue.applied(cluster.conf_change, &cluster.conf_state);
         self.send_admin_responses(response);
+        let stays = |node: &MemberId| cluster.members.iter().any(|member| member.node == *node);
+        for removed in self.cluster.members.iter().map(|member| member.node).filter(|node| !stays(node)) {
+            self.introductions.forget(removed);
+        }
         self.cluster = cluster;
         self.sites_changed();
         self.update_write_latency();
@@ -251,7 +260,7 @@ impl RaftDriver {
     /// Does one round. Returns true if another round at once would have something to do.
     ///
     /// # Errors
-    /// Local storage failed, or the leader has proof that this member lost log entries. The member must stop.
+    /// Local storage failed, or another member has proof that this one lost data. The member must stop.
     pub fn round(
         &mut self,
         now: Now,
@@ -262,6 +271,8 @@ impl RaftDriver {
         let leader_term = self.leader_term;
         self.hand_over_if_disk_stalls(now);
         self.finish_install(now)?;
+        self.work_on_introductions(now, outputs);
+        self.fatal.take().map_or(Ok(()), Err)?;
         if self.installing.is_none() {
             self.ended_processes.drain(..).for_each(|node| self.replica.report_process_ended(node));
             self.follow_leader_changes(now);

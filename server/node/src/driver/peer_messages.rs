@@ -31,14 +31,12 @@ impl RaftDriver {
             slog::warn!(self.logger, "message of an unknown kind dropped"; "from" => %from);
             return;
         };
-        if !matches!(body, Body::Ping(_) | Body::Pong(_) | Body::SitesProgress(_)) {
+        if !matches!(body, Body::Ping(_) | Body::Pong(_) | Body::SitesProgress(_) | Body::Introduction(_)) {
             self.note_message(now, from);
         }
         match body {
-            Body::Raft(message) => {
-                let stepped = self.replica.step(message);
-                self.handle_step_result(stepped);
-            }
+            Body::Raft(message) => self.receive_raft(from, message),
+            Body::Introduction(introduction) => self.receive_introduction(from, introduction),
             Body::Forward(forward) => self.receive_forward(from, forward),
             Body::ForwardRefused(refused) => self.forward_refused(now, refused),
             Body::ReadIndex(request) => self.read_index_asked(now, from, request.context),

@@ -72,6 +72,18 @@ impl RaftDriver {
         (self.options.node, self.options.level)
     }
 
+    /// Returns true if the programs of this member and of another one know a feature. Messages between two members need
+    /// not wait until the cluster's level has risen.
+    pub(super) fn shares_gate(&self, node: MemberId, gate: Gate) -> bool {
+        let announced = self.levels.announced.get(&node).copied().unwrap_or_default();
+        self.options.level.min(announced.max(self.cluster.level)).allows(gate)
+    }
+
+    /// Returns the connected members with which this one [shares](Self::shares_gate) a feature.
+    pub(super) fn connected_with(&self, gate: Gate) -> Vec<MemberId> {
+        self.levels.announced.keys().copied().filter(|node| self.shares_gate(*node, gate)).collect()
+    }
+
     /// Returns the level that this leader may propose now, if it is higher than the current one.
     fn next_level(&self) -> Option<ReleaseLevel> {
         // An entry of this term is applied, and therefore everything that was in the log when the term began.

@@ -7,7 +7,10 @@ use crate::messages::ToApplier;
 
 impl RaftDriver {
     pub(super) fn tick(&mut self, now: Now) {
-        self.replica.tick();
+        if !self.introductions.are_awaited() {
+            self.replica.tick();
+        }
+        self.repeat_introductions(now);
         self.follow_leader_changes(now);
         self.reset_message_count();
         self.expire_requests(now);

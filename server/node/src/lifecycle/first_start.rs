@@ -13,6 +13,7 @@ use futures::future::join_all;
 use oarlock_base::config::{Config, Founders, Url};
 use oarlock_proto::internal::peer::ProbeReply;
 use oarlock_types::ClusterId;
+use oarlock_types::command::ClusterMember;
 use slog::{Logger, info};
 use std::path::Path;
 
@@ -39,9 +40,9 @@ pub fn refuse_etcd_directory(path: &Path) -> Result<(), StorageError> {
 
 /// Asks the other founding members whether this one ran before.
 ///
-/// Normally asks each member once, and ignores those that it cannot reach. If `--join-token-file` names a missing file,
-/// waits until all of them answer. Such members restart unattended, so two with empty disks could otherwise create a
-/// second cluster while the member with the data is down.
+/// Normally asks each member once, and ignores those that it cannot reach. With `--wait-for-all-members`, or if
+/// `--join-token-file` names a missing file, waits until all of them answer. Otherwise this member could vote, or found a
+/// second cluster with another empty one, while the members that know it are down.
 pub(super) async fn refuse_lost_data(
     config: &Config,
     own: &DirectoryOwner,
@@ -67,10 +68,11 @@ pub(super) async fn refuse_lost_data(
                 Err(error) => reasons.push(format!("{name} at {url}: {error}")),
             }
         }
-        let Some(file) = config.missing_invitation.as_deref().filter(|_| !unconfirmed.is_empty()) else {
+        let waits = config.wait_for_all_members || config.missing_invitation.is_some();
+        if unconfirmed.is_empty() || !waits {
             break;
-        };
-        if file.exists() {
+        }
+        if let Some(file) = config.missing_invitation.as_deref().filter(|file| file.exists()) {
             let what = format!("{} exists now; start this member again to join with it", file.display());
             return Err(MemberStartError::not_joined(what));
         }
@@ -86,28 +88,48 @@ pub(super) async fn refuse_lost_data(
 /// Refuses the id that a newcomer has found by its peer addresses, if a member has run under that id before.
 ///
 /// Asks all other members as well: the one that gave the list may be behind, and a member connects before it publishes
-/// its version.
+/// its version. A newcomer that is listed as a voter waits until it and the silent voters are no majority. They could
+/// have committed a write of which no other member knows.
 pub(super) async fn refuse_reused_id(
     config: &Config,
     newcomer: &MemberIdentity,
     version: &'static str,
+    logger: &Logger,
 ) -> Result<(), MemberStartError> {
-    let (own, local) = (&newcomer.owner, local_without_identity(config, version));
+    let own = &newcomer.owner;
+    let local = local_without_identity(config, version);
+    let voters: Vec<&ClusterMember> = newcomer.members.iter().filter(|member| !member.learner).collect();
+    let is_voter = voters.iter().any(|member| member.node.get() == own.member_id);
     let others = newcomer.members.iter().filter(|member| member.node.get() != own.member_id);
     let urls: Vec<Url> = others
         .flat_map(|member| &member.peer_urls)
         .filter_map(|url| Url::parse("peer-urls", url).ok())
         .collect();
-    let replies = join_all(urls.iter().map(|url| probe(&local, url))).await;
-    let knows_it = |reply: ProbeReply| reply.cluster_id == own.cluster_id && has_taken_part(own, &reply);
-    if !newcomer.has_published() && !replies.into_iter().flatten().any(knows_it) {
-        return Ok(());
+    let mut silent: Vec<&ClusterMember> =
+        voters.iter().copied().filter(|member| member.node.get() != own.member_id).collect();
+    for attempt in 0.. {
+        let replies = join_all(urls.iter().map(|url| probe(&local, url))).await;
+        let replies: Vec<ProbeReply> =
+            replies.into_iter().flatten().filter(|reply| reply.cluster_id == own.cluster_id).collect();
+        if newcomer.has_published() || replies.iter().any(|reply| has_taken_part(own, reply)) {
+            let name = &own.name;
+            return Err(MemberStartError::not_joined(format!(
+                "{name:?} {LOST_DATA}. Its member id cannot be reused: run `oarlock member replace {name}`, and start this member with the \
+                 invitation that it prints"
+            )));
+        }
+        silent.retain(|member| replies.iter().all(|reply| reply.member_id != member.node.get()));
+        if !is_voter || silent.is_empty() || 2 * (silent.len() + 1) <= voters.len() {
+            break;
+        }
+        if attempt % ATTEMPTS_PER_LOG_LINE == 0 {
+            let names: Vec<&str> = silent.iter().map(|member| member.name.as_str()).collect();
+            info!(logger, "waiting for more voters, because one of them may know that this member had data";
+                "missing" => names.join(", "));
+        }
+        tokio::time::sleep(PAUSE).await;
     }
-    let name = &own.name;
-    Err(MemberStartError::not_joined(format!(
-        "{name:?} {LOST_DATA}. Its member id cannot be reused: run `oarlock member replace {name}`, and start this member with the \
-         invitation that it prints"
-    )))
+    Ok(())
 }
 
 fn has_taken_part(own: &DirectoryOwner, reply: &ProbeReply) -> bool {

@@ -4,6 +4,7 @@ use super::first_start::{refuse_etcd_directory, refuse_lost_data, refuse_reused_
 use super::force_new_cluster::force_new_cluster;
 use super::join_credentials::JoinCredentials;
 use super::site_orders::carry_out_orders;
+use super::stop_note::refuse_stopped;
 use super::{MemberStartError, local_without_identity};
 use crate::initial_cluster::InitialCluster;
 use crate::log_format::{member_from_proto, member_to_proto};
@@ -68,6 +69,7 @@ impl MemberIdentity {
         refuse_etcd_directory(&config.data_dir)?;
         carry_out_orders(config, logger)?;
         force_new_cluster(config, version, logger).await?;
+        refuse_stopped(&config.data_dir, &config.name)?;
         if let Some(marker) = DataDir::read_marker(&config.data_dir)? {
             return Self::returning(config, &marker);
         }
@@ -89,7 +91,7 @@ impl MemberIdentity {
                 Self::join(config, endpoint, joiner.as_ref(), logger).await?
             }
         };
-        refuse_reused_id(config, &newcomer, version).await?;
+        refuse_reused_id(config, &newcomer, version, logger).await?;
         Ok(newcomer)
     }
 

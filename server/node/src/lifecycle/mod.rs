@@ -14,16 +14,20 @@ mod force_new_cluster;
 mod invitation;
 mod join_credentials;
 mod member_identity;
+mod memory_file;
 mod rebuild;
 mod replaceable_store;
 mod site_orders;
+mod stop_note;
 mod stores;
 
 pub use self::first_start::refuse_etcd_directory;
 pub use self::member_identity::{IdentitySource, MemberIdentity};
+pub use self::memory_file::MemoryFile;
 pub use self::rebuild::{note_diverged, rebuild};
 pub use self::replaceable_store::ReplaceableStore;
 pub use self::site_orders::{KEPT_UNTIL, read_failover_order, store_failover_order, store_return_order};
+pub use self::stop_note::{stop_advice, write_stop_note};
 pub use self::stores::{BackgroundStores, Stores, disk_bytes};
 
 use crate::consensus;
@@ -66,6 +70,14 @@ pub enum MemberStartError {
     NotJoined {
         /// The reason, and advice for the operator.
         what: String,
+    },
+    /// An earlier process of this member has found that its data must not be used.
+    #[error("this member has stopped for good, because {reason}. {advice}")]
+    Stopped {
+        /// The proof that the earlier process had.
+        reason: String,
+        /// Advice for the operator.
+        advice: String,
     },
     /// A basic system call failed.
     #[error("{what}: {source}")]

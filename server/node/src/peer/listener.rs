@@ -181,13 +181,13 @@ async fn receive(
 
 async fn answer_probe(shared: &TransportContext, write: &mut WriteHalf<'_>) -> Result<(), FrameError> {
     let mut out = Vec::new();
-    let reply = ProbeReply {
-        heard: shared.known_senders(),
+    let mut reply = ProbeReply {
         former_cluster: shared.local.former_cluster,
         peer_urls: shared.local.urls.clone(),
         answers_facts: shared.facts.get().is_some(),
         ..shared.inbox.probe_reply()
     };
+    reply.heard.extend(shared.known_senders());
     put_message(&mut out, &reply);
     Ok(send(write, &out).await?)
 }

@@ -23,17 +23,19 @@ use super::sync_thread::SyncThread;
 use crate::applier::heavy_entry::ApplyJob;
 use crate::handle::{Handle, ReplySink};
 use crate::io::{CoreInput, CoreOutput, Now};
-use crate::lifecycle::note_diverged;
+use crate::lifecycle::{note_diverged, stop_advice, write_stop_note};
 use crate::mailbox::{MailboxBatch, MailboxMessage};
 use crate::member_core::MemberCore;
 use crate::peer::PeerTransport;
+use crate::peer_memory::PeerMemory;
 use crate::request::{MemberRequest, Origin, RaftRole, Refusal};
+use crate::storage::StorageError;
 use crossbeam::channel::Sender;
 use foldhash::fast::RandomState;
 use oarlock_base::fatal;
 use oarlock_base::observe::Metrics;
 use oarlock_types::MemberId;
-use slog::{Logger, crit, error, info};
+use slog::{Logger, crit, error, info, warn};
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -52,6 +54,8 @@ pub enum ExitReason {
     Removed,
     /// The member's state differs from the leader's; see the log.
     Diverged,
+    /// The member has lost data, or has another history than the leader. It must not start again; see the log.
+    Untrusted,
     /// The member has taken an operator's order for its site, which its next start carries out.
     SiteOrder,
 }
@@ -158,6 +162,9 @@ impl CoreLoop {
         self.targets.metrics.rounds.inc();
         match self.core.round(self.clock.now()) {
             Ok(more) => self.more = more,
+            Err(proof @ (StorageError::DataLost(_) | StorageError::Contradiction(_))) => {
+                return self.stop_for_good(&proof);
+            }
             Err(error) => fatal::stop(&error),
         }
         self.handle.publish_revision(self.core.revision());
@@ -287,6 +294,7 @@ impl CoreLoop {
                 self.handle.publish_sites(status, self.clock.instant(self.round_began_us))
             }
             CoreOutput::Role { role, term, leader } => self.role(role, term, leader),
+            CoreOutput::Remember { memory, is_urgent } => self.remember(*memory, is_urgent),
             CoreOutput::Removed => self.removed(),
             CoreOutput::Stopped => self.end(ExitReason::Stopped),
             CoreOutput::Diverged { index } => self.diverged(index),
@@ -329,6 +337,30 @@ impl CoreLoop {
         info!(self.logger, "role"; "is" => format!("{role:?}"), "term" => term,
             "leader" => %leader);
         self.handle.publish_role(role, term, leader);
+    }
+
+    /// Saves the memory. A member with a full disk goes on without that, because clients must be able to delete keys.
+    fn remember(&self, memory: PeerMemory, is_urgent: bool) {
+        let file = self.targets.peer_events.memory.clone();
+        let logger = self.logger.clone();
+        file.set(memory);
+        let save = move || {
+            if let Err(error) = file.save() {
+                warn!(logger, "cannot save what this member knows of the others"; "error" => %error);
+            }
+        };
+        if is_urgent { save() } else { self.targets.background.submit(BackgroundJob::Run(Box::new(save))) }
+    }
+
+    /// Ends the member without the outputs of its last round, and keeps it from starting again.
+    fn stop_for_good(&mut self, proof: &StorageError) -> StepResult {
+        let advice = stop_advice(&self.handle.local_member().name);
+        crit!(self.logger, "this member stops for good"; "because" => %proof, "advice" => advice);
+        if let Err(error) = write_stop_note(&self.targets.data_dir, &proof.to_string()) {
+            error!(self.logger, "cannot leave a note of that in the data directory"; "error" => %error);
+        }
+        self.handle.stop_accepting();
+        StepResult::Ended(ExitReason::Untrusted)
     }
 
     fn removed(&mut self) {

@@ -35,11 +35,13 @@ use self::peer_port::PeerPort;
 use super::handle::{Handle, LocalMember};
 use super::io::CoreInput;
 use super::lifecycle::{
-    BackgroundStores, MemberIdentity, MemberStartError, Stores, disk_bytes, read_failover_order, rebuild,
+    BackgroundStores, MemberIdentity, MemberStartError, MemoryFile, Stores, disk_bytes, read_failover_order,
+    rebuild,
 };
 use super::mailbox::MailboxLimits;
 use crate::member_core::{CoreOptions, MemberCore};
 use crate::peer::{HandshakeIdentity, PeerTransport, TransportOptions};
+use crate::peer_memory::PeerMemory;
 use crate::request::MemberRequest;
 use crate::sites::FailoverOrder;
 use crate::storage::snapshot::SnapshotStore;
@@ -120,7 +122,8 @@ impl MemberRuntime {
         info!(logger, "starting"; "version" => VERSION, "cluster" => %ClusterId(local.cluster_id),
             "id" => %local.node, "runtime" => format!("{:?}", config.arrangement));
         let order = read_failover_order(&config.data_dir)?;
-        let (core, stores) = start_core(config, stores, order.clone(), &logger)?;
+        let memory = Arc::new(MemoryFile::open(&config.data_dir, local.cluster_id)?);
+        let (core, stores) = start_core(config, stores, order.clone(), memory.get(), &logger)?;
 
         let limits = MailboxLimits { rate: config.bounds.request_rate, ..MailboxLimits::default() };
         let handle = Handle::new(local_member(config, local.node, local.cluster_id), limits);
@@ -130,7 +133,7 @@ impl MemberRuntime {
         let worker = BackgroundWorker::new(&background, jobs, handle.clone(), stores.clone(), flush, log);
         let backup = Arc::new(Backup::new(handle.clone(), stores.clone(), background.clone()));
         let sites = Arc::new(SiteOperations::new(&handle, &local, &config.data_dir, order, &logger));
-        let inbox = Arc::new(MemberInbox::new(handle.clone(), backup.clone(), sites, logger.clone()));
+        let inbox = Arc::new(MemberInbox::new(handle.clone(), backup.clone(), sites, memory, logger.clone()));
         let snapshots = stores.snapshots.clone();
         let transport = connect_members(config, local.clone(), &tasks, inbox.clone(), snapshots, &logger);
         transport.set_members(&identity.members);
@@ -272,11 +275,13 @@ fn start_core(
     config: &Config,
     stores: Stores,
     failover: Option<FailoverOrder>,
+    memory: PeerMemory,
     logger: &Logger,
 ) -> Result<(MemberCore, BackgroundStores), MemberStartError> {
     let (node, boot) = (MemberId(stores.dir.marker().member_id), rand::random::<u64>().max(1));
     let (replica, state, stores) = stores.into_replica(config, boot, failover.as_ref(), logger)?;
-    let options = CoreOptions { failover, ..core_options(config, node, boot, stores.state_options()) };
+    let options =
+        CoreOptions { failover, memory, ..core_options(config, node, boot, stores.state_options()) };
     Ok((MemberCore::new(options, replica, state, logger.clone())?, stores))
 }
 

@@ -5,6 +5,7 @@ use super::moved_members::MovedMembers;
 use super::sites::SiteOperations;
 use crate::handle::Handle;
 use crate::io::CoreInput;
+use crate::lifecycle::MemoryFile;
 use crate::log_format::member_to_proto;
 use crate::peer::PeerInbox;
 use crate::storage::StorageError;
@@ -27,6 +28,7 @@ pub(super) struct MemberInbox {
     logger: Logger,
     pub(super) moved_members: Arc<MovedMembers>,
     pub(super) sites: Arc<SiteOperations>,
+    pub(super) memory: Arc<MemoryFile>,
     /// Index and term of the last staged snapshot.
     staged: Mutex<Option<(u64, u64)>>,
     installing: AtomicBool,
@@ -38,10 +40,11 @@ impl MemberInbox {
         handle: Handle,
         backup: Arc<Backup>,
         sites: Arc<SiteOperations>,
+        memory: Arc<MemoryFile>,
         logger: Logger,
     ) -> Self {
         let (moved_members, staged, installing, told_removed) = Default::default();
-        Self { handle, backup, logger, moved_members, sites, staged, installing, told_removed }
+        Self { handle, backup, logger, moved_members, sites, memory, staged, installing, told_removed }
     }
 
     /// Returns true if another member has reported that this one was removed. That member has applied the removal. This
@@ -119,6 +122,7 @@ impl PeerInbox for MemberInbox {
             cluster_id: identity.cluster_id,
             member_id: identity.node.get(),
             members: members.iter().map(member_to_proto).collect(),
+            heard: self.memory.get().peers.into_keys().collect(),
             // The transport adds the other fields.
             ..ProbeReply::default()
         }

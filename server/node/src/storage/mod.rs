@@ -80,6 +80,15 @@ pub enum StorageError {
         /// Description of the unknown part.
         what: String,
     },
+    /// Another member has proof that this one has forgotten votes or entries.
+    #[error("data was lost: {0}. The data directory was emptied, or replaced by an older copy")]
+    DataLost(String),
+    /// The leader's log differs from entries that this member knows to be committed.
+    #[error(
+        "the cluster has two histories: {0}. Another member has lost data, and this data directory may have the only \
+         copy of acknowledged writes"
+    )]
+    Contradiction(String),
     /// The state's database failed.
     #[error("state store: {0}")]
     State(String),
@@ -94,9 +103,12 @@ impl StorageError {
         match self {
             Self::Full(_) => true,
             Self::Io { source, .. } => source.kind() == std::io::ErrorKind::StorageFull,
-            Self::Damaged { .. } | Self::WrongDirectory { .. } | Self::Unreadable { .. } | Self::State(_) => {
-                false
-            }
+            Self::Damaged { .. }
+            | Self::WrongDirectory { .. }
+            | Self::Unreadable { .. }
+            | Self::State(_)
+            | Self::DataLost(_)
+            | Self::Contradiction(_) => false,
         }
     }
 }

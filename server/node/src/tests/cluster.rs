@@ -500,7 +500,7 @@ impl SimulatedCluster {
                     let files = node.checkpoint.clone().expect("it was offered");
                     self.snapshots.push_back((id, to.get(), index, message, files));
                 }
-                CoreOutput::Sites(_) => {}
+                CoreOutput::Sites(_) | CoreOutput::Remember { .. } => {}
                 CoreOutput::Role { role, .. } => node.role = role,
                 CoreOutput::Removed => node.removed = true,
                 CoreOutput::Stopped => node.stopped = true,

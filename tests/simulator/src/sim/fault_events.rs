@@ -283,6 +283,12 @@ impl World {
             struck.unwrap_or(if reason.contains("power") { "power cut of the state" } else { "damage" });
         self.stats.count(&format!("storage: stopped by {name}"));
         self.trace.note(format_args!("storage of {id} failed: {reason}"));
+        let is_accused =
+            reason.starts_with("data was lost") || reason.starts_with("the cluster has two histories");
+        if is_accused && !self.rotten.contains_key(&id) {
+            let what = format!("member {id} stops for good although its disks are sound: {reason}");
+            return Err(Violation::new("stops_with_cause", what));
+        }
         if name == "damage" && self.sites.is_some() {
             let what = format!("member {id} stops although its disks are sound: {reason}");
             return Err(Violation::new("log_survives", what));

@@ -47,6 +47,9 @@ impl World {
             // connection has the release level, and no member returns to an earlier release in the simulation.
             CoreOutput::Cluster(cluster) => self.members_told(id, cluster.members.clone()),
             CoreOutput::Sites(_) => {}
+            CoreOutput::Remember { memory, is_urgent: _ } => {
+                self.nodes.entry(id).and_modify(|node| node.memory = *memory);
+            }
             CoreOutput::Role { role, term, leader } => {
                 self.trace.note(format_args!("role {id} {role:?} term {term} leader {leader}"));
                 self.leaders.remove(&id);
@@ -193,6 +196,9 @@ impl World {
             if is_open && self.runs_in(other, self.nodes[&id].cluster_id) {
                 self.greet(other, id);
                 self.greet(id, other);
+            } else if is_open {
+                // The machine refuses the connection.
+                self.input(id, CoreInput::Handshake { node: MemberId(other), level: None });
             }
         }
     }
@@ -359,6 +365,7 @@ fn kind(envelope: &Envelope) -> &'static str {
         Some(Body::KeepAliveReplies(_)) => "message: keep-alive replies",
         Some(Body::Admin(_)) => "message: admin",
         Some(Body::AdminReply(_)) => "message: admin reply",
+        Some(Body::Introduction(_)) => "message: introduction",
         Some(Body::Ping(_)) => "message: ping",
         Some(Body::Pong(_)) => "message: pong",
         Some(Body::ChosenForTerm(_)) => "message: chosen for term",

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use oarlock_node::consensus::{self, Replica, ReplicaOptions, SnapshotMeta};
 use oarlock_node::io::{CoreInput, CoreOutput, Now};
 use oarlock_node::member_core::{CoreOptions, MemberCore};
+use oarlock_node::peer_memory::PeerMemory;
 use oarlock_node::request::{MemberRequest, Origin};
 use oarlock_node::sites::FailoverOrder;
 use oarlock_node::storage::log::{LogOptions, SegmentedLog, TornTail};
@@ -129,6 +130,8 @@ pub struct Node {
     /// Release level that the member's program knows. Some founding members begin with an earlier release, and have the
     /// current one from their first restart on.
     pub program: ReleaseLevel,
+    /// What the member has saved about the others.
+    pub memory: PeerMemory,
     log_changes: LogObserver,
 }
 
@@ -204,6 +207,7 @@ impl Node {
             order: None,
             loaded: (0, 0),
             program: ReleaseLevel::KNOWN,
+            memory: PeerMemory::default(),
             log_changes: LogObserver::default(),
         }
     }
@@ -283,6 +287,11 @@ impl Node {
         adjust(&mut options, thresholds);
         options.level = self.program;
         options.failover = self.order.clone();
+        if self.memory.directory_id == 0 {
+            self.memory.directory_id = options.boot;
+        }
+        self.memory.enter_cluster(self.cluster_id);
+        options.memory = self.memory.clone();
         self.loaded = (applied, machine.applied_term().get());
         let replica_options = ReplicaOptions {
             seed: options.seed,
