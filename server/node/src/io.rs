@@ -233,10 +233,11 @@ pub enum CoreOutput {
     Removed,
     /// Stop, because the shutdown is complete.
     Stopped,
-    /// Stop serving, delete the state, and take a snapshot of another member. This member's state differs from the
-    /// leader's, so it is damaged.
+    /// Stop serving, move the state aside, and take a snapshot of another member. This member's state is damaged.
     Diverged {
         /// Index at which the difference was found.
         index: u64,
+        /// Members whose state is right; empty if that is not known.
+        sources: Vec<MemberId>,
     },
 }

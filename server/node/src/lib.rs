@@ -37,6 +37,7 @@
 //! | [`messages`], [`writes`], [`cluster_view`] | shared by both halves: messages, writes, facts about the cluster |
 //! | [`consensus`], [`storage`], [`log_format`] | agreement on the log; data on disk; entries as bytes |
 //! | [`session`], [`watch`] | lifetimes of sessions; events for watchers |
+//! | [`agreement`] | the decision whether a member's state is right |
 //! | [`sites`] | status of sites; switchover, failover and return |
 //! | [`peer`], [`peer_memory`] | connections between members; what they remember of each other |
 //! | [`runtime`] | the threads and tasks of a running member |
@@ -44,6 +45,7 @@
 //! | [`log_feed`], [`archive`] | the committed log for archivers; their files, and restores from them |
 //! | [`audit`] | the audit log |
 
+pub mod agreement;
 pub mod applier;
 pub mod archive;
 pub mod audit;

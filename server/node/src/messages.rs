@@ -3,6 +3,7 @@
 
 use super::cluster_view::ClusterView;
 use super::io::CoreInput;
+use crate::agreement::{StateReport, StateTrust};
 use crate::request::{AdminRequest, Origin, RaftRole, RequestResult, WriteRequest};
 use crate::time_limit::TimeLimit;
 use oarlock_types::auth::AuthRejection;
@@ -59,11 +60,37 @@ pub enum ToApplier {
         /// Microseconds on this member's monotonic clock at which the round began.
         began_us: u64,
     },
+    /// Take this message of another member about the digests of states.
+    Digest {
+        /// The sender.
+        from: MemberId,
+        /// The message.
+        message: DigestMessage,
+    },
+    /// Note that a connection with another member was established.
+    Connected,
     /// Install the staged snapshot with this index. Apply nothing until it has replaced the state.
     Install(u64),
     /// Write the state's overlay to disk, even if it is small. It contains the recent changes, which are only in
     /// memory.
     WriteBehind,
+}
+
+/// Message with which two members compare their states.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DigestMessage {
+    /// Report the state after this entry.
+    Wanted {
+        /// Index of the entry.
+        index: u64,
+    },
+    /// The sender's state after this entry.
+    Report {
+        /// Index of the entry.
+        index: u64,
+        /// The state.
+        report: StateReport,
+    },
 }
 
 /// Request that must be checked against the state. The driver sends it to the applier, which returns it.
@@ -184,6 +211,17 @@ pub enum ToDriver {
         /// The reply.
         reply: KeepAliveReply,
     },
+    /// Send this message about the digests of states, if the receiver is connected and knows such messages.
+    Digest {
+        /// The receiver.
+        to: MemberId,
+        /// The message.
+        message: DigestMessage,
+    },
+    /// Hold, refuse or serve the requests of clients from now on.
+    Trust(StateTrust),
+    /// Remember that the state is no longer a mere copy of another member's.
+    StateProven,
     /// Use the new view of the cluster, which an entry has changed.
     Cluster(Arc<ClusterView>),
     /// Continue with a request that was checked against the state.

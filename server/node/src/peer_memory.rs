@@ -26,6 +26,8 @@ pub struct PeerMemory {
     pub directory_id: u64,
     /// Id of the cluster in which the others have reported their entries.
     pub cluster_id: u64,
+    /// This member's state came from another member, and was not [confirmed](crate::agreement) since.
+    pub is_copy: bool,
     /// The directories of the other members, by the ids of the members.
     pub peers: BTreeMap<u64, DirectoryReport>,
 }

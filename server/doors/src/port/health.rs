@@ -2,9 +2,9 @@
 //!
 //! | path | healthy if |
 //! | --- | --- |
-//! | `/health` | no alarm is raised, and a linearizable read succeeds, which needs a leader; the response is JSON |
+//! | `/health` | no alarm is raised, writes are committed, and a linearizable read succeeds; the response is JSON |
 //! | `/livez` | this member can read its own state |
-//! | `/readyz` | the check of `/livez` and a linearizable read succeed, there is a leader, and no data is corrupt |
+//! | `/readyz` | the check of `/livez` and a linearizable read succeed, writes are committed, and no data is corrupt |
 //!
 //! A failed check gives a 503 with the reason. A member that is out of space is alive and ready, because clients have
 //! to reach it to delete data.
@@ -27,7 +27,7 @@ use oarlock_node::handle::Handle;
 use oarlock_node::request::{Consistency, MemberReply, MemberRequest, MemberStatus};
 use oarlock_types::Caller;
 use oarlock_types::Query as StateQuery;
-use oarlock_types::command::AlarmKind;
+use oarlock_types::command::{AlarmKind, KeyRange, RangeQuery};
 use std::fmt::Write;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -111,7 +111,8 @@ impl HealthCheck {
                 Ok(status) => alarms(&status).find(|name| *name == CORRUPT).map(raised),
                 Err(reason) => Some(reason),
             },
-            Self::Leader => (!handle.is_ready()).then(|| "no leader is known to this member".to_owned()),
+            Self::Leader if !handle.is_ready() => Some("no leader is known to this member".to_owned()),
+            Self::Leader => stalled(&handle.status_now()),
             Self::SerializableRead => read(handle, Consistency::Serializable).await,
             Self::LinearizableRead => read(handle, Consistency::Linearizable).await,
         }
@@ -128,6 +129,12 @@ fn alarms(status: &MemberStatus) -> impl Iterator<Item = &'static str> {
         AlarmKind::Corrupt => CORRUPT,
     });
     raised.chain(status.is_full.then_some(NO_SPACE))
+}
+
+fn stalled(status: &MemberStatus) -> Option<String> {
+    status
+        .are_commits_stalled
+        .then(|| "the cluster takes no writes: they wait for a majority's disks".to_owned())
 }
 
 fn raised(alarm: &str) -> String {
@@ -152,7 +159,12 @@ async fn member_status(handle: &Handle) -> Result<Box<MemberStatus>, String> {
 }
 
 async fn read(handle: &Handle, consistency: Consistency) -> Option<String> {
-    let asked = MemberRequest::Read { query: StateQuery::Members, consistency, timeout_ms: CHECK_MS };
+    let query = match consistency {
+        // A member reads keys only while it trusts its state.
+        Consistency::Linearizable => StateQuery::Range(RangeQuery::of(KeyRange::Key("health".into()))),
+        Consistency::Serializable | Consistency::Bounded { .. } => StateQuery::Members,
+    };
+    let asked = MemberRequest::Read { query, consistency, timeout_ms: CHECK_MS };
     ask_node(handle, asked).await.err()
 }
 
@@ -175,8 +187,10 @@ async fn unhealthy(handle: &Handle, asked: &HealthParams) -> Option<String> {
         return Some(raised(alarm));
     }
     let is_local = parameter_values(asked, "serializable").any(|value| value.is_empty() || value == "true");
-    let consistency = if is_local { Consistency::Serializable } else { Consistency::Linearizable };
-    read(handle, consistency).await
+    if is_local {
+        return read(handle, Consistency::Serializable).await;
+    }
+    read(handle, Consistency::Linearizable).await.or_else(|| stalled(&status))
 }
 
 /// Runs checks at the same time, so that a stuck member takes no longer for many than for one. The response is `ok`, or

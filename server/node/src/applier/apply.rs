@@ -11,7 +11,7 @@ use crate::writes::PendingWrites;
 use oarlock_state::auth::RequiredAccess;
 use oarlock_state::{AppliedEntry, DigestCheck, Machine};
 use oarlock_types::command::{Command, CommandResult};
-use oarlock_types::{Caller, EntryBody, LogEntry, ProposalId, Rejection};
+use oarlock_types::{Caller, EntryBody, Gate, LogEntry, ProposalId, Rejection};
 use std::sync::Arc;
 
 impl Applier {
@@ -69,6 +69,7 @@ impl Applier {
         self.unreclaimed_events += self.store.latest_events().len();
         self.count_index_pace.new_events += self.store.latest_events().len();
         self.follow_stamp(entry);
+        self.comparison.entry_applied(self.machine.digest());
         self.update_session_tracker(now, entry, applied);
         let source = MachineReader { machine: &self.machine, view: &self.store };
         self.hub.publish(self.store.latest_events(), applied.revision, &source, &mut self.frames);
@@ -147,21 +148,24 @@ impl Applier {
         }
     }
 
-    /// Proposes a comparison of the newest state digest, if this member leads. Each digest is proposed once.
+    /// Proposes a comparison of the newest state digest, if this member leads and not all members can
+    /// [compare](super::comparison) their states themselves. Each digest is proposed once.
     pub(super) fn propose_digest(&mut self) {
         let Some((index, digest)) = self.machine.recent_digests().last().copied() else {
             return;
         };
-        if self.leads() && index.get() > self.digest_proposed {
+        let is_needed = !self.machine.level().allows(Gate::MemberChecks);
+        if is_needed && self.leads() && index.get() > self.digest_proposed {
             self.digest_proposed = index.get();
             self.to_driver.push(ToDriver::Propose(Command::CheckDigest { index, digest }));
         }
     }
 
     fn check_digest(&mut self, check: DigestCheck) {
-        if check.ours.is_some_and(|ours| ours != check.theirs) {
+        let believes_leader = !self.machine.level().allows(Gate::MemberChecks);
+        if believes_leader && check.ours.is_some_and(|ours| ours != check.theirs) {
             slog::crit!(self.logger, "the state differs from the leader's"; "index" => check.index.get());
-            self.outputs.push(CoreOutput::Diverged { index: check.index.get() });
+            self.outputs.push(CoreOutput::Diverged { index: check.index.get(), sources: Vec::new() });
         }
     }
 
@@ -181,6 +185,7 @@ impl Applier {
         (self.store, self.machine) = (store, machine.with_count_index(self.options.count_index));
         self.installing = false;
         self.reset_log_clock();
+        self.comparison.state_replaced(self.machine.digest());
         self.tracker.reload(sessions(&self.machine, &self.store).into_iter());
         let source = MachineReader { machine: &self.machine, view: &self.store };
         self.hub.state_replaced(&source);

@@ -6,6 +6,7 @@
 
 mod apply;
 mod cluster;
+mod comparison;
 mod count_index;
 pub mod heavy_entry;
 mod log_clock;
@@ -26,6 +27,7 @@ use crate::session::tracker::{TrackedSessionInfo, Tracker, TrackerOptions};
 use crate::storage::StorageResult;
 use crate::storage::state::{FlushJob, StateStore};
 use crate::watch::hub::{AddressedFrame, Hub, HubOptions};
+use comparison::StateComparison;
 use heavy_entry::HeavyEntry;
 use log_clock::LogClock;
 use long_reads::LongReads;
@@ -55,6 +57,7 @@ pub struct Applier {
     store: StateStore,
     tracker: Tracker,
     log_clock: LogClock,
+    comparison: StateComparison,
     reads: PendingReads,
     long_reads: LongReads,
     /// Writes whose keys are being counted, oldest first. The driver limits their number when it admits them.
@@ -112,6 +115,7 @@ impl Applier {
         let hub = Hub::new(hub_options(options), machine.revision());
         let mut applier = Self {
             log_clock: LogClock::new(machine.log_ms(), tracker.fair_us()),
+            comparison: StateComparison::new(machine.digest(), options.memory.is_copy),
             tracker,
             hub,
             reads: PendingReads::default(),
@@ -171,6 +175,7 @@ impl Applier {
             self.take(now, message, writes)?;
         }
         self.apply_backlog(now, writes);
+        self.compare_state(now);
         let reads_left = self.serve_reads();
         let removals_left = self.continue_counting();
         let sessions_left = self.serve_sessions(now);

@@ -2,6 +2,7 @@
 
 use super::Applier;
 use super::long_reads::may_be_long;
+use crate::agreement::StateTrust;
 use crate::io::{CoreInput, CoreOutput, Now};
 use crate::messages::{
     KeepAliveBatch, KeepAliveReply, LeaderTerm, LocalRead, RequestToCheck, ToApplier, ToDriver,
@@ -52,6 +53,8 @@ impl Applier {
             ToApplier::Confirmed { round, index, began_us } => {
                 self.tracker.confirmed(round, index, began_us);
             }
+            ToApplier::Digest { from, message } => self.take_digest_message(now, from, message),
+            ToApplier::Connected => self.comparison.ask_again(),
             ToApplier::Install(index) => self.install(index),
             ToApplier::WriteBehind => self.flush_wanted = true,
         }
@@ -204,7 +207,9 @@ impl Applier {
         }
         let round_records = self.options.round_records;
         let mut left = round_records;
-        for (origin, question) in self.reads.due(self.machine.applied().get()) {
+        // A recovered cluster has not chosen its revision yet.
+        let holds_data = self.comparison.trust() != StateTrust::Trusted || self.machine.is_recovering();
+        for (origin, question) in self.reads.due(self.machine.applied().get(), holds_data) {
             let result = match question {
                 LocalRead::State(caller, query) if may_be_long(&query) => {
                     let state: (&Machine, &dyn View) = (&self.machine, &self.store);
@@ -264,7 +269,7 @@ impl Applier {
         if std::mem::replace(&mut self.were_deadlines_suspended, is_suspended) && !is_suspended {
             self.tracker.restart_timeouts();
         }
-        if is_suspended {
+        if is_suspended || self.comparison.trust() != StateTrust::Trusted {
             return false;
         }
         self.to_driver.extend(self.tracker.take_due(now.mono_us).map(ToDriver::Propose));
@@ -321,6 +326,7 @@ impl Applier {
         status.revision = self.machine.revision();
         status.compacted = self.machine.compacted();
         status.digest = self.machine.digest();
+        status.trust = self.comparison.trust();
         status.quotas = self.machine.quota_use();
         status.sessions = self.tracker.len() as u64;
         status.watches = self.hub.len() as u64;

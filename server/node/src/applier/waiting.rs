@@ -33,15 +33,23 @@ impl PendingReads {
         self.waiting.entry(index).or_default().push(read);
     }
 
-    /// Removes and returns the reads whose index is at most `applied`, in order of their indexes.
-    pub fn due(&mut self, applied: u64) -> Vec<(Origin, LocalRead)> {
+    /// Removes and returns the reads whose index is at most `applied`, in order of their indexes. With `holds_data`,
+    /// linearizable reads of the users' data stay.
+    pub fn due(&mut self, applied: u64, holds_data: bool) -> Vec<(Origin, LocalRead)> {
+        let is_held = |read: &mut PendingRead| matches!(&read.question, LocalRead::State(_, query) if query.reads_data());
+        let mut held = Vec::new();
         let mut due = Vec::new();
         while let Some(reads) = self.waiting.first_entry().filter(|first| *first.key() <= applied) {
-            due.extend(reads.remove().into_iter().map(|read| {
+            let (index, mut reads) = reads.remove_entry();
+            if holds_data && index > 0 {
+                held.push((index, reads.extract_if(.., is_held).collect()));
+            }
+            due.extend(reads.into_iter().map(|read| {
                 self.bytes -= read.bytes();
                 (read.origin, read.question)
             }));
         }
+        self.waiting.extend(held.into_iter().filter(|(_, reads): &(u64, Vec<_>)| !reads.is_empty()));
         due
     }
 
@@ -105,7 +113,7 @@ mod tests {
         assert_eq!(told, [1, 3]);
         assert!(matches!(late[0].1, Refusal::TimedOut { after_ms: 5_000 }), "{late:?}");
         assert!(matches!(late[1].1, Refusal::Unknown { .. }), "{late:?}");
-        let due: Vec<u64> = reads.due(9).iter().map(|(origin, _)| origin.tag).collect();
+        let due: Vec<u64> = reads.due(9, false).iter().map(|(origin, _)| origin.tag).collect();
         assert_eq!(due, [2], "an answer comes once");
         assert_eq!(reads.bytes(), 0);
     }

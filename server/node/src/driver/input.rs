@@ -118,6 +118,7 @@ impl RaftDriver {
                 self.levels.handshake(node, level);
                 self.replica.report_connection(node, level.is_some());
                 self.introduce_after_handshake(node, level);
+                self.to_applier.extend(level.map(|_| ToApplier::Connected));
             }
             CoreInput::AnswersPings { node, answers } => self.takeover.handshake(node, answers),
             CoreInput::RoundTrip { node, us } => {
@@ -199,7 +200,7 @@ impl RaftDriver {
         if !matches!(request, MemberRequest::Status) {
             self.note_in_use(now);
         }
-        if let Err(refusal) = self.check_timeline(&request) {
+        if let Err(refusal) = self.check_serving(&caller, &request) {
             return self.refuse([(origin, refusal)]);
         }
         let admitted = match request {
@@ -404,6 +405,7 @@ impl RaftDriver {
             log_bytes: numbers.bytes,
             peers: self.replica.progress(),
             is_full: self.is_full(),
+            are_commits_stalled: self.are_commits_stalled(now),
             upgrade: self.upgrade_status(),
             sites: self.site_status(now),
             ..MemberStatus::default()

@@ -60,6 +60,20 @@ impl Introductions {
         self.held.is_some()
     }
 
+    /// Records that a snapshot is about to replace the state. Returns the output that must precede that.
+    pub(super) fn note_copy(&mut self) -> CoreOutput {
+        self.memory.is_copy = true;
+        CoreOutput::Remember { memory: Box::new(self.memory.clone()), is_urgent: true }
+    }
+
+    /// Records that other members have confirmed the state.
+    pub(super) fn note_proven(&mut self) {
+        self.memory.is_copy = false;
+        if self.unsaved == ReportEffect::None {
+            self.unsaved = ReportEffect::Progress;
+        }
+    }
+
     pub(super) fn forget(&mut self, removed: MemberId) {
         self.memory.peers.remove(&removed.get());
     }

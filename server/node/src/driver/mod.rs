@@ -6,6 +6,7 @@
 //! | [`input`] | inputs, and the admission of requests |
 //! | [`peer_messages`] | messages from and to other members |
 //! | [`introductions`] | proof that a member has lost data |
+//! | [`serving`] | the decision whether clients are served |
 //! | [`propose`] | log entries, made of collected writes |
 //! | [`ticks`], [`leadership`], [`snapshot_install`], [`shutdown`] | reactions to these events |
 //! | [`takeover`] | replacement of a slow leader |
@@ -37,6 +38,7 @@ mod propose;
 mod range_deletes;
 mod read_index;
 mod release_level;
+mod serving;
 mod shutdown;
 mod sites;
 mod snapshot_install;
@@ -49,6 +51,7 @@ use super::mailbox::queue_budget::QueueLoad;
 use super::messages::{LeaderTerm, RequestToCheck, ToApplier, ToDriver};
 use super::options::CoreOptions;
 use super::writes::PendingWrites;
+use crate::agreement::StateTrust;
 use crate::consensus::{Ready, Replica, SendSnapshot, SnapshotMeta, SyncDone};
 use crate::request::{Origin, RaftRole, Refusal};
 use crate::sites::SitePosition;
@@ -69,6 +72,7 @@ use propose::RunningSync;
 use range_deletes::RangeDeleteQueue;
 use read_index::{PendingReadIndex, ReadIndexCaller, ReadIndexRounds};
 use release_level::ReleaseLevels;
+use serving::WaitingEntries;
 use shutdown::PendingShutdown;
 use sites::SiteTracker;
 use std::collections::VecDeque;
@@ -113,6 +117,8 @@ pub struct RaftDriver {
     admin_queue: AdminQueue,
     levels: ReleaseLevels,
     introductions: Introductions,
+    trust: StateTrust,
+    waiting_entries: Option<WaitingEntries>,
     /// Index of the last entry that this leader proposed and that may change an invitation.
     invitation_proposed: u64,
     outgoing: Vec<(MemberId, Body)>,
@@ -170,6 +176,8 @@ impl RaftDriver {
             admin_queue: AdminQueue::new(options.node, options.boot),
             levels: ReleaseLevels::default(),
             introductions: Introductions::new(options.memory.clone()),
+            trust: StateTrust::default(),
+            waiting_entries: None,
             invitation_proposed: 0,
             outgoing: Vec::new(),
             ended_processes: Vec::new(),
@@ -212,6 +220,11 @@ impl RaftDriver {
                 }
             }
             ToDriver::KeepAlives { to, batch, reply } => self.send_keep_alive_reply(to, batch, reply),
+            ToDriver::Digest { to, message } => self.send_digest_message(to, message),
+            ToDriver::Trust(trust) => self.trust = trust,
+            // A proof from before a snapshot says nothing about the snapshot.
+            ToDriver::StateProven if self.installing.is_some() => {}
+            ToDriver::StateProven => self.introductions.note_proven(),
             ToDriver::Cluster(cluster) => self.cluster_changed(cluster),
             ToDriver::Checked(RequestToCheck::RangeDelete(write), verdict) => {
                 self.range_counted(now, *write, verdict);
@@ -352,6 +365,7 @@ impl RaftDriver {
             self.to_applier.push(ToApplier::Input(CoreInput::Checkpoint));
         }
         if let Some(meta) = install {
+            outputs.push(self.introductions.note_copy());
             self.to_applier.push(ToApplier::Install(meta.index));
             self.installing = Some(meta.index);
         }

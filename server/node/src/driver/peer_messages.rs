@@ -11,7 +11,7 @@ use crate::log_format::{
     caller_from_proto, membership_from_proto, membership_to_proto, principal_to_proto, proposal_from_proto,
     proposal_to_proto,
 };
-use crate::messages::{KeepAliveBatch, KeepAliveReply, ToApplier};
+use crate::messages::{DigestMessage, KeepAliveBatch, KeepAliveReply, ToApplier};
 use crate::time_limit::TimeLimit;
 use oarlock_proto::internal::peer as pb;
 use oarlock_proto::internal::peer::Envelope;
@@ -31,12 +31,24 @@ impl RaftDriver {
             slog::warn!(self.logger, "message of an unknown kind dropped"; "from" => %from);
             return;
         };
-        if !matches!(body, Body::Ping(_) | Body::Pong(_) | Body::SitesProgress(_) | Body::Introduction(_)) {
+        if !matches!(
+            body,
+            Body::Ping(_)
+                | Body::Pong(_)
+                | Body::SitesProgress(_)
+                | Body::Introduction(_)
+                | Body::DigestWanted(_)
+                | Body::DigestReport(_)
+        ) {
             self.note_message(now, from);
         }
         match body {
             Body::Raft(message) => self.receive_raft(from, message),
             Body::Introduction(introduction) => self.receive_introduction(from, introduction),
+            Body::DigestWanted(index) => {
+                self.to_applier.push(ToApplier::Digest { from, message: DigestMessage::Wanted { index } })
+            }
+            Body::DigestReport(report) => self.receive_digest_report(from, report),
             Body::Forward(forward) => self.receive_forward(from, forward),
             Body::ForwardRefused(refused) => self.forward_refused(now, refused),
             Body::ReadIndex(request) => self.read_index_asked(now, from, request.context),

@@ -1,6 +1,7 @@
 //! Proposes the collected writes on the leader, or forwards them to the leader.
 
 use super::RaftDriver;
+use crate::agreement::StateTrust;
 use crate::consensus::NotProposed;
 use crate::io::Now;
 use crate::messages::LEADER_PROPOSAL;
@@ -92,7 +93,9 @@ impl RaftDriver {
     }
 
     pub(super) fn has_writes_to_propose(&self) -> bool {
-        !self.own_commands.is_empty() || !self.forwarded_writes.is_empty() || self.writes.has_queued()
+        !self.own_commands.is_empty()
+            || !self.forwarded_writes.is_empty()
+            || self.writes.has_queued() && self.trust == StateTrust::Trusted
     }
 
     /// Proposes one entry. Returns true if another may follow.
@@ -142,11 +145,20 @@ impl RaftDriver {
         let mut local = 0;
         if !self.proposes_one_by_one || batch.is_empty() {
             let most = if self.proposes_one_by_one { 0 } else { bytes_max };
-            let mut writes = self.writes.next_batch(self.leader_term.term, most);
+            let mut writes = self.next_own_writes(most);
             local = writes.len();
             batch.append(&mut writes);
         }
         (batch, EntryParts { own, forwarded: forwarded_count, forwarded_bytes, local })
+    }
+
+    /// Returns the next writes of this member's clients. They wait while the state, from which they would get their
+    /// outcomes, is not confirmed.
+    fn next_own_writes(&self, bytes_max: usize) -> Vec<Proposal> {
+        match self.trust {
+            StateTrust::Trusted => self.writes.next_batch(self.leader_term.term, bytes_max),
+            StateTrust::Unconfirmed | StateTrust::Disputed => Vec::new(),
+        }
     }
 
     /// Puts back the proposals of a refused entry, except for one that can never be proposed.
@@ -183,7 +195,7 @@ impl RaftDriver {
 
     /// Forwards one batch. Returns true if another may follow.
     fn forward_batch(&mut self, now: Now) -> bool {
-        let batch = self.writes.next_batch(self.leader_term.term, self.options.batch_bytes_max);
+        let batch = self.next_own_writes(self.options.batch_bytes_max);
         let (Some(first), Some(last)) = (batch.first(), batch.last()) else {
             return false;
         };

@@ -11,6 +11,7 @@ impl RaftDriver {
             self.replica.tick();
         }
         self.repeat_introductions(now);
+        self.watch_commits(now);
         self.follow_leader_changes(now);
         self.reset_message_count();
         self.expire_requests(now);

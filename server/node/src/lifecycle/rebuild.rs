@@ -1,22 +1,25 @@
-//! Replacement of a member's state that was found to differ from the leader's.
+//! Replacement of a member's state that was found to be damaged.
 //!
 //! Only the state is replaced, by a snapshot of another member, before this member takes part again. The log is intact:
 //! consensus has written it, and its content was checked and acknowledged. The entries after the snapshot are applied
-//! again. So no vote and no acknowledgement is lost.
+//! again. So no vote and no acknowledgement is lost. The old state is kept in `member/diverged-INDEX`.
 
 use super::member_identity::write_first_members;
 use super::stores::{log_options, snapshot_meta};
-use super::{MemberIdentity, MemberStartError};
+use super::{MemberIdentity, MemberStartError, MemoryFile};
 use crate::consensus;
 use crate::peer::HandshakeIdentity;
 use crate::peer::snapshot_fetch::fetch;
-use crate::storage::LogStore;
-use crate::storage::data_dir::DataDir;
+use crate::peer_memory::PeerMemory;
+use crate::storage::data_dir::{DataDir, MEMBER};
+use crate::storage::dir_changes::{sync_dir, sync_parent};
 use crate::storage::disk::RealDisk;
 use crate::storage::log::{LogOptions, SegmentedLog};
 use crate::storage::snapshot::{Manifest, SnapshotStore};
+use crate::storage::{LogStore, StorageResult, io_error};
 use oarlock_base::config::{Config, Url};
 use oarlock_base::tasks::Tasks;
+use oarlock_types::MemberId;
 use oarlock_types::command::ClusterMember;
 use slog::{Logger, info, warn};
 use std::path::{Path, PathBuf};
@@ -38,8 +41,13 @@ pub async fn rebuild(
     logger: &Logger,
 ) -> Result<(), MemberStartError> {
     let Ok(noticed) = std::fs::read_to_string(note_path(&config.data_dir)) else { return Ok(()) };
-    warn!(logger, "the state differed from the leader's and is replaced by another member's";
-        "noticed_at" => noticed.trim());
+    // The note has the index, and then the ids of the members whose state is right.
+    let mut numbers = noticed.split_whitespace().filter_map(|word| word.parse::<u64>().ok());
+    let index = numbers.next().unwrap_or(0);
+    let sources: Vec<MemberId> = numbers.map(MemberId).collect();
+    let kept = config.data_dir.join(MEMBER).join(format!("diverged-{index}"));
+    warn!(logger, "the state is damaged, and is replaced by another member's";
+        "noticed_at" => index, "kept_in" => kept.display().to_string());
     let dir = DataDir::open(&config.data_dir, &identity.owner)?;
     let options = LogOptions { window_bytes: 0, ..log_options(config) };
     let (mut log, _) = SegmentedLog::open(Box::new(RealDisk::default()), &dir.log(), options)?;
@@ -49,7 +57,15 @@ pub async fn rebuild(
     let installed = match snapshots.recover_install()? {
         Some(interrupted) => interrupted,
         None => {
-            let manifest = fetch_snapshot(identity, local, log.base().0, &snapshots, logger).await;
+            keep_state(&dir.state(), &kept)?;
+            let memory = MemoryFile::open(&config.data_dir, local.cluster_id)?;
+            memory.set(PeerMemory { is_copy: true, ..memory.get() });
+            memory.save()?;
+            let is_source = |member: &&ClusterMember| {
+                member.node != local.node && (sources.is_empty() || sources.contains(&member.node))
+            };
+            let members: Vec<&ClusterMember> = identity.members.iter().filter(is_source).collect();
+            let manifest = fetch_snapshot(&members, local, log.base().0, &snapshots, logger).await;
             snapshots.install(manifest.meta.index, manifest.meta.term)?
         }
     };
@@ -60,9 +76,27 @@ pub async fn rebuild(
     Ok(())
 }
 
-/// Fetches a verified snapshot from another member. The snapshot must be recent enough for the log.
+/// Keeps the files of the closed state under another name, by hard links. They need no space until the state is replaced.
+fn keep_state(state: &Path, kept: &Path) -> StorageResult<()> {
+    let link_all = || {
+        std::fs::create_dir_all(kept)?;
+        for file in std::fs::read_dir(state)? {
+            let name = file?.file_name();
+            // An earlier attempt may have been interrupted.
+            if !kept.join(&name).exists() {
+                std::fs::hard_link(state.join(&name), kept.join(&name))?;
+            }
+        }
+        Ok(())
+    };
+    link_all().map_err(|error| io_error("link the state into", kept, error))?;
+    sync_dir(kept)?;
+    sync_parent(kept)
+}
+
+/// Fetches a verified snapshot from one of these members. The snapshot must be recent enough for the log.
 async fn fetch_snapshot(
-    identity: &MemberIdentity,
+    members: &[&ClusterMember],
     local: &HandshakeIdentity,
     least: u64,
     snapshots: &Arc<SnapshotStore>,
@@ -70,7 +104,7 @@ async fn fetch_snapshot(
 ) -> Manifest {
     let tasks = Tasks::new(tokio::runtime::Handle::current());
     loop {
-        for member in identity.members.iter().filter(|member| member.node != local.node) {
+        for member in members {
             match fetch(local, member.node, &peer_urls(member), least, snapshots, &tasks).await {
                 Ok(manifest) => return manifest,
                 Err(error) => {
@@ -95,16 +129,22 @@ pub(super) fn is_noted_diverged(data_dir: &Path) -> bool {
     note_path(data_dir).exists()
 }
 
-/// Writes a note that makes the next start replace the state by a snapshot of one of these members. Without the note,
-/// the restarted member would serve the damaged state until the next comparison.
+/// Writes a note that makes the next start replace the state by a snapshot of one of `sources`, or of any of
+/// `members` if there are none.
 ///
 /// # Errors
 /// Errors of the file system.
-pub fn note_diverged(data_dir: &Path, index: u64, members: &[ClusterMember]) -> std::io::Result<()> {
+pub fn note_diverged(
+    data_dir: &Path,
+    index: u64,
+    members: &[ClusterMember],
+    sources: &[MemberId],
+) -> std::io::Result<()> {
     // The members may have changed since this process started.
     write_first_members(members, data_dir).map_err(std::io::Error::other)?;
     let path = note_path(data_dir);
-    std::fs::write(&path, format!("{index}\n"))?;
+    let sources: Vec<String> = sources.iter().map(|node| node.get().to_string()).collect();
+    std::fs::write(&path, format!("{index}\n{}\n", sources.join(" ")))?;
     std::fs::File::open(&path)?.sync_all()
 }
 

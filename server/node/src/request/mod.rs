@@ -1,5 +1,6 @@
 //! Requests of the APIs to a member, and its replies. These types are the same for all protocols.
 
+use crate::agreement::StateTrust;
 use crate::sites::SiteStatus;
 use bytes::Bytes;
 use oarlock_types::command::{
@@ -353,6 +354,10 @@ pub struct MemberStatus {
     pub reclaimed: bool,
     /// Digest of the state at `applied`.
     pub digest: u128,
+    /// Whether the member may use its state.
+    pub trust: StateTrust,
+    /// Entries have waited for their commit for longer than the timeout of requests.
+    pub are_commits_stalled: bool,
     /// Number of live sessions.
     pub sessions: u64,
     /// Number of watches on this member.

@@ -52,7 +52,7 @@ pub enum ExitReason {
     Stopped,
     /// The member was removed from the cluster for good.
     Removed,
-    /// The member's state differs from the leader's; see the log.
+    /// The member's state is damaged, and its next start replaces it.
     Diverged,
     /// The member has lost data, or has another history than the leader. It must not start again; see the log.
     Untrusted,
@@ -297,7 +297,7 @@ impl CoreLoop {
             CoreOutput::Remember { memory, is_urgent } => self.remember(*memory, is_urgent),
             CoreOutput::Removed => self.removed(),
             CoreOutput::Stopped => self.end(ExitReason::Stopped),
-            CoreOutput::Diverged { index } => self.diverged(index),
+            CoreOutput::Diverged { index, sources } => self.diverged(index, &sources),
         }
     }
 
@@ -374,11 +374,11 @@ impl CoreLoop {
         }
     }
 
-    fn diverged(&mut self, index: u64) {
-        crit!(self.logger, "this member's state differs from the leader's and is damaged; it stops serving, \
+    fn diverged(&mut self, index: u64, sources: &[MemberId]) {
+        crit!(self.logger, "this member's state is damaged; it stops serving, \
             and takes another member's state"; "index" => index);
         let members = &self.handle.status_now().members;
-        if let Err(error) = note_diverged(&self.targets.data_dir, index, members) {
+        if let Err(error) = note_diverged(&self.targets.data_dir, index, members, sources) {
             error!(self.logger, "cannot leave a note of that in the data directory"; "error" => %error);
         }
         self.end(ExitReason::Diverged);

@@ -510,7 +510,7 @@ impl SimulatedCluster {
                     let base: Arc<dyn BaseStore> = node.base.clone();
                     node.core.input(now, CoreInput::Installed { index, base });
                 }
-                CoreOutput::Diverged { index } => panic!("states differ at {index}"),
+                CoreOutput::Diverged { index, .. } => panic!("states differ at {index}"),
             }
         }
         busy

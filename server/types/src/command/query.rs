@@ -131,6 +131,20 @@ macro_rules! match_query {
 }
 
 impl Query {
+    /// Returns false for the queries that logins and an operator's repairs need. A member answers them even while it does
+    /// not trust its state.
+    pub const fn reads_data(&self) -> bool {
+        !matches!(
+            self,
+            Self::Members
+                | Self::Conditions
+                | Self::Invitations
+                | Self::Sites
+                | Self::LongestHold
+                | Self::Auth(_)
+        )
+    }
+
     /// Estimated heap memory in bytes; see [`size`](crate::size).
     pub fn content_bytes(&self) -> usize {
         match_query!(self, query => query.content_bytes(), {

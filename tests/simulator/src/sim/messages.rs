@@ -70,7 +70,7 @@ impl World {
                 self.stop_for_good(id);
             }
             CoreOutput::Stopped => self.stats.count("process: stopped"),
-            CoreOutput::Diverged { index } => {
+            CoreOutput::Diverged { index, .. } => {
                 let what = format!("member {id} found itself diverged at {index}");
                 return Err(Violation::new("state_agreement", what));
             }
@@ -366,6 +366,7 @@ fn kind(envelope: &Envelope) -> &'static str {
         Some(Body::Admin(_)) => "message: admin",
         Some(Body::AdminReply(_)) => "message: admin reply",
         Some(Body::Introduction(_)) => "message: introduction",
+        Some(Body::DigestWanted(_) | Body::DigestReport(_)) => "message: digest",
         Some(Body::Ping(_)) => "message: ping",
         Some(Body::Pong(_)) => "message: pong",
         Some(Body::ChosenForTerm(_)) => "message: chosen for term",

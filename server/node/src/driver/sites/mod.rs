@@ -107,7 +107,12 @@ impl RaftDriver {
             | MemberRequest::ConnProgress
             | MemberRequest::Status => false,
         };
-        match self.successor().filter(|_| needs_quorum) {
+        if needs_quorum { self.check_successor() } else { Ok(()) }
+    }
+
+    /// Returns a refusal if another site has taken over.
+    pub(super) fn check_successor(&self) -> Result<(), Refusal> {
+        match self.successor() {
             Some(Timeline(later)) => Err(Refusal::NotProposed {
                 reason: format!(
                     "another site has taken over with timeline {later}; see `oarlock site status`"

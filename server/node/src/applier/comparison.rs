@@ -1,0 +1,207 @@
+//! Comparison of this member's state with those of the voters: after a start, after a snapshot, and every few seconds.
+//!
+//! The member asks the voters for their digests after its last entry, and [judges](crate::agreement) itself. Every member
+//! keeps the digests of its recent entries for such questions. Nothing is written to the log, so a comparison works
+//! without a leader and with full disks, and costs an idle cluster no sync.
+
+use super::Applier;
+use crate::agreement::{StateReport, StateTrust, Verdict, judge};
+use crate::io::{CoreOutput, Now};
+use crate::messages::{DigestMessage, ToDriver};
+use oarlock_state::planted;
+use oarlock_types::{Gate, MemberId};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// Microseconds between two comparisons of a confirmed state. Any other state is compared at every tick.
+const COMPARE_EVERY_US: u64 = 5_000_000;
+/// Microseconds for which a disputed member holds requests before it refuses them. Most disputes end sooner, with the
+/// report of a third member.
+const DISPUTE_US: u64 = 2_000_000;
+/// Number of entries whose digests are kept. A member that lags by more cannot be confirmed until it has caught up.
+const DIGESTS_KEPT: usize = 16_384;
+/// Number of comparisons that may wait for reports.
+const OPEN_COMPARISONS_MAX: usize = 64;
+
+/// State of the comparisons. Times are microseconds on the monotonic clock.
+#[derive(Debug, Default)]
+pub(super) struct StateComparison {
+    /// Digests after the entries up to the last applied one, oldest first.
+    digests: VecDeque<u128>,
+    /// Index for which each member has asked, until this one has applied that entry.
+    wanted: BTreeMap<MemberId, u64>,
+    /// Reports of the other members, by the index of the comparison.
+    reports: BTreeMap<u64, BTreeMap<MemberId, StateReport>>,
+    is_copy: bool,
+    is_confirmed: bool,
+    disputed_since_us: Option<u64>,
+    /// Voters whose last report differed.
+    dissenters: BTreeSet<MemberId>,
+    /// Time and index of this member's last question.
+    asked: Option<(u64, u64)>,
+    trust: StateTrust,
+}
+
+impl StateComparison {
+    /// Begins with a state that was just loaded.
+    pub(super) fn new(digest: u128, is_copy: bool) -> Self {
+        Self { digests: VecDeque::from([digest]), is_copy, ..Self::default() }
+    }
+
+    /// Begins anew with the state of a snapshot.
+    pub(super) fn state_replaced(&mut self, digest: u128) {
+        *self =
+            Self { wanted: std::mem::take(&mut self.wanted), trust: self.trust, ..Self::new(digest, true) };
+    }
+
+    /// Records the digest after the next entry.
+    pub(super) fn entry_applied(&mut self, digest: u128) {
+        if self.digests.len() == DIGESTS_KEPT {
+            self.digests.pop_front();
+        }
+        self.digests.push_back(digest);
+    }
+
+    pub(super) fn trust(&self) -> StateTrust {
+        self.trust
+    }
+
+    /// Makes the next round ask again, because a member may answer now that could not before.
+    pub(super) fn ask_again(&mut self) {
+        if !self.is_confirmed {
+            self.asked = None;
+        }
+    }
+}
+
+impl Applier {
+    /// Returns this member's report for an index, unless it has not applied the entry or has forgotten the digest.
+    fn own_report(&self, index: u64) -> Option<StateReport> {
+        let age = usize::try_from(self.machine.applied().get().checked_sub(index)?).ok()?;
+        let digest = *self.comparison.digests.iter().nth_back(age)?;
+        Some(StateReport { digest, is_copy: self.comparison.is_copy })
+    }
+
+    /// Takes a question or a report of another member.
+    pub(super) fn take_digest_message(&mut self, now: Now, from: MemberId, message: DigestMessage) {
+        match message {
+            DigestMessage::Wanted { index } => {
+                // An earlier question stays, or a member that is always ahead of this one would never get an answer.
+                self.comparison.wanted.entry(from).or_insert(index);
+            }
+            DigestMessage::Report { index, report } => {
+                let Some(reports) = self.comparison.reports.get_mut(&index) else { return };
+                reports.insert(from, report);
+                self.judge_state(now, index);
+            }
+        }
+    }
+
+    /// Answers the questions of other members, asks when it is time, and tells the driver if the trust has changed.
+    pub(super) fn compare_state(&mut self, now: Now) {
+        if self.installing {
+            return;
+        }
+        let applied = self.machine.applied().get();
+        let due: Vec<_> = self.comparison.wanted.extract_if(.., |_, index| *index <= applied).collect();
+        for (to, index) in due {
+            let message = self.own_report(index).map(|report| DigestMessage::Report { index, report });
+            self.to_driver.extend(message.map(|message| ToDriver::Digest { to, message }));
+        }
+        if self.is_comparison_due(now) {
+            self.begin_comparison(now);
+        }
+        let trust = self.current_trust(now);
+        if std::mem::replace(&mut self.comparison.trust, trust) != trust {
+            self.to_driver.push(ToDriver::Trust(trust));
+            if trust == StateTrust::Disputed {
+                slog::crit!(
+                    self.logger,
+                    "this member's state differs from another's, and no majority decides; it refuses \
+                    clients. See `oarlock doctor`"
+                );
+            }
+        }
+    }
+
+    fn is_comparison_due(&self, now: Now) -> bool {
+        let Some((asked_us, asked_index)) = self.comparison.asked else { return true };
+        let waited_us = now.mono_us - asked_us;
+        if self.comparison.is_confirmed {
+            return waited_us >= COMPARE_EVERY_US;
+        }
+        // After a start, the others may not have the digest of the entry with which this member began.
+        let has_caught_up = self.backlog.is_empty() && asked_index != self.machine.applied().get();
+        waited_us >= self.options.tick_us() || has_caught_up && waited_us >= self.options.tick_us() / 10
+    }
+
+    fn begin_comparison(&mut self, now: Now) {
+        let index = self.machine.applied().get();
+        self.comparison.asked = Some((now.mono_us, index));
+        self.comparison.reports.entry(index).or_default();
+        if self.comparison.reports.len() > OPEN_COMPARISONS_MAX {
+            self.comparison.reports.pop_first();
+        }
+        let others = self.voters().filter(|node| *node != self.options.node);
+        let questions: Vec<_> =
+            others.map(|to| ToDriver::Digest { to, message: DigestMessage::Wanted { index } }).collect();
+        self.to_driver.extend(questions);
+        // A single voter needs no report.
+        self.judge_state(now, index);
+    }
+
+    fn voters(&self) -> impl Iterator<Item = MemberId> {
+        self.cluster.members.iter().filter(|member| !member.learner).map(|member| member.node)
+    }
+
+    fn judge_state(&mut self, now: Now, index: u64) {
+        let (Some(own), Some(others)) = (self.own_report(index), self.comparison.reports.get(&index)) else {
+            return;
+        };
+        let report_of =
+            |node: MemberId| if node == self.options.node { Some(own) } else { others.get(&node).copied() };
+        let reports = self.voters().filter_map(|node| Some((node, report_of(node)?))).collect();
+        let verdict = judge(own.digest, &reports, self.voters().count());
+        let differs = |node: &MemberId| match reports.get(node) {
+            Some(report) => report.digest != own.digest,
+            None => self.comparison.dissenters.contains(node),
+        };
+        self.comparison.dissenters = self.voters().filter(differs).collect();
+        let comparison = &mut self.comparison;
+        match verdict {
+            Verdict::Open => {}
+            // A member and its copy do not end a dispute by answering before the third one.
+            Verdict::Agreed if !comparison.is_confirmed && !comparison.dissenters.is_empty() => {}
+            // At lower levels the leader's digest decides, and a rebuild by both rules could go back and forth.
+            Verdict::Outvoted(majority) if self.machine.level().allows(Gate::MemberChecks) => {
+                comparison.is_confirmed = false;
+                self.outputs.push(CoreOutput::Diverged { index, sources: majority });
+            }
+            Verdict::Outvoted(_) | Verdict::Disputed => {
+                comparison.is_confirmed = false;
+                comparison.disputed_since_us.get_or_insert(now.mono_us);
+            }
+            Verdict::Proven | Verdict::Agreed => {
+                (comparison.is_confirmed, comparison.disputed_since_us) = (true, None);
+                // A proof is final. After a mere agreement, a further report may still contradict or prove the state.
+                let is_proven = verdict == Verdict::Proven;
+                comparison.reports.retain(|other, _| *other > index || *other == index && !is_proven);
+                if is_proven && std::mem::take(&mut comparison.is_copy) {
+                    self.to_driver.push(ToDriver::StateProven);
+                }
+            }
+        }
+    }
+
+    fn current_trust(&self, now: Now) -> StateTrust {
+        let StateComparison { is_confirmed, disputed_since_us, .. } = self.comparison;
+        if !self.machine.level().allows(Gate::MemberChecks) || planted("serve_unconfirmed") {
+            StateTrust::Trusted
+        } else if disputed_since_us.is_some_and(|since_us| now.mono_us >= since_us + DISPUTE_US) {
+            StateTrust::Disputed
+        } else if is_confirmed {
+            StateTrust::Trusted
+        } else {
+            StateTrust::Unconfirmed
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! The decision whether this member serves clients, and the facts behind it.
+
+use super::RaftDriver;
+use crate::agreement::{StateReport, StateTrust};
+use crate::io::Now;
+use crate::messages::{DigestMessage, ToApplier};
+use crate::request::{MemberRequest, Refusal};
+use oarlock_proto::internal::peer::DigestReport;
+use oarlock_proto::internal::peer::envelope::Body;
+use oarlock_types::{Caller, Gate, MemberId};
+
+/// The commit index, and the time since which later entries have waited, in microseconds on the monotonic clock.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct WaitingEntries {
+    committed: u64,
+    since_us: u64,
+}
+
+impl RaftDriver {
+    /// Refuses requests that this member must not answer, because its state may be wrong or was replaced by another site.
+    pub(super) fn check_serving(&self, caller: &Caller, request: &MemberRequest) -> Result<(), Refusal> {
+        self.check_timeline(request)?;
+        let uses_data = match request {
+            MemberRequest::Read { query, .. } => query.reads_data(),
+            MemberRequest::Write(_) | MemberRequest::Watch(_) => true,
+            // Sessions must outlast the dispute, and an operator must be able to end it.
+            MemberRequest::KeepAlive { .. }
+            | MemberRequest::RenewLease { .. }
+            | MemberRequest::SessionTimeLeft { .. }
+            | MemberRequest::CancelWatch
+            | MemberRequest::WatchProgress
+            | MemberRequest::ConnProgress
+            | MemberRequest::Admin(_)
+            | MemberRequest::Status => false,
+        };
+        if !uses_data {
+            return Ok(());
+        }
+        if self.trust == StateTrust::Disputed {
+            let reason = "this member's data differs from another member's; see `oarlock doctor`".to_owned();
+            return Err(Refusal::NotProposed { reason });
+        }
+        // Old data is right only while nothing newer is known. The member's own tasks go on, for the operator's commands.
+        if *caller == Caller::Server { Ok(()) } else { self.check_successor() }
+    }
+
+    pub(super) fn send_digest_message(&mut self, to: MemberId, message: DigestMessage) {
+        if !self.connected_with(Gate::MemberChecks).contains(&to) {
+            return;
+        }
+        let body = match message {
+            DigestMessage::Wanted { index } => Body::DigestWanted(index),
+            DigestMessage::Report { index, report: StateReport { digest, is_copy } } => {
+                Body::DigestReport(DigestReport {
+                    index,
+                    digest: digest.to_be_bytes().to_vec().into(),
+                    is_copy,
+                })
+            }
+        };
+        self.outgoing.push((to, body));
+    }
+
+    pub(super) fn receive_digest_report(&mut self, from: MemberId, report: DigestReport) {
+        let DigestReport { index, digest, is_copy } = report;
+        let Ok(digest) = digest[..].try_into().map(u128::from_be_bytes) else { return };
+        let message = DigestMessage::Report { index, report: StateReport { digest, is_copy } };
+        self.to_applier.push(ToApplier::Digest { from, message });
+    }
+
+    /// Notes whether the log has entries that are not committed. Must be called at each tick.
+    pub(super) fn watch_commits(&mut self, now: Now) {
+        let log = self.replica.log_status();
+        let earlier = self.waiting_entries.filter(|waiting| waiting.committed == log.committed);
+        let waiting = earlier.unwrap_or(WaitingEntries { committed: log.committed, since_us: now.mono_us });
+        self.waiting_entries = (log.last > log.committed).then_some(waiting);
+    }
+
+    /// Returns true if no write can be committed, although reads may work: members answer heartbeats without their disks.
+    pub(super) fn are_commits_stalled(&self, now: Now) -> bool {
+        let timeout_us = self.options.request_timeout_ms * 1_000;
+        self.waiting_entries.is_some_and(|waiting| now.mono_us >= waiting.since_us + timeout_us)
+    }
+}
