@@ -40,11 +40,22 @@ impl Client {
         add_member, v1::AddMemberRequest { peer_urls, stay_learner, name, site: String::new() },
         |answer| (answer.member.unwrap_or_default(), answer.members)
     );
-    administer!(
-        /// Removes a member for good; its id is never used again.
-        remove_member(id: u64) -> Vec<v1::Member>,
-        remove_member, v1::RemoveMemberRequest { id }, |answer| answer.members
-    );
+
+    /// Removes a member for good; its id is never used again.
+    pub async fn remove_member(&self, id: u64) -> Result<Vec<v1::Member>> {
+        let remove = |connection| rpc::cluster::remove_member(connection, v1::RemoveMemberRequest { id });
+        let lost = match self.call(false, remove).await {
+            Ok(answer) => return Ok(answer.members),
+            Err(lost @ Error::Unknown { .. }) if self.inner.options.retries => lost,
+            Err(error) => return Err(error),
+        };
+        // A member that removes itself may end before it has answered. Ids are never used again, so the list tells.
+        match self.members().await {
+            Ok(members) if members.iter().all(|member| member.id != id) => Ok(members),
+            Ok(_) | Err(_) => Err(lost),
+        }
+    }
+
     administer!(
         /// Invites a member that its peers will reach at `peer_urls`. The new member joins with the line in
         /// the result and needs no user. That line is a secret; it is valid for `valid_for` (zero: an hour).

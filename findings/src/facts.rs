@@ -95,6 +95,12 @@ pub struct MemberFacts {
     pub applied: u64,
     /// Current revision.
     pub revision: u64,
+    /// Entries have waited for their commit for longer than a request does.
+    pub are_commits_stalled: bool,
+    /// The member's state differs from another's, and no majority decides.
+    pub is_disputed: bool,
+    /// The member's state has a record that no entry has written.
+    pub has_wrong_records: bool,
     /// Ids of the other members that this one is connected to, and that answer it.
     pub reaches: Vec<u64>,
     /// Mean duration of the log's syncs in the last seconds, in microseconds; `None` if there were none.

@@ -153,6 +153,7 @@ async fn either_way(
         let mut answer = call(client, request, std::slice::from_ref(&body)).await;
         // The router's layers add a date.
         answer.end.remove("date");
+        answer.body = without_log_time(&answer.body);
         answer
     };
     // The log may grow between the two calls, and response headers contain its position.
@@ -165,6 +166,26 @@ async fn either_way(
         differing = Some((fast, routed));
     }
     panic!("{path} is answered in two ways: {differing:?}");
+}
+
+/// The first field of every response of the native API.
+#[derive(Message)]
+struct WithHeader {
+    #[prost(message, tag = "1")]
+    header: Option<v1::Header>,
+}
+
+/// Replaces the log time in a framed response, which differs from call to call, by a fixed time of the same length.
+fn without_log_time(body: &Bytes) -> Bytes {
+    let header = body.get(5..).and_then(|message| WithHeader::decode(message).ok()?.header);
+    let log_time_ms = header.unwrap_or_default().log_time_ms;
+    let field = v1::Header { log_time_ms, ..v1::Header::default() }.encode_to_vec();
+    let mut body = body.to_vec();
+    if !field.is_empty() {
+        let start = body.windows(field.len()).position(|bytes| bytes == field).expect("it was decoded");
+        body[start + 1..start + field.len() - 1].fill(0x80);
+    }
+    body.into()
 }
 
 /// Waits until the member is leader.

@@ -76,6 +76,7 @@ pub enum KeyCondition {
 
 /// Change of a key or of several keys.
 #[derive(Clone, Debug)]
+#[expect(clippy::large_enum_variant, reason = "programs construct the variants, so a box would break them")]
 pub enum KeyChange {
     /// Sets a key.
     Put(String, Bytes),

@@ -41,6 +41,11 @@ fn availability(facts: &ClusterFacts) -> Option<Finding> {
         let remedy = "Look in the members' logs for refused connections and slow disks.";
         return Some(finding(Code::NoLeader, CLUSTER, says, STOPPED, remedy));
     }
+    if facts.reporting().any(|(member, own)| own.leader == member.id && own.are_commits_stalled) {
+        let says = "The cluster takes no writes: no majority of the members gets them onto its disks.";
+        let remedy = "Repair the disks that `slow-disk` names, or the storage that the members share.";
+        return Some(finding(Code::NoMajority, CLUSTER, says, "Writes fail.", remedy));
+    }
     let missing: Vec<&str> =
         facts.voters().filter(|member| !facts.agrees(member)).map(|member| member.name.as_str()).collect();
     // With the names as subject, the restarts of a rolling upgrade do not add up to one long finding.

@@ -20,7 +20,7 @@ const DISK_FULL: &str = "Writes that need space are refused.";
 pub(super) fn findings(cluster: &ClusterFacts) -> Vec<Finding> {
     let mut all = Vec::new();
     for (member, facts) in cluster.reporting() {
-        let rules = [disk_space, slow_disk, connections, heartbeats, lost_lines];
+        let rules = [damage, disk_space, slow_disk, connections, heartbeats, lost_lines];
         all.extend(rules.into_iter().filter_map(|rule| rule(&member.name, facts)));
         for certificate in &facts.certificates {
             all.extend(certificate_end(&member.name, certificate, facts.now_ms));
@@ -52,6 +52,20 @@ pub(super) fn findings(cluster: &ClusterFacts) -> Vec<Finding> {
         )
     }));
     all
+}
+
+fn damage(name: &str, facts: &MemberFacts) -> Option<Finding> {
+    if facts.has_wrong_records {
+        let says = format!("{name}'s data has a record that no write has made.");
+        let remedy = format!("Check its disk and memory, and run `oarlock member replace {name}`.");
+        return Some(finding(Code::DamagedData, name, says, "It may return wrong data.", remedy));
+    }
+    facts.is_disputed.then(|| {
+        let says =
+            format!("{name}'s data differs from another member's, and no majority decides which is right.");
+        let remedy = "Start the silent members. If none is left, see docs/findings.md#damaged-data.";
+        finding(Code::DamagedData, name, says, "It refuses reads and writes.", remedy)
+    })
 }
 
 fn disk_space(name: &str, facts: &MemberFacts) -> Option<Finding> {

@@ -3,13 +3,14 @@
 //! No single member is believed, not even the leader. A member whose state came from a snapshot is a *copy*, and is no
 //! witness until others have confirmed it. Otherwise a wrong leader and its copy could outvote the healthy member.
 
-use oarlock_state::planted;
 use oarlock_types::MemberId;
 use std::collections::BTreeMap;
 
 /// A member's state after some entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StateReport {
+    /// Term of the entry.
+    pub term: u64,
     /// Digest of the state.
     pub digest: u128,
     /// The state came from another member, and was not confirmed since.
@@ -48,8 +49,7 @@ pub fn judge(own: u128, reports: &BTreeMap<MemberId, StateReport>, voters: usize
     assert!(reports.len() <= voters, "only voters count");
     let is_majority = |count: usize| 2 * count > voters;
     let witnesses_of = |digest: u128| -> Vec<MemberId> {
-        let is_witness =
-            |report: &StateReport| report.digest == digest && (!report.is_copy || planted("copy_votes"));
+        let is_witness = |report: &StateReport| report.digest == digest && !report.is_copy;
         reports.iter().filter(|(_, report)| is_witness(report)).map(|(node, _)| *node).collect()
     };
     let others = reports.values().filter(|report| report.digest != own);
@@ -79,6 +79,7 @@ mod tests {
     /// if it has not answered.
     fn verdict(cluster: &str) -> Verdict {
         let report = |state: char| StateReport {
+            term: 1,
             digest: state.to_ascii_lowercase() as u128,
             is_copy: state.is_uppercase(),
         };

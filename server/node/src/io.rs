@@ -130,6 +130,11 @@ pub enum CoreInput {
         /// Raft configuration at that index, encoded by consensus.
         conf_state: bytes::Bytes,
     },
+    /// The whole state was read, and compared with its digest.
+    Scrubbed {
+        /// Difference between the two; zero if the state is intact.
+        sum_error: u128,
+    },
     /// The size of the state was measured, in bytes.
     StateBytes(u64),
     /// The free disk space was measured.

@@ -3,6 +3,9 @@
 //! The digest is the sum, modulo 2^128, of one hash per record. Order does not matter, so the old and the new value of
 //! each changed record are enough to keep the digest up to date, without a scan.
 
+use crate::entry::counters::Counters;
+use crate::keys;
+use bytes::Bytes;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 /// The hash of one record. The key is the seed, so that equal values under different keys count differently.
@@ -23,6 +26,30 @@ impl DigestSum {
     /// Subtracts a record.
     pub fn remove(&mut self, key: &[u8], value: &[u8]) {
         self.0 = self.0.wrapping_sub(digest_of(key, value));
+    }
+}
+
+/// Compares the sum in a state's counters with the sum of its records, which it gets one by one.
+#[derive(Debug, Default)]
+pub struct SumCheck {
+    found: DigestSum,
+    stored: DigestSum,
+}
+
+impl SumCheck {
+    /// Takes a record of the state. Records of the history may be left out.
+    pub fn take(&mut self, key: &[u8], value: &[u8]) {
+        if keys::in_digest(key) {
+            self.found.add(key, value);
+        } else if key == keys::COUNTERS {
+            let counters = Counters::decode(&Bytes::copy_from_slice(value));
+            self.stored = counters.expect("the member has loaded these counters").sum;
+        }
+    }
+
+    /// Returns the difference of the two sums, which is zero if the records are those that the entries have written.
+    pub fn error(&self) -> u128 {
+        self.found.0.wrapping_sub(self.stored.0)
     }
 }
 

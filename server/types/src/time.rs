@@ -52,6 +52,13 @@ pub struct TimeSpan {
     pub last: u64,
 }
 
+impl TimeSpan {
+    /// Returns whether a change at `position` with the date `stamp_ms` was made by the time `time_ms` of this span.
+    pub const fn is_reached(self, position: u64, stamp_ms: u64, time_ms: u64) -> bool {
+        position <= self.after || position <= self.last && stamp_ms <= time_ms
+    }
+}
+
 /// Finds the span in which a wall time was current.
 ///
 /// # Errors

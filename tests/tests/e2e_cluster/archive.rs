@@ -171,10 +171,14 @@ async fn the_chain_survives_a_killed_archiver_a_killed_member_and_a_new_member()
         assert_eq!(file.metadata().expect("there").permissions().mode() & 0o77, 0, "{}", file.display());
     }
     let (keys, revision) = archive.restored(&["--revision", &(early - 20).to_string()], None).await;
-    assert_eq!((keys, revision >> 40), (model.at(early - 20), 256));
+    assert_eq!(keys, model.at(early - 20));
+    // The date adds further timelines.
+    let timeline = revision >> 40;
+    assert!(timeline >= 256, "{timeline}");
     let newest = status["ranges"][0]["to"]["time"].as_str().expect("a time");
     let (keys, revision) = archive.restored(&["--at", newest, "--above", "32"], None).await;
-    assert_eq!((keys, revision >> 40), (model.at(last), 288));
+    assert_eq!(keys, model.at(last));
+    assert!((32..=33).contains(&((revision >> 40) - timeline)), "{revision} after timeline {timeline}");
     let snapshot = archive.files(".snapshot")[0].display().to_string();
     assert!(archive.oarlock.text(&["snapshot", "check", &snapshot]).contains(": OK"));
 }

@@ -1,5 +1,6 @@
 //! Tests of real members in operation: started, killed, moved, upgraded and monitored.
 
+mod accidents;
 mod archive;
 mod builds;
 mod deploy;
@@ -11,6 +12,7 @@ mod hedging;
 mod input;
 mod invite;
 mod kept;
+mod late_writes;
 mod lost_writes;
 mod member_facts;
 mod members;
@@ -19,4 +21,5 @@ mod silent;
 mod sites;
 mod snapshots;
 mod system;
+mod time;
 mod upgrade;

@@ -9,6 +9,7 @@ use oarlock_client::milliseconds::now_ms;
 use oarlock_node::archive::ArchiveWriter;
 use std::fmt::Display;
 use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, watch};
 
@@ -23,6 +24,8 @@ pub(super) struct Archiver {
     /// Time of the newest moment that can be restored, or else of the start. Metrics read it without the writer, whose
     /// disk may hang.
     pub(super) newest_ms: AtomicU64,
+    /// That moment as the leader has dated it.
+    newest_seen_ms: AtomicU64,
     /// Number of gaps that this process has recorded.
     pub(super) gaps: AtomicU64,
 }
@@ -34,7 +37,10 @@ impl Archiver {
             let mut writer = self.lock();
             let result = work(&mut writer);
             if let Some(newest) = writer.restorable() {
-                self.newest_ms.store(newest.time_ms, std::sync::atomic::Ordering::Relaxed);
+                // A leader whose clock is ahead must not make the archive look fresh after it has stopped.
+                if self.newest_seen_ms.swap(newest.time_ms, Relaxed) != newest.time_ms {
+                    self.newest_ms.store(newest.time_ms.min(now_ms()), Relaxed);
+                }
             }
             result
         })
@@ -89,7 +95,10 @@ pub async fn run(common: &CommonArgs, args: ArchiveRunArgs) -> Result<(), Comman
     problems.iter().for_each(|problem| eprintln!("warning: {problem}"));
     let archiver = Arc::new(Archiver {
         args,
-        newest_ms: AtomicU64::new(writer.restorable().map_or_else(now_ms, |newest| newest.time_ms)),
+        newest_seen_ms: AtomicU64::new(0),
+        newest_ms: AtomicU64::new(
+            writer.restorable().map_or(u64::MAX, |newest| newest.time_ms).min(now_ms()),
+        ),
         writer: Mutex::new(writer),
         source: watch::Sender::new(None),
         needs_room: Notify::new(),

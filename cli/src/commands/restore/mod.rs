@@ -135,9 +135,20 @@ async fn from_history(client: &Client, args: &PrefixRestoreArgs) -> Result<Earli
     Ok(EarlierKeys { revision, records: records.map_err(explain).boxed_local() })
 }
 
+/// Time by which a change may be dated into the future, because clocks differ a little.
+const CLOCK_ERROR_MAX: Duration = Duration::from_secs(5);
+
 async fn revision_at(client: &Client, key_prefix: &str, moment: &Moment) -> Result<u64, CommandError> {
     let time = SystemTime::UNIX_EPOCH + Duration::from_millis(moment.unix_ms());
     let found = client.history(prefix(key_prefix.to_owned())).revision_at(time).await?;
+    let is_in_future = |(_, dated): &(u64, SystemTime)| *dated > SystemTime::now() + CLOCK_ERROR_MAX;
+    if let Some((revision, dated)) = found.next_change.filter(is_in_future) {
+        return Err(CommandError::Usage(format!(
+            "revision {revision} is dated {}, so the leader's clock was ahead, or this machine's is behind. That change may \
+             have been made before {moment}. Name a revision instead (--revision)",
+            moment.with_unix_ms(output::unix_ms(dated))
+        )));
+    }
     found.revision.ok_or_else(|| {
         CommandError::NotFound(match found.next_change {
             Some((revision, time)) => format!(

@@ -10,6 +10,7 @@ use oarlock_base::observe::log::lost_lines;
 use oarlock_base::observe::sync_times::SyncTotals;
 use oarlock_base::wall_clock::{now_ms, to_unix_ms};
 use oarlock_findings::{CertificateFacts, MemberFacts};
+use oarlock_node::agreement::StateTrust;
 use oarlock_node::handle::Handle;
 use oarlock_node::lifecycle::disk_bytes;
 use oarlock_node::peer::PeerTransport;
@@ -157,6 +158,9 @@ impl OwnFacts {
             data_bytes: status.state_bytes + status.overlay_bytes + status.log_bytes,
             disk_left_bytes: self.metrics.disk_left.load(Relaxed),
             is_full: status.is_full,
+            are_commits_stalled: status.are_commits_stalled,
+            is_disputed: status.trust == StateTrust::Disputed,
+            has_wrong_records: status.has_wrong_records,
             connections: total.saturating_sub(free) as u64,
             connections_max: total as u64,
             late_heartbeats: now.late_heartbeats.saturating_sub(recent.late_heartbeats),

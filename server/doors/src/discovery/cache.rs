@@ -61,7 +61,7 @@ pub struct CachedService {
     pub age: Duration,
 }
 
-/// Error: the registry has not been read yet.
+/// Error: the registry has not been read yet, or is outdated.
 #[derive(Clone, Copy, Debug)]
 pub struct NotLoaded;
 
@@ -91,13 +91,13 @@ impl Cache {
     /// Starts the cache if necessary, and waits until the registry has been read once.
     ///
     /// # Errors
-    /// Reading the registry takes longer than 5 s.
+    /// Reading the registry takes longer than 5 s, or the member knows that its data is outdated.
     pub async fn ready(self: &Arc<Self>) -> Result<(), NotLoaded> {
         self.begin();
         let mut loaded = self.loaded.subscribe();
         match timeout(LOAD_PATIENCE, loaded.wait_for(|loaded| *loaded)).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) | Err(_) => Err(NotLoaded),
+            Ok(Ok(_)) if !self.source.handle.is_outdated() => Ok(()),
+            Ok(_) | Err(_) => Err(NotLoaded),
         }
     }
 

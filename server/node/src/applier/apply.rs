@@ -69,7 +69,7 @@ impl Applier {
         self.unreclaimed_events += self.store.latest_events().len();
         self.count_index_pace.new_events += self.store.latest_events().len();
         self.follow_stamp(entry);
-        self.comparison.entry_applied(self.machine.digest());
+        self.comparison.entry_applied(&self.machine);
         self.update_session_tracker(now, entry, applied);
         let source = MachineReader { machine: &self.machine, view: &self.store };
         self.hub.publish(self.store.latest_events(), applied.revision, &source, &mut self.frames);
@@ -185,7 +185,7 @@ impl Applier {
         (self.store, self.machine) = (store, machine.with_count_index(self.options.count_index));
         self.installing = false;
         self.reset_log_clock();
-        self.comparison.state_replaced(self.machine.digest());
+        self.comparison.state_replaced(&self.machine);
         self.tracker.reload(sessions(&self.machine, &self.store).into_iter());
         let source = MachineReader { machine: &self.machine, view: &self.store };
         self.hub.state_replaced(&source);

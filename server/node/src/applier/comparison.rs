@@ -8,7 +8,7 @@ use super::Applier;
 use crate::agreement::{StateReport, StateTrust, Verdict, judge};
 use crate::io::{CoreOutput, Now};
 use crate::messages::{DigestMessage, ToDriver};
-use oarlock_state::planted;
+use oarlock_state::Machine;
 use oarlock_types::{Gate, MemberId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -25,13 +25,17 @@ const OPEN_COMPARISONS_MAX: usize = 64;
 /// State of the comparisons. Times are microseconds on the monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct StateComparison {
-    /// Digests after the entries up to the last applied one, oldest first.
-    digests: VecDeque<u128>,
+    /// Terms of the entries up to the last applied one, and the digests after them, oldest first.
+    digests: VecDeque<(u64, u128)>,
     /// Index for which each member has asked, until this one has applied that entry.
     wanted: BTreeMap<MemberId, u64>,
     /// Reports of the other members, by the index of the comparison.
     reports: BTreeMap<u64, BTreeMap<MemberId, StateReport>>,
     is_copy: bool,
+    /// The state was a copy when this process loaded or installed it.
+    began_as_copy: bool,
+    /// Result of the last scrub.
+    sum_error: u128,
     is_confirmed: bool,
     disputed_since_us: Option<u64>,
     /// Voters whose last report differed.
@@ -43,22 +47,34 @@ pub(super) struct StateComparison {
 
 impl StateComparison {
     /// Begins with a state that was just loaded.
-    pub(super) fn new(digest: u128, is_copy: bool) -> Self {
-        Self { digests: VecDeque::from([digest]), is_copy, ..Self::default() }
+    pub(super) fn new(machine: &Machine, is_copy: bool) -> Self {
+        let mut comparison = Self { is_copy, began_as_copy: is_copy, ..Self::default() };
+        comparison.entry_applied(machine);
+        comparison
     }
 
     /// Begins anew with the state of a snapshot.
-    pub(super) fn state_replaced(&mut self, digest: u128) {
+    pub(super) fn state_replaced(&mut self, machine: &Machine) {
         *self =
-            Self { wanted: std::mem::take(&mut self.wanted), trust: self.trust, ..Self::new(digest, true) };
+            Self { wanted: std::mem::take(&mut self.wanted), trust: self.trust, ..Self::new(machine, true) };
     }
 
     /// Records the digest after the next entry.
-    pub(super) fn entry_applied(&mut self, digest: u128) {
+    pub(super) fn entry_applied(&mut self, machine: &Machine) {
         if self.digests.len() == DIGESTS_KEPT {
             self.digests.pop_front();
         }
-        self.digests.push_back(digest);
+        self.digests.push_back((machine.applied_term().get(), machine.digest()));
+    }
+
+    /// Takes the result of a scrub. A member with wrong records compares again at once.
+    pub(super) fn scrubbed(&mut self, sum_error: u128) {
+        self.sum_error = sum_error;
+        self.asked = None;
+    }
+
+    pub(super) fn has_wrong_records(&self) -> bool {
+        self.sum_error != 0
     }
 
     pub(super) fn trust(&self) -> StateTrust {
@@ -77,8 +93,10 @@ impl Applier {
     /// Returns this member's report for an index, unless it has not applied the entry or has forgotten the digest.
     fn own_report(&self, index: u64) -> Option<StateReport> {
         let age = usize::try_from(self.machine.applied().get().checked_sub(index)?).ok()?;
-        let digest = *self.comparison.digests.iter().nth_back(age)?;
-        Some(StateReport { digest, is_copy: self.comparison.is_copy })
+        let (term, digest) = *self.comparison.digests.iter().nth_back(age)?;
+        // Wrong records in a fresh copy may have come with it, and would come again with every further one.
+        let sum_error = if self.comparison.began_as_copy { 0 } else { self.comparison.sum_error };
+        Some(StateReport { term, digest: digest.wrapping_add(sum_error), is_copy: self.comparison.is_copy })
     }
 
     /// Takes a question or a report of another member.
@@ -89,6 +107,10 @@ impl Applier {
                 self.comparison.wanted.entry(from).or_insert(index);
             }
             DigestMessage::Report { index, report } => {
+                if self.own_report(index).is_some_and(|own| own.term != report.term) {
+                    // The logs contradict each other, which stops one member. A copy of the other's state cannot help.
+                    return;
+                }
                 let Some(reports) = self.comparison.reports.get_mut(&index) else { return };
                 reports.insert(from, report);
                 self.judge_state(now, index);
@@ -137,6 +159,9 @@ impl Applier {
     fn begin_comparison(&mut self, now: Now) {
         let index = self.machine.applied().get();
         self.comparison.asked = Some((now.mono_us, index));
+        if self.comparison.is_confirmed {
+            self.comparison.reports.remove(&index);
+        }
         self.comparison.reports.entry(index).or_default();
         if self.comparison.reports.len() > OPEN_COMPARISONS_MAX {
             self.comparison.reports.pop_first();
@@ -194,7 +219,7 @@ impl Applier {
 
     fn current_trust(&self, now: Now) -> StateTrust {
         let StateComparison { is_confirmed, disputed_since_us, .. } = self.comparison;
-        if !self.machine.level().allows(Gate::MemberChecks) || planted("serve_unconfirmed") {
+        if !self.machine.level().allows(Gate::MemberChecks) {
             StateTrust::Trusted
         } else if disputed_since_us.is_some_and(|since_us| now.mono_us >= since_us + DISPUTE_US) {
             StateTrust::Disputed

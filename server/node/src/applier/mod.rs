@@ -115,7 +115,7 @@ impl Applier {
         let hub = Hub::new(hub_options(options), machine.revision());
         let mut applier = Self {
             log_clock: LogClock::new(machine.log_ms(), tracker.fair_us()),
-            comparison: StateComparison::new(machine.digest(), options.memory.is_copy),
+            comparison: StateComparison::new(&machine, options.memory.is_copy),
             tracker,
             hub,
             reads: PendingReads::default(),

@@ -96,6 +96,7 @@ impl Applier {
                 self.hub.close_connection(conn);
             }
             CoreInput::WatchCredit { conn, bytes } => self.hub.credit(conn, bytes),
+            CoreInput::Scrubbed { sum_error } => self.comparison.scrubbed(sum_error),
             CoreInput::Flushed(done) => self.flushed(done),
             CoreInput::Applied(done) => self.heavy_entry_applied(done),
             CoreInput::Installed { index, base } => self.installed(index, base)?,
@@ -326,6 +327,7 @@ impl Applier {
         status.revision = self.machine.revision();
         status.compacted = self.machine.compacted();
         status.digest = self.machine.digest();
+        status.has_wrong_records = self.comparison.has_wrong_records();
         status.trust = self.comparison.trust();
         status.quotas = self.machine.quota_use();
         status.sessions = self.tracker.len() as u64;

@@ -4,6 +4,7 @@
 
 use super::file::{ArchiveFileKind as Kind, FileDescription, TimelineFork, name_prefix, parse_name};
 use super::{ArchiveGap, ArchivePoint, FileProblem, RestorableRange};
+use oarlock_types::time::ClockStep;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -70,62 +71,89 @@ impl Chain {
         let gaps = gaps(&runs, &links, &holes);
         Self { runs, links, forks, gaps, missing }
     }
+
+    /// Returns the jumps of the wall time in the history, in order. Files may overlap, and then name the same ones.
+    pub(super) fn clock_steps(&self) -> Vec<ClockStep> {
+        let mut by_index = BTreeMap::new();
+        for link in &self.links {
+            let kept = link.file.clock.steps().filter(|step| step.position < link.last_index);
+            by_index.extend(kept.map(|step| (step.position, step)));
+        }
+        by_index.into_values().collect()
+    }
 }
 
 /// Returns the forks from the highest timeline backwards, and the end of each of these timelines.
 fn lineage(files: &[Arc<FileDescription>]) -> (Vec<TimelineFork>, BTreeMap<u64, Option<TimelineFork>>) {
     let parents: BTreeMap<_, _> = files.iter().map(|file| (file.origin.timeline, file.origin.fork)).collect();
-    let (mut forks, mut ends) = (Vec::new(), BTreeMap::new());
-    let Some((&newest, mut parent)) = parents.last_key_value() else { return (forks, ends) };
+    let mut forks = Vec::new();
+    let mut ends = BTreeMap::new();
+    let Some((&newest, &first_fork)) = parents.last_key_value() else { return (forks, ends) };
+    // The highest timeline has not ended.
     ends.insert(newest, None);
-    while let Some(fork) = parent.filter(|fork| !ends.contains_key(&fork.timeline)) {
+    let mut parent = first_fork;
+    while let Some(fork) = parent {
+        if ends.contains_key(&fork.timeline) {
+            // Only damaged or foreign files can form a circle.
+            break;
+        }
         forks.push(fork);
         ends.insert(fork.timeline, Some(fork));
-        parent = parents.get(&fork.timeline).unwrap_or(&None);
+        parent = parents.get(&fork.timeline).copied().flatten();
     }
     (forks, ends)
 }
 
-/// The part of a file that the later timelines have kept, if any.
+/// Returns the part of a file that the later timelines have kept, if any.
 fn link(file: &Arc<FileDescription>, ends: &BTreeMap<u64, Option<TimelineFork>>) -> Option<ChainLink> {
-    let (last_index, time_ms, revision) = match ends.get(&file.origin.timeline)? {
-        Some(fork) if file.last_index > fork.index => {
-            if file.first_index > fork.index && file.kind != Kind::Start {
-                return None;
-            }
-            (fork.index, fork.time_ms, fork.revision)
-        }
-        Some(_) | None => (file.last_index, file.time_ms, file.revision),
+    // A timeline without an end is no ancestor of the highest one.
+    let timeline_end = ends.get(&file.origin.timeline)?;
+    let Some(fork) = timeline_end.filter(|fork| file.last_index > fork.index) else {
+        // No failover has cut this file.
+        let end = ArchivePoint { time_ms: file.time_ms, revision: file.revision };
+        return Some(ChainLink { file: file.clone(), last_index: file.last_index, end });
     };
-    Some(ChainLink { file: file.clone(), last_index, end: ArchivePoint { time_ms, revision } })
+    if file.first_index > fork.index && file.kind != Kind::Start {
+        // The failover has lost all of it. A start file still says that the earlier entries were never archived.
+        return None;
+    }
+    let end = ArchivePoint { time_ms: fork.time_ms, revision: fork.revision };
+    Some(ChainLink { file: file.clone(), last_index: fork.index, end })
 }
 
 /// Finds the entries after `start` that no link accounts for. A snapshot gets its name only after the entries before
 /// it, so it proves that they existed.
 fn missing_entries(links: &[ChainLink], start: Option<u64>, unusable: &[FileProblem]) -> Vec<MissingEntries> {
     let Some(oldest) = links.first() else { return Vec::new() };
-    let (mut holes, mut timeline) = (Vec::new(), oldest.file.origin.timeline);
+    let mut holes = Vec::new();
+    // The links so far account for all entries up to `covered`, and the last one is of `timeline`.
     let mut covered = start.unwrap_or(oldest.file.first_index.saturating_sub(1));
+    let mut timeline = oldest.file.origin.timeline;
     for link in links {
         if link.file.first_index > covered + 1 {
-            let (first_index, last_index) = (covered + 1, link.file.first_index - 1);
-            let is_within = |problem: &&FileProblem| {
-                parse_name(&problem.file).is_some_and(|name| {
-                    matches!(name.kind, Kind::Entries | Kind::Gap) && name.index == first_index
-                })
-            };
-            let problem = unusable.iter().find(is_within).cloned().unwrap_or_else(|| {
-                let pattern = format!("{}*.entries", name_prefix(timeline, first_index));
-                FileProblem::missing(
-                    pattern,
-                    &format!("no file has the entries {first_index} to {last_index}"),
-                )
-            });
-            holes.push(MissingEntries { first_index, last_index, problem });
+            holes.push(MissingEntries::new(timeline, covered + 1, link.file.first_index - 1, unusable));
         }
-        (covered, timeline) = (covered.max(link.last_index), link.file.origin.timeline);
+        covered = covered.max(link.last_index);
+        timeline = link.file.origin.timeline;
     }
     holes
+}
+
+impl MissingEntries {
+    /// Names the cause: an unusable file that begins with the first of these entries, or else a missing one.
+    fn new(timeline: u64, first_index: u64, last_index: u64, unusable: &[FileProblem]) -> Self {
+        assert!(first_index <= last_index, "at least one entry is missing");
+        let begins_here = |problem: &&FileProblem| {
+            parse_name(&problem.file).is_some_and(|name| {
+                matches!(name.kind, Kind::Entries | Kind::Gap) && name.index == first_index
+            })
+        };
+        let problem = unusable.iter().find(begins_here).cloned().unwrap_or_else(|| {
+            let pattern = format!("{}*.entries", name_prefix(timeline, first_index));
+            FileProblem::missing(pattern, &format!("no file has the entries {first_index} to {last_index}"))
+        });
+        Self { first_index, last_index, problem }
+    }
 }
 
 /// Finds the snapshots from `start` on that other files name, and that do not exist.
@@ -139,40 +167,77 @@ fn missing_snapshots(files: &[Arc<FileDescription>], start: u64) -> Vec<FileProb
     named.into_iter().filter(is_kept).map(missing).collect()
 }
 
+/// Groups snapshots and entries into runs. Both lists are in the order of the log.
 fn runs(snapshots: Vec<ChainLink>, links: &[ChainLink]) -> Vec<ChainRun> {
     let mut runs: Vec<ChainRun> = Vec::new();
     let mut links = links.iter().filter(|link| link.file.kind != Kind::Gap).peekable();
     for snapshot in snapshots {
-        if let Some(run) = runs.last_mut().filter(|run| snapshot.last_index <= run.last_index) {
-            run.range.to = run.range.to.later(snapshot.end);
-            run.snapshots.push(snapshot);
-            continue;
-        }
-        let (first, range) = (snapshot.last_index, RestorableRange { from: snapshot.end, to: snapshot.end });
-        let mut run = ChainRun { snapshots: vec![snapshot], entries: Vec::new(), last_index: first, range };
-        while let Some(link) = links.next_if(|link| link.file.first_index <= run.last_index + 1) {
-            run.last_index = run.last_index.max(link.last_index);
-            run.range.to = run.range.to.later(link.end);
-            if link.file.kind == Kind::Entries && link.last_index > first {
-                run.entries.push(link.clone());
+        match runs.last_mut() {
+            // The entries of the last run lead to this snapshot, which only shortens replays.
+            Some(run) if snapshot.last_index <= run.last_index => run.add_snapshot(snapshot),
+            // Entries before this snapshot are missing, or it is the first one.
+            Some(_) | None => {
+                let mut run = ChainRun::beginning_with(snapshot);
+                while let Some(link) = links.next_if(|link| link.file.first_index <= run.last_index + 1) {
+                    run.add_entries(link);
+                }
+                runs.push(run);
             }
         }
-        runs.push(run);
     }
     runs
 }
 
+impl ChainRun {
+    fn beginning_with(snapshot: ChainLink) -> Self {
+        let range = RestorableRange { from: snapshot.end, to: snapshot.end };
+        Self { last_index: snapshot.last_index, snapshots: vec![snapshot], entries: Vec::new(), range }
+    }
+
+    fn add_snapshot(&mut self, snapshot: ChainLink) {
+        assert!(snapshot.last_index <= self.last_index, "the run's entries lead to the snapshot");
+        // The time of an earlier snapshot may be that of a clock which was corrected since.
+        let time_ms = if snapshot.last_index == self.last_index { snapshot.end.time_ms } else { 0 };
+        self.range.to = self.range.to.later(ArchivePoint { time_ms, ..snapshot.end });
+        self.snapshots.push(snapshot);
+    }
+
+    fn add_entries(&mut self, link: &ChainLink) {
+        assert!(link.file.first_index <= self.last_index + 1, "a run has no gap");
+        if link.file.kind == Kind::Entries && link.last_index > self.snapshots[0].last_index {
+            self.entries.push(link.clone());
+        }
+        if link.last_index < self.last_index {
+            // The file ends before the snapshot, or another file has its entries, too.
+            return;
+        }
+        if link.last_index > self.last_index && link.file.clock.steps().next().is_some() {
+            // The clock has jumped, perhaps back.
+            self.range.to.time_ms = link.end.time_ms;
+        }
+        self.range.to = self.range.to.later(link.end);
+        self.last_index = link.last_index;
+    }
+}
+
+/// Returns what cannot be restored after each run.
 fn gaps(runs: &[ChainRun], links: &[ChainLink], holes: &[MissingEntries]) -> Vec<ArchiveGap> {
     let last_index = links.iter().map(|link| link.last_index).max().unwrap_or(0);
-    let gap_after = |(place, run): (usize, &ChainRun)| {
+    let mut gaps = Vec::new();
+    for (place, run) in runs.iter().enumerate() {
         let next = runs.get(place + 1);
-        let end = next.map_or(last_index, |next| next.snapshots[0].last_index);
-        let hole = holes.iter().find(|hole| hole.last_index > run.last_index && hole.first_index <= end);
-        (end > run.last_index).then(|| ArchiveGap {
+        let gap_end = next.map_or(last_index, |next| next.snapshots[0].last_index);
+        if gap_end <= run.last_index {
+            // This is the last run, and it reaches the end of the archive.
+            continue;
+        }
+        // Without a hole, the archiver has recorded the gap itself.
+        let hole = holes.iter().find(|hole| hole.last_index > run.last_index && hole.first_index <= gap_end);
+        gaps.push(ArchiveGap {
             after: run.range.to,
             before: next.map(|next| next.range.from),
             problem: hole.map(|hole| hole.problem.clone()),
-        })
-    };
-    runs.iter().enumerate().filter_map(gap_after).collect()
+        });
+    }
+    gaps
 }

@@ -41,6 +41,9 @@ pub enum OutOfReach {
     /// The target is older than the archive.
     #[error("it is before the archive's first snapshot")]
     BeforeStart,
+    /// The time does not name one state, for this reason.
+    #[error("{0}. Name a revision instead (--revision)")]
+    AmbiguousTime(String),
     /// The target is newer than the archive.
     #[error("it is after the end of the archive")]
     AfterEnd,

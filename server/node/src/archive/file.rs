@@ -3,6 +3,7 @@
 //! A file is `body, description (JSON), length (u32), crc32 (u32), "OARLOCKA"`. The description comes last, so that a
 //! body can be written as it arrives, and a snapshot file is also a saved snapshot.
 
+use super::clock::FileClock;
 use crate::consensus::RawEntry;
 use crate::storage::dir_changes::sync_dir;
 use crate::storage::{StorageResult, io_error};
@@ -109,6 +110,8 @@ pub(super) struct FileDescription {
     pub(super) last_entry_crc: Option<u32>,
     /// Name of the newest snapshot file before this file, so that its loss is noticed.
     pub(super) snapshot: Option<String>,
+    #[serde(flatten)]
+    pub(super) clock: FileClock,
     pub(super) body_bytes: u64,
     pub(super) body_crc: u32,
 }

@@ -14,6 +14,7 @@
 
 mod chain;
 mod check;
+mod clock;
 mod errors;
 mod file;
 mod replay;

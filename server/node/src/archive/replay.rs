@@ -15,6 +15,7 @@ use crate::storage::{StorageResult, snapshot};
 use bytes::Bytes;
 use oarlock_state::{AppliedEntry, Machine};
 use oarlock_types::command::QueryReply;
+use oarlock_types::time::TimeSpan;
 use oarlock_types::{EntryBody, Event, LogEntry, Query, Rejection};
 use std::fs::File;
 use std::io::{self, BufReader, Read};
@@ -29,8 +30,8 @@ pub(super) type EventVisitor<'a> = &'a mut dyn FnMut(&Event, u64);
 /// The point at which a replay stops, unless its entries end before.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ReplayEnd {
-    /// After the last write with at most this time.
-    Time(u64),
+    /// After the last write of this span with at most this time.
+    Time(u64, TimeSpan),
     /// After the write that made this revision.
     Revision(u64),
     /// After the entry with this index.
@@ -153,7 +154,7 @@ impl ArchivedState {
 
     fn has_reached(&self, end: ReplayEnd) -> bool {
         match end {
-            ReplayEnd::Time(_) => false,
+            ReplayEnd::Time(..) => false,
             ReplayEnd::Revision(revision) => self.revision() >= revision || self.beyond.is_some(),
             ReplayEnd::Index(index) => self.machine.applied().get() >= index,
         }
@@ -166,12 +167,13 @@ impl ArchivedState {
         end: ReplayEnd,
         visit: EventVisitor<'_>,
     ) -> Result<ControlFlow<()>, ArchiveError> {
-        if let ReplayEnd::Time(time_ms) = end {
-            let ReadEntry::Decoded(LogEntry { body: EntryBody::Proposals { stamp, .. }, .. }) = &entry else {
+        if let ReplayEnd::Time(time_ms, span) = end {
+            let ReadEntry::Decoded(LogEntry { index, body: EntryBody::Proposals { stamp, .. }, .. }) = &entry
+            else {
                 self.deferred.push(entry);
                 return Ok(ControlFlow::Continue(()));
             };
-            if stamp.date_ms() > time_ms {
+            if !span.is_reached(index.get(), stamp.date_ms(), time_ms) {
                 return Ok(ControlFlow::Break(()));
             }
             for earlier in std::mem::take(&mut self.deferred) {

@@ -5,8 +5,10 @@ use super::replay::{ArchivedState, EventVisitor, ReplayEnd};
 use super::{Archive, ArchiveError, ArchivePoint, FileProblem, OutOfReach, StopCheck};
 use crate::restore::{PendingRestore, RestoreOptions, TemporaryDir};
 use crate::storage::dir_changes::remove_dir;
+use oarlock_base::wall_clock::now_ms;
 use oarlock_types::Revision;
 use oarlock_types::site::Timeline;
+use oarlock_types::time::{CLOCK_STEP_MS, ClockStep, TimeSpan, describe_steps, span_at};
 use std::fmt;
 use std::path::Path;
 
@@ -19,12 +21,24 @@ pub enum RestoreTarget {
     Revision(u64),
 }
 
-impl RestoreTarget {
-    /// Compares a moment with the target.
-    fn order_of(self, point: ArchivePoint) -> std::cmp::Ordering {
+impl ReplayEnd {
+    /// Returns whether a replay to this end passes the entry with this index and moment.
+    fn includes(self, index: u64, point: ArchivePoint) -> bool {
         match self {
-            Self::Time(time_ms) => point.time_ms.cmp(&time_ms),
-            Self::Revision(revision) => point.revision.cmp(&revision),
+            Self::Time(time_ms, span) => span.is_reached(index, point.time_ms, time_ms),
+            Self::Revision(revision) => point.revision <= revision,
+            Self::Index(last) => index <= last,
+        }
+    }
+
+    /// Returns whether the end is not after the end of this run.
+    fn is_within(self, run: &ChainRun) -> bool {
+        match self {
+            Self::Time(time_ms, span) => {
+                run.last_index > span.last || run.last_index > span.after && time_ms <= run.range.to.time_ms
+            }
+            Self::Revision(revision) => revision <= run.range.to.revision,
+            Self::Index(last) => last <= run.last_index,
         }
     }
 }
@@ -87,15 +101,21 @@ impl Archive {
         is_stopped: StopCheck<'_>,
         visit: EventVisitor<'_>,
     ) -> Result<(), ArchiveError> {
-        let overlaps = |run: &&ChainRun| run.range.from.time_ms <= to_ms && from_ms <= run.range.to.time_ms;
+        // After a jump of the clock, these times may be anywhere.
+        let has_jumped = !self.chain.clock_steps().is_empty();
+        let end =
+            ReplayEnd::Time(if has_jumped { u64::MAX } else { to_ms }, TimeSpan { after: 0, last: u64::MAX });
+        let overlaps = |run: &&ChainRun| {
+            has_jumped || run.range.from.time_ms <= to_ms && from_ms <= run.range.to.time_ms
+        };
         for run in self.chain.runs.iter().filter(overlaps) {
-            let before = run.snapshots.iter().rfind(|snapshot| snapshot.end.time_ms < from_ms);
+            let before = run.snapshots.iter().take_while(|snapshot| snapshot.end.time_ms < from_ms).last();
             let work_dir = TemporaryDir::temporary()?;
             let into = work_dir.path().join("import");
             let mut state =
                 ArchivedState::load(&self.dir, before.unwrap_or(&run.snapshots[0]), &into, is_stopped)?;
-            state.replay(&self.dir, run, ReplayEnd::Time(to_ms), is_stopped, &mut |event, stamp_ms| {
-                if stamp_ms >= from_ms {
+            state.replay(&self.dir, run, end, is_stopped, &mut |event, stamp_ms| {
+                if (from_ms..=to_ms).contains(&stamp_ms) {
                     visit(event, stamp_ms);
                 }
             })?;
@@ -128,18 +148,38 @@ impl Archive {
     ) -> Result<ArchivedState, ArchiveError> {
         let (run, snapshot) = self.start_for(target)?;
         let mut state = ArchivedState::load(&self.dir, snapshot, into, is_stopped)?;
-        let end = match target {
-            RestoreTarget::Time(time_ms) => ReplayEnd::Time(time_ms),
-            RestoreTarget::Revision(revision) => ReplayEnd::Revision(revision),
-        };
+        let end = self.end_of(target)?;
         state.replay(&self.dir, run, end, is_stopped, &mut |_, _| ())?;
-        if matches!(target, RestoreTarget::Time(_)) || target.order_of(state.point()).is_eq() {
+        if matches!(target, RestoreTarget::Time(_))
+            || target == RestoreTarget::Revision(state.point().revision)
+        {
             return Ok(state);
         }
         Err(match state.beyond {
             Some(later) => unrestorable(target, OutOfReach::Skipped, Some(state.point()), Some(later)),
             None => self.after_run(target, run),
         })
+    }
+
+    /// Finds the place at which a replay to `target` ends.
+    fn end_of(&self, target: RestoreTarget) -> Result<ReplayEnd, ArchiveError> {
+        let time_ms = match target {
+            RestoreTarget::Time(time_ms) => time_ms,
+            RestoreTarget::Revision(revision) => return Ok(ReplayEnd::Revision(revision)),
+        };
+        let steps = self.chain.clock_steps();
+        let ambiguous = |steps: &[ClockStep]| {
+            unrestorable(target, OutOfReach::AmbiguousTime(describe_steps(steps, "entry")), None, None)
+        };
+        let span = span_at(&steps, time_ms).map_err(|steps| ambiguous(&steps))?;
+        // A jump into the future is no outage, although the clock was not corrected yet.
+        let is_wrong = |step: &&ClockStep| {
+            step.position == span.last && step.before_ms < time_ms && step.after_ms > now_ms() + CLOCK_STEP_MS
+        };
+        match steps.iter().find(is_wrong) {
+            Some(step) => Err(ambiguous(&[*step])),
+            None => Ok(ReplayEnd::Time(time_ms, span)),
+        }
     }
 
     /// Finds the newest snapshot from which the entries lead to `target`.
@@ -155,7 +195,8 @@ impl Archive {
                 return Err(unrestorable(target, OutOfReach::LostInFailover, earlier, None));
             }
         }
-        let is_before = |snapshot: &&ChainLink| target.order_of(snapshot.end).is_le();
+        let end = self.end_of(target)?;
+        let is_before = |snapshot: &&ChainLink| end.includes(snapshot.last_index, snapshot.end);
         let start =
             self.chain.runs.iter().rev().find_map(|run| Some((run, run.snapshots.iter().rfind(is_before)?)));
         let Some((run, snapshot)) = start else {
@@ -169,7 +210,7 @@ impl Archive {
             |link: &ChainLink| link.file.mark.as_ref().is_some_and(|mark| mark.index == link.last_index);
         let may_go_further =
             matches!(target, RestoreTarget::Revision(_)) && !run.entries.last().is_none_or(is_end_known);
-        if target.order_of(run.range.to).is_lt() && !may_go_further {
+        if !end.is_within(run) && !may_go_further {
             return Err(self.after_run(target, run));
         }
         Ok((run, snapshot))

@@ -39,6 +39,8 @@ struct ModelCluster {
     now_ms: u64,
     /// Number of times that a value repeats its random number.
     repeats: usize,
+    /// Milliseconds by which the leader's wall clock is ahead.
+    clock_ahead_ms: u64,
     /// The keys at each revision, and the time of its entry.
     model: BTreeMap<u64, (Keys, u64)>,
 }
@@ -52,8 +54,17 @@ impl ModelCluster {
         store.write(Machine::bootstrap(&[], Bytes::new(), cluster_id), 1);
         let machine = Machine::load(&store).expect("founded");
         let (random, model) = (StdRng::seed_from_u64(seed), BTreeMap::from([(1, (Keys::new(), START_MS))]));
-        let mut cluster =
-            Self { dir, store, machine, log: Vec::new(), random, now_ms: START_MS, repeats: 1, model };
+        let mut cluster = Self {
+            dir,
+            store,
+            machine,
+            log: Vec::new(),
+            random,
+            now_ms: START_MS,
+            repeats: 1,
+            clock_ahead_ms: 0,
+            model,
+        };
         cluster.commit(vec![Command::RaiseReleaseLevel { level: ReleaseLevel::KNOWN }]);
         cluster
     }
@@ -72,7 +83,8 @@ impl ModelCluster {
         let data = if proposals.is_empty() {
             Bytes::new()
         } else {
-            encode_batch(EntryStamp::single(self.now_ms), &proposals)
+            let wall_ms = Some(self.now_ms + self.clock_ahead_ms);
+            encode_batch(EntryStamp { log_ms: self.now_ms, wall_ms }, &proposals)
         };
         let index = self.machine.applied().get() + 1;
         let entry = crate::consensus::RawEntry { term: 1, kind: 0, data: data.clone() };
@@ -560,4 +572,25 @@ fn another_cluster_does_not_continue_an_archive() {
         assert!(matches!(other.feed(&mut writer), BatchOutcome::OtherCluster(_)), "{cluster_id} {entries}");
     }
     assert_eq!(names(&dir, ""), before);
+}
+
+#[test]
+fn after_a_clock_was_ahead_its_times_are_refused_and_all_others_are_right() {
+    let mut cluster = ModelCluster::new(7, 1);
+    let (dir, mut writer) = cluster.archive();
+    let mut moments = Vec::new();
+    for clock_ahead_ms in [0, 3_600_000, 0] {
+        cluster.clock_ahead_ms = clock_ahead_ms;
+        cluster.write_files(&mut writer, 2);
+        cluster.snapshot(&mut writer);
+        moments.push((RestoreTarget::Time(cluster.now_ms), cluster.revision()));
+        cluster.write_files(&mut writer, 1);
+        drop(writer);
+        writer = ArchiveWriter::open(dir.path()).expect("it is not locked").0;
+    }
+    assert_eq!(writer.restorable(), Some(cluster.point()));
+    let archive = checked(&dir);
+    cluster.assert_restores(&archive, moments[0].0, moments[0].1);
+    assert!(matches!(refusal(&archive, moments[1].0).0, OutOfReach::AmbiguousTime(_)));
+    cluster.assert_restores(&archive, moments[2].0, moments[2].1);
 }

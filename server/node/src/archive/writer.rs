@@ -3,6 +3,7 @@
 //! The writer has no clock and no connection. Entries and snapshots arrive independently, so that the log is followed
 //! while a large snapshot is on its way. A snapshot gets its name only after all entries before it.
 
+use super::clock::FileClock;
 use super::file::{
     self, ArchiveFileKind as Kind, DigestMark, FileDescription, FileOrigin, PartialFile, TimelineFork,
 };
@@ -11,7 +12,8 @@ use crate::consensus::RawEntry;
 use crate::storage::{StorageResult, io_error};
 use oarlock_proto::v1::{AppliedState, LogBatch, LogRecord, SnapshotInfo};
 use oarlock_types::site::Timeline;
-use oarlock_types::{ClusterId, Revision};
+use oarlock_types::time::CLOCK_STEP_MS;
+use oarlock_types::{ClusterId, EntryStamp, Revision};
 use prost::Message;
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
@@ -69,6 +71,7 @@ struct ArchiveEnd {
     point: ArchivePoint,
     last_entry_crc: Option<u32>,
     mark: Option<DigestMark>,
+    clock: FileClock,
 }
 
 /// Fields of `Batch` in `log.proto` with the times. Decoding skips all others.
@@ -131,6 +134,7 @@ impl ArchiveWriter {
             point: ArchivePoint { time_ms: file.time_ms, revision: file.revision },
             last_entry_crc: file.last_entry_crc,
             mark: None,
+            clock: file.clock.continued(),
         });
         let last_index = end.as_ref().map_or(0, |end| end.last_index);
         let run = archive.chain.runs.last().filter(|run| run.last_index == last_index);
@@ -197,9 +201,9 @@ impl ArchiveWriter {
             (end.last_index, end.last_entry_crc) = (end.last_index + 1, Some(file::entry_checksum(&entry)));
             if entry.is_normal() {
                 // An entry that cannot be decoded is archived as it is, and reported by a replay.
-                let stamp_ms =
-                    BatchStamp::decode(entry.data).map_or(0, |batch| batch.wall_ms.unwrap_or(batch.stamp_ms));
-                end.point.time_ms = end.point.time_ms.max(stamp_ms);
+                let BatchStamp { stamp_ms, wall_ms } = BatchStamp::decode(entry.data).unwrap_or_default();
+                let stamp = EntryStamp { log_ms: stamp_ms, wall_ms };
+                end.point.time_ms = end.clock.follow(end.last_index, stamp, end.point.time_ms);
             }
         }
         if end.last_index == state.index {
@@ -250,6 +254,7 @@ impl ArchiveWriter {
             point: ArchivePoint::default(),
             last_entry_crc: None,
             mark: None,
+            clock: FileClock::default(),
         };
         (self.durable, self.received) = (Some(end.clone()), Some(end));
         (self.run_start, self.idle_file) = (last_index, None);
@@ -284,7 +289,14 @@ impl ArchiveWriter {
         now_ms: u64,
     ) -> StorageResult<()> {
         let point = ArchivePoint { time_ms: state.stamp_ms, revision: state.revision };
-        let end = ArchiveEnd { origin, last_index: state.index, point, last_entry_crc: None, mark: None };
+        let end = ArchiveEnd {
+            origin,
+            last_index: state.index,
+            point,
+            last_entry_crc: None,
+            mark: None,
+            clock: FileClock::default(),
+        };
         let description = self.describe(kind, first_index, &end, now_ms);
         file::write(&self.dir, description, &[])?;
         (self.run_start, self.snapshot, self.idle_file) = (state.index, None, None);
@@ -318,7 +330,8 @@ impl ArchiveWriter {
     }
 
     /// Notes that the files reach `end`.
-    fn reach(&mut self, end: ArchiveEnd) {
+    fn reach(&mut self, mut end: ArchiveEnd) {
+        end.clock = end.clock.continued();
         if self.snapshot.is_some() {
             self.restorable = Some(end.point);
         }
@@ -327,7 +340,9 @@ impl ArchiveWriter {
     }
 
     fn describe(&mut self, kind: Kind, first_index: u64, end: &ArchiveEnd, now_ms: u64) -> FileDescription {
-        self.written_ms = now_ms.max(self.written_ms + 1);
+        // After a clock that was ahead was corrected, the names follow it again.
+        let was_ahead = self.written_ms > now_ms + CLOCK_STEP_MS;
+        self.written_ms = if was_ahead { now_ms } else { now_ms.max(self.written_ms + 1) };
         FileDescription {
             format: file::FORMAT,
             kind,
@@ -340,6 +355,7 @@ impl ArchiveWriter {
             mark: end.mark.clone().filter(|mark| mark.index >= first_index),
             last_entry_crc: end.last_entry_crc,
             snapshot: self.snapshot.as_ref().map(FileDescription::name),
+            clock: end.clock.clone(),
             body_bytes: 0,
             body_crc: 0,
         }
@@ -353,6 +369,7 @@ impl ArchiveWriter {
             return true;
         };
         let is_due = now_ms >= last.written_ms.saturating_add(policy.every_ms)
+            || last.written_ms > now_ms + CLOCK_STEP_MS
             || self.bytes_since_snapshot >= policy.after_bytes.max(last.body_bytes);
         is_due && end.last_index > last.last_index
     }
@@ -396,12 +413,13 @@ impl ArchiveWriter {
         self.flush(now_ms)?;
         let end = self.durable.clone().expect("a ready snapshot follows a start file");
         let point = ArchivePoint { time_ms: info.stamp_ms, revision: info.revision };
-        let own = ArchiveEnd { last_index: info.index, point, last_entry_crc: None, mark: None, ..end };
+        let own =
+            ArchiveEnd { last_index: info.index, point, last_entry_crc: None, mark: None, ..end.clone() };
         let description = self.describe(Kind::Snapshot, info.index + 1, &own, now_ms);
         let written = file.finish(description)?;
         let name = written.name();
         (self.snapshot, self.bytes_since_snapshot) = (Some(written), 0);
-        self.restorable = Some(end.point.later(point));
+        self.restorable = Some(if info.index == end.last_index { end.point.later(point) } else { end.point });
         Ok(name)
     }
 }

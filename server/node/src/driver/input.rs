@@ -54,6 +54,7 @@ impl RaftDriver {
             CoreInput::Peer { .. }
             | CoreInput::Unreachable(_)
             | CoreInput::ProcessGone(_)
+            | CoreInput::Scrubbed { .. }
             | CoreInput::SnapshotStaged { .. } => {}
             CoreInput::Tick => {
                 self.expire_requests(now);
@@ -107,6 +108,7 @@ impl RaftDriver {
             | CoreInput::WatchCredit { .. }
             | CoreInput::Flushed(_)
             | CoreInput::Applied(_)
+            | CoreInput::Scrubbed { .. }
             | CoreInput::Checkpoint => self.to_applier.push(ToApplier::Input(input)),
             CoreInput::Installed { index, .. } => {
                 self.snapshot_installed(now, index);

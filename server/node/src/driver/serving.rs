@@ -50,11 +50,12 @@ impl RaftDriver {
         }
         let body = match message {
             DigestMessage::Wanted { index } => Body::DigestWanted(index),
-            DigestMessage::Report { index, report: StateReport { digest, is_copy } } => {
+            DigestMessage::Report { index, report: StateReport { term, digest, is_copy } } => {
                 Body::DigestReport(DigestReport {
                     index,
                     digest: digest.to_be_bytes().to_vec().into(),
                     is_copy,
+                    term,
                 })
             }
         };
@@ -62,9 +63,9 @@ impl RaftDriver {
     }
 
     pub(super) fn receive_digest_report(&mut self, from: MemberId, report: DigestReport) {
-        let DigestReport { index, digest, is_copy } = report;
+        let DigestReport { index, digest, is_copy, term } = report;
         let Ok(digest) = digest[..].try_into().map(u128::from_be_bytes) else { return };
-        let message = DigestMessage::Report { index, report: StateReport { digest, is_copy } };
+        let message = DigestMessage::Report { index, report: StateReport { term, digest, is_copy } };
         self.to_applier.push(ToApplier::Digest { from, message });
     }
 

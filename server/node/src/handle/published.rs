@@ -1,6 +1,7 @@
 //! Status, revision and settings that the core publishes, so that doors can read them without a request.
 
 use super::Handle;
+use crate::agreement::StateTrust;
 use crate::cluster_view::ClusterView;
 use crate::request::{MemberStatus, RaftRole};
 use oarlock_state::auth::AuthSettings;
@@ -24,6 +25,12 @@ impl Handle {
     /// Returns this member's reading of the log time, in milliseconds; zero while the log has no time of its own.
     pub fn log_time_ms(&self) -> u64 {
         self.shared.log_time_ms.load(Relaxed)
+    }
+
+    /// Returns true if doors must not answer from their caches, because another site has taken over, or because this
+    /// member's state may be wrong.
+    pub fn is_outdated(&self) -> bool {
+        self.site_status().successor.is_some() || self.status_now().trust == StateTrust::Disputed
     }
 
     /// Returns true if authentication is on, as of the last entry that this member has applied. Costs nothing.

@@ -81,9 +81,10 @@ fn keep_state(state: &Path, kept: &Path) -> StorageResult<()> {
     let link_all = || {
         std::fs::create_dir_all(kept)?;
         for file in std::fs::read_dir(state)? {
-            let name = file?.file_name();
-            // An earlier attempt may have been interrupted.
-            if !kept.join(&name).exists() {
+            let file = file?;
+            let name = file.file_name();
+            // Folders have only unfinished tables. An earlier attempt may have been interrupted.
+            if file.file_type()?.is_file() && !kept.join(&name).exists() {
                 std::fs::hard_link(state.join(&name), kept.join(&name))?;
             }
         }

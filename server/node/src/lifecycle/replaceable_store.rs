@@ -3,7 +3,9 @@
 use crate::storage::rocks::{RocksBase, RocksOptions};
 use crate::storage::{BaseStore, StorageError, StorageResult, VisitRecord, WriteBatch};
 use bytes::Bytes;
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
 /// Store of the state, in a directory that is replaced when a snapshot is installed. The database must be closed for
@@ -13,12 +15,19 @@ pub struct ReplaceableStore {
     path: PathBuf,
     options: RocksOptions,
     store: RwLock<Option<RocksBase>>,
+    /// Number of the times that a long scan was asked to end.
+    interruptions: AtomicU64,
 }
 
 impl ReplaceableStore {
     /// Creates a store for this database, which is in `path`.
     pub fn new(store: RocksBase, path: &Path, options: RocksOptions) -> Self {
-        Self { path: path.to_path_buf(), options, store: RwLock::new(Some(store)) }
+        Self {
+            path: path.to_path_buf(),
+            options,
+            store: RwLock::new(Some(store)),
+            interruptions: AtomicU64::new(0),
+        }
     }
 
     /// Closes the database, calls `exchange` to replace its files, and opens the new one.
@@ -26,11 +35,34 @@ impl ReplaceableStore {
     /// # Errors
     /// Errors of `exchange` and of the new database. The member must stop, because no database is open any more.
     pub fn replace<T>(&self, exchange: impl FnOnce() -> StorageResult<T>) -> StorageResult<T> {
+        self.interrupt_scan();
         let mut store = self.store.write().unwrap_or_else(PoisonError::into_inner);
         drop(store.take());
         let result = exchange()?;
         *store = Some(RocksBase::open(&self.path, &self.options)?);
         Ok(result)
+    }
+
+    /// Visits all records but the history, as they were at one moment. `visit` may pause for a short time. Returns false
+    /// if the scan was [interrupted](Self::interrupt_scan).
+    ///
+    /// # Errors
+    /// The state cannot be read.
+    pub fn scan_slowly(&self, mut visit: impl FnMut(&[u8], &[u8])) -> StorageResult<bool> {
+        let before = self.interruptions.load(SeqCst);
+        let is_whole = || self.interruptions.load(SeqCst) == before;
+        self.with(|store| {
+            store.scan_without_history(&mut |key, value| {
+                visit(key, value);
+                if is_whole() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            })
+        })?;
+        Ok(is_whole())
+    }
+
+    /// Ends a slow scan, which keeps the database open and its old tables on the disk.
+    pub fn interrupt_scan(&self) {
+        self.interruptions.fetch_add(1, SeqCst);
     }
 
     fn with<T>(&self, act: impl FnOnce(&RocksBase) -> StorageResult<T>) -> StorageResult<T> {
@@ -59,6 +91,9 @@ impl BaseStore for ReplaceableStore {
         self.with(|store| store.checkpoint(into))
     }
     fn set_low_space(&self, is_short: bool) -> StorageResult<()> {
+        if is_short {
+            self.interrupt_scan();
+        }
         self.with(|store| store.set_low_space(is_short))
     }
     fn size_bytes(&self) -> u64 {

@@ -356,6 +356,8 @@ pub struct MemberStatus {
     pub digest: u128,
     /// Whether the member may use its state.
     pub trust: StateTrust,
+    /// The last scrub has found a record that no entry has written.
+    pub has_wrong_records: bool,
     /// Entries have waited for their commit for longer than the timeout of requests.
     pub are_commits_stalled: bool,
     /// Number of live sessions.

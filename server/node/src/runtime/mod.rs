@@ -18,6 +18,7 @@ mod core_task;
 mod moved_members;
 mod peer_events;
 mod peer_port;
+mod scrub;
 mod sites;
 mod sync_thread;
 mod upkeep;
@@ -160,6 +161,7 @@ impl MemberRuntime {
         let ended = Some(ended);
         let node = Self { backup, background, handle, tasks, metrics, transport, ended, threads, inbox };
         node.spawn_upkeep(config, local, &logger);
+        node.tasks.spawn(scrub::run(stores.base.clone(), node.handle.clone(), logger.clone()));
         // The first round publishes the members and the sites, which doors need from their start.
         drop(node.handle.call_as(&Caller::Server, MemberRequest::Status).await);
         Ok(node)

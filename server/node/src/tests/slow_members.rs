@@ -113,3 +113,23 @@ fn a_silent_leader_of_an_idle_cluster_is_replaced_unless_it_cannot_answer_pings(
         assert_eq!(cluster.leader(), answers.then_some(2));
     }
 }
+
+#[test]
+fn members_report_that_no_write_is_committed_while_both_followers_disks_hang() {
+    let mut cluster = with_slow_disk(2);
+    cluster.nodes.get_mut(&3).expect("it runs").syncs_slowly = true;
+    let stalled = |cluster: &mut SimulatedCluster| {
+        let is_stalled =
+            |status| matches!(status, Some(Ok(MemberReply::Status(status))) if status.are_commits_stalled);
+        [1, 2, 3].map(|id| is_stalled(cluster.call(id, MemberRequest::Status)))
+    };
+    assert_eq!(cluster.write(1, put("a", "1")), None);
+    cluster.run_ms(4_000);
+    assert_eq!(stalled(&mut cluster), [false; 3]);
+    cluster.run_ms(2_000);
+    assert_eq!(stalled(&mut cluster), [true; 3]);
+    cluster.nodes.get_mut(&2).expect("it runs").syncs_slowly = false;
+    cluster.sync(2);
+    cluster.run_ms(500);
+    assert_eq!(stalled(&mut cluster), [false; 3]);
+}

@@ -232,7 +232,7 @@ fn more_than_an_entry_holds_from_a_member_of_the_release_before_is_taken_in_part
     let Some(Ok(MemberReply::Status(status))) = cluster.call(1, MemberRequest::Status) else {
         panic!("no status")
     };
-    let (boot, value) = (2, "x".repeat(ENTRY_BYTES_MAX / 24));
+    let (boot, value) = (99, "x".repeat(ENTRY_BYTES_MAX / 24));
     let proposals = (1..=30).map(|count| {
         let id = ProposalId { node: MemberId(2), boot, count };
         let (command, caller) = (put(&format!("k{count}"), &value), Caller::Anonymous);

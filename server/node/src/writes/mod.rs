@@ -249,9 +249,6 @@ impl PendingWrites {
     /// Moves the first `count` writes from the queue to those handed out in `term`. If `count` is zero, writes of an
     /// earlier term keep that term: otherwise, their loss would not be noticed when entries of `term` are applied.
     pub fn mark_handed_out(&mut self, term: u64, count: usize) {
-        if oarlock_state::planted("adopt_old_writes") {
-            self.term = term;
-        }
         if count == 0 {
             return;
         }

@@ -4,7 +4,6 @@ use crate::codec::{damaged, event};
 use crate::entry::clock;
 use crate::entry::counters::Counters;
 use crate::keys;
-use crate::planted;
 use crate::view::View;
 use oarlock_types::command::{QueryReply, Rejection};
 use oarlock_types::event::Event;
@@ -92,16 +91,15 @@ pub(crate) fn previous(
 /// Finds the revision that was current at a wall time, by a binary search: between two clock steps the stamps of events
 /// never fall, and events without a stamp are older than all others.
 pub(crate) fn revision_at(view: &dyn View, counters: &Counters, stamp_ms: u64) -> QueryReply {
-    let steps = if planted("at_ignores_steps") { Vec::new() } else { clock::steps(view) };
+    let steps = clock::steps(view);
     let span = match span_at(&steps, stamp_ms) {
         Ok(span) => span,
         Err(steps) => return QueryReply::AmbiguousTime(steps),
     };
     // Before the oldest step that is kept, there may have been others.
     let is_searchable = steps.len() < clock::STEPS_KEPT || span.after > 0;
-    let is_before = |revision: Revision, stamp: u64| {
-        is_searchable && (revision.get() <= span.after || revision.get() <= span.last && stamp <= stamp_ms)
-    };
+    let is_before =
+        |revision: Revision, stamp: u64| is_searchable && span.is_reached(revision.get(), stamp, stamp_ms);
     let end = counters.revision.next();
     // Older events are not searched, because each member reclaims them at its own pace.
     let mut low =

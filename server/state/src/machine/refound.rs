@@ -128,7 +128,7 @@ pub(super) fn end_recovery(execution: &mut EntryExecution<'_>) {
     overlay.counters.recovered_ms = since_ms.max(overlay.wall_ms());
     overlay.counters.is_recovering = false;
     let first = execution.sites.timeline.revision_after(distance);
-    if first <= overlay.revision() || crate::planted("found_without_date") {
+    if first <= overlay.revision() {
         return;
     }
     overlay.counters.revision = Revision(first.get() - 1);

@@ -187,9 +187,11 @@ impl World {
         }
     }
 
-    /// Exchanges release levels between a new process and all members that it reaches.
-    pub(super) fn greet_all(&mut self, id: u64) {
+    /// Connects a process to all members that it reaches, which exchanges their release levels. Returns the members
+    /// whose machines refuse the connection.
+    pub(super) fn greet_all(&mut self, id: u64) -> Vec<u64> {
         let others: Vec<u64> = self.nodes.keys().copied().filter(|other| *other != id).collect();
+        let mut refusing = Vec::new();
         for other in others {
             let (here, there) = (PacketEndpoint::Node(id), PacketEndpoint::Node(other));
             let is_open = self.network.is_open(here, there) && self.network.is_open(there, here);
@@ -197,10 +199,10 @@ impl World {
                 self.greet(other, id);
                 self.greet(id, other);
             } else if is_open {
-                // The machine refuses the connection.
-                self.input(id, CoreInput::Handshake { node: MemberId(other), level: None });
+                refusing.push(other);
             }
         }
+        refusing
     }
 
     /// Delivers the release level of a process, unless the receiver knows it already.

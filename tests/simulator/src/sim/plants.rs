@@ -43,7 +43,7 @@ const fn found_by_scenario(
 const SITES: &str = "sites";
 
 /// List of all deliberate bugs.
-pub const ALL: [PlantedBug; 70] = [
+pub const ALL: [PlantedBug; 79] = [
     found_by_seeds("skip_sync", "storage", "the log is not synced"),
     found_by_seeds(
         "answer_before_persist",
@@ -169,11 +169,6 @@ pub const ALL: [PlantedBug; 70] = [
         "exactly once",
         "a write with an unknown outcome is reported as not done",
     ),
-    found_by_seeds(
-        "adopt_old_writes",
-        "exactly once",
-        "a new leader treats its undecided writes as writes of its new term",
-    ),
     found_by_seeds("ignore_guards", "tokens", "fencing tokens are not checked"),
     found_by_seeds("ignore_lock_guards", "tokens", "tokens of locks are not checked"),
     found_by_seeds(
@@ -296,6 +291,48 @@ pub const ALL: [PlantedBug; 70] = [
     found_by_seeds("read_before_timeline", SITES, "a member with an order answers reads from the lost tail"),
     found_by_seeds("lag_without_quorum", SITES, "a leader that was replaced still reports a small lag"),
     found_by_seeds("known_before_disk", SITES, "a member reports a commit index that is not on its disk"),
+    found_by_scenario(
+        "forward_after_answer",
+        "time",
+        "a member sends a write again after it has answered",
+        "answered_write_stays_lost",
+    ),
+    found_by_scenario(
+        "session_counts_from_load",
+        "time",
+        "a restart gives every session its whole timeout again",
+        "session_ends_among_restarts",
+    ),
+    found_by_seeds("stamp_from_wall", "time", "log time follows the wall clock"),
+    found_by_seeds("clock_keeps_highest", "time", "a log clock is never set back"),
+    found_by_scenario(
+        "stamp_before_applied",
+        "time",
+        "a new leader stamps entries before it has applied the earlier ones",
+        "new_leader_clock_is_ahead",
+    ),
+    found_by_seeds("deadline_ignored", "retries", "a write is executed after its deadline"),
+    found_by_seeds(
+        "forget_before_deadline",
+        "retries",
+        "an outcome is forgotten before its write's deadline",
+    ),
+    found_by_scenario(
+        "renew_with_open_copy",
+        "retries",
+        "a client takes a new deadline while a copy may still arrive",
+        "repeated_after_its_retention",
+    ),
+    found_by_seeds(
+        "open_copy_no_effect",
+        "retries",
+        "a client says that nothing was done while a copy may still arrive",
+    ),
+    found_by_seeds(
+        "report_uncommitted",
+        "membership",
+        "a member tells the others to remember an entry that may be replaced",
+    ),
 ];
 
 /// Result of a successful search for a deliberate bug.

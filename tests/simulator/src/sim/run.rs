@@ -33,7 +33,7 @@ const SESSION_TIMEOUT: Time = 6 * SECOND;
 /// Number of the client that reads the final state.
 const READER: u64 = 1000;
 /// Maximum error of a clock in parts per million.
-const SKEW_PPM: u64 = 1000;
+pub(super) const SKEW_PPM: u64 = 1000;
 
 /// Result of a run.
 pub struct SimulationResult {

@@ -318,7 +318,9 @@ impl World {
         let tick = node.clock.true_duration(super::node::TICK_MS * MS);
         self.queue.at(now + self.chance.below(tick), SimEvent::Tick(alive));
         self.plan(alive, 0);
-        self.greet_all(id);
+        for other in self.greet_all(id) {
+            self.input(id, CoreInput::Handshake { node: MemberId(other), level: None });
+        }
         Ok(())
     }
 
@@ -358,6 +360,8 @@ impl World {
             .is_some_and(|process| process.frozen_until.max(process.no_ticks_until) > now);
         self.queue.after(next, SimEvent::Tick(alive));
         if !frozen {
+            // A real member keeps trying to connect to all others.
+            self.greet_all(alive.node);
             self.input(alive.node, CoreInput::Tick);
         }
     }

@@ -1,9 +1,11 @@
-//! Checks that a member whose state differs from the leader's notices it, and gets a new state.
+//! Checks that a member whose state is wrong notices it, gets a new state from the majority, and harms no other member.
 
+use oarlock_client::Client;
 use oarlock_node::storage::BaseStore;
 use oarlock_node::storage::rocks::{RocksBase, RocksOptions};
+use oarlock_state::digest::DigestSum;
 use oarlock_state::{Machine, MemoryView, Mutation, keys};
-use oarlock_test_cluster::Cluster;
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock};
 use oarlock_tests::{put, read};
 use oarlock_types::command::{KvOp, KvPut, KvTxn};
 use oarlock_types::limits::DIGEST_EVERY;
@@ -11,7 +13,7 @@ use oarlock_types::{Caller, Command, EntryBody, EntryStamp, Index, LogEntry, Pro
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const PATIENCE: Duration = Duration::from_secs(60);
 const KEY: &str = "/k";
 
 /// Returns the record of a put that only one member has executed.
@@ -41,29 +43,127 @@ fn damage(data_dir: &Path) {
     base.write(&mut std::iter::once((key, value))).expect("the state can be written");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_differs_takes_anothers_state_and_serves_again() {
-    let mut cluster = Cluster::start(3, &[]).await;
-    let leader = cluster.leader().await;
-    let damaged = cluster.follower().await;
-    assert!(cluster.members[damaged].stop(PATIENCE).await, "it stops when asked to");
-    damage(&cluster.members[damaged].options.data_dir);
-    cluster.members[damaged].start();
-    cluster.wait_ready(PATIENCE).await;
+/// Makes the state that of a member which has executed the put: the record and the digest agree, and both are wrong.
+fn diverge(data_dir: &Path) {
+    let base = RocksBase::open(&data_dir.join("member").join("state"), &RocksOptions::default())
+        .expect("the member is stopped");
+    let Mutation { key, value, .. } = stray_record();
+    // The counters end with the sum of all records.
+    let mut counters =
+        base.get(keys::COUNTERS).expect("it can be read").expect("a state has counters").to_vec();
+    let stored = counters.split_off(counters.len() - 16);
+    let mut sum = DigestSum(u128::from_le_bytes(stored.try_into().expect("16 bytes")));
+    sum.add(&key, value.as_ref().expect("a put has a value"));
+    counters.extend(sum.0.to_le_bytes());
+    let records = [(key, value), (keys::COUNTERS.into(), Some(counters.into()))];
+    base.write(&mut records.into_iter()).expect("the state can be written");
+}
 
-    // Write so many entries that the members compare their digests.
-    for number in 0..=DIGEST_EVERY + 200 {
-        put(&cluster.members[leader], KEY, number.to_string().as_bytes(), 0).await.expect("a put succeeds");
-    }
+async fn cluster_of(members: usize) -> Cluster {
+    let cluster = Cluster::start(members, &[]).await;
+    cluster.wait_risen(PATIENCE).await;
+    cluster
+}
+
+/// Waits until the first member has a new state, without the stray record. It must have kept the old one, and no other
+/// member may have lost its own.
+async fn assert_only_first_is_rebuilt(cluster: &Cluster) {
     let deadline = Instant::now() + PATIENCE;
-    while !cluster.members[damaged].log().contains("the state was replaced") {
-        assert!(Instant::now() < deadline, "it did not notice: {}", cluster.members[damaged].log());
+    while !cluster.members[0].log().contains("the state was replaced") {
+        assert!(Instant::now() < deadline, "it did not notice: {}", cluster.members[0].log());
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    assert!(cluster.members[damaged].is_running(), "the same process goes on");
+    assert!(cluster.members[0].is_running(), "the same process goes on");
     cluster.wait_ready(PATIENCE).await;
     cluster.wait_equal_digests(PATIENCE).await;
-    let last = (DIGEST_EVERY + 200).to_string();
-    let record = read(&cluster.members[damaged], KEY).await.expect("it serves").expect("the key exists");
-    assert_eq!(record.value, last);
+    for (position, member) in cluster.members.iter().enumerate() {
+        assert_eq!(read(member, KEY).await.expect("it serves"), None);
+        let files = std::fs::read_dir(member.options.data_dir.join("member")).expect("it is there").flatten();
+        let kept = files.filter(|file| file.file_name().to_string_lossy().starts_with("diverged-"));
+        assert_eq!(
+            kept.filter(|kept| kept.path().join("CURRENT").exists()).count(),
+            usize::from(position == 0)
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wrong_state_is_never_served_and_is_replaced_also_in_an_idle_cluster() {
+    for members in [3, 5] {
+        let mut cluster = cluster_of(members).await;
+        assert!(cluster.members[0].stop(PATIENCE).await, "it stops when asked to");
+        diverge(&cluster.members[0].options.data_dir);
+        cluster.members[0].start();
+        assert!(
+            read(&cluster.members[0], KEY).await.ok().flatten().is_none(),
+            "it has served its wrong state"
+        );
+        assert_only_first_is_rebuilt(&cluster).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wrong_leader_and_a_healthy_member_refuse_clients_until_the_third_decides() {
+    let mut cluster = cluster_of(3).await;
+    cluster.lead(0).await;
+    cluster.members[2].kill();
+    put(&cluster.members[0], "/other", b"1", 0).await.expect("two of three serve");
+    cluster.members[1].kill();
+    cluster.members[0].kill();
+    diverge(&cluster.members[0].options.data_dir);
+    cluster.members[..2].iter_mut().for_each(MemberProcess::start);
+    let oarlock = Oarlock::new(&cluster.endpoints()[..2]);
+    let deadline = Instant::now() + PATIENCE;
+    while !oarlock.run(&["doctor"]).out.contains("damaged-data") {
+        assert!(Instant::now() < deadline, "{:?}", oarlock.run(&["doctor"]));
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    for arguments in [&["get", KEY][..], &["get", KEY, "--serializable"], &["put", "/other", "2"]] {
+        let refusal = oarlock.fails(6, &[&["--timeout", "3s"], arguments].concat());
+        assert!(refusal.contains("differs from another member"), "{refusal}");
+    }
+    cluster.members[2].start();
+    assert_only_first_is_rebuilt(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_state_goes_wrong_while_it_serves_is_outvoted() {
+    let mut cluster = cluster_of(3).await;
+    assert!(cluster.members[0].stop(PATIENCE).await, "it stops when asked to");
+    damage(&cluster.members[0].options.data_dir);
+    cluster.members[0].start();
+    cluster.wait_ready(PATIENCE).await;
+    cluster.lead(0).await;
+    // The digest changes when the wrong record is deleted. The leaders of release 0.3 imposed theirs after many entries.
+    let client = Client::connect(cluster.endpoints()).await.expect("it serves");
+    client.delete(oarlock_client::key(KEY)).await.expect("it serves");
+    for _ in 0..=DIGEST_EVERY {
+        client.put("/other", "1").await.expect("it serves");
+    }
+    assert_only_first_is_rebuilt(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wrong_record_that_nobody_writes_is_found_by_the_scrub() {
+    let mut cluster = cluster_of(3).await;
+    assert!(cluster.members[0].stop(PATIENCE).await, "it stops when asked to");
+    damage(&cluster.members[0].options.data_dir);
+    cluster.members[0].start();
+    assert_only_first_is_rebuilt(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn beside_members_of_the_previous_release_the_leaders_digest_decides() {
+    let Some(previous) = oarlock_test_cluster::previous() else { return };
+    let mut cluster = Cluster::start_with(&previous, 3, &[]).await;
+    cluster.wait_risen(PATIENCE).await;
+    assert!(cluster.members[0].stop(PATIENCE).await, "it stops when asked to");
+    diverge(&cluster.members[0].options.data_dir);
+    cluster.members[0].options.program = None;
+    cluster.members[0].start();
+    let client = Client::connect(cluster.endpoints()).await.expect("it serves");
+    for _ in 0..=DIGEST_EVERY + 200 {
+        client.put("/other", "1").await.expect("it serves");
+    }
+    assert_only_first_is_rebuilt(&cluster).await;
 }

@@ -124,7 +124,7 @@ impl ServiceApi {
     /// Returns the cache as soon as the registry has been read.
     async fn cache(&self) -> Result<&Cache, ServiceApiError> {
         self.cache.ready().await.map_err(|_| {
-            let text = "the registry could not be read at this member yet; ask another one, or retry";
+            let text = "this member has not read the registry yet, or knows that its data is outdated; ask another one, or retry";
             ServiceApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", text)
         })?;
         Ok(&self.cache)

@@ -65,7 +65,7 @@ impl DnsResponder {
         }
         let source = if self.handle.auth_enabled() && !self.anonymous {
             Ok(None)
-        } else if self.cache.is_loaded() {
+        } else if self.cache.is_loaded() && !self.handle.is_outdated() {
             Ok(Some(&self.zone))
         } else {
             Err(ResponseCode::ServFail)

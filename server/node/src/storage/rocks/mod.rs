@@ -5,6 +5,7 @@
 //! * Every error stops the member, including those in the background, after which RocksDB refuses writes and flushes.
 
 mod range_removals;
+mod scrub;
 mod tables;
 
 use self::tables::{TABLE_BYTES, TableBuilder};

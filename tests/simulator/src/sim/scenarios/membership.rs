@@ -236,6 +236,7 @@ fn wiped_member_finds_out(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
         }
         scenario.cut_power(victim)?;
         scenario.lose_disk(victim);
+        scenario.world.rotten.insert(victim, "all of it".to_owned());
         scenario.start(victim)?;
         // A heartbeat mentions entries that the member once acknowledged, unless an entry comes first and the member
         // gets the whole log again.

@@ -7,6 +7,7 @@
 
 mod durability;
 mod locks;
+mod long_faults;
 mod membership;
 mod reads;
 pub mod scenario_world;
@@ -67,7 +68,7 @@ fn short_log(thresholds: &mut Thresholds) {
 
 /// Returns all scenarios, by group.
 pub fn all() -> impl Iterator<Item = &'static Scenario> {
-    let groups: [&[Scenario]; 9] = [
+    let groups: [&[Scenario]; 10] = [
         &durability::ALL,
         &reads::ALL,
         &membership::ALL,
@@ -75,6 +76,7 @@ pub fn all() -> impl Iterator<Item = &'static Scenario> {
         &watches::ALL,
         &sessions::ALL,
         &locks::ALL,
+        &long_faults::ALL,
         &transactions::ALL,
         &slow_members::ALL,
     ];

@@ -344,7 +344,8 @@ fn bridged_old_leader(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
         scenario.written(asked)?;
         // The old leader reaches only the first of the others, which reaches all members.
         scenario.part(&[old], &others[1..]);
-        scenario.pass(300)?;
+        // Soon afterwards, the others may take over and tell it.
+        scenario.pass(50)?;
         scenario.happened(
             "the old leader led when it lost its majority",
             scenario.world.leaders.contains_key(&old),

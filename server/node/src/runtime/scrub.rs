@@ -1,0 +1,74 @@
+//! The scrub: a slow read of the whole state, soon after the start and then daily.
+//!
+//! The digest follows only the changes, so it misses a wrong record that nobody writes again. The scrub computes it anew.
+//! If the result differs, the member reports that one to the others, who outvote it like any other damaged member.
+
+use crate::handle::Handle;
+use crate::io::CoreInput;
+use crate::lifecycle::ReplaceableStore;
+use crate::storage::StorageResult;
+use oarlock_base::fatal;
+use oarlock_state::digest::SumCheck;
+use slog::{Logger, crit, debug};
+use std::sync::Arc;
+use std::time::Duration;
+
+const FIRST_AFTER: Duration = Duration::from_secs(10);
+const EVERY: Duration = Duration::from_secs(24 * 3600);
+/// Pause before the next attempt, after a snapshot or a full disk has interrupted the scrub.
+const AGAIN_AFTER: Duration = Duration::from_secs(600);
+/// The scrub reads this many bytes and then pauses, which makes 4 MiB/s at most.
+const STEP_BYTES: usize = 40 << 10;
+const STEP_PAUSE: Duration = Duration::from_millis(10);
+/// Cost of a record besides its bytes, so that small records take no more processor time than large ones.
+const RECORD_BYTES: usize = 64;
+
+/// Interrupts the scan when the member ends.
+struct InterruptOnDrop(Arc<ReplaceableStore>);
+
+impl Drop for InterruptOnDrop {
+    fn drop(&mut self) {
+        self.0.interrupt_scan();
+    }
+}
+
+/// Scrubs the state for as long as the member runs.
+pub(super) async fn run(store: Arc<ReplaceableStore>, handle: Handle, logger: Logger) {
+    let _guard = InterruptOnDrop(store.clone());
+    let mut pause = FIRST_AFTER;
+    loop {
+        tokio::time::sleep(pause).await;
+        let store = store.clone();
+        let Ok(found) = tokio::task::spawn_blocking(move || sum_error(&store)).await else { return };
+        let Some(error) = found.unwrap_or_else(|error| fatal::stop(&error)) else {
+            pause = AGAIN_AFTER;
+            continue;
+        };
+        if error == 0 {
+            debug!(logger, "the state was read, and matches its digest");
+        } else {
+            crit!(
+                logger,
+                "the state has a record that no entry has written; check this machine's disk and memory"
+            );
+        }
+        handle.mailbox().put_own(CoreInput::Scrubbed { sum_error: error });
+        pause = EVERY;
+    }
+}
+
+/// Returns the result of a [`SumCheck`]; `None` if the scan was interrupted.
+fn sum_error(store: &ReplaceableStore) -> StorageResult<Option<u128>> {
+    let mut check = SumCheck::default();
+    let mut step_bytes = 0;
+    let is_whole = store.scan_slowly(|key, value| {
+        check.take(key, value);
+        step_bytes += RECORD_BYTES + key.len() + value.len();
+        if step_bytes >= STEP_BYTES {
+            // A pause that delays the installation of a snapshot must be short, also after a large value.
+            std::thread::sleep(STEP_PAUSE * (step_bytes / STEP_BYTES).min(10) as u32);
+            step_bytes = 0;
+        }
+    })?;
+    Ok(is_whole.then(|| check.error()))
+}

@@ -1,0 +1,143 @@
+//! Scenarios with faults that outlast a timeout.
+
+use super::scenario_world::{ScenarioStepResult, ScenarioWorld};
+use super::{ALONE, Scenario, ScenarioSetup};
+use crate::checks::log_time::measured_at_most;
+use crate::sim::client::ClientKind;
+use crate::sim::queue::MS;
+use crate::sim::run::SKEW_PPM;
+use oarlock_node::request::{Consistency, MemberReply};
+use oarlock_types::ReleaseLevel;
+use oarlock_types::command::QueryReply;
+
+/// Scenarios of this file.
+pub(super) const ALL: [Scenario; 4] = [
+    Scenario {
+        name: "answered_write_stays_lost",
+        source: "Oarlock 0.3.0",
+        recreates: "a follower is cut off until a write has timed out, and returns in the same term",
+        judged_by: "no_write_after_answer",
+        participants: ALONE,
+        script: answered_write_stays_lost,
+    },
+    Scenario {
+        name: "session_ends_among_restarts",
+        source: "Oarlock 0.3.0",
+        recreates: "all members restart more often than the timeout of a session whose client is dead",
+        judged_by: "session_eventually",
+        participants: ALONE,
+        script: session_ends_among_restarts,
+    },
+    Scenario {
+        name: "new_leader_clock_is_ahead",
+        source: "decision 0038",
+        recreates: "log time stands still while a member's clock runs on, and that member leads before it applies the next entry",
+        judged_by: "log_time",
+        participants: ALONE,
+        script: new_leader_clock_is_ahead,
+    },
+    Scenario {
+        name: "repeated_after_its_retention",
+        source: "Oarlock 0.3.0",
+        recreates: "clients lose the answers to their writes, and repeat them when the outcomes are forgotten",
+        judged_by: "exactly_once",
+        participants: ScenarioSetup { load: &[(ClientKind::Raw, 8)], ..ALONE },
+        script: repeated_after_its_retention,
+    },
+];
+
+/// Gives all members the newest release, and returns the leader once the release level has risen.
+fn upgrade_all(scenario: &mut ScenarioWorld) -> ScenarioStepResult<u64> {
+    scenario.blackout()?;
+    scenario.world.nodes.values_mut().for_each(|node| node.program = ReleaseLevel::KNOWN);
+    scenario.start_all()?;
+    scenario.until("the level rose", |world| world.level == ReleaseLevel::KNOWN)?;
+    scenario.leader()
+}
+
+fn answered_write_stays_lost(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
+    let leader = scenario.leader()?;
+    scenario.burst(leader, 5)?;
+    let follower = *scenario.chance.pick(&scenario.others(leader));
+    scenario.must_catch_up(follower)?;
+    scenario.isolate(follower);
+    let late = scenario.put(follower, "late");
+    scenario.answered(late)?;
+    scenario.mend();
+    scenario.pass(5_000)?;
+    let read = scenario.get(leader, "late", Consistency::Linearizable);
+    let is_absent = matches!(scenario.done(read)?, MemberReply::Answer { answer: QueryReply::Range(range), .. } if range.records.is_empty());
+    scenario.promised(
+        "no_write_after_answer",
+        "a member sends no write again after it has answered",
+        is_absent,
+    )
+}
+
+fn session_ends_among_restarts(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
+    let leader = upgrade_all(scenario)?;
+    let session = scenario.open_session(leader, 20_000)?;
+    for _ in 0..8 {
+        scenario.pass(12_000)?;
+        scenario.blackout()?;
+        scenario.start_all()?;
+        scenario.leader()?;
+    }
+    let is_gone = scenario.world.ledger.expiries.iter().any(|expiry| expiry.session == session.get());
+    scenario.promised("session_eventually", "a session ends although the members keep restarting", is_gone)
+}
+
+fn new_leader_clock_is_ahead(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
+    let first = upgrade_all(scenario)?;
+    let ahead = *scenario.chance.pick(&scenario.others(first));
+    scenario.must_catch_up(ahead)?;
+    scenario.isolate(ahead);
+    let restarted = scenario.others(ahead);
+    restarted.iter().try_for_each(|node| scenario.kill(*node))?;
+    scenario.pass(6_000)?;
+    restarted.iter().try_for_each(|node| scenario.start(*node))?;
+    let leader = scenario.leader_after(ahead)?;
+    scenario.mend();
+    scenario.pass(1_500)?;
+
+    // Only the member that is ahead gets the next entry, and does not learn that it is committed.
+    let third: Vec<u64> = restarted.into_iter().filter(|node| *node != leader).collect();
+    scenario.part(&[leader], &third);
+    scenario.hold_back(ahead, leader, 1_000);
+    let began = scenario.now();
+    let earlier_stamps = scenario.world.ledger.stamps.len();
+    scenario.put(leader, "behind");
+    scenario.pass(30)?;
+    scenario.kill(leader)?;
+    let asked = scenario.put(ahead, "ahead");
+    let next = scenario.leader_after(leader)?;
+    scenario.happened("the member whose clock is ahead leads", next == ahead)?;
+    scenario.written(asked)?;
+    let stamps = &scenario.world.ledger.stamps[earlier_stamps..];
+    scenario.happened("both writes were applied", stamps.len() >= 2)?;
+    let advanced = (stamps[stamps.len() - 1].log_ms - stamps[0].log_ms) * MS;
+    let is_slow_enough = advanced <= measured_at_most(scenario.now() - began, SKEW_PPM);
+    scenario.promised("log_time", "log time is no faster than true time", is_slow_enough)?;
+    scenario.mend();
+    scenario.start(leader)
+}
+
+fn repeated_after_its_retention(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
+    upgrade_all(scenario)?;
+    for _ in 0..3 {
+        let leader = scenario.leader()?;
+        let follower = *scenario.chance.pick(&scenario.others(leader));
+        // The leader executes what the follower forwards, and the follower does not learn of it.
+        scenario.hold_back(leader, follower, 400);
+        scenario.pass(300)?;
+        let until = scenario.now() + 8_000 * MS;
+        scenario.world.clients.iter_mut().for_each(|client| client.frozen_until = until);
+        scenario.kill(follower)?;
+        scenario.start(follower)?;
+        scenario.pass(7_000)?;
+        // Outcomes are forgotten when an entry is applied.
+        scenario.leader()?;
+        scenario.pass(3_000)?;
+    }
+    Ok(())
+}

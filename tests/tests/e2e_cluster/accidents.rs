@@ -1,0 +1,175 @@
+//! Tests members whose data directory went back or was emptied. Each accident ends with a member that stops and says what
+//! to do, or with members that all have the acknowledged write. `e2e_white_box/rebuild.rs` has the wrong states.
+
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, TwoSites};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+/// Exit code of a member whose data must not be used.
+const UNTRUSTED: i32 = 4;
+
+fn at(member: &MemberProcess) -> Oarlock {
+    Oarlock::new(&[member.client_url()])
+}
+
+async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+    let deadline = Instant::now() + PATIENCE;
+    while !is_so() {
+        assert!(Instant::now() < deadline, "never happened: {what}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+/// Kills a member, and copies its directory as a disk snapshot would.
+fn copy_directory(member: &mut MemberProcess) -> PathBuf {
+    member.kill();
+    let copy = member.options.data_dir.with_extension("copy");
+    let copied = Command::new("cp").arg("-a").arg(&member.options.data_dir).arg(&copy).status();
+    assert!(copied.expect("cp runs").success());
+    copy
+}
+
+/// Kills a member, and replaces its directory by a copy or by nothing.
+fn replace_directory(member: &mut MemberProcess, copy: Option<&Path>) {
+    member.kill();
+    std::fs::remove_dir_all(&member.options.data_dir).expect("it is there");
+    copy.inspect(|copy| std::fs::rename(copy, &member.options.data_dir).expect("it is there"));
+}
+
+/// Writes `/k`, and waits until the running members have told each other how far they are.
+async fn acknowledge(member: &MemberProcess) {
+    at(member).text(&["put", "/k", "acknowledged"]);
+    tokio::time::sleep(Duration::from_secs(4)).await;
+}
+
+async fn assert_stops(member: &mut MemberProcess, because: &str) {
+    assert_eq!(member.wait_exit(PATIENCE).await, Some(UNTRUSTED), "{}", member.last_words());
+    let advice = format!("oarlock member replace {}", member.name());
+    assert!(
+        member.last_words().contains(because) && member.last_words().contains(&advice),
+        "{}",
+        member.last_words()
+    );
+}
+
+async fn assert_has_write(member: &MemberProcess) {
+    until("the write is read", || at(member).run(&["get", "/k"]).out.trim() == "acknowledged").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_old_copy_of_a_follower_or_the_leader_stops_and_never_starts_again() {
+    for leads in [false, true] {
+        let mut cluster = Cluster::start(3, &[]).await;
+        let copy = copy_directory(&mut cluster.members[0]);
+        cluster.members[0].start();
+        cluster.wait_ready(PATIENCE).await;
+        cluster.lead(usize::from(!leads)).await;
+        acknowledge(&cluster.members[0]).await;
+        replace_directory(&mut cluster.members[0], Some(&copy));
+        // A new leader does not know how far the member had come.
+        assert_has_write(&cluster.members[1]).await;
+        cluster.lead(2).await;
+        cluster.members[0].start();
+        assert_stops(&mut cluster.members[0], "data was lost").await;
+        assert_has_write(&cluster.members[1]).await;
+
+        cluster.members[1..].iter_mut().for_each(MemberProcess::kill);
+        cluster.members[0].start();
+        assert_stops(&mut cluster.members[0], "has stopped for good").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_emptied_founder_stops_when_it_meets_a_member_that_was_down() {
+    let mut cluster = Cluster::start(3, &[]).await;
+    cluster.wait_risen(PATIENCE).await;
+    cluster.members[2].kill();
+    acknowledge(&cluster.members[0]).await;
+    cluster.members[0].kill();
+    replace_directory(&mut cluster.members[1], None);
+    cluster.members[1].start();
+    until("it has founded its directory", || {
+        cluster.members[1].log().matches("serving clients").count() == 2
+    })
+    .await;
+    cluster.members[2].start();
+    assert_stops(&mut cluster.members[1], "another data directory").await;
+    cluster.members[0].start();
+    assert_has_write(&cluster.members[2]).await;
+}
+
+/// No design can save the write here: the only member that knows of it is down. Its directory must keep it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_whose_history_the_others_have_abandoned_stops() {
+    let mut cluster = Cluster::start(3, &[]).await;
+    cluster.wait_risen(PATIENCE).await;
+    cluster.lead(0).await;
+    let copy = copy_directory(&mut cluster.members[1]);
+    cluster.members[1].start();
+    cluster.wait_ready(PATIENCE).await;
+    cluster.members[2].kill();
+    acknowledge(&cluster.members[0]).await;
+    cluster.members[0].kill();
+    // Without its memory of the copy's member, this member cannot stop that one first.
+    forget_progress(&cluster.members[0]);
+    replace_directory(&mut cluster.members[1], Some(&copy));
+    cluster.members[1..].iter_mut().for_each(MemberProcess::start);
+    until("the others write", || at(&cluster.members[2]).run(&["put", "/k", "newest"]).code == 0).await;
+    cluster.members[0].start();
+    assert_stops(&mut cluster.members[0], "may have the only copy of acknowledged writes").await;
+    assert_eq!(at(&cluster.members[2]).text(&["get", "/k"]).trim(), "newest");
+}
+
+/// Makes a member forget the other members, but not the id of its own directory.
+fn forget_progress(member: &MemberProcess) {
+    let path = member.options.data_dir.join("member/peers");
+    let Ok(text) = std::fs::read_to_string(&path) else { return };
+    let mut body = serde_json::from_str::<serde_json::Value>(&text).expect("JSON")["body"].take();
+    body["peers"] = serde_json::json!({});
+    let body = body.to_string();
+    let crc = crc32fast::hash(body.as_bytes());
+    std::fs::write(path, format!("{{\"body\":{body},\"crc32\":\"{crc:08x}\"}}\n")).expect("written");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_emptied_voter_waits_for_the_only_member_that_knows_it() {
+    for (state, flags) in [("existing", &[][..]), ("new", &["--wait-for-all-members=true"])] {
+        let mut cluster = Cluster::prepare(3, &[]);
+        cluster.members[..2].iter_mut().for_each(MemberProcess::start);
+        until("two of three serve", || at(&cluster.members[1]).run(&["put", "/k", "old"]).code == 0).await;
+        cluster.members[0].kill();
+        cluster.members[2].start();
+        until("the third has joined", || {
+            at(&cluster.members[2]).run(&["put", "/k", "acknowledged"]).code == 0
+        })
+        .await;
+        cluster.members[1].kill();
+        replace_directory(&mut cluster.members[2], None);
+        cluster.members[2].options.initial_state = state.to_owned();
+        cluster.members[2].options.flags.extend(flags.iter().map(ToString::to_string));
+        cluster.members[0].start();
+        until("the first runs", || cluster.members[0].log().matches("serving clients").count() == 2).await;
+        cluster.members[2].start();
+        until("it waits", || cluster.members[2].log().contains("waiting for")).await;
+        cluster.members[1].start();
+        assert_eq!(cluster.members[2].wait_exit(PATIENCE).await, Some(1));
+        assert!(cluster.members[2].last_words().contains("has taken part in the cluster before"));
+        assert_has_write(&cluster.members[0]).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leading_site_that_is_founded_again_stops_and_the_other_site_takes_over() {
+    let mut sites = TwoSites::start(1, 1, &[]).await;
+    sites.oarlock("a").text(&["put", "/k", "acknowledged", "--covered"]);
+    replace_directory(&mut sites.members("a")[0], None);
+    sites.restart("a");
+    assert_stops(&mut sites.members("a")[0], "another data directory").await;
+    until("site b takes over", || {
+        sites.oarlock("b").run(&["site", "failover", "b", "--yes", "--pause", "0"]).code == 0
+    })
+    .await;
+    assert_has_write(&sites.members("b")[0]).await;
+}

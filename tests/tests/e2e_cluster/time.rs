@@ -1,0 +1,174 @@
+//! Tests that delays, times to live and revisions depend on no member's wall clock, start or leadership.
+
+use oarlock_client::Client;
+use oarlock_faults::clock::Clock;
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, TwoSites};
+use std::time::{Duration, Instant, SystemTime};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+const YEAR_MS: i64 = 365 * 86_400_000;
+
+/// Lets a leader whose clock is a year ahead write `/wrong`. Then another member leads.
+async fn write_a_year_ahead(cluster: &mut Cluster) -> Option<()> {
+    let clock = Clock::wall(&cluster.directory().join("clock"));
+    let clock = clock.inspect_err(|lacking| oarlock_skip::skip("libfaketime", lacking.to_string())).ok()?;
+    clock.set_offset(YEAR_MS).expect("written");
+    cluster.members[2].kill();
+    cluster.members[2].start_with(|mut command| {
+        clock.give(&mut command);
+        command
+    });
+    cluster.wait_ready(PATIENCE).await;
+    cluster.lead(2).await;
+    Oarlock::new(&cluster.endpoints()).text(&["put", "/wrong", "1"]);
+    cluster.lead(0).await;
+    let process = cluster.members[2].pid().expect("it runs");
+    cluster.members[2].kill();
+    Clock::forget(process);
+    cluster.members[2].start();
+    cluster.wait_ready(PATIENCE).await;
+    Some(())
+}
+
+/// Checks that the lock of a dead holder is free after its delay, and that the end of the delay is shown as a near date.
+async fn assert_delay_is_kept(cluster: &Cluster) {
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    let hold = ["lock", "job", "--ttl", "2s", "--lock-delay", "3s", "--", "sh", "-c", "kill -9 $PPID"];
+    oarlock.start(&mut oarlock.command(&hold)).wait().expect("it is killed");
+    let killed = Instant::now();
+    let withheld = loop {
+        let shown = oarlock.run(&["lock", "why", "job"]).out;
+        if shown.contains("lock delay") || killed.elapsed() > PATIENCE {
+            break shown;
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    };
+    assert!(
+        withheld.contains("lock delay") && !withheld.contains("month") && !withheld.contains("year"),
+        "{withheld}"
+    );
+    oarlock.text(&["lock", "job", "--wait", "30s", "--", "true"]);
+    assert!(killed.elapsed() >= Duration::from_secs(3));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wrong_clock_changes_no_delay_and_no_restore_to_a_later_time() {
+    let mut cluster = Cluster::start(3, &[]).await;
+    cluster.wait_risen(PATIENCE).await;
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    oarlock.text(&["put", "/s/a", "1"]);
+    let Some(()) = write_a_year_ahead(&mut cluster).await else { return };
+    oarlock.text(&["put", "/s/b", "2"]);
+    oarlock.text(&["restore", "/s/", "--at", "now", "--yes"]);
+    assert_eq!(oarlock.text(&["get", "/s/b"]).trim(), "2");
+    assert_delay_is_kept(&cluster).await;
+
+    let client = Client::connect(cluster.endpoints()).await.expect("it serves");
+    let dated = oarlock.json_lines(&["history", "/wrong"])[0]["time"].as_str().expect("a time").to_owned();
+    let dated: SystemTime = dated.parse::<jiff::Timestamp>().expect("a time").into();
+    let refused =
+        client.history(oarlock_client::prefix("/s/")).revision_at(dated).await.expect_err("it comes again");
+    assert!(refused.to_string().contains("--revision"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_time_that_the_previous_release_has_set_a_year_ahead_runs_on_after_the_upgrade() {
+    let Some(previous) = oarlock_test_cluster::previous() else { return };
+    let mut cluster = Cluster::start_with(&previous, 3, &[]).await;
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    oarlock.text(&["put", "/s/a", "1"]);
+    let Some(()) = write_a_year_ahead(&mut cluster).await else { return };
+    oarlock.text(&["put", "/s/b", "2"]);
+    oarlock.fails(2, &["restore", "/s/", "--at", "now", "--yes"]);
+    for position in 0..3 {
+        cluster.members[position].replace(None, PATIENCE).await;
+        cluster.wait_ready(PATIENCE).await;
+        assert_eq!(oarlock.text(&["add", "/upgraded", "1"]).trim(), (position + 1).to_string());
+    }
+    cluster.wait_risen(PATIENCE).await;
+    oarlock.text(&["put", "/s/c", "3"]);
+    oarlock.text(&["restore", "/s/", "--at", "now", "--yes"]);
+    assert_eq!(oarlock.text(&["ls", "/s/"]).lines().count(), 3);
+    assert_delay_is_kept(&cluster).await;
+}
+
+/// Returns the seconds that a lease has left, once the member answers.
+async fn seconds_left(member: &MemberProcess, lease: u64) -> u64 {
+    let answer = member
+        .http_post("/v3/lease/timetolive", &format!("{{\"ID\": \"{lease}\"}}"))
+        .await
+        .expect("it serves");
+    let left = answer.split("\"TTL\":\"").nth(1).and_then(|rest| rest.split('"').next());
+    left.and_then(|left| left.parse().ok()).unwrap_or_else(|| panic!("{answer}"))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restart_does_not_give_a_lease_its_whole_time_again() {
+    let mut cluster = Cluster::start(1, &[]).await;
+    cluster.wait_risen(PATIENCE).await;
+    cluster.members[0].http_post("/v3/lease/grant", r#"{"ID": "7", "TTL": "40"}"#).await.expect("it serves");
+    let granted = Instant::now();
+    tokio::time::sleep(Duration::from_secs(13)).await;
+    cluster.members[0].kill();
+    cluster.members[0].start();
+    cluster.wait_ready(PATIENCE).await;
+    let left = seconds_left(&cluster.members[0], 7).await;
+    assert!(
+        (40_u64.saturating_sub(granted.elapsed().as_secs() + 1)..=40).contains(&left),
+        "{left} s are left"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_pause_after_a_failover_ends_although_the_leader_changes() {
+    let mut sites = TwoSites::start(1, 2, &[]).await;
+    sites.kill("a");
+    let oarlock = sites.oarlock("b");
+    sites.wait_for_status("b", |status| status["has_leader"] == false).await;
+    oarlock.text(&["site", "failover", "b", "--yes", "--pause", "6s"]);
+    let begun = Instant::now();
+    for turn in 0.. {
+        if oarlock.json(&["site", "status"])["paused"] == false {
+            return;
+        }
+        assert!(begun.elapsed() < Duration::from_secs(30), "the pause goes on");
+        oarlock.run(&["move-leader", sites.members("b")[turn % 2].name()]);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+}
+
+/// Restores a snapshot in the place of the only member, and starts it.
+async fn restore(cluster: &mut Cluster, snapshot: &str, token: &str) {
+    let member = &mut cluster.members[0];
+    member.kill();
+    member.options.data_dir.set_extension(token);
+    let (name, members) = (&member.options.name, &member.options.initial_cluster);
+    let dir = member.options.data_dir.to_string_lossy();
+    let new =
+        ["--data-dir", &dir, "--name", name, "--initial-cluster", members, "--initial-cluster-token", token];
+    Oarlock::new(&[member.client_url()]).text(&[&["snapshot", "restore", snapshot][..], &new].concat());
+    member.start();
+    cluster.wait_ready(PATIENCE).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_second_restore_begins_above_the_first_and_both_keep_keys_with_a_time_to_live() {
+    let mut cluster = Cluster::start(1, &[]).await;
+    cluster.wait_risen(PATIENCE).await;
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    let client = Client::connect(cluster.endpoints()).await.expect("it serves");
+    let session = client.session().open().await.expect("it serves");
+    client.put("/ephemeral", "1").owner(&session).await.expect("it serves");
+    oarlock.text(&["put", "/licence", "key", "--ttl", "30d"]);
+    let snapshot = cluster.directory().join("saved").to_string_lossy().into_owned();
+    oarlock.text(&["snapshot", "save", &snapshot]);
+    let mut highest = 0;
+    for token in ["first", "second"] {
+        restore(&mut cluster, &snapshot, token).await;
+        let revision = || oarlock.json(&["put", "/k", "1"])["revision"].as_u64().expect("a revision");
+        assert!(revision() > highest, "the {token} restore uses revision {highest} again");
+        highest = revision();
+        assert_eq!(oarlock.text(&["get", "/licence"]).trim(), "key");
+        assert_ne!(oarlock.run(&["get", "/ephemeral"]).code, 0);
+    }
+}
