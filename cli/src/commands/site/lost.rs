@@ -102,5 +102,5 @@ fn summary(lost: &LostWrites) -> String {
     text.extend(incomplete_before.map(|revision| {
         format!("\nincomplete: the history before revision {revision} was compacted, so changes before it are missing")
     }));
-    text
+    text + "\nnot listed: changes of users, passwords, roles and quotas. Repeat those from just before the failover"
 }

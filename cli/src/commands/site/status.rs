@@ -126,6 +126,13 @@ impl SiteOverview<'_> {
         if best.sites.iter().filter(has_caught_up).count() < 2 {
             return Some("no second site has a copy".to_owned());
         }
+        if best.covered_revision == 0 && !self.has_leader() {
+            let applied = self.all.iter().map(|answer| answer.header.unwrap_or_default().revision).max();
+            return Some(format!(
+                "not known, because no leader has reported since the members started; their data reaches revision {}",
+                applied.unwrap_or(0)
+            ));
+        }
         let since = format!("a failover could lose the writes after revision {}", best.covered_revision);
         if !self.has_leader() {
             return Some(since);

@@ -85,6 +85,15 @@ impl SiteReport {
         self.origin == other.origin && self.origin != 0
     }
 
+    /// Returns whether this member's history wins over that of `other`. Two groups that cannot hear each other may begin
+    /// the same timeline, and then the one with the higher cluster id wins.
+    pub fn outranks(&self, other: &Self) -> bool {
+        let have_begun = self.order.is_none() && other.order.is_none();
+        let wins_tie = have_begun && self.cluster_id > other.cluster_id;
+        self.record.timeline > other.record.timeline
+            || self.record.timeline == other.record.timeline && wins_tie
+    }
+
     /// Returns the order with which `late` can enter the timeline that this member has begun. It must still be a member,
     /// and have applied nothing beyond the entries that were kept.
     fn order_for(&self, late: &Self) -> Option<&FailoverOrder> {
@@ -108,8 +117,13 @@ pub enum Reaction {
 pub fn reaction(own: &SiteReport, other: &SiteReport) -> Option<Reaction> {
     // An order alone has no effect on others. It may be from a failover that was given up long ago.
     let begun = other.record.timeline;
-    if !own.is_related(other) || begun <= own.timeline() {
+    if !own.is_related(other) {
         return None;
+    }
+    if begun <= own.timeline() {
+        // A group that has lost against another one in its own timeline stops as it would for the next timeline.
+        let has_lost = other.outranks(own) && begun == own.timeline() && own.successor.is_none();
+        return has_lost.then_some(Reaction::Succeeded(begun.next()));
     }
     if let Some(order) = other.order_for(own) {
         return Some(Reaction::TakeOrder(order.clone()));

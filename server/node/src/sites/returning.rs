@@ -16,7 +16,7 @@ pub fn returning_members<'a>(
         other.is_stranded || other.cluster_id != own.cluster_id && !follows_by_itself
     };
     let at_site = others.iter().filter(|other| own.is_related(other) && other.site() == Some(site));
-    at_site.filter(|other| other.record.timeline <= own.record.timeline).filter(must_return).collect()
+    at_site.filter(|other| !other.outranks(own)).filter(must_return).collect()
 }
 
 /// Returns the last revision that two histories of a cluster have in common; `None` if neither has left the other.

@@ -263,3 +263,21 @@ fn lags_grow_with_the_age_of_a_status_unless_there_is_one_site() {
     status.sites.pop();
     assert_eq!(status.aged_by(40), status);
 }
+
+#[test]
+fn of_two_groups_in_one_timeline_exactly_one_stops() {
+    let winner = SiteReport { cluster_id: 9, ..after_failover() };
+    let loser = SiteReport { node: MemberId(5), cluster_id: 8, ..after_failover() };
+    assert_eq!(reaction(&loser, &winner), Some(Reaction::Succeeded(Timeline(2))));
+    assert_eq!(reaction(&winner, &loser), None);
+    assert_eq!(reaction(&winner, &SiteReport { cluster_id: 9, ..loser }), None, "members of one group");
+}
+
+#[test]
+fn a_voter_that_does_not_know_that_its_site_counts_may_lack_covered_writes() {
+    let (mut voter, mut learner) = (report(4, 95), report(5, 100));
+    voter.record.counted.truncate(3);
+    learner.record.counted.truncate(4);
+    let message = refusal(&to("b"), &[voter, learner]);
+    assert!(message.contains("covered writes may then be missing"), "{message}");
+}

@@ -160,7 +160,7 @@ impl SiteOperations {
     pub async fn return_site(&self, name: &str) -> Result<Vec<String>, Refusal> {
         let own = self.own_report().await?;
         let others = self.survey(&own).await;
-        let newest = others.iter().filter(|other| other.record.timeline > own.record.timeline);
+        let newest = others.iter().filter(|other| other.outranks(&own));
         if let Some(member) = newest.max_by_key(|other| other.record.timeline).and_then(SiteReport::member) {
             let request = SiteRequest { body: Some(Body::ReturnSite(name.to_owned())) };
             return match self.ask(&member.peer_urls, &request, RETURN_TIMEOUT).await {
@@ -199,7 +199,15 @@ impl SiteOperations {
         old: &ClusterMember,
     ) -> Result<(), Refusal> {
         let (node, members) = self.add_again(old).await?;
-        let kept = last_shared_revision(&own.record, &report.record).unwrap_or(report.known.revision);
+        // Two groups that began the same timeline at the same entry have the same breaks.
+        let rivals_break = own
+            .record
+            .breaks
+            .last()
+            .filter(|_| report.order.is_none() && report.cluster_id != own.cluster_id);
+        let shared =
+            last_shared_revision(&own.record, &report.record).or(rivals_break.map(|last| last.revision));
+        let kept = shared.unwrap_or(report.known.revision);
         let order = ReturnOrder {
             old_member_id: old.node.get(),
             cluster_id: own.cluster_id,
