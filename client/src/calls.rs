@@ -48,6 +48,8 @@ struct AttemptResult {
     outcome: Result<()>,
     /// True if the attempt took so long that another one was started.
     was_replaced: bool,
+    /// False if no member could be reached.
+    was_connected: bool,
 }
 
 impl<'a> RetriedCall<'a> {
@@ -61,12 +63,21 @@ impl<'a> RetriedCall<'a> {
     async fn run(self, send: &SendRequest<'_>) -> Result<()> {
         let mut attempts = FuturesUnordered::new();
         attempts.push(self.attempt(send, Duration::ZERO));
+        let mut refusal = None;
         loop {
             tokio::select! {
-                Some(AttemptResult { outcome, was_replaced }) = attempts.next() => {
+                Some(AttemptResult { outcome, was_replaced, was_connected }) = attempts.next() => {
                     let Err(error) = outcome else { return Ok(()) };
+                    let is_refusal = matches!(error, Error::NotProposed { .. });
                     if !self.may_retry(&error) || Instant::now() + PAUSE >= self.end {
-                        return Err(error);
+                        return Err(match refusal {
+                            // The reason of a member that runs says more than that another one is down.
+                            Some(earlier) if is_refusal && !was_connected => earlier,
+                            _ => error,
+                        });
+                    }
+                    if is_refusal && was_connected {
+                        refusal = Some(error);
                     }
                     if !was_replaced {
                         // Jitter, so that the clients of a dead server do not reach the next one at the same
@@ -90,11 +101,13 @@ impl<'a> RetriedCall<'a> {
             tokio::time::sleep(pause).await;
         }
         let mut was_replaced = false;
-        let outcome = match self.connect().await {
+        let connected = self.connect().await;
+        let was_connected = connected.is_ok();
+        let outcome = match connected {
             Ok(connection) => self.send(send, connection, &mut was_replaced).await,
             Err(error) => Err(error),
         };
-        AttemptResult { outcome, was_replaced }
+        AttemptResult { outcome, was_replaced, was_connected }
     }
 
     /// Returns the connection in use, or opens one to the next member.
