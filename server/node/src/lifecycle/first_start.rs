@@ -20,7 +20,8 @@ use std::path::Path;
 /// Number of attempts between two log lines about members that do not answer.
 const ATTEMPTS_PER_LOG_LINE: usize = 10;
 
-const LOST_DATA: &str = "has taken part in the cluster before, and its data directory is empty now";
+const LOST_DATA: &str =
+    "has taken part in the cluster before, and its data directory is empty now (is its disk mounted?)";
 
 /// Refuses a data directory of etcd, in which a member would start without any keys.
 ///

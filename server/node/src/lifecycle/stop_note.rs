@@ -30,9 +30,10 @@ pub fn write_stop_note(data_dir: &Path, reason: &str) -> StorageResult<()> {
 /// Returns what the operator of a stopped member can do.
 pub fn stop_advice(name: &str) -> String {
     format!(
-        "Move this member's data directory away, run `oarlock member replace {name}`, and start the member with the \
-         invitation that it prints. If a majority has stopped, start the member with the newest data with \
-         --force-new-cluster, or let another site take over"
+        "If the member's newest data directory still exists, put it back. Otherwise move this one away, run `oarlock \
+         member replace {name}`, and start the member with the invitation that it prints. If a majority has stopped, let \
+         another site take over, or start the member with the newest data with --force-new-cluster and add the others \
+         with `oarlock member invite`"
     )
 }
 
