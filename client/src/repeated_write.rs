@@ -24,7 +24,10 @@ impl KnownLogTime {
 
     /// Records the log time of a member that may be behind, unless a time is known.
     pub(crate) fn set_first(&self, log_time_ms: u64) {
-        lock(&self.0).get_or_insert((log_time_ms, Instant::now()));
+        let mut known = lock(&self.0);
+        if known.is_none_or(|(known_ms, _)| known_ms == 0) {
+            *known = Some((log_time_ms, Instant::now()));
+        }
     }
 
     fn is_known(&self) -> bool {

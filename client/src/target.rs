@@ -111,7 +111,11 @@ impl OperationTarget {
                     request.options.get_or_insert_default().timeout_ms = client.timeout_ms(&connection, true);
                     rpc::kv::range(connection, request)
                 };
-                client.hedged_call(HedgeOptions::of(&request, RepeatSafety::Read), &send).await
+                let response =
+                    client.hedged_call(HedgeOptions::of(&request, RepeatSafety::Read), &send).await?;
+                // This saves the client's first write a call.
+                client.inner.endpoints.log_time.set_first(response.header.unwrap_or_default().log_time_ms);
+                Ok(response)
             }
             Self::Session(session) => {
                 request.options.get_or_insert_default().timeout_ms = ATTEMPT_MS;
