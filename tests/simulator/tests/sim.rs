@@ -170,16 +170,16 @@ fn the_same_seed_is_the_same_run() {
 /// this.
 #[test]
 fn what_is_left_out_of_a_run_leaves_the_rest_as_it_is() {
-    let whole = run(4, Profile::Everything, false);
-    assert!(whole.struck.len() > 5, "{}", whole.settings);
+    let mut runs = (4..20).map(|seed| (seed, run(seed, Profile::Everything, false)));
+    let (seed, whole) = runs.find(|(_, whole)| whole.struck.len() > 5).expect("a run with several faults");
     let strikes = whole.struck.iter().map(|(number, _)| *number).step_by(2).collect();
     let limits = Limits { strikes: Some(strikes), ..Limits::default() };
-    let part = run_within(4, Profile::Everything, &limits, false);
+    let part = run_within(seed, Profile::Everything, &limits, false);
     check(&part);
     assert_eq!(part.struck, whole.struck.iter().copied().step_by(2).collect::<Vec<_>>());
     let kind = whole.struck[0].1;
     let limits = Limits { faults: Some([kind].into()), clients: Some([1].into()), ..Limits::default() };
-    let of_kind = run_within(4, Profile::Everything, &limits, false);
+    let of_kind = run_within(seed, Profile::Everything, &limits, false);
     check(&of_kind);
     let wanted: Vec<(u64, Fault)> = whole.struck.iter().copied().filter(|(_, of)| *of == kind).collect();
     assert_eq!(of_kind.struck, wanted);

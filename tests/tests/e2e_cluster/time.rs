@@ -30,23 +30,30 @@ async fn write_a_year_ahead(cluster: &mut Cluster) -> Option<()> {
     Some(())
 }
 
+/// Waits until the lock `job` has a claim in this state, and returns its description.
+async fn wait_for_state(oarlock: &Oarlock, state: &str) -> String {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let shown = oarlock.run(&["lock", "why", "job"]);
+        if shown.out.contains(state) {
+            return shown.out;
+        }
+        assert!(Instant::now() < deadline, "{state}: {shown:?}");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
 /// Checks that the lock of a dead holder is free after its delay, and that the end of the delay is shown as a near date.
 async fn assert_delay_is_kept(cluster: &Cluster) {
     let oarlock = Oarlock::new(&cluster.endpoints());
-    let hold = ["lock", "job", "--ttl", "2s", "--lock-delay", "3s", "--", "sh", "-c", "kill -9 $PPID"];
-    oarlock.start(&mut oarlock.command(&hold)).wait().expect("it is killed");
+    let mut holder =
+        oarlock.start(&mut oarlock.command(&["lock", "job", "--ttl", "2s", "--lock-delay", "3s"]));
+    wait_for_state(&oarlock, "holds").await;
+    holder.kill().expect("it runs");
+    holder.wait().expect("it is killed");
     let killed = Instant::now();
-    let withheld = loop {
-        let shown = oarlock.run(&["lock", "why", "job"]).out;
-        if shown.contains("lock delay") || killed.elapsed() > PATIENCE {
-            break shown;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    };
-    assert!(
-        withheld.contains("lock delay") && !withheld.contains("month") && !withheld.contains("year"),
-        "{withheld}"
-    );
+    let withheld = wait_for_state(&oarlock, "lock delay").await;
+    assert!(!withheld.contains("month") && !withheld.contains("year"), "{withheld}");
     oarlock.text(&["lock", "job", "--wait", "30s", "--", "true"]);
     assert!(killed.elapsed() >= Duration::from_secs(3));
 }
