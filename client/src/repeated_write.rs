@@ -44,7 +44,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// One call of a write.
+/// A call that may send several copies of its write.
 #[derive(Clone)]
 pub(crate) struct RepeatedWrite {
     /// The client that makes the call, with the time that is left for it.

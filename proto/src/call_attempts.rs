@@ -13,7 +13,7 @@ const MARGIN_MS: u64 = 5_000;
 /// Limit on the milliseconds for which a call keeps its write repeatable.
 const TIMEOUT_MS_MAX: u64 = 3_600_000;
 
-/// What a client knows about the copies of one write.
+/// The undecided copies of one write, and their deadline.
 #[derive(Clone, Debug, Default)]
 pub struct CallAttempts {
     /// Number of copies that were sent and not refused for certain.

@@ -19,8 +19,8 @@ pub struct StateReport {
 
 /// Result of a comparison.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    /// These members have another state, and are a majority without copies. This member takes theirs.
+pub enum StateVerdict {
+    /// A majority without copies has another state, which replaces the own one. Contains that majority.
     Outvoted(Vec<MemberId>),
     /// The state is right, and this member is no copy any more.
     Proven,
@@ -32,7 +32,7 @@ pub enum Verdict {
     Open,
 }
 
-/// Whether a member may use its state.
+/// Trust in a member's state, which decides whether the member serves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum StateTrust {
     /// The state was confirmed, or the cluster's release level has no comparisons.
@@ -45,7 +45,7 @@ pub enum StateTrust {
 }
 
 /// Judges the digest `own`. `reports` are those of the voters that have answered, which may include this member.
-pub fn judge(own: u128, reports: &BTreeMap<MemberId, StateReport>, voters: usize) -> Verdict {
+pub fn judge(own: u128, reports: &BTreeMap<MemberId, StateReport>, voters: usize) -> StateVerdict {
     assert!(reports.len() <= voters, "only voters count");
     let is_majority = |count: usize| 2 * count > voters;
     let witnesses_of = |digest: u128| -> Vec<MemberId> {
@@ -56,18 +56,18 @@ pub fn judge(own: u128, reports: &BTreeMap<MemberId, StateReport>, voters: usize
     if let Some(majority) =
         others.map(|other| witnesses_of(other.digest)).find(|found| is_majority(found.len()))
     {
-        return Verdict::Outvoted(majority);
+        return StateVerdict::Outvoted(majority);
     }
     let agreeing = reports.values().filter(|report| report.digest == own).count();
     if is_majority(witnesses_of(own).len()) || agreeing == voters && voters > 0 {
         // If all voters agree, no other state is left that could be the right one.
-        Verdict::Proven
+        StateVerdict::Proven
     } else if agreeing < reports.len() {
-        Verdict::Disputed
+        StateVerdict::Disputed
     } else if is_majority(agreeing) {
-        Verdict::Agreed
+        StateVerdict::Agreed
     } else {
-        Verdict::Open
+        StateVerdict::Open
     }
 }
 
@@ -77,7 +77,7 @@ mod tests {
 
     /// Judges the state `a` in a cluster with one character for each voter: its state, in upper case for a copy, or `-`
     /// if it has not answered.
-    fn verdict(cluster: &str) -> Verdict {
+    fn verdict(cluster: &str) -> StateVerdict {
         let report = |state: char| StateReport {
             term: 1,
             digest: state.to_ascii_lowercase() as u128,
@@ -93,21 +93,21 @@ mod tests {
 
     #[test]
     fn only_a_majority_without_copies_overrules_a_member() {
-        assert_eq!(verdict("abb"), Verdict::Outvoted(vec![MemberId(2), MemberId(3)]));
-        assert_eq!(verdict("b"), Verdict::Outvoted(vec![MemberId(1)]), "a learner");
+        assert_eq!(verdict("abb"), StateVerdict::Outvoted(vec![MemberId(2), MemberId(3)]));
+        assert_eq!(verdict("b"), StateVerdict::Outvoted(vec![MemberId(1)]), "a learner");
         for cluster in ["abB", "abc", "ab-", "ab", "aAb", "aabb-"] {
-            assert_eq!(verdict(cluster), Verdict::Disputed, "{cluster}");
+            assert_eq!(verdict(cluster), StateVerdict::Disputed, "{cluster}");
         }
     }
 
     #[test]
     fn a_copy_is_proven_by_witnesses_or_by_all_voters() {
         for cluster in ["a", "A", "aa-", "aab", "Aaa", "aAA", "aaabb"] {
-            assert_eq!(verdict(cluster), Verdict::Proven, "{cluster}");
+            assert_eq!(verdict(cluster), StateVerdict::Proven, "{cluster}");
         }
         assert_eq!(
             [verdict("Aa-"), verdict("a--"), verdict("")],
-            [Verdict::Agreed, Verdict::Open, Verdict::Open]
+            [StateVerdict::Agreed, StateVerdict::Open, StateVerdict::Open]
         );
     }
 }

@@ -67,7 +67,7 @@ pub struct CoreOptions {
     pub state: StateOptions,
     /// The last order to begin a timeline that this member has taken.
     pub failover: Option<FailoverOrder>,
-    /// What earlier processes of this member have learned about the others.
+    /// Directories of the other members, as saved by this member's earlier processes.
     pub memory: PeerMemory,
 }
 

@@ -1,4 +1,4 @@
-//! What a member remembers of its own data directory and of those of the other members, across restarts.
+//! A member's durable record of its own data directory, and of those of the other members.
 //!
 //! Raft is only safe if no member forgets a vote or an entry. A member cannot know that its directory was emptied, or
 //! replaced by an older copy. So the others remember each directory, and tell its member. The member then judges
@@ -26,7 +26,7 @@ pub struct PeerMemory {
     pub directory_id: u64,
     /// Id of the cluster in which the others have reported their entries.
     pub cluster_id: u64,
-    /// This member's state came from another member, and was not [confirmed](crate::agreement) since.
+    /// True if the state came from another member, and was not [confirmed](crate::agreement) since.
     pub is_copy: bool,
     /// The directories of the other members, by the ids of the members.
     pub peers: BTreeMap<u64, DirectoryReport>,

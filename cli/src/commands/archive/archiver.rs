@@ -24,7 +24,7 @@ pub(super) struct Archiver {
     /// Time of the newest moment that can be restored, or else of the start. Metrics read it without the writer, whose
     /// disk may hang.
     pub(super) newest_ms: AtomicU64,
-    /// That moment as the leader has dated it.
+    /// Time of the newest restorable moment, by the leader's clock.
     newest_seen_ms: AtomicU64,
     /// Number of gaps that this process has recorded.
     pub(super) gaps: AtomicU64,

@@ -5,7 +5,7 @@
 //! without a leader and with full disks, and costs an idle cluster no sync.
 
 use super::Applier;
-use crate::agreement::{StateReport, StateTrust, Verdict, judge};
+use crate::agreement::{StateReport, StateTrust, StateVerdict, judge};
 use crate::io::{CoreOutput, Now};
 use crate::messages::{DigestMessage, ToDriver};
 use oarlock_state::Machine;
@@ -193,22 +193,22 @@ impl Applier {
         self.comparison.dissenters = self.voters().filter(differs).collect();
         let comparison = &mut self.comparison;
         match verdict {
-            Verdict::Open => {}
+            StateVerdict::Open => {}
             // A member and its copy do not end a dispute by answering before the third one.
-            Verdict::Agreed if !comparison.is_confirmed && !comparison.dissenters.is_empty() => {}
+            StateVerdict::Agreed if !comparison.is_confirmed && !comparison.dissenters.is_empty() => {}
             // At lower levels the leader's digest decides, and a rebuild by both rules could go back and forth.
-            Verdict::Outvoted(majority) if self.machine.level().allows(Gate::MemberChecks) => {
+            StateVerdict::Outvoted(majority) if self.machine.level().allows(Gate::MemberChecks) => {
                 comparison.is_confirmed = false;
                 self.outputs.push(CoreOutput::Diverged { index, sources: majority });
             }
-            Verdict::Outvoted(_) | Verdict::Disputed => {
+            StateVerdict::Outvoted(_) | StateVerdict::Disputed => {
                 comparison.is_confirmed = false;
                 comparison.disputed_since_us.get_or_insert(now.mono_us);
             }
-            Verdict::Proven | Verdict::Agreed => {
+            StateVerdict::Proven | StateVerdict::Agreed => {
                 (comparison.is_confirmed, comparison.disputed_since_us) = (true, None);
                 // A proof is final. After a mere agreement, a further report may still contradict or prove the state.
-                let is_proven = verdict == Verdict::Proven;
+                let is_proven = verdict == StateVerdict::Proven;
                 comparison.reports.retain(|other, _| *other > index || *other == index && !is_proven);
                 if is_proven && std::mem::take(&mut comparison.is_copy) {
                     self.to_driver.push(ToDriver::StateProven);

@@ -32,7 +32,7 @@ impl FileClock {
                 Some(expected_ms).filter(|expected_ms| expected_ms.abs_diff(wall_ms) > CLOCK_STEP_MS)
             }
             // The entries so far were dated into the future. Their span ends now, as it does in the state.
-            None => Some(wall_ms).filter(|_| time_ms > wall_ms + CLOCK_STEP_MS),
+            None => (time_ms > wall_ms + CLOCK_STEP_MS).then_some(wall_ms),
         };
         let Some(before_ms) = before_ms else { return time_ms.max(wall_ms) };
         self.clock_steps.push((index - 1, before_ms, wall_ms));

@@ -112,7 +112,9 @@ impl WriteRequest {
 
     /// Clears the optional fields that members of this release level may not know. The write works without them.
     pub fn drop_fields_above(&mut self, level: ReleaseLevel) {
-        if let Some(name) = self.idempotency.as_mut().filter(|_| !level.allows(Gate::LogTime)) {
+        if !level.allows(Gate::LogTime)
+            && let Some(name) = &mut self.idempotency
+        {
             name.not_after_ms = 0;
         }
         if let Command::OpenSession(open) = &mut self.command {
@@ -354,7 +356,7 @@ pub struct MemberStatus {
     pub reclaimed: bool,
     /// Digest of the state at `applied`.
     pub digest: u128,
-    /// Whether the member may use its state.
+    /// Trust in the member's state.
     pub trust: StateTrust,
     /// The last scrub has found a record that no entry has written.
     pub has_wrong_records: bool,

@@ -46,21 +46,21 @@ struct SiteSurvey<'a> {
     site: SiteId,
     /// Reports of all members of the cluster that have answered, in any timeline.
     all: Vec<&'a SiteReport>,
-    /// Those of the site that takes over.
+    /// Reports from the site that takes over.
     local: Vec<&'a SiteReport>,
     /// The local report with the latest state. With an older list of members, two groups could each take themselves for
     /// a majority.
     newest: &'a SiteReport,
 }
 
-/// What the members of the present timeline can still do.
+/// Condition of the site that leads the present timeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LeadingSite {
-    /// Nobody hears a leader, and none can be elected.
+    /// The site has no leader that any member hears, and cannot elect one.
     Gone,
-    /// It leads, or can elect a leader, and knows no later timeline.
+    /// The site leads, or can elect a leader, and knows no later timeline.
     Working,
-    /// It runs, but has heard of this later timeline.
+    /// The site runs, but has heard of this later timeline.
     Succeeded(Timeline),
 }
 

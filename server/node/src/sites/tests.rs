@@ -275,7 +275,8 @@ fn of_two_groups_in_one_timeline_exactly_one_stops() {
 
 #[test]
 fn a_voter_that_does_not_know_that_its_site_counts_may_lack_covered_writes() {
-    let (mut voter, mut learner) = (report(4, 95), report(5, 100));
+    let mut voter = report(4, 95);
+    let mut learner = report(5, 100);
     voter.record.counted.truncate(3);
     learner.record.counted.truncate(4);
     let message = refusal(&to("b"), &[voter, learner]);

@@ -7,8 +7,14 @@ const ORIGIN: Origin = Origin { conn: 7, tag: 1 };
 
 fn write(origin: Origin) -> PendingWrite {
     let command = Command::TouchSessions { sessions: Vec::new() };
-    let (id, request, idempotency, guards) = (ProposalId::default(), None, None, Vec::new());
-    let proposal = Proposal { id, request, idempotency, guards, caller: Caller::Server, command };
+    let proposal = Proposal {
+        id: ProposalId::default(),
+        request: None,
+        idempotency: None,
+        guards: Vec::new(),
+        caller: Caller::Server,
+        command,
+    };
     let limit = TimeLimit { deadline_us: 1_000, timeout_ms: 1 };
     PendingWrite { origin: Some(origin), proposal, from: None, limit, bytes: 1, may_be_in_snapshot: false }
 }

@@ -79,7 +79,8 @@ fn numbered(prefix: &[u8], number: u64) -> Bytes {
 }
 
 fn insert(overlay: &mut EntryOverlay, create: &CreateZnode, path: &Bytes) -> ZnodeRecord {
-    let (at, now_ms) = (overlay.change(), overlay.wall_ms());
+    let at = overlay.change();
+    let now_ms = overlay.wall_ms();
     let znode = ZnodeRecord {
         czxid: at.0,
         changed: at,

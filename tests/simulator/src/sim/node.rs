@@ -130,7 +130,7 @@ pub struct Node {
     /// Release level that the member's program knows. Some founding members begin with an earlier release, and have the
     /// current one from their first restart on.
     pub program: ReleaseLevel,
-    /// What the member has saved about the others.
+    /// Saved record of the other members' directories.
     pub memory: PeerMemory,
     log_changes: LogObserver,
 }

@@ -200,11 +200,8 @@ impl SiteOperations {
     ) -> Result<(), Refusal> {
         let (node, members) = self.add_again(old).await?;
         // Two groups that began the same timeline at the same entry have the same breaks.
-        let rivals_break = own
-            .record
-            .breaks
-            .last()
-            .filter(|_| report.order.is_none() && report.cluster_id != own.cluster_id);
+        let is_rival = report.order.is_none() && report.cluster_id != own.cluster_id;
+        let rivals_break = if is_rival { own.record.breaks.last() } else { None };
         let shared =
             last_shared_revision(&own.record, &report.record).or(rivals_break.map(|last| last.revision));
         let kept = shared.unwrap_or(report.known.revision);
