@@ -15,6 +15,10 @@ const LEADER_CHECK: Duration = Duration::from_secs(5);
 /// Interval at which a client that uses a member of another site tries its own site again, while it makes calls.
 const SITE_CHECK: Duration = Duration::from_secs(5);
 
+/// Interval at which a client reads the members again, while it makes calls. Otherwise it would know only removed
+/// members when its own is the last to be replaced.
+const MEMBER_CHECK: Duration = Duration::from_secs(30);
+
 /// Request for the members as the responding member knows them. It needs no leader.
 pub(crate) const SERIALIZABLE_MEMBERS: v1::ListMembersRequest = v1::ListMembersRequest {
     options: Some(v1::ReadOptions {
@@ -42,14 +46,17 @@ impl Client {
         self.inner.endpoints.note_sites(&list.members, asked, self.inner.options.site.as_deref());
     }
 
-    /// Updates the members and the leader if necessary: after a failover the cluster may have changed, and
-    /// another member can become the leader at any time.
+    /// Updates the members and the leader if necessary: the members may have changed, above all after a failover,
+    /// and another member can become the leader at any time.
     pub(crate) fn update_members(&self, connection: &EndpointConnection) {
         let ClientBuilder { discover, prefer_leader, .. } = self.inner.options;
         let has_moved = connection.is_first_use && connection.generation > 0 && discover;
+        let endpoints = &self.inner.endpoints;
         let is_check_due = || match prefer_leader {
-            true => self.inner.endpoints.is_leader_check_due(LEADER_CHECK),
-            false => self.inner.endpoints.is_site_check_due(SITE_CHECK),
+            true => endpoints.is_check_due(LEADER_CHECK),
+            false => {
+                endpoints.is_site_check_due(SITE_CHECK) || discover && endpoints.is_check_due(MEMBER_CHECK)
+            }
         };
         if has_moved || is_check_due() {
             self.inner.discovery_client.as_ref().unwrap_or(self).start_member_update();

@@ -226,6 +226,7 @@ services! {
         rename(RenameSiteRequest) -> v1::RenameSiteResponse;
         switchover(SwitchoverRequest) -> v1::SwitchoverResponse;
         failover(FailoverRequest) -> v1::FailoverResponse;
+        resume(ResumeSiteRequest) -> v1::ResumeSiteResponse;
         r#return(ReturnSiteRequest) -> v1::ReturnSiteResponse;
     }
     doctor {

@@ -101,6 +101,8 @@ pub struct MemberFacts {
     pub is_disputed: bool,
     /// The member's state has a record that no entry has written.
     pub has_wrong_records: bool,
+    /// A file of the member's log does not match its checksums.
+    pub has_damaged_log: bool,
     /// Ids of the other members that this one is connected to, and that answer it.
     pub reaches: Vec<u64>,
     /// Mean duration of the log's syncs in the last seconds, in microseconds; `None` if there were none.

@@ -115,7 +115,7 @@ fn all_members_begin_with_the_same_state_and_without_sessions() {
     let mut digests = Vec::new();
     for name in ["x", "y", "z"] {
         let path = root.path().join(format!("data-{name}"));
-        let summary = restore(&mut &file[..], &plan(path.clone(), name)).expect("restored");
+        let (summary, _) = restore(&mut &file[..], &plan(path.clone(), name)).expect("restored");
         assert_eq!((summary.revision, summary.index), (1_000_000_004, INDEX));
         let marker = DataDir::read_marker(&path).expect("read").expect("set up");
         let identity = DirectoryOwner {

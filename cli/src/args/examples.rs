@@ -270,6 +270,7 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
     ("member invitations", &["oarlock member invitations"]),
     ("member uninvite", &["oarlock member uninvite n4"]),
     ("site status", &["oarlock site status"]),
+    ("site resume", &["oarlock site resume"]),
     ("site rename", &["oarlock site rename main a"]),
     ("site switchover", &["oarlock site switchover b         # exit code 5"]),
     (

@@ -109,7 +109,7 @@ pub enum LockVerb {
         #[arg(long, default_value = "")]
         reason: String,
     },
-    /// Force a holder to lose a lock, or remove a waiter from its queue.
+    /// Force a holder to lose a lock, end its lock delay, or remove a waiter from its queue.
     ///
     /// The cluster refuses the holder's fencing token from now on, even before the holder knows.
     Revoke {

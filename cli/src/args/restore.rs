@@ -3,6 +3,7 @@
 use crate::moment::Moment;
 use clap::{ArgGroup, Args};
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// Arguments of `restore`.
 #[derive(Debug, Args)]
@@ -30,6 +31,9 @@ pub struct PrefixRestoreArgs {
     /// Do not delete keys that were created since.
     #[arg(long)]
     pub keep_new: bool,
+    /// Also restore keys that had a time to live or a session, and give them this time to live.
+    #[arg(long, value_name = "TIME", value_parser = crate::text::time)]
+    pub ttl: Option<Duration>,
     /// Show what would change, and change nothing.
     #[arg(long)]
     pub dry_run: bool,

@@ -16,6 +16,8 @@ pub enum SiteVerb {
     },
     /// Let a site take over because the leading one is gone. The writes that it does not have are lost.
     Failover(FailoverArgs),
+    /// End the pause after a failover now. Use it only if the clients of the lost site are certainly dead.
+    Resume,
     /// Let a site follow again after a failover. Its members start empty, and keep their old data aside.
     Return {
         /// The site that the failover has left behind.

@@ -59,7 +59,7 @@ pub async fn put(common: &CommonArgs, args: PutArgs) -> ExitResult {
 }
 
 /// Opens a session with exactly this timeout.
-async fn expiring_session(client: &Client, ttl: Duration) -> Result<Session, CommandError> {
+pub(super) async fn expiring_session(client: &Client, ttl: Duration) -> Result<Session, CommandError> {
     let session = client.session().timeout(ttl.max(Duration::from_millis(1))).lease().open().await?;
     let granted = session.timeout();
     if granted.abs_diff(ttl) < Duration::from_millis(1) {

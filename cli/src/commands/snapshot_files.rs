@@ -37,21 +37,28 @@ pub fn restore(common: &CommonArgs, args: RestoreArgs) -> Result<(), CommandErro
             format!("--at and --revision need the directory of an archive, and {file} is a single snapshot");
         return Err(CommandError::Usage(message));
     }
-    if has_target || file.is_dir() {
-        super::archive::restore(common, &file, at.as_ref(), revision, &plan)?;
+    let restored = if has_target || file.is_dir() {
+        super::archive::restore(common, &file, at.as_ref(), revision, &plan)?
     } else {
-        let summary = read(&file, |input| restore::restore(input, &plan))?;
+        let (summary, restored) = read(&file, |input| restore::restore(input, &plan))?;
         print(common, &summary, &data_dir);
+        restored
+    };
+    if restored.dropped_keys > 0 {
+        eprintln!(
+            "keys that have ended with their sessions: {}. Their owners must write them again",
+            restored.dropped_keys
+        );
     }
     eprintln!("start the member with --data-dir {} and the same flags", data_dir.display());
     Ok(())
 }
 
 /// Reads a file, or standard input for `-`, with the server's code, and shows the progress.
-fn read(
+fn read<T>(
     file: &Path,
-    work: impl FnOnce(&mut dyn Read) -> Result<SnapshotSummary, RestoreError>,
-) -> Result<SnapshotSummary, CommandError> {
+    work: impl FnOnce(&mut dyn Read) -> Result<T, RestoreError>,
+) -> Result<T, CommandError> {
     let (input, bar): (Box<dyn Read>, _) = if file.as_os_str() == "-" {
         (Box::new(io::stdin()), indicatif::ProgressBar::hidden())
     } else {

@@ -62,7 +62,7 @@ struct EndpointList {
     /// Time of the latest failure of each endpoint.
     failed: HashMap<String, Instant>,
     /// Time of the latest check which member leads. The first check is part of connecting.
-    leader_checked: Instant,
+    members_checked: Instant,
     hedging: HedgePolicy,
     /// The connection for hedged requests. The first one opens it.
     second: Option<SecondMember>,
@@ -128,7 +128,7 @@ impl Endpoints {
             generation: 0,
             responded: None,
             failed: HashMap::new(),
-            leader_checked: Instant::now(),
+            members_checked: Instant::now(),
             hedging: HedgePolicy::new(),
             second: None,
             sites: SitePreference::default(),
@@ -218,12 +218,12 @@ impl Endpoints {
         list.urls[list.at].clone()
     }
 
-    /// Returns whether it is time to check again which member leads. If so, the caller has to check.
-    pub(crate) fn is_leader_check_due(&self, interval: Duration) -> bool {
+    /// Returns whether it is time to check the members and their leader again. If so, the caller has to check.
+    pub(crate) fn is_check_due(&self, interval: Duration) -> bool {
         let mut list = self.lock();
-        let is_due = list.leader_checked.elapsed() >= interval;
+        let is_due = list.members_checked.elapsed() >= interval;
         if is_due {
-            list.leader_checked = Instant::now();
+            list.members_checked = Instant::now();
         }
         is_due
     }

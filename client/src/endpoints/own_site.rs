@@ -46,9 +46,9 @@ impl Endpoints {
     /// has to try.
     pub(crate) fn is_site_check_due(&self, interval: Duration) -> bool {
         let mut list = self.lock();
-        let is_due = list.is_far_in_use() && list.leader_checked.elapsed() >= interval;
+        let is_due = list.is_far_in_use() && list.members_checked.elapsed() >= interval;
         if is_due {
-            list.leader_checked = Instant::now();
+            list.members_checked = Instant::now();
         }
         is_due
     }

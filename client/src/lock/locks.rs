@@ -128,7 +128,7 @@ impl Locks {
         Ok(places.places.into_iter().map(one).collect())
     }
 
-    /// Revokes a claim: it loses the lock, or its position in the queue. For operators.
+    /// Revokes a claim: it loses the lock or its position in the queue, or its lock delay ends. For operators.
     ///
     /// # Errors
     /// [`Error::Rejected`] with its [`refusal`](Error::refusal) if the claim neither holds the lock nor waits

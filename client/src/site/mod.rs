@@ -37,7 +37,7 @@ pub const fn timeline_of(revision: u64) -> u64 {
     revision >> TIMELINE_BITS
 }
 
-/// Returns the revision with which a timeline begins.
+/// Returns the lowest revision that a timeline can have.
 pub const fn first_revision_of(timeline: u64) -> u64 {
     timeline << TIMELINE_BITS
 }
@@ -62,6 +62,13 @@ impl Client {
     pub async fn switchover(&self, site: impl Into<String>) -> Result<()> {
         let request = v1::SwitchoverRequest { site: site.into() };
         self.call_best_member(|connection| rpc::sites::switchover(connection, request)).await.map(drop)
+    }
+
+    /// Ends the pause after a failover at once. A lock can then pass on while its holder at the lost site still trusts
+    /// it, so call this only if the clients there are certainly dead.
+    pub async fn end_failover_pause(&self) -> Result<()> {
+        let request = v1::ResumeSiteRequest {};
+        self.call_best_member(|connection| rpc::sites::resume(connection, request)).await.map(drop)
     }
 
     /// Lets the members that a failover has removed join again, as a site that follows. Returns their names.

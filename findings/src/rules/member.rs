@@ -60,6 +60,11 @@ fn damage(name: &str, facts: &MemberFacts) -> Option<Finding> {
         let remedy = format!("Check its disk and memory, and run `oarlock member replace {name}`.");
         return Some(finding(Code::DamagedData, name, says, "It may return wrong data.", remedy));
     }
+    if facts.has_damaged_log {
+        let says = format!("A file of {name}'s log is damaged.");
+        let remedy = format!("Check its disk, and run `oarlock member replace {name}`.");
+        return Some(finding(Code::DamagedData, name, says, "It works, but could not start again.", remedy));
+    }
     facts.is_disputed.then(|| {
         let says =
             format!("{name}'s data differs from another member's, and no majority decides which is right.");

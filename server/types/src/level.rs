@@ -95,6 +95,10 @@ pub enum Gate {
     Leases,
     /// Members that remember each other's data directories, and compare their states with those of all voters.
     MemberChecks,
+    /// Failovers whose first revision depends on the members that take over.
+    TimelineOffset,
+    /// Lock delays that an operator can end.
+    RevokedDelay,
 }
 
 impl Gate {
@@ -113,7 +117,12 @@ impl Gate {
             | Self::Quota
             | Self::Invitations => ReleaseLevel(2),
             Self::EventTimes | Self::Sites => ReleaseLevel(3),
-            Self::LogTime | Self::DatedRecovery | Self::Leases | Self::MemberChecks => ReleaseLevel(4),
+            Self::LogTime
+            | Self::DatedRecovery
+            | Self::Leases
+            | Self::MemberChecks
+            | Self::TimelineOffset
+            | Self::RevokedDelay => ReleaseLevel(4),
         }
     }
 
@@ -137,6 +146,8 @@ impl Gate {
             Self::DatedRecovery => "a recovery whose revisions depend on the date",
             Self::Leases => "a time to live that survives a restore",
             Self::MemberChecks => "a comparison of all members",
+            Self::TimelineOffset => "a failover whose revisions depend on its members",
+            Self::RevokedDelay => "an early end of a lock delay",
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::moment::Moment;
 use crate::output::{self, say};
 use crate::stop::StopSignal;
 use oarlock_node::archive::RestoreTarget;
-use oarlock_node::restore::RestoreOptions;
+use oarlock_node::restore::{RestoreOptions, RestoredState};
 use serde_json::json;
 use std::path::Path;
 
@@ -19,7 +19,7 @@ pub fn restore(
     at: Option<&Moment>,
     revision: Option<u64>,
     options: &RestoreOptions,
-) -> Result<(), CommandError> {
+) -> Result<RestoredState, CommandError> {
     let mut archive = open(dir)?;
     let target = at.map(|at| RestoreTarget::Time(at.unix_ms())).or(revision.map(RestoreTarget::Revision));
     let Some(target) = target else {
@@ -33,7 +33,8 @@ pub fn restore(
     };
     let stop = StopSignal::listen()?;
     let restored = archive.restore(target, options, &|| stop.is_requested());
-    let (last_write, revision) = restored.map_err(|error| explain(error, at))?;
+    let (last_write, restored) = restored.map_err(|error| explain(error, at))?;
+    let revision = restored.revision;
     for problem in archive.problems() {
         eprintln!("warning: {problem}. This restore did not need it");
     }
@@ -46,7 +47,7 @@ pub fn restore(
     } else {
         let asked = at.map_or_else(|| target.to_string(), |at| format!("the state at {at}"));
         say!("{path}: restored {asked}; its last write was at {}", shown(last_write, at));
-        say!("the new cluster begins with revision {revision}");
+        say!("the new cluster begins with revision {revision} or a higher one");
     }
-    Ok(())
+    Ok(restored)
 }

@@ -46,6 +46,8 @@ pub struct MonitorWorker {
     prometheus: Option<PrometheusClient>,
     rules: Vec<MonitorRule>,
     notify: Vec<String>,
+    /// Time since which the members have answered without a leader.
+    leaderless_since: Option<Instant>,
 }
 
 /// The worker of a running agent.
@@ -80,6 +82,7 @@ impl MonitorWorker {
             prometheus: PrometheusClient::of(monitor).map_err(wrong)?,
             rules: Vec::new(),
             notify: monitor.notify.clone(),
+            leaderless_since: None,
         };
         worker.add_rules(monitor).map_err(wrong)?;
         Ok(Some(worker))
@@ -165,9 +168,10 @@ impl MonitorWorker {
             databases,
             ..MonitorSummary::default()
         };
+        let leaderless = self.note_leader(&summary);
         for (rule, answer) in self.rules.iter_mut().zip(answers) {
-            let measured =
-                answer.unwrap_or_else(|| look_up(&rule.measure, &summary, services.as_deref().ok()));
+            let measured = answer
+                .unwrap_or_else(|| look_up(&rule.measure, &summary, services.as_deref().ok(), leaderless));
             let (reading, proposal) = rule.evaluate(measured, Instant::now(), summary.unix_ms);
             summary.rules.push(reading);
             summary.proposals.extend(proposal);
@@ -176,6 +180,16 @@ impl MonitorWorker {
         summary.services_left_out = summary.services.len().saturating_sub(SERVICES_MAX);
         summary.services.truncate(SERVICES_MAX);
         summary
+    }
+
+    /// Returns for how long the members have had no leader, as far as this agent has seen.
+    fn note_leader(&mut self, summary: &MonitorSummary) -> Option<Duration> {
+        if summary.has_leader {
+            self.leaderless_since = None;
+        } else if !summary.sites.is_empty() {
+            self.leaderless_since.get_or_insert_with(Instant::now);
+        }
+        self.leaderless_since.map(|since| since.elapsed())
     }
 
     /// Asks Prometheus, if the rule has a query.
@@ -229,6 +243,7 @@ fn look_up(
     measure: &RuleMeasure,
     summary: &MonitorSummary,
     services: Option<&[MonitoredService]>,
+    leaderless: Option<Duration>,
 ) -> Result<f64, String> {
     match measure {
         RuleMeasure::Usable { service, expected } => {
@@ -244,7 +259,9 @@ fn look_up(
         RuleMeasure::SiteLag(name) => {
             let found = summary.sites.iter().find(|one| one.name == *name);
             let found = found.ok_or("the cluster has no members at such a site")?;
-            Ok(found.lag_seconds.ok_or("the members do not know it")?)
+            // Members that have started without a leader know no lag. It is at least the time without one.
+            let least = leaderless.map(|time| time.as_secs_f64());
+            Ok(found.lag_seconds.or(least).ok_or("the members do not know it")?)
         }
         RuleMeasure::Query(_) => Err("no Prometheus is known".into()),
     }

@@ -54,7 +54,7 @@ pub async fn run(common: &CommonArgs, args: PrefixRestoreArgs) -> ExitResult {
         None => format!("revision {revision}"),
     };
     let present = keys().at(shown_revision).stream().map_err(CommandError::from).boxed_local();
-    let plan = RestorePlan::make([earlier.records, present], &args, common.is_json(), &stop).await?;
+    let plan = RestorePlan::make(&client, [earlier.records, present], &args, common.is_json(), &stop).await?;
     let counts = plan.counts;
     if !common.is_json() {
         say!("{} back to {target}: {counts}", shell_word(&args.prefix));
@@ -64,7 +64,8 @@ pub async fn run(common: &CommonArgs, args: PrefixRestoreArgs) -> ExitResult {
         if !args.yes {
             ask(format!("Change {}?", keys_text(counts.changes())), &stop).await?;
         }
-        let written = steps::write(&client, plan, &mut progress, common.is_json(), &stop).await;
+        let lease = open_lease(&client, args.ttl).await?;
+        let written = steps::write(&client, plan, lease, &mut progress, common.is_json(), &stop).await;
         if written.is_err() {
             let restored = format!("{} of {}", progress.restored, keys_text(counts.changes()));
             // A time such as `10m ago` would mean another moment by then.
@@ -88,6 +89,11 @@ pub async fn run(common: &CommonArgs, args: PrefixRestoreArgs) -> ExitResult {
     } else if args.dry_run {
         eprintln!("this was a dry run: nothing was changed");
     }
+    if counts.skip > 0 {
+        let advice =
+            if args.ttl.is_none() { "; to restore keys that had a time to live, add --ttl TIME" } else { "" };
+        eprintln!("not restored: {} of sessions{advice}", keys_text(counts.skip));
+    }
     match progress.conflicts {
         0 => Ok(ExitCode::SUCCESS),
         conflicts => Err(CommandError::ConditionFailed(format!(
@@ -96,6 +102,16 @@ pub async fn run(common: &CommonArgs, args: PrefixRestoreArgs) -> ExitResult {
             if conflicts == 1 { "1 key was".to_owned() } else { format!("{conflicts} keys were") }
         ))),
     }
+}
+
+/// Opens the session for restored keys that expire, and returns its id; 0 without a time to live.
+async fn open_lease(client: &Client, ttl: Option<Duration>) -> Result<u64, CommandError> {
+    let Some(ttl) = ttl else { return Ok(0) };
+    let session = super::kv::expiring_session(client, ttl).await?;
+    let id = session.id();
+    // The session stays open without keep-alives once this process has ended.
+    std::mem::forget(session);
+    Ok(id)
 }
 
 fn keys_text(count: u64) -> String {

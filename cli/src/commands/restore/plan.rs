@@ -8,8 +8,9 @@ use crate::output::{self, say};
 use crate::stop::StopSignal;
 use bytes::Bytes;
 use futures::TryStreamExt;
-use oarlock_client::KeyValue;
+use oarlock_client::{Client, Error, KeyValue};
 use serde_json::{Map, Value, json};
+use std::collections::HashMap;
 use std::fmt;
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, IsTerminal, Read, Seek, Write};
@@ -26,6 +27,8 @@ pub struct PlannedWrite {
     pub mod_revision: u64,
     /// The earlier value; `None` deletes the key.
     pub value: Option<Bytes>,
+    /// The key had an owner, and gets the time to live of `--ttl` in its place.
+    pub expires: bool,
 }
 
 /// Number of keys for each action.
@@ -37,7 +40,7 @@ pub struct RestoreCounts {
     pub update: u64,
     /// New keys that are deleted.
     pub delete: u64,
-    /// Keys that differ, but belong or belonged to a session.
+    /// Keys that differ, but are left to their sessions.
     pub skip: u64,
 }
 
@@ -71,6 +74,7 @@ pub struct RestorePlan {
 impl RestorePlan {
     /// Compares the earlier keys with the present ones, and prints each difference.
     pub async fn make(
+        client: &Client,
         [mut earlier, mut present]: [RecordStream; 2],
         args: &PrefixRestoreArgs,
         is_json: bool,
@@ -79,6 +83,7 @@ impl RestorePlan {
         let mut file = BufWriter::new(tempfile::tempfile().map_err(file_error)?);
         let lines_max = if io::stdout().is_terminal() { TERMINAL_LINES_MAX } else { u64::MAX };
         let mut counts = RestoreCounts::default();
+        let mut leases = KnownLeases { client, is_lease: HashMap::new() };
         let (mut next_earlier, mut next_present) = (earlier.try_next().await?, present.try_next().await?);
         while let Some(key) =
             next_earlier.iter().chain(&next_present).map(|record| &record.key).min().cloned()
@@ -89,7 +94,10 @@ impl RestorePlan {
             let then = take_key(&key, &mut next_earlier, &mut earlier).await?;
             let now = take_key(&key, &mut next_present, &mut present).await?;
             let difference = KeyDifference { key, then, now };
-            let Some(action) = difference.action(args) else { continue };
+            let Some(mut action) = difference.action(args) else { continue };
+            if !difference.may_be_restored(args, &mut leases).await? {
+                action = RestoreAction::Skip;
+            }
             if is_json {
                 output::print_json(&difference.json(action));
             } else if counts.changes() + counts.skip < lines_max {
@@ -166,22 +174,38 @@ struct KeyDifference {
 impl KeyDifference {
     /// Decides what happens to the key; `None` if it has its earlier value, or the flags exclude it.
     fn action(&self, args: &PrefixRestoreArgs) -> Option<RestoreAction> {
-        let action = match (&self.then, &self.now) {
-            (Some(then), Some(now)) if then.value == now.value => return None,
-            (_, Some(_)) if args.only_deleted => return None,
-            (None, _) if args.keep_new => return None,
-            (None, _) => RestoreAction::Delete,
-            (Some(_), None) => RestoreAction::Create,
-            (Some(_), Some(_)) => RestoreAction::Update,
-        };
-        let has_owner = self.then.iter().chain(&self.now).any(|record| record.owner != 0);
-        Some(if has_owner { RestoreAction::Skip } else { action })
+        let has_got_owner = owner(self.then.as_ref()) == 0 && owner(self.now.as_ref()) != 0;
+        match (&self.then, &self.now) {
+            (Some(then), Some(now)) if then.value == now.value && !has_got_owner => None,
+            (_, Some(_)) if args.only_deleted => None,
+            (None, _) if args.keep_new => None,
+            (None, _) => Some(RestoreAction::Delete),
+            (Some(_), None) => Some(RestoreAction::Create),
+            (Some(_), Some(_)) => Some(RestoreAction::Update),
+        }
+    }
+
+    /// Returns false if the key must be left to a session.
+    async fn may_be_restored(
+        &self,
+        args: &PrefixRestoreArgs,
+        leases: &mut KnownLeases<'_>,
+    ) -> Result<bool, Error> {
+        // Nobody knows any more how long the key was meant to live, so the operator must say.
+        if owner(self.then.as_ref()) != 0 && args.ttl.is_none() {
+            return Ok(false);
+        }
+        match owner(self.now.as_ref()) {
+            0 => Ok(true),
+            // Clients of etcd hold locks by new keys with a lease. Such a key goes by itself.
+            _ if self.then.is_none() => Ok(false),
+            session => leases.contains(session).await,
+        }
     }
 
     fn line(&self, action: RestoreAction) -> String {
-        let owner = |record: &Option<KeyValue>| record.as_ref().map_or(0, |record| record.owner);
-        let detail = match (action, owner(&self.now)) {
-            (RestoreAction::Skip, 0) => format!("belonged to session {}", owner(&self.then)),
+        let detail = match (action, owner(self.now.as_ref())) {
+            (RestoreAction::Skip, 0) => format!("belonged to session {}", owner(self.then.as_ref())),
             (RestoreAction::Skip, session) => format!("belongs to session {session}"),
             _ => {
                 let values = self.now.iter().chain(&self.then).map(|record| short_value(&record.value));
@@ -202,7 +226,35 @@ impl KeyDifference {
 
     fn into_write(self) -> PlannedWrite {
         let mod_revision = self.now.map_or(0, |now| now.mod_revision);
-        PlannedWrite { key: self.key, mod_revision, value: self.then.map(|then| then.value) }
+        let expires = owner(self.then.as_ref()) != 0;
+        PlannedWrite { key: self.key, mod_revision, value: self.then.map(|then| then.value), expires }
+    }
+}
+
+/// Returns the session of a key; 0 if it has none, or does not exist.
+fn owner(record: Option<&KeyValue>) -> u64 {
+    record.map_or(0, |record| record.owner)
+}
+
+/// Cache of which sessions are only the time to live of their keys.
+struct KnownLeases<'a> {
+    client: &'a Client,
+    is_lease: HashMap<u64, bool>,
+}
+
+impl KnownLeases<'_> {
+    async fn contains(&mut self, session: u64) -> Result<bool, Error> {
+        if let Some(known) = self.is_lease.get(&session) {
+            return Ok(*known);
+        }
+        let is_lease = match self.client.session_record(session).await {
+            Ok(record) => record.is_some_and(|record| record.is_lease),
+            // The session of another user may be a running program.
+            Err(Error::Rejected { .. }) => false,
+            Err(error) => return Err(error),
+        };
+        self.is_lease.insert(session, is_lease);
+        Ok(is_lease)
     }
 }
 
@@ -217,10 +269,10 @@ fn file_error(error: io::Error) -> CommandError {
 /// Length that stands for a write without a value.
 const NO_VALUE: u64 = u64::MAX;
 
-/// Writes the revision, the lengths of key and value, and then both.
+/// Writes the revision, the lengths of key and value, whether the key expires, and then key and value.
 fn store(file: &mut impl Write, write: &PlannedWrite) -> io::Result<()> {
     let value_length = write.value.as_ref().map_or(NO_VALUE, |value| value.len() as u64);
-    for number in [write.mod_revision, write.key.len() as u64, value_length] {
+    for number in [write.mod_revision, write.key.len() as u64, value_length, write.expires.into()] {
         file.write_all(&number.to_le_bytes())?;
     }
     file.write_all(&write.key)?;
@@ -228,14 +280,14 @@ fn store(file: &mut impl Write, write: &PlannedWrite) -> io::Result<()> {
 }
 
 fn load(file: &mut impl Read) -> io::Result<PlannedWrite> {
-    let mut numbers = [[0; 8]; 3];
+    let mut numbers = [[0; 8]; 4];
     file.read_exact(numbers.as_flattened_mut())?;
-    let [mod_revision, key_length, value_length] = numbers.map(u64::from_le_bytes);
+    let [mod_revision, key_length, value_length, expires] = numbers.map(u64::from_le_bytes);
     let mut read = |length: u64| {
         let mut bytes = vec![0; length as usize];
         file.read_exact(&mut bytes).map(|()| Bytes::from(bytes))
     };
     let key = read(key_length)?;
     let value = (value_length != NO_VALUE).then(|| read(value_length)).transpose()?;
-    Ok(PlannedWrite { key, mod_revision, value })
+    Ok(PlannedWrite { key, mod_revision, value, expires: expires != 0 })
 }

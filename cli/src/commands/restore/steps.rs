@@ -22,10 +22,12 @@ pub struct RestoreProgress {
     pub conflicts: u64,
 }
 
-/// Executes a plan, and prints the keys that somebody has changed. `progress` is also valid after an error.
+/// Executes a plan, and prints the keys that somebody has changed. `lease` is the session for the keys that expire.
+/// `progress` is also valid after an error.
 pub async fn write(
     client: &Client,
     mut plan: RestorePlan,
+    lease: u64,
     progress: &mut RestoreProgress,
     is_json: bool,
     stop: &StopSignal,
@@ -41,7 +43,7 @@ pub async fn write(
         if stop.is_requested() {
             return Err(super::interrupted());
         }
-        match write_all_or_none(client, &step).await {
+        match write_all_or_none(client, &step, lease).await {
             Ok(true) => progress.restored += step.len() as u64,
             Ok(false) => {
                 let reads = step.iter().map(|write| client.range(key(write.key.clone())).keys_only());
@@ -83,11 +85,16 @@ fn next_step(plan: &mut RestorePlan) -> Result<Vec<PlannedWrite>, CommandError> 
 
 /// Returns false if a key has changed. All keys share one condition, because a transaction that the client repeats
 /// after a lost response learns whether it succeeded, but not the results of its many operations.
-async fn write_all_or_none(client: &Client, step: &[PlannedWrite]) -> oarlock_client::Result<bool> {
+async fn write_all_or_none(
+    client: &Client,
+    step: &[PlannedWrite],
+    lease: u64,
+) -> oarlock_client::Result<bool> {
     let mut txn = client.txn();
     for write in step {
         txn = txn.when(compare::mod_revision(key(write.key.clone())).eq(write.mod_revision));
         txn = txn.then(match &write.value {
+            Some(value) if write.expires => op::put_owned(write.key.clone(), value.clone(), lease),
             Some(value) => op::put(write.key.clone(), value.clone()),
             None => op::delete(key(write.key.clone())),
         });

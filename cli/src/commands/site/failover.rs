@@ -55,7 +55,7 @@ fn as_json(outcome: &FailoverOutcome) -> Value {
     json!({
         "site": after.leading_site,
         "timeline": after.timeline,
-        "first_revision": first_revision_of(after.timeline),
+        "first_revision": ended.next_revision.max(first_revision_of(after.timeline)),
         "cluster_id": format!("{:x}", after.header.unwrap_or_default().cluster_id),
         "ended_timeline": ended.timeline,
         "kept_revision": ended.revision,
@@ -76,7 +76,8 @@ fn as_text(outcome: &FailoverOutcome) -> String {
     let pause = match outcome.pause.is_zero() {
         true => "none".to_owned(),
         false => format!(
-            "for {}, no session ends and no lock or shard changes hands. Keys can be written now",
+            "for {}, no session ends and no lock or shard changes hands. Keys can be written now. If the clients of the \
+             lost site are certainly dead, `oarlock site resume` ends the pause",
             humantime::format_duration(outcome.pause)
         ),
     };

@@ -7,7 +7,9 @@ use crate::moment::Moment;
 use crate::output;
 use crate::stop::StopSignal;
 use crate::table;
-use oarlock_node::restore::{LostChange, LostWrite, LostWrites, LostWritesError, lost_writes};
+use oarlock_node::restore::{
+    LostAccessChange, LostChange, LostWrite, LostWrites, LostWritesError, lost_writes,
+};
 use serde_json::{Map, Value, json};
 
 /// Prints the lost writes, oldest first, and a summary on standard error.
@@ -20,12 +22,14 @@ pub fn run(common: &CommonArgs, args: &LostArgs) -> Result<(), CommandError> {
         }
         _ => CommandError::Local(error.to_string()),
     })?;
+    let access_changes = lost.access_changes.as_deref().unwrap_or_default();
     if common.is_json() {
         lost.writes.iter().for_each(|write| output::print_json(&to_json(write)));
-    } else if !lost.writes.is_empty() {
+        access_changes.iter().for_each(|change| output::print_json(&access_json(change)));
+    } else if !lost.writes.is_empty() || !access_changes.is_empty() {
         let mut shown =
             table::with_header(&["revision", "time", "user", "change", "name", "value", "committed"]);
-        shown.add_rows(lost.writes.iter().map(row));
+        shown.add_rows(lost.writes.iter().map(row).chain(access_changes.iter().map(access_row)));
         table::print(shown, &["user", "value", "time"]);
     }
     eprintln!("{}", summary(&lost));
@@ -63,6 +67,30 @@ fn row(write: &LostWrite) -> [String; 7] {
     ]
 }
 
+fn access_row(change: &LostAccessChange) -> [String; 7] {
+    [
+        "-".to_owned(),
+        Moment::from_unix_ms(change.stamp_ms).short(),
+        output::escaped_line(change.user.as_deref().unwrap_or("-").as_bytes()),
+        change.operation.to_owned(),
+        output::escaped_line(change.name.as_bytes()),
+        output::escaped_line(change.detail.as_bytes()),
+        if change.is_committed { "yes" } else { "unknown" }.to_owned(),
+    ]
+}
+
+fn access_json(change: &LostAccessChange) -> Value {
+    json!({
+        "revision": null,
+        "unix_ms": change.stamp_ms,
+        "user": change.user,
+        "change": change.operation,
+        "known_committed": change.is_committed,
+        "name": change.name,
+        "detail": change.detail,
+    })
+}
+
 fn to_json(write: &LostWrite) -> Value {
     let mut object = Map::new();
     object.insert("revision".into(), json!(write.revision));
@@ -87,7 +115,8 @@ fn to_json(write: &LostWrite) -> Value {
 }
 
 fn summary(lost: &LostWrites) -> String {
-    let LostWrites { directory, kept_revision, last_revision, incomplete_before, writes } = lost;
+    let LostWrites { directory, kept_revision, last_revision, incomplete_before, writes, access_changes } =
+        lost;
     let mut text = format!(
         "changes after revision {kept_revision}: {}. The log in {} ends at revision {last_revision}",
         writes.len(),
@@ -102,5 +131,15 @@ fn summary(lost: &LostWrites) -> String {
     text.extend(incomplete_before.map(|revision| {
         format!("\nincomplete: the history before revision {revision} was compacted, so changes before it are missing")
     }));
-    text + "\nnot listed: changes of users, passwords, roles and quotas. Repeat those from just before the failover"
+    match access_changes.as_deref() {
+        Some([]) => text + "\nchanges of users, roles and quotas: 0",
+        Some(changes) => format!(
+            "{text}\nchanges of users, roles and quotas: {}. Repeat them: removed users and old passwords work again",
+            changes.len()
+        ),
+        None => format!(
+            "{text}\nnot listed: changes of users, passwords, roles and quotas. Repeat those from just before the \
+             failover"
+        ),
+    }
 }

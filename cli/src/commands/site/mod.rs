@@ -26,6 +26,14 @@ pub async fn run(common: &CommonArgs, verb: SiteVerb) -> ExitResult {
             client()?.switchover(&site).await?;
             print(common, &json!({ "leading": site }), &format!("site {site} leads"));
         }
+        SiteVerb::Resume => {
+            client()?.end_failover_pause().await?;
+            print(
+                common,
+                &json!({ "paused": false }),
+                "sessions can end, and locks and shards can change hands",
+            );
+        }
         SiteVerb::Return { site } => {
             let client = client()?;
             let members = client.return_site(&site).await?;

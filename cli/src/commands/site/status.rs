@@ -5,7 +5,7 @@ use crate::args::CommonArgs;
 use crate::output::{self, say};
 use crate::table;
 use oarlock_client::site::{first_revision_of, timeline_of};
-use oarlock_client::wire::{SiteProgress, SiteStatusResponse, TimelineBreak};
+use oarlock_client::wire::{Member, SiteProgress, SiteStatusResponse, TimelineBreak};
 use serde_json::{Value, json};
 
 /// Lag in milliseconds above which writes count as not covered: `atomic` and `replicated` wait no longer.
@@ -53,8 +53,12 @@ impl SiteOverview<'_> {
         ids.iter().map(name).collect()
     }
 
+    fn answer_of(&self, id: u64) -> Option<&SiteStatusResponse> {
+        self.all.iter().find(|answer| answer.header.is_some_and(|header| header.member_id == id))
+    }
+
     fn has_answered(&self, id: u64) -> bool {
-        self.all.iter().any(|answer| answer.header.is_some_and(|header| header.member_id == id))
+        self.answer_of(id).is_some()
     }
 
     /// Returns whether a leader answers, or the best informed member hears one.
@@ -95,10 +99,39 @@ impl SiteOverview<'_> {
         rows
     }
 
+    /// Returns the highest revision that a majority of a site has. Without a leader, only its members' answers show it.
+    fn revision(&self, site: &SiteProgress) -> u64 {
+        if self.has_leader() {
+            return site.revision;
+        }
+        let is_counted = |member: &&Member| member.site == site.name && !site.uncounted.contains(&member.id);
+        let known_by = |member: &Member| {
+            let answer = self.answer_of(member.id)?;
+            (answer.timeline == self.best.timeline).then_some(answer.known_revision)
+        };
+        let mut known: Vec<Option<u64>> = self.best.members.iter().filter(is_counted).map(known_by).collect();
+        known.sort_unstable_by(|one, other| other.cmp(one));
+        known.get(known.len() / 2).copied().flatten().unwrap_or(0).max(site.revision)
+    }
+
+    /// Returns the highest revision that survives the loss of any one site.
+    fn covered(&self) -> u64 {
+        let follows = |site: &&SiteProgress| site.name != self.best.leading_site && has_caught_up(site);
+        let followed = self.best.sites.iter().filter(follows).map(|site| self.revision(site)).min();
+        // The leader's figure is a report behind, or missing if it has not been heard since a restart.
+        if self.has_leader() {
+            self.best.covered_revision
+        } else {
+            followed.unwrap_or(0).max(self.best.covered_revision)
+        }
+    }
+
     /// Returns the number of revisions that a site lacks, without those that a failover has skipped.
     fn behind(&self, site: &SiteProgress) -> u64 {
         let newest = self.best.leader_revision;
-        newest.saturating_sub(site.revision.max(first_revision_of(timeline_of(newest))))
+        let after_break = self.best.breaks.last().map_or(0, |last| last.next_revision);
+        newest
+            .saturating_sub(self.revision(site).max(after_break).max(first_revision_of(timeline_of(newest))))
     }
 
     fn cells(&self, row: &SiteRow<'_>) -> Vec<String> {
@@ -115,29 +148,22 @@ impl SiteOverview<'_> {
             1 => format!("1 revision, {lag}"),
             revisions => format!("{revisions} revisions, {lag}"),
         };
-        cells.extend([site.revision.to_string(), behind, self.best.covered_revision.to_string()]);
+        cells.extend([self.revision(site).to_string(), behind, self.covered().to_string()]);
         cells
     }
 
     /// Returns the reason why new writes would not survive the loss of a site, if there is one.
     fn not_covered(&self) -> Option<String> {
         let best = self.best;
-        let has_caught_up = |site: &&SiteProgress| site.uncounted.len() < site.members as usize;
-        if best.sites.iter().filter(has_caught_up).count() < 2 {
+        if best.sites.iter().filter(|site| has_caught_up(site)).count() < 2 {
             return Some("no second site has a copy".to_owned());
         }
-        if best.covered_revision == 0 && !self.has_leader() {
-            let applied = self.all.iter().map(|answer| answer.header.unwrap_or_default().revision).max();
-            return Some(format!(
-                "not known, because no leader has reported since the members started; their data reaches revision {}",
-                applied.unwrap_or(0)
-            ));
-        }
-        let since = format!("a failover could lose the writes after revision {}", best.covered_revision);
+        let since = format!("a failover could lose the writes after revision {}", self.covered());
         if !self.has_leader() {
             return Some(since);
         }
-        if let Some(site) = best.sites.iter().filter(has_caught_up).find(|site| !site.reachable) {
+        if let Some(site) = best.sites.iter().filter(|site| has_caught_up(site)).find(|site| !site.reachable)
+        {
             return Some(format!("site {} is silent ({}); {since}", site.name, self.silent(site).join(", ")));
         }
         best.covered_lag_ms
@@ -220,7 +246,7 @@ impl SiteOverview<'_> {
             "silent": row.silent,
             "uncounted": row.progress.map(|site| self.names(&site.uncounted)).unwrap_or_default(),
             "reachable": row.progress.is_some_and(|site| site.reachable),
-            "revision": row.progress.map(|site| site.revision),
+            "revision": row.progress.map(|site| self.revision(site)),
             "behind": row.progress.map(|site| self.behind(site)),
             "lag_ms": row.progress.and_then(|site| site.lag_ms),
         })
@@ -236,7 +262,7 @@ impl SiteOverview<'_> {
             "has_leader": self.has_leader(),
             "leader_silent_ms": best.leader_silent_ms,
             "revision": best.leader_revision,
-            "covered": best.covered_revision,
+            "covered": self.covered(),
             "covered_lag_ms": best.covered_lag_ms,
             "is_covered": self.not_covered().is_none(),
             "paused": best.pause_ms > 0,
@@ -249,6 +275,10 @@ impl SiteOverview<'_> {
             "breaks": best.breaks.iter().map(break_json).collect::<Vec<_>>(),
         })
     }
+}
+
+fn has_caught_up(site: &SiteProgress) -> bool {
+    site.uncounted.len() < site.members as usize
 }
 
 fn break_json(ended: &TimelineBreak) -> Value {
@@ -264,7 +294,7 @@ fn break_json(ended: &TimelineBreak) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use oarlock_client::wire::{Header, Member};
+    use oarlock_client::wire::Header;
 
     /// Creates the answer of a1 (id 1, the leader) or b1 (id 2) while all is well.
     fn answer(id: u64) -> SiteStatusResponse {
@@ -335,5 +365,16 @@ mod tests {
     fn the_jump_of_a_failover_is_no_lag() {
         let all = [SiteStatusResponse { leader_revision: first_revision_of(1) + 3, ..answer(1) }];
         assert_eq!(SiteOverview { best: &all[0], all: &all }.behind(&all[0].sites[1]), 3);
+    }
+
+    #[test]
+    fn after_a_restart_without_a_leader_a_site_shows_what_is_on_its_disks() {
+        let mut restarted =
+            SiteStatusResponse { leader_id: 0, covered_revision: 0, known_revision: 9, ..answer(2) };
+        restarted.sites.iter_mut().for_each(|site| site.revision = 0);
+        let all = [restarted];
+        let overview = SiteOverview { best: &all[0], all: &all };
+        assert_eq!(overview.cells(&overview.rows()[1])[4..], ["9", "0 revisions, time not known", "9"]);
+        assert!(notes(&all).starts_with("not covered: a failover could lose the writes after revision 9\n"));
     }
 }

@@ -12,7 +12,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 /// Counters of a member.
 #[derive(Clone, Debug)]
@@ -54,6 +54,8 @@ pub struct Metrics {
     pub client_bytes: ClientBytes,
     /// Free disk space in bytes, updated from time to time.
     pub disk_left: Arc<AtomicU64>,
+    /// True while a file of the log is known to be damaged.
+    pub has_damaged_log: Arc<AtomicBool>,
     /// Counters of service discovery.
     pub discovery: DiscoveryCounts,
     /// Expiry of the certificates that are in use.
@@ -82,6 +84,7 @@ impl Default for Metrics {
             flush_seconds: Histogram::new(exponential_buckets(0.001, 2.0, 14)),
             client_bytes: ClientBytes::default(),
             disk_left: Arc::default(),
+            has_damaged_log: Arc::default(),
             discovery: DiscoveryCounts::default(),
             certificates: CertificateMetrics::default(),
         }

@@ -80,6 +80,8 @@ pub enum AdminAction {
     Switchover,
     /// Lets a site take over.
     Failover,
+    /// Ends the pause after a failover.
+    EndPause,
     /// Lets a site follow again after a failover.
     ReturnSite,
     /// Reads the findings about the cluster.
@@ -92,7 +94,7 @@ impl AdminAction {
             Self::SaveState | Self::FollowLog => Duty::Backup,
             Self::Defragment | Self::SetAlarm | Self::HoldUpgrade | Self::MoveLeader => Duty::Operation,
             Self::AddSite | Self::Switchover | Self::Failover | Self::ReturnSite => Duty::Operation,
-            Self::Diagnose => Duty::Operation,
+            Self::EndPause | Self::Diagnose => Duty::Operation,
             Self::ReadHash | Self::SetPassword => Duty::Administration,
         }
     }
@@ -112,6 +114,7 @@ impl AdminAction {
             Self::AddSite => ("add_site", false),
             Self::Switchover => ("switchover", false),
             Self::Failover => ("failover", false),
+            Self::EndPause => ("end_pause", false),
             Self::ReturnSite => ("return_site", false),
             Self::Diagnose => ("diagnose", false),
         }

@@ -161,6 +161,7 @@ impl OwnFacts {
             are_commits_stalled: status.are_commits_stalled,
             is_disputed: status.trust == StateTrust::Disputed,
             has_wrong_records: status.has_wrong_records,
+            has_damaged_log: self.metrics.has_damaged_log.load(Relaxed),
             connections: total.saturating_sub(free) as u64,
             connections_max: total as u64,
             late_heartbeats: now.late_heartbeats.saturating_sub(recent.late_heartbeats),

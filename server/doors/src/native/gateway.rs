@@ -15,6 +15,7 @@ pub static SITES_API: JsonApi = JsonApi {
         ("/rename", SITES, "Rename"),
         ("/switchover", SITES, "Switchover"),
         ("/failover", SITES, "Failover"),
+        ("/resume", SITES, "Resume"),
         ("/return", SITES, "Return"),
         ("/wait-until-covered", SITES, "WaitUntilCovered"),
     ],

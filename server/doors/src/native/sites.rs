@@ -100,6 +100,16 @@ impl Sites for SiteService {
         Ok(Response::new(v1::FailoverResponse { header: Some(door.header_now()), order: Some(order) }))
     }
 
+    async fn resume(
+        &self,
+        request: Request<v1::ResumeSiteRequest>,
+    ) -> Result<Response<v1::ResumeSiteResponse>, Status> {
+        let door = self.door.admit_without_leader(request.metadata()).await?;
+        let end_pause = |operations: Arc<SiteOperations>| async move { operations.end_pause().await };
+        execute(&door, AdminAction::EndPause, AuditedNames::default(), end_pause).await?;
+        Ok(Response::new(v1::ResumeSiteResponse { header: Some(door.header_now()) }))
+    }
+
     async fn r#return(
         &self,
         request: Request<v1::ReturnSiteRequest>,

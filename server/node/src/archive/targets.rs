@@ -3,7 +3,7 @@
 use super::chain::{ChainLink, ChainRun};
 use super::replay::{ArchivedState, EventVisitor, ReplayEnd};
 use super::{Archive, ArchiveError, ArchivePoint, FileProblem, OutOfReach, StopCheck};
-use crate::restore::{PendingRestore, RestoreOptions, TemporaryDir};
+use crate::restore::{PendingRestore, RestoreOptions, RestoredState, TemporaryDir};
 use crate::storage::dir_changes::remove_dir;
 use oarlock_base::wall_clock::now_ms;
 use oarlock_types::Revision;
@@ -79,7 +79,7 @@ impl Archive {
         target: RestoreTarget,
         options: &RestoreOptions,
         is_stopped: StopCheck<'_>,
-    ) -> Result<(ArchivePoint, u64), ArchiveError> {
+    ) -> Result<(ArchivePoint, RestoredState), ArchiveError> {
         let highest = Timeline(self.timeline());
         self.start_for(target)?;
         let pending = PendingRestore::begin(options)?;

@@ -554,7 +554,8 @@ fn of_each_timeline_only_what_the_next_one_kept_is_restored() {
             initial_cluster_token: "test".into(),
             above,
         };
-        let (_, revision) = archive.restore(RestoreTarget::Revision(3), &options, NEVER).expect("restored");
+        let (_, crate::restore::RestoredState { revision, .. }) =
+            archive.restore(RestoreTarget::Revision(3), &options, NEVER).expect("restored");
         assert!((lowest..lowest + 16).contains(&Timeline::of(Revision(revision)).get()), "{revision}");
     }
 }

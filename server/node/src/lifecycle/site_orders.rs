@@ -87,7 +87,11 @@ fn begin_anew(
 ) -> Result<(), MemberStartError> {
     let path = config.data_dir.join(MEMBER).join(KEPT_UNTIL);
     let written = std::fs::File::create(&path).and_then(|mut file| {
-        writeln!(file, "{{\"revision\": {}}}", order.kept_revision)?;
+        writeln!(
+            file,
+            "{}",
+            serde_json::json!({ "revision": order.kept_revision, "index": order.kept_index })
+        )?;
         file.sync_all()
     });
     written.map_err(|error| io_error("write", &path, error))?;

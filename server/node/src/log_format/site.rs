@@ -61,6 +61,7 @@ pub fn sites_to_proto(sites: &SiteRecord) -> pb::SiteRecord {
         revision: one.revision.get(),
         stamp_ms: one.stamp_ms,
         cluster_id: one.cluster_id,
+        offset: one.offset,
     });
     pb::SiteRecord {
         names: sites.names.clone(),
@@ -83,6 +84,7 @@ pub fn sites_from_proto(sites: pb::SiteRecord) -> SiteRecord {
         revision: Revision(one.revision),
         stamp_ms: one.stamp_ms,
         cluster_id: one.cluster_id,
+        offset: one.offset,
     });
     SiteRecord {
         names: if sites.names.is_empty() { SiteRecord::default().names } else { sites.names },

@@ -100,8 +100,15 @@ fn every_command_is_read_back() {
 #[test]
 fn the_site_record_is_read_back() {
     let (timeline, next) = (Timeline(1), Timeline(18));
-    let ended =
-        TimelineBreak { timeline, next, index: Index(3), revision: Revision(4), stamp_ms: 5, cluster_id: 6 };
+    let ended = TimelineBreak {
+        timeline,
+        next,
+        index: Index(3),
+        revision: Revision(4),
+        stamp_ms: 5,
+        cluster_id: 6,
+        offset: 7,
+    };
     let sites = SiteRecord {
         names: vec!["a".to_owned(), "b".to_owned(), "c".to_owned()],
         leading: SiteId(2),

@@ -10,7 +10,7 @@ mod temporary_dir;
 
 pub use check::check;
 pub(crate) use check::load_verified;
-pub use lost_writes::{LostChange, LostWrite, LostWrites, LostWritesError, lost_writes};
+pub use lost_writes::{LostAccessChange, LostChange, LostWrite, LostWrites, LostWritesError, lost_writes};
 pub(crate) use temporary_dir::TemporaryDir;
 
 use crate::initial_cluster::InitialCluster;
@@ -26,7 +26,7 @@ use crate::storage::state::{StateOptions, StateStore};
 use crate::storage::stream::StreamError;
 use crate::storage::{LogStore, StorageError};
 use oarlock_base::config::{self, ConfigError, Founders, ResourceLimits};
-use oarlock_state::LoadError;
+use oarlock_state::{LoadError, Machine};
 use oarlock_types::{Gate, Revision, Timeline};
 use raft::eraftpb::HardState;
 use std::io::Read;
@@ -58,6 +58,15 @@ pub struct SnapshotSummary {
     pub index: u64,
     /// Size of the state's files, in bytes.
     pub bytes: u64,
+}
+
+/// The state with which a restored cluster begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RestoredState {
+    /// Its revision. From release level 4 on, the cluster raises it further when it starts.
+    pub revision: u64,
+    /// Number of keys that have ended with their sessions.
+    pub dropped_keys: u64,
 }
 
 /// A snapshot cannot be verified or restored.
@@ -110,11 +119,21 @@ pub enum RestoreError {
 ///
 /// # Errors
 /// See [`RestoreError`]. No files remain after an error.
-pub fn restore(input: &mut dyn Read, plan: &RestoreOptions) -> Result<SnapshotSummary, RestoreError> {
+pub fn restore(
+    input: &mut dyn Read,
+    plan: &RestoreOptions,
+) -> Result<(SnapshotSummary, RestoredState), RestoreError> {
     let pending = PendingRestore::begin(plan)?;
     let manifest = snapshot::import(input, &pending.import_dir())?;
-    let revision = pending.finish(&manifest.meta, None)?;
-    Ok(SnapshotSummary { revision, index: manifest.meta.index, bytes: manifest.size_bytes() })
+    let state = pending.finish(&manifest.meta, None)?;
+    Ok((
+        SnapshotSummary {
+            revision: state.revision,
+            index: manifest.meta.index,
+            bytes: manifest.size_bytes(),
+        },
+        state,
+    ))
 }
 
 /// A restore whose settings are valid, and whose data directory is locked. Dropping it removes all its files.
@@ -142,13 +161,13 @@ impl<'a> PendingRestore<'a> {
         self.work_dir.path().join("import")
     }
 
-    /// Makes the data directory from the imported state, and returns the new revision. For a state from an archive,
+    /// Makes the data directory from the imported state. For a state from an archive,
     /// `replayed` has its revision, which may lie within an entry, and the archive's highest timeline.
     pub(crate) fn finish(
         self,
         meta: &StateMeta,
         replayed: Option<(Revision, Timeline)>,
-    ) -> Result<u64, RestoreError> {
+    ) -> Result<RestoredState, RestoreError> {
         let RestoreOptions { initial_cluster_token, name, above, .. } = self.plan;
         let above = above.map(Timeline).max(replayed.map(|(_, highest)| highest)).unwrap_or(Timeline(0));
         // Everything that changes the founding state is part of the token.
@@ -164,10 +183,10 @@ impl<'a> PendingRestore<'a> {
         }
         let founding = InitialCluster::new(&token, &self.founders);
         let state = self.import_dir().join("state");
-        let revision = write_initial_state(&state, meta, &founding, above, self.plan.above.is_some())?;
+        let restored = write_initial_state(&state, meta, &founding, above, self.plan.above.is_some())?;
         set_up_member(&self.work_dir, &self.import_dir(), meta, &founding, name)?;
         self.work_dir.move_to_target("member")?;
-        Ok(revision)
+        Ok(restored)
     }
 }
 
@@ -193,14 +212,14 @@ fn set_up_member(
     Ok(dir.finish_setup()?)
 }
 
-/// Converts the state in `path` durably into the initial state of the new cluster. Returns its revision.
+/// Converts the state in `path` durably into the initial state of the new cluster.
 fn write_initial_state(
     path: &Path,
     meta: &StateMeta,
     founding: &InitialCluster,
     above: Timeline,
     needs_timeline: bool,
-) -> Result<u64, RestoreError> {
+) -> Result<RestoredState, RestoreError> {
     let base = Arc::new(RocksBase::open(path, &RocksOptions::default())?);
     let machine = load_verified(base.clone(), meta)?;
     if needs_timeline && !machine.level().allows(Gate::Sites) {
@@ -208,10 +227,11 @@ fn write_initial_state(
     }
     let mut store = StateStore::open(base, StateOptions::default())?;
     let InitialCluster { cluster_id, members, conf_state } = founding;
+    let dropped_keys = Machine::count_keys_lost_in_restore(&store);
     let mutations = machine.refound(&store, members, conf_state.clone(), *cluster_id, above);
     store.write(mutations, meta.index);
     if let Some(job) = store.freeze_now() {
         drop(store.flushed(job.run()?));
     }
-    Ok(oarlock_state::Machine::load(&store)?.revision().get())
+    Ok(RestoredState { revision: Machine::load(&store)?.revision().get(), dropped_keys })
 }

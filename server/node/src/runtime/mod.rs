@@ -118,6 +118,7 @@ impl MemberRuntime {
         rebuild(config, &identity, &local, &logger).await?;
         let (background, jobs) = BackgroundQueue::new();
         let stores = Stores::open(config, &identity, &metrics, background.helper(), &logger)?;
+        let log_dir = stores.dir.log();
         local.former_cluster = stores.dir.marker().former_cluster;
         local.dialer = local.dialer.from(port.source);
         info!(logger, "starting"; "version" => VERSION, "cluster" => %ClusterId(local.cluster_id),
@@ -162,6 +163,7 @@ impl MemberRuntime {
         let node = Self { backup, background, handle, tasks, metrics, transport, ended, threads, inbox };
         node.spawn_upkeep(config, local, &logger);
         node.tasks.spawn(scrub::run(stores.base.clone(), node.handle.clone(), logger.clone()));
+        node.tasks.spawn(scrub::run_on_log(log_dir, node.metrics.has_damaged_log.clone(), logger.clone()));
         // The first round publishes the members and the sites, which doors need from their start.
         drop(node.handle.call_as(&Caller::Server, MemberRequest::Status).await);
         Ok(node)

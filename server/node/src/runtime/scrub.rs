@@ -1,16 +1,21 @@
-//! The scrub: a slow read of the whole state, soon after the start and then daily.
+//! The scrub: a slow read of the whole state and of the log's closed segments, soon after the start and then daily.
 //!
 //! The digest follows only the changes, so it misses a wrong record that nobody writes again. The scrub computes it anew.
 //! If the result differs, the member reports that one to the others, who outvote it like any other damaged member.
+//!
+//! A running member seldom reads its log, so damage there would first show when it cannot start again.
 
 use crate::handle::Handle;
 use crate::io::CoreInput;
 use crate::lifecycle::ReplaceableStore;
-use crate::storage::StorageResult;
+use crate::storage::disk::RealDisk;
+use crate::storage::{StorageError, StorageResult, log};
 use oarlock_base::fatal;
 use oarlock_state::digest::SumCheck;
 use slog::{Logger, crit, debug};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 const FIRST_AFTER: Duration = Duration::from_secs(10);
@@ -22,6 +27,9 @@ const STEP_BYTES: usize = 40 << 10;
 const STEP_PAUSE: Duration = Duration::from_millis(10);
 /// Cost of a record besides its bytes, so that small records take no more processor time than large ones.
 const RECORD_BYTES: usize = 64;
+
+/// Time within which a segment that the log has given up loses its name.
+const SEGMENT_GONE_WITHIN: Duration = Duration::from_secs(5);
 
 /// Interrupts the scan when the member ends.
 struct InterruptOnDrop(Arc<ReplaceableStore>);
@@ -54,6 +62,37 @@ pub(super) async fn run(store: Arc<ReplaceableStore>, handle: Handle, logger: Lo
         }
         handle.mailbox().put_own(CoreInput::Scrubbed { sum_error: error });
         pause = EVERY;
+    }
+}
+
+/// Scrubs the log in `dir` for as long as the member runs. `is_damaged` is true while the log has a damaged segment.
+pub(super) async fn run_on_log(dir: PathBuf, is_damaged: Arc<AtomicBool>, logger: Logger) {
+    tokio::time::sleep(FIRST_AFTER).await;
+    loop {
+        for name in log::closed_segments(&RealDisk::default(), &dir).unwrap_or_default() {
+            let path = dir.join(&name);
+            let dir = dir.clone();
+            let check = move || log::check_segment(&RealDisk::default(), &dir, &name);
+            match tokio::task::spawn_blocking(check).await {
+                Ok(Ok(bytes)) => tokio::time::sleep(STEP_PAUSE * (bytes / STEP_BYTES as u64) as u32).await,
+                Ok(Err(error)) => report_while_it_exists(&path, &error, &is_damaged, &logger).await,
+                Err(_) => return,
+            }
+        }
+        tokio::time::sleep(EVERY).await;
+    }
+}
+
+/// Reports a segment that cannot be read, until the log has given it up.
+async fn report_while_it_exists(path: &Path, error: &StorageError, is_damaged: &AtomicBool, logger: &Logger) {
+    loop {
+        tokio::time::sleep(SEGMENT_GONE_WITHIN).await;
+        if !tokio::fs::try_exists(path).await.unwrap_or(true) {
+            return is_damaged.store(false, Relaxed);
+        }
+        if !is_damaged.swap(true, Relaxed) {
+            crit!(logger, "the log is damaged, and this member could not start again"; "error" => %error);
+        }
     }
 }
 

@@ -1,8 +1,7 @@
 //! Members that come back to a newer timeline. Each returns empty and under a new id, because it may have voted for and
 //! acknowledged entries that this timeline does not have.
 
-use super::{Reaction, SiteReport, reaction};
-use oarlock_types::Revision;
+use super::{Reaction, SitePosition, SiteReport, reaction};
 use oarlock_types::site::{SiteId, SiteRecord};
 
 /// Selects the members of a site that cannot take part in the timeline of `own` with their data.
@@ -19,8 +18,8 @@ pub fn returning_members<'a>(
     at_site.filter(|other| !other.outranks(own)).filter(must_return).collect()
 }
 
-/// Returns the last revision that two histories of a cluster have in common; `None` if neither has left the other.
-pub fn last_shared_revision(one: &SiteRecord, other: &SiteRecord) -> Option<Revision> {
+/// Returns the last position that two histories of a cluster have in common; `None` if neither has left the other.
+pub fn last_shared_position(one: &SiteRecord, other: &SiteRecord) -> Option<SitePosition> {
     let shared = one.breaks.iter().zip(&other.breaks).take_while(|(one, other)| one == other).count();
-    [one, other].into_iter().filter_map(|record| record.breaks.get(shared)).map(|end| end.revision).min()
+    [one, other].into_iter().filter_map(|record| record.breaks.get(shared)).map(SitePosition::before).min()
 }

@@ -62,6 +62,7 @@ fn after_failover() -> SiteReport {
     let order = order(&to("b"), &[report(4, 100), report(5, 100)]);
     let (index, revision) = (oarlock_types::Index(100), Revision(100));
     let end = TimelineBreak {
+        offset: 0,
         timeline: Timeline(0),
         next: order.timeline,
         index,
@@ -223,8 +224,8 @@ fn a_late_member_takes_the_order_unless_it_knows_too_much() {
     let nodes =
         |site| returning_members(site, &begun, &others).iter().map(|one| one.node.get()).collect::<Vec<_>>();
     assert_eq!((nodes(A), nodes(B)), (vec![1], vec![6]));
-    assert_eq!(last_shared_revision(&begun.record, &record()), Some(Revision(100)));
-    assert_eq!(last_shared_revision(&begun.record, &begun.record), None);
+    assert_eq!(last_shared_position(&begun.record, &record()).map(|last| last.revision), Some(Revision(100)));
+    assert_eq!(last_shared_position(&begun.record, &begun.record), None);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 //! A cluster with the default record stores none, so its state is the same as before sites were introduced.
 
 use super::membership;
+use crate::codec::outcome::NotStored;
 use crate::codec::{Codec, RecordReader, RecordWriter, impl_codec};
 use crate::entry::overlay::EntryOverlay;
 use crate::keys;
@@ -14,12 +15,14 @@ use oarlock_types::limits::SITES_MAX;
 use oarlock_types::site::{SiteId, SiteRecord, Timeline, TimelineBreak, check_site_name};
 
 const FORMAT: u8 = 1;
+/// Format of a record in which a break has an offset. The offsets of all breaks follow the other fields.
+const FORMAT_WITH_OFFSETS: u8 = 2;
 
 impl_codec! { struct SiteRecord {
     names, leading, timeline, counted, former_members, breaks, pause_ms, succeeded_by,
 } }
 
-impl_codec! { struct TimelineBreak { timeline, next, index, revision, stamp_ms, cluster_id } }
+impl_codec! { struct TimelineBreak { timeline, next, index, revision, stamp_ms, cluster_id, offset as NotStored } }
 
 impl_codec! { struct Timeline(number) }
 
@@ -35,7 +38,28 @@ impl Codec for SiteId {
 
 /// Loads the site record.
 pub(crate) fn load(view: &dyn View) -> SiteRecord {
-    view.get(keys::SITES).map(|record| SiteRecord::of_record("sites", FORMAT, &record)).unwrap_or_default()
+    view.get(keys::SITES).map(|record| decode(&record)).unwrap_or_default()
+}
+
+fn decode(record: &Bytes) -> SiteRecord {
+    if record.first() != Some(&FORMAT_WITH_OFFSETS) {
+        return SiteRecord::of_record("sites", FORMAT, record);
+    }
+    let mut reader = RecordReader::new("sites", FORMAT_WITH_OFFSETS, record);
+    let mut sites = SiteRecord::read(&mut reader);
+    sites.breaks.iter_mut().for_each(|one| one.offset = reader.number());
+    reader.end();
+    sites
+}
+
+fn encode(sites: &SiteRecord) -> Bytes {
+    if sites.breaks.iter().all(|one| one.offset == 0) {
+        return sites.to_record(FORMAT, 128);
+    }
+    let mut writer = RecordWriter::new(FORMAT_WITH_OFFSETS, 128);
+    sites.write(&mut writer);
+    sites.breaks.iter().for_each(|one| writer.number(one.offset));
+    writer.finish()
 }
 
 /// Stores the site record.
@@ -44,7 +68,7 @@ pub(crate) fn store(overlay: &mut EntryOverlay<'_>, sites: &SiteRecord) {
     if *sites == SiteRecord::default() {
         overlay.delete(key);
     } else {
-        overlay.put(key, sites.to_record(FORMAT, 128));
+        overlay.put(key, encode(sites));
     }
 }
 
@@ -194,7 +218,7 @@ mod tests {
             site: SiteId(0),
         };
         let (timeline, next) = (Timeline(0), Timeline(17));
-        let sites = SiteRecord {
+        let mut sites = SiteRecord {
             names: vec!["a".to_owned(), "b".to_owned()],
             leading: SiteId(1),
             timeline: next,
@@ -207,6 +231,7 @@ mod tests {
                 revision: Revision(6),
                 stamp_ms: 7,
                 cluster_id: 8,
+                offset: 0,
             }],
             pause_ms: 300,
             succeeded_by: Some(Timeline(32)),
@@ -221,6 +246,10 @@ mod tests {
             b"\xac\x02\x01\x20",
         ];
         assert_eq!(overlay.get(b"ms"), Some(expected.concat().into()));
+        assert_eq!(load(&overlay), sites);
+        sites.breaks[0].offset = 9;
+        store(&mut overlay, &sites);
+        assert_eq!(overlay.get(b"ms"), Some([b"\x02", &expected.concat()[1..], b"\x09"].concat().into()));
         assert_eq!(load(&overlay), sites);
         store(&mut overlay, &SiteRecord::default());
         assert_eq!(overlay.finish().mutations, [], "the default is not stored");

@@ -6,13 +6,14 @@ use crate::entry::overlay::EntryOverlay;
 use crate::lock::acquire::{acquire, rejoin_queue};
 use crate::lock::grants::{self, PendingGrants};
 use crate::lock::records::{ClaimPosition, ClaimRecord};
-use crate::lock::session_end::{elapse, leave_queues};
+use crate::lock::session_end::{elapse, end_delay, leave_queues};
 use crate::lock::store::{self, record_event};
 use crate::view::View;
 use bytes::Bytes;
 use oarlock_types::command::Rejection;
 use oarlock_types::event::Cause;
 use oarlock_types::ids::Revision;
+use oarlock_types::level::Gate;
 use oarlock_types::limits::{
     ACQUIRE_LOCKS_MAX, LOCK_DELAY_MS_MAX, METADATA_BYTES_MAX, NAME_BYTES_MAX, TEXT_BYTES_MAX,
 };
@@ -177,7 +178,7 @@ fn revoke(
 ) -> Result<LockReply, LockRejection> {
     check_name(name)?;
     let Some(position) = store::position(overlay, name, claim) else {
-        return Err(LockRejection::NotWaiting { name: name.clone(), claim });
+        return revoke_withheld(overlay, name, claim);
     };
     let record = store::claim_at(overlay, name, position);
     let mut pending = PendingGrants::default();
@@ -188,6 +189,24 @@ fn revoke(
     }
     pending.grant_all(overlay);
     Ok(LockReply::Done)
+}
+
+/// Ends the lock delay of a claim whose session has expired.
+fn revoke_withheld(
+    overlay: &mut EntryOverlay<'_>,
+    name: &Bytes,
+    claim: LockClaim,
+) -> Result<LockReply, LockRejection> {
+    match store::withheld_ticket(overlay, name, claim) {
+        Some(ticket) if overlay.counters.level.allows(Gate::RevokedDelay) => {
+            let mut pending = PendingGrants::default();
+            overlay.set_cause(Cause::Admin);
+            end_delay(overlay, name, ticket, &mut pending);
+            pending.grant_all(overlay);
+            Ok(LockReply::Done)
+        }
+        _ => Err(LockRejection::NotWaiting { name: name.clone(), claim }),
+    }
 }
 
 fn set_lock_delay(

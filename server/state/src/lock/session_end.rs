@@ -86,14 +86,24 @@ pub(super) fn elapse(overlay: &mut EntryOverlay<'_>) {
     let mut pending = PendingGrants::default();
     overlay.set_cause(Cause::TimedOut);
     for (_, ticket, name) in due_notes(overlay, now_ms, ELAPSED_PER_ENTRY_MAX) {
-        let at = overlay.change();
-        let Some(record) = store::release_withheld(overlay, &name, ticket) else {
-            damaged("withheld hold", format_args!("a note speaks of {name:?}, which has none"));
-        };
-        record_event(overlay, at, &name, LockEvent::Elapsed { claim: record.claim, ticket });
-        pending.touch(&name);
+        end_delay(overlay, &name, ticket, &mut pending);
     }
     pending.grant_all(overlay);
+}
+
+/// Ends the withheld hold with this ticket, which must exist.
+pub(super) fn end_delay(
+    overlay: &mut EntryOverlay<'_>,
+    name: &Bytes,
+    ticket: Revision,
+    pending: &mut PendingGrants,
+) {
+    let at = overlay.change();
+    let Some(record) = store::release_withheld(overlay, name, ticket) else {
+        damaged("withheld hold", format_args!("a note speaks of {name:?}, which has none"));
+    };
+    record_event(overlay, at, name, LockEvent::Elapsed { claim: record.claim, ticket });
+    pending.touch(name);
 }
 
 /// Returns withheld holds whose time has passed, at most `limit`: time, ticket and lock.

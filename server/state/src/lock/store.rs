@@ -135,6 +135,21 @@ pub(super) fn withhold(overlay: &mut EntryOverlay<'_>, name: &[u8], record: &Cla
     });
 }
 
+/// Returns the ticket of a claim's withheld hold.
+pub(super) fn withheld_ticket(view: &dyn View, name: &[u8], claim: LockClaim) -> Option<Revision> {
+    let (from, to) = layout::all_withheld(name);
+    let mut found = None;
+    view.scan(&from, &to, false, &mut |_, stored| {
+        let record = ClaimRecord::decode(stored);
+        if record.claim != claim {
+            return ControlFlow::Continue(());
+        }
+        found = Some(record.ticket);
+        ControlFlow::Break(())
+    });
+    found
+}
+
 /// Ends a withheld hold. `None` if there is no such hold.
 pub(super) fn release_withheld(
     overlay: &mut EntryOverlay<'_>,

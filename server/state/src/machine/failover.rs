@@ -2,7 +2,7 @@
 //!
 //! The old timeline may have gone on beyond that part, and may still be running. So:
 //!
-//! * the revision rises to the new timeline's first, and no revision or token is used twice;
+//! * the revision rises into the new timeline, and no revision or token is used twice;
 //! * everything before is compacted, so that watches learn that they must read everything anew;
 //! * every lock, leadership and shard is granted to its holder again. It may have passed on in the lost entries, and a
 //!   database that has seen that token would refuse the old one for ever;
@@ -18,6 +18,7 @@ use bytes::Bytes;
 use oarlock_types::command::Rejection;
 use oarlock_types::event::Cause;
 use oarlock_types::ids::{Index, MemberId, Revision, SessionId};
+use oarlock_types::level::Gate;
 use oarlock_types::limits::{FORMER_MEMBERS_MAX, REVISION_JUMP};
 use oarlock_types::site::{SiteId, SiteRecord, Timeline, TimelineBreak};
 
@@ -47,6 +48,7 @@ pub(super) fn execute(
     if new.timeline > Timeline::LAST || new.timeline.first_revision() <= overlay.revision() {
         return Err(sites::rejection(format!("timeline {} cannot follow this revision", new.timeline)));
     }
+    let has_offset = overlay.counters.level.allows(Gate::TimelineOffset);
     let ended = TimelineBreak {
         timeline: record.timeline,
         next: new.timeline,
@@ -54,12 +56,13 @@ pub(super) fn execute(
         revision: overlay.revision(),
         stamp_ms: execution.previous_stamp_ms,
         cluster_id: membership::cluster_id(overlay),
+        offset: if has_offset { Timeline::offset_for(new.cluster_id) } else { 0 },
     };
     add_break(record, ended);
     (record.timeline, record.leading, record.succeeded_by) = (new.timeline, new.site, None);
     record.pause_ms = if planted("failover_without_pause") { 0 } else { new.pause_ms };
     replace_members(overlay, record, new);
-    begin_revisions(overlay, new.timeline);
+    begin_revisions(overlay, ended.next_revision());
     execution.members = Some(membership::all(overlay));
     execution.conditions = Some(conditions::all(overlay));
     execution.invitations = Some(Vec::new());
@@ -98,11 +101,11 @@ fn replace_members(overlay: &mut EntryOverlay<'_>, record: &mut SiteRecord, new:
 }
 
 /// Makes the first revision of the timeline, in which all holds get their new token.
-fn begin_revisions(overlay: &mut EntryOverlay<'_>, timeline: Timeline) {
+fn begin_revisions(overlay: &mut EntryOverlay<'_>, first: Revision) {
     if planted("failover_relative_jump") {
         overlay.counters.revision.0 += REVISION_JUMP;
     } else if !planted("failover_without_jump") {
-        overlay.counters.revision = Revision(timeline.first_revision().get() - 1);
+        overlay.counters.revision = Revision(first.get() - 1);
     }
     overlay.open_transaction(Cause::Admin, SessionId(0));
     overlay.counters.compacted = overlay.change_silently();

@@ -43,6 +43,11 @@ impl Machine {
         refound::refound(view, self.counters, members, conf_state, cluster_id, RefoundKind::Restore { above })
     }
 
+    /// Counts the keys that [`refound`](Self::refound) removes with their sessions.
+    pub fn count_keys_lost_in_restore(view: &dyn View) -> u64 {
+        crate::session::count_keys_lost_in_restore(view)
+    }
+
     /// Returns the founding state like [`refound`](Self::refound), but keeps the sessions, with everything that they
     /// hold: for a member that continues alone after all others are lost.
     pub fn refound_keeping_sessions(

@@ -227,6 +227,12 @@ pub(crate) fn survives_restore(view: &dyn View, session: SessionId) -> bool {
         && [paths, objects, pools].iter().all(Vec::is_empty)
 }
 
+/// Counts the keys that a restore removes with their sessions.
+pub(crate) fn count_keys_lost_in_restore(view: &dyn View) -> u64 {
+    let ending = ids(view).into_iter().filter(|session| !survives_restore(view, *session));
+    ending.map(|session| all_attached(view, session)[0].len() as u64).sum()
+}
+
 /// Removes a session and everything attached to it, in one revision, in key order.
 pub(crate) fn end(overlay: &mut EntryOverlay<'_>, session: SessionId, cause: Cause) {
     overlay.open_transaction(cause, session);
@@ -256,6 +262,7 @@ fn info(view: &dyn View, session: SessionId, record: SessionRecord) -> SessionIn
         timeout_ms: record.timeout_ms,
         last_touch: record.last_touch,
         touched_ms: record.touched_ms,
+        is_lease: record.is_lease,
         principal: record.principal,
         secret: record.secret,
         opened_ms: record.opened_ms,

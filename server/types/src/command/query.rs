@@ -304,6 +304,8 @@ pub struct SessionInfo {
     pub last_touch: Index,
     /// Log time of the last touch; `None` if it was before the log had such a time.
     pub touched_ms: Option<u64>,
+    /// The session is only the time to live of its keys.
+    pub is_lease: bool,
     /// Name of the user that opened the session.
     pub principal: String,
     /// Secret that permits a client to attach to the session. API servers must not show it.

@@ -156,7 +156,7 @@ pub enum LockOp {
         /// Reason, for people to read.
         reason: String,
     },
-    /// Revoke a hold or remove a claim from the queue, whatever its token. For operators.
+    /// Revoke a hold whatever its token, end its lock delay, or remove a claim from the queue. For operators.
     Revoke {
         /// Name of the lock.
         name: Bytes,

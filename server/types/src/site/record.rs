@@ -44,12 +44,19 @@ pub struct TimelineBreak {
     pub stamp_ms: u64,
     /// Id of the cluster before the failover.
     pub cluster_id: u64,
+    /// Revisions that the next timeline has skipped at its beginning; see [`Timeline::offset_for`].
+    pub offset: u64,
 }
 
 impl TimelineBreak {
+    /// First revision after the break.
+    pub fn next_revision(&self) -> Revision {
+        Revision(self.next.first_revision().get().saturating_add(self.offset))
+    }
+
     /// Returns whether a revision lies between the two timelines.
     pub fn contains(&self, revision: Revision) -> bool {
-        self.revision < revision && revision < self.next.first_revision()
+        self.revision < revision && revision < self.next_revision()
     }
 }
 

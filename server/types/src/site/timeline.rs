@@ -37,7 +37,7 @@ impl Timeline {
         Self(revision.get() >> REVISION_BITS)
     }
 
-    /// Revision at which the timeline begins.
+    /// Lowest revision of the timeline.
     pub const fn first_revision(self) -> Revision {
         Revision(self.0.saturating_mul(1 << REVISION_BITS))
     }
@@ -48,6 +48,14 @@ impl Timeline {
     pub fn revision_after(self, distance: u64) -> Revision {
         let timeline = Self(self.0 + distance / REVISION_GAP).min(Self::NAMED_MAX).max(self);
         Revision(timeline.first_revision().get() + distance % REVISION_GAP)
+    }
+
+    /// Returns the number of revisions that the cluster with this id skips when it begins a timeline by a failover.
+    ///
+    /// Two groups that cannot hear each other may begin the same timeline. The offset keeps their revisions apart, and
+    /// rises with the id: the group with the higher id goes on when they meet, so it must have the higher tokens.
+    pub const fn offset_for(cluster_id: u64) -> u64 {
+        (cluster_id >> (63 - REVISION_GAP.ilog2())) % REVISION_GAP
     }
 
     /// Site that may begin this timeline.
@@ -87,5 +95,11 @@ mod tests {
             (Timeline(17), Timeline(16))
         );
         assert_eq!(Timeline::of(Revision(i64::MAX as u64)), Timeline::LAST);
+    }
+
+    #[test]
+    fn offsets_rise_with_the_cluster_id_and_leave_half_of_the_timeline() {
+        let offsets = [1, 1 << 24, 1 << 62, i64::MAX as u64].map(Timeline::offset_for);
+        assert_eq!(offsets, [0, 1, REVISION_GAP / 2, REVISION_GAP - 1]);
     }
 }

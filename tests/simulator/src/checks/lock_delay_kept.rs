@@ -1,5 +1,6 @@
 //! Checks that the locks of an expired session are withheld for the lock delay that their holder requested, measured in
-//! log time and in true time. Locks that were released in another way are not withheld.
+//! log time and in true time. Locks that were released in another way are not withheld, and an operator may end a
+//! delay.
 //!
 //! Sources: Burrows, "The Chubby lock service" (2006), section 2.4;
 //! `docs/decisions/0006-locks-in-the-state.md`.
@@ -9,7 +10,7 @@ use super::log_time::{EntryTime, measured_at_most};
 use super::{Checked, Violation};
 use bytes::Bytes;
 use oarlock_types::Command;
-use oarlock_types::event::Event;
+use oarlock_types::event::{Cause, Event};
 use oarlock_types::lock::{LockClaim, LockEvent, LockLoss, LockOp};
 use std::collections::BTreeMap;
 
@@ -45,7 +46,8 @@ pub fn check(executions: &[Execution], events: &[Event], stamps: &[EntryTime], s
                 let passed = lost.proposed.zip(now.proposed).map(|(from, to)| to.saturating_sub(from));
                 let is_early =
                     passed.is_some_and(|passed| measured_at_most(passed, skew_ppm) < delay_ms * 1_000);
-                if is_early || now.log_ms < lost.log_ms + delay_ms {
+                let is_revoked = event.cause == Cause::Admin;
+                if !is_revoked && (is_early || now.log_ms < lost.log_ms + delay_ms) {
                     return Err(wrong(format!("{event:?} at {now:?} is not {delay_ms} ms after {lost:?}")));
                 }
             }

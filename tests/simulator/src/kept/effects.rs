@@ -187,8 +187,12 @@ impl EffectHasher {
         self.numbers([leading.0.into(), timeline.get(), *pause_ms, succeeded_by.unwrap_or_default().get()]);
         counted.iter().for_each(|node| self.numbers([node.get()]));
         self.members(former_members);
-        for TimelineBreak { timeline, next, index, revision, stamp_ms, cluster_id } in breaks {
+        for TimelineBreak { timeline, next, index, revision, stamp_ms, cluster_id, offset } in breaks {
             self.numbers([timeline.get(), next.get(), index.get(), revision.get(), *stamp_ms, *cluster_id]);
+            // Logs of earlier releases have no offsets, and must give the same words as then.
+            if *offset != 0 {
+                self.numbers([*offset]);
+            }
         }
     }
 

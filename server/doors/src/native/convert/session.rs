@@ -103,6 +103,7 @@ pub fn record(info: SessionInfo) -> v1::SessionRecord {
         last_touch: info.last_touch.get(),
         acked_up_to: info.acked_up_to,
         last_sequence: info.last_sequence,
+        is_lease: info.is_lease,
         ..v1::SessionRecord::default()
     };
     for (keyspace, key) in info.attached {

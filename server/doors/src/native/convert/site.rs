@@ -18,6 +18,7 @@ pub fn status(own: &MemberStatus, status: &SiteStatus) -> v1::SiteStatusResponse
         timeline: record.timeline.0,
         leader_revision: status.revision.get(),
         known_index: status.known.index,
+        known_revision: status.known.revision.get(),
         sites: status.sites.iter().map(|site| progress(site, record)).collect(),
         members: member::members(own.members.to_vec(), record),
         former_members: member::members(record.former_members.clone(), record),
@@ -58,6 +59,7 @@ fn timeline_break(end: &TimelineBreak) -> v1::TimelineBreak {
         revision: end.revision.get(),
         unix_ms: end.stamp_ms,
         cluster_id: end.cluster_id,
+        next_revision: end.next_revision().get(),
     }
 }
 

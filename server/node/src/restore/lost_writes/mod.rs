@@ -4,8 +4,11 @@
 //! because a client may have got its answer from a member that knew more. Log and state are opened as copies, since
 //! opening them writes to their files.
 
+mod access;
 #[cfg(test)]
 mod tests;
+
+pub use access::LostAccessChange;
 
 use super::temporary_dir::TemporaryDir;
 use crate::consensus::{self, ReplicaStartError};
@@ -22,7 +25,7 @@ use oarlock_state::{LoadError, Machine, View, codec};
 use oarlock_types::event::Keyspace;
 use oarlock_types::lock::LockEvent;
 use oarlock_types::pool::PoolEvent;
-use oarlock_types::{Event, EventKind, Revision};
+use oarlock_types::{Event, EventKind, Index, Revision};
 use std::fs::{self, File, TryLockError};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -45,6 +48,8 @@ pub struct LostWrites {
     pub incomplete_before: Option<u64>,
     /// The writes, oldest first.
     pub writes: Vec<LostWrite>,
+    /// Changes of users, roles and quotas, oldest first; `None` if the directories cannot tell.
+    pub access_changes: Option<Vec<LostAccessChange>>,
 }
 
 /// A change that only the old timeline had.
@@ -170,8 +175,14 @@ pub fn lost_writes(
         return Err(LostWritesError::Interrupted);
     }
     replayed?;
-    let (directory, last_revision) = (best.member.path.clone(), machine.revision().get());
-    Ok(LostWrites { directory, kept_revision, last_revision, incomplete_before, writes })
+    let final_state = access::FinalState { machine: &machine, view: &state };
+    let access_changes = match members.iter().filter_map(|member| member.kept_index).min() {
+        Some(kept) => access::lost_changes(&best.log, Index(kept), Index(committed), &final_state)?,
+        None => None,
+    };
+    let directory = best.member.path.clone();
+    let last_revision = machine.revision().get();
+    Ok(LostWrites { directory, kept_revision, last_revision, incomplete_before, writes, access_changes })
 }
 
 fn unusable(path: &Path, what: impl Into<String>) -> LostWritesError {
@@ -184,6 +195,8 @@ struct OldMember {
     path: PathBuf,
     cluster_id: u64,
     kept_revision: Option<u64>,
+    /// Index of the last entry that the failover has kept. A return by release 0.3 has not noted it.
+    kept_index: Option<u64>,
     /// Lock that keeps a stopped member from starting while its files are copied.
     _lock: Option<File>,
 }
@@ -207,8 +220,8 @@ impl OldMember {
         if path.join("snapshot").join("install.json").exists() {
             return Err(unusable(directory, "stopped while it installed a snapshot; leave it out"));
         }
-        let kept_revision = read_kept_revision(&path.join(KEPT_UNTIL))?;
-        Ok(Self { path, cluster_id: marker.cluster_id, kept_revision, _lock: lock })
+        let (kept_revision, kept_index) = read_kept_until(&path.join(KEPT_UNTIL))?;
+        Ok(Self { path, cluster_id: marker.cluster_id, kept_revision, kept_index, _lock: lock })
     }
 }
 
@@ -228,16 +241,17 @@ fn lock_for_reading(path: &Path) -> Result<Option<File>, LostWritesError> {
     }
 }
 
-fn read_kept_revision(path: &Path) -> Result<Option<u64>, LostWritesError> {
+/// Reads the last revision and the last index that the failover has kept.
+fn read_kept_until(path: &Path) -> Result<(Option<u64>, Option<u64>), LostWritesError> {
     if !path.exists() {
-        return Ok(None);
+        return Ok((None, None));
     }
     let text = fs::read(path).map_err(|error| io_error("read", path, error))?;
     let json: serde_json::Value = serde_json::from_slice(&text).unwrap_or_default();
-    let revision = json["revision"].as_u64();
-    revision
-        .map(Some)
-        .ok_or_else(|| unusable(path, "names no revision; delete it, and give --after-revision"))
+    let Some(revision) = json["revision"].as_u64() else {
+        return Err(unusable(path, "names no revision; delete it, and give --after-revision"));
+    };
+    Ok((Some(revision), json["index"].as_u64()))
 }
 
 /// An open copy of a member's log.

@@ -11,6 +11,7 @@ use crate::storage::log::{LogOptions, SegmentedLog};
 use crate::storage::rocks::{RocksBase, RocksOptions};
 use crate::storage::state::{StateOptions, StateStore};
 use oarlock_state::Machine;
+use oarlock_types::auth::{AuthOp, Password};
 use oarlock_types::command::{KeyRange, KvOp, KvPut, KvTxn};
 use oarlock_types::{Command, EntryStamp, ReleaseLevel, Revision};
 use raft::eraftpb::{Entry, HardState};
@@ -116,6 +117,25 @@ fn the_log_of_the_latest_term_is_read_with_the_commits_that_others_knew() {
     let lost = list(&old, None);
     assert_eq!(lines(&lost), ["4 at 4000: put x", "5 at 5000: put y?"]);
     assert_eq!(lost.directory, old[1]);
+}
+
+#[test]
+fn changes_of_users_after_the_kept_entry_are_listed_unless_they_were_refused() {
+    let root = tempfile::tempdir().expect("a directory");
+    let add = |name: &str| AuthOp::AddUser { name: name.to_owned(), password: Password::None };
+    let grant = |role: &str| AuthOp::GrantRole { user: "kept".to_owned(), role: role.to_owned() };
+    let remove = AuthOp::DeleteUser { name: "gone".to_owned() };
+    let ops = [add("kept"), add("gone"), remove, grant("unknown"), grant("root")];
+    let later = (7..).zip(ops).map(|(index, op)| entry(index, 1, Command::Auth(op)));
+    let log: Vec<Entry> = entries().into_iter().chain(later).collect();
+    let old = [returned(member(root.path(), 9, &log, 9, 10), 6)];
+    assert_eq!(list(&old, None).access_changes, None, "the note has no index");
+
+    std::fs::write(old[0].join(KEPT_UNTIL), r#"{"revision": 6, "index": 8}"#).expect("written");
+    let changes = list(&old, None).access_changes.expect("listed");
+    let found: Vec<_> =
+        changes.iter().map(|one| (one.operation, &one.name[..], &one.detail[..], one.is_committed)).collect();
+    assert_eq!(found, [("remove_user", "gone", "", true), ("grant_role", "kept", "root", false)]);
 }
 
 #[test]

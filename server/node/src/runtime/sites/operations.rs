@@ -3,17 +3,18 @@
 use super::{SiteOperations, refused};
 use crate::io::CoreInput;
 use crate::log_format::member_to_proto;
-use crate::request::{AdminRequest, Consistency, MemberReply, MemberRequest, Refusal};
+use crate::request::{AdminRequest, Consistency, MemberReply, MemberRequest, Refusal, WriteRequest};
 use crate::sites::wire::order_to_proto;
 use crate::sites::{
-    FailoverOrder, FailoverPlan, FailoverRequest, SiteReport, find_site, last_shared_revision, plan_failover,
-    returning_members, switchover_request,
+    FailoverOrder, FailoverPlan, FailoverRequest, SitePosition, SiteReport, find_site, last_shared_position,
+    plan_failover, returning_members, switchover_request,
 };
 use futures::future::join_all;
 use oarlock_proto::internal::peer::site_request::Body;
 use oarlock_proto::internal::peer::{ReturnOrder, SiteRequest};
 use oarlock_types::command::{ClusterMember, QueryReply};
-use oarlock_types::{Caller, Gate, MemberId, Query};
+use oarlock_types::site::SiteOp;
+use oarlock_types::{Caller, Command, Gate, MemberId, Query};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -31,6 +32,15 @@ const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
 const REPLY_TIME: Duration = Duration::from_millis(50);
 
 impl SiteOperations {
+    /// Ends the pause after a failover, if there is one.
+    ///
+    /// # Errors
+    /// The cluster takes no writes.
+    pub async fn end_pause(&self) -> Result<(), Refusal> {
+        let write = WriteRequest::of(Command::Site(SiteOp::Resume));
+        self.handle.call_as(&Caller::Server, MemberRequest::Write(write)).await.map(drop)
+    }
+
     /// Moves the votes to a site, and waits until one of its members leads.
     ///
     /// # Errors
@@ -199,18 +209,19 @@ impl SiteOperations {
         old: &ClusterMember,
     ) -> Result<(), Refusal> {
         let (node, members) = self.add_again(old).await?;
-        // Two groups that began the same timeline at the same entry have the same breaks.
+        // Below release level 4, two groups that began the same timeline at the same entry have the same breaks.
         let is_rival = report.order.is_none() && report.cluster_id != own.cluster_id;
         let rivals_break = if is_rival { own.record.breaks.last() } else { None };
         let shared =
-            last_shared_revision(&own.record, &report.record).or(rivals_break.map(|last| last.revision));
-        let kept = shared.unwrap_or(report.known.revision);
+            last_shared_position(&own.record, &report.record).or(rivals_break.map(SitePosition::before));
+        let kept = shared.unwrap_or(report.known);
         let order = ReturnOrder {
             old_member_id: old.node.get(),
             cluster_id: own.cluster_id,
             member_id: node.get(),
             members: members.iter().map(member_to_proto).collect(),
-            kept_revision: kept.get(),
+            kept_revision: kept.revision.get(),
+            kept_index: Some(kept.index),
         };
         match self
             .ask(&old.peer_urls, &SiteRequest { body: Some(Body::TakeReturn(order)) }, ORDER_TIMEOUT)

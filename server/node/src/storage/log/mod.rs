@@ -168,6 +168,26 @@ pub fn exists(dir: &Path) -> StorageResult<bool> {
     }
 }
 
+/// Lists the names of the segments that are no longer written to, oldest first.
+///
+/// # Errors
+/// The directory cannot be read.
+pub fn closed_segments(disk: &dyn Disk, dir: &Path) -> StorageResult<Vec<PathBuf>> {
+    let mut names = disk.list(dir).map_err(|error| io_error("list", dir, error))?;
+    names.retain(|name| segment::sequence_of(name).is_some());
+    names.pop();
+    Ok(names)
+}
+
+/// Checks the checksums of a closed segment, and returns its size in bytes.
+///
+/// # Errors
+/// The segment is damaged or cannot be read. Beside an open log, that is also the result for a segment that the log is
+/// giving up, whose name is gone soon after.
+pub fn check_segment(disk: &dyn Disk, dir: &Path, name: &Path) -> StorageResult<u64> {
+    recovery::check_closed(disk, dir, name)
+}
+
 /// The segment that is written to.
 fn active(segments: &mut VecDeque<Segment>) -> &mut Segment {
     segments.back_mut().expect("an open log has a segment: open() begins one")

@@ -123,6 +123,21 @@ fn open_segment(disk: &dyn Disk, path: PathBuf, name: &Path) -> StorageResult<(S
     Ok((head, segment))
 }
 
+/// Checks all records of a segment that another one follows. Returns its size in bytes.
+pub(super) fn check_closed(disk: &dyn Disk, dir: &Path, name: &Path) -> StorageResult<u64> {
+    let (_, segment) = open_segment(disk, dir.join(name), name)?;
+    let mut bytes = vec![0; segment.capacity as usize];
+    segment.read(0, &mut bytes)?;
+    let mut offset = SEGMENT_HEADER_BYTES;
+    while let Some((record, length)) = record::decode(segment.seed, &bytes[offset..]) {
+        if record.kind == LogRecordKind::End {
+            return Ok(segment.capacity);
+        }
+        offset += length;
+    }
+    Err(damaged(&segment.path, offset as u64, "a record does not match its checksum"))
+}
+
 impl RecoveredLog {
     fn replay(&mut self, head: &SegmentHeader, segment: &Segment, is_last: bool) -> StorageResult<()> {
         self.begin_segment(head, segment)?;

@@ -54,7 +54,15 @@ mod tests {
 
     fn record_that_keeps(revision: u64) -> SiteRecord {
         let (timeline, next, revision) = (Timeline(0), Timeline(1), Revision(revision));
-        let one = TimelineBreak { timeline, next, index: Index(3), revision, stamp_ms: 0, cluster_id: 1 };
+        let one = TimelineBreak {
+            timeline,
+            next,
+            index: Index(3),
+            revision,
+            stamp_ms: 0,
+            cluster_id: 1,
+            offset: 0,
+        };
         SiteRecord { timeline: next, breaks: vec![one], ..SiteRecord::default() }
     }
 

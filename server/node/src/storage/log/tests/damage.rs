@@ -17,6 +17,27 @@ fn segment_paths(disk: &FaultDisk) -> Vec<PathBuf> {
 }
 
 #[test]
+fn the_scrub_finds_the_damage_in_closed_segments_that_a_start_would_find() {
+    let disk = FaultDisk::default();
+    fill(&mut open(&disk), 1..=30, 1);
+    let dir = Path::new(DIR);
+    let closed = closed_segments(&disk, dir).expect("listed");
+    assert_eq!(closed.len(), segment_paths(&disk).len() - 1);
+    for name in &closed {
+        assert_eq!(check_segment(&disk, dir, name).expect("sound"), small().segment_bytes);
+        for byte in (0..small().segment_bytes as usize).step_by(7) {
+            let copy = disk.copy();
+            copy.tamper(&dir.join(name), |bytes| bytes[byte] ^= 1);
+            assert_eq!(
+                check_segment(&copy, dir, name).is_err(),
+                reopen(&copy).is_err(),
+                "byte {byte} of {name:?}"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_flipped_bit_anywhere_is_damage_a_torn_last_write_or_harmless() {
     let disk = FaultDisk::default();
     let mut log = open(&disk);
