@@ -6,6 +6,7 @@
 //! | [`checks`] | one property per file, which judges plain data |
 //! | [`model`] | executable specifications |
 //! | [`history`], [`watch_record`] | results that clients and watches got |
+//! | [`pool_record`] | events of a shard pool, with their true times |
 //! | [`timeline_tree`] | entries that the members of several sites applied |
 //! | [`kept`] | logs that earlier releases recorded |
 
@@ -13,6 +14,7 @@ pub mod checks;
 pub mod history;
 pub mod kept;
 pub mod model;
+pub mod pool_record;
 pub mod sim;
 pub mod timeline_tree;
 pub mod watch_record;

@@ -10,6 +10,8 @@
 //! | sessions and tokens | [`session_not_early`], [`session_eventually`], [`session_stays_gone`],
 //!   [`ephemeral_with_session`], [`token_exclusive`] |
 //! | locks and elections | [`lock_exclusive`], [`lock_fifo`], [`lock_no_lost_wakeup`], [`lock_delay_kept`] |
+//! | shard pools | [`shard_exclusive`], [`shard_token`], [`shard_delay_kept`], [`shard_handoff_kept`],
+//!   [`shard_eventually_owned`] |
 //! | watches | [`watch_ordered`], [`watch_no_gap`], [`watch_no_duplicate`], [`watch_atomic`], [`watch_resumable`],
 //!   [`watch_bookmarkable`] |
 //! | several sites | the modules of [`sites`] |
@@ -39,6 +41,11 @@ pub mod revision_order;
 pub mod session_eventually;
 pub mod session_not_early;
 pub mod session_stays_gone;
+pub mod shard_delay_kept;
+pub mod shard_eventually_owned;
+pub mod shard_exclusive;
+pub mod shard_handoff_kept;
+pub mod shard_token;
 pub mod sites;
 pub mod state_agreement;
 pub mod token_exclusive;

@@ -9,6 +9,7 @@ use oarlock_node::request::{Consistency, MemberReply, MemberRequest};
 use oarlock_types::command::{KvOp, KvPut, KvTxn, Update};
 use oarlock_types::event::{Cause, EventKind};
 use oarlock_types::lock::LockEvent;
+use oarlock_types::pool::PoolEvent;
 use oarlock_types::tree::{CreateZnode, TreeOp, ZnodeKind};
 use oarlock_types::{Command, EntryBody, Event, Query, SessionChange};
 use std::collections::BTreeMap;
@@ -58,6 +59,8 @@ pub enum Feature {
     HoldLost,
     /// Withholding the lock of an expired session for a while, and then granting it.
     LockDelay,
+    /// Granting a shard of a pool.
+    ShardGrant,
     /// Delivering events to a watch.
     WatchEvents,
     /// Resuming a watch.
@@ -139,6 +142,7 @@ impl Feature {
             Some(LockEvent::Lost { .. }) => Some(Self::HoldLost),
             Some(LockEvent::Elapsed { .. }) => Some(Self::LockDelay),
             Some(_) => None,
+            None if matches!(event.pool(), Some(PoolEvent::Granted { .. })) => Some(Self::ShardGrant),
             None => {
                 let is_gone = event.kind == EventKind::Delete && event.cause != Cause::Request;
                 is_gone.then_some(Self::EphemeralGone)

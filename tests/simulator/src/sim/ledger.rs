@@ -16,6 +16,7 @@ use crate::checks::revision_monotone::RevisionMonotone;
 use crate::checks::session_not_early::Expiry;
 use crate::checks::state_agreement::StateAgreement;
 use crate::checks::{Checked, Violation};
+use crate::pool_record::TimedPoolEvent;
 use bytes::Bytes;
 use oarlock_node::log_format::{decode_batch, encode_batch};
 use oarlock_state::AppliedEntry;
@@ -51,6 +52,8 @@ pub struct Ledger {
     pub executions: Vec<Execution>,
     /// Events of the committed log, in order.
     pub events: Vec<Event>,
+    /// Events of the shard pool, with their true times.
+    pub pool_events: Vec<TimedPoolEvent>,
     /// Expiries of sessions.
     pub expiries: Vec<Expiry>,
     /// Ends of sessions.

@@ -16,8 +16,8 @@
 //! Modules in reading order: [`chance`], [`queue`], [`trace`], [`clock`], [`disk`], [`base`], [`network`],
 //! [`observed_log`], [`thresholds`], [`node`], [`workload`], [`objects`], [`client_context`], [`client`], [`watcher`],
 //! [`limits`], [`faults`], [`ledger`], [`coverage`], [`event`], [`world`], `connections`, `round_checks`, `messages`,
-//! `fault_events`, `compound_faults`, `process_end`, [`run`], [`report`], [`shrink`]; then [`scenario_client`] and
-//! [`scenarios`]: directed schedules instead of random ones; and [`sites`]: clusters with several sites.
+//! `fault_events`, `compound_faults`, `process_end`, `pools`, [`run`], [`report`], [`shrink`]; then [`scenario_client`]
+//! and [`scenarios`]: directed schedules instead of random ones; and [`sites`]: clusters with several sites.
 
 pub mod base;
 pub mod chance;
@@ -40,6 +40,7 @@ pub mod objects;
 pub mod observed_log;
 #[cfg(feature = "plant")]
 pub mod plants;
+mod pools;
 mod process_end;
 pub mod queue;
 pub mod report;

@@ -25,6 +25,11 @@ impl Stats {
         }
     }
 
+    /// Raises a counter to `total`, for totals that a run computes more than once.
+    pub fn raise_to(&mut self, name: &str, total: u64) {
+        self.add(name, total.saturating_sub(self.get(name)));
+    }
+
     /// Adds the counters of another run.
     pub fn merge(&mut self, other: &Self) {
         for (name, count) in &other.counts {

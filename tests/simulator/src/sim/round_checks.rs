@@ -36,6 +36,7 @@ impl World {
             self.applied.insert(id, index);
             if is_first {
                 self.note_level(&note.entry)?;
+                self.note_pool_events(&note, proposed);
                 self.coverage.applied(&note, &self.ledger.executions[from..], now);
                 if let Some(committed) = &mut self.committed {
                     committed.push(note);

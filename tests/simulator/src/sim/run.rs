@@ -138,6 +138,7 @@ impl World {
         self.converge(healed + CONVERGENCE)?;
         let lock_delay = objects::LOCK_DELAY_MS_MAX * MS;
         self.run_until(self.queue.now() + SESSION_TIMEOUT * 5 / 4 + SESSION_BOUND + lock_delay)?;
+        self.await_shard_owners()?;
         // Clients may have got the locks of dead clients, and release them now.
         self.converge(self.queue.now() + CONVERGENCE)?;
         self.read_everything(healed)?;
@@ -150,6 +151,7 @@ impl World {
         self.converge(self.queue.now() + CONVERGENCE)?;
         // Allow time for sessions and delays that expired while there was no leader.
         self.run_until(self.queue.now() + SECOND)?;
+        self.await_shard_owners()?;
         self.converge(self.queue.now() + CONVERGENCE)?;
         self.read_everything(healed)?;
         self.judge_histories()?;
@@ -397,7 +399,7 @@ impl World {
             checks::watch_no_gap::check(watched, &ledger.events)?;
         }
         self.stats.add("check: keys not decided within the budget", undecided);
-        Ok(())
+        self.judge_pool()
     }
 
     /// Checks the events of locks and elections so far.

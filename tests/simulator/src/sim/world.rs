@@ -101,7 +101,8 @@ impl World {
     /// Creates a new cluster with clients, which is ready to start.
     pub fn new(seed: u64, profile: Profile, limits: &Limits, print: bool) -> Self {
         let mut chance = Chance::new(seed);
-        let settings = RunSettings { limits: limits.clone(), ..RunSettings::draw(profile, &mut chance) };
+        let mut settings = RunSettings { limits: limits.clone(), ..RunSettings::draw(profile, &mut chance) };
+        settings.clients.extend(super::pools::draw_pool_clients(&settings));
         Self::of(settings, chance, print)
     }
 

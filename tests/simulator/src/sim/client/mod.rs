@@ -4,17 +4,23 @@
 //! session alive, acquires locks and writes under their tokens. A client without a session sends each request once.
 //!
 //! Modules: `arrival` (messages from connections), `deadline` (deadlines of writes), `session` (opening and keep-alives), `claims` (use of locks and
-//! elections), `claim` (knowledge about a single claim), `listener` (the watch of a lock).
+//! elections), `claim` (knowledge about a single claim), `listener` (the watch of a lock), `kind`,
+//! `pool_member` and `pool_planner` (clients of the shard pool).
 
 mod arrival;
 mod claim;
 mod claims;
 mod deadline;
+mod kind;
 mod listener;
+mod pool_member;
+mod pool_planner;
 mod session;
 
 use self::arrival::ServerMessage;
 use self::claims::{ClaimPurpose, ClientClaims};
+pub use self::kind::ClientKind;
+use self::pool_member::PoolClientState;
 use self::session::ClientSession;
 use super::chance::Chance;
 pub use super::client_context::ClientContext;
@@ -38,21 +44,6 @@ const CALLS_MAX: usize = 4;
 /// Milliseconds for which idempotency keys are remembered. The time is longer than the jumps of clocks.
 const RETAIN_MS: u64 = 3_600_000;
 
-/// Kind of a client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ClientKind {
-    /// A client with a session whose writes have request ids.
-    Session,
-    /// A client with a session that competes for locks and elections.
-    Claimant,
-    /// A client without a session that sends each request once.
-    Raw,
-    /// A client that watches keys.
-    Watcher,
-    /// A client that does nothing, because the run's limits leave it out.
-    Absent,
-}
-
 /// A client.
 pub struct SimulatedClient {
     /// Number of the client.
@@ -71,6 +62,7 @@ pub struct SimulatedClient {
     known: u64,
     watch: super::watcher::Watcher,
     claims: ClientClaims,
+    pool: PoolClientState,
     /// True if the client begins new operations.
     pub active: bool,
     /// Time until which the client sends no keep-alives.
@@ -118,6 +110,8 @@ enum RequestPurpose {
     },
     /// A write under the token of a hold that may be lost already.
     Ghost,
+    /// A request of a member or a planner of the shard pool.
+    Pool,
 }
 
 impl SimulatedClient {
@@ -137,6 +131,7 @@ impl SimulatedClient {
             known: 0,
             watch,
             claims: ClientClaims::default(),
+            pool: PoolClientState::default(),
             active: true,
             silent_until: 0,
             frozen_until: 0,
@@ -194,12 +189,13 @@ impl SimulatedClient {
         }
         self.overdue(context);
         self.repeat(context);
-        if matches!(self.kind, ClientKind::Session | ClientKind::Claimant) && context.now >= self.silent_until
-        {
+        if self.kind.has_session() && context.now >= self.silent_until {
             self.tend_session(context);
         }
         self.tend_claims(context);
-        if self.active && self.calls.len() < CALLS_MAX {
+        if self.kind.uses_pool() {
+            self.poll_pool(context);
+        } else if self.active && self.calls.len() < CALLS_MAX {
             self.begin(context);
         }
     }
@@ -270,7 +266,7 @@ impl SimulatedClient {
             );
         }
         match self.kind {
-            ClientKind::Watcher | ClientKind::Absent => {}
+            ClientKind::Watcher | ClientKind::PoolMember | ClientKind::PoolPlanner | ClientKind::Absent => {}
             ClientKind::Raw => self.begin_without_session(context, number),
             ClientKind::Session | ClientKind::Claimant => self.begin_named(context, number),
         }
@@ -481,6 +477,7 @@ impl SimulatedClient {
                 self.claim_answered(context, *request, step, fate)
             }
             (RequestPurpose::Ghost, _) => self.stale_write_answered(context, fate),
+            (RequestPurpose::Pool, _) => self.pool_answered(context, fate),
             (RequestPurpose::Lock { key }, _) => {
                 self.lock = succeeded.map(|token| (key.clone(), token)).or(self.lock.take())
             }
