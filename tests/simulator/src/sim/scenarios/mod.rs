@@ -3,17 +3,21 @@
 //! In a random run, such circumstances are rare. A scenario creates them, and counts as invalid if it could not. The
 //! usual checks judge the result. The seed decides everything else: delays, thresholds, load, and victims.
 //!
-//! Modules: `scenario_world` (the steps of which scenarios consist), and one for each group of scenarios.
+//! Modules: `scenario_world` (the steps of which scenarios consist), `single_replica` (a state machine without a
+//! cluster), and one for each group of scenarios.
 
 mod durability;
 mod locks;
 mod long_faults;
 mod membership;
 mod reads;
+mod restores;
 pub mod scenario_world;
 mod sessions;
+mod single_replica;
 mod slow_members;
 mod snapshots;
+mod tenants;
 mod transactions;
 mod watches;
 
@@ -68,7 +72,7 @@ fn short_log(thresholds: &mut Thresholds) {
 
 /// Returns all scenarios, by group.
 pub fn all() -> impl Iterator<Item = &'static Scenario> {
-    let groups: [&[Scenario]; 10] = [
+    let groups: [&[Scenario]; 12] = [
         &durability::ALL,
         &reads::ALL,
         &membership::ALL,
@@ -79,6 +83,8 @@ pub fn all() -> impl Iterator<Item = &'static Scenario> {
         &long_faults::ALL,
         &transactions::ALL,
         &slow_members::ALL,
+        &tenants::ALL,
+        &restores::ALL,
     ];
     groups.into_iter().flatten()
 }

@@ -1,0 +1,115 @@
+//! Scenarios in which a cluster is restored from a backup.
+
+use super::scenario_world::{ScenarioEnd, ScenarioStepResult, ScenarioWorld};
+use super::single_replica::{SingleReplica, proposal_of};
+use super::{ALONE, Scenario, ScenarioSetup};
+use crate::history::{put, swap, value_of};
+use crate::sim::workload;
+use bytes::Bytes;
+use oarlock_types::command::{Guard, OpenSession, ReplyBody, TokenScope};
+use oarlock_types::lock::{Acquire, LockClaim, LockKind, LockMode, LockOp, LockReply, LockSpec};
+use oarlock_types::{Caller, Command, Proposal, Rejection, Revision, SessionId};
+
+/// Name of the lock, and of the ephemeral key.
+const NAME: Bytes = Bytes::from_static(b"name");
+
+/// Scenarios of this file.
+pub(super) const ALL: [Scenario; 2] = [
+    Scenario {
+        name: "backup_restored_twice",
+        source: "docs/guarantees.md",
+        recreates: "a cluster writes after its backup, and so does each of several clusters that are restored from it",
+        judged_by: "restore_raises_revisions",
+        participants: ScenarioSetup { members: 1, ..ALONE },
+        script: backup_restored_twice,
+    },
+    Scenario {
+        name: "backup_with_held_lock",
+        source: "docs/operations.md",
+        recreates: "a backup is made while a session holds a lock and an ephemeral key, and is restored",
+        judged_by: "restore_ends_sessions",
+        participants: ScenarioSetup { members: 1, ..ALONE },
+        script: backup_with_held_lock,
+    },
+];
+
+fn backup_restored_twice(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
+    let mut cluster = SingleReplica::found()?;
+    write_keys(scenario, &mut cluster)?;
+    let backup = cluster.save();
+    let mut highest = write_keys(scenario, &mut cluster)?.1;
+    for _ in 0..3 {
+        cluster =
+            SingleReplica::restore(&backup, cluster.wall_ms + scenario.chance.between(1_000, 86_400_000))?;
+        let (first, last) = write_keys(scenario, &mut cluster)?;
+        let what =
+            format!("a restored cluster, which begins at {first}, is above the earlier revision {highest}");
+        scenario.promised("restore_raises_revisions", &what, first > highest)?;
+        highest = last;
+    }
+    Ok(())
+}
+
+/// Makes some writes. Returns the revisions of the first and of the last one.
+fn write_keys(
+    scenario: &mut ScenarioWorld,
+    cluster: &mut SingleReplica,
+) -> ScenarioStepResult<(Revision, Revision)> {
+    let first = cluster.execute(Command::Txn(put(&NAME, value_of(0))))?.revision;
+    for number in 0..scenario.chance.below(20) {
+        cluster.execute(Command::Txn(put(&NAME, value_of(number))))?;
+    }
+    Ok((first, cluster.machine().revision()))
+}
+
+fn backup_with_held_lock(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
+    const CHECK: &str = "restore_ends_sessions";
+    let mut original = SingleReplica::found()?;
+    let holder = open_session(&mut original)?;
+    original.execute(Command::Txn(workload::acquire(&NAME, 1, holder)))?;
+    let Some(old_token) = try_lock(&mut original, holder) else {
+        return scenario.happened("a free lock was granted", false);
+    };
+    let mut restored = SingleReplica::restore(&original.save(), original.wall_ms + 1_000)?;
+
+    let guards = vec![Guard { scope: TokenScope::Lock(NAME), token: old_token }];
+    let write = proposal_of(Caller::Anonymous, Command::Txn(put(&"other".into(), value_of(2))));
+    let is_fenced =
+        matches!(restored.apply(vec![Proposal { guards, ..write }]), Err(Rejection::Fenced { .. }));
+    scenario.promised(CHECK, "a token of the old cluster is refused", is_fenced)?;
+
+    let successor = open_session(&mut restored)?;
+    let is_granted = try_lock(&mut restored, successor).is_some_and(|token| token > old_token);
+    scenario.promised(CHECK, "the lock is free, and its next token is higher", is_granted)?;
+
+    let created = restored.execute(Command::Txn(swap(&NAME, None, value_of(3))))?;
+    let was_absent = matches!(created.body, ReplyBody::Txn(reply) if reply.succeeded);
+    scenario.promised(CHECK, "the ephemeral key is gone", was_absent)
+}
+
+fn open_session(cluster: &mut SingleReplica) -> ScenarioStepResult<SessionId> {
+    let principal = String::new();
+    let open =
+        OpenSession { id: SessionId(0), secret: [7; 16], timeout_ms: 60_000, principal, is_lease: false };
+    match cluster.execute(Command::OpenSession(open))?.body {
+        ReplyBody::SessionOpened { session, .. } => Ok(session),
+        other => Err(ScenarioEnd::Invalid(format!("the reply to a new session is {other:?}"))),
+    }
+}
+
+/// Acquires the lock without waiting. Returns its token if it was granted.
+fn try_lock(cluster: &mut SingleReplica, session: SessionId) -> Option<Revision> {
+    let acquire = Acquire {
+        claim: LockClaim { session, request: 1 },
+        locks: vec![LockSpec { name: NAME, kind: LockKind::Mutex, mode: LockMode::Exclusive }],
+        wait: false,
+        metadata: Bytes::new(),
+        priority: 0,
+        preempt: false,
+        lock_delay_ms: 0,
+    };
+    match cluster.execute(Command::Lock(LockOp::Acquire(acquire))).ok()?.body {
+        ReplyBody::Lock(LockReply::Granted { token }) => Some(token),
+        _ => None,
+    }
+}

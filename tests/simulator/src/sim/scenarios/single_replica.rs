@@ -1,0 +1,87 @@
+//! The real state machine without a cluster. Scenarios use it for logins and restores, which the simulated members do
+//! not have.
+
+use super::scenario_world::{ScenarioEnd, ScenarioStepResult};
+use crate::kept::replica::ReplayedState;
+use crate::sim::node::member;
+use bytes::Bytes;
+use oarlock_node::consensus::conf;
+use oarlock_state::{Machine, MemoryView};
+use oarlock_types::{
+    Caller, Command, CommandReply, CommandResult, EntryBody, EntryStamp, MemberId, Proposal, ProposalId,
+    ReleaseLevel, Term, Timeline,
+};
+
+/// Date at which the first cluster is founded: 1 June 2026, in milliseconds since 1970.
+const FOUNDED_MS: u64 = 1_780_272_000_000;
+
+/// A state machine to which a scenario applies entries.
+pub(super) struct SingleReplica {
+    state: ReplayedState,
+    /// Date of the last entry, in milliseconds since 1970.
+    pub(super) wall_ms: u64,
+}
+
+impl SingleReplica {
+    /// Founds a cluster at the newest release level.
+    pub(super) fn found() -> ScenarioStepResult<Self> {
+        let mut view = MemoryView::default();
+        view.write(&Machine::bootstrap(&[member(1)], conf_state(), 1));
+        let mut replica = Self::load(view, FOUNDED_MS)?;
+        replica.execute(Command::RaiseReleaseLevel { level: ReleaseLevel::KNOWN })?;
+        Ok(replica)
+    }
+
+    /// Founds a new cluster from a backup, at this date.
+    pub(super) fn restore(backup: &MemoryView, wall_ms: u64) -> ScenarioStepResult<Self> {
+        let Self { state: ReplayedState { mut view, machine }, .. } = Self::load(backup.clone(), wall_ms)?;
+        let cluster_id = machine.cluster_id() + 1;
+        view.write(&machine.refound(backup, &[member(1)], conf_state(), cluster_id, Timeline(0)));
+        Self::load(view, wall_ms)
+    }
+
+    fn load(view: MemoryView, wall_ms: u64) -> ScenarioStepResult<Self> {
+        let machine = Machine::load(&view).map_err(|error| ScenarioEnd::Invalid(error.to_string()))?;
+        Ok(Self { state: ReplayedState { view, machine }, wall_ms })
+    }
+
+    /// Returns a backup of the state.
+    pub(super) fn save(&self) -> MemoryView {
+        self.state.view.clone()
+    }
+
+    /// Returns the state machine.
+    pub(super) fn machine(&self) -> &Machine {
+        &self.state.machine
+    }
+
+    /// Applies an entry a millisecond after the last one. Returns the outcome of its last proposal.
+    pub(super) fn apply(&mut self, proposals: Vec<Proposal>) -> CommandResult {
+        self.wall_ms += 1;
+        let stamp = EntryStamp { log_ms: self.machine().log_ms() + 1, wall_ms: Some(self.wall_ms) };
+        let (mut applied, _) = self.state.apply(Term(1), EntryBody::Proposals { stamp, proposals });
+        applied.outcomes.pop().expect("an entry has a proposal").1
+    }
+
+    /// Applies a command of the server. The scenario is invalid if the command is rejected.
+    pub(super) fn execute(&mut self, command: Command) -> ScenarioStepResult<CommandReply> {
+        let outcome = self.apply(vec![proposal_of(Caller::Server, command)]);
+        outcome.map_err(|rejection| ScenarioEnd::Invalid(format!("a command was rejected: {rejection}")))
+    }
+}
+
+/// Returns a proposal without ids and guards.
+pub(super) fn proposal_of(caller: Caller, command: Command) -> Proposal {
+    Proposal {
+        id: ProposalId::default(),
+        request: None,
+        idempotency: None,
+        guards: Vec::new(),
+        caller,
+        command,
+    }
+}
+
+fn conf_state() -> Bytes {
+    conf::initial(&[MemberId(1)], &[])
+}
