@@ -4,6 +4,7 @@
 //! In all other builds it is a constant, and the compiler leaves the bug out.
 
 use crate::entry::counters::Counters;
+use crate::entry::overlay::EntryOverlay;
 use crate::history::compaction::ReclaimProgress;
 use crate::history::events;
 use crate::keys::Space;
@@ -84,4 +85,10 @@ pub(crate) fn reclaimed_below(mark: Revision) -> Revision {
 /// Returns false for the bug `ephemeral_without_session`: a key may belong to a session that does not exist.
 pub(crate) fn checks_owner() -> bool {
     !planted("ephemeral_without_session")
+}
+
+/// Returns the state in which a caller's permissions are looked up. With the bug `permission_before_entry`, it lacks
+/// the changes of earlier proposals in the same entry.
+pub(crate) fn view_of_permissions<'o>(overlay: &'o EntryOverlay<'_>) -> &'o dyn View {
+    if planted("permission_before_entry") { overlay.before_entry() } else { overlay }
 }

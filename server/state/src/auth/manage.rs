@@ -148,7 +148,8 @@ fn change_password(
         Password::None => Password::None,
         Password::Hash(_) => Password::Hash(hash.clone()),
     };
-    UserRecord { password, proofs_since: now, ..user }.store(overlay, name);
+    let proofs_since = if crate::planted("login_outlives_password") { user.proofs_since } else { now };
+    UserRecord { password, proofs_since, ..user }.store(overlay, name);
     Ok(true)
 }
 

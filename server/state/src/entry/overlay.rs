@@ -71,6 +71,11 @@ pub(crate) struct EntryChanges {
 }
 
 impl<'v> EntryOverlay<'v> {
+    /// Returns the state without the changes of the entry.
+    pub(crate) fn before_entry(&self) -> &'v dyn View {
+        self.view
+    }
+
     /// An overlay without changes.
     pub(crate) fn new(view: &'v dyn View, counters: Counters) -> Self {
         Self {

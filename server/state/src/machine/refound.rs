@@ -78,7 +78,7 @@ pub(super) fn refound(
     match kind {
         RefoundKind::Restore { .. } => {
             for session in session::ids(view) {
-                if !session::survives_restore(view, session) {
+                if !session::survives_restore(view, session) && !crate::planted("restore_keeps_sessions") {
                     session::end(&mut overlay, session, Cause::Admin);
                 }
             }
@@ -128,7 +128,7 @@ pub(super) fn end_recovery(execution: &mut EntryExecution<'_>) {
     overlay.counters.recovered_ms = since_ms.max(overlay.wall_ms());
     overlay.counters.is_recovering = false;
     let first = execution.sites.timeline.revision_after(distance);
-    if first <= overlay.revision() {
+    if first <= overlay.revision() || crate::planted("found_without_date") {
         return;
     }
     overlay.counters.revision = Revision(first.get() - 1);

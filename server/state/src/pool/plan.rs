@@ -64,6 +64,7 @@ impl PoolEditor<'_, '_> {
     fn try_grant(&mut self, shard: &Bytes, record: &ShardRecord, to: &Bytes) -> Result<(), StepRejection> {
         match record.primary {
             ShardPrimary::Unassigned { .. } => {}
+            ShardPrimary::Owned(_) if crate::planted("grant_owned_shard") => {}
             ShardPrimary::Owned(_) | ShardPrimary::Moving { .. } => return Err(StepRejection::Owned),
             ShardPrimary::Withheld { .. } => return Err(StepRejection::Withheld),
         }

@@ -94,6 +94,9 @@ impl PoolEditor<'_, '_> {
             return None;
         }
         let lock_ms = self.now_ms().saturating_add(policy.lock_delay_ms);
+        if crate::planted("ignore_reassign_delay") {
+            return Some(WithholdPeriod { lock_ms, until_ms: lock_ms });
+        }
         let until_ms = if policy.sticky { 0 } else { self.now_ms().saturating_add(longest_ms) };
         Some(WithholdPeriod { lock_ms, until_ms })
     }
@@ -208,6 +211,8 @@ impl PoolEditor<'_, '_> {
         if is_away && self.is_paused() {
             let note_ms = self.pool.paused_until_ms;
             self.change_shard(shard, &record, |record| record.note_ms = note_ms);
+        } else if crate::planted("shard_stays_withheld") {
+            self.change_shard(shard, &record, |record| record.note_ms = u64::MAX);
         } else {
             self.return_or_release(shard, &record, instance);
         }

@@ -31,13 +31,12 @@ impl PoolEditor<'_, '_> {
                 instance: instance.clone(),
             });
         }
-        let owner = ShardOwner {
-            instance: to.clone(),
-            session,
-            epoch: self.new_epoch(),
-            granted_ms: self.overlay.wall_ms(),
+        let epoch = match record.primary {
+            ShardPrimary::Withheld { epoch, .. } if crate::planted("shard_keeps_token") => epoch,
+            _ => self.new_epoch(),
         };
-        let (instance, epoch) = (to.clone(), owner.epoch);
+        let owner = ShardOwner { instance: to.clone(), session, epoch, granted_ms: self.overlay.wall_ms() };
+        let instance = to.clone();
         self.change_shard(shard, record, |record| {
             record.primary = ShardPrimary::Owned(owner);
             record.secondaries.retain(|secondary| !rivals.contains(&secondary.instance));
@@ -146,6 +145,9 @@ impl PoolEditor<'_, '_> {
 
     /// The time from which a phase of a move that begins now is overdue.
     pub(super) fn deadline_ms(&self) -> u64 {
+        if crate::planted("handoff_ends_early") {
+            return self.now_ms().saturating_add(self.pool.policy.handoff_ms / 2);
+        }
         self.now_ms().saturating_add(self.pool.policy.handoff_ms)
     }
 

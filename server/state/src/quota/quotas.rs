@@ -72,6 +72,9 @@ struct QuotaChange {
 
 impl QuotaChange {
     fn note(&mut self, before: QuotaAmounts, after: QuotaAmounts) {
+        if crate::planted("quota_keeps_deleted") && after == QuotaAmounts::default() {
+            return;
+        }
         self.removed = sum(self.removed, before);
         self.added = sum(self.added, after);
     }
@@ -224,6 +227,7 @@ impl Quotas {
             let Some(quota) = self.get(&of) else { continue };
             let used = difference(sum(quota.used, change.added), change.removed);
             let after = QuotaRecord { used, ..quota.clone() };
+            let is_free = is_free || crate::planted("quota_ignores_growth") && used.keys == quota.used.keys;
             if !is_free && let Some(refusal) = exceeded(&of, quota, &after) {
                 return Err(refusal.into());
             }

@@ -5,6 +5,7 @@
 //! lock's queue.
 
 use super::faults::Profile;
+use super::pools::has_pool;
 use super::run::run;
 use super::scenarios::{self, ScenarioResult};
 use bytes::Bytes;
@@ -42,8 +43,11 @@ const fn found_by_scenario(
 /// Area of the bugs that only runs with several sites can find.
 const SITES: &str = "sites";
 
+/// Area of the bugs that only runs with a shard pool can find.
+const POOLS: &str = "pools";
+
 /// List of all deliberate bugs.
-pub const ALL: [PlantedBug; 79] = [
+pub const ALL: [PlantedBug; 91] = [
     found_by_seeds("skip_sync", "storage", "the log is not synced"),
     found_by_seeds(
         "answer_before_persist",
@@ -189,6 +193,51 @@ pub const ALL: [PlantedBug; 79] = [
         "token_is_ticket",
         "locks",
         "a waiter's token is the revision at which it joined the queue",
+    ),
+    found_by_seeds("grant_owned_shard", POOLS, "a wrong plan grants a shard that has an owner"),
+    found_by_seeds(
+        "shard_keeps_token",
+        POOLS,
+        "an instance that returns gets its shards with the old tokens",
+    ),
+    found_by_seeds("ignore_shard_guards", POOLS, "tokens of shards are not checked"),
+    found_by_seeds(
+        "ignore_reassign_delay",
+        POOLS,
+        "shards of an expired session wait only for the lock delay",
+    ),
+    found_by_seeds("handoff_ends_early", POOLS, "the target of a move gets half of the handoff timeout"),
+    found_by_seeds("shard_stays_withheld", POOLS, "a shard stays withheld after its delay"),
+    found_by_scenario("quota_keeps_deleted", "quotas", "deleted keys still count", "tenant_at_its_quota"),
+    found_by_scenario(
+        "quota_ignores_growth",
+        "quotas",
+        "a value may grow beyond the quota",
+        "tenant_at_its_quota",
+    ),
+    found_by_scenario(
+        "permission_before_entry",
+        "permissions",
+        "a revocation takes effect only after its log entry",
+        "write_follows_revocation",
+    ),
+    found_by_scenario(
+        "login_outlives_password",
+        "permissions",
+        "a login stays valid when the password changes",
+        "write_follows_revocation",
+    ),
+    found_by_scenario(
+        "found_without_date",
+        "restore",
+        "two restores of one backup give out the same revisions",
+        "backup_restored_twice",
+    ),
+    found_by_scenario(
+        "restore_keeps_sessions",
+        "restore",
+        "sessions and their locks survive a restore",
+        "backup_with_held_lock",
     ),
     found_by_seeds("watch_drops_event", "watches", "a watcher that is behind misses an event"),
     found_by_scenario(
@@ -366,6 +415,7 @@ pub fn hunt(plant: &PlantedBug, first_seed: u64, seeds_max: u64, print: bool) ->
                 }
                 ScenarioResult::Passed | ScenarioResult::Invalid(_) => return None,
             },
+            None if plant.area == POOLS && !has_pool(seed) => return None,
             None => {
                 let profile = if plant.area == SITES { Profile::Sites } else { Profile::Everything };
                 let violation = run(seed, profile, print).verdict.err()?;
