@@ -86,7 +86,7 @@ pub fn all() -> Vec<Box<dyn Workload>> {
         Box::new(register::Register::default()),
         Box::new(append::Append::default()),
         Box::new(set::Set::default()),
-        Box::new(counter::Counter),
+        Box::new(counter::Counter::default()),
         Box::new(ids::Ids::default()),
         Box::new(bank::Bank),
         Box::new(watch::Watches::default()),

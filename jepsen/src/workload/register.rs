@@ -134,12 +134,16 @@ fn revision(revision: &u64) -> Value {
     json!({ "revision": revision })
 }
 
-/// Reads the keys of the end of the run through every member.
+/// Reads all keys through one member. A write that arrives late changes a key that clients no longer use.
 async fn finish(shared: Arc<Shared>, mut context: WorkloadContext) {
     let last = shared.uses.load(Relaxed) / (USES * ACTIVE) * ACTIVE;
-    for number in last.saturating_sub(ACTIVE)..last + ACTIVE {
+    for number in 0..last + ACTIVE {
         let key = format!("register/{number}");
         let deadline = Deadline::new();
-        while read(&mut context, &key, Freshness::Linearizable).await.is_none() && deadline.again().await {}
+        while read(&mut context, &key, Freshness::Linearizable).await.is_none() {
+            if !deadline.again().await {
+                return;
+            }
+        }
     }
 }

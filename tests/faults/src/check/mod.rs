@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 pub mod activity;
+pub mod additions;
 pub mod append;
 pub mod availability;
 pub mod bank;
@@ -33,6 +34,7 @@ pub fn all() -> Vec<Box<dyn HistoryCheck>> {
         Box::new(linearizable::Linearizable),
         Box::new(set::Set),
         Box::new(counter::Counter),
+        Box::new(additions::Additions),
         Box::new(ids::Ids),
         Box::new(bank::Bank),
         Box::new(availability::Availability::default()),
