@@ -169,7 +169,7 @@ release: #r the same as `make packages`, but compiled for speed and for glibc 2.
 # Each part runs even if an earlier one fails.
 nightly: export OARLOCK_REQUIRE = all
 nightly: #t what CI has no time for, in ten hours: docs/testing.md says what runs when
-	@failed=; for part in check-clone check-packages test-all test-optimized conformance console findings offline recovery "soak MINUTES=300" "atomic MINUTES=60" "services MINUTES=60" "controls MINUTES=30"; do \
+	@failed=; for part in check-clone check-packages test-all test-optimized conformance console findings offline recovery "soak MINUTES=270" "long-faults MINUTES=30" "atomic MINUTES=60" "services MINUTES=60" "controls MINUTES=30"; do \
 	  $(MAKE) $$part || failed+=" make $$part;"; \
 	done; [ -z "$$failed" ] || { echo "failed:$$failed"; exit 1; }
 
@@ -227,6 +227,13 @@ soak: setup-tests #t the simulator and real servers under faults for hours: make
 jepsen: setup-tests #t real servers under faults, every workload in turn: make jepsen MINUTES=20
 	$(BUILD) $(SERVED) --bin oarlock-jepsen
 	$(BIN)/oarlock-jepsen tour --total $(or $(MINUTES),20)m --nemesis swarm --store $(STORE)
+
+# Many slow clients: a fault catches at most one write of each.
+long-faults: setup-tests #t partitions and pauses that last longer than writes are remembered: make long-faults MINUTES=10
+	$(BUILD) $(SERVED) --bin oarlock-jepsen
+	$(BIN)/oarlock-jepsen tour --total $(or $(MINUTES),10)m --time 100s --clients 30 --pace 200ms --store $(STORE) \
+	  --workloads library-counter,library-register,once,lock,pool \
+	  --nemesis isolate-follower-20s,isolate-leader-20s,pause-follower-20s,kill-and-pause-20s
 
 # Without databases nothing would be tested.
 atomic: export OARLOCK_REQUIRE_DATABASES = 1

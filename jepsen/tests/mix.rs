@@ -8,9 +8,14 @@ use std::io::Write;
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+/// Runs a workload with these faults for 12 s.
+fn keeps_its_promises(workload: &str, nemesis: &str) {
+    keeps_its_promises_for("12s", workload, nemesis);
+}
+
 /// Runs a workload with these faults, and fails unless every check finds the history valid. Keeps the directory of a
 /// failed run.
-fn keeps_its_promises(workload: &str, nemesis: &str) {
+fn keeps_its_promises_for(time: &str, workload: &str, nemesis: &str) {
     let faults: Vec<String> = nemesis.split(',').map(str::to_owned).collect();
     if any_needs(&faults, Requirement::Disks)
         && let Err(lacking) = disk::probe()
@@ -24,7 +29,7 @@ fn keeps_its_promises(workload: &str, nemesis: &str) {
     told.expect("standard error is open");
     let store = tempfile::Builder::new().prefix("oarlock-jepsen-").tempdir().expect("a temporary directory");
     let ran = Command::new(oarlock_test_cluster::binary("oarlock-jepsen"))
-        .args(["run", "--workload", workload, "--nemesis", nemesis, "--time", "12s"])
+        .args(["run", "--workload", workload, "--nemesis", nemesis, "--time", time])
         .args(["--fault-lasts", "2s", "--fault-pause", "2s", "--seed", &seed.to_string(), "--store"])
         .arg(store.path())
         .output()
@@ -39,6 +44,11 @@ fn keeps_its_promises(workload: &str, nemesis: &str) {
 #[test]
 fn registers_under_kills_and_partitions() {
     keeps_its_promises("register", "kill-leader,partition-leader");
+}
+
+#[test]
+fn counters_while_the_library_retries_and_hedges() {
+    keeps_its_promises_for("8s", "library-counter", "pause-random,partition-leader");
 }
 
 #[test]

@@ -2,16 +2,19 @@
 //! history.
 //!
 //! These clients never send a request again. A client that does turns one operation into two, and the history would not
-//! show it (Jepsen's analysis of jetcd 0.8.2, 2024).
+//! show it (Jepsen's analysis of jetcd 0.8.2, 2024). The exception is [`Door::library`]: Oarlock's library promises that
+//! its repetitions do no harm, and the history tests that promise.
 
 mod api;
 mod connection;
 mod etcd;
+mod library;
 mod native;
 mod watch;
 mod zookeeper;
 
 pub use api::ClientApi;
+pub use library::{ANY_MEMBER, library_failure};
 pub use watch::{Change, WatchStream, WatchUpdate};
 
 use connection::ServerConnection;
@@ -70,7 +73,7 @@ pub struct Lease {
     pub timeout_ms: u64,
 }
 
-/// A client of one server.
+/// A client of one server, or of all servers through the library.
 pub struct Door {
     inner: Inner,
 }
@@ -79,14 +82,23 @@ enum Inner {
     Native(native::Native),
     Etcd(etcd::Etcd),
     Zookeeper(zookeeper::Zookeeper),
+    Library(library::LibraryDoor),
 }
 
+/// Makes a call with whichever client the door has. With `direct`, the call fails if that is the library.
 macro_rules! each {
     ($door:expr, $inner:ident => $call:expr) => {
+        each!($door, $inner => $call, $inner => $call)
+    };
+    ($door:expr, direct $inner:ident => $call:expr) => {
+        each!($door, $inner => $call, _ => Err(only_single_keys()))
+    };
+    ($door:expr, $inner:ident => $call:expr, $library:pat => $library_call:expr) => {
         match &mut $door.inner {
             Inner::Native($inner) => $call,
             Inner::Etcd($inner) => $call,
             Inner::Zookeeper($inner) => $call,
+            Inner::Library($library) => $library_call,
         }
     };
 }
@@ -104,6 +116,11 @@ impl Door {
         Self { inner }
     }
 
+    /// Creates a client that reads and writes single keys through Oarlock's library.
+    pub fn library(client: oarlock_client::Client) -> Self {
+        Self { inner: Inner::Library(library::LibraryDoor { client }) }
+    }
+
     /// Reads a key. Also returns the revision of the state that was read, or 0 if the protocol has none.
     pub async fn get(&mut self, key: &str, freshness: Freshness) -> ClientResult<(Option<Record>, u64)> {
         each!(self, inner => inner.get(key, freshness).await)
@@ -111,12 +128,12 @@ impl Door {
 
     /// Reads all keys with this prefix at one revision, which is also returned.
     pub async fn range(&mut self, prefix: &str, freshness: Freshness) -> ClientResult<(Vec<Record>, u64)> {
-        each!(self, inner => inner.range(prefix, freshness).await)
+        each!(self, direct inner => inner.range(prefix, freshness).await)
     }
 
     /// Returns the names of all keys with this prefix at one moment.
     pub async fn keys(&mut self, prefix: &str, freshness: Freshness) -> ClientResult<Vec<String>> {
-        each!(self, inner => inner.keys(prefix, freshness).await)
+        each!(self, direct inner => inner.keys(prefix, freshness).await)
     }
 
     /// Sets a key and returns the revision.
@@ -152,25 +169,25 @@ impl Door {
 
     /// Opens a session.
     pub async fn open(&mut self, timeout_ms: u64) -> ClientResult<Lease> {
-        each!(self, inner => inner.open(timeout_ms).await)
+        each!(self, direct inner => inner.open(timeout_ms).await)
     }
 
     /// Sends a keep-alive. Returns the milliseconds for which the servers keep the session, from the time at which the
     /// request was sent.
     pub async fn keep_alive(&mut self, session: u64) -> ClientResult<u64> {
-        each!(self, inner => inner.keep_alive(session).await)
+        each!(self, direct inner => inner.keep_alive(session).await)
     }
 
     /// Watches all keys with this prefix from the revision `start` on; with 0, from the next change on.
     pub async fn watch(&mut self, prefix: &str, start: u64) -> ClientResult<WatchStream> {
-        each!(self, inner => inner.watch(prefix, start).await)
+        each!(self, direct inner => inner.watch(prefix, start).await)
     }
 
     /// Waits for a lock and returns the key that represents the holder.
     pub async fn lock(&mut self, name: &str, session: u64) -> ClientResult<String> {
         match &mut self.inner {
             Inner::Etcd(etcd) => etcd.lock(name, session).await,
-            Inner::Native(_) | Inner::Zookeeper(_) => Err(no_single_request()),
+            Inner::Native(_) | Inner::Zookeeper(_) | Inner::Library(_) => Err(no_single_request()),
         }
     }
 
@@ -178,7 +195,7 @@ impl Door {
     pub async fn unlock(&mut self, key: &str) -> ClientResult<()> {
         match &mut self.inner {
             Inner::Etcd(etcd) => etcd.unlock(key).await,
-            Inner::Native(_) | Inner::Zookeeper(_) => Err(no_single_request()),
+            Inner::Native(_) | Inner::Zookeeper(_) | Inner::Library(_) => Err(no_single_request()),
         }
     }
 
@@ -186,6 +203,7 @@ impl Door {
     pub async fn backup(&mut self) -> ClientResult<(Vec<u8>, u64)> {
         match &mut self.inner {
             Inner::Native(native) => native.backup().await,
+            Inner::Library(_) => Err(only_single_keys()),
             Inner::Etcd(_) | Inner::Zookeeper(_) => {
                 Err(Failure::new(FailureKind::NotProposed, "backups are taken over Oarlock's own protocol"))
             }
@@ -194,8 +212,12 @@ impl Door {
 
     /// Ends a session.
     pub async fn close(&mut self, session: u64) -> ClientResult<()> {
-        each!(self, inner => inner.close(session).await)
+        each!(self, direct inner => inner.close(session).await)
     }
+}
+
+fn only_single_keys() -> Failure {
+    Failure::new(FailureKind::NotProposed, "this client of the library only reads and writes single keys")
 }
 
 fn no_single_request() -> Failure {

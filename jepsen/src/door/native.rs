@@ -84,13 +84,7 @@ impl Native {
         expected: Option<&str>,
         new: &str,
     ) -> ClientResult<(bool, u64)> {
-        let condition = match expected {
-            Some(value) => compare::value(oarlock_client::key(key.to_owned())).eq(value.to_owned()),
-            None => compare::version(oarlock_client::key(key.to_owned())).eq(0u64),
-        };
-        let then = vec![op::put(key.to_owned(), new.to_owned())];
-        let txn = v1::Txn { compare: vec![condition], then, otherwise: Vec::new() };
-        let (result, revision) = self.txn(txn).await?;
+        let (result, revision) = self.txn(swap_txn(key, expected, new)).await?;
         Ok((result.succeeded, revision))
     }
 
@@ -99,17 +93,8 @@ impl Native {
         unchanged: &[(String, u64)],
         steps: &[Step],
     ) -> ClientResult<(bool, Vec<Option<Record>>, u64)> {
-        let compare = unchanged
-            .iter()
-            .map(|(key, revision)| compare::mod_revision(oarlock_client::key(key.clone())).eq(*revision))
-            .collect();
-        let then = steps.iter().map(operation).collect();
-        let (result, revision) = self.txn(v1::Txn { compare, then, otherwise: Vec::new() }).await?;
-        let reads = result.results.into_iter().filter_map(|result| match result.result {
-            Some(v1::op_result::Result::Range(range)) => Some(range.records.into_iter().next().map(record)),
-            _ => None,
-        });
-        Ok((result.succeeded, reads.collect(), revision))
+        let (result, revision) = self.txn(guarded_txn(unchanged, steps)).await?;
+        Ok((result.succeeded, reads(result.results), revision))
     }
 
     async fn txn(&mut self, txn: v1::Txn) -> ClientResult<(v1::TxnResult, u64)> {
@@ -158,6 +143,34 @@ impl Native {
         let call = async |channel| SessionsClient::new(channel).close(request).await;
         self.connection.call(call, failure).await.map(|_: Response<_>| ())
     }
+}
+
+/// Returns the transaction that sets a key if its value is `expected`.
+pub(super) fn swap_txn(key: &str, expected: Option<&str>, new: &str) -> v1::Txn {
+    let condition = match expected {
+        Some(value) => compare::value(oarlock_client::key(key.to_owned())).eq(value.to_owned()),
+        None => compare::version(oarlock_client::key(key.to_owned())).eq(0u64),
+    };
+    let then = vec![op::put(key.to_owned(), new.to_owned())];
+    v1::Txn { compare: vec![condition], then, otherwise: Vec::new() }
+}
+
+/// Returns the transaction that runs the steps if these keys still have these revisions.
+pub(super) fn guarded_txn(unchanged: &[(String, u64)], steps: &[Step]) -> v1::Txn {
+    let compare = unchanged
+        .iter()
+        .map(|(key, revision)| compare::mod_revision(oarlock_client::key(key.clone())).eq(*revision))
+        .collect();
+    v1::Txn { compare, then: steps.iter().map(operation).collect(), otherwise: Vec::new() }
+}
+
+/// Returns what each read of a transaction has found.
+pub(super) fn reads(results: Vec<v1::OpResult>) -> Vec<Option<Record>> {
+    let reads = results.into_iter().filter_map(|result| match result.result {
+        Some(v1::op_result::Result::Range(range)) => Some(range.records.into_iter().next().map(record)),
+        _ => None,
+    });
+    reads.collect()
 }
 
 fn operation(step: &Step) -> v1::Op {

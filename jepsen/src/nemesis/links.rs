@@ -63,7 +63,7 @@ struct Partition {
     before: Counts,
 }
 
-fn partition(shape: Shape) -> Box<dyn Fault> {
+pub(super) fn partition(shape: Shape) -> Box<dyn Fault> {
     Box::new(Partition { shape, before: Counts::default() })
 }
 
@@ -100,6 +100,40 @@ impl Fault for Partition {
             environment.network.links().mend();
             effect(environment, &self.before)
         })
+    }
+}
+
+/// Cuts all links between a node and the other members. Clients still reach it.
+pub(super) fn isolate(environment: &FaultEnvironment, number: usize) {
+    let one = LinkEndpoint::Node(number);
+    let others =
+        environment.cluster.members().into_iter().map(LinkEndpoint::Node).filter(|other| *other != one);
+    let cuts: Vec<_> = others.flat_map(|other| [(one, other), (other, one)]).collect();
+    environment.network.links().cut(&cuts);
+}
+
+/// Partition that cuts off a follower, so that the term stays the same.
+#[derive(Default)]
+pub(super) struct IsolatedFollower {
+    before: Counts,
+}
+
+impl Fault for IsolatedFollower {
+    fn begin<'f>(
+        &'f mut self,
+        environment: &'f mut FaultEnvironment,
+    ) -> LocalBoxFuture<'f, Result<Value, String>> {
+        Box::pin(async move {
+            let follower = environment.follower().await.ok_or("there is no follower")?;
+            self.before = environment.network.links().total();
+            isolate(environment, follower);
+            Ok(environment.names(&[follower]))
+        })
+    }
+
+    fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value> {
+        environment.network.links().mend();
+        Box::pin(async move { effect(environment, &self.before) })
     }
 }
 

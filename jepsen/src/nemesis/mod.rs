@@ -8,6 +8,7 @@ mod damage;
 mod disks;
 mod environment;
 mod links;
+mod long;
 mod members;
 mod operator;
 mod process;
@@ -17,6 +18,7 @@ mod slow_member;
 mod upgrade;
 
 pub use environment::FaultEnvironment;
+pub use long::write_retention;
 pub use schedule::{FaultTiming, Nemesis};
 pub use secure::finish as finish_move;
 pub use upgrade::finish as finish_upgrade;
@@ -25,6 +27,7 @@ use crate::cluster::Kind;
 use futures::future::LocalBoxFuture;
 use serde::Serialize;
 use serde_json::Value;
+use std::time::Duration;
 
 /// A fault that lasts for a while.
 pub trait Fault {
@@ -36,6 +39,11 @@ pub trait Fault {
 
     /// Ends the fault, and returns its effect as far as it is known.
     fn end<'f>(&'f mut self, environment: &'f mut FaultEnvironment) -> LocalBoxFuture<'f, Value>;
+
+    /// Returns the time for which the fault lasts at least, whatever the run's timing is.
+    fn minimum_duration(&self) -> Duration {
+        Duration::ZERO
+    }
 
     /// Returns whether servers may exit by themselves during the fault, as they should when a disk fails.
     fn ends_servers(&self) -> bool {
@@ -88,6 +96,7 @@ pub fn all() -> Vec<FaultKind> {
     [
         process::fault_kinds(),
         links::fault_kinds(),
+        long::fault_kinds(),
         disks::fault_kinds(),
         slow_member::fault_kinds(),
         clocks::fault_kinds(),
@@ -165,6 +174,10 @@ impl Fault for SimultaneousFaults {
             }
             Value::Object(effects)
         })
+    }
+
+    fn minimum_duration(&self) -> Duration {
+        self.0.iter().map(|fault| fault.minimum_duration()).max().unwrap_or_default()
     }
 
     fn ends_servers(&self) -> bool {

@@ -35,15 +35,16 @@ pub(super) fn fault_kinds() -> Vec<FaultKind> {
 }
 
 #[derive(Clone, Copy)]
-enum ProcessTarget {
+pub(super) enum ProcessTarget {
     Leader,
+    Follower,
     Any,
     Majority,
     All,
 }
 
 #[derive(Clone, Copy)]
-enum ProcessAction {
+pub(super) enum ProcessAction {
     Kill,
     Pause,
 }
@@ -54,13 +55,14 @@ struct ProcessFault {
     struck: Vec<usize>,
 }
 
-fn strike(whom: ProcessTarget, how: ProcessAction) -> Box<dyn Fault> {
+pub(super) fn strike(whom: ProcessTarget, how: ProcessAction) -> Box<dyn Fault> {
     Box::new(ProcessFault { whom, how, struck: Vec::new() })
 }
 
 async fn choose(environment: &mut FaultEnvironment, whom: ProcessTarget) -> Vec<usize> {
     match whom {
         ProcessTarget::Leader => environment.leader().await.into_iter().collect(),
+        ProcessTarget::Follower => environment.follower().await.into_iter().collect(),
         ProcessTarget::Any => environment.any().into_iter().collect(),
         ProcessTarget::Majority => {
             let count = environment.majority();

@@ -89,8 +89,10 @@ impl Nemesis {
         let made = begun.is_ok();
         match begun {
             Ok(what) => {
+                let earliest = Instant::now() + fault.minimum_duration();
                 let latest = Instant::now() + self.rhythm.lasts * 2;
                 sleep(environment, self.rhythm.lasts, cut_short.unwrap_or(latest)).await;
+                tokio::time::sleep_until(cut_short.map_or(earliest, |end| end.min(earliest))).await;
                 let gone = environment.note_exits(fault.ends_servers());
                 let effect = fault.end(environment).await;
                 environment.journal.fault_ends(name, what, effect);

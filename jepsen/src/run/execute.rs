@@ -96,6 +96,7 @@ pub async fn run(
         api: options.api,
         patience: options.patience,
         pace: options.pace,
+        write_retention: nemesis::write_retention(&faults),
         seed: options.seed,
         journal: journal.clone(),
         addresses: known,

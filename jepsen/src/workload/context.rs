@@ -1,7 +1,8 @@
 //! Context of a workload's client: its member, its random generator, and the end of the run.
 
 use crate::door::ClientApi;
-use crate::door::{ClientResult, Door};
+use crate::door::{ANY_MEMBER, ClientResult, Door};
+use oarlock_client::{Client, ClientBuilder};
 use oarlock_faults::history::{Failure, Journal, Process};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -11,6 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
+
+/// Probability that a new client of the library replaces the old one before an operation. The library avoids a
+/// member that has failed, whereas a new client begins at any member, also at one that is cut off.
+const NEW_LIBRARY_CLIENT: f64 = 0.02;
 
 /// A member that clients may use.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +35,8 @@ pub struct SharedRunSettings {
     pub patience: Duration,
     /// Mean pause of a client between two operations.
     pub pace: Duration,
+    /// Time for which the servers remember the writes of the library; `None` for its default.
+    pub write_retention: Option<Duration>,
     /// Seed of all random choices.
     pub seed: u64,
     /// History of the run.
@@ -52,10 +59,18 @@ pub struct WorkloadContext {
     pub chance: StdRng,
     /// The client's identity in the history.
     pub process: Process,
-    /// True if the client stays with one member, false if it changes to another after a failure.
-    stays: bool,
+    member_choice: MemberChoice,
     at: usize,
+    /// The client of the last operation, and the endpoints that it was given.
     door: Option<(String, Door)>,
+}
+
+/// Way in which a client chooses the member for its next operation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MemberChoice {
+    Fixed,
+    AnotherAfterFailure,
+    ByLibrary,
 }
 
 impl WorkloadContext {
@@ -63,8 +78,27 @@ impl WorkloadContext {
     pub fn new(common: SharedRunSettings, number: usize) -> Self {
         let seed = common.seed.wrapping_add((number as u64 + 1).wrapping_mul(0x9E37_79B9_7F4A_7C15));
         let process = common.journal.process();
-        let stays = number % 3 != 2;
-        Self { number, common, chance: StdRng::seed_from_u64(seed), process, stays, at: number, door: None }
+        let member_choice =
+            if number % 3 == 2 { MemberChoice::AnotherAfterFailure } else { MemberChoice::Fixed };
+        let chance = StdRng::seed_from_u64(seed);
+        Self { number, common, chance, process, member_choice, at: number, door: None }
+    }
+
+    /// Lets [`run`](Self::run) use Oarlock's library, with all members.
+    pub(super) fn through_library(self) -> Self {
+        Self { member_choice: MemberChoice::ByLibrary, ..self }
+    }
+
+    /// Returns the library's default options, with the client's own address and the run's retention of writes.
+    pub(super) fn library_builder(&self) -> ClientBuilder {
+        let mut builder = Client::builder();
+        if let Some(own) = self.own_address() {
+            builder = builder.local_address(own);
+        }
+        if let Some(retention) = self.common.write_retention {
+            builder = builder.remember_writes(Some(retention));
+        }
+        builder
     }
 
     /// Returns whether the run is over.
@@ -100,13 +134,15 @@ impl WorkloadContext {
         call: impl AsyncFnOnce(&mut Door) -> ClientResult<T>,
         result: impl FnOnce(&T) -> Value,
     ) -> ClientResult<T> {
-        let address = self.address();
+        let address = self.target();
         let mut door = self.take_door(&address);
         let pending = self.process.invoke(f, key, input, &address.node);
         let answer = call(&mut door).await;
         pending.settle(answer.as_ref().map(result).map_err(Failure::clone));
         match &answer {
-            Err(_) if !self.stays => self.at = self.chance.random_range(0..1 << 16),
+            Err(_) if self.member_choice == MemberChoice::AnotherAfterFailure => {
+                self.at = self.chance.random_range(0..1 << 16)
+            }
             Ok(_) | Err(_) => self.door = Some((address.endpoint, door)),
         }
         if answer.is_err() {
@@ -116,9 +152,25 @@ impl WorkloadContext {
         answer
     }
 
+    /// Returns the member for the next operation. For the library, it is a list of all members.
+    fn target(&self) -> Address {
+        if self.member_choice != MemberChoice::ByLibrary {
+            return self.address();
+        }
+        let members = self.common.addresses.borrow();
+        let endpoints: Vec<&str> = members.iter().map(|member| member.endpoint.as_str()).collect();
+        Address { node: ANY_MEMBER.to_owned(), endpoint: endpoints.join(",") }
+    }
+
     fn take_door(&mut self, address: &Address) -> Door {
+        let uses_library = self.member_choice == MemberChoice::ByLibrary;
+        let is_replaced = uses_library && self.chance.random_bool(NEW_LIBRARY_CLIENT);
         match self.door.take() {
-            Some((endpoint, door)) if endpoint == address.endpoint => door,
+            Some((endpoint, door)) if endpoint == address.endpoint && !is_replaced => door,
+            _ if uses_library => {
+                let client = self.library_builder().connect_lazy(address.endpoint.split(','));
+                Door::library(client.expect("the members have valid URLs"))
+            }
             _ => Door::new(self.common.api, &address.endpoint, self.own_address(), self.common.patience),
         }
     }
@@ -134,7 +186,7 @@ impl WorkloadContext {
         common.patience = common.patience.max(Duration::from_secs(10));
         common.own = Arc::new(Vec::new());
         let number = 1_000 + member;
-        Self { stays: true, at: member, ..Self::new(common, number) }
+        Self { member_choice: MemberChoice::Fixed, at: member, ..Self::new(common, number) }
     }
 }
 

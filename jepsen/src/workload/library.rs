@@ -4,10 +4,12 @@
 //! they must stop, too, as in a killed process or during a garbage collection. So the client's runtime is dropped, or
 //! its only thread sleeps.
 
+pub(super) use crate::door::{ANY_MEMBER as ANY, library_failure as failure};
+
 use super::WorkloadContext;
 use futures::future::BoxFuture;
 use oarlock_client::{Client, Error, Session};
-use oarlock_faults::history::{Failure, FailureKind, Journal};
+use oarlock_faults::history::Journal;
 use rand::Rng;
 use serde_json::{Value, json};
 use std::future::Future;
@@ -16,8 +18,6 @@ use tokio::sync::oneshot;
 
 /// Time to open a connection.
 const CONNECT: Duration = Duration::from_secs(1);
-/// Name in the history for the member that the library chooses.
-pub(super) const ANY: &str = "any";
 
 /// Runs clients one after the other until the run is over. Everything that a client leaves behind, such as an open
 /// session, stops without another message.
@@ -72,10 +72,7 @@ pub(super) fn freeze(context: &mut WorkloadContext, timeout: Duration, most: f64
 /// Connects a client that knows all members. Returns `None` after a short pause if no member answers.
 pub(super) async fn connect(context: &WorkloadContext) -> Option<Client> {
     let members = context.common.addresses.borrow().clone();
-    let mut builder = Client::builder().deadline(context.common.patience).connect_timeout(CONNECT);
-    if let Some(own) = context.own_address() {
-        builder = builder.local_address(own);
-    }
+    let builder = context.library_builder().deadline(context.common.patience).connect_timeout(CONNECT);
     let connected = builder.connect(members.iter().map(|member| member.endpoint.clone())).await;
     if connected.is_err() {
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -126,16 +123,6 @@ pub(super) async fn record<T>(
     answer
 }
 
-/// Converts an error of the library.
-pub(super) fn failure(error: &Error) -> Failure {
-    let kind = match error {
-        Error::NotProposed { .. } => FailureKind::NotProposed,
-        Error::Rejected { .. } | Error::NotHeld { .. } | Error::Invalid { .. } => FailureKind::Rejected,
-        Error::Unknown { .. } | Error::SessionLost { .. } => FailureKind::Unknown,
-    };
-    Failure::new(kind, error.to_string())
-}
-
 /// Returns the time until which a client may rely on a promise, in microseconds since the start of the run. The clock
 /// is read first, so the time is never later than the holder's own.
 pub(super) fn valid_until(journal: &Journal, valid_for: impl FnOnce() -> Duration) -> u64 {
@@ -174,6 +161,7 @@ mod tests {
                 api: ClientApi::Native,
                 patience,
                 pace,
+                write_retention: None,
                 seed: 1,
                 journal,
                 addresses,

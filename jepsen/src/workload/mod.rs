@@ -22,6 +22,7 @@ mod semaphore;
 mod session;
 mod set;
 mod snapshot;
+mod through_library;
 mod transfer;
 mod watch;
 
@@ -32,10 +33,11 @@ use crate::door::ClientApi;
 use crate::nemesis::FaultEnvironment;
 use futures::future::{BoxFuture, LocalBoxFuture};
 use oarlock_faults::history::{Failure, FailureKind};
+use through_library::ThroughLibrary;
 
 /// Operations of clients that test a promise, with the checks that judge them.
 pub trait Workload: Send + Sync {
-    /// Returns the name, which is also the name of the file.
+    /// Returns the name. Without the prefix `library-`, it is also the name of the file.
     fn name(&self) -> &'static str;
 
     /// Describes the workload and its promise in one sentence.
@@ -87,6 +89,8 @@ pub fn all() -> Vec<Box<dyn Workload>> {
         Box::new(append::Append::default()),
         Box::new(set::Set::default()),
         Box::new(counter::Counter::default()),
+        Box::new(ThroughLibrary { name: "library-register", workload: register::Register::default() }),
+        Box::new(ThroughLibrary { name: "library-counter", workload: counter::Counter::default() }),
         Box::new(ids::Ids::default()),
         Box::new(bank::Bank),
         Box::new(watch::Watches::default()),

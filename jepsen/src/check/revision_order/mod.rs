@@ -19,6 +19,7 @@
 
 mod ledger;
 
+use crate::door::ANY_MEMBER;
 use ledger::{Ledger, Write};
 use oarlock_faults::check::order::{Numbered, against_earlier, falling};
 use oarlock_faults::check::{Anomaly, CheckVerdict, HistoryCheck};
@@ -169,7 +170,7 @@ fn real_time(
 }
 
 /// Checks the second half of rule 6 for each process, while it uses one member without a break. A restarted member may
-/// begin behind the revisions that it returned before.
+/// begin behind the revisions that it returned before, and the library changes its member unnoticed.
 fn processes_go_forward(history: &History, looks: &[RevisionRead<'_>], findings: &mut Findings) {
     let mut breaks: BTreeMap<Option<&str>, BTreeSet<u64>> = BTreeMap::new();
     for operation in &history.operations {
@@ -183,6 +184,9 @@ fn processes_go_forward(history: &History, looks: &[RevisionRead<'_>], findings:
     for look in looks.iter().filter(|look| !look.is_linearizable) {
         let operation = look.operation;
         let node = operation.node.as_deref();
+        if node == Some(ANY_MEMBER) {
+            continue;
+        }
         let Some(before) = last.insert((operation.process, node), look) else { continue };
         let meanwhile = before.operation.invoked..=operation.ended.unwrap_or(history.end);
         let is_broken = breaks.get(&node).is_some_and(|times| times.range(meanwhile).next().is_some());
