@@ -4,10 +4,14 @@
 use oarlock_faults::clock::{self, Clock};
 use oarlock_faults::disk::{self, Durable, MountedDisk, Survival};
 use oarlock_faults::net::{self, PrivateNamespaces, enter_private};
+use oarlock_jepsen::cluster::{
+    LOGGED_AT_FINAL_STOP, LOGGED_AT_PANIC, LOGGED_AT_REBUILD, LOGGED_AT_REFUSED_START,
+};
 use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, binary};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Runtime};
 
@@ -82,6 +86,14 @@ fn in_private(
     });
     if let Err(panic) = ran.join() {
         std::panic::resume_unwind(panic);
+    }
+}
+
+#[test]
+fn the_server_has_the_messages_that_checks_look_for() {
+    for message in [LOGGED_AT_FINAL_STOP, LOGGED_AT_PANIC, LOGGED_AT_REBUILD, LOGGED_AT_REFUSED_START] {
+        let found = Command::new("grep").args(["-qF", message]).arg(binary("oarlockd")).status().unwrap();
+        assert!(found.success(), "oarlockd no longer logs {message:?}; update src/cluster/log_messages.rs");
     }
 }
 

@@ -52,11 +52,6 @@ impl HistoryCheck for Agreement {
                 anomalies.push(Anomaly::new(what, [*first, *other]));
             }
         }
-        for note in history.notes.iter().filter(|note| note.name == "diverged") {
-            let node = note.what["node"].as_str().unwrap_or("a member");
-            let what = format!("{node} saw that its state differed from the leader's, and replaced it");
-            anomalies.push(Anomaly::new(what, []));
-        }
         let summary = format!(
             "{} of {} members compared, {} disagreements",
             compared.len(),
@@ -74,7 +69,6 @@ impl HistoryCheck for Agreement {
 mod tests {
     use super::*;
     use oarlock_faults::check::Judgement;
-    use oarlock_faults::history::Note;
     use oarlock_faults::testing::HistoryBuilder;
     use serde_json::json;
 
@@ -96,21 +90,6 @@ mod tests {
     fn different_states_at_one_place_are_found() {
         assert_eq!(judgement(&[("n1", 7, "ab"), ("n2", 7, "ab"), ("n3", 7, "aa")]), Judgement::Invalid);
         assert_eq!(judgement(&[("n1", 7, "ab"), ("n1", 7, "aa")]), Judgement::Invalid, "after a restart");
-    }
-
-    #[test]
-    fn a_difference_that_was_mended_is_one() {
-        let mut story = HistoryBuilder::of("register");
-        for node in ["n1", "n2"] {
-            story.ok("digest", "", json!({}), json!({"applied": 7, "digest": "ab"}));
-            story.on(node);
-        }
-        let mut history = story.history();
-        assert_eq!(Agreement.judge(&history).judgement, Judgement::Valid);
-        history.notes.push(Note { name: "diverged".into(), at: 1, what: json!({"node": "n2"}) });
-        let verdict = Agreement.judge(&history);
-        assert_eq!(verdict.judgement, Judgement::Invalid);
-        assert!(verdict.anomalies[0].what.contains("n2"), "{verdict:?}");
     }
 
     #[test]

@@ -4,7 +4,9 @@
 use oarlock_faults::check::HistoryCheck;
 
 pub mod agreement;
+pub mod damaged_members;
 pub mod errors;
+pub mod healthy_members;
 pub mod ledgers;
 pub mod lock;
 pub mod once;
@@ -22,6 +24,8 @@ pub fn all() -> Vec<Box<dyn HistoryCheck>> {
     all.extend([
         Box::new(errors::Errors) as Box<dyn HistoryCheck>,
         Box::new(agreement::Agreement),
+        Box::new(damaged_members::DamagedMembers),
+        Box::new(healthy_members::HealthyMembers),
         Box::new(lock::Lock),
         Box::new(owners::Owners),
         Box::new(once::Once),

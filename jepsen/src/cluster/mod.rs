@@ -6,6 +6,7 @@
 mod cpu_limit;
 mod files;
 mod kind;
+mod log_messages;
 mod node;
 mod operator;
 mod restore;
@@ -14,6 +15,9 @@ mod tls;
 
 pub use files::FileContents;
 pub use kind::{Kind, Programs};
+pub use log_messages::{
+    LOGGED_AT_ABORT, LOGGED_AT_FINAL_STOP, LOGGED_AT_PANIC, LOGGED_AT_REBUILD, LOGGED_AT_REFUSED_START,
+};
 pub use node::{Exit, Life, Node};
 pub use operator::ListedMember;
 pub use status::{Role, Status, counter_at, term_at};
@@ -183,6 +187,11 @@ impl ClusterUnderTest {
         }
     }
 
+    /// Returns whether a node serves requests.
+    pub async fn is_ready(&self, number: usize) -> bool {
+        self.plan.kind.is_ready(&self.nodes[number]).await
+    }
+
     /// Waits until every running node serves requests. Returns the names of those that do not within `patience`.
     pub async fn wait_ready(&self, patience: Duration) -> Vec<String> {
         let deadline = Instant::now() + patience;
@@ -191,7 +200,7 @@ impl ClusterUnderTest {
         loop {
             let mut silent = Vec::new();
             for number in waiting {
-                if !self.plan.kind.is_ready(&self.nodes[number]).await {
+                if !self.is_ready(number).await {
                     silent.push(number);
                 }
             }

@@ -78,6 +78,9 @@ impl Fault for DiskFault {
             let number = choose(environment).await?;
             let mut faults = Faults::default();
             (self.how)(&mut faults, &mut environment.chance);
+            if faults.sync_error != SyncError::Never {
+                environment.note_damaged_disk(number, "pages that a failed sync has dropped");
+            }
             let disk = disk(environment, number)?;
             self.node = Some((number, disk.counts()));
             disk.update(|now| *now = faults);

@@ -1,6 +1,7 @@
 //! Environment of the faults: the cluster, its network and disks, and the history.
 
-use crate::cluster::{ClusterUnderTest, Kind, Life};
+use crate::check::healthy_members::{DISK_DAMAGED, REBUILT, STOPPED_FOR_GOOD};
+use crate::cluster::{ClusterUnderTest, Kind, LOGGED_AT_FINAL_STOP, LOGGED_AT_REBUILD, Life};
 use crate::workload::Address;
 use oarlock_faults::disk::MountedDisk;
 use oarlock_faults::history::Journal;
@@ -110,6 +111,23 @@ impl FaultEnvironment {
             }
         }
         gone
+    }
+
+    /// Records whether a node has rebuilt its state or stopped for good so far. Only its log shows that for certain,
+    /// because a fault may kill and restart a node that has exited.
+    pub fn note_distrust(&self, number: usize) {
+        let node = &self.cluster.nodes[number];
+        for (message, note) in [(LOGGED_AT_REBUILD, REBUILT), (LOGGED_AT_FINAL_STOP, STOPPED_FOR_GOOD)] {
+            if node.has_logged(message) {
+                self.journal.note(note, json!({ "node": node.name }));
+            }
+        }
+    }
+
+    /// Records that a node has a reason to distrust its data from now on.
+    pub fn note_damaged_disk(&self, number: usize, damage: &str) {
+        self.note_distrust(number);
+        self.journal.note(DISK_DAMAGED, json!({ "node": self.cluster.nodes[number].name, "damage": damage }));
     }
 
     /// Ends all faults of links and processes, and starts all stopped members.

@@ -1,6 +1,7 @@
 //! Faults that replace members while clients write.
 
-use super::{Fault, FaultEnvironment, FaultKind, Requirement};
+use super::{Fault, FaultEnvironment, FaultKind, Requirement, damaged_start};
+use crate::check::damaged_members::EMPTIED;
 use crate::cluster::Kind;
 use futures::future::LocalBoxFuture;
 use rand::Rng;
@@ -41,12 +42,8 @@ impl Fault for Replace {
         environment: &'f mut FaultEnvironment,
     ) -> LocalBoxFuture<'f, Result<Value, String>> {
         Box::pin(async move {
+            require_replaceable(environment)?;
             let members = environment.cluster.members();
-            let room = environment.network.links().nodes();
-            let all_run = environment.cluster.running().len() == members.len();
-            if members.len() < 3 || !all_run || environment.cluster.nodes.len() >= room {
-                return Err("there is no member to spare, or no address left".into());
-            }
             let goes = members[environment.chance.random_range(0..members.len())];
             let refused = if self.lost { self.lose(environment, goes).await? } else { Value::Null };
             Ok(json!({ "replaced": replace(environment, goes).await, "restart_without_disk": refused }))
@@ -73,18 +70,19 @@ impl Replace {
         let node = &mut environment.cluster.nodes[goes];
         node.kill();
         std::fs::remove_dir_all(&node.data).map_err(|error| error.to_string())?;
-        environment.start(goes);
-        let deadline = Instant::now() + Duration::from_secs(8);
-        while Instant::now() < deadline {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-            if let Some(exit) = environment.cluster.nodes[goes].take_exit() {
-                return Ok(json!({ "refused": true, "code": exit.code, "last_words": exit.last_words }));
-            }
-        }
-        let serves = environment.cluster.status(goes).await.is_some();
-        environment.cluster.nodes[goes].kill();
-        Ok(json!({ "refused": false, "served": serves }))
+        Ok(damaged_start::observe(environment, goes, EMPTIED).await)
     }
+}
+
+/// Checks that the cluster can lose a member now, and that the network has an address for its successor.
+pub(super) fn require_replaceable(environment: &FaultEnvironment) -> Result<(), String> {
+    let cluster = &environment.cluster;
+    let members = cluster.members().len();
+    let has_address = cluster.nodes.len() < environment.network.links().nodes();
+    if members < 3 || cluster.running().len() < members || !has_address {
+        return Err("there is no member to spare, or no address left".into());
+    }
+    Ok(())
 }
 
 /// Removes a member, running or not, and adds another one instead.

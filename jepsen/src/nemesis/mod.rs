@@ -5,6 +5,7 @@
 
 mod clocks;
 mod damage;
+mod damaged_start;
 mod disks;
 mod environment;
 mod links;

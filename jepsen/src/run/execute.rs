@@ -3,7 +3,7 @@
 
 use super::options::{Options, RunError};
 use super::{elections, stall};
-use crate::cluster::{ClusterUnderTest, Kind, Node, Plan, Site};
+use crate::cluster::{ClusterUnderTest, Kind, Plan, Site};
 use crate::nemesis::{self, FaultEnvironment, Nemesis, Requirement};
 use crate::workload::{SharedRunSettings, Workload, WorkloadContext};
 use oarlock_faults::check::availability::Availability;
@@ -108,6 +108,7 @@ pub async fn run(
     perform(options, workload.as_ref(), faults, &mut environment, &common, &stop).await?;
     finish(workload.as_ref(), &mut environment, &common).await;
     workload.epilogue(&mut environment, &common).await;
+    (0..environment.cluster.nodes.len()).for_each(|number| environment.note_distrust(number));
     drop(end);
     stalls.await.map_err(|error| RunError(format!("nobody watched the machine's disk: {error}")))?;
     let logs = environment.cluster.nodes.iter().map(|node| node.log_path().to_owned()).collect();
@@ -209,16 +210,6 @@ async fn finish(workload: &dyn Workload, environment: &mut FaultEnvironment, com
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     environment.note_exits(false);
-    note_diverged(environment);
-}
-
-/// Records members whose state differed from the leader's. They have replaced it since, so the comparison at the end
-/// does not show it.
-fn note_diverged(environment: &FaultEnvironment) {
-    let is_diverged = |node: &&Node| node.has_logged("the state differed from the leader's");
-    for node in environment.cluster.nodes.iter().filter(is_diverged) {
-        environment.journal.note("diverged", json!({ "node": node.name }));
-    }
 }
 
 fn directory_for(options: &Options) -> io::Result<PathBuf> {

@@ -1,6 +1,7 @@
 //! Judges the history of a run by its checks.
 
-use crate::check;
+use crate::check::{self, damaged_members};
+use crate::cluster::Kind;
 use crate::workload;
 use oarlock_faults::check::{CheckVerdict, Judgement};
 use oarlock_faults::history::History;
@@ -23,7 +24,12 @@ pub fn judge(history: &History, only: &[String]) -> Result<Verdicts, String> {
         let name = &history.header.workload;
         let workload = workload::by_name(name).ok_or_else(|| format!("there is no workload {name}"))?;
         names.extend(workload.checks().iter().chain(ALWAYS).map(|&name| name.to_owned()));
-        for (note, check) in [("upgraded", "upgrade"), ("secured", "secure")] {
+        if history.header.server.starts_with(Kind::Oarlock.name()) {
+            names.push("healthy_members".to_owned());
+        }
+        for (note, check) in
+            [("upgraded", "upgrade"), ("secured", "secure"), (damaged_members::NOTE, "damaged_members")]
+        {
             if history.notes.iter().any(|seen| seen.name == note) {
                 names.push(check.to_owned());
             }

@@ -12,7 +12,17 @@ use thiserror::Error;
 pub const SKIPPED: &str = "skipped";
 
 /// Names of observations that the nemesis records. All its other lines are faults.
-const NOTES: [&str; 6] = ["exit", "healed", "stuck", "upgraded", "secured", "diverged"];
+const NOTES: [&str; 9] = [
+    "exit",
+    "healed",
+    "stuck",
+    "upgraded",
+    "secured",
+    "disk-damaged",
+    "damaged-start",
+    "rebuilt",
+    "stopped-for-good",
+];
 
 /// History of a run.
 #[derive(Clone, Debug)]
