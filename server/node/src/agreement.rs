@@ -3,6 +3,7 @@
 //! No single member is believed, not even the leader. A member whose state came from a snapshot is a *copy*, and is no
 //! witness until others have confirmed it. Otherwise a wrong leader and its copy could outvote the healthy member.
 
+use oarlock_state::planted;
 use oarlock_types::MemberId;
 use std::collections::BTreeMap;
 
@@ -49,12 +50,14 @@ pub fn judge(own: u128, reports: &BTreeMap<MemberId, StateReport>, voters: usize
     assert!(reports.len() <= voters, "only voters count");
     let is_majority = |count: usize| 2 * count > voters;
     let witnesses_of = |digest: u128| -> Vec<MemberId> {
-        let is_witness = |report: &StateReport| report.digest == digest && !report.is_copy;
+        let is_witness =
+            |report: &StateReport| report.digest == digest && (!report.is_copy || planted("copy_votes"));
         reports.iter().filter(|(_, report)| is_witness(report)).map(|(node, _)| *node).collect()
     };
     let others = reports.values().filter(|report| report.digest != own);
-    if let Some(majority) =
-        others.map(|other| witnesses_of(other.digest)).find(|found| is_majority(found.len()))
+    if let Some(majority) = others
+        .map(|other| witnesses_of(other.digest))
+        .find(|found| is_majority(found.len()) || planted("believe_one_member"))
     {
         return StateVerdict::Outvoted(majority);
     }

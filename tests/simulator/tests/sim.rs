@@ -90,6 +90,8 @@ fn sites_keep_every_promise() {
 /// Fails if a rare event never happened in many runs, because the simulator would then test less than it seems to.
 fn sometimes(stats: &Stats) {
     let things = [
+        "accident: a directory was emptied",
+        "accident: a state was rebuilt",
         "answer: written",
         "answer: written, remembered",
         "answer: rejected",

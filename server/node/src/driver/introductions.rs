@@ -132,10 +132,10 @@ impl RaftDriver {
         if planted("believe_empty_disk") {
             return None;
         }
-        if id != self.introductions.memory.directory_id {
+        if id != self.introductions.memory.directory_id && !planted("directory_id_ignored") {
             return Some("knows this member with another data directory".to_owned());
         }
-        let has_entry = self.replica.has_entry(index, term);
+        let has_entry = self.replica.has_entry(index, term) || planted("position_ignored");
         (!has_entry).then(|| format!("knows that this member had entry {index} of term {term} on its disk"))
     }
 
@@ -192,6 +192,7 @@ impl RaftDriver {
         let mut voters = self.cluster.members.iter().filter(|member| !member.learner);
         // The operator who has ordered a failover knows that the old voters are gone.
         self.pending_order().is_some()
+            || planted("vote_before_handshakes")
             || now.mono_us >= started_us + WAIT_US
             || voters.all(|member| is_tried(member.node))
     }

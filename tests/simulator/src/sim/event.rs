@@ -1,5 +1,6 @@
 //! Events of the simulation's schedule.
 
+use super::accidents::DirectoryCopy;
 use super::node::Checkpoint;
 use super::queue::Time;
 use bytes::Bytes;
@@ -118,6 +119,8 @@ pub enum SimEvent {
     Detach(u64),
     /// An operator replaces a lost member.
     Replace(u64),
+    /// A member's data directory is replaced by an earlier copy.
+    DiskGoesBack(Box<DirectoryCopy>),
 }
 
 /// A process of a member. Each start of a member creates another one.

@@ -82,11 +82,17 @@ pub enum Fault {
     ClientDeath,
     /// Writes with an idempotency key wait on their way for longer than they are remembered.
     HoldRequest,
+    /// A member starts with an earlier copy of its data directory.
+    DiskGoesBack,
+    /// A member starts with an empty data directory.
+    EmptyDirectory,
+    /// A member starts with a state that differs from the others'.
+    WrongState,
 }
 
 impl Fault {
     /// List of all faults.
-    pub const ALL: [Self; 34] = [
+    pub const ALL: [Self; 37] = [
         Self::Kill,
         Self::PowerCut,
         Self::PowerCutInWrite,
@@ -121,6 +127,9 @@ impl Fault {
         Self::ClientFreeze,
         Self::ClientDeath,
         Self::HoldRequest,
+        Self::DiskGoesBack,
+        Self::EmptyDirectory,
+        Self::WrongState,
     ];
 
     /// Returns the name on the command line.

@@ -163,18 +163,19 @@ impl Ledger {
         None
     }
 
-    /// Records an entry that a member has applied now, and checks it. For `proposed`, see [`EntryTime`].
+    /// Records an entry that a member has applied now, and checks it. For `proposed`, see [`EntryTime`]. `digest` is
+    /// `None` if the member's state is known to be wrong.
     pub fn applied(
         &mut self,
         node: u64,
         (now, proposed): (Time, Option<Time>),
         entry: &LogEntry,
         applied: &AppliedEntry,
-        digest: u128,
+        digest: Option<u128>,
     ) -> Checked {
         let index = entry.index.get();
         is_read_back(node, entry)?;
-        self.agreement.applied(node, index, digest)?;
+        digest.map_or(Ok(()), |digest| self.agreement.applied(node, index, digest))?;
         self.revisions.seen(node, index, applied.revision.get())?;
         if index <= self.last_applied {
             return Ok(());

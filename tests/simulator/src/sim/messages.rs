@@ -70,10 +70,7 @@ impl World {
                 self.stop_for_good(id);
             }
             CoreOutput::Stopped => self.stats.count("process: stopped"),
-            CoreOutput::Diverged { index, .. } => {
-                let what = format!("member {id} found itself diverged at {index}");
-                return Err(Violation::new("state_agreement", what));
-            }
+            CoreOutput::Diverged { index, sources } => return self.begin_rebuild(id, index, sources),
         }
         Ok(())
     }
@@ -132,6 +129,7 @@ impl World {
                 self.trace.note(format_args!("installed {id} {index}"));
                 self.applied.insert(id, index);
                 self.note_loaded_state(id);
+                self.judge_copied_state(id);
                 if self.chance.one_in(8) {
                     // The power fails after the state was replaced and before the log is reset, which is the worst
                     // moment.

@@ -19,6 +19,7 @@
 //! `fault_events`, `compound_faults`, `process_end`, `pools`, [`run`], [`report`], [`shrink`]; then [`scenario_client`]
 //! and [`scenarios`]: directed schedules instead of random ones; and [`sites`]: clusters with several sites.
 
+pub mod accidents;
 pub mod base;
 pub mod chance;
 pub mod client;
@@ -31,6 +32,7 @@ pub mod disk;
 pub mod event;
 mod fault_events;
 pub mod faults;
+pub mod first_numbers;
 pub mod ledger;
 pub mod limits;
 mod messages;

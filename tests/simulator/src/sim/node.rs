@@ -4,6 +4,7 @@ use super::base::SimBase;
 use super::chance::Chance;
 use super::clock::Clock;
 use super::disk::SimDisk;
+use super::first_numbers::FirstNumbers;
 use super::observed_log::{LogNote, LogObserver, ObservedLog, entry_hash};
 use super::queue::{MS, Time};
 use super::thresholds::{Thresholds, adjust, state_options};
@@ -17,7 +18,6 @@ use oarlock_node::sites::FailoverOrder;
 use oarlock_node::storage::log::{LogOptions, SegmentedLog, TornTail};
 use oarlock_node::storage::state::{StateOptions, StateStore};
 use oarlock_node::storage::{BaseStore, LogStore};
-use oarlock_state::codec::{RecordReader, RecordWriter};
 use oarlock_state::keys;
 use oarlock_state::{AppliedEntry, Machine};
 use oarlock_types::command::ClusterMember;
@@ -32,39 +32,6 @@ use std::sync::{Arc, Mutex};
 pub const TICK_MS: u64 = 100;
 /// Id of the simulated cluster.
 const CLUSTER_ID: u64 = 0xc1;
-
-/// Numbers with which a cluster starts, such as the first term.
-#[derive(Clone, Copy, Debug)]
-pub struct FirstNumbers {
-    /// Index of the entry before the first one.
-    pub index: u64,
-    /// The first term.
-    pub term: u64,
-    /// Revision before the first change.
-    pub revision: u64,
-    /// Id of the first session whose id the log chooses.
-    pub session: u64,
-}
-
-impl FirstNumbers {
-    /// Numbers of every new cluster.
-    pub const FIRST: Self = Self { index: 1, term: 1, revision: 1, session: 1 };
-
-    /// Writes these numbers into the record of the machine's counters.
-    fn put_into(self, record: &Bytes) -> Bytes {
-        let format = record[0];
-        let mut reader = RecordReader::new("counters", format, record);
-        let mut found = [0; 7];
-        found.iter_mut().for_each(|number| *number = reader.number());
-        let sum = reader.wide();
-        reader.end();
-        (found[0], found[1], found[2], found[5]) = (self.index, self.term, self.revision, self.session);
-        let mut writer = RecordWriter::new(format, record.len());
-        found.iter().for_each(|number| writer.number(*number));
-        writer.wide(sum);
-        writer.finish()
-    }
-}
 
 /// Copy of the state that can be sent as a snapshot.
 #[derive(Clone)]
@@ -108,7 +75,7 @@ pub struct Node {
     /// Disk of the state.
     pub base: SimBase,
     /// Snapshot from which the state was installed, if it was.
-    came_from: Option<SnapshotMeta>,
+    pub came_from: Option<SnapshotMeta>,
     /// Received snapshots that are not installed yet.
     pub staged: BTreeMap<u64, Checkpoint>,
     /// The last checkpoint.
@@ -438,8 +405,14 @@ impl Node {
         })
     }
 
-    /// Copies the state on disk.
+    /// Copies the state on disk, and keeps the copy for snapshots.
     pub fn take_checkpoint(&mut self) -> Option<SnapshotMeta> {
+        let checkpoint = self.copy_state()?;
+        Some(self.checkpoint.insert(checkpoint).meta.clone())
+    }
+
+    /// Copies the state on disk.
+    pub fn copy_state(&self) -> Option<Checkpoint> {
         let records = self.base.records();
         #[cfg(feature = "plant")]
         let records = super::plants::snapshot(records);
@@ -451,8 +424,7 @@ impl Node {
             term: machine.applied_term().get(),
             conf_state: machine.conf_state().clone(),
         };
-        self.checkpoint = Some(Checkpoint { meta: meta.clone(), records: Arc::new(records) });
-        Some(meta)
+        Some(Checkpoint { meta, records: Arc::new(records) })
     }
 
     /// Replaces the state by a received snapshot, atomically. Returns the new base store.

@@ -47,7 +47,7 @@ const SITES: &str = "sites";
 const POOLS: &str = "pools";
 
 /// List of all deliberate bugs.
-pub const ALL: [PlantedBug; 91] = [
+pub const ALL: [PlantedBug; 97] = [
     found_by_seeds("skip_sync", "storage", "the log is not synced"),
     found_by_seeds(
         "answer_before_persist",
@@ -381,6 +381,42 @@ pub const ALL: [PlantedBug; 91] = [
         "report_uncommitted",
         "membership",
         "a member tells the others to remember an entry that may be replaced",
+    ),
+    found_by_scenario(
+        "directory_id_ignored",
+        "identity",
+        "a member with another directory is accepted",
+        "empty_directory_meets_early_witness",
+    ),
+    found_by_scenario(
+        "position_ignored",
+        "identity",
+        "a member whose log has gone back is accepted",
+        "old_copy_meets_witness_last",
+    ),
+    found_by_scenario(
+        "vote_before_handshakes",
+        "identity",
+        "a member votes before it has tried to reach all voters",
+        "old_copy_meets_witness_last",
+    ),
+    found_by_scenario(
+        "believe_one_member",
+        "repair",
+        "a single other digest replaces a member's state",
+        "wrong_state_is_read_at_once",
+    ),
+    found_by_scenario(
+        "serve_unconfirmed",
+        "repair",
+        "a member serves before its state is confirmed",
+        "wrong_state_is_read_at_once",
+    ),
+    found_by_scenario(
+        "copy_votes",
+        "repair",
+        "a copy of a state counts as a witness",
+        "wrong_leader_and_its_copy",
     ),
 ];
 

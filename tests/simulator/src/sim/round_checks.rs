@@ -32,7 +32,8 @@ impl World {
             let from = self.ledger.executions.len();
             let now = self.queue.now();
             let proposed = self.proposal_time(&note.entry);
-            self.ledger.applied(id, (now, proposed), &note.entry, &note.applied, note.digest)?;
+            let digest = if self.accidents.is_wrong(id) { None } else { Some(note.digest) };
+            self.ledger.applied(id, (now, proposed), &note.entry, &note.applied, digest)?;
             self.applied.insert(id, index);
             if is_first {
                 self.note_level(&note.entry)?;

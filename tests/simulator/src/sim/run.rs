@@ -143,6 +143,7 @@ impl World {
         self.converge(self.queue.now() + CONVERGENCE)?;
         self.read_everything(healed)?;
         // Recover once more with only the state on disk.
+        let had_log_time = self.level.allows(Gate::LogTime);
         let ids: Vec<u64> = self.nodes.keys().copied().collect();
         for id in ids {
             let kill = self.chance.one_in(2);
@@ -151,10 +152,15 @@ impl World {
         self.converge(self.queue.now() + CONVERGENCE)?;
         // Allow time for sessions and delays that expired while there was no leader.
         self.run_until(self.queue.now() + SECOND)?;
+        if !had_log_time {
+            // A delay that a wrong wall clock has stopped runs on only since the upgrade.
+            self.run_until(self.queue.now() + lock_delay)?;
+        }
         self.await_shard_owners()?;
         self.converge(self.queue.now() + CONVERGENCE)?;
         self.read_everything(healed)?;
         self.judge_histories()?;
+        self.judge_accidents()?;
         self.judge_states()
     }
 
@@ -202,6 +208,7 @@ impl World {
             if self.queue.now() > next_help {
                 next_help = self.queue.now() + 2 * SECOND;
                 self.tidy_up_members();
+                self.settle_dispute();
             }
         }
     }
@@ -235,6 +242,9 @@ impl World {
         }
         if let Some(id) = members.iter().find(|id| self.alive(**id).is_none()) {
             return Some(format!("member {id} does not run"));
+        }
+        if let Some(id) = self.member_with_wrong_state() {
+            return Some(format!("member {id} has a wrong state"));
         }
         let leaders: Vec<&u64> = members.iter().filter(|id| self.leaders.contains_key(id)).collect();
         if leaders.len() != 1 {
@@ -416,7 +426,7 @@ impl World {
 
     /// Checks the invariants of every member's state on disk.
     pub(super) fn judge_states(&self) -> Checked {
-        for node in self.nodes.values().filter(|node| !node.retired) {
+        for node in self.nodes.values().filter(|node| !node.retired && !self.accidents.is_wrong(node.id)) {
             if let Err(reason) = node.check_state() {
                 return Err(Violation::new("state_invariants", format!("member {}: {reason}", node.id)));
             }

@@ -1,5 +1,6 @@
 //! Simulated world: members, clients, network and time, in one loop.
 
+use super::accidents::AccidentRecord;
 use super::chance::Chance;
 use super::client::{ClientContext, ClientKind, SimulatedClient};
 use super::clock::Clock;
@@ -82,6 +83,8 @@ pub struct World {
     pub slow: BTreeMap<u64, Time>,
     /// Members whose log was damaged, with a description of the damage.
     pub rotten: BTreeMap<u64, String>,
+    /// Data directories that are old, empty or wrong.
+    pub accidents: AccidentRecord,
     /// Number of the last fault, whether it was left out or not.
     pub last_strike: u64,
     /// Faults that happened, with their numbers.
@@ -135,6 +138,7 @@ impl World {
             healing: false,
             slow: BTreeMap::new(),
             rotten: BTreeMap::new(),
+            accidents: AccidentRecord::default(),
             last_strike: 0,
             struck: Vec::new(),
             doomed_snapshots: 0,
@@ -263,6 +267,7 @@ impl World {
             SimEvent::Word { gone, to } => self.input(to, CoreInput::ProcessGone(MemberId(gone))),
             SimEvent::Detach(node) => self.detach(node),
             SimEvent::Replace(node) => self.replace(node),
+            SimEvent::DiskGoesBack(copy) => return self.disk_goes_back(*copy),
         }
         Ok(())
     }
@@ -280,10 +285,12 @@ impl World {
 
     fn start(&mut self, id: u64) -> Checked {
         let now = self.queue.now();
-        let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
-        if node.process.is_some() || node.retired || node.is_off {
+        let may_start =
+            self.nodes.get(&id).is_some_and(|node| node.process.is_none() && !node.retired && !node.is_off);
+        if !may_start || !self.finish_rebuild(id) {
             return Ok(());
         }
+        let node = self.nodes.get_mut(&id).expect("the member was just found");
         if let Some(lost) =
             super::fault_events::lost_by_rot(node, &self.settings.thresholds, &self.ledger, &self.rotten)
         {

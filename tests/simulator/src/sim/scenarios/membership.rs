@@ -235,8 +235,7 @@ fn wiped_member_finds_out(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
             break;
         }
         scenario.cut_power(victim)?;
-        scenario.lose_disk(victim);
-        scenario.world.rotten.insert(victim, "all of it".to_owned());
+        scenario.world.empty_directory(victim);
         scenario.start(victim)?;
         // A heartbeat mentions entries that the member once acknowledged, unless an entry comes first and the member
         // gets the whole log again.

@@ -6,6 +6,7 @@
 //! Modules: `scenario_world` (the steps of which scenarios consist), `single_replica` (a state machine without a
 //! cluster), and one for each group of scenarios.
 
+mod accidents;
 mod durability;
 mod locks;
 mod long_faults;
@@ -72,7 +73,7 @@ fn short_log(thresholds: &mut Thresholds) {
 
 /// Returns all scenarios, by group.
 pub fn all() -> impl Iterator<Item = &'static Scenario> {
-    let groups: [&[Scenario]; 12] = [
+    let groups: [&[Scenario]; 13] = [
         &durability::ALL,
         &reads::ALL,
         &membership::ALL,
@@ -85,6 +86,7 @@ pub fn all() -> impl Iterator<Item = &'static Scenario> {
         &slow_members::ALL,
         &tenants::ALL,
         &restores::ALL,
+        &accidents::ALL,
     ];
     groups.into_iter().flatten()
 }

@@ -5,8 +5,9 @@ use crate::checks::{Checked, Violation};
 use crate::history::{ClientOperation, SimulatedOutcome, delete, put, value_of};
 use crate::sim::chance::Chance;
 use crate::sim::faults::{Profile, RunSettings};
+use crate::sim::first_numbers::FirstNumbers;
 use crate::sim::network::PacketEndpoint;
-use crate::sim::node::{FirstNumbers, Node};
+use crate::sim::node::Node;
 use crate::sim::queue::{MS, SECOND, Time};
 use crate::sim::world::{SimEvent, World};
 use crate::watch_record::WatchRecord;
@@ -336,19 +337,6 @@ impl ScenarioWorld {
     pub fn blackout(&mut self) -> Checked {
         let all: Vec<u64> = self.world.nodes.keys().copied().collect();
         all.into_iter().try_for_each(|node| self.cut_power(node))
-    }
-
-    /// Replaces the disks of a stopped member by new ones with the first records of a founding member.
-    pub fn lose_disk(&mut self, node: u64) {
-        let founders: Vec<u64> = (1..=self.world.settings.members).collect();
-        let thresholds = self.world.settings.thresholds.clone();
-        self.world.ledger.forget(node);
-        if let Some(found) = self.world.nodes.get_mut(&node) {
-            let life = found.life;
-            *found = Node::new(node, found.clock.clone());
-            found.life = life;
-            found.found(&founders, &thresholds);
-        }
     }
 
     /// Starts a process.

@@ -4,7 +4,7 @@ use super::scenario_world::{ScenarioStepResult, ScenarioWorld, newest_leader};
 use super::{ALONE, LOADED, Scenario, ScenarioSetup, short_log};
 use crate::checks::exactly_once;
 use crate::history::{SimulatedOutcome, number_in, put, value_of};
-use crate::sim::node::FirstNumbers;
+use crate::sim::first_numbers::FirstNumbers;
 use crate::sim::workload;
 use bytes::Bytes;
 use oarlock_node::request::{AdminRequest, Consistency, MemberReply, MemberRequest, WriteRequest};

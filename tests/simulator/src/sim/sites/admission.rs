@@ -157,6 +157,7 @@ impl SiteRun<'_> {
         node.cluster_id = cluster_id;
         if let Some(old) = old {
             self.world.stop_for_good(old);
+            self.world.sites.as_mut().expect("the run has several sites").forget(old);
             let old = &self.world.nodes[&old];
             node.life = old.life;
             if planted("return_keeps_log") {

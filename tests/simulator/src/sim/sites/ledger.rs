@@ -7,7 +7,7 @@ use crate::checks::{Checked, Violation};
 use crate::sim::node::ApplyNote;
 use crate::sim::queue::{MS, Time};
 use crate::sim::world::World;
-use crate::timeline_tree::{AppliedFailover, TimelineTree, TreeEntry, TreePosition};
+use crate::timeline_tree::{AppliedFailover, TimelineBranch, TimelineTree, TreeEntry, TreePosition};
 use oarlock_node::io::{CoreInput, CoreOutput};
 use oarlock_node::request::{MemberReply, MemberRequest, MemberStatus, Origin};
 use oarlock_node::sites::SiteStatus;
@@ -44,6 +44,19 @@ impl SiteLedger {
         forward_only::check_revisions(&self.tree)?;
         loss_is_stated::check_breaks(&self.tree)?;
         covered_survives::check(&self.tree, &self.reports, &self.counted_from)
+    }
+
+    /// Forgets the member of a machine that has got empty disks. A timeline that only such members have entered, and in
+    /// which the failover was never applied, has given out nothing, so its number is free again.
+    pub(super) fn forget(&mut self, member: u64) {
+        let Some(last) = self.positions.remove(&member) else { return };
+        let is_entered = self.positions.values().any(|position| position.timeline == last.timeline);
+        let is_continued =
+            |branch: &TimelineBranch| branch.parent.is_some_and(|parent| parent.timeline == last.timeline);
+        let has_begun = self.tree.branches.get(&last.timeline).is_none_or(|branch| branch.failover.is_some());
+        if last.timeline > 0 && !is_entered && !has_begun && !self.tree.branches.values().any(is_continued) {
+            self.tree.branches.remove(&last.timeline);
+        }
     }
 
     fn applied(&mut self, id: u64, note: &ApplyNote, now: Time) -> Checked {
