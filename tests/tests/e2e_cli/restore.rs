@@ -96,6 +96,32 @@ async fn a_prefix_goes_back_to_a_time_and_forward_again() {
     moments_that_cannot_be_restored(&oarlock, &time, &revision);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn keys_with_a_time_to_live_come_back_on_request_and_a_mistaken_one_is_undone() {
+    let (_cluster, oarlock, client) = start(&[]).await;
+    oarlock.text(&["put", "/l/licence", "key", "--ttl", "30d"]);
+    oarlock.text(&["put", "/l/a", "1"]);
+    let (_, revision) = mark(&oarlock);
+    oarlock.text(&["delete", "/l/licence"]);
+    oarlock.text(&["put", "/l/a", "oops", "--ttl", "1h"]);
+    oarlock.text(&["put", "/l/new", "lock of a client of etcd", "--ttl", "1h"]);
+    let record = async |key| client.get(key).await.expect("it answers").expect("it exists");
+
+    let first = oarlock.run(&["restore", "/l/", "--revision", &revision, "--yes"]);
+    assert!(
+        first.code == 0 && first.err.contains("not restored: 2 keys") && first.err.contains("--ttl"),
+        "{first:?}"
+    );
+    let undone = record("/l/a").await;
+    assert_eq!((&undone.value[..], undone.owner), (&b"1"[..], 0));
+
+    let with_ttl = ["/l/", "--revision", &revision, "--ttl", "7d"];
+    assert_eq!(planned(&oarlock, &with_ttl), ["create /l/licence", "skip /l/new"]);
+    oarlock.text(&[&["restore", "--yes"][..], &with_ttl].concat());
+    let lease = client.session_record(record("/l/licence").await.owner).await.expect("it answers");
+    assert_eq!(lease.map(|lease| (lease.is_lease, lease.timeout_ms)), Some((true, 7 * 86_400_000)));
+}
+
 fn moments_that_cannot_be_restored(oarlock: &Oarlock, time: &str, revision: &str) {
     let fails = |code, arguments: &[&str]| {
         oarlock.fails(code, &[&["restore", "/shop/", "--yes"], arguments].concat())

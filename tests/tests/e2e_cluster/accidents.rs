@@ -2,6 +2,8 @@
 //! to do, or with members that all have the acknowledged write. `e2e_white_box/rebuild.rs` has the wrong states.
 
 use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, TwoSites};
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -172,4 +174,24 @@ async fn a_leading_site_that_is_founded_again_stops_and_the_other_site_takes_ove
     })
     .await;
     assert_has_write(&sites.members("b")[0]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_file_of_the_log_is_reported_while_the_member_still_runs() {
+    let mut cluster = Cluster::start(1, &["--log-segment-bytes=1048576"]).await;
+    let oarlock = at(&cluster.members[0]);
+    for _ in 0..3 {
+        assert_eq!(oarlock.run_with(&["put", "/large", "-"], &"x".repeat(600_000)).code, 0);
+    }
+    // The scrub begins ten seconds after a start.
+    cluster.members[0].kill();
+    cluster.members[0].start();
+    cluster.wait_ready(PATIENCE).await;
+    let files =
+        std::fs::read_dir(cluster.members[0].options.data_dir.join("member/log")).expect("it is there");
+    let paths = files.map(|file| file.expect("it is listed").path());
+    let oldest = paths.filter(|path| path.extension().is_some_and(|extension| extension == "log")).min();
+    let segment = File::options().write(true).open(oldest.expect("there are files")).expect("it is there");
+    segment.write_all_at(b"damage", 200).expect("it can be written");
+    until("the damage is reported", || oarlock.run(&["doctor"]).out.contains("log is damaged")).await;
 }

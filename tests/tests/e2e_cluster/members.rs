@@ -93,6 +93,22 @@ async fn the_leader_can_be_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_outlives_all_members_that_it_knew_at_its_start() {
+    let mut cluster = Cluster::start(1, &[]).await;
+    let client = Client::connect(cluster.endpoints()).await.expect("it serves");
+    client.put("/k", "1").await.expect("it serves");
+    let successor = cluster.join("n2").await;
+    // The client reads the members every 30 seconds, while it makes calls.
+    for _ in 0..35 {
+        client.put("/k", "1").await.expect("it serves");
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    Oarlock::new(&[cluster.members[successor].client_url()]).text(&["member", "remove", "n1"]);
+    cluster.members[0].kill();
+    client.put("/k", "2").await.expect("it knows the new member");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rolling_restart_keeps_serving() {
     let mut cluster = Cluster::start(3, &[]).await;
     for round in 0..3_usize {

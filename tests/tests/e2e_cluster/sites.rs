@@ -25,6 +25,13 @@ async fn eventually(oarlock: &Oarlock, arguments: &[&str]) -> String {
     }
 }
 
+/// Returns the directory in which a returned member keeps its old data.
+fn old_data(member: &MemberProcess) -> String {
+    let entries = std::fs::read_dir(&member.options.data_dir).expect("listed");
+    let mut paths = entries.map(|entry| entry.expect("read").path().display().to_string());
+    paths.find(|path| path.contains("member-of-")).expect("it is kept")
+}
+
 fn has_begun(timeline: u64) -> impl Fn(&Value) -> bool {
     move |status| status["timeline"] == timeline && status["has_leader"] == true
 }
@@ -96,15 +103,6 @@ async fn a_failover_keeps_covered_writes_and_the_old_site_returns_with_a_list_of
     eventually(&at_b, &["site", "return", "a"]).await;
     sites.wait_until_whole().await;
     sites.cluster.wait_equal_digests(PATIENCE).await;
-    let old_data = |member: &MemberProcess| {
-        let paths = std::fs::read_dir(&member.options.data_dir)
-            .expect("listed")
-            .map(|entry| entry.expect("read").path());
-        paths
-            .map(|path| path.display().to_string())
-            .find(|path| path.contains("member-of-"))
-            .expect("it is kept")
-    };
     let directories: Vec<String> = sites.members("a").iter().map(old_data).collect();
     let lost = at_a.text(&[vec!["site", "lost"], directories.iter().map(String::as_str).collect()].concat());
     assert!(lost.contains("/lost") && !lost.contains("/covered"), "{lost}");
@@ -140,6 +138,85 @@ async fn the_old_history_can_be_chosen_after_a_mistaken_failover() {
     sites.cluster.wait_equal_digests(PATIENCE).await;
     assert_eq!(at_b.text(&["get", "/only-a"]), "1");
     assert_ne!(at_b.run(&["get", "/only-b"]).code, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_power_cut_of_both_sites_each_command_tells_what_is_there_and_what_is_lost() {
+    let mut sites = TwoSites::start(1, 1, &["--bcrypt-cost=4"]).await;
+    let at_a = sites.oarlock("a");
+    let at_b = sites.oarlock("b");
+    assert_eq!(at_a.run_with(&["auth", "add", "gone", "--new-password-file", "-"], "secret").code, 0);
+    let covered = at_a.json(&["put", "/entrance", "a", "--covered"])["revision"].clone();
+    sites.kill("b");
+    at_a.text(&["auth", "remove", "gone"]);
+    sites.kill("a");
+    sites.restart("b");
+    let status = sites.wait_for_status("b", |status| status["covered"] != 0).await;
+    assert_eq!([&status["covered"], &status["sites"][1]["revision"]], [&covered; 2], "{status}");
+
+    eventually(&at_b, &["site", "failover", "b", "--pause", "1h"]).await;
+    assert_ne!(at_b.run(&["--timeout", "2s", "lock", "job", "--wait", "2s", "--", "true"]).code, 0);
+    at_b.text(&["site", "resume"]);
+    at_b.text(&["lock", "job", "--", "true"]);
+
+    // The command line would go on to site b, so the questions go to one member.
+    sites.restart("a");
+    let old = &sites.members("a")[0];
+    let deadline = Instant::now() + PATIENCE;
+    while !old.log().contains("a later timeline has begun") {
+        assert!(Instant::now() < deadline, "site a does not hear of timeline 1");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    let stale_read = old.http_post("/v3/kv/range", r#"{"key":"L2VudHJhbmNl","serializable":true}"#).await;
+    let instances = old.http_get("/v1/services/orders").await;
+    for answer in [stale_read, instances].map(|answer| answer.expect("it listens")) {
+        assert!(answer.contains("timeline 1") && !answer.contains(" 200 "), "{answer}");
+    }
+
+    eventually(&at_b, &["site", "return", "a"]).await;
+    sites.wait_until_whole().await;
+    let lost = at_b.json_lines(&["site", "lost", &old_data(&sites.members("a")[0])]);
+    let changes: Vec<_> = lost.iter().map(|line| (line["change"].as_str(), line["name"].as_str())).collect();
+    assert_eq!(changes, [(Some("remove_user"), Some("gone"))]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_two_groups_in_one_timeline_the_one_with_the_higher_revisions_goes_on() {
+    let mut sites = TwoSites::start(1, 2, &[]).await;
+    sites.oarlock("a").text(&["put", "/both", "0", "--covered"]);
+    let mut of_b = sites.cluster.list_members(0).await;
+    of_b.retain(|member| member.site == "b");
+    of_b.sort_by_key(|member| member.id);
+    sites.kill("a");
+    sites.kill("b");
+
+    // The member with the lower id skips fewer timelines, and `--above` makes up for that.
+    let mut groups = Vec::new();
+    for (member, above) in of_b.iter().zip(["16", "0"]) {
+        let process =
+            sites.members("b").iter_mut().find(|one| one.name() == member.name).expect("it is at b");
+        process.start();
+        let oarlock = Oarlock::new(&[process.client_url()]);
+        let order =
+            ["site", "failover", "b", "--members", &member.name, "--above", above, "--pause", "0", "--yes"];
+        assert!(eventually(&oarlock, &order).await.starts_with("site b leads, in timeline 33"));
+        groups.push((
+            oarlock.json(&["put", "/k", "1"])["revision"].as_u64().expect("a revision"),
+            &member.name,
+        ));
+        process.kill();
+    }
+    groups.sort_unstable();
+    assert!(groups[0].0 + 1_000 < groups[1].0, "their revisions overlap: {groups:?}");
+
+    sites.restart("b");
+    let named = |name: &str| sites.cluster.members.iter().find(|one| one.name() == name).expect("it is at b");
+    let deadline = Instant::now() + PATIENCE;
+    while !named(groups[0].1).log().contains("a later timeline has begun") {
+        assert!(Instant::now() < deadline, "the group with the lower revisions goes on");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    eventually(&Oarlock::new(&[named(groups[1].1).client_url()]), &["put", "/k", "2"]).await;
 }
 
 /// The release level does not allow sites before every member has said which level it knows.

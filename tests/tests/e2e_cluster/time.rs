@@ -153,7 +153,9 @@ async fn restore(cluster: &mut Cluster, snapshot: &str, token: &str) {
     let dir = member.options.data_dir.to_string_lossy();
     let new =
         ["--data-dir", &dir, "--name", name, "--initial-cluster", members, "--initial-cluster-token", token];
-    Oarlock::new(&[member.client_url()]).text(&[&["snapshot", "restore", snapshot][..], &new].concat());
+    let restored =
+        Oarlock::new(&[member.client_url()]).run(&[&["snapshot", "restore", snapshot][..], &new].concat());
+    assert!(restored.err.contains("keys that have ended with their sessions: 1."), "{restored:?}");
     member.start();
     cluster.wait_ready(PATIENCE).await;
 }

@@ -93,6 +93,11 @@ impl Replica {
     /// Hands out the entries from a configuration change on. They wait until all writes are durable: a leader that
     /// has removed itself can no longer record its own acknowledgements.
     fn hand_out_held_back(&mut self) -> StorageResult<Option<Ready>> {
+        // A removed member never votes again. If the last of two forgot that the removal is committed, it would wait
+        // for that vote for ever.
+        if !oarlock_state::planted("removal_not_durable") {
+            self.persist_commit()?;
+        }
         if self.awaits_disk() {
             return Ok(None);
         }

@@ -117,6 +117,15 @@ impl PendingCalls {
         call
     }
 
+    /// Answers all calls with an unknown outcome. A write among them may be in the log already.
+    pub(super) fn give_up_all(&self) {
+        let tag_of = |(slot, (uses, _)): (u64, &(u32, _))| u64::from(*uses) << 32 | slot;
+        let tags: Vec<u64> = (0..).zip(&self.lock().slots).map(tag_of).collect();
+        for tag in tags {
+            self.reply(tag, Err(Refusal::Unknown { after_ms: 0 }));
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, CallSlots> {
         self.slots.lock().expect("no code panics while it holds the calls")
     }

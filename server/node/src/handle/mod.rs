@@ -134,6 +134,12 @@ impl Handle {
         self.shared.stopping.store(true, Relaxed);
         self.shared.mailbox.close();
     }
+
+    /// Refuses further requests, and answers the calls that the core has left behind. Must be called when it has ended.
+    pub(crate) fn core_ended(&self) {
+        self.stop_accepting();
+        self.shared.calls.give_up_all();
+    }
 }
 
 impl HandleShared {
@@ -161,5 +167,13 @@ mod tests {
         assert!(matches!(watch, Err(Refusal::Invalid { .. })));
         handle.stop_accepting();
         assert_eq!(handle.call(MemberRequest::Status).await, Err(Refusal::ShuttingDown));
+    }
+
+    #[test]
+    fn a_call_that_the_core_leaves_behind_has_an_unknown_outcome() {
+        let handle = Handle::new(LocalMember::default(), MailboxLimits::default());
+        let waiting = handle.call(MemberRequest::Status);
+        handle.core_ended();
+        assert!(matches!(futures::FutureExt::now_or_never(waiting), Some(Err(Refusal::Unknown { .. }))));
     }
 }

@@ -359,7 +359,6 @@ impl CoreLoop {
         if let Err(error) = write_stop_note(&self.targets.data_dir, &proof.to_string()) {
             error!(self.logger, "cannot leave a note of that in the data directory"; "error" => %error);
         }
-        self.handle.stop_accepting();
         StepResult::Ended(ExitReason::Untrusted)
     }
 
@@ -387,6 +386,12 @@ impl CoreLoop {
     fn end(&mut self, exit_reason: ExitReason) {
         self.handle.stop_accepting();
         self.exit_reason = Some(self.exit_reason.unwrap_or(exit_reason));
+    }
+}
+
+impl Drop for CoreLoop {
+    fn drop(&mut self) {
+        self.handle.core_ended();
     }
 }
 

@@ -199,8 +199,7 @@ impl World {
             return Err(Violation::new(check, what));
         }
         self.accidents.rebuilds.insert(id, sources);
-        self.queue.after(0, SimEvent::Crash { node: id, kill: true, down: 10 * MS });
-        Ok(())
+        self.crash(id, true)
     }
 
     /// Replaces the state of a starting member if it has decided so. Returns false if it must wait for a snapshot.

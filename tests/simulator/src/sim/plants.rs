@@ -47,7 +47,7 @@ const SITES: &str = "sites";
 const POOLS: &str = "pools";
 
 /// List of all deliberate bugs.
-pub const ALL: [PlantedBug; 97] = [
+pub const ALL: [PlantedBug; 98] = [
     found_by_seeds("skip_sync", "storage", "the log is not synced"),
     found_by_seeds(
         "answer_before_persist",
@@ -404,7 +404,7 @@ pub const ALL: [PlantedBug; 97] = [
         "believe_one_member",
         "repair",
         "a single other digest replaces a member's state",
-        "wrong_state_is_read_at_once",
+        "wrong_leader_and_its_copy",
     ),
     found_by_scenario(
         "serve_unconfirmed",
@@ -417,6 +417,12 @@ pub const ALL: [PlantedBug; 97] = [
         "repair",
         "a copy of a state counts as a witness",
         "wrong_leader_and_its_copy",
+    ),
+    found_by_scenario(
+        "removal_not_durable",
+        "consensus",
+        "a removal takes effect before its commit is on disk",
+        "last_of_two_loses_power",
     ),
 ];
 

@@ -85,6 +85,13 @@ async fn the_following_site_proposes_a_run_while_the_leading_one_is_gone() {
     assert!(own.contains(r#""has_leader":false"#) && own.contains(r#""rule":"a-gone""#), "{own}");
     summary(&b, "b", |summary| summary["is_stale"] == true).await;
 
+    // After a power cut at this site, too, the members know no lag.
+    drop(agent);
+    sites.kill("b");
+    sites.restart("b");
+    let agent = AgentWithFile::start(&b, &format!("{}{gone}", monitor("b")));
+    eventually(async || pages(&agent), |pages| pages.contains("the lag of site b is")).await;
+
     b.text(&["site", "failover", "b", "--pause", "0", "--yes", "--timeout", "60s"]);
     summary(&b, "b", |summary| summary["sites"][0]["name"] == "b" && summary["rules"][0]["state"] == "ok")
         .await;

@@ -129,6 +129,24 @@ async fn a_wrong_leader_and_a_healthy_member_refuse_clients_until_the_third_deci
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn of_two_voters_that_differ_the_operator_removes_the_wrong_one() {
+    let mut cluster = cluster_of(2).await;
+    assert!(cluster.members[0].stop(PATIENCE).await, "it stops when asked to");
+    diverge(&cluster.members[0].options.data_dir);
+    cluster.members[0].start();
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    let deadline = Instant::now() + PATIENCE;
+    while !cluster.members.iter().all(|member| member.log().contains("no majority decides")) {
+        assert!(Instant::now() < deadline, "{:?}", oarlock.run(&["doctor"]));
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    oarlock.text(&["member", "remove", cluster.members[0].name()]);
+    let oarlock = Oarlock::new(&cluster.endpoints()[1..]);
+    oarlock.text(&["--timeout", "30s", "put", "/other", "1"]);
+    assert_eq!(read(&cluster.members[1], KEY).await.expect("it serves"), None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_state_goes_wrong_while_it_serves_is_outvoted() {
     let mut cluster = cluster_of(3).await;
     assert!(cluster.members[0].stop(PATIENCE).await, "it stops when asked to");

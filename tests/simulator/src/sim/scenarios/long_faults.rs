@@ -6,12 +6,20 @@ use crate::checks::log_time::measured_at_most;
 use crate::sim::client::ClientKind;
 use crate::sim::queue::MS;
 use crate::sim::run::SKEW_PPM;
-use oarlock_node::request::{Consistency, MemberReply};
-use oarlock_types::ReleaseLevel;
+use oarlock_node::request::{AdminRequest, Consistency, MemberReply};
 use oarlock_types::command::QueryReply;
+use oarlock_types::{MemberId, ReleaseLevel};
 
 /// Scenarios of this file.
-pub(super) const ALL: [Scenario; 4] = [
+pub(super) const ALL: [Scenario; 5] = [
+    Scenario {
+        name: "last_of_two_loses_power",
+        source: "Oarlock 0.3.0",
+        recreates: "one of two members is removed, and the other one loses power before the next write",
+        judged_by: "liveness",
+        participants: ScenarioSetup { members: 2, ..ALONE },
+        script: last_of_two_loses_power,
+    },
     Scenario {
         name: "answered_write_stays_lost",
         source: "Oarlock 0.3.0",
@@ -53,6 +61,17 @@ fn upgrade_all(scenario: &mut ScenarioWorld) -> ScenarioStepResult<u64> {
     scenario.start_all()?;
     scenario.until("the level rose", |world| world.level == ReleaseLevel::KNOWN)?;
     scenario.leader()
+}
+
+fn last_of_two_loses_power(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
+    let leader = upgrade_all(scenario)?;
+    let other = scenario.others(leader)[0];
+    let removal = scenario.admin(leader, AdminRequest::RemoveMember(MemberId(other)));
+    scenario.done(removal)?;
+    scenario.cut_power(leader)?;
+    scenario.world.stop_for_good(other);
+    scenario.start(leader)?;
+    scenario.must("liveness", "the last member leads", 10_000, |world| world.leaders.contains_key(&leader))
 }
 
 fn answered_write_stays_lost(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
