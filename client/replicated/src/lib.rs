@@ -15,6 +15,8 @@ pub mod context;
 mod core;
 mod door;
 pub mod failed;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
 mod json_text;
 pub mod message;
 mod no_reply;

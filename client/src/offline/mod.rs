@@ -49,6 +49,8 @@ mod entry;
 mod error;
 mod file;
 mod format;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
 mod outbox;
 mod sender;
 mod state;

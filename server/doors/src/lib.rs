@@ -8,6 +8,8 @@ pub mod auth;
 pub mod diagnosis;
 pub mod discovery;
 pub mod etcd;
+#[cfg(any(test, fuzzing))]
+mod fuzzing;
 pub mod json;
 pub mod metrics;
 pub mod native;

@@ -52,6 +52,8 @@ pub mod audit;
 pub mod cluster_view;
 pub mod consensus;
 pub mod driver;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
 pub mod handle;
 pub mod initial_cluster;
 pub mod io;

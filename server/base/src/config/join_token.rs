@@ -12,9 +12,9 @@ use std::fmt;
 use std::path::PathBuf;
 
 /// Prefix of the text, by which people recognize a join token.
-const TOKEN_PREFIX: &str = "oarlock-join-";
+pub(super) const TOKEN_PREFIX: &str = "oarlock-join-";
 /// Length of the checksum at the end of the encoded token, in bytes.
-const SUM_BYTES: usize = 4;
+pub(super) const SUM_BYTES: usize = 4;
 
 /// Invitation of one new member to a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -140,9 +140,7 @@ impl JoinToken {
             authority: self.authority.map(|hash| hash.to_vec().into()).unwrap_or_default(),
             secret: self.secret.0.to_vec().into(),
         };
-        let mut bytes = token.encode_to_vec();
-        bytes.extend_from_slice(&sha256(&bytes)[..SUM_BYTES]);
-        format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
+        with_checksum(token.encode_to_vec())
     }
 
     /// Parses a token from copied text: surrounded by spaces and quotes, broken into several lines, or in the middle of
@@ -183,6 +181,12 @@ fn after_prefix(text: &str) -> Option<&str> {
     let belongs = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
     let rest = &text[at..];
     Some(rest.split(|c| !belongs(c)).next().unwrap_or(rest))
+}
+
+/// Returns the text of a token with this encoded message.
+pub(super) fn with_checksum(mut bytes: Vec<u8>) -> String {
+    bytes.extend_from_slice(&sha256(&bytes)[..SUM_BYTES]);
+    format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
 }
 
 fn decode(text: &str) -> Option<JoinToken> {

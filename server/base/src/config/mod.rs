@@ -14,6 +14,8 @@ mod dns;
 mod emulation;
 mod etcd_flags;
 mod file;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
 mod join_token;
 mod joiner;
 mod setting_lines;

@@ -4,6 +4,8 @@
 //! incoming connections, and `Dialer::open` in [`dial`] for outgoing ones.
 
 pub mod dial;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
 pub mod listen;
 pub mod ports;
 mod proxy;

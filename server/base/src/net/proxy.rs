@@ -13,14 +13,14 @@ use tokio::time::sleep;
 const TEXT_MAX: usize = 107;
 const FIXED: usize = 16;
 /// Maximum length of a binary header in bytes: the addresses, and fields that proxies add.
-const BINARY_MAX: usize = 4096;
-const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
+pub(super) const BINARY_MAX: usize = 4096;
+pub(super) const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
 /// Interval at which the connection is checked for more data.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
 /// Result of parsing the first bytes of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ProxyHeader {
+pub(super) enum ProxyHeader {
     /// The header is incomplete.
     Unfinished,
     /// Length of a complete header in bytes, and the client's address; `None` if the connection is the proxy's own.
@@ -52,7 +52,7 @@ pub(super) async fn client(socket: &mut TcpStream, proxy: SocketAddr) -> io::Res
     }
 }
 
-fn read(begun: &[u8]) -> ProxyHeader {
+pub(super) fn read(begun: &[u8]) -> ProxyHeader {
     let starts = |with: &[u8]| begun.iter().zip(with).all(|(one, other)| one == other);
     if starts(SIGNATURE) && !begun.is_empty() {
         return binary(begun);

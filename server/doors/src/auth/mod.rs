@@ -10,6 +10,8 @@
 //! `site_login` checks passwords while no leader exists, and `console_login` issues tokens then.
 
 mod console_login;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
 mod jwt;
 mod jwt_key;
 mod lockout;

@@ -145,7 +145,7 @@ fn decode(token: &str, settings: &AuthSettings, cluster_id: u64) -> Option<Simpl
 
 /// Returns the bytes that are signed. They include the cluster's id, because snapshots of earlier releases contain the
 /// secret. A cluster that is founded from such a snapshot has another id, and does not accept the old tokens.
-fn signed_bytes(bytes: &[u8], cluster_id: u64) -> Vec<u8> {
+pub(super) fn signed_bytes(bytes: &[u8], cluster_id: u64) -> Vec<u8> {
     [b"oarlock token".as_slice(), &cluster_id.to_be_bytes(), bytes].concat()
 }
 

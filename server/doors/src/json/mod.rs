@@ -6,6 +6,8 @@
 //! JSON ([`lines`]).
 
 mod call;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
 mod lines;
 mod refusal;
 mod schema;

@@ -124,6 +124,13 @@ impl FileDescription {
         let time = time.to_string().replace(['-', ':'], "");
         format!("{}{time}.{}", name_prefix(self.origin.timeline, index), self.kind.extension())
     }
+
+    /// Encodes the end of the file: the description and the footer.
+    pub(super) fn trailer(&self) -> Vec<u8> {
+        let json = serde_json::to_vec(self).expect("numbers and strings always encode");
+        let length = (json.len() as u32).to_le_bytes();
+        [&json[..], &length, &crc32fast::hash(&json).to_le_bytes(), MAGIC].concat()
+    }
 }
 
 /// Beginning of the names of the files for this index.
@@ -280,10 +287,7 @@ impl PartialFile {
     /// Appends the description, with the size and checksum of the body, and gives the file its name durably.
     pub(super) fn finish(mut self, mut description: FileDescription) -> StorageResult<FileDescription> {
         (description.body_bytes, description.body_crc) = (self.bytes, self.crc.clone().finalize());
-        let mut trailer = serde_json::to_vec(&description).expect("numbers and strings always encode");
-        let (length, crc) = (trailer.len() as u32, crc32fast::hash(&trailer));
-        trailer.extend([&length.to_le_bytes()[..], &crc.to_le_bytes(), MAGIC].concat());
-        self.write(&trailer)?;
+        self.write(&description.trailer())?;
         self.sync()?;
         let named = self.path.with_file_name(description.name());
         fs::rename(&self.path, &named).map_err(|error| io_error("create", &named, error))?;

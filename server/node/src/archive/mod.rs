@@ -17,6 +17,8 @@ mod check;
 mod clock;
 mod errors;
 mod file;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
 mod replay;
 mod retention;
 mod targets;

@@ -39,6 +39,8 @@ mod election_timeout;
 mod entries;
 pub mod errors;
 mod failover;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzzing;
 mod inbound;
 mod log_view;
 mod membership;
@@ -57,7 +59,8 @@ mod start;
 mod status;
 mod sync;
 mod takeover;
-#[cfg(test)]
+#[cfg(any(test, fuzzing))]
+#[cfg_attr(fuzzing, allow(unused, reason = "fuzz targets need only a part"))]
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;

@@ -18,6 +18,8 @@ mod admission;
 pub mod empty_member;
 pub mod facts;
 pub mod frame;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
 pub mod handshake;
 pub mod inbox;
 mod listener;

@@ -25,8 +25,11 @@ mod conformance;
 pub mod data_dir;
 pub(crate) mod dir_changes;
 pub mod disk;
-#[cfg(test)]
+#[cfg(any(test, fuzzing))]
+#[cfg_attr(fuzzing, allow(unused, reason = "fuzz targets need only a part"))]
 mod fault_disk;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
 pub mod log;
 pub mod memory;
 mod real_disk;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::io::{Read, Write};
 use std::ops::ControlFlow;
 
-const MAGIC: &[u8; 8] = b"OARLOCKR";
+pub(super) const MAGIC: &[u8; 8] = b"OARLOCKR";
 const META: u8 = b'M';
 const RECORDS: u8 = b'R';
 /// Number of frames that are written in one batch: enough that the sync of each batch takes a small part of the time.

@@ -19,6 +19,8 @@ mod bridge;
 mod connection;
 mod fast_path;
 mod frame;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
 mod keep_alive;
 mod replies;
 mod request_reader;

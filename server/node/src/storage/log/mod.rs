@@ -18,6 +18,8 @@
 //! Modules in reading order: `record`, `segment`, `spares`, `entry_index`, `recovery`, `writer`, this one.
 
 mod entry_index;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
 mod record;
 mod recovery;
 mod segment;

@@ -68,6 +68,12 @@ impl Decoder {
         self.changes
     }
 
+    /// Size of the entries in the dynamic table, counted anew.
+    #[cfg(any(test, fuzzing))]
+    pub(super) fn table_bytes(&self) -> usize {
+        self.table.iter().map(Field::bytes).sum()
+    }
+
     /// Decodes a block, and calls `each` for each of its headers, in order.
     pub(super) fn decode(&mut self, mut block: &[u8], mut each: impl FnMut(Field)) -> Result<(), Malformed> {
         let mut is_first = true;

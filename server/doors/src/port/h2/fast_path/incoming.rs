@@ -404,7 +404,7 @@ impl<'s> FastPathReader<'s> {
     }
 
     /// Panics if the reader keeps more than it may. `others_max` is the number of streams that `h2` has open.
-    #[cfg(test)]
+    #[cfg(any(test, fuzzing))]
     pub(super) fn check_limits(&self, others_max: usize) {
         assert!(self.rest.len() < HEAD_BYTES + BLOCK_BYTES, "{} bytes of a frame", self.rest.len());
         let (bytes, frames) = self.block.as_ref().map_or((0, 0), |block| (block.bytes.len(), block.frames));

@@ -20,6 +20,8 @@
 //! | `frame` | reads and writes HTTP/2 frames |
 
 mod frame;
+#[cfg(any(test, fuzzing))]
+pub(super) mod fuzzing;
 mod head;
 mod hpack;
 mod huffman;
