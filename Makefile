@@ -124,6 +124,7 @@ endif
 
 fmt: ## rewrite the formatting
 	cargo fmt --all
+	cargo fmt --manifest-path tests/fuzz/Cargo.toml
 
 lint: setup ## check formatting, and run clippy, ruff, mypy and shellcheck
 	@./deploy/setup.sh --lint
@@ -131,6 +132,7 @@ lint: setup ## check formatting, and run clippy, ruff, mypy and shellcheck
 	check cargo clippy $(DEV_FLAGS) --workspace --all-targets -- -D warnings; \
 	check cargo clippy --locked --workspace --no-default-features --bin oarlock --example ask_member -- -D warnings; \
 	check cargo fmt --all --check; \
+	check cargo fmt --manifest-path tests/fuzz/Cargo.toml --check; \
 	check ./deploy/lint-scripts.sh; \
 	exit $$failed
 
@@ -168,8 +170,8 @@ release: #r the same as `make packages`, but compiled for speed and for glibc 2.
 
 # Each part runs even if an earlier one fails.
 nightly: export OARLOCK_REQUIRE = all
-nightly: #t what CI has no time for, in ten hours: docs/testing.md says what runs when
-	@failed=; for part in check-clone check-packages test-all test-optimized conformance console findings offline recovery "soak MINUTES=270" "long-faults MINUTES=30" "atomic MINUTES=60" "services MINUTES=60" "controls MINUTES=30"; do \
+nightly: #t what CI has no time for, in twelve hours: docs/testing.md says what runs when
+	@failed=; for part in check-clone check-packages test-all test-optimized conformance console findings offline recovery fuzz "soak MINUTES=270" "long-faults MINUTES=30" "atomic MINUTES=60" "services MINUTES=60" "controls MINUTES=30"; do \
 	  $(MAKE) $$part || failed+=" make $$part;"; \
 	done; [ -z "$$failed" ] || { echo "failed:$$failed"; exit 1; }
 
@@ -218,6 +220,10 @@ PLANTED := $(foreach crate,state node simulator,$(foreach setting,opt-level=1 co
 planted: setup #t plant each deliberate bug in the simulator's servers, which must find it
 	$(BUILD) $(PLANTED) --features oarlock-simulator/plant --bin sim
 	$(BIN)/sim --plant all --jobs $$(nproc)
+
+fuzz: setup #t coverage-guided fuzzing of the parsers, each for ten minutes: make fuzz SECONDS=30 ONLY=hpack
+	@./deploy/setup.sh --fuzz
+	./tests/fuzz/run.sh $(if $(filter command,$(origin SECONDS)),$(SECONDS),$$((60 * $(or $(MINUTES),10)))) $(ONLY)
 
 soak: setup-tests #t the simulator and real servers under faults for hours: make soak MINUTES=240
 	$(BUILD) $(SERVED) --bin sim --bin oarlock-jepsen

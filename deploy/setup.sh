@@ -5,6 +5,7 @@
 #   --quick-tests  make test          --lint      make lint, licenses    --packages        make packages
 #   --tests        make test-all      --findings  make findings          --check-packages  make check-packages
 #   --pgo          make fast          --console   make console           --old-glibc       make release
+#   --fuzz         make fuzz
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -133,6 +134,9 @@ if [ "${1:-}" = --lint ]; then
     python3 -m venv --clear "$folder"
     "$folder/bin/pip" install --quiet --disable-pip-version-check ruff==0.17.8 mypy==2.5.0
   fi
+fi
+if [ "${1:-}" = --fuzz ] && ! cargo fuzz --version >/dev/null 2>&1; then
+  cargo install --locked --debug cargo-fuzz@0.13.2
 fi
 if [ "${1:-}" = --old-glibc ] && [ "$(uname -m)" = x86_64 ]; then
   newer gxx_linux-64 14 bin/x86_64-conda-linux-gnu-g++ sysroot_linux-64=2.28

@@ -164,6 +164,24 @@ fn everything_is_built_in_one_selection() {
     none("selections of their own in the Makefile", &other.collect::<Vec<_>>());
 }
 
+/// The fuzz targets must test the versions of libraries that the server is built with.
+#[test]
+fn fuzz_targets_have_the_versions_of_the_workspace() {
+    let packages = |path: &str| -> Vec<String> {
+        let text = fs::read_to_string(root().join(path)).expect("it is there");
+        let name_and_version = |package: &str| package.lines().take(2).collect::<Vec<_>>().join(", ");
+        text.split("[[package]]\n").skip(1).map(name_and_version).collect()
+    };
+    let workspace = packages("Cargo.lock");
+    let own = ["\"arbitrary\"", "\"libfuzzer-sys\"", "\"oarlock-fuzz\""];
+    let mut found = packages("tests/fuzz/Cargo.lock");
+    found.retain(|package| !workspace.contains(package) && !own.iter().any(|name| package.contains(name)));
+    none(
+        "other versions; run `cp Cargo.lock tests/fuzz && (cd tests/fuzz && cargo update --workspace)`",
+        &found,
+    );
+}
+
 /// Folders of `server/node` from top to bottom, as `docs/architecture.md` shows them. Each may use only lower ones. For
 /// the server's crates, the compiler checks this.
 const NODE: [&[&str]; 8] = [
