@@ -89,9 +89,11 @@ impl JsonMessageReader {
         }
     }
 
-    /// Parses the first message of the text, and removes it; `None` if the text ends before the message does.
+    /// Parses the first message of the text, and removes it; `None` if the text or the size limit ends
+    /// before the message does.
     fn parse(&mut self) -> Result<Option<Bytes>, Status> {
-        let (message, taken) = self.call.request_from_json(&self.left)?;
+        let allowed = &self.left[..self.left.len().min(self.bytes_max)];
+        let (message, taken) = self.call.request_from_json(allowed)?;
         if message.is_some() {
             let _ = self.left.split_to(taken);
             self.scan = MessageScan::default();

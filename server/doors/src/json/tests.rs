@@ -171,6 +171,23 @@ async fn messages_come_one_by_one_and_a_broken_body_is_reported() {
 }
 
 #[tokio::test]
+async fn the_size_limit_does_not_depend_on_the_chunks() {
+    let watch = call("etcdserverpb.Watch", "Watch");
+    let message = r#"{"create_request":{}}"#;
+    let text = message.repeat(3);
+    for chunk_bytes in [1, message.len(), text.len()] {
+        for (bytes_max, expected) in [(message.len(), 3), (message.len() - 1, 0)] {
+            let chunks = text.as_bytes().chunks(chunk_bytes).map(|chunk| Ok::<_, Infallible>(chunk.to_vec()));
+            let body =
+                (Body::from_stream(stream::iter(chunks.collect::<Vec<_>>())), BufferedBytes::default());
+            let (messages, broken) = lines::messages(watch.clone(), body, bytes_max, false);
+            let count = messages.take_until(broken).count().await;
+            assert_eq!(count, expected, "chunks of {chunk_bytes} bytes, and a limit of {bytes_max}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_message_in_many_chunks_is_parsed_a_few_times() {
     let texts =
         ["{\"create_request\":{\"key\":\"Zm9v\"},\"\\\"}{\":[\"\\\\\",{}]}", " {\"cancel_request\":{}}"];

@@ -6,7 +6,7 @@
 use super::clock::FileClock;
 use crate::consensus::RawEntry;
 use crate::storage::dir_changes::sync_dir;
-use crate::storage::{StorageResult, io_error};
+use crate::storage::{COUNTER_MAX, StorageResult, io_error};
 use bytes::{Buf, Bytes};
 use flate2::Compression;
 use flate2::read::GzDecoder;
@@ -27,6 +27,8 @@ const FOOTER_BYTES: usize = 16;
 const TRAILER_BYTES_MAX: u64 = 4096;
 /// Bytes of an entry before its data: term, kind and length.
 const ENTRY_HEADER_BYTES: usize = 16;
+/// End of the year 9999, the last time that the name of a file can show.
+const WRITTEN_MS_MAX: u64 = 253_402_300_799_999;
 /// Ending of files that are being written.
 pub(super) const PARTIAL: &str = ".partial";
 
@@ -185,6 +187,10 @@ pub(super) fn read_description(path: &Path) -> io::Result<FileDescription> {
     let description: FileDescription = serde_json::from_slice(json).map_err(unreadable)?;
     if description.body_bytes != size - (length + FOOTER_BYTES) as u64 {
         return Err(invalid("it has another size than when it was written"));
+    }
+    let is_beyond_limit = description.first_index.max(description.last_index) > COUNTER_MAX;
+    if is_beyond_limit || description.written_ms > WRITTEN_MS_MAX {
+        return Err(invalid("its description has an impossible index or time"));
     }
     Ok(description)
 }

@@ -47,10 +47,11 @@ pub fn damaged_seeds() -> Vec<Vec<u8>> {
 
 /// Returns the first inputs of [`check_repaired`].
 pub fn repaired_seeds() -> Vec<Vec<u8>> {
-    let mut seed = Vec::new();
-    file::append_entry(&mut seed, &RawEntry { term: 2, kind: 0, data: "one".into() });
-    seed.extend_from_slice(DESCRIPTION.as_bytes());
-    vec![seed]
+    let mut body = Vec::new();
+    file::append_entry(&mut body, &RawEntry { term: 2, kind: 0, data: "one".into() });
+    // The fuzzer hardly finds long numbers by itself.
+    let near_limits = DESCRIPTION.replace(":7,", ":9223372036854775807,").replace(":2,", ":253402300799999,");
+    [DESCRIPTION, &near_limits].map(|json| [&body, json.as_bytes()].concat()).to_vec()
 }
 
 fn encode(description: &mut FileDescription, body: Vec<u8>) -> Vec<u8> {

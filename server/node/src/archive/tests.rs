@@ -370,6 +370,22 @@ fn every_planted_damage_is_found_and_named() {
 }
 
 #[test]
+fn impossible_numbers_behind_a_valid_checksum_are_damage() {
+    let (dir, _writer) = ModelCluster::new(7, 1).archive();
+    let path = dir.path().join(&names(&dir, ".start")[0]);
+    let valid = file::read_description(&path).expect("intact");
+    for description in [
+        FileDescription { written_ms: u64::MAX, ..valid.clone() },
+        FileDescription { first_index: u64::MAX, ..valid.clone() },
+        FileDescription { last_index: u64::MAX, ..valid.clone() },
+    ] {
+        fs::write(&path, description.trailer()).expect("written");
+        let problems = open(&dir).problems();
+        assert!(problems.iter().any(|problem| problem.what.contains("impossible")), "{problems:?}");
+    }
+}
+
+#[test]
 fn a_replay_finds_wrong_entries_in_intact_files() {
     let mut cluster = ModelCluster::new(7, 1);
     let (dir, mut writer) = cluster.archive();

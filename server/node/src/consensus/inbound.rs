@@ -1,6 +1,7 @@
 //! Checks on Raft messages from peers.
 
 use super::{Replica, StepError};
+use crate::storage::COUNTER_MAX;
 use bytes::Bytes;
 use oarlock_types::MemberId;
 use prost_raft::Message as _;
@@ -81,10 +82,35 @@ impl Replica {
         if !travels_between_members(&message) {
             return Err(StepError::Forbidden { kind: message.msg_type });
         }
+        self.check_numbers(&message)?;
         check_entries(&message)?;
         self.check_acknowledged(&message)?;
         self.check_committed(&message)?;
         Ok(message)
+    }
+
+    /// Refuses terms and indexes that no member sends. The raft crate trusts them, and would panic.
+    fn check_numbers(&self, message: &Message) -> Result<(), StepError> {
+        let named = || named_entries(message);
+        let mut counters = [message.term, message.index, message.reject_hint]
+            .into_iter()
+            .chain(named().map(|(index, _)| index));
+        let last_index = self.raw.raft.raft_log.last_index();
+        let what = if message.term == 0 {
+            // The raft crate would take the message for one of its own, and skip the comparison of terms.
+            "it has no term"
+        } else if counters.any(|counter| counter > COUNTER_MAX) {
+            "its term or an index is too large"
+        } else if named().any(|(index, term)| term == 0 && index > last_index) {
+            // The raft crate gives missing entries the term zero, so it would believe that the log has this one.
+            "it names an entry without a term"
+        } else if !named().map(|(_, term)| term).chain([message.term]).is_sorted() {
+            // The terms of a log never fall, and none is later than that of its leader.
+            "the terms of its entries are out of order"
+        } else {
+            return Ok(());
+        };
+        Err(StepError::Malformed(what.to_owned()))
     }
 
     /// Detects lost log entries. The commit index in a heartbeat never exceeds what the leader knows this member to

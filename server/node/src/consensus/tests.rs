@@ -273,6 +273,29 @@ fn messages_that_are_not_for_us_are_refused() {
 }
 
 #[test]
+fn messages_with_impossible_numbers_are_dropped() {
+    let entries = |terms: &[u64]| -> Vec<Entry> {
+        (2..).zip(terms).map(|(index, &term)| Entry { index, term, ..Entry::default() }).collect()
+    };
+    let of_kind = |kind| Message::decode(message(kind, 3)).expect("the message is well-formed");
+    let append = || Message { index: 1, log_term: 1, ..of_kind(MessageType::MsgAppend) };
+    for (name, impossible) in [
+        ("no term", Message { term: 0, commit: 9, ..of_kind(MessageType::MsgHeartbeat) }),
+        ("the last term", Message { term: u64::MAX, ..append() }),
+        ("the last index", Message { index: u64::MAX, ..append() }),
+        ("the last hint", Message { reject_hint: u64::MAX, ..of_kind(MessageType::MsgAppendResponse) }),
+        ("after an entry without a term", Message { index: 9, log_term: 0, commit: 9, ..append() }),
+        ("an entry without a term", Message { entries: entries(&[0]), ..append() }),
+        ("falling terms", Message { entries: entries(&[3, 2]), ..append() }),
+        ("an entry of a later term", Message { entries: entries(&[4]), ..append() }),
+    ] {
+        let mut replica = start(&[1, 2], &MemoryLog::new((1, 1)));
+        let stepped = replica.step(impossible.encode_to_vec().into());
+        assert!(matches!(stepped, Err(StepError::Malformed(_))), "{name}: {stepped:?}");
+    }
+}
+
+#[test]
 fn refused_proposals_come_back() {
     let mut follower = start(&[1, 2], &MemoryLog::new((1, 1)));
     let (back, reason) = follower.propose(EntryStamp::single(0), vec![put("a")]).expect_err("it follows");

@@ -116,6 +116,10 @@ impl StorageError {
     }
 }
 
+/// Upper limit of indexes, terms and other counters in files and messages. No cluster counts that far, and sums of such
+/// numbers do not overflow.
+pub(crate) const COUNTER_MAX: u64 = u64::MAX / 2;
+
 /// Result of a storage operation.
 pub type StorageResult<T> = Result<T, StorageError>;
 

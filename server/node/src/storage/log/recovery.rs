@@ -188,7 +188,7 @@ impl RecoveredLog {
     ) -> StorageResult<()> {
         match record.kind {
             LogRecordKind::Entry => {
-                if record.index > self.entry_index.next_index() {
+                if record.index == 0 || record.index > self.entry_index.next_index() {
                     let what =
                         format!("entry {} follows entry {}", record.index, self.entry_index.next_index() - 1);
                     return Err(damaged(&segment.path, offset as u64, what));

@@ -5,7 +5,7 @@
 
 use super::record::{number32, number64};
 use crate::storage::disk::DiskFile;
-use crate::storage::{StorageError, StorageResult, SyncWork, damaged, io_error};
+use crate::storage::{COUNTER_MAX, StorageError, StorageResult, SyncWork, damaged, io_error};
 use raft::eraftpb::HardState;
 use std::path::{Path, PathBuf};
 
@@ -88,14 +88,18 @@ impl SegmentHeader {
             });
         }
         let number = |position: usize| number64(bytes, 16 + 8 * position);
-        Ok(Self {
+        let header = Self {
             sequence: number(0),
             salt: number(1),
             reset: number(2) != 0,
             next_index: number(3),
             base: (number(4), number(5)),
             hard_state: HardState { term: number(6), vote: number(7), commit: number(8) },
-        })
+        };
+        if ![header.sequence, header.next_index].iter().all(|counter| (1..=COUNTER_MAX).contains(counter)) {
+            return Err(damaged(path, 0, "the segment's head has an impossible number"));
+        }
+        Ok(header)
     }
 }
 

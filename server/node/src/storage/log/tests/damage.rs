@@ -1,7 +1,8 @@
 //! Tests with damaged files.
 
 use super::*;
-use crate::storage::log::segment::SEGMENT_HEADER_BYTES;
+use crate::storage::log::record::RecordEncoder;
+use crate::storage::log::segment::{SEGMENT_HEADER_BYTES, SegmentHeader};
 
 fn reopen(disk: &FaultDisk) -> StorageResult<(SegmentedLog, Option<TornTail>)> {
     SegmentedLog::open(Box::new(disk.copy()), Path::new(DIR), small())
@@ -108,6 +109,25 @@ fn a_commit_beyond_the_end_is_damage() {
     disk.tamper(&segment_paths(&disk)[0], |bytes| bytes[end - 3] ^= 1);
     let error = reopen(&disk).err().expect("damage").to_string();
     assert!(error.contains("known to be committed"), "{error}");
+}
+
+#[test]
+fn impossible_numbers_behind_valid_checksums_are_damage() {
+    let valid = || SegmentHeader { sequence: 1, next_index: 1, ..SegmentHeader::default() };
+    for (header, index) in [
+        (SegmentHeader { next_index: 0, ..valid() }, 1),
+        (SegmentHeader { next_index: u64::MAX, ..valid() }, u64::MAX),
+        (SegmentHeader { sequence: 0, ..valid() }, 1),
+        (SegmentHeader { sequence: u64::MAX, ..valid() }, 1),
+        (valid(), 0),
+    ] {
+        let mut bytes = header.encode().to_vec();
+        RecordEncoder { seed: header.seed(), durable: 0 }.entry(&entry(index, 1), &mut bytes);
+        let disk = FaultDisk::default();
+        let mut file = disk.create(&Path::new(DIR).join(header.file_name())).expect("create");
+        file.write_at(0, &bytes).expect("write");
+        assert!(matches!(reopen(&disk), Err(StorageError::Damaged { .. })), "{header:?}, entry {index}");
+    }
 }
 
 #[test]
