@@ -56,6 +56,12 @@ enum Change {
         from: NameInDir,
         to: NameInDir,
     },
+    /// A rename onto an existing name, whose file stays in the trash. A power cut keeps both parts, or neither.
+    Replaced {
+        from: NameInDir,
+        to: NameInDir,
+        trashed: NameInDir,
+    },
     Exchanged(NameInDir, NameInDir),
 }
 
@@ -91,30 +97,39 @@ impl NameJournal {
     /// Removes a name, and moves the file to the trash.
     pub(super) fn remove(&mut self, from: NameInDir) -> Result<(), Errno> {
         let inode = from.stat()?.st_ino;
-        self.removed_count += 1;
-        let trashed = NameInDir { dir: self.trash.clone(), name: self.removed_count.to_string().into() };
-        from.rename(&trashed)?;
+        let trashed = self.move_to_trash(&from)?;
         self.changes.push((inode, Change::Removed { from, trashed }));
         Ok(())
+    }
+
+    fn move_to_trash(&mut self, entry: &NameInDir) -> Result<NameInDir, Errno> {
+        self.removed_count += 1;
+        let trashed = NameInDir { dir: self.trash.clone(), name: self.removed_count.to_string().into() };
+        entry.rename(&trashed)?;
+        Ok(trashed)
     }
 
     /// Renames a file. A file that had the new name is removed.
     pub(super) fn rename(&mut self, from: NameInDir, to: NameInDir) -> Result<(), Errno> {
         let moved = from.stat()?;
-        match to.stat() {
+        let change = match to.stat() {
             // Both names belong to the same file, and rename(2) leaves both in place.
             Ok(there) if there.st_ino == moved.st_ino => return Ok(()),
             Ok(_) => {
-                self.remove(to.clone())?;
+                let trashed = self.move_to_trash(&to)?;
                 if let Err(error) = from.rename(&to) {
-                    self.take_back_last()?;
+                    trashed.rename(&to)?;
                     return Err(error);
                 }
+                Change::Replaced { from, to, trashed }
             }
-            Err(Errno::ENOENT) => from.rename(&to)?,
+            Err(Errno::ENOENT) => {
+                from.rename(&to)?;
+                Change::Moved { from, to }
+            }
             Err(error) => return Err(error),
-        }
-        self.changes.push((moved.st_ino, Change::Moved { from, to }));
+        };
+        self.changes.push((moved.st_ino, change));
         Ok(())
     }
 
@@ -129,7 +144,7 @@ impl NameJournal {
     /// Records that all changes are durable. Returns the files in the trash that are not needed any more.
     pub(super) fn synced(&mut self) -> Vec<NameInDir> {
         let trashed = |(_, change)| match change {
-            Change::Removed { trashed, .. } => Some(trashed),
+            Change::Removed { trashed, .. } | Change::Replaced { trashed, .. } => Some(trashed),
             Change::Added(_) | Change::Moved { .. } | Change::Exchanged(..) => None,
         };
         self.changes.drain(..).filter_map(trashed).collect()
@@ -149,6 +164,10 @@ impl NameJournal {
             Some((_, Change::Added(entry))) => entry.remove(),
             Some((_, Change::Removed { from, trashed })) => trashed.rename(&from),
             Some((_, Change::Moved { from, to })) => to.rename(&from),
+            Some((_, Change::Replaced { from, to, trashed })) => {
+                to.rename(&from)?;
+                trashed.rename(&to)
+            }
             Some((_, Change::Exchanged(a, b))) => exchange(&a, &b),
         }
     }
@@ -236,6 +255,19 @@ mod tests {
         test.journal.take_back(1).unwrap();
         assert_eq!(test.all(), pairs(&[("a", "a")]));
         assert_eq!(test.journal.len(), 0);
+    }
+
+    #[test]
+    fn a_name_that_a_rename_replaces_is_never_missing() {
+        for (kept, expected) in [(0, &[("a", "a"), ("b", "b")][..]), (1, &[("b", "a")])] {
+            let mut test = Test::new();
+            test.make("a");
+            test.make("b");
+            test.journal.synced();
+            test.journal.rename(test.entry("a"), test.entry("b")).unwrap();
+            test.journal.take_back(kept).unwrap();
+            assert_eq!(test.all(), pairs(expected));
+        }
     }
 
     #[test]
