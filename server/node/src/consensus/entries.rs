@@ -7,7 +7,7 @@ use bytes::Bytes;
 use oarlock_types::command::MembershipChange;
 use oarlock_types::{EntryBody, Index, LogEntry, Term};
 use prost_raft::Message as _;
-use raft::eraftpb::{self, ConfChange, ConfChangeV2, EntryType};
+use raft::eraftpb::{self, ConfChange, ConfChangeTransition, ConfChangeType, ConfChangeV2, EntryType};
 use raft_proto::ConfChangeI as _;
 use slog::{info, warn};
 
@@ -64,16 +64,26 @@ pub fn decode_entry(entry: eraftpb::Entry, conf_state: &Bytes) -> StorageResult<
 /// Decodes the configuration change in an entry; `None` for a normal entry.
 fn conf_change_in(entry: &eraftpb::Entry) -> StorageResult<Option<(ConfChangeV2, MembershipProposal)>> {
     let unreadable = |what: String| StorageError::Unreadable { index: entry.index, what };
+    let undecodable = |error: prost_raft::DecodeError| unreadable(error.to_string());
+    // The raft crate panics when it reads an unknown value of an enumeration.
+    let check_known = |is_known: bool| {
+        if is_known { Ok(()) } else { Err(unreadable("it changes the members in an unknown way".to_owned())) }
+    };
     // The type decides: a configuration change without data is not an empty entry.
-    let change = match EntryType::from_i32(entry.entry_type) {
+    let mut change = match EntryType::from_i32(entry.entry_type) {
         Some(EntryType::EntryNormal) => return Ok(None),
         Some(EntryType::EntryConfChange) => {
-            ConfChange::decode(entry.data.as_slice()).map(ConfChange::into_v2)
+            let single = ConfChange::decode(entry.data.as_slice()).map_err(undecodable)?;
+            check_known(ConfChangeType::is_valid(single.change_type))?;
+            single.into_v2()
         }
-        Some(EntryType::EntryConfChangeV2) => ConfChangeV2::decode(entry.data.as_slice()),
+        Some(EntryType::EntryConfChangeV2) => {
+            ConfChangeV2::decode(entry.data.as_slice()).map_err(undecodable)?
+        }
         None => return Err(unreadable(format!("its kind is {}", entry.entry_type))),
     };
-    let mut change = change.map_err(|error| unreadable(error.to_string()))?;
+    check_known(ConfChangeTransition::is_valid(change.transition))?;
+    check_known(change.changes.iter().all(|single| ConfChangeType::is_valid(single.change_type)))?;
     let membership = membership_in(change.take_context()).map_err(|error| unreadable(error.to_string()))?;
     Ok(Some((change, membership)))
 }

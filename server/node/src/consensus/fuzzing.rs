@@ -165,8 +165,11 @@ pub(crate) fn raft_message_seeds() -> Vec<(u8, Vec<u8>)> {
     let plain = |kind, numbers| [fields(kind, numbers), vec![0]].concat();
     let batch = encode_batch(EntryStamp::default(), &[put("key")]);
     let entry = [&[1, 2, 0, batch.len() as u8], &batch[..]].concat();
+    // A change of the second format, which makes member 4 a voter and removes member 3.
+    let change = b"\x01\x02\x02\x0a\x12\x02\x10\x04\x12\x04\x08\x01\x10\x03".to_vec();
     vec![
         (0, [fields(MessageType::MsgAppend, [2, 3, 2, 4]), entry].concat()),
+        (0, [fields(MessageType::MsgAppend, [2, 3, 2, 4]), change].concat()),
         (0, plain(MessageType::MsgHeartbeat, [2, 0, 0, 3])),
         (0, plain(MessageType::MsgTimeoutNow, [2, 0, 0, 0])),
         (1, plain(MessageType::MsgRequestVote, [3, 3, 2, 0])),

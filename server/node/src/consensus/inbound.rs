@@ -5,7 +5,7 @@ use crate::storage::COUNTER_MAX;
 use bytes::Bytes;
 use oarlock_types::MemberId;
 use prost_raft::Message as _;
-use raft::eraftpb::{Message, MessageType};
+use raft::eraftpb::{EntryType, Message, MessageType};
 
 impl Replica {
     /// Processes a Raft message from a peer. Snapshot messages go to [`step_staged`](Self::step_staged).
@@ -89,7 +89,7 @@ impl Replica {
         Ok(message)
     }
 
-    /// Refuses terms and indexes that no member sends. The raft crate trusts them, and would panic.
+    /// Refuses terms, indexes and types of entries that no member sends. The raft crate trusts them, and would panic.
     fn check_numbers(&self, message: &Message) -> Result<(), StepError> {
         let named = || named_entries(message);
         let mut counters = [message.term, message.index, message.reject_hint]
@@ -107,6 +107,8 @@ impl Replica {
         } else if !named().map(|(_, term)| term).chain([message.term]).is_sorted() {
             // The terms of a log never fall, and none is later than that of its leader.
             "the terms of its entries are out of order"
+        } else if !message.entries.iter().all(|entry| EntryType::is_valid(entry.entry_type)) {
+            "an entry has an unknown type"
         } else {
             return Ok(());
         };

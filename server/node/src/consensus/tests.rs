@@ -9,7 +9,8 @@ use bytes::Bytes;
 use oarlock_types::{EntryBody, EntryStamp, MemberId};
 use prost_raft::Message as _;
 use raft::eraftpb::{
-    ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState, Message, MessageType,
+    ConfChange, ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState, Entry, EntryType, HardState,
+    Message, MessageType,
 };
 use slog::{Discard, Logger, o};
 
@@ -277,6 +278,7 @@ fn messages_with_impossible_numbers_are_dropped() {
     let entries = |terms: &[u64]| -> Vec<Entry> {
         (2..).zip(terms).map(|(index, &term)| Entry { index, term, ..Entry::default() }).collect()
     };
+    let unknown = Entry { index: 2, term: 3, entry_type: 300, ..Entry::default() };
     let of_kind = |kind| Message::decode(message(kind, 3)).expect("the message is well-formed");
     let append = || Message { index: 1, log_term: 1, ..of_kind(MessageType::MsgAppend) };
     for (name, impossible) in [
@@ -288,10 +290,27 @@ fn messages_with_impossible_numbers_are_dropped() {
         ("an entry without a term", Message { entries: entries(&[0]), ..append() }),
         ("falling terms", Message { entries: entries(&[3, 2]), ..append() }),
         ("an entry of a later term", Message { entries: entries(&[4]), ..append() }),
+        ("an entry of an unknown type", Message { entries: vec![unknown], ..append() }),
     ] {
         let mut replica = start(&[1, 2], &MemoryLog::new((1, 1)));
         let stepped = replica.step(impossible.encode_to_vec().into());
         assert!(matches!(stepped, Err(StepError::Malformed(_))), "{name}: {stepped:?}");
+    }
+}
+
+#[test]
+fn a_change_of_an_unknown_type_is_unreadable() {
+    let changes = vec![ConfChangeSingle { change_type: 9, node_id: 2 }];
+    for (kind, data) in [
+        (EntryType::EntryConfChange, ConfChange { change_type: 9, ..ConfChange::default() }.encode_to_vec()),
+        (EntryType::EntryConfChangeV2, ConfChangeV2 { changes, ..ConfChangeV2::default() }.encode_to_vec()),
+        (
+            EntryType::EntryConfChangeV2,
+            ConfChangeV2 { transition: 9, ..ConfChangeV2::default() }.encode_to_vec(),
+        ),
+    ] {
+        let decoded = decode_entry(entry(2, kind, data), &options(&[1]).conf_state);
+        assert!(matches!(decoded, Err(StorageError::Unreadable { index: 2, .. })), "{decoded:?}");
     }
 }
 
