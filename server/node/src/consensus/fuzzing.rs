@@ -24,8 +24,8 @@ pub(crate) struct FuzzedReplica {
 }
 
 impl FuzzedReplica {
-    /// Creates a replica with entries 2 and 3 of term 2, of which the first is committed. By `role`, it is a follower in
-    /// term 2, a candidate before or in term 3, or the leader of term 3.
+    /// Creates a replica with entries 2 and 3 of term 2, of which the first is committed. By `role`, it is a follower
+    /// in term 2, a candidate before or in term 3, or the leader of term 3.
     pub(crate) fn new(role: u8) -> Self {
         let log = MemoryLog::new((1, 1));
         let mut fuzzed = Self { replica: start(&log), log, applied: (1, 1), is_stopped: false };
