@@ -239,15 +239,12 @@ impl RecoveredLog {
         let (base, _) = self.base;
         let last = self.entry_index.next_index() - 1;
         let first = self.entry_index.first_index();
-        if last < base || (first > base + 1 && !self.entry_index.is_empty()) {
+        // Segments are removed only after the base is durable. So a gap is damage, even if no entry follows it.
+        if last < base || first > base + 1 {
             let what = format!("it holds entries {first} to {last}, which do not follow on its base {base}");
             return Err(damaged(dir, 0, what));
         }
         self.entry_index.drop_to(base);
-        if self.entry_index.is_empty() {
-            self.entry_index.restart(base + 1);
-        }
-        let last = self.entry_index.next_index() - 1;
         if self.hard_state.commit > last {
             let what = format!(
                 "entries up to {} are known to be committed but the log ends with entry {last}",

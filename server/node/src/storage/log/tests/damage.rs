@@ -112,6 +112,21 @@ fn a_commit_beyond_the_end_is_damage() {
 }
 
 #[test]
+fn a_lost_base_is_damage_also_if_no_entry_is_left() {
+    let disk = FaultDisk::default();
+    let mut log = open(&disk);
+    fill(&mut log, 1..=3, 1);
+    while log.segments.len() < 2 {
+        keep(&mut log, &[], Some(&state(1, 1, 0))).expect("append");
+    }
+    keep(&mut log, &[], Some(&state(1, 1, 3))).expect("append");
+    log.truncate_front(3).expect("truncate");
+    disk.tamper(&segment_paths(&disk)[0], |bytes| bytes[SEGMENT_HEADER_BYTES..].fill(0));
+    let error = reopen(&disk).err().expect("damage").to_string();
+    assert!(error.contains("do not follow on its base 0"), "{error}");
+}
+
+#[test]
 fn impossible_numbers_behind_valid_checksums_are_damage() {
     let valid = || SegmentHeader { sequence: 1, next_index: 1, ..SegmentHeader::default() };
     for (header, index) in [
