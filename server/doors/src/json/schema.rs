@@ -70,7 +70,7 @@ impl CallSchema {
         let mut values = serde_json::Deserializer::from_slice(text).into_iter::<serde::de::IgnoredAny>();
         match values.next() {
             None => return Ok((None, 0)),
-            Some(Err(error)) if error.is_eof() => return Ok((None, 0)),
+            Some(Err(error)) if error.is_eof() || ends_within_number(text) => return Ok((None, 0)),
             Some(Err(error)) => return Err(Status::invalid_argument(error.to_string())),
             Some(Ok(_)) => {}
         }
@@ -92,6 +92,16 @@ impl CallSchema {
             .map_err(|error| fault(&error))?;
         Ok(text)
     }
+}
+
+/// Returns true if a text lacks only further digits to be the beginning of JSON. `serde_json` reports a number that
+/// ends after its sign, point or `e` as invalid, and not as incomplete.
+fn ends_within_number(text: &[u8]) -> bool {
+    if !matches!(text.last(), Some(b'-' | b'+' | b'.' | b'e' | b'E')) {
+        return false;
+    }
+    let continued = serde_json::from_slice::<serde::de::IgnoredAny>(&[text, b"0"].concat());
+    continued.err().is_none_or(|error| error.is_eof())
 }
 
 fn from_json(kind: MessageDescriptor, text: &[u8]) -> Result<Bytes, Status> {

@@ -79,6 +79,17 @@ fn a_message_that_is_not_whole_is_waited_for() {
 }
 
 #[test]
+fn a_message_may_pause_after_any_byte() {
+    let keep_alive = call("etcdserverpb.Lease", "LeaseKeepAlive");
+    let text = r#"{"ID":-1,"other":[-1.5e+3,2E-1,true,false,null,"\u00fc\nü"]}"#.as_bytes();
+    for end in 0..text.len() {
+        let begun = keep_alive.request_from_json(&text[..end]);
+        assert!(matches!(begun, Ok((None, 0))), "{end} bytes: {begun:?}");
+    }
+    keep_alive.request_from_json(br#"{"ID":1-"#).expect_err("no further byte makes this a number");
+}
+
+#[test]
 fn replies_have_the_schemas_names_and_leave_out_defaults() {
     let kv = KeyValue { key: "foo".into(), create_revision: 5, ..KeyValue::default() };
     let header = pb::ResponseHeader { cluster_id: u64::MAX, ..pb::ResponseHeader::default() };
