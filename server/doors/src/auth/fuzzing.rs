@@ -35,10 +35,9 @@ pub fn check(input: &[u8]) {
         AuthSettings { enabled: true, revision: 9, secret: AuthSecret(Bytes::from_static(SECRET)) };
     let simple = |token: &str| tokens.check(token, &settings, CLUSTER_ID, NOW_MS);
     let hs256 = |token: &str| HS256_CHECKER.check(token, NOW_MS);
-    let text = String::from_utf8_lossy(input);
-    accepts_only(SIMPLE, &text, simple);
-    accepts_only(HS256, &text, hs256);
-    accepts_only(RS256, &text, |token| RS256_CHECKER.check(token, NOW_MS));
+    accepts_only(SIMPLE, input, simple);
+    accepts_only(HS256, input, hs256);
+    accepts_only(RS256, input, |token| RS256_CHECKER.check(token, NOW_MS));
 
     let key = hmac::Key::new(hmac::HMAC_SHA256, SECRET);
     let tag = hmac::sign(&key, &signed_bytes(input, CLUSTER_ID));
@@ -54,14 +53,23 @@ pub fn check(input: &[u8]) {
 /// Returns the first inputs of [`check`].
 pub fn seeds() -> Vec<Vec<u8>> {
     let claims = r#"{"username":"root","revision":7,"nbf":1699999999,"exp":1700000002}"#;
-    let mut seeds = [SIMPLE, HS256, RS256, claims].map(Vec::from).to_vec();
+    let mut seeds = [SIMPLE, HS256, RS256, claims, "\0\0A"].map(Vec::from).to_vec();
     seeds.push([&[1][..], &7_u64.to_be_bytes(), &NOW_MS.to_be_bytes(), &[0; 8], b"root"].concat());
     seeds
 }
 
-fn accepts_only(issued: &str, text: &str, check: impl Fn(&str) -> Option<Caller>) {
+/// Tries the input as a token, and as an edit of the issued one: the distance from the end, the number of bytes to
+/// remove, and the bytes to insert.
+fn accepts_only(issued: &str, input: &[u8], check: impl Fn(&str) -> Option<Caller>) {
     assert_eq!(check(issued), Some(Caller::user("etcd", 5)));
-    assert_eq!(check(text).is_some(), text == issued, "{text:?}");
+    let mut edited = Vec::from(issued);
+    if let [distance, removed, inserted @ ..] = input {
+        let end = issued.len().saturating_sub((*distance).into());
+        edited.splice(end.saturating_sub((*removed).into())..end, inserted.iter().copied());
+    }
+    for token in [input, &edited].map(String::from_utf8_lossy) {
+        assert_eq!(check(&token).is_some(), token == issued, "{token:?}");
+    }
 }
 
 /// Creates a checker. Its key must be in a file for a moment.

@@ -29,14 +29,14 @@ pub fn check_hpack(mut input: &[u8]) {
         let (block, after) = rest.split_at(rest.len().min(u16::from_le_bytes(*length).into()));
         input = after;
         let changes = decoder.changes();
+        // Few valid blocks have long texts, so each block also serves as a value.
+        check_encoding(vec![Field { name: "name".into(), value: Bytes::copy_from_slice(block) }]);
         let Ok(fields) = decode(&mut decoder, block) else { return };
         if decoder.changes() == changes {
             // The reader relies on this when it keeps the result of a block.
             assert_eq!(decode(&mut decoder, block).as_ref(), Ok(&fields), "the same block, the same table");
         }
-        let mut encoded = Vec::new();
-        fields.iter().for_each(|field| hpack::put(&mut encoded, &field.name, &field.value));
-        assert_eq!(decode(&mut Decoder::default(), &encoded), Ok(fields));
+        check_encoding(fields);
         assert!(decoder.table_bytes() <= TABLE_BYTES, "a table of {} bytes", decoder.table_bytes());
     }
 }
@@ -52,6 +52,12 @@ pub fn hpack_seeds() -> Vec<Vec<u8>> {
     ];
     let with_length = |block: &[u8]| [&(block.len() as u16).to_le_bytes(), block].concat();
     vec![blocks.map(with_length).concat()]
+}
+
+fn check_encoding(fields: Vec<Field>) {
+    let mut encoded = Vec::new();
+    fields.iter().for_each(|field| hpack::put(&mut encoded, &field.name, &field.value));
+    assert_eq!(decode(&mut Decoder::default(), &encoded), Ok(fields));
 }
 
 fn decode(decoder: &mut Decoder, block: &[u8]) -> Result<Vec<Field>, Malformed> {
