@@ -91,6 +91,7 @@ async fn a_prefix_goes_back_to_a_time_and_forward_again() {
     assert!(oarlock.text(&["restore", "/shop/", "--at", &time]).ends_with("nothing to change, 2 skipped"));
 
     let undo = shown.split_once("to undo this: oarlock ").expect("it says how").1;
+    let undo = undo.lines().next().expect("it is on one line");
     oarlock.text(&[undo.split_whitespace().collect(), vec!["--yes"]].concat());
     assert_eq!(contents(&client, "/shop/").await, after);
     moments_that_cannot_be_restored(&oarlock, &time, &revision);

@@ -86,12 +86,11 @@ fn begin_anew(
     logger: &Logger,
 ) -> Result<(), MemberStartError> {
     let path = config.data_dir.join(MEMBER).join(KEPT_UNTIL);
+    let note = serde_json::json!({
+        "revision": order.kept_revision, "index": order.kept_index, "stamp_ms": order.kept_stamp_ms,
+    });
     let written = std::fs::File::create(&path).and_then(|mut file| {
-        writeln!(
-            file,
-            "{}",
-            serde_json::json!({ "revision": order.kept_revision, "index": order.kept_index })
-        )?;
+        writeln!(file, "{note}")?;
         file.sync_all()
     });
     written.map_err(|error| io_error("write", &path, error))?;

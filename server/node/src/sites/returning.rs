@@ -1,8 +1,8 @@
 //! Members that come back to a newer timeline. Each returns empty and under a new id, because it may have voted for and
 //! acknowledged entries that this timeline does not have.
 
-use super::{Reaction, SitePosition, SiteReport, reaction};
-use oarlock_types::site::{SiteId, SiteRecord};
+use super::{Reaction, SiteReport, reaction};
+use oarlock_types::site::{SiteId, SiteRecord, TimelineBreak};
 
 /// Selects the members of a site that cannot take part in the timeline of `own` with their data.
 pub fn returning_members<'a>(
@@ -18,8 +18,9 @@ pub fn returning_members<'a>(
     at_site.filter(|other| !other.outranks(own)).filter(must_return).collect()
 }
 
-/// Returns the last position that two histories of a cluster have in common; `None` if neither has left the other.
-pub fn last_shared_position(one: &SiteRecord, other: &SiteRecord) -> Option<SitePosition> {
+/// Returns the break at which two histories of a cluster have parted; `None` if neither has left the other.
+pub fn parting_break(one: &SiteRecord, other: &SiteRecord) -> Option<TimelineBreak> {
     let shared = one.breaks.iter().zip(&other.breaks).take_while(|(one, other)| one == other).count();
-    [one, other].into_iter().filter_map(|record| record.breaks.get(shared)).map(SitePosition::before).min()
+    let next = [one, other].into_iter().filter_map(|record| record.breaks.get(shared));
+    next.min_by_key(|end| (end.revision, end.index)).copied()
 }

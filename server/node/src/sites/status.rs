@@ -1,7 +1,7 @@
 //! Progress of the sites, as one member knows it.
 
 use super::FailoverOrder;
-use oarlock_types::site::{SiteId, SiteRecord, Timeline, TimelineBreak};
+use oarlock_types::site::{SiteId, SiteRecord, Timeline};
 use oarlock_types::{MemberId, Revision};
 use std::sync::Arc;
 
@@ -12,13 +12,6 @@ pub struct SitePosition {
     pub index: u64,
     /// Revision after that entry.
     pub revision: Revision,
-}
-
-impl SitePosition {
-    /// Returns the last position that a failover has kept.
-    pub fn before(end: &TimelineBreak) -> Self {
-        Self { index: end.index.get(), revision: end.revision }
-    }
 }
 
 /// Progress of one site.

@@ -224,8 +224,8 @@ fn a_late_member_takes_the_order_unless_it_knows_too_much() {
     let nodes =
         |site| returning_members(site, &begun, &others).iter().map(|one| one.node.get()).collect::<Vec<_>>();
     assert_eq!((nodes(A), nodes(B)), (vec![1], vec![6]));
-    assert_eq!(last_shared_position(&begun.record, &record()).map(|last| last.revision), Some(Revision(100)));
-    assert_eq!(last_shared_position(&begun.record, &begun.record), None);
+    assert_eq!(parting_break(&begun.record, &record()).map(|last| last.revision), Some(Revision(100)));
+    assert_eq!(parting_break(&begun.record, &begun.record), None);
 }
 
 #[test]

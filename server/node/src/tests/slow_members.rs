@@ -69,8 +69,8 @@ fn a_change_of_the_members_and_later_writes_wait_for_the_own_disk() {
     assert!(matches!(cluster.call(1, MemberRequest::Admin(add)), Some(Ok(_))));
     assert!(is_written(cluster.write(1, put("a", "1"))));
     assert!(cluster.revision(2) < cluster.revision(1));
-    cluster.sync(2);
-    cluster.sync(2);
+    // The change, the later write and the commit of the change each need a sync.
+    (0..3).for_each(|_| cluster.sync(2));
     assert_eq!(cluster.revision(2), cluster.revision(1));
 }
 

@@ -1,16 +1,28 @@
 //! Changes of users, roles and quotas that a failover has lost. They have no revision, so only the log knows them.
 //!
 //! The log also has requests that were refused. A request is therefore listed only if the last state of the old timeline
-//! shows its effect, and an operator can repeat the whole list without granting more than that timeline did.
+//! agrees with it. So an operator can repeat the whole list without granting more than that timeline did.
 
 use crate::consensus::{self, ReplicaStartError};
 use crate::storage::LogStore;
 use oarlock_state::{Machine, View};
 use oarlock_types::auth::{AuthOp, AuthQuery, AuthReply, Password, Permission, ResourceKind, Right};
 use oarlock_types::command::{KeyRange, QueryReply, shown};
-use oarlock_types::quota::{QuotaAmounts, QuotaLimits, QuotaOp, QuotaQuery, QuotaScope};
+use oarlock_types::quota::{QuotaAmounts, QuotaLimits, QuotaOp, QuotaQuery, QuotaScope, UNLIMITED};
 use oarlock_types::{Caller, Command, EntryBody, Index, Query};
 use raft::eraftpb::EntryType;
+
+/// Number of elections that a failover may have needed. Each leaves an empty entry before the failover's own.
+const ELECTIONS_MAX: u64 = 64;
+
+/// The place in the log at which a failover has left the old timeline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct FailoverPosition {
+    /// Index before the failover's entry. The old timeline has other entries where the new one has its elections.
+    pub(super) index: u64,
+    /// Time of the last entry with proposals that both timelines have.
+    pub(super) stamp_ms: u64,
+}
 
 /// A change of users, roles or quotas that only the old timeline had. It contains no secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,7 +35,7 @@ pub struct LostAccessChange {
     pub operation: &'static str,
     /// The user, role or quota that was changed; empty if authentication was switched.
     pub name: String,
-    /// The role or permission that was granted or revoked; otherwise empty.
+    /// The role or permission that was granted or revoked, or the limits of a quota; otherwise empty.
     pub detail: String,
     /// False if no directory knew the change as committed.
     pub is_committed: bool,
@@ -35,23 +47,32 @@ pub(super) struct FinalState<'a> {
     pub(super) view: &'a dyn View,
 }
 
-/// Lists the changes after the entry `kept`, oldest first. Returns `None` if the log no longer has all those entries.
+/// Lists the changes after a failover, oldest first. Returns `None` if the log no longer has all those entries.
 pub(super) fn lost_changes(
     log: &dyn LogStore,
-    kept: Index,
+    failover: FailoverPosition,
     committed: Index,
     state: &FinalState<'_>,
 ) -> Result<Option<Vec<LostAccessChange>>, ReplicaStartError> {
-    if kept.get() + 1 < log.first_index() {
+    if failover.index < log.first_index() {
         return Ok(None);
     }
     let mut changes = Vec::new();
-    consensus::replay(log, kept, &mut |entry| {
+    let mut has_passed_kept = false;
+    let before_elections = failover.index.saturating_sub(ELECTIONS_MAX).max(log.first_index() - 1);
+    consensus::replay(log, Index(before_elections), &mut |entry| {
         if entry.entry_type() != EntryType::EntryNormal {
             return Ok(());
         }
         let entry = consensus::decode_entry(entry, state.machine.conf_state())?;
         let EntryBody::Proposals { stamp, proposals } = entry.body else { return Ok(()) };
+        let stamp_ms = stamp.wall_ms.unwrap_or(stamp.log_ms);
+        if !has_passed_kept && entry.index.get() <= failover.index && stamp_ms == failover.stamp_ms {
+            // This is the last entry that was kept. If no entry has its time, the list begins too early, not too late.
+            has_passed_kept = true;
+            changes.clear();
+            return Ok(());
+        }
         for proposal in proposals {
             let Some((name, detail)) = state.effect_of(&proposal.command) else { continue };
             let operation = proposal.command.audited_operation().expect("changes of access are audited").name;
@@ -60,7 +81,6 @@ pub(super) fn lost_changes(
                 Caller::Anonymous | Caller::Server => None,
             };
             let is_committed = entry.index <= committed;
-            let stamp_ms = stamp.wall_ms.unwrap_or(stamp.log_ms);
             changes.push(LostAccessChange { stamp_ms, user, operation, name, detail, is_committed });
         }
         Ok(())
@@ -74,7 +94,7 @@ impl FinalState<'_> {
         match command {
             Command::Auth(op) if self.shows(op) => Some(describe(op)),
             Command::Quota(QuotaOp::Set { of, limits }) if self.has_limits(of, *limits) => {
-                Some((of.to_string(), String::new()))
+                Some((of.to_string(), describe_limits(*limits)))
             }
             Command::Quota(QuotaOp::Remove { of }) if self.limits_of(of).is_none() => {
                 Some((of.to_string(), String::new()))
@@ -90,8 +110,9 @@ impl FinalState<'_> {
         match op {
             AuthOp::Enable { .. } => is_enabled(),
             AuthOp::Disable => !is_enabled(),
-            // Tokens of the old timeline are of no use to an operator.
-            AuthOp::RotateKey { .. } | AuthOp::DrawKey { .. } => false,
+            AuthOp::RotateKey { .. } => true,
+            // A member draws the first key by itself.
+            AuthOp::DrawKey { .. } => false,
             AuthOp::AddUser { name, .. } => self.roles_of(name).is_some(),
             AuthOp::DeleteUser { name } => self.roles_of(name).is_none(),
             AuthOp::ChangePassword { name, hash } => {
@@ -185,4 +206,13 @@ fn describe_names(kind: Option<ResourceKind>, range: &KeyRange) -> String {
         KeyRange::Span { start, end: None } => format!("from {} on", shown(start)),
     };
     kind.map_or_else(|| names.clone(), |kind| format!("{} {names}", kind.name()))
+}
+
+fn describe_limits(limits: QuotaLimits) -> String {
+    let describe = |(name, limit): (&str, Option<u64>)| match limit? {
+        UNLIMITED => Some(format!("{name} unlimited")),
+        limit => Some(format!("{name} {limit}")),
+    };
+    let named = [("keys", limits.keys), ("bytes", limits.bytes), ("sessions", limits.sessions)];
+    named.into_iter().filter_map(describe).collect::<Vec<_>>().join(", ")
 }

@@ -10,6 +10,7 @@ mod tests;
 
 pub use access::LostAccessChange;
 
+use self::access::FailoverPosition;
 use super::temporary_dir::TemporaryDir;
 use crate::consensus::{self, ReplicaStartError};
 use crate::lifecycle::KEPT_UNTIL;
@@ -176,8 +177,8 @@ pub fn lost_writes(
     }
     replayed?;
     let final_state = access::FinalState { machine: &machine, view: &state };
-    let access_changes = match members.iter().filter_map(|member| member.kept_index).min() {
-        Some(kept) => access::lost_changes(&best.log, Index(kept), Index(committed), &final_state)?,
+    let access_changes = match members.iter().filter_map(|member| member.failover).min() {
+        Some(kept) => access::lost_changes(&best.log, kept, Index(committed), &final_state)?,
         None => None,
     };
     let directory = best.member.path.clone();
@@ -195,8 +196,8 @@ struct OldMember {
     path: PathBuf,
     cluster_id: u64,
     kept_revision: Option<u64>,
-    /// Index of the last entry that the failover has kept. A return by release 0.3 has not noted it.
-    kept_index: Option<u64>,
+    /// Position of the failover in the log. A return by release 0.3 has not noted it.
+    failover: Option<FailoverPosition>,
     /// Lock that keeps a stopped member from starting while its files are copied.
     _lock: Option<File>,
 }
@@ -220,8 +221,8 @@ impl OldMember {
         if path.join("snapshot").join("install.json").exists() {
             return Err(unusable(directory, "stopped while it installed a snapshot; leave it out"));
         }
-        let (kept_revision, kept_index) = read_kept_until(&path.join(KEPT_UNTIL))?;
-        Ok(Self { path, cluster_id: marker.cluster_id, kept_revision, kept_index, _lock: lock })
+        let (kept_revision, failover) = read_kept_until(&path.join(KEPT_UNTIL))?;
+        Ok(Self { path, cluster_id: marker.cluster_id, kept_revision, failover, _lock: lock })
     }
 }
 
@@ -241,8 +242,8 @@ fn lock_for_reading(path: &Path) -> Result<Option<File>, LostWritesError> {
     }
 }
 
-/// Reads the last revision and the last index that the failover has kept.
-fn read_kept_until(path: &Path) -> Result<(Option<u64>, Option<u64>), LostWritesError> {
+/// Reads the last revision that the failover has kept, and its position in the log.
+fn read_kept_until(path: &Path) -> Result<(Option<u64>, Option<FailoverPosition>), LostWritesError> {
     if !path.exists() {
         return Ok((None, None));
     }
@@ -251,7 +252,8 @@ fn read_kept_until(path: &Path) -> Result<(Option<u64>, Option<u64>), LostWrites
     let Some(revision) = json["revision"].as_u64() else {
         return Err(unusable(path, "names no revision; delete it, and give --after-revision"));
     };
-    Ok((Some(revision), json["index"].as_u64()))
+    let position = json["index"].as_u64().zip(json["stamp_ms"].as_u64());
+    Ok((Some(revision), position.map(|(index, stamp_ms)| FailoverPosition { index, stamp_ms })))
 }
 
 /// An open copy of a member's log.

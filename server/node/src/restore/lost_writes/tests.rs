@@ -131,7 +131,9 @@ fn changes_of_users_after_the_kept_entry_are_listed_unless_they_were_refused() {
     let old = [returned(member(root.path(), 9, &log, 9, 10), 6)];
     assert_eq!(list(&old, None).access_changes, None, "the note has no index");
 
-    std::fs::write(old[0].join(KEPT_UNTIL), r#"{"revision": 6, "index": 8}"#).expect("written");
+    // The new timeline has kept entry 8, and has its election at index 9.
+    std::fs::write(old[0].join(KEPT_UNTIL), r#"{"revision": 6, "index": 9, "stamp_ms": 8000}"#)
+        .expect("written");
     let changes = list(&old, None).access_changes.expect("listed");
     let found: Vec<_> =
         changes.iter().map(|one| (one.operation, &one.name[..], &one.detail[..], one.is_committed)).collect();

@@ -6,8 +6,8 @@ use crate::log_format::member_to_proto;
 use crate::request::{AdminRequest, Consistency, MemberReply, MemberRequest, Refusal, WriteRequest};
 use crate::sites::wire::order_to_proto;
 use crate::sites::{
-    FailoverOrder, FailoverPlan, FailoverRequest, SitePosition, SiteReport, find_site, last_shared_position,
-    plan_failover, returning_members, switchover_request,
+    FailoverOrder, FailoverPlan, FailoverRequest, SiteReport, find_site, parting_break, plan_failover,
+    returning_members, switchover_request,
 };
 use futures::future::join_all;
 use oarlock_proto::internal::peer::site_request::Body;
@@ -212,16 +212,15 @@ impl SiteOperations {
         // Below release level 4, two groups that began the same timeline at the same entry have the same breaks.
         let is_rival = report.order.is_none() && report.cluster_id != own.cluster_id;
         let rivals_break = if is_rival { own.record.breaks.last() } else { None };
-        let shared =
-            last_shared_position(&own.record, &report.record).or(rivals_break.map(SitePosition::before));
-        let kept = shared.unwrap_or(report.known);
+        let parting = parting_break(&own.record, &report.record).or(rivals_break.copied());
         let order = ReturnOrder {
             old_member_id: old.node.get(),
             cluster_id: own.cluster_id,
             member_id: node.get(),
             members: members.iter().map(member_to_proto).collect(),
-            kept_revision: kept.revision.get(),
-            kept_index: Some(kept.index),
+            kept_revision: parting.map_or(report.known.revision, |end| end.revision).get(),
+            kept_index: parting.map(|end| end.index.get()),
+            kept_stamp_ms: parting.map_or(0, |end| end.stamp_ms),
         };
         match self
             .ask(&old.peer_urls, &SiteRequest { body: Some(Body::TakeReturn(order)) }, ORDER_TIMEOUT)
