@@ -48,7 +48,16 @@ pub fn check(tree: &TimelineTree, reports: &[SurvivalReport], counted: &[Counted
             let is_later = |one: &CountedMember| one.at > report.at && tree.contains(one.entry, entry);
             report.is_covered && counted.iter().any(|one| one.node == *node && is_later(one))
         };
+        let was_removed = |node: &&MemberId| {
+            let is_earlier =
+                |one: &CountedMember| one.at <= report.at && one.entry.timeline == report.timeline;
+            !report.counted.contains(node) && counted.iter().any(|one| one.node == **node && is_earlier(one))
+        };
         for (head, failover) in tree.failovers().filter(|(head, _)| head.timeline > report.timeline) {
+            if 2 * failover.voters.iter().filter(was_removed).count() > failover.voters.len() {
+                // Removed members that run on unaware can take over by themselves; see `docs/guarantees.md`.
+                continue;
+            }
             let is_bound = |node| report.counted.contains(node) || came_later(node);
             if !tree.contains(head, entry) && failover.voters.iter().any(is_bound) {
                 let what = format!("the failover at {head:?} by {:?} lost {report:?}", failover.voters);
