@@ -37,7 +37,7 @@ impl Severity {
 }
 
 macro_rules! codes {
-    ($($variant:ident = $name:literal, $severity:ident;)*) => {
+    ($($variant:ident = $name:literal, $severity:ident, $summary:literal;)*) => {
         /// Kind of a finding. Worse ones come first.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum FindingCode {
@@ -61,38 +61,58 @@ macro_rules! codes {
                     $(Self::$variant => Severity::$severity,)*
                 }
             }
+
+            /// Sentence without numbers and without names of keys, for metrics and alerts. `member` is the name of
+            /// the member that the finding concerns.
+            pub fn summary(self, member: Option<&str>) -> String {
+                let template = match self {
+                    $(Self::$variant => $summary,)*
+                };
+                template.replace("{member}", member.unwrap_or("the cluster"))
+            }
         }
     };
 }
 
+// `deploy/prometheus/generate.py` makes the alerts from these lines.
 codes! {
-    NoMajority = "no-majority", Broken;
-    NoLeader = "no-leader", Broken;
-    DiskFull = "disk-full", Broken;
-    DamagedData = "damaged-data", Broken;
-    TransactionDamaged = "transaction-damaged", Broken;
-    MajorityAtRisk = "majority-at-risk", AtRisk;
-    MemberSilent = "member-silent", AtRisk;
-    MemberBehind = "member-behind", AtRisk;
-    PeersApart = "peers-apart", AtRisk;
-    ClockOff = "clock-off", AtRisk;
-    SlowDisk = "slow-disk", AtRisk;
-    DiskLow = "disk-low", AtRisk;
-    CertificateEnds = "certificate-ends", AtRisk;
-    CertificateName = "certificate-name", AtRisk;
-    FilesLow = "files-low", AtRisk;
-    QuotaFull = "quota-full", AtRisk;
-    LateHeartbeats = "late-heartbeats", AtRisk;
-    LogLost = "log-lost", AtRisk;
-    TransactionInDoubt = "transaction-in-doubt", AtRisk;
-    UnknownCalls = "unknown-calls", AtRisk;
-    SetAside = "set-aside", AtRisk;
-    SiteBehind = "site-behind", AtRisk;
-    ArchiveOld = "archive-old", AtRisk;
-    UpgradeWaits = "upgrade-waits", Advice;
-    VersionsDiffer = "versions-differ", Advice;
-    OneMachine = "one-machine", Advice;
-    EvenMembers = "even-members", Advice;
-    OpenAccess = "open-access", Advice;
-    ClearText = "clear-text", Advice;
+    NoMajority = "no-majority", Broken, "A majority of the members does not answer";
+    NoLeader = "no-leader", Broken, "The cluster has no leader";
+    DiskFull = "disk-full", Broken, "Writes are refused because {member} is out of space";
+    DamagedData = "damaged-data", Broken, "The data of {member} is damaged";
+    TransactionDamaged = "transaction-damaged", Broken, "A transaction did not end as decided in one of its databases";
+    MajorityAtRisk = "majority-at-risk", AtRisk, "The next failure stops the cluster";
+    MemberSilent = "member-silent", AtRisk, "Member {member} does not answer";
+    MemberUnstable = "member-unstable", AtRisk, "Member {member} keeps failing";
+    MemberBehind = "member-behind", AtRisk, "Member {member} is behind the leader";
+    LeaderChanges = "leader-changes", AtRisk, "The leader changes often";
+    PeersApart = "peers-apart", AtRisk, "Member {member} cannot reach another member that runs";
+    ClockOff = "clock-off", AtRisk, "The clock of {member} differs from the others";
+    SlowDisk = "slow-disk", AtRisk, "The disk of {member} is slow";
+    DiskLow = "disk-low", AtRisk, "The disk of {member} is almost full";
+    BackendQuotaLow = "backend-quota-low", AtRisk, "The state of {member} is near --quota-backend-bytes";
+    CertificateEnds = "certificate-ends", AtRisk, "A certificate of {member} expires soon, or has expired";
+    CertificateName = "certificate-name", AtRisk, "A certificate of {member} is not valid for its address";
+    FilesLow = "files-low", AtRisk, "Member {member} is near its limit of connections";
+    QuotaFull = "quota-full", AtRisk, "A quota is used up";
+    LateHeartbeats = "late-heartbeats", AtRisk, "The leader {member} sends its heartbeats late";
+    LogLost = "log-lost", AtRisk, "Member {member} loses lines of its log or audit log";
+    TransactionInDoubt = "transaction-in-doubt", AtRisk, "A branch of a transaction stays in doubt";
+    UnknownCalls = "unknown-calls", AtRisk, "Calls with an unknown outcome wait for an operator";
+    SetAside = "set-aside", AtRisk, "Requests of a replicated service are set aside";
+    SiteBehind = "site-behind", AtRisk, "A following site is behind";
+    ArchiveOld = "archive-old", AtRisk, "An archive does not advance";
+    UpgradeWaits = "upgrade-waits", Advice, "The release level cannot rise";
+    VersionsDiffer = "versions-differ", Advice, "The members run different versions";
+    OneMachine = "one-machine", Advice, "The cluster stops if one machine fails";
+    EvenMembers = "even-members", Advice, "The number of voting members is even";
+    OpenAccess = "open-access", Advice, "Authentication is off";
+    ClearText = "clear-text", Advice, "A port accepts connections without TLS";
+}
+
+impl FindingCode {
+    /// Returns true if a finding need not last before it counts: it is advice, or sums up the last minutes.
+    pub(crate) fn counts_at_once(self) -> bool {
+        self.severity() == Severity::Advice || matches!(self, Self::MemberUnstable | Self::LeaderChanges)
+    }
 }

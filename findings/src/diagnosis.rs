@@ -3,6 +3,7 @@
 use crate::code::{FindingCode, Severity};
 use crate::facts::{ClusterFacts, UncheckedPart};
 use crate::rules;
+use crate::verdict::ClusterVerdict;
 use std::collections::BTreeMap;
 
 /// Time that a finding worse than advice must last, so that elections and restarts are no findings.
@@ -48,6 +49,30 @@ impl Diagnosis {
     pub fn worst(&self) -> Option<Severity> {
         self.findings.iter().map(|finding| finding.code.severity()).max()
     }
+
+    /// "Healthy", or the worst finding with its details.
+    pub fn verdict(&self) -> ClusterVerdict {
+        self.verdict_with(|finding| finding.says.clone())
+    }
+
+    /// The verdict for readers without a login. It names only members, and stays the same while the finding lasts.
+    pub fn public_verdict(&self) -> ClusterVerdict {
+        self.verdict_with(|finding| format!("{}.", finding.code.summary(self.member_of(finding))))
+    }
+
+    /// Name of the member that a finding concerns, if it concerns one.
+    pub fn member_of(&self, finding: &Finding) -> Option<&str> {
+        self.facts.members.iter().map(|member| member.name.as_str()).find(|name| *name == finding.subject)
+    }
+
+    fn verdict_with(&self, sentence: impl Fn(&Finding) -> String) -> ClusterVerdict {
+        let described = |finding: &Finding| (finding.code.severity(), sentence(finding));
+        ClusterVerdict::new(
+            self.findings.iter().map(described),
+            self.pending.iter().map(described),
+            self.unchecked.len(),
+        )
+    }
 }
 
 /// Remembers since when each finding has lasted. Times are milliseconds on the caller's monotonic clock.
@@ -74,9 +99,9 @@ impl FindingTimer {
             let observed_ms = seen.map_or(0, |(first_ms, _)| now_ms.saturating_sub(*first_ms));
             finding.lasted_ms = finding.lasted_ms.max(observed_ms);
         }
-        let (findings, pending) = all.into_iter().partition(|finding| {
-            finding.code.severity() == Severity::Advice || finding.lasted_ms >= COUNTS_AFTER_MS
-        });
+        let (findings, pending) = all
+            .into_iter()
+            .partition(|finding| finding.code.counts_at_once() || finding.lasted_ms >= COUNTS_AFTER_MS);
         Diagnosis {
             headline: facts.headline(),
             findings,

@@ -2,6 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+/// Period over which members count faults that recur. It covers three of Kubernetes' longest pauses between restarts.
+pub const HISTORY_MS: u64 = 15 * 60_000;
+
 /// Facts about a cluster, as one member has collected them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterFacts {
@@ -48,6 +51,8 @@ pub struct ObservedMember {
     pub version: String,
     /// URLs for clients.
     pub client_urls: Vec<String>,
+    /// URLs for the other members, at which the observer asks it.
+    pub peer_urls: Vec<String>,
     /// The member's answer.
     pub answer: MemberAnswer,
 }
@@ -83,6 +88,14 @@ pub struct MemberFacts {
     pub now_ms: u64,
     /// Time since the member's start.
     pub uptime_ms: u64,
+    /// True if the member was told to stop, and has not ended yet.
+    pub is_stopping: bool,
+    /// Starts within [`HISTORY_MS`] that did not follow a graceful shutdown.
+    pub crashes: u64,
+    /// Times within [`HISTORY_MS`], and since its start, that the member has lost the leadership.
+    pub lost_leaderships: u64,
+    /// Ids of the members that this one has seen fall silent within [`HISTORY_MS`], once for each time.
+    pub outages_seen: Vec<u64>,
     /// Id of the running kernel, which members on one machine share; empty if it is unknown.
     pub machine: String,
     /// Current term.
@@ -109,6 +122,12 @@ pub struct MemberFacts {
     pub sync_us: Option<u64>,
     /// Size of state and log on disk.
     pub data_bytes: u64,
+    /// Size of the state with its history and its recent changes, as the quota counts it. Zero from release 0.3.
+    pub state_bytes: u64,
+    /// Size of the log's files, including the space that they reserve. Zero from release 0.3.
+    pub log_bytes: u64,
+    /// Value of `--quota-backend-bytes`; `None` if there is no such limit, or the release does not report it.
+    pub quota_bytes: Option<u64>,
     /// Free space on the disk of the data directory.
     pub disk_left_bytes: u64,
     /// Free space below which the disk counts as low.
@@ -139,6 +158,8 @@ pub struct MemberFacts {
 pub struct CertificateFacts {
     /// Group that sees the certificate: `clients` or `members`.
     pub shown_to: String,
+    /// Start of the validity, in milliseconds since 1970; zero if it is unknown.
+    pub begins_ms: u64,
     /// Expiry, in milliseconds since 1970.
     pub ends_ms: u64,
     /// Advertised hosts of the member for which the certificate is not valid.

@@ -10,6 +10,7 @@
 //! | `quorum` | which members run, agree and lead; the headline |
 //! | `rules` | the rules and their thresholds |
 //! | `diagnosis` | the output, and the time that a finding must last |
+//! | `verdict` | "Healthy", or the worst finding |
 
 mod code;
 mod diagnosis;
@@ -18,11 +19,13 @@ mod quorum;
 mod rules;
 #[cfg(test)]
 mod tests;
+mod verdict;
 mod wording;
 
 pub use code::{FindingCode, Severity};
 pub use diagnosis::{COUNTS_AFTER_MS, Diagnosis, Finding, FindingTimer};
 pub use facts::{
-    ArchiveFacts, CertificateFacts, ClusterFacts, MemberAnswer, MemberFacts, ObservedMember, RecordFacts,
-    SiteFacts, StuckKind, StuckWork, UncheckedPart,
+    ArchiveFacts, CertificateFacts, ClusterFacts, HISTORY_MS, MemberAnswer, MemberFacts, ObservedMember,
+    RecordFacts, SiteFacts, StuckKind, StuckWork, UncheckedPart,
 };
+pub use verdict::{ClusterHealth, ClusterVerdict};

@@ -66,11 +66,11 @@ impl ClusterFacts {
         member.facts().is_some_and(|facts| facts.applied < self.committed_earlier)
     }
 
-    /// Returns true if a member runs, and nothing shows that it lacks the leader or the cluster's data.
+    /// Returns true if a member runs, and nothing shows that it stops, or lacks the leader or the cluster's data.
     pub(crate) fn agrees(&self, member: &ObservedMember) -> bool {
         let leader = self.leader().map(|leader| leader.id);
         self.is_running(member)
-            && member.facts().is_none_or(|facts| Some(facts.leader) == leader)
+            && member.facts().is_none_or(|facts| Some(facts.leader) == leader && !facts.is_stopping)
             && !self.is_behind(member)
             && !self.damage_alarms.contains(&member.id)
     }

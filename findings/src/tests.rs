@@ -10,6 +10,7 @@ fn healthy(count: u64) -> ClusterFacts {
     let member = |id: u64| {
         let certificate = CertificateFacts {
             shown_to: "clients".into(),
+            begins_ms: NOW_MS - 351 * DAY_MS,
             ends_ms: NOW_MS + 14 * DAY_MS,
             missing_hosts: vec![],
         };
@@ -27,6 +28,9 @@ fn healthy(count: u64) -> ClusterFacts {
             connections: 79,
             connections_max: 100,
             late_heartbeats: 1,
+            state_bytes: 79 << 20,
+            quota_bytes: Some(100 << 20),
+            crashes: 2,
             certificates: vec![certificate],
             ..MemberFacts::default()
         };
@@ -64,6 +68,12 @@ fn set_clock(cluster: &mut ClusterFacts, id: usize, ahead_ms: i64) {
     if let MemberAnswer::Facts { clock_ahead_ms, .. } = &mut cluster.members[id - 1].answer {
         *clock_ahead_ms = ahead_ms;
     }
+}
+
+fn set_validity(cluster: &mut ClusterFacts, age_ms: u64, left_ms: u64) {
+    let certificate = &mut member(cluster, 2).certificates[0];
+    certificate.begins_ms = NOW_MS - age_ms;
+    certificate.ends_ms = NOW_MS + left_ms;
 }
 
 fn stuck(kind: StuckKind, since_ms: Option<u64>) -> StuckWork {
@@ -141,6 +151,20 @@ rules! {
         (member(c, 2).disk_left_bytes, member(c, 2).is_full) = (0, true);
         c.space_alarms = vec![2];
     } => ["disk-full n2"];
+    a_state_is_near_its_quota: 3, |c| member(c, 2).state_bytes = 80 << 20 => ["backend-quota-low n2"];
+    a_state_is_over_its_quota: 3, |c| {
+        member(c, 2).state_bytes = 101 << 20;
+        member(c, 2).is_full = true;
+    } => ["disk-full n2"];
+    a_member_keeps_crashing: 1, |c| member(c, 1).crashes = 3 => ["member-unstable n1", "one-machine cluster"];
+    a_member_keeps_falling_silent: 3, |c| member(c, 2).outages_seen = vec![3; 4] => ["member-unstable n3"];
+    outages_that_two_have_seen_count_once: 3, |c| (1..=2).for_each(|id| member(c, id).outages_seen = vec![3; 3]) => [];
+    leaders_change_often: 5, |c| (1..=5).for_each(|id| member(c, id).lost_leaderships = 1) => ["leader-changes cluster"];
+    four_changes_of_the_leader_are_tolerated: 3, |c| member(c, 2).lost_leaderships = 4 => [];
+    a_member_that_stops_is_no_spare: 3, |c| member(c, 2).is_stopping = true => ["majority-at-risk n2"];
+    a_short_certificate_has_a_quarter_left: 3, |c| set_validity(c, 6 * DAY_MS, 2 * DAY_MS) => [];
+    a_short_certificate_was_not_renewed: 3, |c| set_validity(c, 6 * DAY_MS + 1, 2 * DAY_MS - 1) => ["certificate-ends n2"];
+    a_certificate_of_unknown_age_ends_soon: 3, |c| set_validity(c, NOW_MS, 13 * DAY_MS) => ["certificate-ends n2"];
     an_alarm_names_no_member: 3, |c| c.space_alarms = vec![0] => ["disk-full cluster"];
     data_is_damaged: 5, |c| c.damage_alarms = vec![3] => ["damaged-data n3"];
     data_is_disputed: 3, |c| member(c, 2).is_disputed = true => ["damaged-data n2"];
@@ -270,4 +294,58 @@ fn sentences_have_readable_numbers() {
         "The quota is used up for q1, q2, q3, q4, q5 and 2 more.",
     ];
     assert_eq!(says, expected);
+}
+
+#[test]
+fn a_member_that_refuses_writes_names_the_cause() {
+    let verdict = |state_bytes, quota_bytes, disk_left_bytes| {
+        let diagnosis = after(3, |c| {
+            let own = member(c, 2);
+            *own = MemberFacts { is_full: true, state_bytes, quota_bytes, disk_left_bytes, ..own.clone() };
+        });
+        diagnosis.verdict().sentence
+    };
+    let over_quota =
+        "Broken: n2 refuses writes: its state takes 25 MiB, and --quota-backend-bytes allows 16 MiB.";
+    assert_eq!(verdict(25 << 20, Some(16 << 20), 70 << 30), over_quota);
+    let full_disk = "Broken: n2 refuses writes: its disk has only 9 MiB left.";
+    assert_eq!(verdict(5 << 20, Some(16 << 20), 9 << 20), full_disk);
+    assert_eq!(verdict(0, None, 9 << 20), full_disk);
+    let old_release = "Broken: n2 refuses writes: its state is over --quota-backend-bytes.";
+    assert_eq!(verdict(0, None, 70 << 30), old_release);
+}
+
+#[test]
+fn only_a_cluster_that_was_checked_is_healthy() {
+    let verdict = |diagnosis: Diagnosis| {
+        format!("{} {}", diagnosis.verdict().health.name(), diagnosis.verdict().sentence)
+    };
+    assert_eq!(verdict(after(3, |c| c.is_auth_enabled = false)), "healthy Healthy.");
+    let unchecked = after(3, |c| c.members[1].answer = MemberAnswer::OlderRelease);
+    assert_eq!(verdict(unchecked), "unchecked No problem found, but 1 part was not checked.");
+
+    let mut cluster = healthy(5);
+    cluster.members[2].peer_urls = vec!["http://h:2380".into()];
+    kill(&mut cluster, 3);
+    let at_once = |cluster: &ClusterFacts| verdict(FindingTimer::default().diagnose(cluster.clone(), 0));
+    assert_eq!(
+        at_once(&cluster),
+        "pending Just now: n3 does not answer at http://h:2380: connection refused."
+    );
+    member(&mut cluster, 2).crashes = 3;
+    assert_eq!(
+        at_once(&cluster),
+        "at-risk At risk: n2 crashed or was killed 3 times in the last 15 minutes."
+    );
+    kill(&mut cluster, 4);
+    kill(&mut cluster, 5);
+    assert_eq!(at_once(&cluster), "at-risk Just now: n1 reaches 2 of 5 voting members; a majority is 3.");
+}
+
+#[test]
+fn the_public_verdict_names_members_but_no_keys() {
+    let stuck = after(3, |c| c.records.stuck_work = vec![stuck(StuckKind::RequestsSetAside, None)]);
+    assert_eq!(stuck.public_verdict().sentence, "At risk: Requests of a replicated service are set aside.");
+    let slow = after(3, |c| member(c, 2).sync_us = Some(123_000));
+    assert_eq!(slow.public_verdict().sentence, "At risk: The disk of n2 is slow.");
 }

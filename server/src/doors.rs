@@ -67,7 +67,7 @@ impl RunningServer {
             Authenticator::new(handle.clone(), &config.authentication, logger.clone()).map_err(|error| {
                 MemberStartError::System { what: "cannot sign tokens", source: io::Error::other(error) }
             })?;
-        let doctor = ClusterDoctor::start(&self.node, gate.clone(), config);
+        let doctor = ClusterDoctor::start(&self.node, gate.clone(), config, self.closing.clone());
         let door = NativeDoor::new(handle.clone(), limits, Some(snapshots.clone()), gate.clone())
             .certified(authorities)
             .with_doctor(doctor.clone())

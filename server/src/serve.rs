@@ -3,6 +3,7 @@
 use crate::start::RunningServer;
 use crate::systemd;
 use oarlock_base::config::Config;
+use oarlock_doors::diagnosis::note_graceful_shutdown;
 use oarlock_node::lifecycle::MemberStartError;
 use oarlock_node::runtime::{ExitReason, tokio_runtime};
 use slog::{Logger, info, warn};
@@ -16,7 +17,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 pub fn run(config: &Config, logger: &Logger) -> Result<ExitReason, MemberStartError> {
     let system = |what| move |source| MemberStartError::System { what, source };
     let runtime = tokio_runtime(config.arrangement).map_err(system("cannot start the runtime"))?;
-    runtime.block_on(async {
+    let ending = runtime.block_on(async {
         let mut terminate = signal(SignalKind::terminate()).map_err(system("cannot wait for SIGTERM"))?;
         let mut interrupt = signal(SignalKind::interrupt()).map_err(system("cannot wait for SIGINT"))?;
         let mut member = tokio::select! {
@@ -38,7 +39,11 @@ pub fn run(config: &Config, logger: &Logger) -> Result<ExitReason, MemberStartEr
                 Ok(ExitReason::Stopped)
             }
         }
-    })
+    });
+    if ending.is_ok() {
+        note_graceful_shutdown(&config.data_dir);
+    }
+    ending
 }
 
 async fn either(one: &mut Signal, other: &mut Signal) {

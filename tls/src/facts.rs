@@ -20,6 +20,8 @@ pub struct Facts {
     pub common_name: Option<String>,
     /// The host names and IP addresses that it is for.
     pub names: Vec<String>,
+    /// Time from which it is valid.
+    pub since: SystemTime,
     /// Time of its expiry.
     pub until: SystemTime,
     /// True if it belongs to a certificate authority.
@@ -37,13 +39,15 @@ impl Facts {
         let (_, read) = X509Certificate::from_der(certificate)
             .map_err(|error| TlsError(format!("the certificate cannot be read: {error}")))?;
         let common_name = read.subject().iter_common_name().last().and_then(decode);
-        let seconds = u64::try_from(read.validity().not_after.timestamp()).unwrap_or(0);
+        let time =
+            |seconds: i64| SystemTime::UNIX_EPOCH + Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
         let others = read.subject_alternative_name().ok().flatten();
         let others = others.map(|others| others.value.general_names.as_slice()).unwrap_or_default();
         Ok(Self {
             common_name: common_name.filter(|name| !name.is_empty()),
             names: others.iter().filter_map(shown).collect(),
-            until: SystemTime::UNIX_EPOCH + Duration::from_secs(seconds),
+            since: time(read.validity().not_before.timestamp()),
+            until: time(read.validity().not_after.timestamp()),
             is_authority: read.is_ca(),
             serial: read.raw_serial().to_vec(),
         })

@@ -60,11 +60,12 @@ fn availability(facts: &ClusterFacts) -> Option<Finding> {
 fn silent(facts: &ClusterFacts, member: &ObservedMember) -> Option<Finding> {
     let MemberAnswer::Silent(reason) = &member.answer else { return None };
     let name = &member.name;
+    let address = member.peer_urls.first().map(|url| format!(" at {url}")).unwrap_or_default();
     (!facts.is_running(member)).then(|| {
         finding(
             Code::MemberSilent,
             name,
-            format!("{name} does not answer: {reason}."),
+            format!("{name} does not answer{address}: {reason}."),
             "It gets no writes, and serves no clients.",
             "Start it, or check its machine and network. If its data is lost, run `oarlock member replace`.",
         )

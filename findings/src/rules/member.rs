@@ -10,17 +10,22 @@ use crate::wording::{counted, duration, listed, size};
 const SLOW_SYNC_US: u64 = 100_000;
 /// Remaining validity below which a certificate ends soon. The member's log warns from then on, too.
 const CERTIFICATE_SOON_MS: u64 = 14 * 86_400_000;
+/// Divisor of a short lifetime that replaces that time. Automatic renewal usually begins when a third is left.
+const CERTIFICATE_LAST_PART: u64 = 4;
+/// Part of `--quota-backend-bytes` from which little is left, in percent.
+const QUOTA_PERCENT: u64 = 80;
 /// Part of the allowed connections from which few are left, in percent.
 const CONNECTIONS_PERCENT: u64 = 80;
 /// Number of late heartbeats in the last seconds from which they are no accident.
 const LATE_HEARTBEATS: u64 = 2;
 
 const DISK_FULL: &str = "Writes that need space are refused.";
+const QUOTA_REMEDY: &str = "Delete keys and run `oarlock compact`, or raise --quota-backend-bytes.";
 
 pub(super) fn findings(cluster: &ClusterFacts) -> Vec<Finding> {
     let mut all = Vec::new();
     for (member, facts) in cluster.reporting() {
-        let rules = [damage, disk_space, slow_disk, connections, heartbeats, lost_lines];
+        let rules = [damage, disk_space, backend_quota, slow_disk, connections, heartbeats, lost_lines];
         all.extend(rules.into_iter().filter_map(|rule| rule(&member.name, facts)));
         for certificate in &facts.certificates {
             all.extend(certificate_end(&member.name, certificate, facts.now_ms));
@@ -76,14 +81,40 @@ fn damage(name: &str, facts: &MemberFacts) -> Option<Finding> {
 fn disk_space(name: &str, facts: &MemberFacts) -> Option<Finding> {
     let left = size(facts.disk_left_bytes);
     let remedy = "Free space or enlarge the disk; or delete keys, and run `oarlock compact`.";
-    if facts.is_full {
-        let says =
-            format!("{name} is out of space: its data has {}, and {left} are free.", size(facts.data_bytes));
+    let is_low = facts.disk_left_bytes < facts.disk_low_bytes;
+    if facts.is_full && !is_quota_the_cause(facts) {
+        // Release 0.3 does not report its quota, but nothing else fills a member whose disk has room.
+        if !is_low && facts.state_bytes == 0 {
+            let says = format!("{name} refuses writes: its state is over --quota-backend-bytes.");
+            return Some(finding(Code::DiskFull, name, says, DISK_FULL, QUOTA_REMEDY));
+        }
+        let says = format!("{name} refuses writes: its disk has only {left} left.");
         return Some(finding(Code::DiskFull, name, says, DISK_FULL, remedy));
     }
-    (facts.disk_left_bytes < facts.disk_low_bytes).then(|| {
+    is_low.then(|| {
         let follows = "It refuses writes when the disk is full.";
         finding(Code::DiskLow, name, format!("{name}'s disk has only {left} left."), follows, remedy)
+    })
+}
+
+/// Returns true if the quota explains why a member refuses writes. The member compares its size with the quota only
+/// once a second, so a state that has just shrunk may still be the cause.
+fn is_quota_the_cause(facts: &MemberFacts) -> bool {
+    let has_disk_room = facts.disk_left_bytes >= facts.disk_low_bytes;
+    facts.is_full && facts.quota_bytes.is_some_and(|quota| facts.state_bytes > quota || has_disk_room)
+}
+
+fn backend_quota(name: &str, facts: &MemberFacts) -> Option<Finding> {
+    let quota = facts.quota_bytes?;
+    let usage = format!("{}, and --quota-backend-bytes allows {}", size(facts.state_bytes), size(quota));
+    if is_quota_the_cause(facts) {
+        let says = format!("{name} refuses writes: its state takes {usage}.");
+        return Some(finding(Code::DiskFull, name, says, DISK_FULL, QUOTA_REMEDY));
+    }
+    let percent = facts.state_bytes.saturating_mul(100).checked_div(quota)?;
+    (percent >= QUOTA_PERCENT).then(|| {
+        let says = format!("{name} has used {percent} % of its quota: its state takes {usage}.");
+        finding(Code::BackendQuotaLow, name, says, "It refuses writes above the quota.", QUOTA_REMEDY)
     })
 }
 
@@ -140,8 +171,10 @@ fn lost_lines(name: &str, facts: &MemberFacts) -> Option<Finding> {
 
 fn certificate_end(name: &str, certificate: &CertificateFacts, now_ms: u64) -> Option<Finding> {
     let whom = &certificate.shown_to;
+    let lifetime_ms = certificate.ends_ms.saturating_sub(certificate.begins_ms);
+    let soon_ms = CERTIFICATE_SOON_MS.min(lifetime_ms / CERTIFICATE_LAST_PART);
     let (when, follows) = match certificate.ends_ms.checked_sub(now_ms) {
-        Some(left) if left >= CERTIFICATE_SOON_MS => return None,
+        Some(left) if left >= soon_ms => return None,
         Some(left) => {
             (format!("ends in {}", duration(left)), format!("After that, {whom} cannot connect to it."))
         }

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod member;
+mod recurring;
 mod setup;
 mod work;
 
@@ -14,7 +15,7 @@ const CLUSTER: &str = "cluster";
 
 /// Returns the findings of all rules, the worst first.
 pub(crate) fn findings(facts: &ClusterFacts) -> Vec<Finding> {
-    let mut all = [cluster::findings, member::findings, work::findings, setup::findings]
+    let mut all = [cluster::findings, member::findings, recurring::findings, work::findings, setup::findings]
         .map(|rules| rules(facts))
         .concat();
     all.sort_by(|a, b| (a.code, &a.subject).cmp(&(b.code, &b.subject)));

@@ -24,6 +24,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// Remaining validity from which a warning is logged, and the interval at which it is repeated.
 const SOON: Duration = Duration::from_secs(14 * 86_400);
 const TOLD_EVERY: Duration = Duration::from_secs(86_400);
+/// Divisor of a short lifetime that replaces [`SOON`], as in the finding `certificate-ends`.
+const LAST_PART: u32 = 4;
 /// Remaining validity at which a self-signed certificate is replaced.
 const LAST: Duration = Duration::from_secs(30 * 86_400);
 
@@ -64,6 +66,11 @@ impl CertificateStore {
         };
         shelf.warn_of_names(logger);
         Ok(Arc::new(shelf))
+    }
+
+    /// Returns the start of the certificate's validity.
+    pub fn since(&self) -> SystemTime {
+        self.current.borrow().since
     }
 
     /// Returns the expiry of the certificate.
@@ -152,7 +159,9 @@ impl CertificateStore {
         let mut hangup = signal(SignalKind::hangup()).ok();
         let (mut failure, mut told) = (None, None::<Instant>);
         loop {
-            if self.is_soon(SOON) && told.is_none_or(|at| at.elapsed() > TOLD_EVERY) {
+            let lifetime = self.until().duration_since(self.since()).unwrap_or_default();
+            if self.is_soon(SOON.min(lifetime / LAST_PART)) && told.is_none_or(|at| at.elapsed() > TOLD_EVERY)
+            {
                 told = Some(Instant::now());
                 let days =
                     self.until().duration_since(SystemTime::now()).map_or(0, |left| left.as_secs() / 86_400);

@@ -22,6 +22,8 @@ pub(super) struct HandshakeSetup {
     pub(super) judge: Option<Arc<CertificateVerifier>>,
     /// Certificate of this member, followed by its intermediate certificates.
     pub(super) chain: Vec<CertificateDer<'static>>,
+    /// Start of the certificate's validity.
+    pub(super) since: SystemTime,
     /// Expiry of the certificate.
     pub(super) until: SystemTime,
     certificate_stamps: Vec<Stamp>,
@@ -62,7 +64,7 @@ impl HandshakeSetup {
             ServedCertificate::SelfSigned(years) => self_signed::make(&port.hosts, *years)?,
             ServedCertificate::Nothing => return Err(TlsError("there is no certificate to show".into())),
         };
-        let until = Facts::of(&chain[0])?.until;
+        let Facts { since, until, .. } = Facts::of(&chain[0])?;
         let unusable = |error: rustls::Error| TlsError(format!("TLS cannot be set up: {error}"));
         let builder = ServerConfig::builder_with_provider(security.rules.provider.clone())
             .with_protocol_versions(&security.rules.versions)
@@ -82,7 +84,7 @@ impl HandshakeSetup {
             server.session_storage = Arc::new(NoServerSessionStorage {});
             server.send_tls13_tickets = 0;
         }
-        Ok(Self { server: Arc::new(server), judge, chain, until, certificate_stamps: stamps })
+        Ok(Self { server: Arc::new(server), judge, chain, since, until, certificate_stamps: stamps })
     }
 
     /// Returns whether the files are unchanged since this configuration was made.

@@ -4,6 +4,8 @@
 //! | file | holds |
 //! | --- | --- |
 //! | `own_facts` | this member's facts |
+//! | `crashes` | this member's crashes, which it keeps on disk |
+//! | `recurring` | outages of other members, and lost leaderships |
 //! | `archives` | the latest reports of archivers |
 //! | `peers` | the facts of the other members |
 //! | `survey` | one round of questions, and the facts from this member's state |
@@ -11,13 +13,18 @@
 //! | `visibility` | removes the facts that a caller may not see |
 
 mod archives;
+mod crashes;
 mod own_facts;
 mod peers;
 mod records;
+mod recurring;
 mod survey;
 mod visibility;
 
+pub use crashes::note_graceful_shutdown;
+
 use crate::auth::{AdminAction, Authenticator};
+use crate::port::shutdown::ConnectionShutdown;
 use oarlock_base::config::Config;
 use oarlock_findings::{ArchiveFacts, ClusterFacts, Diagnosis, FindingTimer, RecordFacts};
 use oarlock_node::handle::Handle;
@@ -62,8 +69,13 @@ struct LatestSurvey {
 
 impl ClusterDoctor {
     /// Begins to watch the cluster, and to report this member's facts to the others.
-    pub fn start(node: &MemberRuntime, authenticator: Arc<Authenticator>, config: &Config) -> Arc<Self> {
-        let own = Arc::new(OwnFacts::new(node, config));
+    pub fn start(
+        node: &MemberRuntime,
+        authenticator: Arc<Authenticator>,
+        config: &Config,
+        shutdown: ConnectionShutdown,
+    ) -> Arc<Self> {
+        let own = Arc::new(OwnFacts::new(node, config, shutdown));
         let source: Arc<dyn FactsSource> = own.clone();
         node.transport().serve_facts(Arc::downgrade(&source));
         let doctor = Arc::new(Self {
@@ -106,6 +118,11 @@ impl ClusterDoctor {
     pub(crate) fn latest_diagnosis(&self) -> Option<Diagnosis> {
         let latest = lock(&self.latest);
         latest.ended.map(|_| latest.timer.diagnose(latest.facts.clone(), millis(self.started.elapsed())))
+    }
+
+    /// Id of this member's cluster.
+    pub(crate) fn cluster_id(&self) -> u64 {
+        self.handle.local_member().cluster_id
     }
 
     /// Makes a survey, unless one has just ended.

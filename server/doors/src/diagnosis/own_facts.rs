@@ -1,7 +1,10 @@
 //! Collects the facts about the local member: log, disk, certificates and connections.
 
 use super::archives::ArchiveReports;
+use super::crashes::CrashHistory;
+use super::recurring::RecentFaults;
 use super::{lock, millis};
+use crate::port::shutdown::ConnectionShutdown;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use oarlock_base::config::{Config, Url};
@@ -44,6 +47,9 @@ pub(super) struct OwnFacts {
     /// The facts that never change.
     fixed: MemberFacts,
     started: Instant,
+    shutdown: ConnectionShutdown,
+    crashes: CrashHistory,
+    pub(super) faults: Mutex<RecentFaults>,
     /// Status that the core has published last, and the time at which it was first seen.
     published: Mutex<(Arc<MemberStatus>, Instant)>,
     /// The latest samples, the oldest first.
@@ -65,7 +71,7 @@ struct CounterSample {
 }
 
 impl OwnFacts {
-    pub(super) fn new(node: &MemberRuntime, config: &Config) -> Self {
+    pub(super) fn new(node: &MemberRuntime, config: &Config, shutdown: ConnectionShutdown) -> Self {
         let addresses = &config.addresses;
         let is_peer_port_secure = config.tls.are_peers_secure && !config.tls.may_peers_be_clear;
         let peer_urls = addresses.listen_peer.iter().filter(|_| !is_peer_port_secure);
@@ -73,6 +79,7 @@ impl OwnFacts {
         let fixed = MemberFacts {
             machine: std::fs::read_to_string(BOOT_ID).unwrap_or_default().trim().to_owned(),
             disk_low_bytes: config.bounds.warn_below_on(disk_bytes(&config.data_dir)),
+            quota_bytes: config.emulation.quota_bytes,
             clear_text_urls: addresses
                 .listen_client
                 .iter()
@@ -88,6 +95,9 @@ impl OwnFacts {
             transport: node.transport().clone(),
             fixed,
             started: Instant::now(),
+            shutdown,
+            crashes: CrashHistory::note_start(&config.data_dir, now_ms()),
+            faults: Mutex::default(),
             published: Mutex::new((node.handle().status_now(), Instant::now())),
             samples: Mutex::default(),
             connections: OnceLock::new(),
@@ -144,9 +154,14 @@ impl OwnFacts {
             self.connections.get().map_or((0, 0), |(permits, total)| (permits.available_permits(), *total));
         let answering = lock(&self.answering).clone();
         let reached = answering.into_iter().filter(|member| self.transport.is_connected(*member));
+        let faults = lock(&self.faults);
         MemberFacts {
             now_ms: now_ms(),
             uptime_ms: millis(self.started.elapsed()),
+            is_stopping: self.shutdown.has_begun(),
+            crashes: self.crashes.count(now_ms()),
+            lost_leaderships: faults.lost_leaderships(),
+            outages_seen: faults.outages(),
             term: status.term,
             // A member whose core is stuck neither leads nor follows.
             leader: if self.is_core_stuck() { 0 } else { status.leader.get() },
@@ -156,6 +171,8 @@ impl OwnFacts {
             reaches: reached.map(MemberId::get).collect(),
             sync_us: sync_us(recent.syncs, now.syncs, self.metrics.sync_times.running_for()),
             data_bytes: status.state_bytes + status.overlay_bytes + status.log_bytes,
+            state_bytes: status.state_bytes + status.overlay_bytes,
+            log_bytes: status.log_bytes,
             disk_left_bytes: self.metrics.disk_left.load(Relaxed),
             is_full: status.is_full,
             are_commits_stalled: status.are_commits_stalled,
@@ -187,6 +204,7 @@ impl OwnFacts {
         shown
             .map(|(whom, store)| CertificateFacts {
                 shown_to: whom.to_owned(),
+                begins_ms: to_unix_ms(store.since()),
                 ends_ms: to_unix_ms(store.until()),
                 missing_hosts: store.missing_hosts(),
             })

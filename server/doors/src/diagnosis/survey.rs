@@ -1,5 +1,6 @@
 //! Asks all members for their facts, and combines them with those from the local state.
 
+use super::lock;
 use super::own_facts::OwnFacts;
 use super::peers::FactsLink;
 use futures::future::join_all;
@@ -70,6 +71,8 @@ impl MemberSurvey {
             ..ClusterFacts::default()
         };
         facts.committed_earlier = self.note_committed(begun, facts.committed());
+        let led_term = (status.leader == status.node).then_some(status.term);
+        lock(&self.own.faults).observe(&facts, led_term, begun.into_std());
         facts
     }
 
@@ -115,6 +118,7 @@ fn observed(member: &ClusterMember, answer: MemberAnswer, sites: &SiteStatus) ->
         is_voter: !member.learner,
         version: member.version.clone(),
         client_urls: member.client_urls.clone(),
+        peer_urls: member.peer_urls.clone(),
         answer,
     }
 }

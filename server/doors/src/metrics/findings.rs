@@ -21,8 +21,13 @@ impl fmt::Debug for FindingMetrics {
 
 impl Collector for FindingMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        let one = ConstGauge::new(1_i64);
+        let help = "1, with the id of this member's cluster";
+        let mut family = encoder.encode_descriptor("cluster_info", help, None, metric_type(&one))?;
+        let cluster_id = format!("{:x}", self.0.cluster_id());
+        one.encode(family.encode_family(&[("cluster_id", cluster_id.as_str())])?)?;
         let Some(diagnosis) = self.0.latest_diagnosis() else { return Ok(()) };
-        let (facts, one) = (&diagnosis.facts, ConstGauge::new(1_i64));
+        let facts = &diagnosis.facts;
         let help = "Findings of oarlock doctor, as this member sees the cluster";
         let mut family = encoder.encode_descriptor("findings", help, None, metric_type(&one))?;
         for ((code, member), count) in counts(&diagnosis) {
@@ -33,6 +38,12 @@ impl Collector for FindingMetrics {
         let help = "1, with the state of the cluster in one sentence";
         let mut family = encoder.encode_descriptor("headline", help, None, metric_type(&one))?;
         one.encode(family.encode_family(&[("text", diagnosis.headline.as_str())])?)?;
+        let help =
+            "0 healthy, 1 unchecked, 2 pending, 3 at risk, 4 broken; with the worst finding in one sentence";
+        let mut family = encoder.encode_descriptor("verdict", help, None, metric_type(&one))?;
+        let verdict = diagnosis.public_verdict();
+        let text = escaped(&verdict.sentence);
+        ConstGauge::new(verdict.health as i64).encode(family.encode_family(&[("text", text.as_str())])?)?;
         let own = facts.reporting().find(|(member, _)| member.name == facts.observer);
         let (open, limit) = own.map_or((0, 0), |(_, own)| (own.connections, own.connections_max));
         for (name, help, value) in [
@@ -52,8 +63,7 @@ impl Collector for FindingMetrics {
 fn counts(diagnosis: &Diagnosis) -> BTreeMap<(FindingCode, &str), i64> {
     let mut counts: BTreeMap<_, _> = FindingCode::ALL.iter().map(|code| ((*code, ""), 0)).collect();
     for finding in &diagnosis.findings {
-        let member = diagnosis.facts.members.iter().find(|member| member.name == finding.subject);
-        *counts.entry((finding.code, member.map_or("", |member| &member.name))).or_default() += 1;
+        *counts.entry((finding.code, diagnosis.member_of(finding).unwrap_or_default())).or_default() += 1;
     }
     counts
 }

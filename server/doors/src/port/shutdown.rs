@@ -44,6 +44,11 @@ impl ConnectionShutdown {
         let _ = timeout(PATIENCE, self.busy.wait()).await;
     }
 
+    /// Returns true once the shutdown has begun.
+    pub fn has_begun(&self) -> bool {
+        self.begun.is_cancelled()
+    }
+
     /// Completes when the shutdown begins.
     pub fn wait_for_begin(&self) -> WaitForCancellationFutureOwned {
         self.begun.clone().cancelled_owned()
