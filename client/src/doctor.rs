@@ -11,6 +11,9 @@ use tokio::time::{Instant, timeout_at};
 
 /// Time that the other members still get after the first answer. Each needs up to a second.
 const STRAGGLER_TIME: Duration = Duration::from_millis(1_500);
+/// Time between the two questions for fresh findings. A member shares a survey for 250 ms, and compares each member's
+/// progress with what was committed at a survey at least 900 ms earlier.
+const FRESH_AFTER: Duration = Duration::from_millis(1_200);
 
 impl Client {
     /// Returns the findings about the cluster. Needs the role `operator`, but no majority.
@@ -22,6 +25,23 @@ impl Client {
     /// # Errors
     /// [`Error::NotProposed`] with all tried addresses if no member answers, or else the refusal of a member.
     pub async fn diagnose(&self) -> Result<v1::DiagnoseResponse> {
+        Ok(self.best_diagnosis().await?.1)
+    }
+
+    /// Returns findings from facts that were all collected after this call began, for a decision such as a restart.
+    /// Takes a little over a second, in which a member that lacks earlier writes is found to be behind.
+    ///
+    /// # Errors
+    /// As for [`diagnose`](Self::diagnose), and if the chosen member fails meanwhile.
+    pub async fn diagnose_fresh(&self) -> Result<v1::DiagnoseResponse> {
+        // Asking twice needs no support from the member, so it also works during an upgrade from release 0.3.
+        let (endpoint, _) = self.best_diagnosis().await?;
+        tokio::time::sleep(FRESH_AFTER).await;
+        self.diagnose_at(endpoint, self.inner.options.deadline / 2).await.1
+    }
+
+    /// Returns the endpoint of the best informed member, with its answer.
+    async fn best_diagnosis(&self) -> Result<(String, v1::DiagnoseResponse)> {
         let limit = self.inner.options.deadline / 2;
         let (mut asked, mut end) = (self.endpoints(), Instant::now() + self.inner.options.deadline);
         let mut pending: FuturesUnordered<_> =
@@ -29,10 +49,10 @@ impl Client {
         let (mut answers, mut failures) = (Vec::new(), Vec::new());
         while let Ok(Some((endpoint, answer, urls))) = timeout_at(end, pending.next()).await {
             match answer {
-                Ok(answer) if answer.available && answer.pending.is_empty() => return Ok(answer),
+                Ok(answer) if answer.available && answer.pending.is_empty() => return Ok((endpoint, answer)),
                 Ok(answer) => {
                     end = end.min(Instant::now() + STRAGGLER_TIME);
-                    answers.push(answer);
+                    answers.push((endpoint, answer));
                 }
                 Err(error) => failures.push((endpoint, error)),
             }
@@ -44,7 +64,7 @@ impl Client {
             }
         }
         // A member that has just started has no findings yet, only pending ones.
-        let rank = |answer: &v1::DiagnoseResponse| {
+        let rank = |(_, answer): &(String, v1::DiagnoseResponse)| {
             let running = answer.members.iter().filter(|member| member.role != "silent").count();
             (answer.available, running, answer.findings.len())
         };

@@ -10,6 +10,10 @@ pub struct DoctorArgs {
     /// Leave out the findings with this code, such as open-access. May be repeated, or be a list with commas.
     #[arg(long, value_name = "CODE", value_delimiter = ',', value_parser = code)]
     pub ignore: Vec<String>,
+    /// Exit with 0 only if one member may be restarted now: use fresh facts, count findings that are younger than
+    /// 10 s, and require a majority without that member.
+    #[arg(long, conflicts_with = "watch")]
+    pub before_restart: bool,
     /// Ask again at this interval, and print the result whenever it has changed, until interrupted.
     #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "2s", value_parser = crate::text::time)]
     pub watch: Option<Duration>,

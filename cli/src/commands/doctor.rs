@@ -5,7 +5,7 @@ use crate::error::{CommandError, ExitResult};
 use crate::output::{self, say};
 use oarlock_client::wire::{DiagnoseResponse, DiagnosedFinding, DiagnosedMember};
 use oarlock_client::{Client, Error};
-use oarlock_findings::{COUNTS_AFTER_MS, Severity};
+use oarlock_findings::{COUNTS_AFTER_MS, ClusterVerdict, FindingCode, Severity};
 use serde_json::{Value, json};
 use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime};
@@ -14,6 +14,13 @@ use std::time::{Duration, Instant, SystemTime};
 const UNHEALTHY: u8 = 4;
 /// Label of the parts that were not checked. No other label is longer.
 const UNCHECKED: &str = "UNCHECKED";
+/// Label of the findings that are too young to count.
+const PENDING: &str = "JUST NOW";
+/// Findings about the majority, which `--before-restart` exists to protect.
+const MAJORITY_CODES: [FindingCode; 3] =
+    [FindingCode::NoMajority, FindingCode::NoLeader, FindingCode::MajorityAtRisk];
+/// Smallest number of voters that keeps a majority without one of them.
+const VOTERS_MIN: usize = 3;
 /// Shortest pause of `--watch`. A member answers with the same result for that long.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 
@@ -24,6 +31,9 @@ pub async fn run(common: &CommonArgs, args: DoctorArgs) -> ExitResult {
     if let Some(pause) = args.watch {
         return watch(common, &client, &args.ignore, pause.max(PAUSE_MIN)).await;
     }
+    if args.before_restart {
+        return before_restart(common, &client, &args.ignore).await;
+    }
     let diagnosis = diagnose_outage(&client, &args.ignore).await?;
     if common.is_json() {
         output::print_json(&as_json(&diagnosis));
@@ -33,12 +43,60 @@ pub async fn run(common: &CommonArgs, args: DoctorArgs) -> ExitResult {
     Ok(if worst(&diagnosis) > Some(Severity::Advice) { ExitCode::from(UNHEALTHY) } else { ExitCode::SUCCESS })
 }
 
+/// Answers whether one member, whichever it is, may be restarted now.
+async fn before_restart(common: &CommonArgs, client: &Client, ignored: &[String]) -> ExitResult {
+    if let Some(code) = ignored.iter().find(|code| MAJORITY_CODES.iter().any(|one| one.name() == *code)) {
+        return Err(CommandError::Usage(format!(
+            "--before-restart protects the majority, so it cannot ignore {code}"
+        )));
+    }
+    let diagnosis = without(ignored, client.diagnose_fresh().await.map_err(with_hint)?);
+    let blocker = restart_blocker(&diagnosis);
+    if common.is_json() {
+        let mut result = as_json(&diagnosis);
+        result["may_restart"] = json!(blocker.is_none());
+        result["restart_blocker"] = json!(blocker);
+        output::print_json(&result);
+    } else {
+        let answer = match &blocker {
+            Some(reason) => {
+                format!("Do not restart a member now: {}", output::escaped_line(reason.as_bytes()))
+            }
+            None => "You may restart one member now.".to_owned(),
+        };
+        say!("{}\n\n{answer}", as_text(&diagnosis));
+    }
+    Ok(if blocker.is_some() { ExitCode::from(UNHEALTHY) } else { ExitCode::SUCCESS })
+}
+
+/// Returns the reason why no member may be restarted now, if there is one.
+fn restart_blocker(diagnosis: &DiagnoseResponse) -> Option<String> {
+    // A member that was stopped a moment ago is only a pending finding, and is missing all the same.
+    let mut findings = diagnosis.findings.iter().chain(&diagnosis.pending);
+    if let Some(finding) = findings.find(|finding| severity(finding) > Severity::Advice) {
+        return Some(finding.says.clone());
+    }
+    // The others count a member that hangs as running for another second or two. Only its own facts prove it.
+    let mut running = diagnosis.members.iter().filter(|member| member.role != "silent");
+    if let Some(member) = running.find(|member| member.entries_behind.is_none()) {
+        return Some(format!("{} was not checked.", member.name));
+    }
+    // One or two voters have no finding, although the cluster stops without either.
+    let voters =
+        diagnosis.members.iter().filter(|member| matches!(member.role.as_str(), "leader" | "follower"));
+    (voters.count() < VOTERS_MIN)
+        .then(|| "With fewer than three voting members, every restart stops the cluster.".to_owned())
+}
+
 async fn diagnose(client: &Client, ignored: &[String]) -> Result<DiagnoseResponse, Error> {
-    let mut diagnosis = client.diagnose().await.map_err(with_hint)?;
+    Ok(without(ignored, client.diagnose().await.map_err(with_hint)?))
+}
+
+fn without(ignored: &[String], mut diagnosis: DiagnoseResponse) -> DiagnoseResponse {
     for findings in [&mut diagnosis.findings, &mut diagnosis.pending] {
         findings.retain(|finding| !ignored.contains(&finding.code));
     }
-    Ok(diagnosis)
+    diagnosis
 }
 
 /// Waits to see whether an outage is only an election. The time is counted here, too, because a member that restarts
@@ -103,7 +161,9 @@ async fn watch(common: &CommonArgs, client: &Client, ignored: &[String], pause: 
 fn state(diagnosis: &DiagnoseResponse) -> Vec<String> {
     let findings = diagnosis.findings.iter().map(|finding| format!("{} {}", finding.code, finding.subject));
     let unchecked = diagnosis.unchecked.iter().map(|part| part.subject.clone());
-    findings.chain(unchecked).chain([diagnosis.headline.clone()]).collect()
+    let pending =
+        diagnosis.pending.iter().map(|finding| format!("{PENDING} {} {}", finding.code, finding.subject));
+    findings.chain(pending).chain(unchecked).chain([diagnosis.headline.clone()]).collect()
 }
 
 /// A severity of a later release counts as the worst.
@@ -115,15 +175,27 @@ fn worst(diagnosis: &DiagnoseResponse) -> Option<Severity> {
     diagnosis.findings.iter().map(severity).max()
 }
 
+/// Judges the findings here, because the member does not know which of them are ignored.
+fn verdict(diagnosis: &DiagnoseResponse) -> ClusterVerdict {
+    let described = |finding: &DiagnosedFinding| (severity(finding), finding.says.clone());
+    ClusterVerdict::new(
+        diagnosis.findings.iter().map(described),
+        diagnosis.pending.iter().map(described),
+        diagnosis.unchecked.len(),
+    )
+}
+
 fn as_text(diagnosis: &DiagnoseResponse) -> String {
     // Sentences contain the names of keys, which any client may have chosen.
     let safe = |text: &str| output::escaped_line(text.as_bytes());
     let line = |label: &str, text: String| format!("{label:0$}  {text}", UNCHECKED.len());
-    let mut blocks = vec![safe(&diagnosis.headline)];
+    let mut blocks = vec![format!("{}\n{}", safe(&diagnosis.headline), safe(&verdict(diagnosis).sentence))];
     for finding in &diagnosis.findings {
         let first = line(severity(finding).label(), safe(&format!("{}: {}", finding.code, finding.says)));
         blocks.push([first, line("", safe(&finding.follows)), line("", safe(&finding.remedy))].join("\n"));
     }
+    let pending = diagnosis.pending.iter();
+    blocks.extend(pending.map(|finding| line(PENDING, safe(&format!("{}: {}", finding.code, finding.says)))));
     let unchecked = diagnosis.unchecked.iter();
     blocks.extend(unchecked.map(|part| line(UNCHECKED, safe(&format!("{}: {}", part.subject, part.reason)))));
     blocks.join("\n\n")
@@ -146,8 +218,11 @@ fn as_json(diagnosis: &DiagnoseResponse) -> Value {
     };
     let silent = diagnosis.members.iter().filter(|member| member.role == "silent");
     let unchecked = diagnosis.unchecked.iter();
+    let verdict = verdict(diagnosis);
     json!({
         "headline": diagnosis.headline,
+        "verdict": verdict.sentence,
+        "health": verdict.health.name(),
         "worst": worst(diagnosis).map(Severity::name),
         "observer": diagnosis.observer,
         "members": diagnosis.members.iter().map(member).collect::<Value>(),

@@ -5,7 +5,7 @@ use crate::error::CommandError;
 use crate::output::{self, say};
 use crate::table;
 use futures::stream::{FuturesUnordered, StreamExt};
-use oarlock_client::wire::{StatusResponse, status_response::Role};
+use oarlock_client::wire::{ErrorCode, StatusResponse, status_response::Role};
 use oarlock_client::{Client, Error};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -34,10 +34,29 @@ pub async fn run(common: &CommonArgs, args: StatusArgs) -> Result<ExitCode, Comm
             output::write(format_args!("\x1b[2J\x1b[H")); // clears the screen, cursor to the top left
         }
         print(common, &members);
-        let Some(pause) = args.watch else { break };
+        let failure = failure(&members);
+        let Some(pause) = args.watch else { return failure.map_or(Ok(ExitCode::SUCCESS), Err) };
+        if let Some(failure) = failure {
+            failure.report(common.is_json());
+        }
         tokio::time::sleep(pause).await;
     }
-    Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the error that ends the command: a member has refused, or none has answered. A silent member beside others
+/// is a result, which scripts read from the table.
+fn failure(answers: &[StatusAnswer]) -> Option<CommandError> {
+    let mut errors = answers.iter().filter_map(|(_, status)| status.as_ref().err());
+    if let Some(refusal) = errors.find(|error| is_refusal(error)) {
+        return Some(refusal.clone().into());
+    }
+    let message = "no member answers".to_owned();
+    let is_unanswered = answers.iter().all(|(_, status)| status.is_err());
+    is_unanswered.then(|| Error::NotProposed { code: ErrorCode::Unavailable, message }.into())
+}
+
+fn is_refusal(error: &Error) -> bool {
+    matches!(error, Error::Rejected { .. })
 }
 
 type StatusAnswer = (String, Result<StatusResponse, Error>);
@@ -151,11 +170,14 @@ fn print_table(answers: &[&StatusAnswer]) {
     for (endpoint, status) in answers {
         match status {
             Ok(status) => table.add_row(row(endpoint, status, newest, has_ids)),
+            Err(error) if is_refusal(error) => table.add_row(["?", endpoint, "refused"]),
             Err(_) => table.add_row(["?", endpoint, "no answer"]),
         };
     }
     table::print(table, &OPTIONAL_COLUMNS);
-    for error in answers.iter().filter_map(|(_, status)| status.as_ref().err()) {
+    // `run` reports a refusal, once and with its hint.
+    let errors = answers.iter().filter_map(|(_, status)| status.as_ref().err());
+    for error in errors.filter(|error| !is_refusal(error)) {
         eprintln!("{error}");
     }
     let statuses = answers.iter().filter_map(|(_, status)| status.as_ref().ok());

@@ -3,8 +3,8 @@
 use crate::args::{CommonArgs, UpgradeArgs, UpgradeVerb};
 use crate::error::CommandError;
 use crate::output::{self, say};
-use oarlock_client::Client;
 use oarlock_client::wire::{Hindrance, StatusResponse, Upgrade, status_response::Role};
+use oarlock_client::{Client, Error};
 use serde_json::{Value, json};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -35,10 +35,15 @@ async fn ask(client: &Client) -> Result<Upgrade, CommandError> {
     let endpoints = client.endpoints();
     let asked = endpoints.iter().map(|endpoint| client.status_of(endpoint, ANSWER_TIMEOUT));
     let answers = futures::future::join_all(asked).await;
-    let failed = answers.iter().find_map(|answer| answer.as_ref().err()).map(ToString::to_string);
-    let best = answers.into_iter().flatten().max_by_key(rank);
-    let Some(status) = best else {
-        return Err(CommandError::Local(failed.unwrap_or_else(|| "no member answers".to_owned())));
+    let errors = answers.iter().filter_map(|answer| answer.as_ref().err());
+    // A refusal says more than a silent member, and has its own exit code.
+    let failure = errors.min_by_key(|error| error.is_passing()).cloned();
+    let Some(status) = answers.into_iter().flatten().max_by_key(rank) else {
+        return Err(match failure {
+            Some(refusal @ Error::Rejected { .. }) => refusal.into(),
+            Some(error) => CommandError::Local(error.to_string()),
+            None => CommandError::Local("no member answers".to_owned()),
+        });
     };
     // A member of release 0.1 does not report levels, because it knows only the first one.
     Ok(status.upgrade.unwrap_or_default())
@@ -59,11 +64,10 @@ fn text(upgrade: &Upgrade, verb: Option<UpgradeVerb>) -> String {
         Some(UpgradeVerb::Hold) if level < program_level || *program_level == 0 => {
             lines.push("held: members can return to the release before".to_owned());
         }
-        Some(UpgradeVerb::Hold) => lines.push(
-            "it had risen already: members cannot return to a release that does not know it. \
-             The hold counts for the next upgrade"
-                .to_owned(),
-        ),
+        Some(UpgradeVerb::Hold) => lines.push(format!(
+            "held: the level stays at {level} during the next upgrade, until you run `oarlock upgrade resume`. \
+             Until then, members can return to a release that knows level {level}, but to no earlier one"
+        )),
         Some(UpgradeVerb::Resume) | None => {}
     }
     if !waits_for.is_empty() {
@@ -105,6 +109,10 @@ mod tests {
         assert!(waits.contains("rises when") && waits.contains("n2"), "{waits}");
         assert!(text(&upgrade(0, &[]), None).contains("in a moment"));
         assert!(text(&upgrade(0, &["held"]), Some(UpgradeVerb::Hold)).contains("can return"));
-        assert!(text(&upgrade(1, &[]), Some(UpgradeVerb::Hold)).contains("cannot return"));
+        let before_upgrade = text(&upgrade(1, &[]), Some(UpgradeVerb::Hold));
+        assert!(
+            before_upgrade.contains("\nheld: the level stays at 1")
+                && before_upgrade.contains("no earlier one")
+        );
     }
 }

@@ -7,30 +7,34 @@ use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
 use std::time::{Duration, Instant};
 
-const USAGE: i32 = 2;
-const UNHEALTHY: i32 = 4;
-const REFUSED: i32 = 5;
+pub(super) const USAGE: i32 = 2;
+pub(super) const UNHEALTHY: i32 = 4;
+pub(super) const REFUSED: i32 = 5;
 const NO_ANSWER: i32 = 6;
-const PATIENCE: Duration = Duration::from_secs(90);
+pub(super) const PATIENCE: Duration = Duration::from_secs(90);
 const HEALTHY: &str = "3 of 3 members agree; one may fail.";
 /// Findings that the machine of a test may have for real, and the advice for a cluster on it.
-const IGNORED: &str = "one-machine,open-access,disk-low,slow-disk,late-heartbeats";
+pub(super) const IGNORED: &str = "one-machine,open-access,disk-low,slow-disk,late-heartbeats,leader-changes";
 
 /// Runs doctor with further arguments. Returns its exit code and its result, which is null after an error.
-fn doctor(oarlock: &Oarlock, arguments: &[&str]) -> (i32, Value) {
+pub(super) fn doctor(oarlock: &Oarlock, arguments: &[&str]) -> (i32, Value) {
     let output = oarlock.run(&[&["doctor", "--output", "json", "--ignore", IGNORED], arguments].concat());
     (output.code, serde_json::from_str(&output.out).unwrap_or_default())
 }
 
 /// Returns code and subject of each finding.
-fn findings(result: &Value) -> Vec<String> {
+pub(super) fn findings(result: &Value) -> Vec<String> {
     let text = |value: &Value| value.as_str().expect("text").to_owned();
     let all = result["findings"].as_array().into_iter().flatten();
     all.map(|finding| format!("{} {}", text(&finding["code"]), text(&finding["subject"]))).collect()
 }
 
 /// Runs doctor until its result is as expected.
-async fn until(oarlock: &Oarlock, arguments: &[&str], is_expected: impl Fn(&Value) -> bool) -> (i32, Value) {
+pub(super) async fn until(
+    oarlock: &Oarlock,
+    arguments: &[&str],
+    is_expected: impl Fn(&Value) -> bool,
+) -> (i32, Value) {
     let deadline = Instant::now() + PATIENCE;
     loop {
         let (code, result) = doctor(oarlock, arguments);
@@ -42,7 +46,7 @@ async fn until(oarlock: &Oarlock, arguments: &[&str], is_expected: impl Fn(&Valu
     }
 }
 
-fn is_healthy(result: &Value) -> bool {
+pub(super) fn is_healthy(result: &Value) -> bool {
     result["headline"] == HEALTHY
         && ["findings", "pending", "unchecked"].iter().all(|list| result[list] == json!([]))
 }

@@ -5,6 +5,7 @@ mod atomic;
 mod bench;
 mod doctor;
 mod groups;
+mod health;
 mod holds;
 mod input;
 mod locks;
