@@ -34,6 +34,7 @@ tests:
   - name: unchecked
     interval: 1m
     input_series:
+      - {series: 'oarlock_available{instance="n1"}', values: 1x6}
       - {series: 'oarlock_unchecked{instance="n1"}', values: 1 1 1 1 1 1 0}
     promql_expr_test:
       - {eval_time: 4m, expr: *firing, exp_samples: []}
@@ -118,6 +119,17 @@ tests:
       - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="member-silent", severity="at-risk"}', value: 1}]}
       - *silent
 
+  - name: member-unstable
+    interval: 1m
+    input_series:
+      - *n1
+      - *n2
+      - {series: 'oarlock_findings{instance="n1", code="member-unstable"}', values: 0 0 0 1 0}
+      - {series: 'oarlock_findings{instance="n2", code="member-unstable"}', values: 0 0 0 1 0}
+    promql_expr_test:
+      - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="member-unstable", severity="at-risk"}', value: 1}]}
+      - *silent
+
   - name: member-behind
     interval: 1m
     input_series:
@@ -127,6 +139,17 @@ tests:
       - {series: 'oarlock_findings{instance="n2", code="member-behind"}', values: 0 0 0 1 0}
     promql_expr_test:
       - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="member-behind", severity="at-risk"}', value: 1}]}
+      - *silent
+
+  - name: leader-changes
+    interval: 1m
+    input_series:
+      - *n1
+      - *n2
+      - {series: 'oarlock_findings{instance="n1", code="leader-changes"}', values: 0 0 0 1 0}
+      - {series: 'oarlock_findings{instance="n2", code="leader-changes"}', values: 0 0 0 1 0}
+    promql_expr_test:
+      - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="leader-changes", severity="at-risk"}', value: 1}]}
       - *silent
 
   - name: peers-apart
@@ -171,6 +194,17 @@ tests:
       - {series: 'oarlock_findings{instance="n2", code="disk-low"}', values: 0 0 0 1 0}
     promql_expr_test:
       - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="disk-low", severity="at-risk"}', value: 1}]}
+      - *silent
+
+  - name: backend-quota-low
+    interval: 1m
+    input_series:
+      - *n1
+      - *n2
+      - {series: 'oarlock_findings{instance="n1", code="backend-quota-low"}', values: 0 0 0 1 0}
+      - {series: 'oarlock_findings{instance="n2", code="backend-quota-low"}', values: 0 0 0 1 0}
+    promql_expr_test:
+      - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="backend-quota-low", severity="at-risk"}', value: 1}]}
       - *silent
 
   - name: certificate-ends

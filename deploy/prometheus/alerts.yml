@@ -1,30 +1,68 @@
 # Alerts for Oarlock, under the names of the findings of `oarlock doctor`. docs/monitoring.md explains how to use them.
+# generate.py writes this file.
 #
 # The members apply the rules, and wait 10 s before a finding counts. So these alerts need no thresholds and no `for`.
-# Members with the same labels `job` and `cluster` are one cluster.
+# Members with the same labels `job`, `cluster` and `namespace` that report the same `cluster_id` are one cluster.
 groups:
   - name: oarlock
     rules:
-      # A member that is cut off sees all others as silent. Its view counts only if no member has a working cluster.
-      - record: oarlock:findings
+      # The members that answer; 1 for those with a working cluster. Release 0.3 reports no `cluster_id`.
+      - record: oarlock:members
         expr: >-
-          max by (job, cluster, code, member) (
-            oarlock_findings and on (job, cluster, instance)
-            (oarlock_available == on (job, cluster) group_left () max by (job, cluster) (oarlock_available))
+          max by (job, cluster, namespace, cluster_id, instance, pod) (
+            oarlock_available * on (job, cluster, namespace, instance) group_left (cluster_id)
+            max by (job, cluster, namespace, cluster_id, instance) (oarlock_cluster_info)
+            or on (job, cluster, namespace, instance) oarlock_available
           )
 
-      # No finding: `oarlock doctor` ends with exit code 6.
+      # The same, and the former members that are still targets, however long they are down.
+      - record: oarlock:known_members
+        expr: >-
+          oarlock:members
+          or on (job, cluster, namespace, instance)
+          (last_over_time(oarlock:known_members[1h]) and on (job, cluster, namespace, instance) up == 0)
+
+      # A member that is cut off sees all others as silent. Its view counts only if no member has a working cluster.
+      - record: oarlock:observers
+        expr: >-
+          group by (job, cluster, namespace, cluster_id, instance) (
+            oarlock:members == on (job, cluster, namespace, cluster_id) group_left ()
+            max by (job, cluster, namespace, cluster_id) (oarlock:members)
+          )
+
+      - record: oarlock:findings
+        expr: >-
+          max by (job, cluster, namespace, cluster_id, code, member) (
+            oarlock_findings * on (job, cluster, namespace, instance) group_left (cluster_id) oarlock:observers
+          )
+
+      # Clusters that were there in the last day, and of which no member answers. An address or a pod that answers for
+      # another cluster was restored or reused on purpose. Members without `cluster_id` may have got one by an upgrade.
+      - record: oarlock:lost_clusters
+        expr: >-
+          count by (job, cluster, namespace, cluster_id) (
+            last_over_time(oarlock:known_members[1d])
+            unless on (job, cluster, namespace, instance) oarlock:members
+            unless on (job, cluster, namespace, pod) oarlock:members{pod!=""}
+          )
+          unless on (job, cluster, namespace, cluster_id)
+          (oarlock:members or count by (job, cluster, namespace) (oarlock:members))
+
       - alert: no-answer
-        expr: max by (job, cluster) (up{job=~"oarlock.*"}) == 0
+        expr: >-
+          oarlock:lost_clusters
+          or on (job, cluster, namespace) max by (job, cluster, namespace) (up{job=~"oarlock.*"}) == 0
         for: 10s
         labels: {severity: broken}
         annotations:
           summary: No member answers Prometheus
           manual: docs/monitoring.md#alerts
 
-      # No finding: the alerts about such a part are silent, whether it is healthy or not.
       - alert: unchecked
-        expr: min by (job, cluster) (oarlock_unchecked) > 0
+        expr: >-
+          min by (job, cluster, namespace, cluster_id) (
+            oarlock_unchecked * on (job, cluster, namespace, instance) group_left (cluster_id) oarlock:observers
+          ) > 0
         for: 5m
         labels: {severity: advice}
         annotations:
@@ -56,7 +94,7 @@ groups:
         expr: oarlock:findings{code="damaged-data"} > 0
         labels: {severity: broken}
         annotations:
-          summary: The alarm CORRUPT is raised for {{ or $labels.member "the cluster" }}
+          summary: The data of {{ or $labels.member "the cluster" }} is damaged
           manual: docs/findings.md#damaged-data
 
       - alert: transaction-damaged
@@ -77,63 +115,84 @@ groups:
         expr: oarlock:findings{code="member-silent"} > 0
         labels: {severity: at-risk}
         annotations:
-          summary: Member {{ $labels.member }} does not answer
+          summary: Member {{ or $labels.member "the cluster" }} does not answer
           manual: docs/findings.md#member-silent
+
+      - alert: member-unstable
+        expr: oarlock:findings{code="member-unstable"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: Member {{ or $labels.member "the cluster" }} keeps failing
+          manual: docs/findings.md#member-unstable
 
       - alert: member-behind
         expr: oarlock:findings{code="member-behind"} > 0
         labels: {severity: at-risk}
         annotations:
-          summary: Member {{ $labels.member }} is behind the leader
+          summary: Member {{ or $labels.member "the cluster" }} is behind the leader
           manual: docs/findings.md#member-behind
+
+      - alert: leader-changes
+        expr: oarlock:findings{code="leader-changes"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: The leader changes often
+          manual: docs/findings.md#leader-changes
 
       - alert: peers-apart
         expr: oarlock:findings{code="peers-apart"} > 0
         labels: {severity: at-risk}
         annotations:
-          summary: Member {{ $labels.member }} cannot reach another member that runs
+          summary: Member {{ or $labels.member "the cluster" }} cannot reach another member that runs
           manual: docs/findings.md#peers-apart
 
       - alert: clock-off
         expr: oarlock:findings{code="clock-off"} > 0
         labels: {severity: at-risk}
         annotations:
-          summary: The clock of {{ $labels.member }} differs from the others
+          summary: The clock of {{ or $labels.member "the cluster" }} differs from the others
           manual: docs/findings.md#clock-off
 
       - alert: slow-disk
         expr: oarlock:findings{code="slow-disk"} > 0
         labels: {severity: at-risk}
         annotations:
-          summary: The disk of {{ $labels.member }} is slow
+          summary: The disk of {{ or $labels.member "the cluster" }} is slow
           manual: docs/findings.md#slow-disk
 
       - alert: disk-low
         expr: oarlock:findings{code="disk-low"} > 0
         labels: {severity: at-risk}
         annotations:
-          summary: The disk of {{ $labels.member }} is almost full
+          summary: The disk of {{ or $labels.member "the cluster" }} is almost full
           manual: docs/findings.md#disk-low
+
+      - alert: backend-quota-low
+        expr: oarlock:findings{code="backend-quota-low"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: The state of {{ or $labels.member "the cluster" }} is near --quota-backend-bytes
+          manual: docs/findings.md#backend-quota-low
 
       - alert: certificate-ends
         expr: oarlock:findings{code="certificate-ends"} > 0
         labels: {severity: at-risk}
         annotations:
-          summary: A certificate of {{ $labels.member }} expires within 14 days
+          summary: A certificate of {{ or $labels.member "the cluster" }} expires soon, or has expired
           manual: docs/findings.md#certificate-ends
 
       - alert: certificate-name
         expr: oarlock:findings{code="certificate-name"} > 0
         labels: {severity: at-risk}
         annotations:
-          summary: A certificate of {{ $labels.member }} is not valid for its address
+          summary: A certificate of {{ or $labels.member "the cluster" }} is not valid for its address
           manual: docs/findings.md#certificate-name
 
       - alert: files-low
         expr: oarlock:findings{code="files-low"} > 0
         labels: {severity: at-risk}
         annotations:
-          summary: Member {{ $labels.member }} is near its limit of connections
+          summary: Member {{ or $labels.member "the cluster" }} is near its limit of connections
           manual: docs/findings.md#files-low
 
       - alert: quota-full
@@ -147,14 +206,14 @@ groups:
         expr: oarlock:findings{code="late-heartbeats"} > 0
         labels: {severity: at-risk}
         annotations:
-          summary: The leader {{ $labels.member }} sends its heartbeats late
+          summary: The leader {{ or $labels.member "the cluster" }} sends its heartbeats late
           manual: docs/findings.md#late-heartbeats
 
       - alert: log-lost
         expr: oarlock:findings{code="log-lost"} > 0
         labels: {severity: at-risk}
         annotations:
-          summary: Member {{ $labels.member }} loses lines of its log or audit log
+          summary: Member {{ or $labels.member "the cluster" }} loses lines of its log or audit log
           manual: docs/findings.md#log-lost
 
       - alert: transaction-in-doubt

@@ -2,9 +2,9 @@
 
 use oarlock_findings::FindingCode;
 use oarlock_tests::root;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use std::process::Command;
+use std::process::{Command, Output};
 
 const ALERTS: &str = "deploy/prometheus/alerts.yml";
 const ALERT_TESTS: &str = "deploy/prometheus/alerts.test.yml";
@@ -48,12 +48,33 @@ fn every_finding_has_an_alert_with_a_test() {
     }
 }
 
-#[test]
-fn alerts_fire_and_fall_silent() {
-    let tested = Command::new("promtool").args(["test", "rules", ALERT_TESTS]).current_dir(root()).output();
-    let Ok(output) = tested else { return oarlock_skip::skip("promtool", "it is not installed") };
+fn assert_succeeds(output: Output) {
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.status.success(), "{text}");
+}
+
+fn test_rules(file: &str) {
+    let tested = Command::new("promtool").args(["test", "rules", file]).current_dir(root()).output();
+    let Ok(output) = tested else { return oarlock_skip::skip("promtool", "it is not installed") };
+    assert_succeeds(output);
+}
+
+#[test]
+fn alerts_fire_and_fall_silent() {
+    test_rules(ALERT_TESTS);
+}
+
+#[test]
+fn alerts_fire_for_the_lost_one_of_two_clusters_in_a_job() {
+    test_rules("deploy/prometheus/clusters.test.yml");
+}
+
+#[test]
+fn both_files_of_alerts_are_current() {
+    let checked =
+        Command::new("python3").arg(root().join("deploy/prometheus/generate.py")).arg("--check").output();
+    let Ok(output) = checked else { return oarlock_skip::skip("python3", "it is not installed") };
+    assert_succeeds(output);
 }
 
 /// Returns the metrics in a PromQL query: all words but labels, functions and operators.
@@ -68,10 +89,11 @@ fn metrics_in(query: &str) -> Vec<&str> {
         rest = match first {
             '{' => behind('}'),
             '[' => behind(']'),
+            '"' => rest[1..].split_once('"').expect("quotes are closed").1,
             _ if word.is_empty() => &rest[first.len_utf8()..],
             _ if WITH_LABELS.contains(&word) => behind(')'),
             _ if first.is_ascii_digit()
-                || word == "and"
+                || ["and", "or", "unless"].contains(&word)
                 || next.starts_with('(')
                 || next.starts_with("by ") =>
             {
@@ -90,7 +112,9 @@ fn metrics_in(query: &str) -> Vec<&str> {
 fn unknown_metrics(query: &str) -> Vec<String> {
     let page = read("docs/metrics.md");
     let section = page.split("\n## ").find(|section| section.starts_with("Metrics of a member"));
-    let mut known = BTreeSet::from(["up".to_owned(), "oarlock:findings".to_owned()]);
+    let alerts = read(ALERTS);
+    let recorded = alerts.lines().filter_map(|line| line.trim().strip_prefix("- record: "));
+    let mut known: BTreeSet<String> = recorded.chain(["up"]).map(str::to_owned).collect();
     for row in section.expect("the page has it").lines().filter_map(|line| line.strip_prefix("| `")) {
         let (name, rest) = row.split_once("` | ").expect("a name and a type");
         let endings: &[&str] =
@@ -122,4 +146,55 @@ fn alerts_and_dashboard_use_only_metrics_that_exist() {
     }
     assert!(queries.len() > FindingCode::ALL.len() + 20, "the queries were not found");
     assert_eq!(queries.into_iter().flat_map(unknown_metrics).collect::<Vec<_>>(), [""; 0]);
+}
+
+/// Runs the dashboard's queries in promtool. The cluster a1 is dead. Healthy members in its job differ from it in the
+/// label `cluster`, in `namespace`, or only in their cluster's id.
+#[test]
+fn the_dashboard_shows_nothing_of_other_clusters_for_a_dead_one() {
+    let dashboard: Value = serde_json::from_str(&read("deploy/grafana/oarlock.json")).expect("it is JSON");
+    let panels = dashboard["panels"].as_array().expect("it has panels");
+    let targets = panels.iter().filter_map(|panel| panel["targets"].as_array()).flatten();
+    let queries: Vec<&str> = targets.map(|target| target["expr"].as_str().expect("a query")).collect();
+    let others = [
+        r#"job="j", cluster="staging", namespace="prod", instance="a""#,
+        r#"job="j", cluster="eu", namespace="staging", instance="b""#,
+        r#"job="j", cluster="eu", namespace="prod", instance="c""#,
+    ];
+    let metrics: BTreeSet<&str> = queries.iter().flat_map(|query| metrics_in(query)).collect();
+    let mut series = Vec::new();
+    for (labels, metric) in
+        others.iter().flat_map(|labels| metrics.iter().map(move |metric| (labels, metric)))
+    {
+        let own = match *metric {
+            "oarlock_cluster_info" => r#"cluster_id="b2""#,
+            "oarlock_verdict" | "oarlock_headline" => r#"text="Healthy.""#,
+            "oarlock_findings" => r#"severity="broken""#,
+            _ => r#"le="+Inf", grpc_type="unary""#,
+        };
+        let values = if *metric == "oarlock_verdict" { "0x5" } else { "1x5" };
+        series.push(json!({ "series": format!("{metric}{{{labels}, {own}}}"), "values": values }));
+    }
+    let check = |query: &str, cluster_id: &str, samples: Value| {
+        let variables = [
+            ("$job", "j"),
+            ("$cluster_id", cluster_id),
+            ("$cluster", "eu"),
+            ("$namespace", "prod"),
+            ("$__rate_interval", "4m"),
+        ];
+        let filled =
+            variables.iter().fold(query.to_owned(), |query, (name, value)| query.replace(name, value));
+        json!({ "expr": filled, "eval_time": "5m", "exp_samples": samples })
+    };
+    let mut checks = vec![
+        check(queries[0], "a1", json!([{ "labels": r#"{text="No member answers."}"#, "value": 4 }])),
+        check(queries[0], "b2", json!([{ "labels": r#"{text="Healthy."}"#, "value": 0 }])),
+    ];
+    checks.extend(queries[1..].iter().map(|query| check(query, "a1", json!([]))));
+    let tests =
+        json!({ "tests": [{ "interval": "1m", "input_series": series, "promql_expr_test": checks }] });
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    std::fs::write(&file, tests.to_string()).expect("it is writable");
+    test_rules(&file.path().display().to_string());
 }
