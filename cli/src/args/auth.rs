@@ -11,7 +11,8 @@ pub enum AuthVerb {
     Status,
     /// Turn authentication on: from now on everybody must log in.
     ///
-    /// There must be a user root with the role root.
+    /// There must be a user root with the role root. If you connect with a client certificate, it warns when the
+    /// certificate names no user, and when members could no longer restart in turn for an upgrade.
     Enable,
     /// Turn authentication off: from now on everybody may do everything.
     Disable,

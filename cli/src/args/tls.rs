@@ -89,6 +89,11 @@ impl TlsArgs {
         variables
     }
 
+    /// The file with the client certificate, if there is one.
+    pub fn certificate_file(&self) -> Option<&Path> {
+        non_empty(&self.cert).or(self.file.cert.as_deref())
+    }
+
     fn given_key(&self) -> Option<&Path> {
         non_empty(&self.key).or_else(|| non_empty(&self.cert_key))
     }

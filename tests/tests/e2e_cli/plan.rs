@@ -37,7 +37,7 @@ fn a_plan_can_be_repeated_but_not_with_other_members() {
     let plan = "plan prod --member n1=10.0.0.1 --member n2=10.0.0.2 --member n3=n3.example --user me";
     let printed = succeeds(home, plan);
     assert!(
-        printed.contains("prod/n3.tar root@n3.example:") && printed.ends_with("  oarlock status\n"),
+        printed.contains("prod/n3.tar root@n3.example:") && printed.contains("  oarlock status\n"),
         "{printed}"
     );
     assert_eq!(
@@ -56,7 +56,8 @@ fn a_plan_can_be_repeated_but_not_with_other_members() {
     assert_eq!(state(), before);
 
     let printed = succeeds(home, "plan test --member n1=10.0.0.4 --user me");
-    assert!(printed.ends_with("  oarlock --context=test status\n"), "{printed}");
+    assert!(printed.contains("  oarlock --context=test status\n"), "{printed}");
+    assert!(printed.contains("  sh test/roles.sh\n  oarlock --context=test auth enable\n"), "{printed}");
     assert!(settings().starts_with(&before.1) && settings().contains("[contexts.test]"), "{}", settings());
     let wrong = run(home, &["plan", "wrong", "--member", "n1=10.0.0", "--user", "me"]);
     assert!(wrong.code == 2 && !home.join("wrong").exists(), "{wrong:?}");

@@ -1,5 +1,6 @@
 //! auth: users, roles and permissions.
 
+mod enable;
 mod explain;
 mod password;
 mod remove;
@@ -13,8 +14,19 @@ use oarlock_client::{Client, Error, KeyRange, key, prefix};
 use serde_json::{Value, json};
 use std::process::ExitCode;
 
+/// End of the server's one message for two causes. The command line never sends an empty range.
+const EMPTY_RANGE_CAUSE: &str = "; a range must not be empty";
+
 /// Runs a verb.
 pub async fn run(common: &CommonArgs, verb: AuthVerb) -> Result<ExitCode, CommandError> {
+    let mut result = run_verb(common, verb).await;
+    if let Err(CommandError::Client(Error::Rejected { message, .. })) = &mut result {
+        *message = message.replace(EMPTY_RANGE_CAUSE, "");
+    }
+    result
+}
+
+async fn run_verb(common: &CommonArgs, verb: AuthVerb) -> Result<ExitCode, CommandError> {
     match verb {
         AuthVerb::Status | AuthVerb::Enable | AuthVerb::Disable | AuthVerb::Rotate => {
             change_or_show_status(common, &verb).await?;
@@ -73,6 +85,11 @@ async fn change_or_show_status(common: &CommonArgs, verb: &AuthVerb) -> Result<(
     let off = "authentication is off: everybody may do everything";
     match verb {
         AuthVerb::Enable => {
+            // The users must be read first: afterwards the caller may be locked out.
+            match enable::lockout_warnings(common, &client).await {
+                Ok(warnings) => warnings.iter().for_each(|warning| eprintln!("warning: {warning}")),
+                Err(error) => eprintln!("warning: cannot check who would be locked out: {error}"),
+            }
             let enabled = client.enable_auth().await;
             let missing = "there is no user \"root\"";
             enabled.map_err(|error| with_hint(error, missing, "oarlock auth add root --role root"))?;

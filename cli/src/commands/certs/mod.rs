@@ -8,6 +8,7 @@ use crate::args::{CertsMakeArgs, CertsVerb, CommonArgs};
 use crate::error::CommandError;
 use crate::output::{self, say};
 use crate::table;
+use crate::text::shell_word;
 use authority::{CertificateAuthority, CertificateOwner, OwnerKind, SignedCertificate};
 use oarlock_tls::facts::Facts;
 use oarlock_tls::files;
@@ -67,6 +68,7 @@ fn sign_all(
 fn make(common: &CommonArgs, args: &CertsMakeArgs) -> Result<(), CommandError> {
     let owners = owners_of(args)?;
     let (authority, all) = sign_all(args, &owners)?;
+    let has_settings = super::plan::write_user_settings(&args.directory, &args.users)?;
     if common.is_json() {
         let all: Vec<Value> = all.iter().map(as_json).collect();
         output::print_json(
@@ -81,8 +83,35 @@ fn make(common: &CommonArgs, args: &CertsMakeArgs) -> Result<(), CommandError> {
     let has_users = !args.users.is_empty();
     for (owner, signed) in owners.iter().zip(&all) {
         say!("\n{}", advice(owner, signed, &authority.certificate(), has_users));
+        if has_settings && owner.kind == OwnerKind::User {
+            let settings = args.directory.join(format!("user-{}.toml", owner.name));
+            say!("or, also with the endpoints, with\n  export OARLOCK_CONFIG={}", shell_path(&settings));
+        }
+    }
+    if let Some(user) = args.users.first() {
+        say!("\n{}", browser_advice(&args.directory, user));
     }
     Ok(())
+}
+
+/// A path as an argument of a shell command, which no program takes for a flag.
+pub fn shell_path(path: &Path) -> String {
+    let path = path.to_string_lossy();
+    let start = if path.starts_with('-') { "./" } else { "" };
+    format!("{start}{}", shell_word(&path))
+}
+
+/// Instructions for getting a user's certificate into a browser, which imports only PKCS#12 files.
+pub fn browser_advice(directory: &Path, user: &str) -> String {
+    let file = |ending: &str| shell_path(&directory.join(format!("user-{user}.{ending}")));
+    format!(
+        "A browser must trust {}, and import the user's certificate as a PKCS#12 file:\n  \
+         openssl pkcs12 -export -in {} -inkey {} -out {}",
+        shell_path(&directory.join("ca.crt")),
+        file("crt"),
+        file("key"),
+        file("p12")
+    )
 }
 
 fn as_json(one: &SignedCertificate) -> Value {

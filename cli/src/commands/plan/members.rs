@@ -6,6 +6,7 @@ use toml::Value;
 
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
+const METRICS_PORT: u16 = 2381;
 
 /// A member, and the host at which clients and other members reach it.
 #[derive(Debug)]
@@ -49,6 +50,13 @@ impl FoundingMember {
     }
 }
 
+/// The client URLs of the members in a result of [`PlannedCluster::initial_cluster`].
+pub fn endpoints_of(initial_cluster: &str) -> Vec<String> {
+    let peer_urls = initial_cluster.trim().split(',').filter_map(|member| member.split_once('='));
+    let hosts = peer_urls.filter_map(|(_, url)| url.rsplit_once(':'));
+    hosts.map(|(host, _)| format!("{host}:{CLIENT_PORT}")).collect()
+}
+
 /// A cluster that `oarlock plan` prepares. Its members are ordered by name.
 #[derive(Debug)]
 pub struct PlannedCluster {
@@ -89,6 +97,11 @@ impl PlannedCluster {
         self.members.iter().map(|member| member.url(CLIENT_PORT)).collect()
     }
 
+    /// The addresses at which Prometheus scrapes the members.
+    pub fn metrics_targets(&self) -> Vec<String> {
+        self.members.iter().map(|member| format!("{}:{METRICS_PORT}", member.bracketed_host())).collect()
+    }
+
     /// The text of `oarlockd.toml`. `token` tells this cluster from others with the same addresses.
     pub fn server_settings(&self, member: &FoundingMember, token: &str) -> String {
         // The host may be a name, or an address that a router translates, so the member listens on all addresses.
@@ -104,7 +117,9 @@ listen-client-urls = "https://{any}:{CLIENT_PORT}"
 advertise-client-urls = "{client_url}"
 listen-peer-urls = "https://{any}:{PEER_PORT}"
 initial-advertise-peer-urls = "{peer_url}"
-listen-metrics-urls = "http://127.0.0.1:2381"
+
+# Metrics and probes, without TLS and without a login. Let only your monitoring reach this port.
+listen-metrics-urls = "http://{any}:{METRICS_PORT}"
 
 # Keeps one day of history.
 auto-compaction-retention = "24h"
@@ -179,5 +194,7 @@ mod tests {
         let settings: toml::Table = cluster.server_settings(&cluster.members[1], "t").parse().expect("TOML");
         assert_eq!(settings["listen-peer-urls"].as_str(), Some("https://[::]:2380"));
         assert_eq!(settings["advertise-client-urls"].as_str(), Some("https://[fd00::2]:2379"));
+        assert_eq!(settings["listen-metrics-urls"].as_str(), Some("http://[::]:2381"));
+        assert_eq!(endpoints_of(&cluster.initial_cluster()), cluster.endpoints());
     }
 }

@@ -1,9 +1,12 @@
 //! plan: writes everything that a new cluster with TLS needs: certificates, an archive for each member's machine,
-//! and the user's own settings.
+//! the usual roles, and the users' settings.
 
 mod archive;
 mod members;
 mod user_context;
+mod users;
+
+pub(super) use users::write_user_settings;
 
 use super::certs::{self, write_private};
 use crate::args::{self, ClientSettingsFile, ClusterPlanArgs, CommonArgs};
@@ -31,6 +34,8 @@ pub fn run(common: &CommonArgs, args: ClusterPlanArgs) -> ExitResult {
     check_same_members(&directory, &cluster)?;
     certs::make_quietly(&wanted)?;
     write_private(&directory.join(MEMBERS_FILE), cluster.initial_cluster() + "\n")?;
+    users::write_user_settings(&directory, &wanted.users)?;
+    users::write_roles(&directory, &cluster, &user)?;
     let archives = cluster.members.iter().map(|member| write_archive(&directory, &cluster, member));
     let archives = archives.collect::<Result<Vec<_>, _>>()?;
 
@@ -52,6 +57,8 @@ pub fn run(common: &CommonArgs, args: ClusterPlanArgs) -> ExitResult {
             "archives": archives,
             "context": context.name,
             "endpoints": context.endpoints,
+            "metrics_targets": cluster.metrics_targets(),
+            "roles_script": directory.join(users::ROLES_FILE).display().to_string(),
             "settings_file": saved.is_ok().then_some(path),
         }));
         return Ok(ExitCode::SUCCESS);
@@ -70,7 +77,21 @@ pub fn run(common: &CommonArgs, args: ClusterPlanArgs) -> ExitResult {
         flags += &format!(" --context={}", shell_word(&context.name));
     }
     say!("Then check the cluster:\n  oarlock{flags} status");
+    print_later_steps(&directory, &cluster, &user, &flags);
     Ok(ExitCode::SUCCESS)
+}
+
+/// Prints the way to authentication, the console and metrics. `flags` choose the cluster.
+fn print_later_steps(directory: &Path, cluster: &PlannedCluster, user: &str, flags: &str) {
+    let script = certs::shell_path(&directory.join(users::ROLES_FILE));
+    say!(
+        "\nAdd the usual roles, and the users {user}, root and one for each member. Then turn authentication on:"
+    );
+    say!("  sh {script}\n  oarlock{flags} auth enable");
+    say!("\nThe console is at {}/console/", cluster.endpoints()[0]);
+    say!("{}", certs::browser_advice(directory, user));
+    say!("\nPrometheus can scrape {}.", cluster.metrics_targets().join(", "));
+    say!("These ports need no login, so let only your monitoring reach them.");
 }
 
 /// Refuses other members than those of an earlier run. Started with the new archives, the added members could form
