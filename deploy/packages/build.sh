@@ -83,13 +83,14 @@ collect_files() {
   install -D -m 644 -t "$usr/lib/oarlock" $source/service/common.sh
   install -D -m 644 -t "$usr/lib/systemd/system" $source/service/oarlock.service
   install -D -m 644 -t "$usr/share/oarlock" $source/service/oarlockd.toml
-  man_page bin/oarlock 1 "locks, elections and keys of an Oarlock cluster"
+  $source/man_pages.py "$usr/bin/oarlock" "$usr/share/man/man1"
   man_page bin/oarlockd 1 "member of an Oarlock cluster"
   man_page sbin/oarlock-setup 8 "set up and start a member of an Oarlock cluster"
   man_page sbin/oarlock-restart 8 "restart a member of an Oarlock cluster in its turn"
   completions bash bash-completion/completions/oarlock
   completions zsh zsh/site-functions/_oarlock
   completions fish fish/vendor_completions.d/oarlock.fish
+  $source/manual.py "$usr/share/doc/oarlock"
   requirements >"$new/REQUIREMENTS"
   deploy/licenses.py >"$new/THIRD-PARTY-LICENSES"
   install -D -m 644 -t "$usr/share/doc/oarlock" LICENSE "$new"/{REQUIREMENTS,THIRD-PARTY-LICENSES}

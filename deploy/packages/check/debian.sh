@@ -37,7 +37,8 @@ install_only() {
   succeeds on one 'zcat /usr/share/man/man1/oarlock{,d}.1.gz /usr/share/man/man8/oarlock-{setup,restart}.8.gz'
   says 'TH OARLOCK ' 'listen\\-peer\\-urls' 'TH OARLOCK-SETUP' 'TH OARLOCK-RESTART'
   succeeds on one '. /usr/share/bash-completion/completions/oarlock; complete -p oarlock'
-  ok "the packages have man pages and completions, and start nothing, also after a reboot"
+  succeeds on one 'zcat /usr/share/man/man1/oarlock-lock-run.1.gz; cat /usr/share/doc/oarlock/docs/from-etcd.md'
+  ok "the packages have the manual, man pages and completions, and start nothing, also after a reboot"
 }
 
 wrong_settings() {
