@@ -62,6 +62,8 @@ if [ "${1:-}" = --findings ]; then
 fi
 if [ "${1:-}" = --tests ]; then
   need "command -v promtool && command -v prometheus" prometheus # tests the alert rules, and the monitor's queries
+  need "command -v jq" jq # reads JSON as the documentation does
+  need "ls /usr/sbin/nginx" nginx-light # stands before the console in the recommended installation
   need "ls /usr/lib/*/faketime/libfaketimeMT.so.1" libfaketime # clocks that jump
   need "command -v python3" python3 # the reports of benchmarks
   need "command -v valgrind" valgrind # counts instructions, which no other work on the machine disturbs
@@ -84,7 +86,7 @@ fi
 without_services() { # command...
   local policy=/usr/sbin/policy-rc.d clusters=/etc/postgresql-common/createcluster.d units=/lib/systemd/system
   local made="$clusters/oarlock.conf" new=() unit
-  for unit in rabbitmq-server.service epmd.service epmd.socket pgbouncer.service prometheus.service; do
+  for unit in rabbitmq-server.service epmd.service epmd.socket pgbouncer.service prometheus.service nginx.service; do
     if [ ! -e "$units/$unit" ]; then new+=("$unit"); fi
   done
   if [ ! -e "$policy" ]; then made+=" $policy"; fi # a container has one that says the same

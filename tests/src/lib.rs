@@ -5,6 +5,7 @@
 //! | [`pools`] | members of shard pools |
 //! | [`shards`] | history of the owners of shards, and checks of this history |
 //! | [`documentation`] | runs the commands of the documentation |
+//! | [`installation`] | the installation that the manual recommends, as a fixture |
 
 use std::path::PathBuf;
 
@@ -12,6 +13,7 @@ mod delaying_proxy;
 pub mod documentation;
 mod endpoints;
 mod etcd_watch;
+pub mod installation;
 mod load;
 pub mod pools;
 mod recording_proxy;

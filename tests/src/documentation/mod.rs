@@ -2,9 +2,11 @@
 //!
 //! Pages follow a few rules, which are also visible to readers:
 //!
-//! * Blocks of `sh` run in order in one shell, in a copy of the checkout. The shell has the addresses of a new cluster
-//!   of three members, unless the page runs `make cluster` itself.
-//! * The addresses 10.0.0.1 to 10.0.0.9 belong to the shell's machine. /etc, /var/lib, /var/cache and /usr/local are
+//! * Blocks of `sh` run in order in one shell, in a copy of the checkout. The shell is that of the user `me` on the
+//!   [recommended installation](crate::installation). Pages that `e2e_manual` lists as `ON_OPEN_CLUSTER` get three
+//!   members without TLS and authentication instead, unless they run `make cluster` themselves.
+//! * A block that begins with a line such as `# on 10.0.0.9, as root` runs on that machine of the installation.
+//! * All other addresses from 10.0.0.1 to 10.0.0.9 belong to the shell's machine. /etc, /var/lib, /var/cache and /usr/local are
 //!   copies. There is no other network.
 //! * PostgreSQL runs at 10.0.0.5 and MariaDB at 10.0.0.6, if the page mentions them. `databases.py` creates their
 //!   content.
@@ -47,6 +49,8 @@ const OPTIONAL: [&str; 11] =
     ["dig", "etcdctl", "go", "java", "jq", "mvn", "node", "npm", "pip", "python3", "sqlite3"];
 /// First line of a block that runs in the background.
 const IN_BACKGROUND: &str = "# in another terminal";
+/// Text around the address in the first line of a block that runs on another machine.
+const ON_MACHINE: (&str, &str) = ("# on ", ", as root");
 /// Maximum number of output lines in a failure report. The last ones are shown.
 const LINES_MAX: usize = 12;
 /// Exit code of a program whose output is no longer read, for example before `head`.
@@ -54,7 +58,7 @@ const BROKEN_PIPE: i32 = 141;
 
 /// A shell that runs the commands of pages, and compares their effects with the text.
 pub struct PageRunner {
-    terminal: Terminal,
+    pub(crate) terminal: Terminal,
     databases: Option<PageDatabases>,
     timeout: Duration,
     background: Vec<ExpectedOutput>,
@@ -186,7 +190,7 @@ impl PageRunner {
         let mut printed = String::new();
         for command in &commands {
             let place = place(command.line);
-            let typed = self.terminal.run(file_name(&place), &command.text);
+            let typed = self.terminal.run(file_name(&place), &on_its_machine(block, &command.text));
             self.check_result(&place, std::slice::from_ref(command), &typed);
             printed += &typed.printed;
             if typed.code.is_none() {
@@ -227,6 +231,15 @@ impl PageRunner {
             self.failures
                 .push(format!("{place}: not printed, or not in this order\n{}", quoted(line, printed)));
         }
+    }
+}
+
+/// Returns a command of a block as the shell must run it: through `ssh` if the block names another machine.
+fn on_its_machine(block: &Block, command: &str) -> String {
+    let first_line = block.text.lines().next().unwrap_or_default();
+    match first_line.strip_prefix(ON_MACHINE.0).and_then(|rest| rest.strip_suffix(ON_MACHINE.1)) {
+        Some(host) => format!("ssh root@{host} '{}'", command.replace('\'', r"'\''")),
+        None => command.to_owned(),
     }
 }
 

@@ -25,6 +25,8 @@ pub struct Block {
     pub line: usize,
     /// True if only empty lines separate this block from the previous one.
     pub follows: bool,
+    /// The last heading before the block, without its `#`.
+    pub heading: String,
 }
 
 /// Returns all pages for users below this directory.
@@ -49,16 +51,21 @@ impl Page {
         let mut indent = None;
         let mut follows = false;
         let mut sentence = String::new();
+        let mut heading = "";
         for (line, text) in (1..).zip(markdown.lines()) {
             let trimmed = text.trim_start();
             match (indent, trimmed.strip_prefix("```")) {
                 (None, Some(info)) => {
                     indent = Some(text.len() - trimmed.len());
                     let info = info.trim().to_owned();
-                    page.blocks.push(Block { info, text: String::new(), line: line + 1, follows });
+                    let heading = heading.to_owned();
+                    page.blocks.push(Block { info, text: String::new(), line: line + 1, follows, heading });
                 }
                 (None, None) => {
                     follows &= trimmed.is_empty();
+                    if text.starts_with('#') {
+                        heading = text.trim_start_matches('#').trim();
+                    }
                     page.mentions(line, trimmed, &mut sentence);
                 }
                 (Some(_), Some("")) => (indent, follows) = (None, true),

@@ -2,6 +2,8 @@
 
 mod examples;
 mod figures;
+mod installation;
 mod monitoring;
+mod packages;
 mod pages;
 mod reference;

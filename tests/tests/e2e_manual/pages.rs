@@ -4,7 +4,9 @@
 
 use oarlock_tests::documentation::PageRunner;
 use oarlock_tests::documentation::page::{Page, pages};
+use oarlock_tests::installation::{INSTALL_PAGE, Installation, scratch};
 use oarlock_tests::root;
+use std::path::Path;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
@@ -15,24 +17,58 @@ const READERS: usize = 2;
 /// Time within which commands must end, even on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Runs the commands of a page in a private environment, and returns the differences from the page. Skips the page if
-/// this machine does not meet a requirement.
-fn read(page: &Page) -> Vec<String> {
-    let scratch = tempfile::Builder::new()
-        .prefix("oarlock-pages-")
-        .tempdir()
-        .expect("the temporary directory is writable");
-    let mut reader = match PageRunner::new(&root(), scratch.path(), PATIENCE) {
+/// Pages that do not run on the recommended installation, because their commands use clear text, start members of
+/// their own, or turn authentication on.
+const ON_OPEN_CLUSTER: &[&str] = &[
+    "README.md",
+    "client/README.md",
+    "docs/command-line.md",
+    "docs/discovery.md",
+    "docs/from-etcd.md",
+    "docs/guides/failover.md",
+    "docs/guides/game-day.md",
+    "docs/guides/monitor.md",
+    "docs/guides/restore.md",
+    "docs/guides/second-site.md",
+    "docs/guides/services.md",
+    "docs/guides/switchover.md",
+    "docs/guides/three-sites.md",
+    "docs/guides/transactions.md",
+    "docs/languages.md",
+    "docs/operations.md",
+    "docs/protocol.md",
+    "docs/security.md",
+    "docs/settings.md",
+    "docs/tls.md",
+];
+
+/// Starts the shell for a page, with its cluster. Returns `None`, and skips the page, if this machine does not meet a
+/// requirement.
+fn start_shell(page: &Page, scratch: &Path) -> Option<PageRunner> {
+    if !ON_OPEN_CLUSTER.contains(&page.path.as_str()) {
+        let mut installation = Installation::start_cluster(scratch)?;
+        installation.succeeds(&format!("cd {:?}", root()));
+        installation.runner.typed = 0;
+        return Some(installation.runner);
+    }
+    let mut reader = match PageRunner::new(&root(), scratch, PATIENCE) {
         Ok(reader) => reader,
         Err(lacking) => {
             oarlock_skip::skip("namespaces", format!("{}: {lacking}", page.path));
-            return Vec::new();
+            return None;
         }
     };
     let starts_its_own = |text: &str| text.contains("make cluster") || text.contains("oarlock dev");
     if !page.blocks.iter().any(|block| block.is("sh") && !block.is_exempt() && starts_its_own(&block.text)) {
         reader.start_members();
     }
+    Some(reader)
+}
+
+/// Runs the commands of a page in a private environment, and returns the differences from the page.
+fn read(page: &Page) -> Vec<String> {
+    let scratch = scratch();
+    let Some(mut reader) = start_shell(page, scratch.path()) else { return Vec::new() };
     let has_databases = page.blocks.iter().any(|block| block.text.contains("OARLOCK_RESOURCES"));
     if has_databases && !reader.start_databases(scratch.path()) {
         return Vec::new();
@@ -49,7 +85,9 @@ fn read(page: &Page) -> Vec<String> {
 
 #[test]
 fn what_the_pages_say_to_type_works() {
-    let pages = pages(&root());
+    let mut pages = pages(&root());
+    // The module `installation` follows this page.
+    pages.retain(|page| page.path != INSTALL_PAGE);
     let wanted = std::env::var("OARLOCK_PAGES").unwrap_or_default();
     let has_commands = |page: &&Page| page.blocks.iter().any(|block| block.is("sh") && !block.is_exempt());
     let queue = Mutex::new(pages.iter().filter(|page| page.path.contains(&wanted)).filter(has_commands));

@@ -1,11 +1,9 @@
-//! Checks the help of `oarlock`: every verb must have examples, and every example must work.
+//! Checks the help of `oarlock`: every verb must have examples, and every example must work on the recommended
+//! installation.
 
-use oarlock_test_cluster::{Cluster, Oarlock, binary};
-use std::fs::{File, read_to_string};
-use std::io::{BufRead, BufReader, Lines, Write};
-use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use oarlock_test_cluster::Oarlock;
+use oarlock_tests::installation::{Installation, scratch};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// Time within which a command in the background must have its effect on the next example.
@@ -24,52 +22,31 @@ const OTHERWISE: [(&str, i32); 9] = [
     // No message was set aside, so `$number` is empty.
     (r#"oarlock outbox discard --resource bank "$number""#, 2),
     ("oarlock atomic confirm-cluster", 2), // there is no terminal for the confirmation
-    ("oarlock auth rotate", 5),            // authentication is off
+    ("oarlock auth add root --role root --new-password-file root.password", 5), // the installation has it
     ("oarlock pool move carts 3 b", 5),    // it may be there already
     ("oarlock member promote n4", 5),      // nobody started it, so it has not caught up
 ];
 
+/// Addresses of the databases that the examples use.
+const DATABASES: &str = "BANK_URL=postgres://app@10.0.0.5/bank SHOP_URL=mariadb://app@10.0.0.6/shop";
+
 /// A shell in a directory of its own, which runs examples one after the other.
-struct Shell {
-    child: Child,
-    keys: ChildStdin,
-    codes: Lines<BufReader<ChildStdout>>,
-    directory: PathBuf,
+struct ExampleShell {
+    installation: Installation,
+    /// File with the output of all examples.
+    output: PathBuf,
 }
 
-impl Shell {
-    fn open(directory: &Path, endpoints: &[String], databases: &[(&str, String)]) -> Self {
-        let programs = binary("oarlock").parent().expect("it lies in a directory").display().to_string();
-        let path = std::env::var("PATH").expect("there is one");
-        let errors = File::options().create(true).append(true).open(directory.join("told"));
-        let mut child = Command::new("bash")
-            .args(["--norc", "--noprofile"])
-            .current_dir(directory)
-            .env("PATH", format!("{programs}:{path}"))
-            .env("OARLOCK_ENDPOINTS", endpoints.join(","))
-            .envs(databases.iter().map(|(name, url)| (name, url)))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(errors.expect("the directory is writable"))
-            .process_group(0)
-            .spawn()
-            .expect("there is a bash");
-        let keys = child.stdin.take().expect("it was asked for");
-        let codes = BufReader::new(child.stdout.take().expect("it was asked for")).lines();
-        let mut shell = Self { child, keys, codes, directory: directory.to_owned() };
+impl ExampleShell {
+    fn new(mut installation: Installation, output: PathBuf) -> Self {
         // Give each job a process group, as an interactive shell does.
-        shell.write("set -m");
-        shell
-    }
-
-    fn write(&mut self, line: &str) {
-        writeln!(self.keys, "{line}").expect("the shell listens");
+        installation.succeeds(&format!("mkdir ~/examples; cd ~/examples; export {DATABASES}; set -m"));
+        Self { installation, output }
     }
 
     /// Returns all output of the commands so far.
     fn told(&self) -> String {
-        let of = |name| read_to_string(self.directory.join(name)).unwrap_or_default();
-        of("out") + &of("told")
+        String::from_utf8_lossy(&std::fs::read(&self.output).unwrap_or_default()).into_owned()
     }
 
     /// Runs an example and returns its exit code. A command that does not end is interrupted after its first output.
@@ -77,7 +54,8 @@ impl Shell {
         let before = self.told().len();
         let goes_on = example.contains("# until interrupted");
         let is_job = example.ends_with(" &");
-        self.write(&format!("{{ {example}\n}} </dev/null >>out 2>>told{}", if goes_on { " &" } else { "" }));
+        let command = format!("{{ {example}\n}} >>{:?} 2>&1{}", self.output, if goes_on { " &" } else { "" });
+        let mut result = self.installation.run(&command);
         if goes_on || is_job {
             let deadline = Instant::now() + Duration::from_secs(1);
             while self.told().len() == before && Instant::now() < deadline {
@@ -85,19 +63,9 @@ impl Shell {
             }
         }
         if goes_on {
-            self.write("kill -INT -- -$!; wait $!");
+            result = self.installation.run("kill -INT -- -$! || true; wait $!");
         }
-        self.write("echo $?");
-        let code = self.codes.next().expect("the shell answers").expect("text");
-        code.parse().unwrap_or_else(|_| panic!("{example}: {code:?}\n{}", self.told()))
-    }
-}
-
-impl Drop for Shell {
-    fn drop(&mut self) {
-        // End all background jobs together with the shell.
-        let _ = writeln!(self.keys, "for job in $(jobs -p); do kill -- -$job; done; wait; exit");
-        let _ = self.child.wait();
+        result.code.unwrap_or_else(|| panic!("{example} does not end:\n{}", self.told()))
     }
 }
 
@@ -110,21 +78,15 @@ fn expected(example: &str) -> Vec<i32> {
     [Some(said.unwrap_or(0)), otherwise, interrupted].into_iter().flatten().collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_example_in_the_help_does_what_it_says() {
-    let cluster = Cluster::start(3, &[]).await;
+#[test]
+fn every_example_in_the_help_does_what_it_says() {
+    let scratch = scratch();
+    let Some(mut installation) = Installation::start(scratch.path()) else { return };
     // Examples with `--at` and `--since` need changes with times.
-    cluster.wait_risen(Duration::from_secs(60)).await;
-    let directory = cluster.directory().join("typed");
-    std::fs::create_dir(&directory).expect("the directory is writable");
-    let prepares = [("max_prepared_transactions", "100")];
-    let bank = tokio::task::block_in_place(|| oarlock_test_databases::postgres(&prepares));
-    let shop = tokio::task::block_in_place(|| oarlock_test_databases::mariadb(&[]));
-    let servers = [("BANK_URL", &bank), ("SHOP_URL", &shop)];
-    let databases: Vec<_> =
-        servers.iter().filter_map(|(name, server)| Some((*name, server.as_ref()?.url()))).collect();
-    let has_databases = databases.len() == servers.len();
-    let mut shell = Shell::open(&directory, &cluster.endpoints(), &databases);
+    let has_risen = |upgrade: &str| upgrade.contains(&format!("\"level\":{}", oarlock_tests::LEVEL));
+    installation.wait_for("oarlock upgrade --output json", has_risen);
+    let has_databases = installation.runner.start_databases(scratch.path());
+    let mut shell = ExampleShell::new(installation, scratch.path().join("examples.log"));
     for (verb, examples) in oarlock_cli::EXAMPLES {
         if ["atomic ", "outbox ", "journal "].iter().any(|family| verb.starts_with(family)) && !has_databases
         {
@@ -144,6 +106,9 @@ async fn every_example_in_the_help_does_what_it_says() {
             // The command in the background did not have its effect yet.
             left.retain(|example| !example.ends_with(" &"));
             std::thread::sleep(PAUSE);
+        }
+        if *verb == "auth disable" {
+            shell.installation.succeeds("oarlock auth enable");
         }
     }
 }

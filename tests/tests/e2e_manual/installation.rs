@@ -1,0 +1,170 @@
+//! Follows `docs/install.md` from empty machines to a restore, and checks the result of each step.
+
+use oarlock_tests::documentation::page::Page;
+use oarlock_tests::installation::{Installation, scratch};
+use oarlock_tests::root;
+use serde_json::Value;
+
+/// A browser that visits the console through nginx, and keeps its cookies.
+const THROUGH_NGINX: &str = "curl --fail-with-body --cacert web/ca.crt --resolve console.example:443:10.0.0.9 \
+    -b cookies -c cookies";
+/// Pages of the console that show what somebody on call needs.
+const CONSOLE_PAGES: [&str; 6] = ["", "keys?prefix=/app/", "locks", "sessions", "pools", "work"];
+
+/// Commands that each user's job needs, and commands that its role must not allow.
+const PERMISSIONS: [(&str, &[&str], &[&str]); 5] = [
+    (
+        "app",
+        &[
+            "put /app/limit 100",
+            "lock /app/report -- true",
+            "elect run /app/billing a -- true",
+            "pool create /app/carts --slots 4",
+            "once app/report/1 -- true",
+            "service ls",
+        ],
+        &["put /other 1", "once other/1 -- true", "service register web 2 --port 80 -- true", "compact"],
+    ),
+    ("agent", &["service register web 1 --port 80 -- true"], &["get /app/limit"]),
+    ("archiver", &["snapshot save backup.oar"], &["put /app/limit 1", "compact"]),
+    ("ops", &["member invitations", "lock ls", "upgrade resume"], &["get /app/limit", "auth add-role x"]),
+    ("anna", &["ls /", "session ls", "service ls", "work"], &["put /app/limit 1"]),
+];
+
+fn check_permissions(installation: &mut Installation) {
+    assert_eq!(installation.succeeds("oarlock auth status"), "authentication is on\n");
+    for (user, allowed, refused) in PERMISSIONS {
+        let oarlock = format!("oarlock --config-file $PLAN/user-{user}.toml");
+        for command in allowed {
+            let printed = installation.succeeds(&format!("{oarlock} {command}"));
+            assert!(!printed.contains("denied"), "{user}: {command}: {printed}");
+        }
+        for command in refused {
+            let result = installation.run(&format!("{oarlock} {command}"));
+            assert_eq!(result.code, Some(5), "{user}: {command}: {}", result.printed);
+        }
+    }
+    let member = installation.run("ssh root@10.0.0.1 oarlock get /app/limit");
+    assert_eq!(member.code, Some(5), "{}", member.printed);
+    // The script changes nothing in a second run.
+    let before = installation.succeeds("oarlock auth users; oarlock auth roles");
+    installation.succeeds("OARLOCK_ENDPOINTS=10.0.0.4:1 sh prod/roles.sh");
+    assert_eq!(installation.succeeds("oarlock auth users; oarlock auth roles"), before);
+}
+
+/// Runs the job of the crontab in the guide to locks, with only the variables of that file.
+fn check_crontab(installation: &mut Installation) {
+    let path = "docs/guides/locks.md";
+    let page = Page::parse(path, &std::fs::read_to_string(root().join(path)).expect("it is in the tree"));
+    let crontab = &page.blocks.iter().find(|block| block.is("crontab")).expect("the page has one").text;
+    let variables: Vec<&str> = crontab.lines().filter(|line| line.starts_with("OARLOCK_")).collect();
+    let job = crontab.lines().find_map(|line| line.split_once(" * * * app ")).expect("it has a job").1;
+    let job = job.split(" -- ").next().unwrap_or_default().replace("\\%", "%");
+    installation.succeeds("mkdir /etc/app; cp prod/ca.crt prod/user-app.* /etc/app/");
+    let printed =
+        installation.succeeds(&format!("env -i PATH=\"$PATH\" {} {job} -- echo ran", variables.join(" ")));
+    assert!(printed.contains("ran\n") && !printed.contains("cannot"), "{printed}");
+}
+
+fn check_console(installation: &mut Installation) {
+    installation.follow("Open the console");
+    let browser = "curl --fail-with-body --cacert prod/ca.crt --cert-type P12 \
+        --cert prod/user-me.p12:$(cat prod/user-me.password)";
+    let key = "/console/keys?key=/app/limit";
+    let page = installation.succeeds(&format!("{browser} 'https://10.0.0.1:2379{key}'"));
+    assert!(page.contains("/app/limit") && !page.contains("type=\"password\""), "{page}");
+
+    // The certificate of nginx logs nobody in.
+    let visit = |path: &str| format!("{THROUGH_NGINX} -L 'https://console.example{path}'");
+    let anonymous = visit(key).replace("--fail-with-body", "");
+    installation.wait_for(&anonymous, |page| page.contains("type=\"password\""));
+    installation.succeeds(&format!(
+        "{THROUGH_NGINX} -H 'Origin: https://console.example' -d user=anna -d password=$(cat prod/user-anna.password) \
+         https://console.example/console/login"
+    ));
+    for path in CONSOLE_PAGES {
+        let page = installation.succeeds(&visit(&format!("/console/{path}")));
+        assert!(page.contains("anna") && !page.contains("Not permitted"), "{path}: {page}");
+    }
+}
+
+/// Returns the results of a query to Prometheus's API.
+fn series(response: &str) -> Vec<Value> {
+    let response: Value = serde_json::from_str(response).unwrap_or_default();
+    response["data"]["result"].as_array().cloned().unwrap_or_default()
+}
+
+fn check_prometheus(installation: &mut Installation) {
+    let api = "curl --fail http://10.0.0.9:9090/api/v1";
+    let up = installation.wait_for(&format!("{api}/query -d query=up==1"), |up| series(up).len() == 4);
+    // The example of the page on monitoring must fit this installation, too.
+    let monitoring = std::fs::read_to_string(root().join("docs/monitoring.md")).expect("it is in the tree");
+    for member in 1..=3 {
+        let target = format!("10.0.0.{member}:2381");
+        assert!(up.contains(&target) && monitoring.contains(&target), "{target}: {up}");
+    }
+    let rules = installation.succeeds(&format!("{api}/rules"));
+    assert!(rules.contains("no-majority") && !rules.contains(r#""health":"err""#), "{rules}");
+}
+
+fn check_upgrade(installation: &mut Installation) {
+    let processes = "for m in 1 2 3; do ssh root@10.0.0.$m cat /run/oarlock.pid; done";
+    let before = installation.succeeds(processes);
+    installation.succeeds(
+        "(until [ -e upgraded ]; do oarlock --config-file prod/user-app.toml --timeout 1m add /app/writes 1 || exit; \
+         sleep 0.2; done) >writes 2>&1 & writer=$!",
+    );
+    installation.follow("Upgrade");
+    let written =
+        installation.succeeds("touch upgraded; wait $writer || { cat writes; false; }; wc -l <writes");
+    assert_eq!(installation.succeeds("oarlock get /app/writes"), written);
+    let after = installation.succeeds(processes);
+    assert!(before.lines().zip(after.lines()).all(|(old, new)| old != new), "{before}{after}");
+}
+
+fn check_restore(installation: &mut Installation) {
+    installation.succeeds("oarlock put /app/limit 200");
+    let history = "ssh root@10.0.0.9 oarlock history /app/limit --archive /var/lib/oarlock-archive/current";
+    installation.wait_for(history, |changes| changes.contains(" 200 "));
+    // The archive ends before this change.
+    installation.succeeds("ssh root@10.0.0.9 systemctl stop oarlock-archive; oarlock delete --prefix /app/");
+    installation.follow("Restore the cluster");
+    let read = "oarlock --config-file prod/user-app.toml get /app/limit";
+    assert_eq!(installation.succeeds(read), "200\n");
+    assert_eq!(installation.succeeds("oarlock auth status"), "authentication is on\n");
+    // The archiver follows the new cluster.
+    installation.succeeds("oarlock put /app/limit 300");
+    installation.wait_for(history, |changes| changes.contains(" 300 "));
+}
+
+#[test]
+fn the_manual_leads_from_empty_machines_to_a_restore() {
+    let scratch = scratch();
+    let Some(mut installation) = Installation::start(scratch.path()) else { return };
+    check_permissions(&mut installation);
+    check_crontab(&mut installation);
+    check_console(&mut installation);
+    check_prometheus(&mut installation);
+    check_upgrade(&mut installation);
+    check_restore(&mut installation);
+}
+
+#[test]
+fn turning_authentication_on_warns_of_those_who_are_locked_out() {
+    let scratch = scratch();
+    let Some(mut installation) = Installation::start_cluster(scratch.path()) else { return };
+    let refused = installation.run("oarlock auth remove root");
+    assert!(refused.code == Some(5) && refused.printed.ends_with("\"root\" must stay\n"), "{refused:?}");
+    let printed = installation.succeeds("oarlock auth disable; oarlock auth enable");
+    assert!(!printed.contains("warning"), "{printed}");
+
+    installation.succeeds(
+        "oarlock auth disable; oarlock auth rm me; oarlock auth rm n1; oarlock auth revoke-role n3 member",
+    );
+    let printed = installation.succeeds("oarlock auth enable");
+    assert!(
+        printed.contains("warning: your certificate is for \"me\", and there is no such user"),
+        "{printed}"
+    );
+    assert!(printed.contains("cannot restart n1, n3. "), "{printed}");
+}
