@@ -37,13 +37,15 @@ groups:
           )
 
       # Clusters that were there in the last day, and of which no member answers. An address or a pod that answers for
-      # another cluster was restored or reused on purpose. Members without `cluster_id` may have got one by an upgrade.
+      # another cluster was restored or reused on purpose, and a job may have been renamed. Members without `cluster_id`
+      # may have got one by an upgrade. The id alone proves nothing: clusters with the same settings have the same id.
       - record: oarlock:lost_clusters
         expr: >-
           count by (job, cluster, namespace, cluster_id) (
             last_over_time(oarlock:known_members[1d])
             unless on (job, cluster, namespace, instance) oarlock:members
             unless on (job, cluster, namespace, pod) oarlock:members{pod!=""}
+            unless on (cluster, namespace, cluster_id, instance) oarlock:members{cluster_id!=""}
           )
           unless on (job, cluster, namespace, cluster_id)
           (oarlock:members or count by (job, cluster, namespace) (oarlock:members))

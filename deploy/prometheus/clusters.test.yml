@@ -116,3 +116,21 @@ tests:
     interval: 30m
     input_series: [*a_ends, *c_id, *c_works]
     promql_expr_test: [*silent_before, *silent_after]
+
+  - name: the job is renamed
+    interval: 30m
+    input_series:
+      - *a_id_ends
+      - *a_ends
+      - {series: 'oarlock_cluster_info{job="oarlock", namespace="prod", pod="oarlock-0", instance="a", cluster_id="a1"}', values: _ _ 1x9}
+      - {series: 'oarlock_available{job="oarlock", namespace="prod", pod="oarlock-0", instance="a"}', values: _ _ 1x9}
+    promql_expr_test: [*silent_after]
+
+  - name: a copy in another namespace has the same id
+    interval: 30m
+    input_series:
+      - *b_works
+      - {series: 'oarlock_cluster_info{job="members", namespace="staging", pod="oarlock-0", instance="b", cluster_id="a1"}', values: 1x60}
+      - *a_id_ends
+      - *a_ends
+    promql_expr_test: [*silent_before, *no_answer]
