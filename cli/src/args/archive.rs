@@ -13,7 +13,7 @@ pub enum ArchiveVerb {
     /// `oarlock snapshot restore DIR --at TIME` restores any moment from it. The archiver needs the role `backup`. It
     /// begins at the first endpoint, and goes on at another member if that one fails.
     Run(ArchiveRunArgs),
-    /// Show which moments an archive can restore, and its gaps.
+    /// Show which moments an archive can restore, and its gaps. The exit code is 3 if it can restore none.
     Status {
         /// The archive's directory.
         dir: PathBuf,
@@ -36,8 +36,13 @@ pub struct ArchiveRunArgs {
     #[arg(long, value_name = "DIR")]
     pub to: PathBuf,
     /// The minimum time for which moments stay restorable. Files that these moments do not need are deleted.
-    #[arg(long, value_name = "TIME", default_value = "7d", value_parser = positive_time)]
-    pub keep: Duration,
+    /// [default: as at the last start, or 7d]
+    #[arg(long, value_name = "TIME", value_parser = keep_time)]
+    pub keep: Option<KeepTime>,
+    /// Delete expired files at once, even if that shortens the archive by far more than usual, as a lower --keep
+    /// does. Without this flag the archiver warns, and waits for up to a day.
+    #[arg(long)]
+    pub shorten: bool,
     /// Time between two snapshots.
     #[arg(long, value_name = "TIME", default_value = "1d", value_parser = positive_time)]
     pub snapshot_every: Duration,
@@ -53,8 +58,22 @@ pub struct ArchiveRunArgs {
     pub metrics_listen: Option<String>,
 }
 
+/// Value of `--keep`.
+#[derive(Clone, Copy, Debug)]
+#[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the server's code knows archives"))]
+pub struct KeepTime {
+    /// The time.
+    pub time: Duration,
+    /// False for a bare number. It means seconds here, but days or backups in other tools.
+    pub has_unit: bool,
+}
+
+fn keep_time(word: &str) -> Result<KeepTime, String> {
+    Ok(KeepTime { time: positive_time(word)?, has_unit: word.contains(char::is_alphabetic) })
+}
+
 /// Parses a duration that is not zero.
-fn positive_time(word: &str) -> Result<Duration, String> {
+pub(super) fn positive_time(word: &str) -> Result<Duration, String> {
     match crate::text::time(word)? {
         Duration::ZERO => Err("the time must be longer than 0".to_owned()),
         time => Ok(time),

@@ -181,6 +181,9 @@ pub struct RestoreArgs {
     /// The new cluster's token.
     #[arg(long, default_value = "oarlock-cluster")]
     pub initial_cluster_token: String,
+    /// This member's peer URLs, as etcd's tools take them. They must be those in --initial-cluster.
+    #[arg(long, value_name = "URLS", hide_short_help = true)]
+    pub initial_advertise_peer_urls: Option<String>,
 }
 
 /// Arguments of `dev`.

@@ -1,7 +1,7 @@
-//! Reads keys and their changes from an archive, for `restore --archive` and `history --archive`.
+//! Reads keys and their changes from an archive or a backup, for `restore` and `history`.
 
-use super::archive;
 use super::restore::EarlierKeys;
+use super::{archive, snapshot_files};
 use crate::args::{HistoryArgs, PrefixRestoreArgs};
 use crate::error::CommandError;
 use crate::moment::Moment;
@@ -16,26 +16,37 @@ use oarlock_types::event::{Cause, Event, Keyspace, UserName};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-/// Replays an archive up to the time or revision of the arguments, and reads the keys below their prefix.
+/// Reads the keys below the prefix of the arguments from the backup or the archive at `path`.
 pub fn earlier_keys(
-    directory: &Path,
+    path: &Path,
     args: &PrefixRestoreArgs,
     cluster_id: u64,
     stop: &StopSignal,
 ) -> Result<EarlierKeys, CommandError> {
-    let archive = archive::open(directory)?;
-    if !archive.has_cluster(cluster_id) && !args.other_cluster {
-        return Err(CommandError::Usage(format!(
-            "{} is the archive of another cluster; to copy its keys into this one, add --other-cluster",
-            directory.display()
-        )));
-    }
-    let target = match &args.at {
-        Some(moment) => RestoreTarget::Time(moment.unix_ms()),
-        None => RestoreTarget::Revision(args.revision.expect("the arguments have a time or a revision")),
+    let other_cluster = |kind: &str| {
+        CommandError::Usage(format!(
+            "{} is the {kind} of another cluster; to copy its keys into this one, add --other-cluster",
+            path.display()
+        ))
     };
-    let state = archive.state_at(target, &|| stop.is_requested());
-    let state = state.map_err(|error| archive::explain(error, args.at.as_ref()))?;
+    let state = if args.backup.is_some() {
+        let state = snapshot_files::read(path, stop, ArchivedState::from_backup)?;
+        if state.cluster_id() != cluster_id && !args.other_cluster {
+            return Err(other_cluster("backup"));
+        }
+        state
+    } else {
+        let archive = archive::open(path)?;
+        if !archive.has_cluster(cluster_id) && !args.other_cluster {
+            return Err(other_cluster("archive"));
+        }
+        let target = match &args.at {
+            Some(moment) => RestoreTarget::Time(moment.unix_ms()),
+            None => RestoreTarget::Revision(args.revision.expect("the arguments have a time or a revision")),
+        };
+        let state = archive.state_at(target, &|| stop.is_requested());
+        state.map_err(|error| archive::explain(error, args.at.as_ref()))?
+    };
     let revision = state.revision();
     let mut rest = Some(KeyRange::prefix(args.prefix.as_bytes()));
     let pages = std::iter::from_fn(move || rest.take().map(|range| read_page(&state, range, &mut rest)));
@@ -59,18 +70,15 @@ fn read_page(
 }
 
 /// Passes the archived changes of the keys that the arguments name to `visit`, oldest first. Says on standard error
-/// which times the archive covers.
+/// which times were searched, and which files are unusable.
 pub fn changes(
     directory: &Path,
     args: &HistoryArgs,
     visit: &mut dyn FnMut(TimedChange),
 ) -> Result<(), CommandError> {
-    let (archive, stop) = (archive::open(directory)?, StopSignal::listen()?);
+    let mut archive = archive::open(directory)?;
+    let stop = StopSignal::listen()?;
     let since_ms = args.since.as_ref().map_or(0, Moment::unix_ms);
-    for range in archive.ranges() {
-        let [from, to] = [range.from, range.to].map(|point| Moment::from_unix_ms(point.time_ms).short());
-        eprintln!("the archive has the changes from {from} to {to}");
-    }
     let name = args.key.as_bytes();
     let mut take = |event: &Event, stamp_ms: u64| {
         let is_named = if args.prefix { event.key.starts_with(name) } else { event.key == name };
@@ -80,7 +88,22 @@ pub fn changes(
         }
     };
     let replayed = archive.changes(since_ms, u64::MAX, &|| stop.is_requested(), &mut take);
-    replayed.map_err(|error| archive::explain(error, args.since.as_ref()))
+    replayed.map_err(|error| archive::explain(error, args.since.as_ref()))?;
+    for range in archive.ranges() {
+        let [from, to] = [range.from, range.to].map(|point| Moment::from_unix_ms(point.time_ms).short());
+        eprintln!("the archive has the changes from {from} to {to}");
+    }
+    for gap in archive.gaps() {
+        eprintln!("warning: the archive lacks the changes {}", archive::gap_text(gap));
+    }
+    archive.problems().iter().for_each(|problem| eprintln!("warning: {problem}"));
+    if archive.ranges().is_empty() {
+        let directory = directory.display();
+        return Err(CommandError::Local(format!(
+            "{directory} has no usable snapshot, so nothing was searched"
+        )));
+    }
+    Ok(())
 }
 
 fn client_record(record: command::KeyValue) -> KeyValue {

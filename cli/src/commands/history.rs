@@ -28,8 +28,9 @@ pub async fn run(common: &CommonArgs, args: HistoryArgs) -> Result<ExitCode, Com
         let kind = if args.deleted { "deletion" } else { "change" };
         let what = if args.prefix { "keys that begin with " } else { "" };
         let since = args.since.as_ref().map_or(String::new(), |since| format!(" since {since}"));
+        let scope = if args.archive.is_some() { " in the times that the archive has" } else { "" };
         return Err(CommandError::NotFound(format!(
-            "no {kind} of {what}{:?}{since} is remembered",
+            "no {kind} of {what}{:?}{since} is remembered{scope}",
             args.key
         )));
     }

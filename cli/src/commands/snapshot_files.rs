@@ -3,12 +3,17 @@
 use super::snapshot::progress_bar;
 use crate::args::{CommonArgs, RestoreArgs};
 use crate::error::CommandError;
+use crate::moment::Moment;
 use crate::output::{self, say};
 use crate::stop::StopSignal;
+use crate::text::shell_word;
 use oarlock_node::restore::{self, RestoreError, RestoreOptions, SnapshotSummary};
+use oarlock_node::storage::stream::StreamError;
+use oarlock_types::ClusterId;
 use serde_json::json;
 use std::fs::File;
 use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// Checks a file, and prints what is in it.
@@ -19,17 +24,20 @@ pub fn check(common: &CommonArgs, file: &Path) -> Result<(), CommandError> {
             "{dir} is a directory; for an archive, run: oarlock archive check {dir}"
         )));
     }
-    let summary = read(file, restore::check)?;
-    print(common, &summary, file);
+    let summary = read(file, &StopSignal::listen()?, restore::check)?;
+    print(common, &summary, file, "OK, the snapshot is intact");
     Ok(())
 }
 
 /// Creates a data directory from a snapshot file or an archive.
 pub fn restore(common: &CommonArgs, args: RestoreArgs) -> Result<(), CommandError> {
-    let RestoreArgs { file, at, revision, above, data_dir, name, initial_cluster, initial_cluster_token } =
-        args;
-    let plan =
-        RestoreOptions { data_dir: data_dir.clone(), name, initial_cluster, initial_cluster_token, above };
+    let RestoreArgs {
+        file, at, revision, above, data_dir, name, initial_cluster, initial_cluster_token, ..
+    } = args;
+    let plan = RestoreOptions { data_dir, name, initial_cluster, initial_cluster_token, above };
+    if let Some(urls) = args.initial_advertise_peer_urls {
+        check_peer_urls(&plan, &urls)?;
+    }
     let has_target = at.is_some() || revision.is_some();
     if has_target && (file.is_file() || file.as_os_str() == "-") {
         let file = file.display();
@@ -40,8 +48,9 @@ pub fn restore(common: &CommonArgs, args: RestoreArgs) -> Result<(), CommandErro
     let restored = if has_target || file.is_dir() {
         super::archive::restore(common, &file, at.as_ref(), revision, &plan)?
     } else {
-        let (summary, restored) = read(&file, |input| restore::restore(input, &plan))?;
-        print(common, &summary, &data_dir);
+        let (summary, restored) =
+            read(&file, &StopSignal::listen()?, |input| restore::restore(input, &plan))?;
+        print(common, &summary, &plan.data_dir, "restored the snapshot");
         restored
     };
     if restored.dropped_keys > 0 {
@@ -50,13 +59,50 @@ pub fn restore(common: &CommonArgs, args: RestoreArgs) -> Result<(), CommandErro
             restored.dropped_keys
         );
     }
-    eprintln!("start the member with --data-dir {} and the same flags", data_dir.display());
+    print_next_steps(&plan, at.as_ref(), restored.cluster_id);
     Ok(())
 }
 
+/// Checks that etcd's flag for the member's own peer URLs agrees with `--initial-cluster`, which alone counts.
+fn check_peer_urls(plan: &RestoreOptions, urls: &str) -> Result<(), CommandError> {
+    let members = crate::text::list(&plan.initial_cluster);
+    let is_listed = |url: &String| members.contains(&format!("{}={url}", plan.name));
+    match crate::text::list(urls).into_iter().find(|url| !is_listed(url)) {
+        Some(url) => Err(CommandError::Usage(format!(
+            "--initial-advertise-peer-urls has {url}, but --initial-cluster lacks {}={url}",
+            plan.name
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn print_next_steps(plan: &RestoreOptions, at: Option<&Moment>, cluster_id: u64) {
+    let own = format!("{}=", plan.name);
+    if crate::text::list(&plan.initial_cluster).iter().any(|member| !member.starts_with(&own)) {
+        eprintln!(
+            "the new cluster has the id {}; the other members must get the same",
+            ClusterId(cluster_id)
+        );
+        if let Some(at) = at {
+            eprintln!(
+                "restore them with --at {}, because a relative or local time means another moment on each machine",
+                at.rfc3339()
+            );
+        }
+    }
+    let data_dir = shell_word(&plan.data_dir.to_string_lossy());
+    if std::fs::metadata(&plan.data_dir).is_ok_and(|metadata| metadata.uid() == 0) {
+        eprintln!(
+            "the files belong to root; if the member runs as oarlock, run: chown -R oarlock: {data_dir}"
+        );
+    }
+    eprintln!("start the member with --data-dir {data_dir} and the same flags");
+}
+
 /// Reads a file, or standard input for `-`, with the server's code, and shows the progress.
-fn read<T>(
+pub(super) fn read<T>(
     file: &Path,
+    stop: &StopSignal,
     work: impl FnOnce(&mut dyn Read) -> Result<T, RestoreError>,
 ) -> Result<T, CommandError> {
     let (input, bar): (Box<dyn Read>, _) = if file.as_os_str() == "-" {
@@ -66,7 +112,7 @@ fn read<T>(
         let input = File::open(file).map_err(|error| CommandError::local("open", file, error))?;
         (Box::new(input), progress_bar(size))
     };
-    let input = Interruptible { input, stop: StopSignal::listen()? };
+    let input = Interruptible { input, stop };
     let summary = work(&mut bar.wrap_read(input)).map_err(|error| unusable(file, error))?;
     bar.finish_and_clear();
     Ok(summary)
@@ -81,6 +127,10 @@ pub(super) fn unusable(file: &Path, error: RestoreError) -> CommandError {
         | Occupied(_)
         | RestoreError::TimelineTooHigh(_)
         | RestoreError::NoTimelines => CommandError::Usage(error.to_string()),
+        Snapshot(StreamError::Foreign { .. }) => CommandError::Local(format!(
+            "{}: {error}. A snapshot of etcd cannot be restored; docs/from-etcd.md shows how to copy its keys",
+            file.display()
+        )),
         Snapshot(_) | State(_) | Contradiction(_) => {
             CommandError::Local(format!("{}: {error}", file.display()))
         }
@@ -90,12 +140,12 @@ pub(super) fn unusable(file: &Path, error: RestoreError) -> CommandError {
 
 /// A file that cannot be read any more after an interrupt, so that its reader cleans up. After a second
 /// interrupt the process ends at once.
-struct Interruptible<R> {
+struct Interruptible<'a, R> {
     input: R,
-    stop: StopSignal,
+    stop: &'a StopSignal,
 }
 
-impl<R: Read> Read for Interruptible<R> {
+impl<R: Read> Read for Interruptible<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.stop.is_requested() {
             return Err(io::Error::other("interrupted"));
@@ -104,14 +154,14 @@ impl<R: Read> Read for Interruptible<R> {
     }
 }
 
-fn print(common: &CommonArgs, summary: &SnapshotSummary, place: &Path) {
+fn print(common: &CommonArgs, summary: &SnapshotSummary, place: &Path, outcome: &str) {
     let SnapshotSummary { revision, index, bytes } = summary;
     if common.is_json() {
         let place = place.display().to_string();
         output::print_json(&json!({ "path": place, "revision": revision, "index": index, "bytes": bytes }));
     } else {
         say!(
-            "{}: OK, the snapshot is intact; revision {revision}, index {index}, {}",
+            "{}: {outcome}; revision {revision}, index {index}, {}",
             place.display(),
             output::human_bytes(*bytes)
         );

@@ -1,5 +1,7 @@
 //! Tests `oarlock restore` and `oarlock history` with a real server: from its history, and from an archive.
 
+mod scope;
+
 use super::groups::Background;
 use super::output::on_terminal;
 use oarlock_client::{Client, op, prefix};
@@ -161,7 +163,8 @@ async fn keys_that_change_after_they_were_shown_are_listed_and_left_alone() {
     let mut lines = lines.map(|line| serde_json::from_str::<Value>(&line.expect("text")).expect("JSON"));
     assert_eq!(lines.next().expect("a line")["key"], name(0));
     expected.push(Default::default());
-    let changed = [0, 1, 700, 1000];
+    // Deletions come first.
+    let changed = [1000, 0, 1, 700];
     for number in changed {
         client.put(name(number), "theirs").await.expect("it is written");
         expected[number] = (name(number).into(), "theirs".into());

@@ -1,5 +1,9 @@
 //! Tests `oarlock archive`, and restores from archives, with real members.
 
+mod copies;
+mod freshness;
+mod retention;
+
 use super::system::{has_mounts, on_disk};
 use futures::TryStreamExt;
 use oarlock_client::{Client, Credentials, prefix};
@@ -68,6 +72,17 @@ impl TestArchive {
         files
     }
 
+    /// Waits until the archiver's log has `text` this many times.
+    async fn wait_for_log(&self, text: &str, count: usize) {
+        self.wait_until(text, |archive| archive.process.log().matches(text).count() >= count).await;
+    }
+
+    /// Changes `key`, and waits for a snapshot with that change. The archiver needs a short `--snapshot-every`.
+    async fn write_snapshot(&self, key: &str) {
+        let revision = self.oarlock.json(&["put", key, "1"])["revision"].to_string();
+        self.wait_for_log(&format!(".snapshot: revision {revision},"), 1).await;
+    }
+
     /// Restores into the directory of a cluster's only member.
     fn restore(&self, into: &Cluster, target: &[&str]) -> CommandOutput {
         let options = &into.members[0].options;
@@ -128,6 +143,17 @@ impl PutModel {
     fn at(&self, revision: u64) -> Keys {
         self.0.range(..=revision).map(|(_, put)| put.clone()).collect()
     }
+}
+
+/// Changes a bit in the body of a file.
+fn damage(file: &Path) {
+    let mut bytes = std::fs::read(file).expect("read");
+    bytes[15] ^= 1;
+    std::fs::write(file, bytes).expect("written");
+}
+
+fn file_name(path: &Path) -> String {
+    path.file_name().expect("a name").to_string_lossy().into_owned()
 }
 
 fn metric(address: &str, name: &str) -> f64 {
@@ -301,24 +327,21 @@ async fn bad_input_and_damage_get_a_sentence_and_leave_nothing() {
     other.wait_for(1).await;
     let check = || oarlock.fails(1, &["archive", "check", &dir, "--deep"]);
     let foreign = other.files(".snapshot").remove(0);
-    let name = |path: &Path| path.file_name().expect("a name").to_string_lossy().into_owned();
-    std::fs::copy(&foreign, Path::new(&dir).join(name(&foreign))).expect("copied");
-    assert!(check().contains(&format!("{} belongs to another archive", name(&foreign))));
-    std::fs::remove_file(Path::new(&dir).join(name(&foreign))).expect("removed");
+    std::fs::copy(&foreign, Path::new(&dir).join(file_name(&foreign))).expect("copied");
+    assert!(check().contains(&format!("{} belongs to another archive", file_name(&foreign))));
+    std::fs::remove_file(Path::new(&dir).join(file_name(&foreign))).expect("removed");
 
     let file = archive.files(".entries").into_iter().nth_back(1).expect("a file for each write");
-    let mut bytes = std::fs::read(&file).expect("read");
-    bytes[15] ^= 1;
-    std::fs::write(&file, bytes).expect("written");
+    damage(&file);
     for message in [check(), archive.refused(1, &["--revision", &last])] {
         assert!(
-            message.contains(&format!("{} is damaged", name(&file))) && message.contains("nearest"),
+            message.contains(&format!("{} is damaged", file_name(&file))) && message.contains("nearest"),
             "{message}"
         );
     }
     std::fs::remove_file(&file).expect("removed");
     for message in [check(), archive.refused(1, &["--revision", &last])] {
-        let missing = format!("{}*.entries is missing", &name(&file)[..18]);
+        let missing = format!("{}*.entries is missing", &file_name(&file)[..18]);
         assert!(message.contains(&missing) && message.contains("nearest"), "{message}");
     }
 }
@@ -332,7 +355,9 @@ async fn a_full_disk_is_named_and_leaves_no_gap() {
     let (mut archive, client) = (TestArchive::new(&cluster), connect(&cluster, None).await);
     let disk = PathBuf::from(&archive.dir);
     std::fs::create_dir(&disk).expect("created");
-    let mut command = on_disk(2, &disk, &archive.command(&["--endpoints", &cluster.endpoints()[0]]));
+    let address = format!("127.0.0.1:{}", free_ports(1)[0]);
+    let flags = ["--endpoints", &cluster.endpoints()[0], "--metrics-listen", &address];
+    let mut command = on_disk(2, &disk, &archive.command(&flags));
     command.env("OARLOCK_CONFIG", "/dev/null");
     archive.process.start(command, |mut command| command.spawn()).expect("started");
     archive.wait_until("a snapshot", |archive| archive.process.log().contains("saved ")).await;
@@ -346,7 +371,10 @@ async fn a_full_disk_is_named_and_leaves_no_gap() {
     let log = archive.process.log();
     let message = log.lines().find(|line| line.contains("No space left")).expect("it was there");
     assert!(message.contains(&*disk.to_string_lossy()) && message.contains("(revision 1)"), "{log}");
+    assert!(message.contains("KiB more. Enlarge it"), "{log}");
+    archive.wait_until("an old archive", |_| metric(&address, "oarlock_archive_age_seconds") > 1.0).await;
     std::fs::remove_file(ballast).expect("removed");
+    freshness::assert_reported_moment_restores(&archive, &address).await;
     archive.wait_for(revision).await;
     assert_eq!(
         archive.oarlock.json(&["archive", "check", &archive.dir, "--deep"])["gaps"],

@@ -4,7 +4,6 @@ use super::archiver::Archiver;
 use crate::error::CommandError;
 use axum::extract::State;
 use axum::routing::get;
-use oarlock_client::milliseconds::now_ms;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::net::TcpListener;
@@ -25,7 +24,7 @@ pub(super) async fn serve(listener: TcpListener, archiver: Arc<Archiver>) {
 }
 
 async fn metrics(State(archiver): State<Arc<Archiver>>) -> String {
-    let age = now_ms().saturating_sub(archiver.newest_ms.load(Relaxed)) as f64 / 1e3;
+    let age = archiver.age_ms() as f64 / 1e3;
     format!(
         "# HELP oarlock_archive_age_seconds Time since the newest moment that can be restored.\n\
          # TYPE oarlock_archive_age_seconds gauge\n\

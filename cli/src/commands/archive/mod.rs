@@ -2,12 +2,16 @@
 
 mod archiver;
 mod follow;
+mod freshness;
 mod metrics;
 mod progress;
 mod report;
 mod restore;
+mod retention;
 mod snapshots;
+mod upkeep;
 
+pub use report::gap_text;
 pub use restore::restore;
 
 use crate::args::{ArchiveVerb, CommonArgs};
@@ -15,6 +19,7 @@ use crate::error::{CommandError, ExitResult};
 use crate::moment::Moment;
 use oarlock_client::milliseconds::now_ms;
 use oarlock_node::archive::{Archive, ArchiveError, ArchivePoint, OutOfReach, RestoreTarget};
+use oarlock_types::time::CLOCK_STEP_MS;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -30,6 +35,13 @@ pub async fn run(common: &CommonArgs, verb: ArchiveVerb) -> ExitResult {
 
 /// Opens the archive in `dir` for reading.
 pub fn open(dir: &Path) -> Result<Archive, CommandError> {
+    if dir.is_file() {
+        let file = dir.display();
+        return Err(CommandError::Usage(format!(
+            "{file} is a file, and an archive is a directory. To verify a backup, run: oarlock snapshot check {file}. \
+             To get keys from it, run: oarlock restore PREFIX --backup {file}"
+        )));
+    }
     Archive::open(dir).map_err(|error| explain(error, None))
 }
 
@@ -75,7 +87,23 @@ fn shown(point: ArchivePoint, at: Option<&Moment>) -> String {
     format!("{} (revision {})", moment(point.time_ms, at).short(), point.revision)
 }
 
-/// Time since a moment, in seconds.
-fn age_seconds(point: ArchivePoint) -> f64 {
-    now_ms().saturating_sub(point.time_ms) as f64 / 1e3
+/// Converts to milliseconds, or to the largest number if they do not fit.
+fn whole_ms(duration: std::time::Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// A duration for a sentence, such as `7days`.
+fn duration_text(milliseconds: u64) -> String {
+    const DAY_MS: u64 = 86_400_000;
+    // The library would write 90 days as months, days and hours.
+    match (milliseconds / DAY_MS, milliseconds % DAY_MS) {
+        (days @ 2.., 0) => format!("{days}days"),
+        _ => humantime::format_duration(std::time::Duration::from_millis(milliseconds)).to_string(),
+    }
+}
+
+/// Time since a moment, in seconds; `None` if the moment is dated into the future by more than clocks usually differ.
+fn age_seconds(point: ArchivePoint) -> Option<f64> {
+    let now_ms = now_ms();
+    (point.time_ms <= now_ms + CLOCK_STEP_MS).then(|| now_ms.saturating_sub(point.time_ms) as f64 / 1e3)
 }

@@ -4,7 +4,6 @@ use super::archiver::Archiver;
 use oarlock_client::milliseconds::now_ms;
 use oarlock_client::wire::ReportArchiveRequest;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// Pause between two reports, and the time that one may take.
@@ -30,8 +29,8 @@ pub(super) async fn report(archiver: &Archiver, stopped: bool) {
     let request = ReportArchiveRequest {
         name,
         time_ms,
-        age_ms: time_ms.saturating_sub(archiver.newest_ms.load(Relaxed)),
-        file_every_ms: u64::try_from(archiver.args.file_every.as_millis()).unwrap_or(u64::MAX),
+        age_ms: archiver.age_ms(),
+        file_every_ms: super::whole_ms(archiver.args.file_every),
         stopped,
     };
     // The archive does not depend on reports, and the finding shows if they fail.

@@ -1,6 +1,6 @@
 //! archive status, check: show what an archive can restore, and what is wrong with it.
 
-use super::{age_seconds, explain, open, shown};
+use super::{age_seconds, duration_text, explain, open, shown};
 use crate::args::CommonArgs;
 use crate::error::CommandError;
 use crate::moment::Moment;
@@ -11,9 +11,16 @@ use oarlock_node::archive::{Archive, ArchiveGap, ArchivePoint};
 use serde_json::{Value, json};
 use std::path::Path;
 
-/// Prints the ranges, the gaps and the known problems.
+/// Prints the ranges, the gaps and the known problems. Fails if no moment can be restored.
 pub fn status(common: &CommonArgs, dir: &Path) -> Result<(), CommandError> {
-    print(common, dir, &open(dir)?);
+    let archive = open(dir)?;
+    print(common, dir, &archive);
+    if archive.ranges().is_empty() {
+        let dir = dir.display();
+        return Err(CommandError::NotFound(format!(
+            "{dir} has no usable snapshot, so no moment can be restored"
+        )));
+    }
     Ok(())
 }
 
@@ -33,11 +40,18 @@ pub fn check(common: &CommonArgs, dir: &Path, is_deep: bool) -> Result<(), Comma
             count => format!(" ({count} problems in all)"),
         };
         let gap = archive.gaps().iter().find(|gap| gap.problem.as_ref() == Some(first));
-        let nearest = gap.map(|gap| gap.after).or_else(|| archive.ranges().last().map(|range| range.to));
-        let nearest = nearest.map_or_else(
-            || "No moment can be restored".to_owned(),
-            |point| format!("The nearest moment that can be restored is {}", shown(point, None)),
-        );
+        let ranges = archive.ranges();
+        let nearest = match (gap, ranges.first().zip(ranges.last())) {
+            (Some(gap), _) => {
+                format!("The nearest moment that can be restored is {}", shown(gap.after, None))
+            }
+            (None, Some((oldest, newest))) => format!(
+                "The oldest moment that can be restored is {}, and the newest {}",
+                shown(oldest.from, None),
+                shown(newest.to, None)
+            ),
+            (None, None) => "No moment can be restored".to_owned(),
+        };
         return Err(CommandError::Local(format!("{dir}: {first}{others}. {nearest}")));
     }
     if archive.ranges().is_empty() {
@@ -69,14 +83,19 @@ fn print(common: &CommonArgs, dir: &Path, archive: &Archive) {
     }
     archive.gaps().iter().for_each(|gap| say!("gap: {}", gap_text(gap)));
     archive.problems().iter().for_each(|problem| say!("problem: {problem}"));
-    let newest = ranges.last().map_or_else(
-        || "no moment can be restored".to_owned(),
-        |range| format!("the newest moment is {:.1} s old", age_seconds(range.to)),
-    );
+    if let Some(keep_ms) = archive.keep_ms() {
+        say!("the archiver keeps the last {}", duration_text(keep_ms));
+    }
+    let newest = match ranges.last().map(|range| age_seconds(range.to)) {
+        Some(Some(age)) => format!("the newest moment is {age:.1} s old"),
+        Some(None) => "the newest moment is dated into the future, so its age is unknown".to_owned(),
+        None => "no moment can be restored".to_owned(),
+    };
     say!("{} files, {}; {newest}", archive.file_count(), output::human_bytes(archive.size_bytes()));
 }
 
-fn gap_text(gap: &ArchiveGap) -> String {
+/// The times and the cause of a gap.
+pub fn gap_text(gap: &ArchiveGap) -> String {
     let end = gap.before.map_or_else(|| "the next snapshot".to_owned(), |before| shown(before, None));
     let cause = match &gap.problem {
         Some(problem) => format!("it needs {}", problem.file),
@@ -109,7 +128,8 @@ fn as_json(dir: &Path, archive: &Archive) -> Value {
         "failovers": Value::from_iter(archive.failovers().into_iter().map(point_json)),
         "problems": Value::from_iter(problems),
         "timeline": archive.timeline(),
-        "age_seconds": ranges.last().map(|range| age_seconds(range.to)),
+        "age_seconds": ranges.last().and_then(|range| age_seconds(range.to)),
+        "keep_seconds": archive.keep_ms().map(|keep_ms| keep_ms as f64 / 1e3),
         "files": archive.file_count(),
         "bytes": archive.size_bytes(),
     })

@@ -1,12 +1,14 @@
-//! The archiver's tasks beside the log: taking snapshots, and removing expired files.
+//! The archiver's task that takes snapshots.
 
 use super::archiver::{Archiver, FailureLog};
 use crate::output::human_bytes;
 use futures::TryStreamExt;
 use oarlock_client::Client;
 use oarlock_client::milliseconds::now_ms;
-use oarlock_node::archive::{self, SnapshotPolicy, SnapshotProgress};
+use oarlock_node::archive::{SnapshotPolicy, SnapshotProgress};
+use oarlock_node::storage::StorageError;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
@@ -17,14 +19,10 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const RETRY_PAUSES: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(60));
 /// Time in which a member must send the next part of a snapshot. The first part waits for a flush of its state.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(120);
-/// Longest time between two removals of expired files.
-const EXPIRY_INTERVAL: Duration = Duration::from_secs(3600);
-/// Least time between two removals, which read the descriptions of all files.
-const EXPIRY_PAUSE: Duration = Duration::from_secs(10);
 
 /// Takes a snapshot whenever the archive needs one.
 pub(super) async fn take_when_due(archiver: Arc<Archiver>) {
-    let every_ms = u64::try_from(archiver.args.snapshot_every.as_millis()).unwrap_or(u64::MAX);
+    let every_ms = super::whole_ms(archiver.args.snapshot_every);
     let policy = SnapshotPolicy { every_ms, after_bytes: archiver.args.snapshot_after };
     let (mut failures, mut pause) = (FailureLog::default(), RETRY_PAUSES.0);
     let mut sources = archiver.source.subscribe();
@@ -46,7 +44,7 @@ pub(super) async fn take_when_due(archiver: Arc<Archiver>) {
         match taken {
             Ok(()) => (failures, pause) = (FailureLog::default(), RETRY_PAUSES.0),
             Err(reason) => {
-                failures.note("snapshot", format_args!("cannot add a snapshot: {reason}; trying again"));
+                failures.note("snapshot", format_args!("cannot add a snapshot, and trying again: {reason}"));
                 sleep(pause).await;
                 pause = (pause * 2).min(RETRY_PAUSES.1);
             }
@@ -56,7 +54,7 @@ pub(super) async fn take_when_due(archiver: Arc<Archiver>) {
 
 async fn take(archiver: &Archiver, client: &Client) -> Result<(), String> {
     let outdated = || "the member's state is older than the archive".to_owned();
-    let unwritable = |error| archiver.write_failure(error);
+    let unwritable = |error: StorageError| archiver.write_failure(&error);
     let client = client.with_deadline(CHUNK_TIMEOUT);
     let mut chunks = std::pin::pin!(client.snapshot().await.map_err(|error| error.to_string())?);
     let (mut begun, mut bytes) = (None, 0);
@@ -64,6 +62,7 @@ async fn take(archiver: &Archiver, client: &Client) -> Result<(), String> {
         let chunk = timeout(CHUNK_TIMEOUT, chunks.try_next()).await.map_err(|_| "the member is silent")?;
         let Some(chunk) = chunk.map_err(|error| error.to_string())? else { break };
         if let Some(info) = chunk.info {
+            archiver.snapshot_bytes.store(info.total_bytes, Relaxed);
             if archiver.with_writer(|writer| writer.snapshot_progress(&info)) == SnapshotProgress::Useless {
                 return Err(outdated());
             }
@@ -91,22 +90,4 @@ async fn take(archiver: &Archiver, client: &Client) -> Result<(), String> {
     let name = finished.ok_or_else(outdated)?.map_err(unwritable)?;
     eprintln!("saved {name}: revision {}, {}", info.revision, human_bytes(bytes));
     Ok(())
-}
-
-/// Removes expired files at the start, regularly, and when the disk is full.
-pub(super) async fn expire_regularly(archiver: Arc<Archiver>) {
-    let (keep, mut failures) = (archiver.args.keep, FailureLog::default());
-    let interval = (keep / 4).clamp(CHECK_INTERVAL, EXPIRY_INTERVAL);
-    loop {
-        let oldest_ms = now_ms().saturating_sub(u64::try_from(keep.as_millis()).unwrap_or(u64::MAX));
-        match block_in_place(|| archive::expire(&archiver.args.to, oldest_ms)) {
-            Ok(0) => failures.clear(),
-            Ok(count) => eprintln!("removed {count} expired files"),
-            Err(error) => failures.note("expiry", format_args!("cannot remove expired files: {error}")),
-        }
-        let pause = interval.min(EXPIRY_PAUSE);
-        sleep(pause).await;
-        // The timeout is the regular case.
-        let _ = timeout(interval - pause, archiver.needs_room.notified()).await;
-    }
 }

@@ -5,7 +5,10 @@
 //! does not grow with the number of keys, and a compaction while it waits for the answer does no harm.
 
 mod plan;
+mod scope;
 mod steps;
+mod stored_writes;
+mod undo_hint;
 
 use super::archived_keys;
 use crate::args::{CommonArgs, PrefixRestoreArgs};
@@ -18,11 +21,12 @@ use futures::stream::LocalBoxStream;
 use futures::{StreamExt, TryStreamExt};
 use oarlock_client::wire::ErrorCode;
 use oarlock_client::{Client, Error, KeyValue, prefix};
-use plan::RestorePlan;
+use plan::{ComparedStates, RestorePlan};
 use serde_json::json;
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 use steps::RestoreProgress;
+use undo_hint::undo_hint;
 
 /// Records in the order of their keys.
 pub type RecordStream = LocalBoxStream<'static, Result<KeyValue, CommandError>>;
@@ -44,21 +48,34 @@ pub async fn run(common: &CommonArgs, args: PrefixRestoreArgs) -> ExitResult {
     let keys = || client.range(prefix(args.prefix.clone()));
     // This read also checks the permission, before an archive is replayed.
     let cluster_id = keys().limit(1).keys_only().await?.cluster_id;
-    let earlier = match &args.archive {
-        Some(directory) => archived_keys::earlier_keys(directory, &args, cluster_id, &stop)?,
+    if let (Some(ttl), false) = (args.ttl, args.dry_run) {
+        // Only the cluster knows the limits of a time to live. The real one begins after the confirmation.
+        super::kv::expiring_session(&client, ttl).await?.close().await?;
+    }
+    let earlier = match args.archive.as_ref().or(args.backup.as_ref()) {
+        Some(path) => archived_keys::earlier_keys(path, &args, cluster_id, &stop)?,
         None => from_history(&client, &args).await?,
     };
-    let (revision, shown_revision) = (earlier.revision, keys().limit(1).keys_only().await?.revision);
-    let target = match &args.at {
-        Some(moment) => format!("{moment}, revision {revision}"),
-        None => format!("revision {revision}"),
+    let revision = earlier.revision;
+    let shown_revision = keys().limit(1).keys_only().await?.revision;
+    let keys_at = |revision| keys().at(revision).stream().map_err(CommandError::from).boxed_local();
+    let states = ComparedStates {
+        earlier: earlier.records,
+        later: keys_at(args.undo.as_ref().map_or(shown_revision, |undone| *undone.end())),
+        present: args.undo.is_some().then(|| keys_at(shown_revision)),
     };
-    let present = keys().at(shown_revision).stream().map_err(CommandError::from).boxed_local();
-    let plan = RestorePlan::make(&client, [earlier.records, present], &args, common.is_json(), &stop).await?;
+    let plan = RestorePlan::make(&client, states, &args, common.is_json(), &stop).await?;
     let counts = plan.counts;
+    let left_out = plan.scope.left_out;
     if !common.is_json() {
-        say!("{} back to {target}: {counts}", shell_word(&args.prefix));
+        say!("{} {}: {counts}", shell_word(&args.prefix), target_text(&args, revision));
     }
+    warn(&plan, &args);
+    // A time such as `10m ago` would mean another moment by then.
+    let repeat = match args.at {
+        Some(_) => format!("repeat the command with --revision {revision}"),
+        None => "repeat the command".to_owned(),
+    };
     let mut progress = RestoreProgress::default();
     if !args.dry_run && counts.changes() > 0 {
         if !args.yes {
@@ -68,11 +85,11 @@ pub async fn run(common: &CommonArgs, args: PrefixRestoreArgs) -> ExitResult {
         let written = steps::write(&client, plan, lease, &mut progress, common.is_json(), &stop).await;
         if written.is_err() {
             let restored = format!("{} of {}", progress.restored, keys_text(counts.changes()));
-            // A time such as `10m ago` would mean another moment by then.
-            eprintln!(
-                "stopped after {restored}. To restore the rest, repeat the command with --revision {revision}"
-            );
+            eprintln!("stopped after {restored}. To restore the rest, {repeat}");
             eprintln!("before this command, the prefix was at revision {shown_revision}");
+            if let Some(hint) = undo_hint(&args, &progress) {
+                eprintln!("{hint}");
+            }
         }
         written?;
     }
@@ -81,24 +98,57 @@ pub async fn run(common: &CommonArgs, args: PrefixRestoreArgs) -> ExitResult {
             "action": "summary", "revision": revision, "time": args.at.as_ref().map(Moment::rfc3339),
             "previous_revision": shown_revision, "dry_run": args.dry_run,
             "create": counts.create, "update": counts.update, "delete": counts.delete, "skip": counts.skip,
-            "restored": progress.restored, "conflicts": progress.conflicts,
+            "left_out": left_out, "restored": progress.restored, "conflicts": progress.conflicts,
+            "undo": progress.revisions.map(|(first, last)| format!("{first}-{last}")),
         }));
-    } else if progress.restored > 0 {
-        let undo = format!("oarlock restore {} --revision {shown_revision}", shell_word(&args.prefix));
-        say!("restored {}; to undo this: {undo}", keys_text(progress.restored));
+    } else if let Some(hint) = undo_hint(&args, &progress) {
+        say!("restored {}; {hint}", keys_text(progress.restored));
     } else if args.dry_run {
         eprintln!("this was a dry run: nothing was changed");
     }
-    if counts.skip > 0 {
-        let advice =
-            if args.ttl.is_none() { "; to restore keys that had a time to live, add --ttl TIME" } else { "" };
-        eprintln!("not restored: {} of sessions{advice}", keys_text(counts.skip));
+    conclude(counts, progress.conflicts, &repeat)
+}
+
+fn target_text(args: &PrefixRestoreArgs, revision: u64) -> String {
+    match (&args.at, &args.undo) {
+        (Some(moment), _) => format!("back to {moment}, revision {revision}"),
+        (None, Some(undone)) => {
+            format!("without the changes from revision {} to {}", undone.start(), undone.end())
+        }
+        (None, None) => format!("back to revision {revision}"),
     }
-    match progress.conflicts {
+}
+
+/// Prints what the operator should know before confirming the plan.
+fn warn(plan: &RestorePlan, args: &PrefixRestoreArgs) {
+    if plan.counts.compared == 0 {
+        let advice = if args.prefix.contains('*') { "; a prefix needs no *" } else { "" };
+        eprintln!("warning: no key begins with {}, neither then nor now{advice}", shell_word(&args.prefix));
+    }
+    plan.scope.warn();
+    if let Some(key) = &plan.lowered_number {
+        eprintln!(
+            "warning: the number in {} goes down. A counter for unique ids would give out its ids again; leave such \
+             keys out with --exclude",
+            output::escaped_line(key)
+        );
+    }
+}
+
+/// Reports the keys that were not restored. `repeat` says how to run the command again.
+fn conclude(counts: plan::RestoreCounts, conflicts: u64, repeat: &str) -> ExitResult {
+    if counts.skip > 0 {
+        let advice = if counts.need_ttl > 0 {
+            "; to restore keys that had a time to live, add --ttl TIME"
+        } else {
+            ""
+        };
+        eprintln!("not restored: {}, marked with skip{advice}", keys_text(counts.skip));
+    }
+    match conflicts {
         0 => Ok(ExitCode::SUCCESS),
-        conflicts => Err(CommandError::ConditionFailed(format!(
-            "{} changed after the list was made, and not restored; to see the new values, repeat the command with \
-            --revision {revision}",
+        _ => Err(CommandError::ConditionFailed(format!(
+            "{} changed after the list was made, and not restored; to see the new values, {repeat}",
             if conflicts == 1 { "1 key was".to_owned() } else { format!("{conflicts} keys were") }
         ))),
     }
@@ -134,16 +184,17 @@ fn interrupted() -> CommandError {
 
 /// Reads the earlier keys from the cluster's own history.
 async fn from_history(client: &Client, args: &PrefixRestoreArgs) -> Result<EarlierKeys, CommandError> {
-    let revision = match &args.at {
-        Some(moment) => revision_at(client, &args.prefix, moment).await?,
-        None => args.revision.expect("the arguments have a time or a revision"),
+    let revision = match (&args.at, &args.undo) {
+        (Some(moment), _) => revision_at(client, &args.prefix, moment).await?,
+        (None, Some(undone)) => undone.start() - 1,
+        (None, None) => args.revision.expect("the arguments have a time or a revision"),
     };
     let records = client.range(prefix(args.prefix.clone())).at(revision).stream();
     let explain = move |error| match error {
         Error::Rejected { code: ErrorCode::Compacted, oldest_revision, .. } => {
             CommandError::NotFound(format!(
                 "revision {revision} is compacted: the cluster's history begins at revision {oldest_revision}. To go \
-             back further, add --archive DIR"
+             back further, use --revision {revision} --archive DIR"
             ))
         }
         other => other.into(),
@@ -165,16 +216,26 @@ async fn revision_at(client: &Client, key_prefix: &str, moment: &Moment) -> Resu
             moment.with_unix_ms(output::unix_ms(dated))
         )));
     }
-    found.revision.ok_or_else(|| {
-        CommandError::NotFound(match found.next_change {
-            Some((revision, time)) => format!(
-                "the cluster's history does not reach back to {moment}: its oldest change with a time is revision \
-                 {revision}, at {}. To go back further, add --archive DIR, or use --revision",
-                moment.with_unix_ms(output::unix_ms(time))
-            ),
-            None => "the cluster's history has no change with a time; times are recorded once all members have \
-                     release 0.3 (see `oarlock upgrade`). Use --revision, or add --archive DIR"
-                .to_owned(),
-        })
-    })
+    if let Some(revision) = found.revision {
+        return Ok(revision);
+    }
+    let first_page = client.history(prefix(key_prefix.to_owned())).limit(1).pages().next().await?;
+    let compacted = first_page.map_or(0, |page| page.compacted_revision);
+    let reason = match found.next_change {
+        Some((revision, time)) => format!(
+            "its oldest change with a time is revision {revision}, at {}. For the state before that, use --revision {}",
+            moment.with_unix_ms(output::unix_ms(time)),
+            revision.saturating_sub(1).max(compacted)
+        ),
+        None if compacted > 0 => format!(
+            "it begins at a compaction or at the restore of the cluster, and has no later change with a time. For its \
+             oldest state, use --revision {compacted}"
+        ),
+        None => "it has no change with a time; times are recorded once all members have release 0.3 (see `oarlock \
+                 upgrade`). Use --revision"
+            .to_owned(),
+    };
+    Err(CommandError::NotFound(format!(
+        "the cluster's history does not reach back to {moment}: {reason}. To go back further, add --archive DIR"
+    )))
 }

@@ -1,6 +1,8 @@
 //! Differences between the earlier and the present keys: how they are found, printed and stored.
 
 use super::RecordStream;
+use super::scope::RestoreScope;
+use super::stored_writes::{StoredWrites, WriteRecorder};
 use crate::args::PrefixRestoreArgs;
 use crate::commands::history::short_value;
 use crate::error::CommandError;
@@ -12,8 +14,7 @@ use oarlock_client::{Client, Error, KeyValue};
 use serde_json::{Map, Value, json};
 use std::collections::HashMap;
 use std::fmt;
-use std::fs::File;
-use std::io::{self, BufReader, BufWriter, IsTerminal, Read, Seek, Write};
+use std::io::{self, IsTerminal};
 
 /// Number of differences that a terminal shows. Files and pipes get all.
 const TERMINAL_LINES_MAX: u64 = 50;
@@ -40,8 +41,12 @@ pub struct RestoreCounts {
     pub update: u64,
     /// New keys that are deleted.
     pub delete: u64,
-    /// Keys that differ, but are left to their sessions.
+    /// Keys that differ, but are left alone.
     pub skip: u64,
+    /// Those of the skipped keys that `--ttl` may bring back.
+    pub need_ttl: u64,
+    /// Keys that existed then or exist now, whether they differ or not.
+    pub compared: u64,
 }
 
 impl RestoreCounts {
@@ -53,7 +58,7 @@ impl RestoreCounts {
 
 impl fmt::Display for RestoreCounts {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { create, update, delete, skip } = *self;
+        let Self { create, update, delete, skip, .. } = *self;
         match self.changes() {
             0 => write!(out, "nothing to change")?,
             _ => write!(out, "{create} to create, {update} to update, {delete} to delete")?,
@@ -62,46 +67,62 @@ impl fmt::Display for RestoreCounts {
     }
 }
 
-/// The writes of a restore in the order of their keys. They are in a file without a name, which only this user can read
-/// and which disappears with the process.
+/// The states of a prefix that a restore compares.
+pub struct ComparedStates {
+    /// The keys to go back to.
+    pub earlier: RecordStream,
+    /// The keys to go back from: the present ones, or with `--undo` those after its last revision.
+    pub later: RecordStream,
+    /// With `--undo`, the present keys.
+    pub present: Option<RecordStream>,
+}
+
+/// The writes of a restore. Those that free space come first, so that no quota stops a restore whose result fits it.
 pub struct RestorePlan {
     /// Number of keys for each action.
     pub counts: RestoreCounts,
-    file: BufReader<File>,
-    unread: u64,
+    /// The keys that were left out.
+    pub scope: RestoreScope,
+    /// The first key whose number goes down. It may be a counter for unique ids.
+    pub lowered_number: Option<Bytes>,
+    shrinking: StoredWrites,
+    growing: StoredWrites,
 }
 
 impl RestorePlan {
-    /// Compares the earlier keys with the present ones, and prints each difference.
+    /// Compares the states, and prints each difference.
     pub async fn make(
         client: &Client,
-        [mut earlier, mut present]: [RecordStream; 2],
+        states: ComparedStates,
         args: &PrefixRestoreArgs,
         is_json: bool,
         stop: &StopSignal,
     ) -> Result<Self, CommandError> {
-        let mut file = BufWriter::new(tempfile::tempfile().map_err(file_error)?);
+        let mut shrinking = WriteRecorder::new().map_err(file_error)?;
+        let mut growing = WriteRecorder::new().map_err(file_error)?;
         let lines_max = if io::stdout().is_terminal() { TERMINAL_LINES_MAX } else { u64::MAX };
         let mut counts = RestoreCounts::default();
+        let mut scope = RestoreScope::default();
+        let mut lowered_number = None;
         let mut leases = KnownLeases { client, is_lease: HashMap::new() };
-        let (mut next_earlier, mut next_present) = (earlier.try_next().await?, present.try_next().await?);
-        while let Some(key) =
-            next_earlier.iter().chain(&next_present).map(|record| &record.key).min().cloned()
-        {
+        let mut differences = StateComparison::begin(states).await?;
+        while let Some(difference) = differences.next().await? {
             if stop.is_requested() {
                 return Err(super::interrupted());
             }
-            let then = take_key(&key, &mut next_earlier, &mut earlier).await?;
-            let now = take_key(&key, &mut next_present, &mut present).await?;
-            let difference = KeyDifference { key, then, now };
+            counts.compared += 1;
             let Some(mut action) = difference.action(args) else { continue };
-            if !difference.may_be_restored(args, &mut leases).await? {
+            if !scope.admits(&difference.key, args) {
+                continue;
+            }
+            let obstacle = difference.obstacle(args, &mut leases).await?;
+            if obstacle.is_some() {
                 action = RestoreAction::Skip;
             }
             if is_json {
                 output::print_json(&difference.json(action));
             } else if counts.changes() + counts.skip < lines_max {
-                say!("{}", difference.line(action));
+                say!("{}", difference.line(action, obstacle));
             }
             *match action {
                 RestoreAction::Create => &mut counts.create,
@@ -109,38 +130,124 @@ impl RestorePlan {
                 RestoreAction::Delete => &mut counts.delete,
                 RestoreAction::Skip => &mut counts.skip,
             } += 1;
-            if action != RestoreAction::Skip {
-                store(&mut file, &difference.into_write()).map_err(file_error)?;
+            if let Some(obstacle) = obstacle {
+                counts.need_ttl += u64::from(matches!(obstacle, SkipReason::HadOwner(_)));
+                continue;
             }
+            if lowered_number.is_none() && difference.lowers_number() {
+                lowered_number = Some(difference.key.clone());
+            }
+            let recorder = if difference.frees_space() { &mut shrinking } else { &mut growing };
+            recorder.add(&difference.into_write()).map_err(file_error)?;
         }
         let hidden = (counts.changes() + counts.skip).saturating_sub(lines_max);
         if hidden > 0 && !is_json {
             say!("… and {hidden} more; to see all, add: --dry-run | less");
         }
-        let mut file = file.into_inner().map_err(|error| file_error(error.into_error()))?;
-        file.rewind().map_err(file_error)?;
-        Ok(Self { counts, file: BufReader::new(file), unread: counts.changes() })
+        let shrinking = shrinking.finish().map_err(file_error)?;
+        let growing = growing.finish().map_err(file_error)?;
+        Ok(Self { counts, scope, lowered_number, shrinking, growing })
     }
 
     /// Returns the next write; `None` after the last one.
     pub fn next_write(&mut self) -> Result<Option<PlannedWrite>, CommandError> {
-        let Some(unread) = self.unread.checked_sub(1) else { return Ok(None) };
-        self.unread = unread;
-        load(&mut self.file).map(Some).map_err(file_error)
+        self.shrinking.next().or_else(|| self.growing.next()).transpose().map_err(file_error)
     }
 }
 
-/// Takes `next` if it has this key, and then reads the following record into it.
-async fn take_key(
-    key: &Bytes,
-    next: &mut Option<KeyValue>,
-    rest: &mut RecordStream,
-) -> Result<Option<KeyValue>, CommandError> {
-    let taken = next.take_if(|record| record.key == *key);
-    if taken.is_some() {
-        *next = rest.try_next().await?;
+/// Records in the order of their keys, of which the next one is known.
+struct RecordCursor {
+    next: Option<KeyValue>,
+    rest: RecordStream,
+}
+
+impl RecordCursor {
+    async fn begin(mut rest: RecordStream) -> Result<Self, CommandError> {
+        Ok(Self { next: rest.try_next().await?, rest })
     }
-    Ok(taken)
+
+    /// Passes over all records up to `key`, and returns the one with that key.
+    async fn take(&mut self, key: &Bytes) -> Result<Option<KeyValue>, CommandError> {
+        while let Some(record) = self.next.take_if(|record| record.key <= *key) {
+            self.next = self.rest.try_next().await?;
+            if record.key == *key {
+                return Ok(Some(record));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Reads the [`ComparedStates`] side by side.
+struct StateComparison {
+    earlier: RecordCursor,
+    later: RecordCursor,
+    present: Option<RecordCursor>,
+}
+
+impl StateComparison {
+    async fn begin(states: ComparedStates) -> Result<Self, CommandError> {
+        let earlier = RecordCursor::begin(states.earlier).await?;
+        let later = RecordCursor::begin(states.later).await?;
+        let present = match states.present {
+            Some(records) => Some(RecordCursor::begin(records).await?),
+            None => None,
+        };
+        Ok(Self { earlier, later, present })
+    }
+
+    /// Returns the records of the next key; `None` after the last one.
+    async fn next(&mut self) -> Result<Option<KeyDifference>, CommandError> {
+        let keys = self.earlier.next.iter().chain(&self.later.next).map(|record| &record.key);
+        let Some(key) = keys.min().cloned() else { return Ok(None) };
+        let then = self.earlier.take(&key).await?;
+        let later = self.later.take(&key).await?;
+        let Some(present) = &mut self.present else {
+            return Ok(Some(KeyDifference { key, then, now: later, change: KeyChange::ToUndo }));
+        };
+        let now = present.take(&key).await?;
+        let mod_revision = |record: &Option<KeyValue>| record.as_ref().map(|record| record.mod_revision);
+        let change = if mod_revision(&then) == mod_revision(&later) {
+            KeyChange::Unrelated
+        } else if mod_revision(&later) == mod_revision(&now) {
+            KeyChange::ToUndo
+        } else {
+            KeyChange::Overwritten
+        };
+        Ok(Some(KeyDifference { key, then, now, change }))
+    }
+}
+
+/// Relation of a key to the revisions that the restore undoes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum KeyChange {
+    /// Any difference comes from these revisions.
+    ToUndo,
+    /// These revisions have not changed the key.
+    Unrelated,
+    /// These revisions have changed the key, and a later one has changed it again.
+    Overwritten,
+}
+
+/// Reason why a key that differs is left alone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SkipReason {
+    ChangedSince,
+    /// The key had this session. Once a session has ended, nobody knows whether it was only a time to live.
+    HadOwner(u64),
+    HasTtl,
+    HasOwner(u64),
+}
+
+impl fmt::Display for SkipReason {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::ChangedSince => write!(out, "was changed again later"),
+            Self::HadOwner(session) => write!(out, "had a time to live, or belonged to session {session}"),
+            Self::HasTtl => write!(out, "has a time to live, and expires by itself"),
+            Self::HasOwner(session) => write!(out, "belongs to session {session}"),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -164,11 +271,12 @@ impl RestoreAction {
     }
 }
 
-/// The earlier and the present record of a key. At least one of them exists.
+/// The earlier and the present record of a key.
 struct KeyDifference {
     key: Bytes,
     then: Option<KeyValue>,
     now: Option<KeyValue>,
+    change: KeyChange,
 }
 
 impl KeyDifference {
@@ -176,6 +284,8 @@ impl KeyDifference {
     fn action(&self, args: &PrefixRestoreArgs) -> Option<RestoreAction> {
         let has_got_owner = owner(self.then.as_ref()) == 0 && owner(self.now.as_ref()) != 0;
         match (&self.then, &self.now) {
+            _ if self.change == KeyChange::Unrelated => None,
+            (None, None) => None,
             (Some(then), Some(now)) if then.value == now.value && !has_got_owner => None,
             (_, Some(_)) if args.only_deleted => None,
             (None, _) if args.keep_new => None,
@@ -185,29 +295,46 @@ impl KeyDifference {
         }
     }
 
-    /// Returns false if the key must be left to a session.
-    async fn may_be_restored(
+    /// Returns the reason why the key must be left alone, if there is one.
+    async fn obstacle(
         &self,
         args: &PrefixRestoreArgs,
         leases: &mut KnownLeases<'_>,
-    ) -> Result<bool, Error> {
+    ) -> Result<Option<SkipReason>, Error> {
+        if self.change == KeyChange::Overwritten {
+            return Ok(Some(SkipReason::ChangedSince));
+        }
+        let present_owner = owner(self.now.as_ref());
+        if present_owner != 0 && !leases.contains(present_owner).await? {
+            return Ok(Some(SkipReason::HasOwner(present_owner)));
+        }
+        // Clients of etcd hold locks by new keys with a lease. Only an undo of the key's own revision deletes one.
+        if present_owner != 0 && self.then.is_none() && args.undo.is_none() {
+            return Ok(Some(SkipReason::HasTtl));
+        }
         // Nobody knows any more how long the key was meant to live, so the operator must say.
-        if owner(self.then.as_ref()) != 0 && args.ttl.is_none() {
-            return Ok(false);
-        }
-        match owner(self.now.as_ref()) {
-            0 => Ok(true),
-            // Clients of etcd hold locks by new keys with a lease. Such a key goes by itself.
-            _ if self.then.is_none() => Ok(false),
-            session => leases.contains(session).await,
-        }
+        Ok(match owner(self.then.as_ref()) {
+            0 => None,
+            _ if args.ttl.is_some() => None,
+            session => Some(SkipReason::HadOwner(session)),
+        })
     }
 
-    fn line(&self, action: RestoreAction) -> String {
-        let detail = match (action, owner(self.now.as_ref())) {
-            (RestoreAction::Skip, 0) => format!("belonged to session {}", owner(self.then.as_ref())),
-            (RestoreAction::Skip, session) => format!("belongs to session {session}"),
-            _ => {
+    fn frees_space(&self) -> bool {
+        let size = |record: &Option<KeyValue>| record.as_ref().map(|record| record.value.len());
+        size(&self.then) < size(&self.now)
+    }
+
+    fn lowers_number(&self) -> bool {
+        let number =
+            |record: &Option<KeyValue>| str::from_utf8(&record.as_ref()?.value).ok()?.parse::<i64>().ok();
+        number(&self.then).zip(number(&self.now)).is_some_and(|(then, now)| then < now)
+    }
+
+    fn line(&self, action: RestoreAction, obstacle: Option<SkipReason>) -> String {
+        let detail = match obstacle {
+            Some(reason) => reason.to_string(),
+            None => {
                 let values = self.now.iter().chain(&self.then).map(|record| short_value(&record.value));
                 values.collect::<Vec<_>>().join(" -> ")
             }
@@ -264,30 +391,4 @@ fn file_error(error: io::Error) -> CommandError {
         "cannot keep the list of changes in {}: {error}; TMPDIR chooses another directory",
         directory.display()
     ))
-}
-
-/// Length that stands for a write without a value.
-const NO_VALUE: u64 = u64::MAX;
-
-/// Writes the revision, the lengths of key and value, whether the key expires, and then key and value.
-fn store(file: &mut impl Write, write: &PlannedWrite) -> io::Result<()> {
-    let value_length = write.value.as_ref().map_or(NO_VALUE, |value| value.len() as u64);
-    for number in [write.mod_revision, write.key.len() as u64, value_length, write.expires.into()] {
-        file.write_all(&number.to_le_bytes())?;
-    }
-    file.write_all(&write.key)?;
-    file.write_all(write.value.as_deref().unwrap_or_default())
-}
-
-fn load(file: &mut impl Read) -> io::Result<PlannedWrite> {
-    let mut numbers = [[0; 8]; 4];
-    file.read_exact(numbers.as_flattened_mut())?;
-    let [mod_revision, key_length, value_length, expires] = numbers.map(u64::from_le_bytes);
-    let mut read = |length: u64| {
-        let mut bytes = vec![0; length as usize];
-        file.read_exact(&mut bytes).map(|()| Bytes::from(bytes))
-    };
-    let key = read(key_length)?;
-    let value = (value_length != NO_VALUE).then(|| read(value_length)).transpose()?;
-    Ok(PlannedWrite { key, mod_revision, value, expires: expires != 0 })
 }

@@ -20,6 +20,10 @@ pub struct RestoreProgress {
     pub restored: u64,
     /// Keys that were not written, because somebody had changed them.
     pub conflicts: u64,
+    /// Number of transactions that have written keys.
+    pub transactions: u64,
+    /// Revisions of the first and the last of these.
+    pub revisions: Option<(u64, u64)>,
 }
 
 /// Executes a plan, and prints the keys that somebody has changed. `lease` is the session for the keys that expire.
@@ -44,8 +48,13 @@ pub async fn write(
             return Err(super::interrupted());
         }
         match write_all_or_none(client, &step, lease).await {
-            Ok(true) => progress.restored += step.len() as u64,
-            Ok(false) => {
+            Ok(Some(revision)) => {
+                progress.restored += step.len() as u64;
+                progress.transactions += 1;
+                progress.revisions =
+                    Some((progress.revisions.map_or(revision, |(first, _)| first), revision));
+            }
+            Ok(None) => {
                 let reads = step.iter().map(|write| client.range(key(write.key.clone())).keys_only());
                 let mut pages = client.ranges(reads).await?.into_iter();
                 let mod_revision = |page: Page| page.records.first().map_or(0, |record| record.mod_revision);
@@ -83,13 +92,13 @@ fn next_step(plan: &mut RestorePlan) -> Result<Vec<PlannedWrite>, CommandError> 
     Ok(step)
 }
 
-/// Returns false if a key has changed. All keys share one condition, because a transaction that the client repeats
-/// after a lost response learns whether it succeeded, but not the results of its many operations.
+/// Returns the revision of the write; `None` if a key has changed. All keys share one condition, because a transaction
+/// that the client repeats after a lost response learns whether it succeeded, but not the results of its operations.
 async fn write_all_or_none(
     client: &Client,
     step: &[PlannedWrite],
     lease: u64,
-) -> oarlock_client::Result<bool> {
+) -> oarlock_client::Result<Option<u64>> {
     let mut txn = client.txn();
     for write in step {
         txn = txn.when(compare::mod_revision(key(write.key.clone())).eq(write.mod_revision));
@@ -99,7 +108,8 @@ async fn write_all_or_none(
             None => op::delete(key(write.key.clone())),
         });
     }
-    Ok(txn.await?.succeeded)
+    let outcome = txn.await?;
+    Ok(outcome.succeeded.then_some(outcome.revision))
 }
 
 fn print_conflict(key: &[u8], is_json: bool) {

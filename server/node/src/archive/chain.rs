@@ -58,7 +58,10 @@ impl Chain {
         let start =
             links.iter().filter(|link| link.file.kind == Kind::Start).map(|link| link.last_index).max();
         links.retain(|link| link.file.kind != Kind::Start);
-        let holes = missing_entries(&links, start, unusable);
+        // A copy may keep expired snapshots. It then needs the entries after them, too.
+        let snapshots = links.iter().filter(|link| link.file.kind == Kind::Snapshot);
+        let oldest_snapshot = snapshots.map(|link| link.last_index).min().unwrap_or(u64::MAX);
+        let holes = missing_entries(&links, start.map(|start| start.min(oldest_snapshot)), unusable);
         let mut missing = missing_snapshots(files, start.unwrap_or(0));
         if start.is_none() && !links.is_empty() {
             missing.push(FileProblem::missing("*.start".into(), "it says where the archive begins"));

@@ -112,6 +112,9 @@ pub(super) struct FileDescription {
     pub(super) last_entry_crc: Option<u32>,
     /// Name of the newest snapshot file before this file, so that its loss is noticed.
     pub(super) snapshot: Option<String>,
+    /// The time for which the archiver kept moments when it wrote this file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) keep_ms: Option<u64>,
     #[serde(flatten)]
     pub(super) clock: FileClock,
     pub(super) body_bytes: u64,

@@ -5,6 +5,8 @@
 //! | `file` | names, descriptions and contents of the files |
 //! | `chain` | the history that the files form, with its gaps |
 //! | `writer` | new files, from a member's log and snapshots |
+//! | `lock` | the lock of the only writer |
+//! | `verification` | the check that a restore would find what the writer has written |
 //! | `retention` | removal of old files |
 //! | `replay` | a snapshot with the entries after it applied |
 //! | `targets` | states and changes at a moment or revision, and new clusters from them |
@@ -19,11 +21,13 @@ mod errors;
 mod file;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
+mod lock;
 mod replay;
 mod retention;
 mod targets;
 #[cfg(test)]
 mod tests;
+mod verification;
 mod writer;
 
 pub use errors::{ArchiveError, FileProblem, OutOfReach};
@@ -31,6 +35,7 @@ pub use file::PartialFile;
 pub use replay::ArchivedState;
 pub use retention::expire;
 pub use targets::RestoreTarget;
+pub use verification::{ArchiveVerdict, ArchiveVerifier, ExpectedFiles};
 pub use writer::{ArchiveWriter, BatchOutcome, SnapshotPolicy, SnapshotProgress};
 
 use crate::storage::io_error;
@@ -43,6 +48,9 @@ use std::sync::Arc;
 
 /// Callback that returns true when long work should be given up.
 pub type StopCheck<'a> = &'a dyn Fn() -> bool;
+
+/// Descriptions of files by their names, or the reasons why they cannot be read.
+type DescriptionCache = BTreeMap<String, Result<Arc<FileDescription>, FileProblem>>;
 
 /// Attempts to read a directory in which an archiver removes files meanwhile.
 const LIST_ATTEMPTS: usize = 3;
@@ -107,23 +115,30 @@ impl Archive {
 
     /// Like [`open`](Self::open), but the directory may be empty.
     fn scan(dir: &Path) -> Result<Self, ArchiveError> {
-        let mut read = BTreeMap::new();
+        Self::scan_with(dir, &mut DescriptionCache::new())
+    }
+
+    /// Like [`scan`](Self::scan), but reads only the descriptions that `read` lacks, and adds them to it.
+    fn scan_with(dir: &Path, read: &mut DescriptionCache) -> Result<Self, ArchiveError> {
+        // A file that could not be read may have been in the middle of a copy.
+        read.retain(|_, description| description.is_ok());
         for _ in 0..LIST_ATTEMPTS {
             let names = list(dir)?;
             read.retain(|name, _| names.contains(name));
             let count = names.len();
             for name in names {
                 if !read.contains_key(&name) {
-                    read.extend(describe(dir, &name)?.map(|description| (name, description)));
+                    read.extend(describe(dir, &name)?.map(|description| (name, description.map(Arc::new))));
                 }
             }
             if read.len() == count {
                 break;
             }
         }
-        let (mut files, mut unusable) = (Vec::new(), Vec::new());
-        read.into_values().for_each(|file| match file {
-            Ok(description) => files.push(Arc::new(description)),
+        let mut files = Vec::new();
+        let mut unusable = Vec::new();
+        read.values().cloned().for_each(|file| match file {
+            Ok(description) => files.push(description),
             Err(problem) => unusable.push(problem),
         });
         let own_id = most_common_id(&files);
@@ -164,6 +179,12 @@ impl Archive {
     /// The highest timeline in the archive.
     pub fn timeline(&self) -> u64 {
         self.files.iter().map(|file| file.origin.timeline).max().unwrap_or(0)
+    }
+
+    /// The time for which the archiver keeps moments, in milliseconds; `None` in an archive of release 0.3.0.
+    pub fn keep_ms(&self) -> Option<u64> {
+        let files = self.files.iter().filter(|file| file.keep_ms.is_some());
+        files.max_by_key(|file| (file.origin.timeline, file.last_index, file.written_ms))?.keep_ms
     }
 
     /// Number of usable files.

@@ -79,13 +79,35 @@ impl ArchivedState {
         if (meta.cluster_id, meta.index) != (snapshot.file.origin.cluster_id, snapshot.last_index) {
             return Err(damaged(&"it has another state than its description says"));
         }
-        let base = Arc::new(RocksBase::open(&into.join("state"), &RocksOptions::default())?);
-        let machine = restore::load_verified(base.clone(), &meta).map_err(|error| match error {
+        Self::open(into, &meta).map_err(|error| match error {
             RestoreError::Contradiction(what) => damaged(&what),
             other => other.into(),
-        })?;
+        })
+    }
+
+    /// Imports a backup of `oarlock snapshot save` into the directory for temporary files, and verifies its digest.
+    ///
+    /// # Errors
+    /// The backup is damaged, or the local disk failed.
+    pub fn from_backup(input: &mut dyn Read) -> Result<Self, RestoreError> {
+        let work_dir = TemporaryDir::temporary()?;
+        let into = work_dir.path().join("import");
+        let manifest = snapshot::import(input, &into)?;
+        let mut state = Self::open(&into, &manifest.meta)?;
+        state.work_dir = Some(work_dir);
+        Ok(state)
+    }
+
+    fn open(imported: &Path, meta: &StateMeta) -> Result<Self, RestoreError> {
+        let base = Arc::new(RocksBase::open(&imported.join("state"), &RocksOptions::default())?);
+        let machine = restore::load_verified(base.clone(), meta)?;
         let store = StateStore::open(base, StateOptions::default())?;
         Ok(Self { machine, store, flush: None, deferred: Vec::new(), beyond: None, work_dir: None })
+    }
+
+    /// Id of the cluster that had this state.
+    pub fn cluster_id(&self) -> u64 {
+        self.machine.cluster_id()
     }
 
     /// Revision of the state.

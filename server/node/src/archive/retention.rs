@@ -17,12 +17,13 @@ use std::path::Path;
 pub fn expire(dir: &Path, oldest_ms: u64) -> Result<usize, ArchiveError> {
     let archive = Archive::scan(dir)?;
     let snapshots = archive.chain.runs.iter().flat_map(|run| &run.snapshots).map(|snapshot| &snapshot.file);
-    for base in snapshots.rev().filter(|base| base.written_ms.max(base.time_ms) <= oldest_ms) {
+    for base in snapshots.rev().filter(|base| age_mark_ms(base) <= oldest_ms) {
         let is_expired = |file: &FileDescription| {
             (file.origin.timeline, file.last_index) < (base.origin.timeline, base.last_index)
         };
-        let expired: Vec<String> =
-            archive.files.iter().filter(|file| is_expired(file)).map(|file| file.name()).collect();
+        let mut expired: Vec<_> = archive.files.iter().filter(|file| is_expired(file)).collect();
+        // Snapshots go first: one without the entries after it would look like a loss.
+        expired.sort_by_key(|file| file.kind != Kind::Snapshot);
         if expired.is_empty() {
             break;
         }
@@ -36,8 +37,8 @@ pub fn expire(dir: &Path, oldest_ms: u64) -> Result<usize, ArchiveError> {
         };
         // On a full disk, the removal makes the room for the start file.
         let is_announced = write_start(dir, &start).is_ok();
-        for name in &expired {
-            let path = dir.join(name);
+        for file in &expired {
+            let path = dir.join(file.name());
             match std::fs::remove_file(&path) {
                 Err(error) if error.kind() != ErrorKind::NotFound => {
                     return Err(io_error("remove", &path, error).into());
@@ -51,6 +52,17 @@ pub fn expire(dir: &Path, oldest_ms: u64) -> Result<usize, ArchiveError> {
         return Ok(expired.len());
     }
     Ok(0)
+}
+
+/// The time from which the age of a snapshot counts. Either clock may have been behind.
+fn age_mark_ms(snapshot: &FileDescription) -> u64 {
+    snapshot.written_ms.max(snapshot.time_ms)
+}
+
+/// Returns the lowest `oldest_ms` with which [`expire`] removes a snapshot.
+pub(super) fn expirable_ms(archive: &Archive) -> Option<u64> {
+    let snapshots = archive.chain.runs.iter().flat_map(|run| &run.snapshots);
+    snapshots.skip(1).map(|snapshot| age_mark_ms(&snapshot.file)).min()
 }
 
 fn write_start(dir: &Path, start: &FileDescription) -> Result<(), ArchiveError> {

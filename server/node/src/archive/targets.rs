@@ -89,12 +89,37 @@ impl Archive {
         Ok((point, pending.finish(&meta, Some((Revision(point.revision), highest)))?))
     }
 
-    /// Calls `visit` for every event from `from_ms` to `to_ms` that the archive has, in order, with its time. Gaps are
-    /// skipped.
+    /// Calls `visit` for every event from `from_ms` to `to_ms` that the archive has, in order, with its time. After a
+    /// gap or a damaged file it goes on at the next snapshot. Damaged files are among the
+    /// [`problems`](Self::problems) afterwards, and the ranges and gaps are those without them.
     ///
     /// # Errors
-    /// A file is damaged, or the local disk failed.
+    /// The caller has asked to stop, or the local disk failed.
     pub fn changes(
+        &mut self,
+        from_ms: u64,
+        to_ms: u64,
+        is_stopped: StopCheck<'_>,
+        visit: EventVisitor<'_>,
+    ) -> Result<(), ArchiveError> {
+        let mut last_visited = Revision(0);
+        loop {
+            // A replay fails only between two entries, so all events of this revision were visited.
+            let resume_after = last_visited;
+            let replayed = self.changes_once(from_ms, to_ms, is_stopped, &mut |event, stamp_ms| {
+                if event.revision > resume_after {
+                    last_visited = event.revision;
+                    visit(event, stamp_ms);
+                }
+            });
+            match replayed {
+                Err(ArchiveError::File(problem)) => self.exclude(vec![problem]),
+                result => return result,
+            }
+        }
+    }
+
+    fn changes_once(
         &self,
         from_ms: u64,
         to_ms: u64,

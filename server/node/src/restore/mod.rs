@@ -67,6 +67,8 @@ pub struct RestoredState {
     pub revision: u64,
     /// Number of keys that have ended with their sessions.
     pub dropped_keys: u64,
+    /// Id of the new cluster. All of its members must have the same one.
+    pub cluster_id: u64,
 }
 
 /// A snapshot cannot be verified or restored.
@@ -233,5 +235,6 @@ fn write_initial_state(
     if let Some(job) = store.freeze_now() {
         drop(store.flushed(job.run()?));
     }
-    Ok(RestoredState { revision: Machine::load(&store)?.revision().get(), dropped_keys })
+    let revision = Machine::load(&store)?.revision().get();
+    Ok(RestoredState { revision, dropped_keys, cluster_id: *cluster_id })
 }

@@ -282,7 +282,7 @@ fn a_hundred_random_revisions_and_some_moments_equal_the_model() {
     cluster.snapshot(&mut writer);
     drop(writer);
     cluster.write_files(&mut ArchiveWriter::open(dir.path()).expect("opened again").0, 6);
-    let archive = checked(&dir);
+    let mut archive = checked(&dir);
     assert_eq!(
         (archive.problems(), archive.gaps(), archive.ranges()[0].to),
         (vec![], &[][..], cluster.point())
@@ -383,8 +383,9 @@ fn retention_keeps_a_chain_to_every_moment_that_is_not_expired() {
     let start = &names(&dir, ".start")[0];
     fs::copy(dir.path().join(start), bucket.path().join(start)).expect("copied");
     assert_eq!(open(&bucket).ranges()[0].from.revision, 1);
-    fs::remove_file(bucket.path().join(&names(&bucket, ".entries")[1])).expect("removed");
     assert_eq!(open(&bucket).problems(), []);
+    fs::remove_file(bucket.path().join(&names(&bucket, ".entries")[1])).expect("removed");
+    assert_eq!(open(&bucket).gaps()[0].problem, Some(open(&bucket).problems()[0].clone()));
 
     let base = damaged.path().join(&names(&damaged, ".snapshot")[2]);
     let mut bytes = fs::read(&base).expect("read");

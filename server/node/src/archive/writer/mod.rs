@@ -3,11 +3,14 @@
 //! The writer has no clock and no connection. Entries and snapshots arrive independently, so that the log is followed
 //! while a large snapshot is on its way. A snapshot gets its name only after all entries before it.
 
+mod upkeep;
+
 use super::clock::FileClock;
 use super::file::{
     self, ArchiveFileKind as Kind, DigestMark, FileDescription, FileOrigin, PartialFile, TimelineFork,
 };
-use super::{Archive, ArchiveError, ArchivePoint, FileProblem};
+use super::lock::ArchiveLock;
+use super::{Archive, ArchiveError, ArchivePoint, ArchiveVerdict, FileProblem};
 use crate::consensus::RawEntry;
 use crate::storage::{StorageResult, io_error};
 use oarlock_proto::v1::{AppliedState, LogBatch, LogRecord, SnapshotInfo};
@@ -16,13 +19,11 @@ use oarlock_types::time::CLOCK_STEP_MS;
 use oarlock_types::{ClusterId, EntryStamp, Revision};
 use prost::Message;
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Size of the entries, before compression, at which a file is written.
 const FILE_BYTES: usize = 8 << 20;
-const LOCK_FILE: &str = ".lock";
 
 /// The writer's answer to a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,7 +87,7 @@ struct BatchStamp {
 /// The only writer of an archive, as long as it exists.
 pub struct ArchiveWriter {
     dir: PathBuf,
-    _lock: File,
+    lock: ArchiveLock,
     /// End of the files; `None` in an empty archive.
     durable: Option<ArchiveEnd>,
     /// End of the entries in `body`.
@@ -103,6 +104,10 @@ pub struct ArchiveWriter {
     /// Timeline and last index of each cluster id in the archive.
     timelines: BTreeMap<u64, (u64, u64)>,
     restorable: Option<ArchivePoint>,
+    /// Result of the last verification.
+    verdict: ArchiveVerdict,
+    /// The retention that new files record.
+    keep_ms: Option<u64>,
     /// Time in the newest name. Names must differ, and sort in the order of their creation.
     written_ms: u64,
 }
@@ -113,7 +118,7 @@ impl ArchiveWriter {
     /// # Errors
     /// Another archiver has the lock, or the directory cannot be used.
     pub fn open(dir: &Path) -> Result<(Self, Vec<FileProblem>), ArchiveError> {
-        let lock = lock(dir)?;
+        let lock = ArchiveLock::acquire(dir)?;
         for name in super::file_names(dir)? {
             if name.starts_with('.') && name.ends_with(file::PARTIAL) {
                 let path = dir.join(name);
@@ -144,7 +149,7 @@ impl ArchiveWriter {
         let entries = archive.chain.links.iter().filter(|link| link.last_index > since);
         let writer = Self {
             dir: dir.to_path_buf(),
-            _lock: lock,
+            lock,
             durable: end.clone(),
             received: end,
             body: Vec::new(),
@@ -155,6 +160,8 @@ impl ArchiveWriter {
             idle_file: newest.filter(|file| file.kind == Kind::Idle).map(|file| file.name()),
             timelines,
             restorable: archive.chain.runs.last().map(|run| run.range.to),
+            verdict: ArchiveVerdict::Intact,
+            keep_ms: archive.keep_ms(),
             written_ms: archive.files.iter().map(|file| file.written_ms).max().unwrap_or(0),
         };
         Ok((writer, archive.problems()))
@@ -167,7 +174,10 @@ impl ArchiveWriter {
 
     /// The newest moment that can be restored.
     pub fn restorable(&self) -> Option<ArchivePoint> {
-        self.restorable
+        match self.verdict {
+            ArchiveVerdict::Intact | ArchiveVerdict::Incomplete(_) => self.restorable,
+            ArchiveVerdict::Unusable(_) => None,
+        }
     }
 
     /// Takes a batch of a stream that began at [`next_index`](Self::next_index). Writes a file if enough entries wait.
@@ -355,6 +365,7 @@ impl ArchiveWriter {
             mark: end.mark.clone().filter(|mark| mark.index >= first_index),
             last_entry_crc: end.last_entry_crc,
             snapshot: self.snapshot.as_ref().map(FileDescription::name),
+            keep_ms: self.keep_ms,
             clock: end.clock.clone(),
             body_bytes: 0,
             body_crc: 0,
@@ -443,19 +454,4 @@ fn contradiction(end: &ArchiveEnd, batch: &LogBatch, state: &AppliedState) -> Op
 
 fn raw_entry(record: LogRecord) -> RawEntry {
     RawEntry { term: record.term, kind: record.kind, data: record.data }
-}
-
-/// Creates the directory if needed, and locks it until the file is closed.
-fn lock(dir: &Path) -> Result<File, ArchiveError> {
-    let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
-    created.map_err(|error| io_error("create", dir, error))?;
-    crate::storage::dir_changes::sync_parent(dir)?;
-    let path = dir.join(LOCK_FILE);
-    let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&path);
-    let file = file.map_err(|error| io_error("create", &path, error))?;
-    match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(ArchiveError::Locked(dir.to_path_buf())),
-        Err(TryLockError::Error(error)) => Err(io_error("lock", &path, error).into()),
-    }
 }

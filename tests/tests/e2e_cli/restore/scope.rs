@@ -1,0 +1,133 @@
+//! Tests which keys `oarlock restore` changes, in which order, and what its command for an undo does.
+
+use super::*;
+
+/// Restores with `--yes`, and returns the words of the printed command that undoes it.
+fn restore_for_undo(oarlock: &Oarlock, arguments: &[&str]) -> Vec<String> {
+    let shown = oarlock.text(&[&["restore", "--yes"], arguments].concat());
+    let undo = shown.split_once("to undo this: oarlock ").expect(&shown).1;
+    undo.split(' ').map(str::to_owned).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_of_finished_work_are_restored_only_by_name() {
+    let (_cluster, oarlock, _) = start(&[]).await;
+    oarlock.text(&["queue", "put", "/jobs/mail", "x"]);
+    for key in ["/atomic/shop/decision", "/ids/orders", "/shop/items/100-7", "/tmp/a"] {
+        oarlock.text(&["put", key, "1"]);
+    }
+    let (_, revision) = mark(&oarlock);
+    oarlock.text(&["queue", "run", "/jobs/mail", "--count", "1", "--", "true"]);
+    oarlock.text(&["once", "job", "--", "true"]);
+    oarlock.text(&["add", "/ids/orders", "1000"]);
+    for key in ["/atomic/shop/decision", "/shop/items/100-7", "/tmp/a"] {
+        oarlock.text(&["delete", key]);
+    }
+    let plan = |arguments: &[&str]| planned(&oarlock, &[arguments, &["--revision", &revision]].concat());
+    assert_eq!(plan(&["/", "--exclude", "/tmp/", "--exclude", "/ids/"]), ["create /shop/items/100-7"]);
+    assert_eq!(plan(&["/", "--all-keys"]).len(), 6);
+    assert_eq!(plan(&["/jobs/mail"]).len(), 1);
+    assert_eq!(plan(&["/oarlock/once/"]), ["delete /oarlock/once/job"]);
+
+    let warnings = |prefix| oarlock.run(&["restore", prefix, "--revision", &revision, "--dry-run"]).err;
+    for (prefix, expected) in [
+        ("/", "left out: 3 keys below /atomic/, /jobs/mail/, /oarlock/,"),
+        ("/", "the number in /ids/orders goes down"),
+        ("/jobs/mail/", "finished jobs may run again"),
+        ("/typo/", "no key begins with /typo/"),
+        ("/shop/*", "a prefix needs no *"),
+    ] {
+        assert!(warnings(prefix).contains(expected), "{expected}: {}", warnings(prefix));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_printed_undo_changes_only_the_restored_keys_of_the_same_cluster() {
+    let (cluster, oarlock, client) = start(&[]).await;
+    for key in ["/s/a", "/s/b", "/s/kept"] {
+        oarlock.text(&["put", key, "old"]);
+    }
+    oarlock.text(&["put", "/s/licence", "old", "--ttl", "30d"]);
+    let (_, revision) = mark(&oarlock);
+    for key in ["/s/a", "/s/b", "/s/licence"] {
+        oarlock.text(&["delete", key]);
+    }
+    oarlock.text(&["put", "/s/order1", "new"]);
+    let endpoint = &cluster.endpoints()[0];
+    let undo = restore_for_undo(&oarlock, &["/s/", "--revision", &revision, "--ttl", "7d", "-e", endpoint]);
+    for key in ["/s/b", "/s/kept", "/s/order2"] {
+        oarlock.text(&["put", key, "new"]);
+    }
+    // Without the printed flag, this command line has no cluster.
+    let elsewhere = Oarlock::new(&[format!("127.0.0.1:{}", oarlock_test_cluster::free_ports(1)[0])]);
+    let shown = elsewhere.text(&Vec::from_iter(undo.iter().map(String::as_str).chain(["--yes"])));
+    assert!(shown.contains("skip    /s/b  was changed again later"), "{shown}");
+    let expected = ["/s/b", "/s/kept", "/s/order1", "/s/order2"].map(|key| (key.into(), "new".into()));
+    assert_eq!(contents(&client, "/s/").await, expected);
+    for wrong in ["1", "9-8", "x"] {
+        assert!(oarlock.fails(USAGE, &["restore", "/s/", "--undo", wrong]).contains("such as 31-35"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_time_to_live_is_called_so_and_checked_before_the_list() {
+    let (_cluster, oarlock, _) = start(&[]).await;
+    oarlock.text(&["put", "/l/old", "1", "--ttl", "1h"]);
+    let (_, revision) = mark(&oarlock);
+    oarlock.text(&["delete", "/l/old"]);
+    oarlock.text(&["put", "/l/new", "1", "--ttl", "1h"]);
+    let shown = oarlock.text(&["restore", "/l/", "--revision", &revision, "--dry-run"]);
+    assert!(
+        shown.contains("/l/new  has a time to live") && shown.contains("/l/old  had a time to live"),
+        "{shown}"
+    );
+    for ttl in ["0s", "1ms"] {
+        let refused = oarlock.run(&["restore", "/l/", "--revision", &revision, "--yes", "--ttl", ttl]);
+        assert!(
+            refused.code == USAGE && refused.out.is_empty() && refused.err.contains("--ttl"),
+            "{refused:?}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_quota_does_not_stop_a_restore_whose_result_fits_it() {
+    let (_cluster, oarlock, client) = start(&[]).await;
+    let fill = async |letter: char| {
+        for first in (0..300).step_by(50) {
+            let puts = (first..first + 50).map(|number| op::put(format!("/q/{letter}{number:03}"), "v"));
+            puts.fold(client.txn(), |txn, put| txn.then(put)).await.expect("it is written");
+        }
+    };
+    oarlock.text(&["quota", "set", "prefix", "/q/", "--keys", "400"]);
+    fill('a').await;
+    let before = contents(&client, "/q/").await;
+    let (_, revision) = mark(&oarlock);
+    client.delete(prefix("/q/")).await.expect("they are deleted");
+    fill('z').await;
+    let after = contents(&client, "/q/").await;
+    let undo = restore_for_undo(&oarlock, &["/q/", "--revision", &revision]);
+    assert!(contents(&client, "/q/").await == before);
+    oarlock.text(&Vec::from_iter(undo.iter().map(String::as_str).chain(["--yes"])));
+    assert!(contents(&client, "/q/").await == after);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_prefix_comes_back_from_a_backup() {
+    let (cluster, oarlock, client) = start(&[]).await;
+    let backup = cluster.directory().join("backup.oar").display().to_string();
+    oarlock.text(&["put", "/s/a", "1"]);
+    oarlock.text(&["put", "/t/a", "1"]);
+    oarlock.text(&["snapshot", "save", &backup]);
+    oarlock.text(&["delete", "--prefix", "/"]);
+    let refused = oarlock.fails(USAGE, &["restore", "/s/", "--at", "now", "--archive", &backup]);
+    assert!(refused.contains(&format!("--backup {backup}")), "{refused}");
+    let words = ["restore", "/s/", "--backup", &backup, "--yes"];
+    oarlock.text(&words);
+    assert_eq!(contents(&client, "/").await, [("/s/a".into(), "1".into())]);
+
+    let (_other_cluster, other, _) = start(&[]).await;
+    assert!(other.fails(USAGE, &words).contains("--other-cluster"));
+    other.text(&[&words[..], &["--other-cluster"]].concat());
+    assert_eq!(other.text(&["get", "/s/a"]), "1");
+}
