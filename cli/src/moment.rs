@@ -55,15 +55,22 @@ impl Moment {
     }
 
     fn parse_at(text: &str, now: &Zoned) -> Result<Self, String> {
-        // The name in brackets of a printed moment only explains the offset.
-        let text = text.split_once(" (").map_or(text, |(moment, _)| moment).trim();
-        let moment = match text.strip_suffix("ago") {
-            Some(age) => {
-                let age = humantime::parse_duration(age.trim()).map_err(|_| unreadable(text))?;
-                now.checked_sub(age).map_err(|_| unreadable(text))?
-            }
-            None if text == "now" => now.clone(),
-            None => absolute(text, now)?,
+        let (text, bracket) = match text.trim().split_once(" (") {
+            Some((text, bracket)) => (text.trim(), Some(bracket.trim_end_matches(')'))),
+            None => (text.trim(), None),
+        };
+        let moment = if let Some(age) = text.strip_suffix("ago") {
+            ago(age.trim(), now)?
+        } else if text.eq_ignore_ascii_case("now") {
+            now.clone()
+        } else if let Some(seconds) = text.strip_prefix('@') {
+            let since_1970 = crate::text::time(seconds).map_err(|_| unreadable(text))?;
+            let moment = Timestamp::UNIX_EPOCH.checked_add(since_1970).map_err(|_| unreadable(text))?;
+            moment.to_zoned(now.time_zone().clone())
+        } else if let Some(printed) = PrintedDate::parse(text) {
+            printed.resolve(bracket, now)?
+        } else {
+            absolute(&with_separators(text), bracket, now)?
         };
         let moment = Self(moment);
         if moment.0.timestamp() < Timestamp::UNIX_EPOCH {
@@ -100,16 +107,111 @@ fn unreadable(text: &str) -> String {
     format!("{text:?} is not a date or time; {FORMS}")
 }
 
+/// Returns the moment that lies `age` before now.
+fn ago(age: &str, now: &Zoned) -> Result<Zoned, String> {
+    // The parser reads M as months, and people mean minutes.
+    if age.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M") {
+        return Err(format!("the M in {age:?} is ambiguous; write m for minutes, or months"));
+    }
+    let unreadable = || unreadable(&format!("{age} ago"));
+    now.checked_sub(humantime::parse_duration(age).map_err(|_| unreadable())?).map_err(|_| unreadable())
+}
+
+/// Adds the separators to a time as the files of an archive have it, such as `20260301T104100.250Z`.
+fn with_separators(text: &str) -> String {
+    let is_number =
+        |from, to| text.get(from..to).is_some_and(|part: &str| part.bytes().all(|c| c.is_ascii_digit()));
+    if !(is_number(0, 8) && text.get(8..9) == Some("T") && is_number(9, 15)) {
+        return text.to_owned();
+    }
+    format!("{}-{}-{}:{}:{}", &text[..4], &text[4..6], &text[6..11], &text[11..13], &text[13..])
+}
+
+/// A date with the names of its weekday and month, as `date` prints it: `Sun Mar  1 10:41:00 CET 2026`.
+struct PrintedDate<'a> {
+    time: DateTime,
+    zone: &'a str,
+}
+
+impl<'a> PrintedDate<'a> {
+    const WEEKDAYS: [&'static str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
+    const MONTHS: [&'static str; 12] =
+        ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
+
+    /// Finds the parts by their form, because their order depends on the locale.
+    fn parse(text: &'a str) -> Option<Self> {
+        let mut words: Vec<&str> = text.split([' ', ',']).filter(|word| !word.is_empty()).collect();
+        let mut take = |has_form: &dyn Fn(&str) -> bool| {
+            let position = words.iter().position(|word| has_form(word))?;
+            Some(words.remove(position))
+        };
+        let is_number = |word: &str| word.bytes().all(|c| c.is_ascii_digit());
+        take(&|word| Self::WEEKDAYS.contains(&word))?;
+        let month = take(&|word| Self::MONTHS.contains(&word))?;
+        let year = take(&|word| is_number(word) && word.len() == 4)?;
+        let day = take(&is_number)?;
+        let time = take(&|word| word.matches(':').count() == 2)?;
+        let parsed = match take(&|word| word == "AM" || word == "PM") {
+            Some(half) => {
+                DateTime::strptime("%Y %b %d %I:%M:%S %p", format!("{year} {month} {day} {time} {half}"))
+            }
+            None => DateTime::strptime("%Y %b %d %H:%M:%S", format!("{year} {month} {day} {time}")),
+        };
+        match words[..] {
+            [] => Some(Self { time: parsed.ok()?, zone: "" }),
+            [zone] => Some(Self { time: parsed.ok()?, zone }),
+            _ => None,
+        }
+    }
+
+    fn resolve(&self, bracket: Option<&str>, now: &Zoned) -> Result<Zoned, String> {
+        // An abbreviation has one meaning if the local zone had it at that time.
+        let local = now.time_zone().to_ambiguous_zoned(self.time);
+        let candidates = [local.clone().earlier(), local.later()].into_iter().flatten();
+        let mut candidates = candidates.filter(|local| local.datetime() == self.time);
+        match candidates.find(|local| local.strftime("%Z").to_string() == self.zone) {
+            Some(moment) => agreeing(moment, bracket, now),
+            None => agreeing(in_zone(self.time, chosen_zone(self.zone, bracket, now)?)?, bracket, now),
+        }
+    }
+}
+
+/// Returns the zone that follows the time, or else the one in brackets, or else the local one.
+fn chosen_zone(zone: &str, bracket: Option<&str>, now: &Zoned) -> Result<TimeZone, String> {
+    match zone.split_once(' ') {
+        // Go prints an offset and its abbreviation.
+        Some((offset, name)) if offset.starts_with(['+', '-']) && name == name.to_uppercase() => {
+            if ["AM", "PM"].contains(&name) { time_zone(zone, now) } else { time_zone(offset, now) }
+        }
+        _ if zone.is_empty() => time_zone(bracket.unwrap_or_default(), now),
+        _ => time_zone(zone, now),
+    }
+}
+
+/// Refuses a moment whose offset contradicts the zone in brackets. Other words in brackets only explain an offset.
+fn agreeing(moment: Zoned, bracket: Option<&str>, now: &Zoned) -> Result<Zoned, String> {
+    let Some((name, Ok(zone))) = bracket.map(|name| (name, time_zone(name, now))) else { return Ok(moment) };
+    let offset = zone.to_offset(moment.timestamp());
+    if offset != moment.offset() {
+        return Err(format!(
+            "{} contradicts ({name}), which had the offset {offset}",
+            Moment(moment).short()
+        ));
+    }
+    Ok(moment)
+}
+
 /// Parses a day, a time of day and a zone. Each may be missing, but not both of the first two.
-fn absolute(text: &str, now: &Zoned) -> Result<Zoned, String> {
+fn absolute(text: &str, bracket: Option<&str>, now: &Zoned) -> Result<Zoned, String> {
     let is_date = text.as_bytes().get(4) == Some(&b'-') && text.starts_with(|c: char| c.is_ascii_digit());
     let (day, rest) = if is_date && !text.get(..4).is_some_and(|year| year.contains(':')) {
         text.split_once([' ', 'T', 't']).unwrap_or((text, ""))
     } else {
-        let word = ["yesterday", "today"].into_iter().find(|word| text.starts_with(word));
+        let word =
+            ["yesterday", "today"].into_iter().find(|word| text.to_ascii_lowercase().starts_with(word));
         text.split_at(word.map_or(0, str::len))
     };
-    let rest = rest.trim_start();
+    let rest = rest.trim_start().trim_start_matches("at ");
     let is_of_time = |c: char| c.is_ascii_digit() || ":.,".contains(c);
     let (time, zone) = rest.split_at(rest.find(|c| !is_of_time(c)).unwrap_or(rest.len()));
     let time: Time = match time.find(':') {
@@ -119,22 +221,22 @@ fn absolute(text: &str, now: &Zoned) -> Result<Zoned, String> {
         _ => return Err(unreadable(text)),
     }
     .map_err(|_| unreadable(text))?;
-    let zone = time_zone(zone.trim(), now)?;
+    let zone = chosen_zone(zone.trim(), bracket, now)?;
     let today = now.with_time_zone(zone.clone()).date();
-    let date: Date = match day {
+    let date: Date = match day.to_ascii_lowercase().as_str() {
         "" | "today" => Ok(today),
         "yesterday" => today.yesterday(),
         date => date.parse(),
     }
     .map_err(|_| unreadable(text))?;
-    in_zone(date.to_datetime(time), zone)
+    agreeing(in_zone(date.to_datetime(time), zone)?, bracket, now)
 }
 
 /// Parses `Z`, `UTC`, an offset or the name of a zone. Without any of them, the zone is the local one.
 fn time_zone(text: &str, now: &Zoned) -> Result<TimeZone, String> {
     match text {
         "" => Ok(now.time_zone().clone()),
-        "Z" | "z" | "UTC" | "utc" => Ok(TimeZone::UTC),
+        "Z" | "z" | "UTC" | "utc" | "GMT" => Ok(TimeZone::UTC),
         // Abbreviations are refused: CST has three meanings, and the zone CET is at +02:00 in summer.
         _ => Some(text)
             .filter(|text| text.starts_with(['+', '-']) || text.contains('/'))
@@ -195,6 +297,17 @@ mod tests {
             ("2026-03-01T10:00Z", "2026-03-01 10:00:00 UTC"),
             ("2026-03-01T10:00:07-0530", "2026-03-01 10:00:07 -05:30"),
             ("2026-10-25 02:30 +02:00 (Europe/Berlin)", "2026-10-25 02:30:00 +02:00"),
+            ("10:41 (UTC)", "2026-11-02 10:41:00 UTC"),
+            ("2026-03-01 03:41 (-05:00)", "2026-03-01 03:41:00 -05:00"),
+            ("10:41 GMT", "2026-11-02 10:41:00 UTC"),
+            ("Yesterday at 23:10", "2026-11-01 23:10:00 +01:00"),
+            ("@1772361660.25", "2026-03-01 11:41:00.250 +01:00"),
+            ("20260301T104100.250Z", "2026-03-01 10:41:00.250 UTC"),
+            ("2026-03-01 10:41:00.5 +0000 UTC", "2026-03-01 10:41:00.500 UTC"),
+            ("Sun Mar  1 10:41:00 UTC 2026", "2026-03-01 10:41:00 UTC"),
+            ("Sun 01 Mar 2026 10:41:00 PM CET", "2026-03-01 22:41:00 +01:00"),
+            ("Sun Oct 25 02:30:00 CET 2026", "2026-10-25 02:30:00 +01:00"),
+            ("Sun, 01 Mar 2026 10:41:00 -0500", "2026-03-01 10:41:00 -05:00"),
             ("1h 10m ago", "2026-11-02 10:50:00 +01:00"),
             ("now", "2026-11-02 12:00:00 +01:00"),
         ] {
@@ -215,6 +328,10 @@ mod tests {
             ("1969-01-01", "before 1970"),
             ("10:41 pm", "24-hour clock"),
             ("10:41 CET", "no time zone"),
+            ("10:41 (CST)", "no time zone"),
+            ("Sun Mar  1 10:41:00 CST 2026", "no time zone"),
+            ("10:41 +01:00 (UTC)", "contradicts (UTC)"),
+            ("5M ago", "m for minutes"),
         ] {
             let message = parse(text).expect_err(text);
             assert!(message.contains(expected), "{text}: {message}");
