@@ -1,5 +1,6 @@
 """The scenarios. Each begins without its findings, causes them, and mends them."""
 
+import base64
 import contextlib
 import glob
 import json
@@ -8,6 +9,7 @@ import shutil
 import signal
 import socket
 import ssl
+import string
 import subprocess
 import time
 from pathlib import Path
@@ -50,10 +52,15 @@ def fill(disk, left):
         os.posix_fallocate(filler.fileno(), 0, shutil.disk_usage(disk).free - left)
 
 
-def certify(stage, member, hosts="127.0.0.1,n1.example", days=365):
+def faketime_library():
+    return glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")[0]
+
+
+def certify(stage, member, hosts="127.0.0.1,n1.example", days=365, age_days=0):
     """Gives a member a new certificate for clients, which it reads at once if it runs."""
     (stage.folder / f"certs/member-{member.name}.crt").unlink(missing_ok=True)
-    stage.oarlock("certs", "make", "certs", f"--member={member.name}={hosts}", f"--days={days}")
+    clock = {"LD_PRELOAD": faketime_library(), "FAKETIME": f"-{age_days}d"} if age_days else {}
+    stage.oarlock("certs", "make", "certs", f"--member={member.name}={hosts}", f"--days={days}", environment=clock)
     member.url = f"https://127.0.0.1:{member.port}"
     member.flags |= {"cert-file": f"certs/member-{member.name}.crt", "key-file": f"certs/member-{member.name}.key"}
     authority = stage.folder / "certs/ca.crt"
@@ -120,6 +127,53 @@ def full_disk(stage):
     check(stage, "disk-full", lambda: fill(disk, 4 << 20), (disk / "filler").unlink, "n1")
 
 
+@causes("backend-quota-low")
+def backend_quota(stage):
+    (member,) = stage.prepare(1)
+    member.flags["quota-backend-bytes"] = 1_000_000
+    stage.start()
+
+    def fill_state():
+        for number in range(1000):
+            if any(finding["code"] == "backend-quota-low" for finding in stage.diagnosis()["pending"]):
+                return
+            key, value = (base64.b64encode(data).decode() for data in (b"%d" % number, os.urandom(40_000)))
+            http(f"{member.url}/v3/kv/put", {"key": key, "value": value})
+            time.sleep(0.3)
+
+    def raise_quota():
+        member.flags["quota-backend-bytes"] = 10_000_000
+        member.restart()
+
+    check(stage, "backend-quota-low", fill_state, raise_quota, "n1")
+
+
+@causes("member-unstable", "leader-changes")
+def recurring_faults(stage):
+    first, second, third = stage.start(3)
+
+    def restart_all():
+        """Ends the findings, which would stay for 15 minutes: members count only what they have seen themselves."""
+        for member in stage.founders:
+            member.restart()
+
+    def move_leader():
+        for member in [first, second] * 3:
+            wait_for(f"{member.name} leads", lambda: stage.oarlock("move-leader", member.name) is not None)
+            time.sleep(2)
+
+    def stop_often():
+        for _ in range(4):
+            third.terminate()
+            time.sleep(4)
+            third.start()
+            third.wait_until_ready()
+            time.sleep(2)
+
+    check(stage, "leader-changes", move_leader, restart_all)
+    check(stage, "member-unstable", stop_often, restart_all, "n3")
+
+
 @causes("damaged-data")
 def damaged_data(stage):
     (member,) = stage.start(1)
@@ -139,7 +193,7 @@ def clock_off(stage):
 
     set_clock("+0")
     stage.prepare(3)[0].environment = {
-        "LD_PRELOAD": glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")[0],
+        "LD_PRELOAD": faketime_library(),
         "FAKETIME_TIMESTAMP_FILE": str(offset),
         "FAKETIME_NO_CACHE": "1",
         "FAKETIME_DONT_FAKE_MONOTONIC": "1",
@@ -169,7 +223,7 @@ def certificates(stage):
     member.flags["advertise-client-urls"] = f"{member.url},https://n1.example:{member.port}"
     stage.start()
     renew = lambda: certify(stage, member)
-    check(stage, "certificate-ends", lambda: certify(stage, member, days=6), renew, "n1")
+    check(stage, "certificate-ends", lambda: certify(stage, member, days=30, age_days=24), renew, "n1")
     check(stage, "certificate-name", lambda: certify(stage, member, hosts="127.0.0.1"), renew, "n1")
 
 
@@ -380,7 +434,9 @@ def dashboard(stage):
     add_site(stage)
     panels = json.loads(file.read_text())["panels"]
     queries = [target["expr"] for panel in panels for target in panel.get("targets", [])]
+    cluster_id = wait_for("the cluster's id", lambda: stage.query("oarlock_cluster_info"))[0]["metric"]["cluster_id"]
+    variables = {"job": "oarlock", "cluster": "", "namespace": "", "cluster_id": cluster_id, "__rate_interval": "1m"}
     for query in queries:
-        filled = query.replace("$job", "oarlock").replace("$__rate_interval", "1m")
+        filled = string.Template(query).substitute(variables)
         wait_for(f"a number from {filled}", lambda: any(series["value"][1] != "NaN" for series in stage.query(filled)))
     stage.report.append(f"dashboard: each of {len(queries)} queries gives a series")

@@ -116,10 +116,10 @@ class Stage:
         endpoints = ",".join(member.url for member in self.founders)
         return [self.options.programs / "oarlock", *words, "--config-file=/dev/null", "-e", endpoints, *self.login]
 
-    def oarlock(self, *words, codes=(0,)):
+    def oarlock(self, *words, codes=(0,), environment=None):
         """Runs the command line, and returns its output. Raises OSError for an unexpected exit code."""
-        done = subprocess.run(self.command(*words), env=self.environment, cwd=self.folder, text=True,
-                              stdin=subprocess.DEVNULL, capture_output=True)
+        done = subprocess.run(self.command(*words), env=self.environment | (environment or {}), cwd=self.folder,
+                              text=True, stdin=subprocess.DEVNULL, capture_output=True)
         if done.returncode not in codes:
             raise OSError(f"oarlock {words} ended with {done.returncode}: {done.stderr}")
         return done.stdout
