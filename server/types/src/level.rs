@@ -16,7 +16,9 @@
 //!   of its subject, and a sample in `log_format`. Members refuse the command while the gate is closed, and name the
 //!   members that keep it closed.
 //! * **A new field of a command**: its default must mean the old behaviour, and [`Command::gate`] must check its value.
-//!   An old program drops a field that it does not know, and would compute another state.
+//!   An old program drops a field that it does not know, and would compute another state. If the command also works
+//!   without the field, the state ignores it while the gate is closed. Never clear it on the way to the log: a member
+//!   that is behind knows only an earlier level.
 //! * **A changed effect of a command**, including a bug fix or a new text of a rejection: add a gate, and keep both
 //!   branches.
 //! * **A changed record**: take the next format number. Read both formats, write the one of the current level, and add

@@ -270,8 +270,7 @@ impl RaftDriver {
 
     /// Adds a write to the queue for the log.
     pub(super) fn queue_write(&mut self, now: Now, request: IncomingWrite) -> Result<(), Refusal> {
-        let IncomingWrite { origin, caller, from, mut write, bytes } = request;
-        write.drop_fields_above(self.cluster.level);
+        let IncomingWrite { origin, caller, from, write, bytes } = request;
         self.check_gate(|| write.command.gate())?;
         self.check_space(&write.command)?;
         self.check_queue(&write.command, bytes)?;

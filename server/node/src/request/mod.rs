@@ -10,9 +10,7 @@ use oarlock_types::event::{Event, Keyspace};
 use oarlock_types::lock::LockClaim;
 use oarlock_types::quota::QuotaUsage;
 use oarlock_types::site::SiteId;
-use oarlock_types::{
-    Command, CommandReply, Gate, MemberId, Query, ReleaseLevel, RequestId, Revision, SessionId,
-};
+use oarlock_types::{Command, CommandReply, Gate, MemberId, Query, RequestId, Revision, SessionId};
 
 pub use crate::consensus::{PeerProgress, RaftRole};
 pub use class::{RequestClass, class_of};
@@ -108,18 +106,6 @@ impl WriteRequest {
     /// A write without ids and guards.
     pub fn of(command: Command) -> Self {
         Self { request: None, idempotency: None, guards: Vec::new(), command, timeout_ms: 0 }
-    }
-
-    /// Clears the optional fields that members of this release level may not know. The write works without them.
-    pub fn drop_fields_above(&mut self, level: ReleaseLevel) {
-        if !level.allows(Gate::LogTime)
-            && let Some(name) = &mut self.idempotency
-        {
-            name.not_after_ms = 0;
-        }
-        if let Command::OpenSession(open) = &mut self.command {
-            open.is_lease &= level.allows(Gate::Leases);
-        }
     }
 }
 

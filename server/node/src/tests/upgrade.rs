@@ -1,11 +1,13 @@
 //! Tests of the release level, which rises as soon as all members support the next one.
 
 use super::cluster::{SimulatedCluster, refusal};
-use crate::request::{AdminRequest, MemberReply, MemberRequest, Refusal, UpgradeBlocker, UpgradeStatus};
+use crate::request::{
+    AdminRequest, MemberReply, MemberRequest, Refusal, UpgradeBlocker, UpgradeStatus, WriteRequest,
+};
 use oarlock_types::auth::{AuthOp, AuthSecret};
-use oarlock_types::command::{KeyRange, KvOp, KvTxn};
+use oarlock_types::command::{IdempotencyKey, KeyRange, KvOp, KvTxn};
 use oarlock_types::site::SiteId;
-use oarlock_types::{Command, MemberId, ReleaseLevel};
+use oarlock_types::{Command, MemberId, Rejection, ReleaseLevel};
 
 const KNOWN: u32 = ReleaseLevel::KNOWN.get();
 
@@ -138,4 +140,28 @@ fn a_member_that_is_being_added_counts() {
     cluster.start_joiner(node.get());
     cluster.run_ms(3_000);
     assert_eq!(levels(&mut cluster), [KNOWN; 4]);
+}
+
+/// Returns a write whose deadline passed long ago.
+fn late_write() -> MemberRequest {
+    let name = IdempotencyKey { key: "late".into(), retain_ms: 1, not_after_ms: 1 };
+    MemberRequest::Write(WriteRequest {
+        idempotency: Some(name),
+        ..WriteRequest::of(Command::Txn(KvTxn::default()))
+    })
+}
+
+#[test]
+fn a_deadline_counts_by_the_level_of_the_cluster_and_not_of_the_member_that_takes_the_write() {
+    let mut cluster = with_an_old_member();
+    assert!(matches!(cluster.call(2, late_write()), Some(Ok(_))), "old members do not see the deadline");
+    cluster.run_ms(100);
+    cluster.cut.insert((1, 2));
+    cluster.adjust = |_| {};
+    cluster.restart(3);
+    cluster.run_ms(900);
+    assert_eq!(levels(&mut cluster), [KNOWN, 0, KNOWN]);
+    cluster.cut.clear();
+    let refused = cluster.call(2, late_write());
+    assert!(matches!(refused, Some(Err(Refusal::Rejected(Rejection::DeadlinePassed { .. })))), "{refused:?}");
 }

@@ -213,23 +213,29 @@ fn admit_idempotent(
         return ProposalAdmission::Rejected(rejection);
     }
     let log_ms = overlay.log_ms();
+    let not_after_ms = deadline_ms(overlay, name);
     let deadline_passed = ProposalAdmission::Rejected(Rejection::DeadlinePassed { log_ms });
-    if name.not_after_ms > log_ms.saturating_add(IDEMPOTENCY_RETENTION_MS_MAX) {
+    if not_after_ms > log_ms.saturating_add(IDEMPOTENCY_RETENTION_MS_MAX) {
         // The outcome cannot be kept for that long.
         return deadline_passed;
     }
     if let Some((key, found)) = scope.find(overlay, log_ms, &name.key) {
         // A new call with the caller's own key has a later deadline, until which its copies may arrive.
-        if name.not_after_ms > found.forget_at_ms {
-            store_idempotent(overlay, key, name.not_after_ms, &outcome::encode(&found.outcome));
+        if not_after_ms > found.forget_at_ms {
+            store_idempotent(overlay, key, not_after_ms, &outcome::encode(&found.outcome));
         }
         return ProposalAdmission::Repeated(repeated(found.outcome));
     }
-    if (1..=log_ms).contains(&name.not_after_ms) && !crate::planted("deadline_ignored") {
+    if (1..=log_ms).contains(&not_after_ms) && !crate::planted("deadline_ignored") {
         // The write may have been executed, and its outcome forgotten.
         return deadline_passed;
     }
     ProposalAdmission::New
+}
+
+/// Returns the deadline of a write; zero for none. Members of the previous release do not see deadlines.
+fn deadline_ms(overlay: &EntryOverlay<'_>, name: &IdempotencyKey) -> u64 {
+    if overlay.counters.level.allows(Gate::LogTime) { name.not_after_ms } else { 0 }
 }
 
 fn repeated(outcome: CommandResult) -> CommandResult {
@@ -310,7 +316,7 @@ fn remember_idempotent(
 ) {
     let key = keys::idempotency_key_of(owner, &name.key);
     let retain_ms = name.retain_ms.min(IDEMPOTENCY_RETENTION_MS_MAX);
-    let deadline_ms = if crate::planted("forget_before_deadline") { 0 } else { name.not_after_ms };
+    let deadline_ms = if crate::planted("forget_before_deadline") { 0 } else { deadline_ms(overlay, name) };
     store_idempotent(overlay, key, overlay.log_ms().saturating_add(retain_ms).max(deadline_ms), outcome);
 }
 

@@ -88,7 +88,7 @@ pub struct IdempotencyKey {
     /// Retention in milliseconds; at most a day.
     pub retain_ms: u64,
     /// Log time from which the request is rejected, and until which its outcome is remembered at least; zero for none.
-    /// Members clear this while [`Gate::LogTime`] is closed.
+    /// The state ignores this while [`Gate::LogTime`] is closed.
     pub not_after_ms: u64,
 }
 

@@ -29,6 +29,11 @@ impl Trace {
         self.absorb(&self.now.to_le_bytes());
         // The text is hashed while it is formatted, so the trace needs no memory for it.
         fmt::write(self, event).expect("writing to a hash cannot fail");
+        self.show(event);
+    }
+
+    /// Prints a line if the trace is printed. The line costs nothing otherwise, and does not count as an event.
+    pub fn show(&self, event: fmt::Arguments<'_>) {
         if self.print {
             println!("{:>11.3} ms  {event}", self.now as f64 / 1000.0);
         }

@@ -473,6 +473,7 @@ impl World {
                 life: None,
                 broken: false,
             });
+            self.trace.show(format_args!("request {conn}.{tag} to {node} {request:?}"));
             self.ask(conn, tag, request);
         }
     }

@@ -37,6 +37,10 @@ pub(super) fn begin_copy(
         && name.retain_ms == SHORT_RETAIN_MS
     {
         name.not_after_ms = not_after_ms;
+        // The estimate of the log time can be gone since an earlier copy was refused. Then only the retention protects.
+        if not_after_ms == 0 {
+            name.retain_ms = RETAIN_MS;
+        }
     }
 }
 
