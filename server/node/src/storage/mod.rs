@@ -116,9 +116,9 @@ impl StorageError {
     }
 }
 
-/// Upper limit of indexes, terms and other counters in files and messages. No cluster counts that far, and sums of such
-/// numbers do not overflow.
-pub(crate) const COUNTER_MAX: u64 = u64::MAX / 2;
+/// Upper limit of indexes, terms and other counters in files and messages. No cluster counts that far, and counting on
+/// from there does not overflow.
+pub(crate) const COUNTER_MAX: u64 = u64::MAX / 4 * 3;
 
 /// Result of a storage operation.
 pub type StorageResult<T> = Result<T, StorageError>;

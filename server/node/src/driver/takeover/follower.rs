@@ -68,6 +68,8 @@ impl RaftDriver {
         if let Some(reason) = reason {
             self.takeover.suspected = Some((self.leader_term, now_us));
             self.take_over_if_first(now, &successors, reason);
+        } else {
+            self.takeover.first_since_us = None;
         }
     }
 
@@ -109,6 +111,14 @@ impl RaftDriver {
         let is_majority =
             self.replica.is_majority(suspecting.clone()) || oarlock_state::planted("take_over_alone");
         if !is_majority || suspecting.clone().next() != Some(node) {
+            self.takeover.first_since_us = None;
+            return;
+        }
+        // Followers notice a slow leader at about the same time, so the suspicion of an earlier successor may be on its
+        // way. That member would then campaign, too.
+        let earlier = successors.iter().take_while(|voter| **voter != node).count() as u64;
+        let first_since_us = *self.takeover.first_since_us.get_or_insert(now.mono_us);
+        if now.mono_us < first_since_us + earlier * self.ping_interval_us() / 2 {
             return;
         }
         self.replica.take_over();

@@ -63,6 +63,8 @@ pub(super) struct Takeover {
     next_check_us: Option<u64>,
     /// True while this member suspects the current leader.
     suspects: bool,
+    /// Time since which this member is the first of a majority that suspects the leader.
+    first_since_us: Option<u64>,
     /// The last leader that any member has suspected, and the time of that.
     suspected: Option<(LeaderTerm, u64)>,
     /// The takeover that has no winner yet.
@@ -88,6 +90,7 @@ impl Takeover {
             has_pinged_others: false,
             next_check_us: None,
             suspects: false,
+            first_since_us: None,
             suspected: None,
             election: None,
             chosen_term: 0,
@@ -117,7 +120,10 @@ impl Takeover {
     /// Stops the pings, and forgets their results.
     fn stop_pinging(&mut self) {
         self.detector = FailureDetector::default();
-        (self.next_ping_us, self.next_check_us, self.suspects) = (None, None, false);
+        self.next_ping_us = None;
+        self.next_check_us = None;
+        self.suspects = false;
+        self.first_since_us = None;
     }
 }
 
