@@ -25,7 +25,14 @@ pub async fn member(common: &CommonArgs, verb: MemberVerb) -> Result<ExitCode, C
         }
         MemberVerb::Remove { member } => {
             let id = text::member_id(&client, &member).await?;
-            client.remove_member(id).await?
+            let members = client.remove_member(id).await?;
+            if members.iter().any(|member| is_named_site(&member.site)) {
+                eprintln!(
+                    "if {member} was out of reach, delete its data directory before it runs again: members that have \
+                    not heard of their removal can take over without the covered writes since"
+                );
+            }
+            members
         }
         MemberVerb::Promote { member } => {
             let id = text::member_id(&client, &member).await?;

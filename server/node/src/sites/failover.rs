@@ -93,6 +93,7 @@ pub fn plan_failover(
             return Ok(FailoverPlan::Order(order.clone()));
         }
     }
+    survey.check_members_are_current()?;
     let above = Timeline(highest.0 + survey.skipped_timelines(&voters));
     let timeline = oarlock_state::next_timeline(survey.site, above, survey.newest.known.revision);
     assert!(timeline > highest, "a new timeline is above all known ones");
@@ -312,6 +313,20 @@ impl<'a> SiteSurvey<'a> {
         let has_stopped =
             |one: &SiteReport| one.record.succeeded_by.is_some() && one.known.index >= one.applied;
         Ok(if self.is_true_of_majority(has_stopped) { None } else { Some(later) })
+    }
+
+    /// Refuses while a member of the site has committed entries that no member there has applied, as just after a
+    /// restart. They may remove voters, and removed members lack the covered writes since.
+    fn check_members_are_current(&self) -> Result<(), String> {
+        let is_ahead = |one: &&SiteReport| one.known.index > self.newest.applied && !one.is_stranded;
+        let is_local = |one: &&SiteReport| self.has_answered(one.node);
+        match self.current().filter(is_local).find(is_ahead) {
+            Some(ahead) if self.request.members.is_empty() => {
+                let name = names(&self.newest.members, [ahead.node]);
+                Err(format!("{name} is still applying its log; repeat the command"))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Checks that a majority of the voters can take the order. Returns the one that knows most.

@@ -80,6 +80,15 @@ fn after_failover() -> SiteReport {
 }
 
 #[test]
+fn a_failover_waits_for_entries_that_may_have_removed_its_voters() {
+    let replaying = SiteReport { applied: 90, ..report(6, 200) };
+    let reports = [report(4, 100), report(5, 100), replaying];
+    assert_eq!(refusal(&to("b"), &reports), "b3 is still applying its log; repeat the command");
+    let named = FailoverRequest { members: vec!["b1".into()], ..to("b") };
+    assert_eq!(order(&named, &reports).voters, [MemberId(4)]);
+}
+
+#[test]
 fn two_operators_give_the_same_order_and_the_best_member_campaigns_first() {
     let one = order(&to("b"), &[report(4, 90), report(5, 100)]);
     assert_eq!((one.timeline, one.first_candidate, one.voters.len()), (Timeline(1), MemberId(5), 3));
