@@ -136,10 +136,8 @@ impl Lock {
 
     async fn attempt(self) -> Result<std::result::Result<Hold, Busy>> {
         let deadline = self.session.deadline();
-        let late = |_| Error::Unknown {
-            message: format!("no answer within {deadline:?}; if it is granted later it is given up"),
-        };
-        let attempt = tokio::time::timeout(deadline, self.claim(false)).await.map_err(late)?;
+        let attempt =
+            tokio::time::timeout(deadline, self.claim(false)).await.map_err(|_| no_answer(deadline))?;
         match attempt {
             Ok(waiting) => Ok(Ok(waiting.granted().await?)),
             Err(error) if error.is_refused(Reason::Taken) => {
@@ -165,13 +163,15 @@ impl Lock {
     /// it.
     ///
     /// # Errors
-    /// Same as for [`acquire`](Self::acquire). While the cluster is unreachable, the call takes longer than `timeout`.
+    /// Same as for [`acquire`](Self::acquire). [`Error::Unknown`] if the cluster has still not answered when the client's
+    /// deadline has passed after `timeout`, as in the pause after a failover. A later grant is then released.
     pub fn acquire_timeout(
         &self,
         timeout: Duration,
     ) -> impl Future<Output = Result<Option<Hold>>> + Send + 'static {
         let enqueue = self.enqueue();
-        async move {
+        let limit = timeout.saturating_add(self.session.deadline());
+        let wait = async move {
             let end = tokio::time::Instant::now() + timeout;
             let waiting = enqueue.await?;
             match tokio::time::timeout_at(end, waiting.settled()).await {
@@ -181,7 +181,8 @@ impl Lock {
                 }
                 Err(_late) => waiting.cancel().await,
             }
-        }
+        };
+        async move { tokio::time::timeout(limit, wait).await.map_err(|_| no_answer(limit))? }
     }
 
     /// Enters the queue, and returns as soon as the server has confirmed that. The lock may already be granted by then.
@@ -204,4 +205,9 @@ impl Lock {
         let described = self.session.client().locks().describe_page(name.clone(), 0, 0).await;
         described.ok().and_then(|(object, _)| object).map_or_else(Vec::new, |object| object.holders)
     }
+}
+
+/// Returns the error for a request that its caller has given up.
+fn no_answer(limit: Duration) -> Error {
+    Error::Unknown { message: format!("no answer within {limit:?}; if it is granted later it is given up") }
 }

@@ -168,10 +168,9 @@ async fn after_a_power_cut_of_both_sites_each_command_tells_what_is_there_and_wh
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let stale_read = old.http_post("/v3/kv/range", r#"{"key":"L2VudHJhbmNl","serializable":true}"#).await;
-    let instances = old.http_get("/v1/services/orders").await;
-    for answer in [stale_read, instances].map(|answer| answer.expect("it listens")) {
-        assert!(answer.contains("timeline 1") && !answer.contains(" 200 "), "{answer}");
-    }
+    assert!(stale_read.expect("it listens").starts_with("HTTP/1.1 503"));
+    let instances = old.http_get("/v1/services/orders").await.expect("it listens");
+    assert!(instances.starts_with("HTTP/1.1 503") && instances.contains("outdated"), "{instances}");
 
     eventually(&at_b, &["site", "return", "a"]).await;
     sites.wait_until_whole().await;
