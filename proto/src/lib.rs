@@ -59,3 +59,7 @@ pub mod internal {
 
 /// The encoded descriptors of all schemas, for gRPC reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+
+/// The token of a client that names a user, and has not logged in yet. It proves nothing, and keeps the member from
+/// using the name in the client's certificate.
+pub const LOGIN_PENDING: &str = "login-pending";

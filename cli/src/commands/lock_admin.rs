@@ -10,6 +10,7 @@ use futures::{StreamExt, TryStreamExt};
 use oarlock_client::lock::{
     Claim, Mode, ObjectInfo, ObjectKind, ObjectSummary, Place, PlaceState, Wait, WaitGraph,
 };
+use oarlock_client::wire::ErrorCode;
 use oarlock_client::{Client, Error, KeyValue, prefix};
 use serde_json::{Map, Value, json};
 use std::process::ExitCode;
@@ -86,14 +87,21 @@ pub async fn why(common: &CommonArgs, name: String) -> Result<ExitCode, CommandE
     let locks = client.locks();
     let nobody = || CommandError::NotFound(format!("nobody holds {name:?} or waits for it"));
     let object = locks.describe(name.clone()).await?.ok_or_else(nobody)?;
-    let graph = locks.why(name.clone()).await?;
+    let graph = match locks.why(name.clone()).await {
+        // The graph shows other locks, so it needs a permission for all of them.
+        Err(error) if error.code() == Some(ErrorCode::PermissionDenied) => {
+            eprintln!("deadlocks were not looked for: {error}");
+            None
+        }
+        graph => Some(graph?),
+    };
     if common.is_json() {
-        print_json(&details_json(&object, &graph));
+        print_json(&details_json(&object, graph.as_ref()));
         return Ok(ExitCode::SUCCESS);
     }
     say!("{name} is a {}", object.summary.kind);
     print_holders_and_waiters(&object);
-    print_wait_graph(&graph);
+    graph.iter().for_each(print_wait_graph);
     Ok(ExitCode::SUCCESS)
 }
 
@@ -247,23 +255,29 @@ pub fn place_json(place: &Place) -> Value {
     Value::Object(out)
 }
 
-fn details_json(object: &ObjectInfo, graph: &WaitGraph) -> Value {
+fn details_json(object: &ObjectInfo, graph: Option<&WaitGraph>) -> Value {
     let all = |places: &[Place]| places.iter().map(place_json).collect::<Vec<_>>();
-    let edges = graph.edges.iter().map(|wait| {
-        let mut out = Map::new();
-        insert_bytes(&mut out, "name", &wait.name);
-        out.insert("waiter".into(), json!(wait.waiter.to_string()));
-        out.insert("blocker".into(), json!(wait.blocker.to_string()));
-        Value::Object(out)
-    });
+    let waits = |graph: &WaitGraph| {
+        let edges = graph.edges.iter().map(|wait| {
+            let mut out = Map::new();
+            insert_bytes(&mut out, "name", &wait.name);
+            out.insert("waiter".into(), json!(wait.waiter.to_string()));
+            out.insert("blocker".into(), json!(wait.blocker.to_string()));
+            Value::Object(out)
+        });
+        edges.collect::<Vec<_>>()
+    };
+    let circles = |graph: &WaitGraph| -> Vec<Value> {
+        graph.circles.iter().map(|circle| circle.iter().copied().map(session_id).collect()).collect()
+    };
     json!({
         "object": summary_json(&object.summary),
         "holders": all(&object.holders),
         "withheld": all(&object.withheld),
         "queue": all(&object.queue),
-        "waits": edges.collect::<Vec<_>>(),
-        "circles": graph.circles.iter().map(|circle| circle.iter().copied().map(session_id).collect()).collect::<Vec<Value>>(),
-        "more": object.more || graph.more,
+        "waits": graph.map(waits),
+        "circles": graph.map(circles),
+        "more": object.more || graph.is_some_and(|graph| graph.more),
     })
 }
 

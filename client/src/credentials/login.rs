@@ -4,7 +4,7 @@ use super::{CredentialSource, Credentials, read_secret, token_header};
 use crate::error::{Error, NOBODY_TO_ETCD, Result};
 use crate::liveness_probe::LivenessProbe;
 use oarlock_proto::etcd::etcdserverpb::{AuthenticateRequest, auth_client::AuthClient};
-use oarlock_proto::v1;
+use oarlock_proto::{LOGIN_PENDING, v1};
 use prost::Message;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -34,11 +34,17 @@ const SILENCE_MAX: Duration = Duration::from_millis(500);
 pub(crate) struct LoginToken {
     /// Number of the token among the tokens of the client.
     number: u64,
-    /// `None` until the cluster requires a login.
+    /// `None` for a client without credentials, and [`LOGIN_PENDING`] until the cluster requires a login.
     header: Option<AsciiMetadataValue>,
 }
 
 impl LoginToken {
+    /// Creates a token of a client with credentials. Such a client always sends one, because the member would
+    /// otherwise take it for the user of its certificate.
+    fn new(number: u64, header: Option<AsciiMetadataValue>) -> Self {
+        Self { number, header: header.or(Some(AsciiMetadataValue::from_static(LOGIN_PENDING))) }
+    }
+
     /// Creates a request that carries the token, under the name that etcd uses.
     pub(crate) fn authorize<T>(&self, message: T) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
@@ -49,12 +55,13 @@ impl LoginToken {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.header.is_none()
+        self.text().is_none()
     }
 
     /// Returns the token as text, for other programs.
     pub(crate) fn text(&self) -> Option<String> {
-        self.header.as_ref().and_then(|token| token.to_str().ok().map(str::to_owned))
+        let text = self.header.as_ref()?.to_str().ok()?;
+        (text != LOGIN_PENDING).then(|| text.to_owned())
     }
 }
 
@@ -90,7 +97,7 @@ impl Login {
             }
             CredentialSource::Password { .. } | CredentialSource::PasswordFile { .. } => None,
         };
-        let token = Mutex::new(LoginToken { number: 0, header });
+        let token = Mutex::new(LoginToken::new(0, header));
         let (renewing, needs_password) = (tokio::sync::Mutex::default(), AtomicBool::new(false));
         Ok(Self { credentials, token, renewing, needs_password })
     }
@@ -136,7 +143,7 @@ impl Login {
         }
         match self.next_header(channel, refused, unseen).await {
             Ok(header) => {
-                let token = LoginToken { number: refused.number + 1, header };
+                let token = LoginToken::new(refused.number + 1, header);
                 *self.token.lock().unwrap_or_else(PoisonError::into_inner) = token;
                 (last.succeeded, last.failed) = (Some(Instant::now()), None);
                 Ok(())

@@ -3,6 +3,7 @@
 mod auth;
 mod certificates;
 mod console;
+mod denials;
 mod history;
 mod login;
 mod rights;

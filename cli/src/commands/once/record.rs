@@ -4,6 +4,7 @@ use crate::error::CommandError;
 use crate::output::escaped_line;
 use crate::text::shell_word;
 use futures::TryStreamExt;
+use oarlock_client::wire::ErrorCode;
 use oarlock_client::{Client, Error, KeyValue, compare, key, op, prefix};
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, SystemTime};
@@ -91,7 +92,10 @@ pub(super) async fn read(client: &Client, key: &str, now_ms: u64) -> Result<Opti
 
 /// Deletes the expired records of all jobs. A failure is only printed, because the job's result does not depend on it.
 pub(super) async fn remove_expired(client: &Client, now_ms: u64) {
-    if let Ok(Err(error)) = tokio::time::timeout(REMOVAL_TIME_MAX, scan(client, now_ms)).await {
+    // A user who may use only its own jobs leaves the removal to others.
+    if let Ok(Err(error)) = tokio::time::timeout(REMOVAL_TIME_MAX, scan(client, now_ms)).await
+        && error.code() != Some(ErrorCode::PermissionDenied)
+    {
         eprintln!("cannot remove expired records below {PREFIX}: {error}");
     }
 }

@@ -176,6 +176,9 @@ impl Authenticator {
         if self.has_certificate_login {
             remote::note_token();
         }
+        if token == oarlock_proto::LOGIN_PENDING {
+            return Ok(Caller::Anonymous);
+        }
         let settings = self.handle.auth();
         match self.tokens.check(token, &settings, self.origin()) {
             Some(caller) => Ok(caller),

@@ -210,6 +210,7 @@ pub fn rejection_to_status(rejection: &Rejection) -> Status {
         },
         Rejection::Auth(_) if unknown_certificate_user(rejection).is_some() => PERMISSION_DENIED,
         Rejection::Auth(error) => auth(*error),
+        Rejection::Denied(_) => PERMISSION_DENIED,
         // Requests of etcd's API cannot cause these, unless the client opted in to exactly-once writes.
         Rejection::KeyExists { .. }
         | Rejection::BadValue { .. }

@@ -88,6 +88,7 @@ pub fn rejection(rejection: &Rejection) -> v1::Error {
         }
         Rejection::MembershipRefused { .. } => v1::ErrorCode::MembershipRefused,
         Rejection::Auth(error) => of_auth(*error),
+        Rejection::Denied(_) => v1::ErrorCode::PermissionDenied,
         Rejection::Paused | Rejection::Succeeded { .. } => return temporary(rejection),
         Rejection::DeadlinePassed { log_ms } => return v1::Error { log_time_ms: *log_ms, ..temporary(rejection) },
     });

@@ -131,7 +131,7 @@ impl Applier {
         };
         for (proposal, (_, outcome)) in proposals.iter().zip(&applied.outcomes) {
             // A denied write does not keep the session alive, because the caller may not use the session.
-            let is_denied = matches!(outcome, Err(Rejection::Auth(_)));
+            let is_denied = matches!(outcome, Err(Rejection::Auth(_) | Rejection::Denied(_)));
             if let Some(request) = proposal.request.filter(|_| !is_denied) {
                 self.tracker.write_applied(request.session, now.mono_us);
             }

@@ -23,8 +23,7 @@ use crate::request::{InvitedMember, MemberReply, MemberRequest, Refusal, Request
 use bytes::Bytes;
 use oarlock_base::config::Auditing;
 use oarlock_types::audit::{AuditedNames, AuditedOperation};
-use oarlock_types::auth::AuthRejection;
-use oarlock_types::{Caller, Rejection, Revision};
+use oarlock_types::{Caller, Revision};
 use slog::Logger;
 use std::io;
 use std::net::IpAddr;
@@ -279,11 +278,7 @@ fn write_all(orders: &Receiver<WriterCommand>, waiting: &AtomicUsize, mut out: A
 
 /// Returns true if a request was refused because its caller has no valid login or no permission.
 fn lacks_right(refusal: &Refusal) -> bool {
-    let error = match refusal {
-        Refusal::Rejected(Rejection::Auth(error)) => error,
-        _ => return false,
-    };
-    matches!(error, AuthRejection::NoToken | AuthRejection::Stale | AuthRejection::PermissionDenied)
+    matches!(refusal, Refusal::Rejected(rejection) if rejection.lacks_access())
 }
 
 #[cfg(test)]

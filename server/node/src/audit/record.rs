@@ -3,7 +3,8 @@
 use super::names;
 use crate::request::{Certainty, Refusal};
 use oarlock_types::audit::AuditedNames;
-use oarlock_types::{Caller, Revision};
+use oarlock_types::auth::AuthRejection;
+use oarlock_types::{Caller, Rejection, Revision};
 use serde::Serialize;
 use serde_json::Value;
 use std::net::IpAddr;
@@ -60,7 +61,11 @@ pub(super) enum AuditOutcome {
 impl AuditOutcome {
     /// Outcome of a request that failed.
     pub(super) fn of(refusal: &Refusal) -> Self {
-        let reason = refusal.to_string();
+        let reason = match refusal {
+            // The line names the user and the object already.
+            Refusal::Rejected(Rejection::Denied(_)) => AuthRejection::PermissionDenied.to_string(),
+            other => other.to_string(),
+        };
         match (refusal, refusal.certainty()) {
             (Refusal::Rejected(_), _) | (_, Certainty::Rejected) => Self::Refused(reason),
             (_, Certainty::NotProposed) => Self::NotDone(reason),

@@ -50,7 +50,7 @@ use oarlock_types::auth::caller::{Caller, Principal};
 use oarlock_types::auth::kind::ResourceKind;
 use oarlock_types::auth::op::{Permission, Right};
 use oarlock_types::auth::rejection::AuthRejection;
-use oarlock_types::auth::{Duty, RequiredRight};
+use oarlock_types::auth::{Denial, Duty, MissingAccess, RequiredRight};
 use oarlock_types::command::{Command, Guard, KeyRange, KvOp, KvTxn, OutcomeKey, Proposal, Query, Rejection};
 use oarlock_types::event::Keyspace;
 use oarlock_types::ids::SessionId;
@@ -288,12 +288,12 @@ impl<'v> Access<'v> {
             return Ok(());
         }
         let range = KeyRange::Key(name.clone());
-        match lock::kind(self.view, name) {
-            Some(kind) => self.check_permission(right, kind.resource_kind(), &range),
-            None => self
-                .check_permission(right, ResourceKind::Lock, &range)
-                .or_else(|_| self.check_permission(right, ResourceKind::Election, &range)),
-        }
+        let has = |kind| self.has_permission(right, kind, &range);
+        let is_permitted = match lock::kind(self.view, name) {
+            Some(kind) => has(kind.resource_kind()),
+            None => has(ResourceKind::Lock) || has(ResourceKind::Election),
+        };
+        self.require(is_permitted, || MissingAccess::LockOrElection(right, name.clone()))
     }
 
     fn check_read(&self, kind: ResourceKind, range: &KeyRange) -> AccessResult {
@@ -305,8 +305,15 @@ impl<'v> Access<'v> {
     }
 
     fn check_permission(&self, right: Right, kind: ResourceKind, range: &KeyRange) -> AccessResult {
-        let Some(limited) = &self.restricted else { return Ok(()) };
-        permitted(covers(limited.permissions(self.view), right, kind, range))
+        self.require(self.has_permission(right, kind, range), || {
+            MissingAccess::Permission(right, kind, range.clone())
+        })
+    }
+
+    fn has_permission(&self, right: Right, kind: ResourceKind, range: &KeyRange) -> bool {
+        self.restricted
+            .as_ref()
+            .is_none_or(|limited| covers(limited.permissions(self.view), right, kind, range))
     }
 
     /// Checks whether the caller may close a session and attach keys to it. If the session has an owner, only the owner
@@ -318,7 +325,7 @@ impl<'v> Access<'v> {
             && let Some(limited) = &self.restricted
             && let Some(owner) = session::principal(self.view, session).filter(|owner| !owner.is_empty())
         {
-            return permitted(owner == limited.name);
+            return self.require(owner == limited.name, || MissingAccess::Ownership(session));
         }
         self.check_attached(session, Right::Write)
     }
@@ -345,14 +352,15 @@ impl<'v> Access<'v> {
         if self.restricted.is_none() || session == SessionId(0) {
             return Ok(());
         }
-        attachments::each_attached(self.view, session, &mut |keyspace, key| match keyspace {
+        let checked = attachments::each_attached(self.view, session, &mut |keyspace, key| match keyspace {
             Keyspace::Tree if self.is_owner(session) => Ok(()),
             _ => self.check_keyspace(right, keyspace, &KeyRange::Key(key)),
-        })
+        });
+        self.require(checked.is_ok(), || MissingAccess::Attached(right, session))
     }
 
     fn check_session_owner(&self, session: SessionId) -> AccessResult {
-        permitted(self.is_owner(session))
+        self.require(self.is_owner(session), || MissingAccess::Ownership(session))
     }
 
     /// Returns whether the caller owns a session. Every caller counts as the owner of a session that has none, or that
@@ -366,7 +374,34 @@ impl<'v> Access<'v> {
 
     fn check_duty(&self, duty: Duty) -> AccessResult {
         let Some(limited) = &self.restricted else { return Ok(()) };
-        permitted(duty::permits(self.view, &limited.user.roles, duty))
+        self.require(duty::permits(self.view, &limited.user.roles, duty), || MissingAccess::Duty(duty))
+    }
+
+    /// Rejects the request of a restricted user unless it is permitted, and says what is missing.
+    fn require(&self, is_permitted: bool, missing: impl FnOnce() -> MissingAccess) -> AccessResult {
+        let Some(limited) = &self.restricted else { return Ok(()) };
+        if is_permitted {
+            return Ok(());
+        }
+        let missing = missing();
+        let has_any = |kind, range: &KeyRange| {
+            [Right::Read, Right::Write].into_iter().any(|right| self.has_permission(right, kind, range))
+        };
+        let has_other_right = match &missing {
+            MissingAccess::Permission(_, kind, range) => has_any(*kind, range),
+            MissingAccess::LockOrElection(_, name) => {
+                has_any(ResourceKind::Lock, &KeyRange::Key(name.clone()))
+            }
+            MissingAccess::Attached(..) => has_any(ResourceKind::Key, &KeyRange::prefix(b"")),
+            MissingAccess::Ownership(_) | MissingAccess::Duty(_) => false,
+        };
+        let role = limited.user.roles.iter().find(|role| !duty::is_built_in(self.view, role)).cloned();
+        Err(Rejection::Denied(Box::new(Denial {
+            user: limited.name.to_owned(),
+            role,
+            missing,
+            has_other_right,
+        })))
     }
 }
 
@@ -391,8 +426,4 @@ fn sequential_keys(prefix: &Bytes) -> KeyRange {
     let start = [prefix.as_ref(), b"00000000000000000000"].concat().into();
     let end = [prefix.as_ref(), b"99999999999999999999\0"].concat().into();
     KeyRange::Span { start, end: Some(end) }
-}
-
-fn permitted(yes: bool) -> AccessResult {
-    if yes { Ok(()) } else { Err(AuthRejection::PermissionDenied.into()) }
 }

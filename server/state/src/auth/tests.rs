@@ -14,7 +14,7 @@ fn propose(machine: &mut Machine, view: &mut MemoryView, caller: Caller, command
     let body = EntryBody::Proposals { stamp: EntryStamp::single(1), proposals: vec![proposal] };
     let applied = machine.apply(&*view, &LogEntry { index: machine.applied().next(), term: Term(1), body });
     view.take(&applied);
-    !matches!(applied.outcomes[0].1, Err(Rejection::Auth(_)))
+    !matches!(applied.outcomes[0].1, Err(Rejection::Auth(_) | Rejection::Denied(_)))
 }
 
 #[test]
@@ -61,6 +61,6 @@ fn only_a_permission_for_znodes_opens_them() {
             byte_budget: 0,
         });
         let answer = machine.read_as(&view, &ann, &query);
-        assert_eq!(!matches!(answer, Err(Rejection::Auth(_))), expected, "{at}");
+        assert_eq!(!matches!(answer, Err(Rejection::Auth(_) | Rejection::Denied(_))), expected, "{at}");
     }
 }

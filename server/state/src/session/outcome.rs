@@ -18,6 +18,7 @@ pub(crate) fn encode(outcome: &CommandResult) -> Bytes {
     writer.flag(outcome.is_ok());
     match outcome {
         Ok(reply) => reply.write(&mut writer),
+        Err(Rejection::Denied(_)) => Rejection::from(AuthRejection::PermissionDenied).write(&mut writer),
         Err(rejection) => rejection.write(&mut writer),
     }
     writer.finish()
@@ -98,7 +99,7 @@ impl_codec! { enum Rejection: "refusal" {
     33 => Pool(error),
     34 => Quota(error),
     old 15 => read_refused_change,
-    never Paused | Succeeded | DeadlinePassed
+    never Denied | Paused | Succeeded | DeadlinePassed
 } }
 
 /// A rejected change of the members, written by releases that did not tell the reasons apart.

@@ -57,7 +57,10 @@ pub fn outcome(outcome: &CommandResult) -> String {
 
 /// A rejection.
 pub fn refused(rejection: &Rejection) -> String {
-    let text = rejection.to_string();
+    let text = match rejection {
+        Rejection::Denied(denial) => format!("permission denied, {}", denial.missing),
+        other => other.to_string(),
+    };
     let shown = if text.len() > 160 { format!("{}…", &text[..80]) } else { text };
     format!("refused: {shown}")
 }

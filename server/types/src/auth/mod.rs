@@ -3,6 +3,7 @@
 mod access;
 mod audit;
 pub mod caller;
+mod denial;
 pub mod duty;
 pub mod kind;
 pub mod op;
@@ -12,6 +13,7 @@ pub mod required_right;
 mod size;
 
 pub use caller::{Caller, Principal};
+pub use denial::{Denial, MissingAccess};
 pub use duty::Duty;
 pub use kind::{ResourceKind, SERVICES};
 pub use op::{AuthOp, AuthSecret, Password, Permission, Right};

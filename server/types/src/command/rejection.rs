@@ -1,7 +1,7 @@
 //! Rejections of commands and queries.
 
 use super::{MembershipObstacle, TokenScope, shown};
-use crate::auth::AuthRejection;
+use crate::auth::{AuthRejection, Denial};
 use crate::ids::{MemberId, Revision, SessionId};
 use crate::site::Timeline;
 use bytes::Bytes;
@@ -110,6 +110,9 @@ pub enum Rejection {
     /// Authentication or authorization rejected the request.
     #[error(transparent)]
     Auth(#[from] AuthRejection),
+    /// The user lacks a permission. It is remembered as [`AuthRejection::PermissionDenied`], without the explanation.
+    #[error("{0}")]
+    Denied(Box<Denial>),
     /// An operation on locks or elections was rejected.
     #[error("{0}")]
     Lock(#[from] crate::lock::LockRejection),
@@ -154,15 +157,27 @@ pub enum Rejection {
 }
 
 impl Rejection {
+    /// Returns the reason if authentication or authorization has rejected the request.
+    pub const fn auth(&self) -> Option<AuthRejection> {
+        match self {
+            Self::Auth(reason) => Some(*reason),
+            Self::Denied(_) => Some(AuthRejection::PermissionDenied),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the caller has no valid login, or lacks a permission.
+    pub const fn lacks_access(&self) -> bool {
+        matches!(
+            self.auth(),
+            Some(AuthRejection::NoToken | AuthRejection::Stale | AuthRejection::PermissionDenied)
+        )
+    }
+
     /// Returns whether the state may give this rejection to the repetition of a write that it has executed.
     pub const fn may_hide_outcome(&self) -> bool {
-        matches!(
-            self,
-            Self::Paused
-                | Self::Succeeded { .. }
-                | Self::DeadlinePassed { .. }
-                | Self::Auth(AuthRejection::NoToken | AuthRejection::Stale | AuthRejection::PermissionDenied)
-        )
+        self.lacks_access()
+            || matches!(self, Self::Paused | Self::Succeeded { .. } | Self::DeadlinePassed { .. })
     }
 }
 

@@ -29,7 +29,7 @@ names! {
         Rejection::WindowFull { .. } => "window full",
         Rejection::Fenced { .. } => "fenced",
         Rejection::Tree(_) => "tree",
-        Rejection::Auth(_) => "auth",
+        Rejection::Auth(_) | Rejection::Denied(_) => "auth",
         Rejection::Lock(_) => "object",
         Rejection::Pool(_) => "pool",
         Rejection::Quota(_) => "quota",
@@ -141,6 +141,7 @@ pub fn name(refusal: &Rejection) -> &'static str {
     match refusal {
         Rejection::Tree(error) => tree_error(error),
         Rejection::Auth(error) => auth_error(error),
+        Rejection::Denied(_) => auth_error(&AuthRejection::PermissionDenied),
         Rejection::Lock(error) => object_error(error),
         Rejection::Pool(error) => pool_error(error),
         Rejection::Quota(error) => quota_error(error),
@@ -151,7 +152,11 @@ pub fn name(refusal: &Rejection) -> &'static str {
 pub(super) fn write(form: &mut EffectHasher, refusal: &Rejection) {
     form.word(name(refusal));
     match refusal {
-        Rejection::KeyEmpty | Rejection::Auth(_) | Rejection::Paused | Rejection::DeadlinePassed { .. } => {}
+        Rejection::KeyEmpty
+        | Rejection::Auth(_)
+        | Rejection::Denied(_)
+        | Rejection::Paused
+        | Rejection::DeadlinePassed { .. } => {}
         Rejection::Succeeded { by } => form.numbers([by.get()]),
         Rejection::TooLarge { what, size, limit } => {
             form.word(what);

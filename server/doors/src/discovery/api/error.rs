@@ -89,7 +89,7 @@ fn rejected(rejection: &Rejection) -> ServiceApiError {
         Rejection::Auth(AuthRejection::NoToken | AuthRejection::Stale | AuthRejection::Failed) => {
             (StatusCode::UNAUTHORIZED, "unauthenticated")
         }
-        Rejection::Auth(_) => (StatusCode::FORBIDDEN, "denied"),
+        Rejection::Auth(_) | Rejection::Denied(_) => (StatusCode::FORBIDDEN, "denied"),
         Rejection::SessionNotFound { .. } => (StatusCode::GONE, SESSION_GONE),
         Rejection::TooLarge { .. } => (StatusCode::PAYLOAD_TOO_LARGE, "too_large"),
         _ => (StatusCode::CONFLICT, "refused"),

@@ -202,7 +202,7 @@ impl EtcdWatchResponses {
 fn reason(refusal: &Refusal) -> String {
     let status = errors::refusal_to_status(refusal);
     match refusal {
-        Refusal::Rejected(Rejection::Auth(_)) => {
+        Refusal::Rejected(Rejection::Auth(_) | Rejection::Denied(_)) => {
             format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
         }
         _ => status.message().to_owned(),

@@ -131,7 +131,7 @@ fn write_follows_revocation(scenario: &mut ScenarioWorld) -> ScenarioStepResult 
         let what = format!("a write after {revocation:?} is refused and changes nothing");
         let revoke = proposal_of(Caller::Server, Command::Auth(revocation));
         for entry in [vec![revoke, write.clone()], vec![write]] {
-            let is_refused = matches!(cluster.apply(entry), Err(Rejection::Auth(_)));
+            let is_refused = matches!(cluster.apply(entry), Err(Rejection::Auth(_) | Rejection::Denied(_)));
             scenario.promised(
                 "revoked_at_once",
                 &what,

@@ -1,0 +1,116 @@
+//! Tests that a named user wins over the client certificate, and that each refusal names the command that permits it.
+
+use oarlock_test_cluster::{Certificates, Cluster, CommandOutput, Oarlock, binary};
+use std::process::Command;
+use std::time::Duration;
+
+const PATIENCE: Duration = Duration::from_secs(30);
+const REFUSED: i32 = 5;
+
+/// A member with authentication on, and a shell whose `oarlock` has the certificate of `root`.
+struct RootShell {
+    files: Certificates,
+    cluster: Cluster,
+}
+
+impl RootShell {
+    async fn start() -> Self {
+        let files = Certificates::make(&["root"]);
+        let mut flags = files.of_all();
+        flags.push("--bcrypt-cost=4".into());
+        let cluster = Cluster::start(1, &flags.iter().map(String::as_str).collect::<Vec<_>>()).await;
+        cluster.wait_risen(PATIENCE).await;
+        let shell = Self { files, cluster };
+        shell.succeeds("oarlock auth add root --role root --no-password");
+        shell.succeeds("echo secret | oarlock auth add app --new-password-file -");
+        // While authentication is off, a user has no effect.
+        shell.succeeds("oarlock --user nosuch:wrong put /open 1");
+        shell.succeeds("oarlock auth enable");
+        shell
+    }
+
+    fn run(&self, line: &str) -> CommandOutput {
+        let oarlock = Oarlock::new(&self.cluster.endpoints()).command(&[]);
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &format!(r#"oarlock() {{ "$0" "$@"; }}; {line}"#)]).arg(binary("oarlock"));
+        for (name, value) in oarlock.get_envs() {
+            match value {
+                Some(value) => shell.env(name, value),
+                None => shell.env_remove(name),
+            };
+        }
+        shell.env("OARLOCK_ENDPOINTS", self.cluster.endpoints().join(","));
+        shell.env("OARLOCK_CACERT", self.files.file("ca.crt"));
+        shell.env("OARLOCK_CERT", self.files.file("user-root.crt"));
+        shell.env("OARLOCK_CERT_KEY", self.files.file("user-root.key"));
+        shell.output().expect("it runs").into()
+    }
+
+    fn succeeds(&self, line: &str) -> CommandOutput {
+        let ran = self.run(line);
+        assert_eq!(ran.code, 0, "{line}: {ran:?}");
+        ran
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_named_user_never_acts_as_the_user_of_the_certificate() {
+    let shell = RootShell::start().await;
+    for line in [
+        "oarlock --user nosuch:wrong put /other 1",
+        "oarlock --user app:wrong get /open",
+        "oarlock --user app:secret put /other 1",
+        "export OARLOCK_USER=app:secret; oarlock put /other 1",
+        "oarlock --user app:secret watch /open",
+        "oarlock --user app:secret lock other -- true",
+        "oarlock --user app:secret doctor",
+        "oarlock --token-file /no/such/file put /other 1",
+    ] {
+        let ran = shell.run(line);
+        assert_eq!(ran.code, REFUSED, "{line}: {ran:?}");
+    }
+    shell.succeeds("oarlock auth grant-role app root; oarlock --user app:secret put /mine 1");
+    let history = shell.succeeds("oarlock history /mine --output json").out;
+    assert!(history.contains(r#""app""#) && !history.contains(r#""root""#), "{history}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_commands_in_refusals_permit_what_was_refused() {
+    let shell = RootShell::start().await;
+    for (line, named) in [
+        (r#"put "/it's \$(here)" 1"#, r#"may not write the key "/it's $(here)""#),
+        ("get /open", r#"may not read the key "/open""#),
+        ("ls /app/", r#"may not read all keys that begin with "/app/""#),
+        ("lock deploy -- true", "deploy"),
+        ("elect run billing me -- true", "billing"),
+        ("once report/1 -- true", "once"),
+        ("service register web 1 --port 80 -- true", "/oarlock/services/web/"),
+        ("pool create caches --slots 4", r#"the pool "caches""#),
+        ("auth users", "lacks the role auditor"),
+        ("compact", "lacks the role operator"),
+    ] {
+        let line = format!("oarlock --user app:secret {line}");
+        let mut ran = shell.run(&line);
+        assert!(ran.err.contains(r#"the user "app""#) && ran.err.contains(named), "{line}: {ran:?}");
+        // A command may need several permissions, and hears of them one by one.
+        for _ in 0..4 {
+            if ran.code == 0 {
+                break;
+            }
+            let advice = ran.err.rsplit_once(", run: ").unwrap_or_else(|| panic!("{line}: {ran:?}")).1;
+            shell.succeeds(advice);
+            ran = shell.run(&line);
+        }
+        assert!(ran.code == 0 && !ran.err.contains("permission denied"), "{line}: {ran:?}");
+    }
+    assert_eq!(shell.run("oarlock --user app:secret put /other 1").code, REFUSED);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn whoever_may_read_one_lock_sees_why_it_is_held() {
+    let shell = RootShell::start().await;
+    shell.succeeds("oarlock auth add-role ci; oarlock auth grant-role app ci");
+    shell.succeeds("oarlock auth grant ci read deploy --kind lock");
+    let ran = shell.succeeds(r#"oarlock lock deploy -- "$0" --user app:secret lock why deploy"#);
+    assert!(ran.out.contains("holds") && ran.err.contains("deadlocks were not looked for"), "{ran:?}");
+}
