@@ -39,7 +39,7 @@ class Browser:
 
     def look(self, kind, height=None):
         """Switches to `light`, `dark` or `narrow`."""
-        width = 360 if kind == "narrow" else 1100
+        width = 375 if kind == "narrow" else 1100
         size = {"width": width, "height": height or 700, "deviceScaleFactor": 1, "mobile": False}
         self.driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", size)
         scheme = {"name": "prefers-color-scheme", "value": "dark" if kind == "dark" else "light"}

@@ -2,6 +2,7 @@
 """Tests the web console in Chromium, on a real cluster. With --measure, measures it in a large state instead."""
 
 import argparse
+import base64
 import http.server
 import json
 import re
@@ -15,12 +16,14 @@ from urllib.parse import quote
 from cluster import Cluster, wait_until
 
 CLICKS_MAX = 4
+WINDOWS = 7
 NOTICE_SECONDS_MAX = 3
 CACHE = Path.home() / ".cache/oarlock"
 HOSTILE = "<img src=x onerror=alert(1)>\"'><script>alert(2)</script>\u202egnp.\x07"
 HOSTILE_SHOWN = HOSTILE.replace("\u202e", "\\u{202e}").replace("\x07", "\\x07")
 HOSTILE_KEY = b"/odd/" + HOSTILE.encode() + b"\xff"
 LIMITS = "/config/checkout/limits"
+LEASE = 0x694D7A3C52E1B804
 
 
 def limits(rate):
@@ -37,6 +40,12 @@ def fill(cluster):
         (b"/config/motd", b"Welcome"), (b"/shims/bank/open/keys/order-7", json.dumps(call).encode()),
         (b"/shims/bank/keys/order-7", json.dumps({"state": "unknown", "why": call["why"], "content": call}).encode() + b"\n"),
         (b"/replicated/shop/requests/anna/order-9", json.dumps(request).encode())])
+    networks = ",".join(f"10.0.{number}.0/24" for number in range(250))
+    for value in [networks, f"{networks},0.0.0.0/0"]:
+        cluster.run("put", "/config/networks", value)
+    cluster.request("/v3/lease/grant", json.dumps({"ID": LEASE, "TTL": 3600}))
+    claim = {"name": base64.b64encode(b"/locks/migrate").decode(), "lease": LEASE}
+    cluster.request("/v3/lock/lock", json.dumps(claim))
     wait_until(lambda: b"next release level" not in cluster.request("/console/")[1], "the release level")
     cluster.run("auth", "add-role", "shop")
     cluster.run("auth", "grant", "shop", "readwrite", "/config/", "--prefix")
@@ -139,7 +148,9 @@ def pages(cluster, browser, arguments):
         ("sessions", "sessions"), ("session", "locks?name=deploy", "ci-runner-3"),
         ("end", "locks?name=deploy", "ci-runner-3", "End session"), ("pools", "pools"), ("pool", "pools?pool=carts"),
         ("instance", "pools?pool=carts&instance=cart-1"), ("shard", "pools?pool=carts&shard=3"),
-        ("drain", "pools?pool=carts", "Drain"), ("service", "pools?service=web"), ("work", "work"),
+        ("drain", "pools?pool=carts", "Drain"), ("services", "services"), ("service", "services?service=web"),
+        ("work", "work"), ("recovery", "recovery"), ("etcd-lock", "locks?name=/locks/migrate"),
+        ("long-line", "keys?key=/config/networks", "changed"),
         ("settle", "work", "Settle"), ("access", f"access?user=anna&kind=key&name={LIMITS}"), ("search", "search?q=o"),
         ("login", "", "Log out"),
     ]:
@@ -156,6 +167,9 @@ def pages(cluster, browser, arguments):
             found = browser.accessibility_violations(axe) if kind != "narrow" else []
             if browser.script("return document.documentElement.scrollWidth > innerWidth"):
                 found.append("the page scrolls sideways")
+            if browser.script("return [...document.querySelectorAll('.button, nav a')]"
+                              ".some((link) => link.getBoundingClientRect().right > innerWidth)"):
+                found.append("a button or a link of the navigation is outside of the screen")
             problems += [f"{name}, {kind}: {problem}" for problem in found]
         loaded = browser.script("return performance.getEntriesByType('resource').map((entry) => entry.name)")
         problems += [f"{name} loads {url}" for url in loaded if not url.startswith(root)]
@@ -212,6 +226,31 @@ def foreign_page(cluster, browser, arguments):
     browser.messages()
 
 
+def many_windows(cluster, browser, arguments):
+    """More visible windows than the browser has connections: all load, and the oldest pauses until it is used."""
+    driver = browser.driver
+    first = driver.current_window_handle
+    page = f"{cluster.url()}/console/keys?key=/config/motd"
+    browser.open(page)
+    for _ in range(WINDOWS - 1):
+        driver.switch_to.new_window("window")
+        browser.open(page)
+    cluster.run("put", "/config/motd", "seven windows")
+    browser.wait_for("seven windows")
+    paused = []
+    for window in driver.window_handles:
+        driver.switch_to.window(window)
+        paused += [window] if "Paused" in browser.text("#connection") else []
+    assert paused, "no window has paused"
+    driver.switch_to.window(paused[0])
+    driver.find_element("css selector", "h1").click()
+    browser.wait_for("seven windows")
+    for window in set(driver.window_handles) - {first}:
+        driver.switch_to.window(window)
+        driver.close()
+    driver.switch_to.window(first)
+
+
 def leader_dies(cluster, browser, arguments):
     """A page at a follower tells of the new leader. A page at the leader tells of its silence. Both go on."""
     for is_at_leader in [False, True]:
@@ -237,7 +276,7 @@ def leader_dies(cluster, browser, arguments):
 
 
 def main():
-    checks = {check.__name__: check for check in [pages, tasks, foreign_page, leader_dies]}
+    checks = {check.__name__: check for check in [pages, tasks, foreign_page, leader_dies, many_windows]}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("programs", help="folder with oarlockd and oarlock")
     parser.add_argument("--only", action="append", choices=checks, help="run this check; may be repeated")
@@ -256,7 +295,7 @@ def main():
     from browser import Browser
     arguments.out.mkdir(parents=True, exist_ok=True)
     failed = []
-    with Cluster(arguments.programs, 3, {"cors": "*"}) as cluster, Browser() as browser:
+    with Cluster(arguments.programs, 3, {"cors": "*", "console-title": "production"}) as cluster, Browser() as browser:
         fill(cluster)
         browser.log_in(f"{cluster.url()}/console/", "root")
         for name in arguments.only or checks:

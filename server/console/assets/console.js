@@ -5,6 +5,9 @@
 const SILENCE_MS = 2800;
 const RETRY_MS = 1000;
 const REFUSED_RETRY_MS = 5000;
+const RENEWAL_MS = 60000;
+// Over HTTP/1.1, a browser opens six connections to a host for all windows together. One must stay free for pages.
+const STREAMS_MAX = 5;
 
 addEventListener("keydown", (event) => {
   const search = document.getElementById("search");
@@ -59,10 +62,31 @@ function update(id, markup) {
 let source, silence, retry;
 let heard = new Date();
 
-function warnOfSilence() {
-  update("connection", `<p class="notice bad"><span class="state bad">Not live</span> <span>This member sends no
-    updates. You see the state of ${heard.toLocaleTimeString()}. The page keeps trying.</span></p>`);
+function warn(tone, word, cause, remedy) {
+  update("connection", `<p class="notice ${tone}"><span class="state ${tone}">${word}</span> <span>${cause}
+    You see the state of ${heard.toISOString().slice(11, 19)} UTC. ${remedy}</span></p>`);
 }
+
+function warnOfSilence() {
+  warn("bad", "Not live", "This member sends no updates.", "The page keeps trying.");
+}
+
+// Windows tell each other when their streams begin and end. The oldest stream gives way to a new one.
+const windows = new BroadcastChannel("oarlock-streams");
+const ownId = Math.random();
+const newerStreams = new Set();
+const hasFewConnections = performance.getEntriesByType("navigation")[0]?.nextHopProtocol.startsWith("http/1");
+let isPaused = false;
+
+windows.onmessage = ({ data }) => {
+  if (data.isOpen) newerStreams.add(data.id);
+  else newerStreams.delete(data.id);
+  if (source && hasFewConnections && newerStreams.size >= STREAMS_MAX) {
+    disconnect();
+    isPaused = true;
+    warn("warning", "Paused", "Too many windows show this member.", "Click to go on.");
+  }
+};
 
 function expectEvent() {
   clearTimeout(silence);
@@ -71,14 +95,19 @@ function expectEvent() {
 
 function disconnect() {
   source?.close();
+  source = undefined;
+  windows.postMessage({ id: ownId, isOpen: false });
   clearTimeout(silence);
   clearTimeout(retry);
 }
 
-// Browsers open only six connections to a host for all tabs together, so hidden tabs give theirs up.
+// Hidden tabs give their connections up.
 function connect() {
   disconnect();
   if (document.hidden) return;
+  isPaused = false;
+  newerStreams.clear();
+  windows.postMessage({ id: ownId, isOpen: true });
   expectEvent();
   source = new EventSource(location.pathname + location.search);
   source.onmessage = (event) => {
@@ -103,4 +132,8 @@ if (document.querySelector("main[data-live]")) {
   document.addEventListener("visibilitychange", connect);
   addEventListener("pageshow", connect);
   addEventListener("pagehide", disconnect);
+  for (const use of ["focus", "click"]) addEventListener(use, () => isPaused && connect());
+  // A stream cannot renew the login's cookie. If the request fails, the stream fails too, and says so.
+  const renewal = `${document.querySelector(".brand").href}renew`;
+  setInterval(() => source && fetch(renewal, { method: "HEAD" }).catch(() => null), RENEWAL_MS);
 }

@@ -1,12 +1,13 @@
 //! Addresses of pages, and the fields of queries and forms. Names are bytes, and need not be UTF-8.
 
 use crate::error::{PageError, PageResult};
+use crate::proxy::ProxyPrefix;
 use bytes::Bytes;
 use maud::Render;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, percent_encode};
 use std::str::FromStr;
 
-/// Path below which all pages are.
+/// Path below which the member serves all pages.
 pub const ROOT: &str = "/console/";
 
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b'/');
@@ -17,7 +18,7 @@ pub struct PageAddress(String);
 
 /// Returns the address of a page, without a query.
 pub fn page(path: &'static str) -> PageAddress {
-    PageAddress(format!("{ROOT}{path}"))
+    PageAddress(ProxyPrefix::current().before(ROOT) + path)
 }
 
 impl PageAddress {

@@ -6,7 +6,10 @@ use axum::http::StatusCode;
 use maud::{Markup, html};
 use oarlock_node::request::{Certainty, Refusal};
 use oarlock_types::Rejection;
-use oarlock_types::auth::AuthRejection;
+use oarlock_types::auth::{AuthRejection, Denial};
+
+/// Words before the command with which a denial ends.
+pub const BEFORE_COMMAND: &str = ", run: ";
 
 /// Content of a page, or the reason why it has none.
 pub type PageResult<T> = Result<T, PageError>;
@@ -32,12 +35,13 @@ impl From<Refusal> for PageError {
     }
 }
 
-impl PageError {
-    /// Error for a caller that lacks a permission.
-    pub fn denied() -> Self {
-        Refusal::Rejected(AuthRejection::PermissionDenied.into()).into()
+impl From<Denial> for PageError {
+    fn from(denial: Denial) -> Self {
+        Refusal::Rejected(Rejection::Denied(Box::new(denial))).into()
     }
+}
 
+impl PageError {
     /// The state's rejection, if that is the reason.
     pub fn rejection(&self) -> Option<&Rejection> {
         let Self::Refused(refusal) = self else { return None };
@@ -46,7 +50,7 @@ impl PageError {
 
     /// Returns whether the caller lacks a permission.
     pub fn is_denied(&self) -> bool {
-        matches!(self.rejection(), Some(Rejection::Auth(AuthRejection::PermissionDenied)))
+        self.rejection().and_then(Rejection::auth) == Some(AuthRejection::PermissionDenied)
     }
 
     /// Returns whether a write may have happened in spite of the error.
@@ -69,10 +73,11 @@ impl PageError {
 
     /// The error as a paragraph.
     pub fn markup(&self) -> Markup {
+        if let Some(Rejection::Denied(denial)) = self.rejection() {
+            return notice(Tone::Plain, "Not permitted", explanation(denial));
+        }
         let (tone, word, text) = match self {
-            _ if self.is_denied() => {
-                (Tone::Plain, "Not permitted", "None of your roles allows this.".to_owned())
-            }
+            Self::Refused(refusal) if self.is_denied() => (Tone::Plain, "Not permitted", refusal.to_string()),
             Self::Refused(refusal) if self.is_uncertain() => (Tone::Warning, "Unknown", refusal.to_string()),
             Self::Refused(refusal) => (Tone::Warning, "Refused", refusal.to_string()),
             Self::Missing(text) => (Tone::Plain, "Not found", text.clone()),
@@ -83,5 +88,17 @@ impl PageError {
             }
         };
         notice(tone, word, html! { (prose(&text)) })
+    }
+}
+
+/// Shows who lacks which permission, and the command that grants it.
+pub fn explanation(denial: &Denial) -> Markup {
+    let text = denial.to_string();
+    let text = text.replacen("permission denied: the", "The", 1);
+    html! {
+        @match text.split_once(BEFORE_COMMAND) {
+            Some((reason, command)) => { (prose(reason)) (BEFORE_COMMAND) code { (prose(command)) } }
+            None => { (prose(&text)) "." }
+        }
     }
 }

@@ -1,10 +1,10 @@
 //! The frame around every page: navigation, search field, the member's state, and the revision that is shown.
 
 use crate::address::page;
-use crate::text::{date, duration, name};
+use crate::text::{date, duration, name, plain_name};
 use crate::visit::Visit;
 use crate::widgets::{PageContent, Tone, command_hint, notice, state};
-use crate::{actions, assets};
+use crate::{Console, assets};
 use axum::http::StatusCode;
 use axum::response::{Html, IntoResponse, Response};
 use maud::{DOCTYPE, Markup, html};
@@ -12,25 +12,30 @@ use oarlock_base::wall_clock::now_ms;
 use oarlock_types::{Caller, MemberId};
 
 /// Paths and titles of the main pages.
-const NAVIGATION: [(&str, &str); 8] = [
+const NAVIGATION: [(&str, &str); 9] = [
     ("", "Cluster"),
     ("keys", "Keys"),
     ("locks", "Locks"),
     ("sessions", "Sessions"),
     ("pools", "Pools"),
+    ("services", "Services"),
     ("work", "Work"),
     ("recovery", "Recovery"),
     ("access", "Access"),
 ];
 
-fn document(status: StatusCode, title: &str, body: Markup) -> Response {
+/// Fields of an address that name the subject of its page, the most specific first.
+const SUBJECT_FIELDS: [&str; 10] =
+    ["key", "name", "id", "call", "shard", "instance", "pool", "service", "prefix", "q"];
+
+fn document(console: &Console, status: StatusCode, title: &str, body: Markup) -> Response {
     let markup = html! {
         (DOCTYPE)
         html lang="en" {
             head {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
-                title { (title) " · Oarlock" }
+                title { (title) " · " (plain_name(console.cluster_name().as_bytes())) " · Oarlock" }
                 link rel="icon" href=(assets::address("icon.svg"));
                 link rel="stylesheet" href=(assets::address("console.css"));
                 script defer src=(assets::address("console.js")) {}
@@ -41,13 +46,18 @@ fn document(status: StatusCode, title: &str, body: Markup) -> Response {
     (status, Html(markup.into_string())).into_response()
 }
 
-fn brand() -> Markup {
-    html! { a.brand href=(page("")) { img src=(assets::address("icon.svg")) alt="" width="22" height="22"; "Oarlock" } }
+fn brand(console: &Console) -> Markup {
+    html! {
+        a.brand href=(page("")) {
+            img src=(assets::address("icon.svg")) alt="" width="22" height="22";
+            "Oarlock " span.cluster { (name(console.cluster_name())) }
+        }
+    }
 }
 
 /// Responds with a page that has no navigation, for callers that are not logged in.
-pub fn bare(status: StatusCode, title: &str, body: Markup) -> Response {
-    document(status, title, html! { header { div.bar { (brand()) } } main { (body) } })
+pub fn bare(console: &Console, status: StatusCode, title: &str, body: Markup) -> Response {
+    document(console, status, title, html! { header { div.bar { (brand(console)) } } main { (body) } })
 }
 
 /// Responds with a whole page. A live page updates itself.
@@ -57,7 +67,7 @@ pub fn whole(visit: &Visit, path: &str, status: StatusCode, content: PageContent
     let body = html! {
         a.skip href="#content" { "Skip to the content" }
         header { div.bar {
-            (brand())
+            (brand(&visit.console))
             nav aria-label="Pages" { @for (own, title) in NAVIGATION {
                 a href=(page(own)) aria-current=[(own == main_page).then_some("page")] { (title) }
             } }
@@ -71,13 +81,19 @@ pub fn whole(visit: &Visit, path: &str, status: StatusCode, content: PageContent
             div role="status" {
                 div #connection {}
                 div #banner { (banner(visit, None)) }
-                (actions::confirmation(visit))
+                @if let Some(message) = visit.confirmation { (notice(Tone::Good, "Done", html! { (message) })) }
             }
+            (shared_login(visit))
             div #content tabindex="-1" { (inner(content)) }
         }
         footer { p #stamp { (stamp(visit)) } }
     };
-    document(status, known.map_or("Not found", |(_, title)| title), body)
+    let section = known.map_or("Not found", |(_, title)| title);
+    let title = match SUBJECT_FIELDS.into_iter().find_map(|field| visit.query.get(field)) {
+        Some(subject) => format!("{} · {section}", plain_name(&subject)),
+        None => section.to_owned(),
+    };
+    document(&visit.console, status, &title, body)
 }
 
 fn account(visit: &Visit) -> Markup {
@@ -86,13 +102,29 @@ fn account(visit: &Visit) -> Markup {
             a.mode href=(page("access")) { (state(Tone::Plain, "Read-only")) }
         }
         @if let Caller::User(user) = &visit.caller {
-            form.account method="post" action=(page("logout")) {
-                (name(&user.name))
-                // A certificate lasts as long as its connection.
-                @if user.proven_at != u64::MAX { button { "Log out" } }
+            @if visit.login.is_by_certificate() {
+                div.account {
+                    span { "You act as " b { (name(&user.name)) } ", by certificate" }
+                    @if visit.console.handle.auth_enabled() { a.button href=(page("login")) { "Log in" } }
+                }
+            } @else {
+                form.account method="post" action=(page("logout")) { (name(&user.name)) button { "Log out" } }
             }
         }
     }
+}
+
+/// Warns that a proxy's certificate logs all of its visitors in.
+fn shared_login(visit: &Visit) -> Markup {
+    if !visit.login.is_shared() || !visit.console.handle.auth_enabled() {
+        return html! {};
+    }
+    let text = html! {
+        "You act as " b { (name(visit.caller.name().unwrap_or_default())) } ", the user of the proxy's certificate. "
+        "So does everybody who reaches the proxy, without a password. "
+        a href=(page("login")) { "Log in" } " to act under your own name."
+    };
+    notice(Tone::Warning, "Shared login", text)
 }
 
 /// The part of a page that live updates replace.

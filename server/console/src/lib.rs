@@ -5,11 +5,13 @@
 //!
 //! | module | holds |
 //! | --- | --- |
-//! | `guard`, `login` | which requests are served, and for whom |
-//! | `visit`, `leader_contact` | a request for a page, and its queries; the age of the member's state |
+//! | `guard`, `login`, `tickets` | which requests are served, and for whom |
+//! | `proxy` | the browser's scheme and path, if a proxy stands between it and the member |
+//! | `visit`, `visit_audit` | a request for a page, and its queries; which of them the audit log gets |
+//! | `leader_contact` | the age of the member's state |
 //! | `pages`, `actions` | the content of the pages; the forms that change something |
 //! | `frame`, `widgets`, `text`, `address`, `assets` | what pages are made of |
-//! | `shim_records` | the records of calls at a shim |
+//! | `shim_records`, `kubernetes` | the records of calls at a shim; Kubernetes' objects |
 //! | `live` | updates of open pages |
 
 mod actions;
@@ -18,19 +20,23 @@ mod assets;
 mod error;
 mod frame;
 mod guard;
+mod kubernetes;
 mod leader_contact;
 mod live;
 mod login;
 mod pages;
+mod proxy;
 mod shim_records;
 mod text;
+mod tickets;
 mod visit;
+mod visit_audit;
 mod widgets;
 
-use address::{FormFields, ROOT};
+use address::{FormFields, ROOT, page};
 use axum::Router;
 use axum::extract::{Request, State};
-use axum::http::{Method, StatusCode, header};
+use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::any;
 use leader_contact::LeaderContact;
@@ -42,7 +48,9 @@ use oarlock_doors::diagnosis::ClusterDoctor;
 use oarlock_doors::port::origin::Origins;
 use oarlock_doors::port::shutdown::ConnectionShutdown;
 use oarlock_node::handle::Handle;
+use proxy::ProxyPrefix;
 use std::sync::Arc;
+use tickets::LoginTickets;
 use tokio::sync::Semaphore;
 use visit::Visit;
 
@@ -55,7 +63,11 @@ pub struct Console {
     authenticator: Arc<Authenticator>,
     doctor: Arc<ClusterDoctor>,
     origins: Origins,
+    /// Origins of `--console-origins`.
+    own_origins: Vec<String>,
+    tickets: LoginTickets,
     mode: ConsoleMode,
+    title: Option<String>,
     closing: ConnectionShutdown,
     streams: Arc<Semaphore>,
     leader_contact: LeaderContact,
@@ -73,7 +85,29 @@ impl Console {
         let origins = Origins::new(handle.clone(), web.clone());
         let streams = Arc::new(Semaphore::new(live::STREAMS_MAX));
         let leader_contact = LeaderContact::track(handle.clone(), &closing);
-        Self { handle, authenticator, doctor, origins, leader_contact, mode: web.console, closing, streams }
+        Self {
+            tickets: LoginTickets::new(handle.clone(), web.console_login_ttl),
+            own_origins: web.console_origins.clone(),
+            mode: web.console,
+            title: web.console_title.clone(),
+            handle,
+            authenticator,
+            doctor,
+            origins,
+            leader_contact,
+            closing,
+            streams,
+        }
+    }
+
+    /// Returns the cluster's id before its first failover, which all of its sites share.
+    fn cluster_id(&self) -> u64 {
+        self.authenticator.origin()
+    }
+
+    /// Returns the name that the operator has given the cluster, or else its id.
+    fn cluster_name(&self) -> String {
+        self.title.clone().unwrap_or_else(|| format!("{:x}", self.cluster_id()))
     }
 
     /// Returns the routes; none with `--console off`. They check origins themselves, and must not be put behind the
@@ -91,9 +125,9 @@ impl Console {
 }
 
 async fn serve(State(console): State<Arc<Console>>, request: Request) -> Response {
-    let mut response = match guard::refusal(&console.origins, &request) {
+    let mut response = match guard::refusal(&console, &request) {
         Some(reason) => (StatusCode::FORBIDDEN, reason).into_response(),
-        None => respond(&console, request).await,
+        None => ProxyPrefix::of(request.headers()).scope(respond(&console, request)).await,
     };
     guard::protect(response.headers_mut());
     response
@@ -101,7 +135,8 @@ async fn serve(State(console): State<Arc<Console>>, request: Request) -> Respons
 
 async fn respond(console: &Arc<Console>, request: Request) -> Response {
     let (head, body) = request.into_parts();
-    let Some(path) = head.uri.path().strip_prefix(ROOT) else { return Redirect::to(ROOT).into_response() };
+    let to_first_page = || Redirect::to(page("").as_str()).into_response();
+    let Some(path) = head.uri.path().strip_prefix(ROOT) else { return to_first_page() };
     let form = match head.method {
         Method::GET | Method::HEAD => None,
         Method::POST => match axum::body::to_bytes(body, FORM_BYTES_MAX).await {
@@ -113,31 +148,52 @@ async fn respond(console: &Arc<Console>, request: Request) -> Response {
     if let Some(file) = assets::serve(path) {
         return file;
     }
-    let action = actions::ConsoleAction::at(path);
     match (path, &form) {
-        ("login", Some(form)) => return login::log_in(console, form).await,
-        ("logout", Some(_)) => return login::log_out(console),
-        ("login" | "logout", None) => return Redirect::to(ROOT).into_response(),
-        (_, Some(_)) if action.is_none() => return StatusCode::METHOD_NOT_ALLOWED.into_response(),
+        ("login", Some(form)) => return login::log_in(console, &head.headers, form).await,
+        ("logout", Some(_)) => return login::log_out(console, &head.headers),
+        ("login", None) if console.handle.auth_enabled() => return login::form(console, "", None),
+        ("login" | "logout", None) => return to_first_page(),
+        (_, Some(_)) if actions::ConsoleAction::at(path).is_none() => {
+            return StatusCode::METHOD_NOT_ALLOWED.into_response();
+        }
         _ => {}
     }
     let login = BrowserLogin::of(console, &head.headers);
     let query = FormFields::parse(head.uri.query().unwrap_or_default().as_bytes());
-    let address = head.uri.path_and_query().map_or(ROOT, |address| address.as_str());
-    let visit = match Visit::begin(console, login.caller(console), query).await {
-        Ok(Some(visit)) => visit,
-        Ok(None) => return login::ask_for(console, &login, address),
-        Err(error) => return frame::bare(error.status(), "Error", html! { h1 { "Error" } (error.markup()) }),
-    };
-    if let Some(action) = action {
-        return action.respond(&visit, path, form.as_ref()).await;
+    match Visit::begin(console, &login, query).await {
+        Ok(Some(visit)) => {
+            let response = respond_to_visit(visit, path, &head.headers, form.as_ref()).await;
+            (login.renewal(console), response).into_response()
+        }
+        Ok(None) => {
+            let address = head.uri.path_and_query().map_or(ROOT, |address| address.as_str());
+            login::ask_for(console, &login, &ProxyPrefix::current().before(address))
+        }
+        Err(error) => {
+            frame::bare(console, error.status(), "Error", html! { h1 { "Error" } (error.markup()) })
+        }
     }
-    if path == "keys/download" {
-        return pages::download(&visit, path).await;
+}
+
+async fn respond_to_visit(
+    mut visit: Visit,
+    path: &str,
+    headers: &HeaderMap,
+    form: Option<&FormFields>,
+) -> Response {
+    if let Some(action) = actions::ConsoleAction::at(path) {
+        return action.respond(&visit, path, form).await;
     }
-    if head.headers.get(header::ACCEPT).is_some_and(|kind| kind == "text/event-stream") {
-        return live::stream(console, login, path, visit.query);
+    match path {
+        "keys/download" => return pages::download(&visit, path).await,
+        // An open page asks for this address to have its cookie renewed.
+        "renew" => return StatusCode::NO_CONTENT.into_response(),
+        _ => {}
     }
+    if headers.get(header::ACCEPT).is_some_and(|kind| kind == "text/event-stream") {
+        return live::stream(visit, path);
+    }
+    visit.confirmation = actions::confirmation(headers, &visit.query);
     let (status, content) = pages::render(&visit, path).await;
     frame::whole(&visit, path, status, content, path != "search")
 }

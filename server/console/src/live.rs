@@ -5,16 +5,18 @@
 
 use crate::address::FormFields;
 use crate::login::BrowserLogin;
+use crate::proxy::ProxyPrefix;
 use crate::visit::Visit;
+use crate::visit_audit::VisitAudit;
 use crate::{Console, frame, pages};
 use axum::body::Body;
-use axum::http::{StatusCode, header};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use futures::StreamExt;
-use oarlock_types::{MemberId, Query, Revision};
+use oarlock_types::{MemberId, Revision};
 use serde_json::{Map, Value};
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -42,8 +44,8 @@ struct LivePage {
     leader: Option<MemberId>,
     /// The leader before that one, and the time of the change.
     earlier_leader: Option<(MemberId, Instant)>,
-    /// Queries that were denied at this auth revision.
-    denied: (u64, Arc<Mutex<Vec<Query>>>),
+    /// All updates count as one visit in the audit log, as a watch does.
+    audit: Arc<VisitAudit>,
     _place: OwnedSemaphorePermit,
 }
 
@@ -58,47 +60,45 @@ struct RenderedPage {
 }
 
 /// Responds with the updates of a page.
-pub fn stream(console: &Arc<Console>, login: BrowserLogin, path: &str, query: FormFields) -> Response {
-    let Ok(place) = console.streams.clone().try_acquire_owned() else {
+pub fn stream(visit: Visit, path: &str) -> Response {
+    let Ok(place) = visit.console.streams.clone().try_acquire_owned() else {
         return (StatusCode::TOO_MANY_REQUESTS, "too many pages are open at this member\n").into_response();
     };
-    let (console, path, closing) = (console.clone(), path.to_owned(), console.closing.wait_for_begin());
+    let closing = visit.console.closing.wait_for_begin();
     let page = LivePage {
-        console,
-        login,
-        path,
-        query,
+        console: visit.console,
+        login: visit.login,
+        path: path.to_owned(),
+        query: visit.query,
         rendered: None,
         leader: None,
         earlier_leader: None,
-        denied: Default::default(),
+        audit: visit.audit,
         _place: place,
     };
-    let events = futures::stream::unfold(Some(page), |page| async move {
-        let mut page = page?;
-        if page.rendered.is_some() {
-            tokio::time::sleep(TICK).await;
-        }
-        let (event, rest) =
-            match Visit::begin(&page.console, page.login.caller(&page.console), page.query.clone()).await {
-                Ok(Some(visit)) => (format!("data: {}\n\n", page.update(visit).await), Some(page)),
-                Ok(None) => ("event: logout\ndata: {}\n\n".to_owned(), None),
-                Err(_) => return None,
-            };
-        Some((Ok::<_, Infallible>(event), rest))
-    });
-    ([(header::CONTENT_TYPE, "text/event-stream")], Body::from_stream(events.take_until(closing)))
-        .into_response()
+    // The events are made after the request's own scope has ended.
+    let prefix = ProxyPrefix::current();
+    let events = futures::stream::unfold(Some(page), move |page| prefix.clone().scope(next_event(page)));
+    // Without the second header, nginx holds the events back until its buffer is full.
+    let headers = [("content-type", "text/event-stream"), ("x-accel-buffering", "no")];
+    (headers, Body::from_stream(events.take_until(closing))).into_response()
+}
+
+/// Returns the next event, with the page unless it is the last one.
+async fn next_event(page: Option<LivePage>) -> Option<(Result<String, Infallible>, Option<LivePage>)> {
+    let mut page = page?;
+    if page.rendered.is_some() {
+        tokio::time::sleep(TICK).await;
+    }
+    let visit = Visit::begin(&page.console, &page.login, page.query.clone()).await.ok()?;
+    let Some(visit) = visit else { return Some((Ok("event: logout\ndata: {}\n\n".to_owned()), None)) };
+    let event = format!("data: {}\n\n", page.update(visit).await);
+    Some((Ok(event), Some(page)))
 }
 
 impl LivePage {
     async fn update(&mut self, mut visit: Visit) -> Value {
-        let auth_revision = self.console.handle.auth().revision;
-        if self.denied.0 != auth_revision {
-            self.denied = (auth_revision, Arc::default());
-        }
-
-        visit.denied = self.denied.1.clone();
+        visit.audit = self.audit.clone();
         let visit = &visit;
         let leader = visit.is_current.then(|| self.console.handle.status_now().leader);
         if let Some(earlier) =

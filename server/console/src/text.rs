@@ -9,6 +9,10 @@ use std::time::{Duration, UNIX_EPOCH};
 
 /// Bytes of markup after which a name is cut.
 const NAME_BUDGET: usize = 600;
+/// Number of bytes at the end of a long name that are always shown.
+const NAME_END_BYTES: usize = 32;
+/// Number of characters of a name in a page's title.
+const TITLE_CHARACTERS: usize = 80;
 /// Bytes of markup after which a message is cut.
 const PROSE_BUDGET: usize = 1500;
 /// Bytes of markup around an escape.
@@ -67,13 +71,47 @@ pub fn visible(bytes: &[u8], keeps_lines: bool, budget: usize) -> Markup {
         @for (is_escape, run) in &runs {
             @if *is_escape { span.esc { (run) } } @else { (run) }
         }
-        @if left > 0 { span.cut { "… " (counted(left as u64, "more byte")) } }
+        @if left > 0 { span.cut { "… " (counted(left as u64, "more byte")) " " } }
     }
 }
 
-/// Shows a name, isolated from the direction of the text around it.
+/// Returns the last position up to `at` that does not split a character of UTF-8.
+pub fn character_start(bytes: &[u8], at: usize) -> usize {
+    let is_start = |at: &usize| bytes.get(*at).is_none_or(|byte| byte & 0xc0 != 0x80);
+    (at.saturating_sub(3)..=at).rev().find(is_start).unwrap_or(at)
+}
+
+/// Shows a name, isolated from the direction of the text around it. Spaces at its ends are escapes. A long name loses
+/// its middle, because names often differ only at the end.
 pub fn name(bytes: impl AsRef<[u8]>) -> Markup {
-    html! { bdi { (visible(bytes.as_ref(), false, NAME_BUDGET)) } }
+    let bytes = bytes.as_ref();
+    let has_leading_space = bytes.starts_with(b" ");
+    let bytes = &bytes[usize::from(has_leading_space)..];
+    let has_trailing_space = bytes.ends_with(b" ");
+    let bytes = &bytes[..bytes.len() - usize::from(has_trailing_space)];
+    let is_long = bytes.len() > 3 * NAME_END_BYTES;
+    let middle = if is_long { character_start(bytes, bytes.len() - NAME_END_BYTES) } else { bytes.len() };
+    html! {
+        bdi {
+            @if has_leading_space { span.esc { "\\x20" } }
+            (visible(&bytes[..middle], false, NAME_BUDGET))
+            (visible(&bytes[middle..], false, NAME_BUDGET))
+            @if has_trailing_space { span.esc { "\\x20" } }
+        }
+    }
+}
+
+/// Returns the end of a name as text without markup, for a page's title.
+pub fn plain_name(bytes: &[u8]) -> String {
+    let mut parts = Vec::new();
+    for chunk in bytes.utf8_chunks() {
+        parts.extend(
+            chunk.valid().chars().map(|one| if is_hidden(one) { escape(one) } else { one.to_string() }),
+        );
+        parts.extend(chunk.invalid().iter().map(|byte| format!("\\x{byte:02x}")));
+    }
+    let skipped = parts.len().saturating_sub(TITLE_CHARACTERS);
+    format!("{}{}", if skipped > 0 { "…" } else { "" }, parts[skipped..].concat())
 }
 
 /// Shows a message that may contain users' text.

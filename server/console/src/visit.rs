@@ -3,14 +3,20 @@
 use crate::Console;
 use crate::address::FormFields;
 use crate::error::{PageError, PageResult};
+use crate::login::BrowserLogin;
+use crate::visit_audit::{QueryPurpose, VisitAudit, keys_of};
 use axum::http::StatusCode;
 use bytes::Bytes;
 use oarlock_base::config::ConsoleMode;
+use oarlock_base::net::remote;
 use oarlock_node::request::{Consistency, MemberReply, MemberRequest};
-use oarlock_types::auth::{AuthQuery, AuthReply, Duty, ROOT_ROLE, ResourceKind, Right};
+use oarlock_types::auth::{
+    AuthQuery, AuthReply, Denial, Duty, MissingAccess, ROOT_ROLE, ResourceKind, Right,
+};
 use oarlock_types::command::{KeyRange, KeyValue, QueryReply, RangeQuery, RangeReply};
 use oarlock_types::{Caller, MemberId, Query, Rejection, Revision};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// Time for a majority to confirm that this member's state is current.
 const CONFIRM_MS: u32 = 1000;
@@ -30,11 +36,14 @@ macro_rules! ask {
 pub(crate) use ask;
 
 /// A request for a page. All its queries read this member's own state, so they work without a majority.
+#[derive(Clone)]
 pub struct Visit {
     /// The console.
     pub console: Arc<Console>,
     /// The user, or an anonymous caller while authentication is off.
     pub caller: Caller,
+    /// The proofs from which the caller follows.
+    pub login: BrowserLogin,
     /// Query of the address.
     pub query: FormFields,
     /// True if a majority has just confirmed that the member has all acknowledged writes.
@@ -43,18 +52,24 @@ pub struct Visit {
     pub revision: Revision,
     /// Roles of the user; `None` for a caller that may do everything.
     roles: Option<Vec<String>>,
-    /// Queries that the caller may not send. A live page keeps them, because each denial is a line in the audit log.
-    pub denied: Arc<Mutex<Vec<Query>>>,
+    /// Message about the action that has led to the page.
+    pub confirmation: Option<&'static str>,
+    /// What the audit log has of the visit.
+    pub audit: Arc<VisitAudit>,
+    purpose: QueryPurpose,
+    /// True once a query was denied that was no probe.
+    was_denied: Arc<AtomicBool>,
 }
 
 impl Visit {
     /// Begins a visit. Returns `None` if the caller has to log in first.
     pub async fn begin(
         console: &Arc<Console>,
-        caller: Caller,
+        login: &BrowserLogin,
         query: FormFields,
     ) -> PageResult<Option<Self>> {
         let handle = &console.handle;
+        let caller = login.caller(console);
         if handle.auth_enabled() && caller.name().is_none() {
             return Ok(None);
         }
@@ -70,38 +85,62 @@ impl Visit {
             is_current,
             revision,
             roles: None,
-            denied: Arc::default(),
+            login: login.clone(),
+            confirmation: None,
+            audit: Arc::default(),
+            purpose: QueryPurpose::Requested,
+            was_denied: Arc::default(),
         };
         if handle.auth_enabled() {
             let own =
                 Query::Auth(AuthQuery::User { name: visit.caller.name().unwrap_or_default().to_owned() });
             match ask!(visit, own, QueryReply::Auth(AuthReply::Names(roles)) => roles) {
                 Ok(roles) => visit.roles = (!roles.iter().any(|role| role == ROOT_ROLE)).then_some(roles),
-                Err(error) if matches!(error.rejection(), Some(Rejection::Auth(_))) => return Ok(None),
+                Err(error)
+                    if matches!(error.rejection(), Some(Rejection::Auth(_) | Rejection::Denied(_))) =>
+                {
+                    return Ok(None);
+                }
                 Err(error) => return Err(error),
             }
         }
         Ok(Some(visit))
     }
 
+    /// Returns the same visit for queries that the user has not asked for. Their refusals are not audited.
+    pub fn probe(&self) -> Self {
+        Self { purpose: QueryPurpose::Probe, ..self.clone() }
+    }
+
+    /// Returns whether the caller lacks a permission for something that the page was to show.
+    pub fn was_denied(&self) -> bool {
+        self.was_denied.load(Relaxed)
+    }
+
+    /// Sends a request that changes nothing.
+    pub async fn call(&self, request: MemberRequest) -> PageResult<MemberReply> {
+        let handle = &self.console.handle;
+        let log = handle.audit_log();
+        let record =
+            log.and_then(|log| log.begin(&self.caller, remote::address(), handle.auth_enabled(), &request));
+        let range = keys_of(&request);
+        let result = handle.call_with_record(&self.caller, request, None).await;
+        if let Some(record) = record {
+            self.audit.finish(record, range, self.purpose, &result);
+        }
+        let result = result.map_err(PageError::from);
+        if self.purpose == QueryPurpose::Requested && result.as_ref().is_err_and(PageError::is_denied) {
+            self.was_denied.store(true, Relaxed);
+        }
+        result
+    }
+
     /// Sends a query.
     pub async fn read(&self, query: Query) -> PageResult<QueryReply> {
-        let denied = || self.denied.lock().expect("no code panics while it holds the list");
-        if denied().contains(&query) {
-            return Err(PageError::denied());
-        }
-        let read = MemberRequest::Read {
-            query: query.clone(),
-            consistency: Consistency::Serializable,
-            timeout_ms: 0,
-        };
-        match self.console.handle.call_as(&self.caller, read).await.map_err(PageError::from) {
-            Ok(MemberReply::Answer { answer, .. }) => Ok(answer),
-            Ok(_) => Err(PageError::UnexpectedReply),
-            Err(error) => {
-                denied().extend(error.is_denied().then_some(query));
-                Err(error)
-            }
+        let read = MemberRequest::Read { query, consistency: Consistency::Serializable, timeout_ms: 0 };
+        match self.call(read).await? {
+            MemberReply::Answer { answer, .. } => Ok(answer),
+            _ => Err(PageError::UnexpectedReply),
         }
     }
 
@@ -132,11 +171,29 @@ impl Visit {
         self.roles.is_none()
     }
 
+    /// Returns the state's refusal for an access that the caller lacks, for checks that the console makes beforehand.
+    pub fn denial(&self, missing: MissingAccess) -> Denial {
+        let built_in = [Duty::Backup, Duty::Operation, Duty::Audit].map(Duty::role);
+        let role = self.roles.iter().flatten().find(|role| !built_in.contains(&role.as_str())).cloned();
+        // A page offers to change only what it shows.
+        let has_other_right = matches!(
+            missing,
+            MissingAccess::Permission(Right::Write, ..) | MissingAccess::Attached(Right::Write, _)
+        );
+        Denial { user: self.caller.name().unwrap_or_default().to_owned(), role, missing, has_other_right }
+    }
+
+    /// Checks that the caller may write a resource. The log checks it again.
+    pub async fn check_write(&self, kind: ResourceKind, name: &Bytes) -> PageResult<()> {
+        if self.may_write(kind, name).await {
+            return Ok(());
+        }
+        Err(self.denial(MissingAccess::Permission(Right::Write, kind, KeyRange::Key(name.clone()))).into())
+    }
+
     /// Returns whether the caller has a duty.
     pub async fn has_duty(&self, duty: Duty) -> bool {
-        let Some(roles) = &self.roles else { return true };
-        roles.iter().any(|role| role == duty.role())
-            && self.read(Query::Auth(AuthQuery::HasDuty(duty))).await.is_ok()
+        self.is_unrestricted() || self.probe().read(Query::Auth(AuthQuery::HasDuty(duty))).await.is_ok()
     }
 
     /// Returns whether the caller may write a resource.

@@ -41,6 +41,12 @@ settings! {
     host_whitelist: String, "HOSTS";
     /// Web console at /console/; auto offers actions only while authentication is on [default: auto]
     console: String, "auto|read|write|off";
+    /// The cluster's name in the console's header and titles, such as production [default: the cluster's id]
+    console_title: String, "NAME";
+    /// Origins under which a proxy without TLS serves the console, such as http://console.example [default: none]
+    console_origins: String, "ORIGINS";
+    /// Seconds after the last loaded page at which a login to the console ends [default: 43200]
+    console_login_ttl: u64, "SECONDS";
     /// Networks of proxies that say whom they speak for, by the PROXY protocol: 10.0.0.0/8,... [default: none]
     proxy_protocol_from: String, "NETWORKS";
     /// Listen although another process does at the same port (SO_REUSEPORT) [default: false]

@@ -4,6 +4,10 @@ use super::setting_sources::split_list;
 use super::{ConfigError, Settings};
 use http::Uri;
 use std::net::IpAddr;
+use std::time::Duration;
+
+/// Default of `--console-login-ttl`, in seconds: the length of a shift.
+const CONSOLE_LOGIN_TTL: u64 = 12 * 60 * 60;
 
 /// Rules for web pages that send requests from a browser, and for proxies. Other clients send no origin, so `origins`
 /// does not limit them.
@@ -17,6 +21,12 @@ pub struct Web {
     pub proxies: Vec<IpNetwork>,
     /// Mode of the web console.
     pub console: ConsoleMode,
+    /// Name of the cluster in the console, if the operator has given one.
+    pub console_title: Option<String>,
+    /// Further origins of the console's own pages, in lower case. They get no access to the APIs.
+    pub console_origins: Vec<String>,
+    /// Time after the last loaded page at which a login to the console ends.
+    pub console_login_ttl: Duration,
 }
 
 /// Mode of the web console.
@@ -132,7 +142,35 @@ impl Web {
         let proxies = split_list(&settings.proxy_protocol_from);
         let proxies = proxies.iter().map(|word| network(word)).collect::<Result<_, _>>()?;
         let console = ConsoleMode::parse(settings.console.as_deref())?;
-        Ok(Self { origins, hosts: Names::parse(settings.host_whitelist.as_deref()), proxies, console })
+        let login_ttl = settings.console_login_ttl.unwrap_or(CONSOLE_LOGIN_TTL);
+        if login_ttl == 0 {
+            return Err(ConfigError::bad("console-login-ttl", "is 0 s; at least 1 is needed".into()));
+        }
+        Ok(Self {
+            origins,
+            hosts: Names::parse(settings.host_whitelist.as_deref()),
+            proxies,
+            console,
+            console_title: settings.console_title.clone().filter(|title| !title.is_empty()),
+            console_origins: console_origins(settings)?,
+            console_login_ttl: Duration::from_secs(login_ttl),
+        })
+    }
+}
+
+fn console_origins(settings: &Settings) -> Result<Vec<String>, ConfigError> {
+    let refusal = |odd: &str| {
+        let what = format!("has {odd:?}; write origins without a path, such as http://console.example");
+        Err(ConfigError::bad("console-origins", what))
+    };
+    match Names::parse(settings.console_origins.as_deref()) {
+        Names::Unset => Ok(Vec::new()),
+        // Every web page could then post the console's forms.
+        Names::All => refusal("*"),
+        Names::These(origins) => match origins.iter().find(|origin| !is_origin(origin)) {
+            Some(odd) => refusal(odd),
+            None => Ok(origins),
+        },
     }
 }
 

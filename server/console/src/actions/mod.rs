@@ -6,13 +6,13 @@
 mod plans;
 mod settle;
 
-use crate::address::{FormFields, PageAddress};
+use crate::address::{FormFields, PageAddress, page};
 use crate::error::{PageError, PageResult};
-use crate::frame;
 use crate::text::printable;
 use crate::visit::Visit;
 use crate::widgets::{PageContent, Tone, heading, notice};
-use axum::http::StatusCode;
+use crate::{frame, login};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
 use oarlock_node::request::{MemberReply, MemberRequest, WriteRequest};
@@ -21,6 +21,8 @@ use oarlock_types::command::{CommandReply, ReplyBody};
 
 /// Length of the longest name that the user is asked to type.
 const TYPED_BYTES_MAX: usize = 64;
+/// Cookie that names the browser's last action for a moment.
+const DONE_COOKIE: &str = "oarlock-done";
 
 /// A change that the console can make.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -41,7 +43,11 @@ pub enum ConsoleAction {
 const ACTIONS: [(ConsoleAction, &str, &str); 5] = [
     (ConsoleAction::EndSession, "sessions/end", "The session has ended."),
     (ConsoleAction::RevokeLock, "locks/revoke", "The lock was taken away."),
-    (ConsoleAction::DrainMember, "pools/drain", "The member is draining: its shards move to the others."),
+    (
+        ConsoleAction::DrainMember,
+        "pools/drain",
+        "The member is draining. It keeps the shards that no other can take.",
+    ),
     (ConsoleAction::RestoreValue, "keys/restore", "The old value is back."),
     (ConsoleAction::SettleCall, "work/settle", "The call is settled."),
 ];
@@ -69,10 +75,21 @@ fn word_to_type(name: &[u8]) -> String {
     printable(name).filter(is_easy).unwrap_or("yes").to_owned()
 }
 
-/// Shows the message after an action, if the address asks for one.
-pub fn confirmation(visit: &Visit) -> Markup {
-    let done = ACTIONS.iter().find(|(_, path, _)| visit.query.text("done") == *path);
-    html! { @if let Some((.., message)) = done { (notice(Tone::Good, "Done", html! { (message) })) } }
+/// Returns the message after an action, if the address asks for one. Anybody can write such an address, so the cookie
+/// must show that this browser has just done the action.
+pub fn confirmation(headers: &HeaderMap, query: &FormFields) -> Option<&'static str> {
+    let done = login::cookie(headers, DONE_COOKIE)?;
+    ACTIONS
+        .iter()
+        .find(|(_, path, _)| done == *path && query.text("done") == *path)
+        .map(|(.., message)| *message)
+}
+
+/// Leads to the page that shows an action's result.
+fn redirect_to_result(back: PageAddress, path: &str) -> Response {
+    let cookie =
+        format!("{DONE_COOKIE}={path}; Path={}; Max-Age=20; HttpOnly; SameSite=Strict", page("").as_str());
+    ([(header::SET_COOKIE, cookie)], Redirect::to(back.with("done", path).as_str())).into_response()
 }
 
 impl ConsoleAction {
@@ -133,7 +150,7 @@ impl ConsoleAction {
         let written = visit.console.handle.call_as(&visit.caller, MemberRequest::Write(plan.write)).await;
         match written.map_err(PageError::from) {
             Ok(MemberReply::Written(CommandReply { body: ReplyBody::Txn(txn), .. })) if !txn.succeeded => {}
-            Ok(_) => return Ok(Redirect::to(plan.back.with("done", path).as_str()).into_response()),
+            Ok(_) => return Ok(redirect_to_result(plan.back, path)),
             Err(error) if matches!(error.rejection(), Some(Rejection::Fenced { .. })) => {}
             Err(error) => return Err(error),
         }

@@ -8,14 +8,16 @@ use crate::pages::{difference, key, locks, pools, sessions};
 use crate::text::{command, counted, name, relative};
 use crate::visit::Visit;
 use crate::widgets::TableColumn::Text;
-use crate::widgets::{PAGE_ROWS, Tone, command_hint, commas, heading, heading_below, notice, short_table};
+use crate::widgets::{
+    PAGE_ROWS, Tone, command_hint, commas, heading, heading_below, notice, session_link, short_table,
+};
 use bytes::Bytes;
 use maud::{Markup, html};
 use oarlock_node::request::WriteRequest;
 use oarlock_state::pool::placement::{self, WhatIf};
-use oarlock_types::auth::{Duty, ResourceKind};
+use oarlock_types::auth::{Duty, MissingAccess, ResourceKind, Right};
 use oarlock_types::command::{
-    Compare, CompareOp, CompareTarget, Guard, KeyRange, KvOp, KvPut, KvTxn, TokenScope,
+    Compare, CompareOp, CompareTarget, Guard, KeyRange, KeyValue, KvOp, KvPut, KvTxn, TokenScope,
 };
 use oarlock_types::lock::{LockClaim, LockKind, LockOp};
 use oarlock_types::pool::{PoolMemberState, PoolOp, ShardInfo};
@@ -24,11 +26,6 @@ use std::collections::BTreeMap;
 
 /// Number of shards that the plan of a drain names for each new owner.
 const SHARDS_IN_ROW: usize = 24;
-
-/// Returns an error unless the caller has the permission. The log checks it again.
-pub fn require(is_permitted: bool) -> PageResult<()> {
-    if is_permitted { Ok(()) } else { Err(PageError::denied()) }
-}
 
 /// Returns the comparison that a key was last changed in this revision; zero for a key that does not exist.
 pub fn unchanged(key: &Bytes, revision: Revision) -> Compare {
@@ -43,7 +40,13 @@ pub fn unchanged(key: &Bytes, revision: Revision) -> Compare {
 pub async fn end_session(visit: &Visit) -> PageResult<ActionPlan> {
     let session = SessionId(visit.query.required_number("id")?);
     let info = sessions::session(visit, session, true).await?;
-    require(sessions::may_end(visit, &info).await)?;
+    if !sessions::may_end(visit, &info).await {
+        let missing = match info.principal.as_str() {
+            "" => MissingAccess::Attached(Right::Write, session),
+            _ => MissingAccess::Ownership(session),
+        };
+        return Err(visit.denial(missing).into());
+    }
     let claims = sessions::claims(visit, session).await?;
     let tokens: Vec<_> =
         claims.iter().map(|(lock, claim)| (lock, claim.ticket, locks::grant_of(claim))).collect();
@@ -68,7 +71,9 @@ pub async fn end_session(visit: &Visit) -> PageResult<ActionPlan> {
 
 /// Plans to take the lock `name` away from the claim of `session` and `request`.
 pub async fn revoke_lock(visit: &Visit) -> PageResult<ActionPlan> {
-    require(visit.has_duty(Duty::Operation).await)?;
+    if !visit.has_duty(Duty::Operation).await {
+        return Err(visit.denial(MissingAccess::Duty(Duty::Operation)).into());
+    }
     let (lock, session) = (visit.query.required("name")?, SessionId(visit.query.required_number("session")?));
     let claim = LockClaim { session, request: visit.query.required_number("request")? };
     let info = locks::describe(visit, &lock, 1).await?;
@@ -115,7 +120,7 @@ pub async fn revoke_lock(visit: &Visit) -> PageResult<ActionPlan> {
 
 /// Plans to drain the member `instance` of `pool`.
 pub async fn drain_member(visit: &Visit) -> PageResult<ActionPlan> {
-    require(visit.may_write(ResourceKind::Pool, &visit.query.required("pool")?).await)?;
+    visit.check_write(ResourceKind::Pool, &visit.query.required("pool")?).await?;
     let pool = pools::requested_pool(visit).await?;
     let (instance, state) =
         (pools::requested_member(visit, &pool)?.instance.clone(), PoolMemberState::Draining);
@@ -163,14 +168,42 @@ pub async fn drain_member(visit: &Visit) -> PageResult<ActionPlan> {
     })
 }
 
+/// Returns whether a key keeps its present session when an old value is put back, and the notice that says so.
+fn lifetime_after_restore(old: &KeyValue, present: Option<&KeyValue>) -> (bool, Markup) {
+    let present_owner = present.map_or(SessionId(0), |record| record.owner);
+    match (old.owner, present_owner) {
+        (SessionId(0), SessionId(0)) => (false, html! {}),
+        // The old value was permanent. With the present session, it would be deleted when that ends.
+        (SessionId(0), _) => {
+            let text = html! {
+                "The old value had no session. So the key no longer ends with session " (session_link(present_owner))
+                ", and stays until somebody deletes it."
+            };
+            (false, notice(Tone::Plain, "Permanent", text))
+        }
+        // The old session has ended, or its client has given the key up.
+        (_, SessionId(0)) => {
+            let text = html! {
+                "The old value belonged to a session. It comes back without one, and stays until somebody deletes it."
+            };
+            (false, notice(Tone::Warning, "Permanent", text))
+        }
+        _ => {
+            let text = html! { "The key stays with session " (session_link(present_owner)) ", and is deleted when that ends." };
+            (true, notice(Tone::Warning, "Temporary", text))
+        }
+    }
+}
+
 /// Plans to put the value back that `key` had at `revision`.
 pub async fn restore_value(visit: &Visit) -> PageResult<ActionPlan> {
     let wanted = visit.query.required("key")?;
-    require(visit.may_write(ResourceKind::Key, &wanted).await)?;
+    visit.check_write(ResourceKind::Key, &wanted).await?;
     let old = key::requested_value(visit).await?;
     let present = visit.key_at(&wanted, Revision(0)).await?;
-    let newest = key::changes(visit, &wanted, None, 1).await?.0.pop();
+    let newest = key::changes(visit, &wanted, None, 1).await?.events.pop();
     let present_revision = present.as_ref().map_or(Revision(0), |record| record.mod_revision);
+    let (keep_owner, lifetime) = lifetime_after_restore(&old, present.as_ref());
     let effects = html! {
         p.lead {
             @if let Some(event) = &newest {
@@ -180,16 +213,9 @@ pub async fn restore_value(visit: &Visit) -> PageResult<ActionPlan> {
             "The key changes like this, and its history keeps both states:"
         }
         (difference::between(present.as_ref(), Some(&old)))
-        @if present.is_none() && old.owner != SessionId(0) {
-            p { "The key belonged to a session. It comes back without one, and stays until somebody deletes it." }
-        }
+        (lifetime)
     };
-    let put = KvPut {
-        key: wanted.clone(),
-        value: old.value.clone(),
-        keep_owner: present.is_some(),
-        ..KvPut::default()
-    };
+    let put = KvPut { key: wanted.clone(), value: old.value.clone(), keep_owner, ..KvPut::default() };
     let txn = KvTxn {
         compare: vec![unchanged(&wanted, present_revision)],
         then: vec![KvOp::Put(put)],

@@ -1,6 +1,6 @@
 //! Plan of the action that records the outcome of a call at a shim, as `oarlock work settle` does.
 
-use super::plans::{require, unchanged};
+use super::plans::unchanged;
 use super::{ActionPlan, word_to_type};
 use crate::address::{FormFields, page};
 use crate::error::{PageError, PageResult};
@@ -13,6 +13,7 @@ use bytes::Bytes;
 use maud::{Markup, html};
 use oarlock_node::request::WriteRequest;
 use oarlock_types::Command;
+use oarlock_types::auth::ResourceKind;
 use oarlock_types::command::{KeyRange, KvOp, KvPut, KvTxn};
 use serde_json::{Value, json};
 
@@ -20,7 +21,9 @@ use serde_json::{Value, json};
 pub async fn settle_call(visit: &Visit, form: Option<&FormFields>) -> PageResult<ActionPlan> {
     let (root, call) = (visit.query.required("root")?, visit.query.required("call")?);
     let keys = ShimCallKeys::new(&root, &call);
-    require(keys.are_writable(visit).await)?;
+    for key in [&keys.record, &keys.open] {
+        visit.check_write(ResourceKind::Key, key).await?;
+    }
     let found = keys.read(visit).await?;
     let (record, header) =
         found.ok_or_else(|| PageError::Missing("The shim has no record of this call.".to_owned()))?;

@@ -1,6 +1,7 @@
-//! The first page: the cluster in one sentence, the doctor's findings, and the members.
+//! The first page: the verdict on the cluster, the doctor's findings, and the members.
 
-use crate::error::PageResult;
+use crate::address::page;
+use crate::error::{PageResult, explanation};
 use crate::text::{counted, duration, name, number, prose, relative, size};
 use crate::visit::Visit;
 use crate::widgets::TableColumn::{Number, Text};
@@ -8,9 +9,11 @@ use crate::widgets::{
     PageContent, Tone, commas, facts, fitting, none, notice, optional, section, state, table,
 };
 use maud::{Markup, html};
-use oarlock_findings::{ClusterFacts, Diagnosis, Finding, MemberAnswer, ObservedMember, Severity};
+use oarlock_findings::{
+    ClusterFacts, ClusterHealth, Diagnosis, Finding, FindingCode, MemberAnswer, ObservedMember, Severity,
+};
 use oarlock_types::MemberId;
-use oarlock_types::auth::Duty;
+use oarlock_types::auth::{Duty, MissingAccess};
 
 /// Bytes of markup for findings.
 const FINDINGS_BUDGET: usize = 48 << 10;
@@ -24,6 +27,7 @@ pub async fn overview(visit: &Visit) -> PageResult<PageContent> {
     let diagnosis = visit.console.doctor.diagnose(&visit.caller).await?;
     let cluster = &diagnosis.facts;
     let body = html! {
+        p.lead { (prose(&diagnosis.headline)) }
         (summary(visit, cluster))
         (findings(&diagnosis))
         (section("Members", Ok(members(cluster))))
@@ -36,16 +40,24 @@ pub async fn overview(visit: &Visit) -> PageResult<PageContent> {
             }
         }
     };
-    // Findings that are too young to count still keep the page from looking healthy.
-    let worst = diagnosis.findings.iter().chain(&diagnosis.pending).map(|one| one.code.severity()).max();
-    let tone = match worst {
-        _ if !visit.is_current => Tone::Bad,
-        None | Some(Severity::Advice) if diagnosis.unchecked.is_empty() => Tone::Good,
-        None => Tone::Plain,
-        Some(severity) => label(severity).0,
+    Ok(PageContent { heading: verdict(visit, &diagnosis), body, command: "oarlock doctor".to_owned() })
+}
+
+/// Shows "Healthy", or the worst problem.
+fn verdict(visit: &Visit, diagnosis: &Diagnosis) -> Markup {
+    let verdict = diagnosis.verdict();
+    let (tone, sentence) = match verdict.health {
+        // The members' facts may be a second old, but this visit has just asked for a majority.
+        ClusterHealth::Healthy | ClusterHealth::Unchecked if !visit.is_current => {
+            (Tone::Bad, format!("Just now: {} reaches no majority.", diagnosis.facts.observer))
+        }
+        _ if !visit.is_current => (Tone::Bad, verdict.sentence),
+        ClusterHealth::Healthy => (Tone::Good, verdict.sentence),
+        ClusterHealth::Unchecked => (Tone::Plain, verdict.sentence),
+        ClusterHealth::Pending | ClusterHealth::AtRisk => (Tone::Warning, verdict.sentence),
+        ClusterHealth::Broken => (Tone::Bad, verdict.sentence),
     };
-    let heading = html! { h1 class={ "verdict " (tone.class()) } { (prose(&diagnosis.headline)) } };
-    Ok(PageContent { heading, body, command: "oarlock doctor".to_owned() })
+    html! { h1 class={ "verdict " (tone.class()) } { (prose(&sentence)) } }
 }
 
 /// The page for a caller that may list the members, but not examine them.
@@ -57,26 +69,44 @@ fn unchecked(visit: &Visit) -> PageContent {
             true => "learner",
             false => "follower",
         };
-        html! { td { (name(visit.console.member_name(member.node))) } td { (role) } td { (optional(&member.version)) } }
+        html! {
+            td { (name(visit.console.member_name(member.node))) }
+            td { (role) }
+            td { (addresses(&member.client_urls)) }
+            td { (optional(&member.version)) }
+        }
     };
     let rows: Vec<Markup> = status.members.iter().map(row).collect();
     let body = html! {
-        (notice(Tone::Plain, "Not checked", html! { "To see the cluster's health, you need the role operator." }))
-        (table("Members", &[Text("Member"), Text("Role"), Text("Version")], &rows))
+        (notice(Tone::Plain, "Not checked", explanation(&visit.denial(MissingAccess::Duty(Duty::Operation)))))
+        (table("Members", &[Text("Member"), Text("Role"), Text("Address"), Text("Version")], &rows))
     };
-    let heading =
-        html! { h1.verdict.plain { "The cluster has " (counted(rows.len() as u64, "member")) "." } };
+    let heading = html! { h1.verdict.plain { "You may not see the health of this cluster of " (counted(rows.len() as u64, "member")) "." } };
     PageContent { heading, body, command: "oarlock member list".to_owned() }
+}
+
+fn addresses(urls: &[String]) -> Markup {
+    html! { @if urls.is_empty() { (none()) } @for url in urls { div { (name(url)) } } }
 }
 
 fn summary(visit: &Visit, cluster: &ClusterFacts) -> Markup {
     let status = visit.console.handle.status_now();
     let has_leader = status.leader != MemberId(0);
+    let own =
+        cluster.members.iter().find(|member| member.name == cluster.observer).and_then(ObservedMember::facts);
     facts(&[
         ("Leader", if has_leader { name(visit.console.member_name(status.leader)) } else { none() }),
         ("Revision", html! { (visit.revision.0) }),
         ("Sessions", html! { (number(status.sessions)) }),
-        ("Data", html! { (size(status.state_bytes + status.log_bytes)) }),
+        (
+            "State",
+            own.map_or_else(none, |own| {
+                html! {
+                    (size(own.state_bytes)) @if let Some(quota) = own.quota_bytes { " of " (size(quota)) }
+                }
+            }),
+        ),
+        ("Log, with reserved space", own.map_or_else(none, |own| html! { (size(own.log_bytes)) })),
         ("Release level", html! { (cluster.release_level) }),
         ("Authentication", html! { @if cluster.is_auth_enabled { "on" } @else { "off" } }),
     ])
@@ -99,6 +129,21 @@ fn with_commands(text: &str) -> Markup {
     }
 }
 
+/// Shows the link to the page with the details of a finding, if that is another page.
+fn details_link(code: FindingCode) -> Markup {
+    let (path, text) = match code {
+        FindingCode::TransactionDamaged
+        | FindingCode::TransactionInDoubt
+        | FindingCode::UnknownCalls
+        | FindingCode::SetAside => ("work", "Show the unfinished work"),
+        FindingCode::QuotaFull => ("access", "Show the quotas"),
+        FindingCode::OpenAccess => ("access", "Show users and roles"),
+        FindingCode::SiteBehind => ("recovery", "Show the sites"),
+        _ => return html! {},
+    };
+    html! { " " a href=(page(path)) { (text) } }
+}
+
 fn findings(diagnosis: &Diagnosis) -> Markup {
     let card = |finding: &Finding| {
         let (tone, word) = label(finding.code.severity());
@@ -107,16 +152,20 @@ fn findings(diagnosis: &Diagnosis) -> Markup {
                 (state(tone, word))
                 div {
                     p { span.id.muted { (finding.code.name()) } (prose(&finding.says)) " " (prose(&finding.follows)) }
-                    p.muted { (with_commands(&finding.remedy)) }
+                    p.muted { (with_commands(&finding.remedy)) (details_link(finding.code)) }
                 }
             }
         }
     };
     let mut cards: Vec<Markup> = diagnosis.findings.iter().map(card).collect();
     cards.extend(diagnosis.pending.iter().map(|finding| {
-        html! { div.card.finding { (state(Tone::Plain, "Just now")) p { (prose(&finding.says)) } } }
+        html! { div.card.finding { (state(Tone::Plain, "Just now")) p { (prose(&finding.says)) (details_link(finding.code)) } } }
     }));
-    cards.extend(diagnosis.unchecked.iter().map(|part| {
+    // A silent member has a finding and a row that say so.
+    let is_silent = |name: &str| {
+        diagnosis.facts.members.iter().any(|member| member.name == name && !member.has_answered())
+    };
+    cards.extend(diagnosis.unchecked.iter().filter(|part| !is_silent(&part.subject)).map(|part| {
         html! { div.card.finding { (state(Tone::Plain, "Unchecked")) p { (prose(&part.subject)) ": " (prose(&part.reason)) } } }
     }));
     let shown = fitting(&cards, FINDINGS_BUDGET);
@@ -135,6 +184,7 @@ fn members(cluster: &ClusterFacts) -> Markup {
         Text("Member"),
         Text("State"),
         Text("Role"),
+        Text("Address"),
         Number("Entries behind"),
         Number("Log sync"),
         Number("Disk free"),
@@ -149,6 +199,17 @@ fn member_row(cluster: &ClusterFacts, member: &ObservedMember) -> Markup {
     let condition = match &member.answer {
         MemberAnswer::Silent(_) => state(Tone::Bad, "silent"),
         MemberAnswer::OlderRelease => state(Tone::Plain, "older release"),
+        MemberAnswer::Facts { facts, .. }
+            if facts.has_wrong_records
+                || facts.has_damaged_log
+                || cluster.damage_alarms.contains(&member.id) =>
+        {
+            state(Tone::Bad, "damaged")
+        }
+        MemberAnswer::Facts { facts, .. } if facts.is_full || cluster.space_alarms.contains(&member.id) => {
+            state(Tone::Bad, "out of space")
+        }
+        MemberAnswer::Facts { facts, .. } if facts.is_stopping => state(Tone::Warning, "stopping"),
         MemberAnswer::Facts { facts, .. } if facts.leader == 0 => state(Tone::Warning, "no leader"),
         MemberAnswer::Facts { facts, .. } if facts.applied < cluster.committed_earlier => {
             state(Tone::Warning, "behind")
@@ -163,6 +224,7 @@ fn member_row(cluster: &ClusterFacts, member: &ObservedMember) -> Markup {
         td { b { (name(&member.name)) } @if !member.site.is_empty() { " " span.muted { (name(&member.site)) } } }
         td { (condition) }
         td { @if member.has_answered() { (cluster.role(member)) } @else { (none()) } }
+        td { (addresses(&member.client_urls)) }
         td.n { (or_none(cluster.entries_behind(member).map(number))) }
         td.n { (or_none(known.and_then(|facts| facts.sync_us).map(|us| format!("{:.1} ms", us as f64 / 1000.0)))) }
         td.n { (or_none(known.map(|facts| size(facts.disk_left_bytes)))) }

@@ -1,7 +1,8 @@
 //! The difference between two values of a key, line by line.
 
 use super::folders::heading_in_folders;
-use super::key::{indented_json, key_address};
+use super::key::{formatted, key_address};
+use super::line_difference::marked;
 use crate::address::page;
 use crate::error::PageResult;
 use crate::text::{command, name, printable, visible};
@@ -18,11 +19,12 @@ const CONTEXT: usize = 3;
 /// Number of lines that are shown.
 const LINES_MAX: usize = 1000;
 /// Bytes of markup for one line, and for all.
-const LINE_BUDGET: usize = 4 << 10;
+pub(super) const LINE_BUDGET: usize = 4 << 10;
 const BUDGET: usize = 48 << 10;
 
+/// What has happened to a line, or to a word of a line.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum LineChange {
+pub(super) enum LineChange {
     Kept,
     Removed,
     Added,
@@ -64,8 +66,8 @@ pub fn between(old: Option<&KeyValue>, new: Option<&KeyValue>) -> Markup {
         return notice(Tone::Plain, "Equal", html! { "The values do not differ." });
     }
     // JSON is often stored in one line. Its indented form hides differences in white space.
-    let indented =
-        old.and_then(indented_json).zip(new.and_then(indented_json)).filter(|(old, new)| old != new);
+    let text_of = |value: Option<&[u8]>| Some(formatted(value?)?.text);
+    let indented = text_of(old).zip(text_of(new)).filter(|(old, new)| old != new);
     let (old, new) = indented.as_ref().map_or((old, new), |(old, new)| (Some(&old[..]), Some(&new[..])));
     let changes = line_changes(&lines(old), &lines(new));
     let is_near_change = |at: usize| {
@@ -73,10 +75,16 @@ pub fn between(old: Option<&KeyValue>, new: Option<&KeyValue>) -> Markup {
         near.iter().any(|(change, _)| *change != LineChange::Kept)
     };
     let shown = (0..changes.len()).filter(|at| is_near_change(*at) || *at == 0 || is_near_change(at - 1));
+    let partners = partners(&changes);
     let line = |at: usize| {
-        let text = visible(changes[at].1, true, LINE_BUDGET);
+        let (change, own) = changes[at];
+        let text = match partners[at] {
+            Some(other) if change == LineChange::Removed => marked(own, changes[other].1, change),
+            Some(other) => marked(changes[other].1, own, change),
+            None => visible(own, true, LINE_BUDGET),
+        };
         html! {
-            @match changes[at].0 {
+            @match change {
                 LineChange::Kept if !is_near_change(at) => { span.cut { "  …" } }
                 LineChange::Kept => { span { "  " (text) } }
                 LineChange::Removed => { del { "− " (text) } }
@@ -84,7 +92,15 @@ pub fn between(old: Option<&KeyValue>, new: Option<&KeyValue>) -> Markup {
             }
         }
     };
-    let rows: Vec<Markup> = shown.take(LINES_MAX + 1).map(line).collect();
+    let mut rows: Vec<Markup> = Vec::new();
+    let mut used = 0;
+    for row in shown.take(LINES_MAX + 1).map(line) {
+        used += row.0.len();
+        rows.push(row);
+        if used > BUDGET {
+            break;
+        }
+    }
     let count = fitting(&rows, BUDGET).min(LINES_MAX);
     html! {
         pre.diff {
@@ -94,12 +110,27 @@ pub fn between(old: Option<&KeyValue>, new: Option<&KeyValue>) -> Markup {
     }
 }
 
+/// Returns for each changed line the position of the line that it replaces, or that replaces it.
+fn partners(changes: &[(LineChange, &[u8])]) -> Vec<Option<usize>> {
+    let mut partners = vec![None; changes.len()];
+    let positions: Vec<usize> = (0..changes.len()).collect();
+    for hunk in positions.split(|at| changes[*at].0 == LineChange::Kept) {
+        let removed = hunk.iter().filter(|at| changes[**at].0 == LineChange::Removed);
+        let added = hunk.iter().filter(|at| changes[**at].0 == LineChange::Added);
+        for (old, new) in removed.zip(added) {
+            partners[*old] = Some(*new);
+            partners[*new] = Some(*old);
+        }
+    }
+    partners
+}
+
 fn lines(value: Option<&[u8]>) -> Vec<&[u8]> {
     value.map_or_else(Vec::new, |value| value.split(|byte| *byte == b'\n').collect())
 }
 
 /// Returns the lines of both values, with a longest common subsequence as the kept ones.
-fn line_changes<'v>(old: &[&'v [u8]], new: &[&'v [u8]]) -> Vec<(LineChange, &'v [u8])> {
+pub(super) fn line_changes<'v>(old: &[&'v [u8]], new: &[&'v [u8]]) -> Vec<(LineChange, &'v [u8])> {
     let head = old.iter().zip(new).take_while(|(a, b)| a == b).count();
     let tail = old[head..].iter().rev().zip(new[head..].iter().rev()).take_while(|(a, b)| a == b).count();
     let (removed, added) = (&old[head..old.len() - tail], &new[head..new.len() - tail]);

@@ -1,10 +1,10 @@
 //! Keys as a tree of folders, and the deleted keys of a folder.
 
-use super::key::{author, key_address};
+use super::key::{author, changes, history_start, key_address};
 use super::or_suggestions;
 use crate::address::{PageAddress, page};
 use crate::error::PageResult;
-use crate::text::{command, name, relative};
+use crate::text::{command, name, relative, size};
 use crate::visit::{Visit, ask};
 use crate::widgets::TableColumn::{Number, Text};
 use crate::widgets::{
@@ -12,17 +12,22 @@ use crate::widgets::{
     session_link, table, tabs,
 };
 use bytes::Bytes;
+use futures::future::join_all;
 use maud::{Markup, html};
 use oarlock_types::auth::ResourceKind;
 use oarlock_types::command::{
     KeyHistoryPosition, KeyHistoryQuery, KeyRange, KeyValue, QueryReply, successor,
 };
-use oarlock_types::{Event, EventKind, Query};
+use oarlock_types::{Event, EventKind, Query, Revision};
 
 /// Number of the nearest folders that a heading links to.
 const CRUMBS_MAX: usize = 6;
 /// Number of pages of history that one page of deleted keys reads.
 const HISTORY_READS: usize = 16;
+/// Bytes of values after which a folder reads no further sizes and times.
+const VALUE_BYTES_MAX: usize = 4 << 20;
+/// Number of keys whose sizes and times are read at once.
+const KEYS_AT_ONCE: usize = 10;
 
 /// A key or a folder directly in a folder.
 pub enum FolderEntry {
@@ -117,7 +122,27 @@ fn frame(prefix: &Bytes, is_deleted: bool, list: Markup, command: String) -> Pag
 pub async fn folder(visit: &Visit) -> PageResult<PageContent> {
     let prefix = visit.query.bytes("prefix");
     let list = or_suggestions(visit, listing(visit, &prefix).await, ResourceKind::Key, ("keys", "key")).await;
-    Ok(frame(&prefix, false, list, command("ls", &[&prefix])))
+    Ok(frame(&prefix, false, list, command("ls --keys-only", &[&prefix])))
+}
+
+/// Reads the size and the time of each entry's value. Only the history has the time, and it comes with the value.
+async fn sizes_and_times(visit: &Visit, found: &[FolderEntry]) -> Vec<Option<(usize, u64)>> {
+    let mut known: Vec<Option<(usize, u64)>> = Vec::new();
+    for some in found.chunks(KEYS_AT_ONCE) {
+        if known.iter().flatten().map(|(bytes, _)| bytes).sum::<usize>() > VALUE_BYTES_MAX {
+            break;
+        }
+        let reads: Vec<_> = some.iter().map(|entry| size_and_time(visit, entry)).collect();
+        known.extend(join_all(reads).await);
+    }
+    known.resize(found.len(), None);
+    known
+}
+
+async fn size_and_time(visit: &Visit, entry: &FolderEntry) -> Option<(usize, u64)> {
+    let FolderEntry::Key(record) = entry else { return None };
+    let event = changes(visit, &record.key, None, 1).await.ok()?.events.pop()?;
+    Some((event.value()?.len(), event.stamp_ms))
 }
 
 async fn listing(visit: &Visit, prefix: &Bytes) -> PageResult<Markup> {
@@ -138,35 +163,54 @@ async fn listing(visit: &Visit, prefix: &Bytes) -> PageResult<Markup> {
             &command("put", &[&[&prefix[..], b"greeting"].concat(), b"hello"]),
         ));
     }
-    let row = |entry: &FolderEntry| {
+    let details = sizes_and_times(visit, &found).await;
+    let row = |(entry, details): (&FolderEntry, Option<(usize, u64)>)| {
         let own = &entry.path()[prefix.len()..];
         match entry {
             FolderEntry::Folder(path) => {
-                html! { td.wide colspan="4" { a.folder href=(folder_address(path)) { (name(own)) } } }
+                html! { td.wide colspan="6" { a.folder href=(folder_address(path)) { (name(own)) } } }
             }
             FolderEntry::Key(record) => html! {
                 td.wide { a href=(key_address(&record.key)) { (name(if own.is_empty() { &record.key[..] } else { own })) } }
+                @if let Some((bytes, stamp_ms)) = details { td { (relative(stamp_ms)) } td.n { (size(bytes as u64)) } }
+                @else { td.muted colspan="2" { "not read" } }
                 td.n { (record.mod_revision.0) }
                 td.n { (record.version) }
                 td.n { (session_link(record.owner)) }
             },
         }
     };
-    let rows: Vec<Markup> = found.iter().map(row).collect();
-    let columns = [Text("Name"), Number("Revision"), Number("Version"), Number("Session")];
+    let rows: Vec<Markup> = found.iter().zip(details).map(row).collect();
+    let columns = [
+        Text("Name"),
+        Text("Changed"),
+        Number("Size"),
+        Number("Revision"),
+        Number("Version"),
+        Number("Session"),
+    ];
     Ok(paged_table(("Keys", &columns), &rows, (more, LIST_BUDGET), |last| {
         folder_address(&listed).with("after", found[last].path())
     }))
 }
 
-/// Finds keys whose newest change is a deletion. Also returns the last key that was examined, if more may follow.
-async fn deletions(visit: &Visit, prefix: &[u8]) -> PageResult<(Vec<Event>, Option<Bytes>)> {
+/// Keys whose newest change is a deletion.
+struct DeletedKeys {
+    found: Vec<Event>,
+    /// The last key that was examined, if more may follow.
+    last: Option<Bytes>,
+    /// Revision before which the history is compacted.
+    compacted: Revision,
+}
+
+async fn deletions(visit: &Visit, prefix: &[u8]) -> PageResult<DeletedKeys> {
     let (mut found, mut last) = (Vec::new(), visit.query.get("after"));
+    let mut compacted = Revision(0);
     for _ in 0..HISTORY_READS {
         let after = last.clone().map(|key| KeyHistoryPosition { key, change: None });
         let query = Query::KeyHistory(KeyHistoryQuery { range: KeyRange::prefix(prefix), after, limit: 0 });
-        let (mut events, next) =
-            ask!(visit, query, QueryReply::KeyHistory { events, next, .. } => (events, next))?;
+        let (mut events, next, oldest) = ask!(visit, query, QueryReply::KeyHistory { events, next, compacted } => (events, next, compacted))?;
+        compacted = oldest;
         events.dedup_by(|older, newer| older.key == newer.key);
         found.extend(events.into_iter().filter(|event| event.kind == EventKind::Delete));
         last = next.map(|position| position.key);
@@ -174,13 +218,13 @@ async fn deletions(visit: &Visit, prefix: &[u8]) -> PageResult<(Vec<Event>, Opti
             break;
         }
     }
-    Ok((found, last))
+    Ok(DeletedKeys { found, last, compacted })
 }
 
 /// Renders the deleted keys below a prefix, at any depth.
 pub async fn deleted(visit: &Visit) -> PageResult<PageContent> {
     let prefix = visit.query.bytes("prefix");
-    let (found, last) = deletions(visit, &prefix).await?;
+    let DeletedKeys { found, last, compacted } = deletions(visit, &prefix).await?;
     let row = |event: &Event| {
         let own = &event.key[prefix.len()..];
         html! {
@@ -197,12 +241,14 @@ pub async fn deleted(visit: &Visit) -> PageResult<PageContent> {
     let list = html! {
         @match before_newest {
             None if last.is_some() => { (empty("None of the keys so far was deleted.", "")) }
+            None if compacted.0 > 0 => { (empty(&format!("No key here was deleted after revision {}.", compacted.0), "")) }
             None => { (empty("The history has no deleted keys here.", "")) }
             Some(_) => { (table("Deleted keys", &[Text("Name"), Text("Deleted"), Text("By"), Number("Revision")], &rows[..shown])) }
         }
         @if let Some(last) = &last {
             (next_page(&page("keys/deleted").with("prefix", &prefix).with("after", last), "Look further"))
         }
+        (history_start(compacted, " --deleted --prefix", &prefix))
         // Deletions on other pages could be later ones, which the command would undo, too.
         @if let Some(revision) = before_newest.filter(|_| last.is_none() && visit.query.get("after").is_none()) {
             @let words = format!("restore --only-deleted --revision {revision}");

@@ -1,12 +1,16 @@
 //! Page of a single key: its value as text, JSON or bytes, and its history.
 
+use super::etcd_locks;
 use super::folders::heading_in_folders;
 use crate::address::{PageAddress, page};
 use crate::error::{PageError, PageResult};
+use crate::kubernetes;
 use crate::text::{command, counted, date, name, relative, size, visible};
 use crate::visit::{Visit, ask};
 use crate::widgets::TableColumn::{Actions, Number, Text};
-use crate::widgets::{PageContent, Tone, facts, none, notice, paged_table, section, session_link, tabs};
+use crate::widgets::{
+    PageContent, Tone, facts, link, none, notice, paged_table, section, session_link, tabs,
+};
 use bytes::Bytes;
 use maud::{Markup, html};
 use oarlock_types::auth::ResourceKind;
@@ -17,8 +21,8 @@ use oarlock_types::{Cause, Event, EventKind, Query, Revision};
 const PART_BUDGET: usize = 28 << 10;
 /// Number of bytes that are shown in hexadecimal.
 const HEX_BYTES: usize = 2048;
-/// Size of the largest value that is shown as JSON.
-const JSON_BYTES_MAX: usize = 256 << 10;
+/// Size of the largest value that is indented or decoded.
+const FORMATTED_BYTES_MAX: usize = 256 << 10;
 /// Number of changes on a page.
 const HISTORY_ROWS: u64 = 25;
 
@@ -34,16 +38,42 @@ pub async fn requested_value(visit: &Visit) -> PageResult<KeyValue> {
     record.ok_or_else(|| PageError::Missing("The key has no value at this revision.".to_owned()))
 }
 
-/// Reads changes of a key, newest first, and tells whether older ones may follow.
+/// A page of a key's history.
+pub struct KeyChanges {
+    /// The changes, newest first.
+    pub events: Vec<Event>,
+    /// True if older changes may follow.
+    more: bool,
+    /// Revision before which the history is compacted; zero if it is complete.
+    compacted: Revision,
+}
+
+/// Reads changes of a key.
 pub async fn changes(
     visit: &Visit,
     key: &Bytes,
     before: Option<(Revision, u32)>,
     limit: u64,
-) -> PageResult<(Vec<Event>, bool)> {
+) -> PageResult<KeyChanges> {
     let after = before.map(|change| KeyHistoryPosition { key: key.clone(), change: Some(change) });
     let query = Query::KeyHistory(KeyHistoryQuery { range: KeyRange::Key(key.clone()), after, limit });
-    ask!(visit, query, QueryReply::KeyHistory { events, next, .. } => (events, next.is_some_and(|at| at.change.is_some())))
+    ask!(visit, query, QueryReply::KeyHistory { events, next, compacted } => {
+        KeyChanges { events, more: next.is_some_and(|at| at.change.is_some()), compacted }
+    })
+}
+
+/// Says where the history begins, unless it is complete. `flags` and `key` go into the command for older changes.
+pub fn history_start(compacted: Revision, flags: &str, key: &[u8]) -> Markup {
+    let command = command(&format!("history --archive DIR{flags}"), &[key]);
+    html! {
+        @if compacted.0 > 0 {
+            p.muted {
+                "The history before revision " (compacted.0) " is compacted. "
+                "If you run an archiver, its archive has older changes"
+                @if command.is_empty() { "." } @else { ": " code { (command) } }
+            }
+        }
+    }
 }
 
 /// Shows who or what caused a change.
@@ -69,10 +99,18 @@ pub fn author(event: &Event) -> Markup {
 pub async fn detail(visit: &Visit) -> PageResult<PageContent> {
     let (key, revision) = (visit.query.required("key")?, visit.query.number::<u64>("revision")?);
     let record = visit.key_at(&key, Revision(revision.unwrap_or(0))).await?;
-    let newest = changes(visit, &key, None, 1).await?.0.pop();
+    let KeyChanges { mut events, compacted, .. } = changes(visit, &key, None, 1).await?;
+    let newest = events.pop();
     if record.is_none() && newest.is_none() {
-        return Err(PageError::Missing("There is no such key, and the history has none either.".to_owned()));
+        return Err(PageError::Missing(match compacted.0 {
+            0 => "There is no such key, and the history has none either.".to_owned(),
+            oldest => format!(
+                "There is no such key now. It may have existed: the history before revision {oldest} is compacted. \
+                 If you run an archiver, look with: oarlock history --archive DIR KEY"
+            ),
+        }));
     }
+    let etcd_lock = record.as_ref().and_then(|record| etcd_locks::lock_of(&record.key, record.owner));
     let body = html! {
         @if let Some(event) = &newest {
             p.lead {
@@ -86,6 +124,9 @@ pub async fn detail(visit: &Visit) -> PageResult<PageContent> {
                 "You see the key as of revision " (revision) ". " a href=(key_address(&key)) { "Show the present" }
             }))
         }
+        @if let Some(lock) = etcd_lock {
+            p { "With this key, a client of etcd holds or waits for the lock or election " (link("locks", "name", lock)) "." }
+        }
         @if let Some(record) = &record { (value(visit, record, revision)) }
         (section("History", history(visit, &key, newest.as_ref()).await))
     };
@@ -98,18 +139,24 @@ pub async fn detail(visit: &Visit) -> PageResult<PageContent> {
 }
 
 fn value(visit: &Visit, record: &KeyValue, revision: Option<u64>) -> Markup {
-    let json = indented_json(&record.value);
-    let view = match visit.query.text("as").as_str() {
-        "bytes" => "bytes",
-        "" | "json" if json.is_some() => "json",
+    let formatted = formatted(&record.value);
+    let view = match (visit.query.text("as").as_str(), &formatted) {
+        ("bytes", _) => "bytes",
+        ("" | "json" | "decoded", Some(formatted)) => formatted.view,
         _ => "text",
     };
     let address =
         revision.iter().fold(key_address(&record.key), |address, at| address.with_number("revision", *at));
-    let views = [("Text", "text"), ("JSON", "json"), ("Bytes", "bytes")].into_iter();
-    let views = views.filter(|(_, own)| *own != "json" || json.is_some());
-    let mut views: Vec<_> =
-        views.map(|(text, own)| (text, address.clone().with("as", own), own == view)).collect();
+    let views = [
+        Some(("Text", "text")),
+        formatted.as_ref().map(|formatted| (formatted.label, formatted.view)),
+        Some(("Bytes", "bytes")),
+    ];
+    let mut views: Vec<_> = views
+        .into_iter()
+        .flatten()
+        .map(|(text, own)| (text, address.clone().with("as", own), own == view))
+        .collect();
     let download =
         page("keys/download").with("key", &record.key).with_number("revision", record.mod_revision.0);
     views.push(("Download", download, false));
@@ -122,13 +169,13 @@ fn value(visit: &Visit, record: &KeyValue, revision: Option<u64>) -> Markup {
         ]))
         h2 { "Value" }
         (tabs("Value", &views))
-        pre {
+        pre.value tabindex="0" role="group" aria-label="Content" {
             // A browser drops a line break at the start of `pre`, but not one inside of another element.
             span {
-                @match (view, &json) {
+                @match (view, &formatted) {
                     _ if record.value.is_empty() => { span.cut { "empty" } }
                     ("bytes", _) => { (hexadecimal(&record.value)) }
-                    ("json", Some(json)) => { (visible(json, true, PART_BUDGET)) }
+                    ("json" | "decoded", Some(formatted)) => { (visible(&formatted.text, true, PART_BUDGET)) }
                     _ => { (visible(&record.value, true, PART_BUDGET)) }
                 }
             }
@@ -136,14 +183,32 @@ fn value(visit: &Visit, record: &KeyValue, revision: Option<u64>) -> Markup {
     }
 }
 
+/// A value in a form that is easier to read than its bytes.
+pub struct FormattedValue {
+    /// Name of the form on its tab.
+    label: &'static str,
+    /// Name of the form in an address.
+    view: &'static str,
+    /// The value in this form.
+    pub text: Vec<u8>,
+}
+
+/// Indents JSON, or decodes an object of Kubernetes; `None` for other values.
+pub fn formatted(value: &[u8]) -> Option<FormattedValue> {
+    if value.len() > FORMATTED_BYTES_MAX {
+        return None;
+    }
+    let json = indented_json(value).map(|text| FormattedValue { label: "JSON", view: "json", text });
+    json.or_else(|| {
+        Some(FormattedValue { label: "Kubernetes", view: "decoded", text: kubernetes::decoded(value)? })
+    })
+}
+
 /// Indents a JSON object or array; `None` for other values. Only white space changes, so that large numbers, the
 /// order of fields and repeated fields stay as they are stored.
-pub fn indented_json(value: &[u8]) -> Option<Vec<u8>> {
+fn indented_json(value: &[u8]) -> Option<Vec<u8>> {
     let is_nested = matches!(value.trim_ascii_start().first(), Some(b'{' | b'['));
-    if !is_nested
-        || value.len() > JSON_BYTES_MAX
-        || serde_json::from_slice::<serde_json::Value>(value).is_err()
-    {
+    if !is_nested || serde_json::from_slice::<serde_json::Value>(value).is_err() {
         return None;
     }
     let new_line = |text: &mut Vec<u8>, depth: usize| {
@@ -192,7 +257,7 @@ fn hexadecimal(value: &[u8]) -> Markup {
 
 async fn history(visit: &Visit, key: &Bytes, newest: Option<&Event>) -> PageResult<Markup> {
     let before = visit.query.number("before")?.map(Revision).zip(visit.query.number("position")?);
-    let (events, more) = changes(visit, key, before, HISTORY_ROWS).await?;
+    let KeyChanges { events, more, compacted } = changes(visit, key, before, HISTORY_ROWS).await?;
     let may_restore = visit.offers_actions() && visit.may_write(ResourceKind::Key, key).await;
     let row = |event: &Event| {
         let at = |path| page(path).with("key", key).with_number("revision", event.revision.0);
@@ -224,9 +289,10 @@ async fn history(visit: &Visit, key: &Bytes, newest: Option<&Event>) -> PageResu
         Number("Value"),
         Actions,
     ];
-    Ok(paged_table(("History", &columns), &rows, (more, PART_BUDGET), |last| {
+    let table = paged_table(("History", &columns), &rows, (more, PART_BUDGET), |last| {
         key_address(key)
             .with_number("before", events[last].revision.0)
             .with_number("position", events[last].sub.into())
-    }))
+    });
+    Ok(html! { (table) @if !more { (history_start(compacted, "", key)) } })
 }

@@ -1,5 +1,6 @@
 //! Locks and elections: who holds them, who waits, and why.
 
+use super::etcd_locks::{self, EtcdLockKeys};
 use super::or_suggestions;
 use crate::address::{PageAddress, page};
 use crate::error::{PageError, PageResult};
@@ -72,7 +73,14 @@ pub async fn list(visit: &Visit) -> PageResult<PageContent> {
             &[],
             html! { "Locks and elections" @if !prefix.is_empty() { ": " (name(&prefix)) "…" } },
         ),
-        body: html! { (tabs("Locks", &views)) (listed) },
+        body: html! {
+            (tabs("Locks", &views))
+            (listed)
+            p.muted {
+                "This list lacks the locks of etcd's clients, which are keys. Search for such a lock's name, or look at the "
+                a href=(page("sessions")) { "sessions" } ". The locks of ZooKeeper's clients are znodes, which no page shows."
+            }
+        },
         command: if prefix.is_empty() { command("lock ls", &[]) } else { command("lock ls", &[&prefix]) },
     })
 }
@@ -102,7 +110,7 @@ async fn listing(
     Ok(html! {
         @if !rows.is_empty() { (table("Locks", &columns, &rows[..shown])) }
         @else if is_contended { (empty("Nobody waits for any of these locks.", "")) }
-        @else { (empty("Nobody holds a lock or leads an election. To hold one, run:", "oarlock lock report -- sleep 60")) }
+        @else { (empty("This list has no lock and no election. To hold a lock, run:", "oarlock lock report -- sleep 60")) }
         @if let Some(last) = last { (next_page(&address.clone().with("after", last), "Next page")) }
     })
 }
@@ -136,14 +144,10 @@ pub fn grant_of(claim: &ClaimInfo) -> Option<(u64, u64)> {
 /// Renders one lock.
 pub async fn detail(visit: &Visit) -> PageResult<PageContent> {
     let lock = visit.query.required("name")?;
-    let (heading, command) = (heading_below("locks", "Locks", name(&lock)), command("lock why", &[&lock]));
-    let Some(info) = describe(visit, &lock, CLAIMS_MAX).await? else {
-        return Ok(PageContent {
-            heading,
-            body: empty("Nobody holds this lock or waits for it.", ""),
-            command,
-        });
-    };
+    let heading = heading_below("locks", "Locks", name(&lock));
+    let info = describe(visit, &lock, CLAIMS_MAX).await?;
+    let keys = etcd_locks::read(&visit.probe(), &lock).await;
+    let Some(info) = info else { return without_claims(heading, &lock, keys) };
     let is_election = info.summary.kind == LockKind::Election;
     let may_revoke = visit.offers_actions() && visit.has_duty(Duty::Operation).await;
     let body = html! {
@@ -153,10 +157,36 @@ pub async fn detail(visit: &Visit) -> PageResult<PageContent> {
         }
         @if !info.queue.is_empty() {
             (section(if is_election { "Candidates" } else { "Queue" }, Ok(queue(&info))))
-            (section("Who waits for whom", graph(visit, &info).await))
+            (section("Who waits for whom", graph(&visit.probe(), &info).await))
+        }
+        @if let Some(keys) = keys.ok().filter(|keys| !keys.queue.is_empty()) {
+            (section("A separate lock of this name", Ok(etcd_locks::holder_and_queue(&keys))))
         }
     };
-    Ok(PageContent { heading, body, command })
+    Ok(PageContent { heading, body, command: command("lock why", &[&lock]) })
+}
+
+/// Renders a name that none of Oarlock's own locks has. A lock of etcd's clients may have it.
+fn without_claims(heading: Markup, lock: &[u8], keys: PageResult<EtcdLockKeys>) -> PageResult<PageContent> {
+    let unchecked = |reason: Markup| {
+        html! {
+            (empty("None of Oarlock's clients holds this lock or waits for it.", ""))
+            p { "A client of etcd may hold it, with a key below this name. " (reason) }
+        }
+    };
+    let body = match keys {
+        Ok(keys) if !keys.queue.is_empty() => {
+            let command = command("ls --keys-only --long", &[&[lock, b"/"].concat()]);
+            return Ok(PageContent { heading, body: etcd_locks::holder_and_queue(&keys), command });
+        }
+        Ok(keys) if keys.is_partial => unchecked(html! { "There are more such keys than this page reads." }),
+        Ok(_) => empty("Nobody holds this lock or waits for it.", ""),
+        Err(error) if error.is_denied() => {
+            html! { (unchecked(html! { "You may not read those keys." })) (error.markup()) }
+        }
+        Err(error) => return Err(error),
+    };
+    Ok(PageContent { heading, body, command: String::new() })
 }
 
 /// Says in a sentence or two who holds a lock, and how many wait.

@@ -3,8 +3,10 @@
 mod access;
 mod cluster;
 pub mod difference;
+mod etcd_locks;
 mod folders;
 pub mod key;
+mod line_difference;
 pub mod locks;
 pub mod pools;
 mod recovery;
@@ -41,7 +43,8 @@ pub async fn render(visit: &Visit, path: &str) -> (StatusCode, PageContent) {
         "locks" => locks::list(visit).await,
         "sessions" if has("id") => sessions::detail(visit).await,
         "sessions" => sessions::list(visit).await,
-        "pools" if has("service") => services::detail(visit).await,
+        "services" | "pools" if has("service") => services::detail(visit).await,
+        "services" => services::list(visit).await,
         "pools" if has("shard") => pools::shard(visit).await,
         "pools" if has("instance") => pools::member(visit).await,
         "pools" if has("pool") => pools::detail(visit).await,
@@ -53,6 +56,10 @@ pub async fn render(visit: &Visit, path: &str) -> (StatusCode, PageContent) {
         _ => Err(PageError::Missing("The console has no page at this address.".to_owned())),
     };
     match content {
+        // The command needs the same permissions as the page, and fails as a whole without one of them.
+        Ok(content) if visit.was_denied() => {
+            (StatusCode::OK, PageContent { command: String::new(), ..content })
+        }
         Ok(content) => (StatusCode::OK, content),
         Err(error) => (error.status(), error_page(&error)),
     }

@@ -1,6 +1,6 @@
 //! Pools: the map of members and shards, one member, and the reasons for a shard's placement.
 
-use super::{or_suggestions, services};
+use super::or_suggestions;
 use crate::address::{PageAddress, page};
 use crate::error::{PageError, PageResult};
 use crate::text::{command, counted, name, number, relative};
@@ -67,12 +67,12 @@ pub async fn plan<T: Send + 'static>(
         .map_err(|_| oarlock_node::request::Refusal::ShuttingDown.into())
 }
 
-/// Renders the lists of pools and services.
+/// Renders the list.
 pub async fn list(visit: &Visit) -> PageResult<PageContent> {
-    let pools = or_suggestions(visit, listing(visit).await, ResourceKind::Pool, ("pools", "pool")).await;
-    let body = html! { (section("Pools", Ok(pools))) (section("Services", services::listing(visit).await)) };
-    let command = "oarlock pool ls; oarlock service ls".to_owned();
-    Ok(PageContent { heading: heading(&[], html! { "Pools and services" }), body, command })
+    let body = or_suggestions(visit, listing(visit).await, ResourceKind::Pool, ("pools", "pool")).await;
+    let prefix = visit.query.bytes("prefix");
+    let command = if prefix.is_empty() { command("pool ls", &[]) } else { command("pool ls", &[&prefix]) };
+    Ok(PageContent { heading: heading(&[], html! { "Pools" }), body, command })
 }
 
 async fn listing(visit: &Visit) -> PageResult<Markup> {
@@ -299,7 +299,7 @@ fn candidate_row(shard: &ShardInfo, candidate: &PlacementCandidate) -> Markup {
     );
     html! {
         td { (name(&candidate.instance)) }
-        td { @if remarks.is_empty() { "could own it" } (commas(remarks.iter().map(|remark| html! { (remark) }))) }
+        td.wide { @if remarks.is_empty() { "could own it" } (commas(remarks.iter().map(|remark| html! { (remark) }))) }
         td.n { (number(candidate.fair)) }
         td.n { (number(candidate.without)) }
         td.n { (number(candidate.with)) }

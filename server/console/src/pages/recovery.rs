@@ -90,6 +90,9 @@ fn is_stale(summary: &Value) -> bool {
 }
 
 fn proposals(summaries: &[RecoveryRecord]) -> Markup {
+    if summaries.is_empty() {
+        return empty("Proposals are part of the sites' summaries, and there is none.", "");
+    }
     let mut rows = Vec::new();
     for summary in summaries {
         rows.extend(items(&summary.json["proposals"]).iter().map(|proposal| {

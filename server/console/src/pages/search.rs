@@ -5,7 +5,7 @@
 
 use super::locks::{SCAN_STEP, SCAN_STEPS};
 use super::services::keys_after;
-use super::{access, key, locks, pools, sessions};
+use super::{access, etcd_locks, key, locks, pools, sessions};
 use crate::address::page;
 use crate::error::{PageError, PageResult};
 use crate::text::{name, number};
@@ -51,6 +51,8 @@ struct SearchHits {
 
 /// Renders the results.
 pub async fn results(visit: &Visit) -> PageResult<PageContent> {
+    // The search tries all kinds, and says which ones the caller may not list.
+    let visit = &visit.probe();
     let (text, only) = (visit.query.bytes("q"), visit.query.text("in"));
     let text = text.slice_ref(text.trim_ascii());
     if text.is_empty() {
@@ -102,6 +104,15 @@ fn contains(name: &[u8], text: &[u8]) -> bool {
     name.windows(text.len()).any(|part| part.eq_ignore_ascii_case(text))
 }
 
+/// Returns the ids that a text may stand for: in decimal, and in hexadecimal as etcd's tools print leases.
+fn session_ids(text: &[u8]) -> Vec<u64> {
+    let text = str::from_utf8(text).unwrap_or_default();
+    let hexadecimal = u64::from_str_radix(text.trim_start_matches("0x"), 16).ok();
+    let mut ids: Vec<u64> = text.parse::<u64>().ok().into_iter().chain(hexadecimal).collect();
+    ids.dedup();
+    ids
+}
+
 impl SearchKind {
     const ALL: [Self; 6] = [Self::Lock, Self::Pool, Self::Service, Self::Key, Self::Session, Self::User];
 
@@ -120,7 +131,7 @@ impl SearchKind {
         match self {
             Self::Lock => link("locks", "name", hit),
             Self::Pool => link("pools", "pool", hit),
-            Self::Service => link("pools", "service", hit),
+            Self::Service => link("services", "service", hit),
             Self::Key => link("keys", "key", hit),
             Self::Session => link("sessions", "id", hit),
             Self::User => link("access", "user", hit),
@@ -163,12 +174,19 @@ impl SearchKind {
             let found = self.read(visit, &KeyRange::prefix(text), None, HITS_MAX / 2).await;
             hits = found.map(|(names, _)| names).unwrap_or_default();
         }
-        let exists = match (self, str::from_utf8(text).ok().and_then(|id| id.parse::<u64>().ok())) {
-            (Self::Key, _) => {
-                key::changes(visit, text, None, 1).await.is_ok_and(|(events, _)| !events.is_empty())
+        if self == Self::Session {
+            for id in session_ids(text) {
+                if sessions::session(visit, id.into(), false).await.is_ok() {
+                    hits.push(id.to_string().into());
+                }
             }
-            (Self::Lock, _) => matches!(locks::describe(visit, text, 0).await, Ok(Some(_))),
-            (Self::Session, Some(id)) => sessions::session(visit, id.into(), false).await.is_ok(),
+        }
+        let exists = match self {
+            Self::Key => key::changes(visit, text, None, 1).await.is_ok_and(|found| !found.events.is_empty()),
+            Self::Lock => {
+                matches!(locks::describe(visit, text, 0).await, Ok(Some(_)))
+                    || etcd_locks::read(visit, text).await.is_ok_and(|keys| !keys.queue.is_empty())
+            }
             _ => false,
         };
         if exists && !hits.contains(text) {

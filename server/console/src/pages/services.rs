@@ -7,7 +7,7 @@ use crate::text::{command, name, number};
 use crate::visit::Visit;
 use crate::widgets::TableColumn::{Number, Text};
 use crate::widgets::{
-    LIST_BUDGET, PAGE_ROWS, PageContent, TABLE_BUDGET, Tone, empty, heading_below, link, optional,
+    LIST_BUDGET, PAGE_ROWS, PageContent, TABLE_BUDGET, Tone, empty, heading, heading_below, link, optional,
     paged_table, session_link, state,
 };
 use bytes::Bytes;
@@ -29,8 +29,13 @@ fn instance(record: &KeyValue) -> Option<Instance> {
     serde_json::from_slice(&record.value).ok()
 }
 
-/// Shows the list of services.
-pub async fn listing(visit: &Visit) -> PageResult<Markup> {
+/// Renders the list.
+pub async fn list(visit: &Visit) -> PageResult<PageContent> {
+    let body = listing(visit).await.unwrap_or_else(|error| error.markup());
+    Ok(PageContent { heading: heading(&[], html! { "Services" }), body, command: command("service ls", &[]) })
+}
+
+async fn listing(visit: &Visit) -> PageResult<Markup> {
     // All names of instances are ASCII, so they precede this byte.
     let after =
         visit.query.get("after-service").map(|service| [SERVICES, &service, b"/\xff"].concat().into());
@@ -55,7 +60,7 @@ pub async fn listing(visit: &Visit) -> PageResult<Markup> {
     let at_least = if is_partial { "at least " } else { "" };
     let row = |&(service, all, usable): &(&str, u64, u64)| {
         html! {
-            td { (link("pools", "service", service)) }
+            td { (link("services", "service", service)) }
             td {
                 @if is_partial { (state(Tone::Plain, "partly read")) }
                 @else if usable == all { (state(Tone::Good, "all usable")) }
@@ -72,7 +77,7 @@ pub async fn listing(visit: &Visit) -> PageResult<Markup> {
         ("Services", &columns),
         &rows,
         (reply.more || services.len() > PAGE_ROWS, TABLE_BUDGET),
-        |last| page("pools").with("after-service", services[last].0),
+        |last| page("services").with("after-service", services[last].0),
     ))
 }
 
@@ -112,9 +117,9 @@ pub async fn detail(visit: &Visit) -> PageResult<PageContent> {
     let body = match rows.is_empty() {
         true => empty("This service has no instances.", ""),
         false => paged_table(("Instances", &columns), &rows, (reply.more, LIST_BUDGET), |last| {
-            page("pools").with("service", &service).with("after", &reply.records[last].key)
+            page("services").with("service", &service).with("after", &reply.records[last].key)
         }),
     };
-    let heading = heading_below("pools", "Pools and services", name(&service));
-    Ok(PageContent { heading, body, command: command("service resolve", &[&service]) })
+    let heading = heading_below("services", "Services", name(&service));
+    Ok(PageContent { heading, body, command: command("service resolve --all", &[&service]) })
 }

@@ -1,29 +1,33 @@
 //! Sessions, and everything that ends with them.
 
+use super::etcd_locks;
 use crate::address::page;
-use crate::error::PageResult;
-use crate::text::{duration, number, relative};
+use crate::error::{BEFORE_COMMAND, PageResult};
+use crate::text::{duration, name, number, prose, relative};
 use crate::visit::{Visit, ask};
 use crate::widgets::TableColumn::{Number, Text};
 use crate::widgets::{
-    LIST_BUDGET, PAGE_ROWS, PageContent, commas, empty, facts, heading, heading_below, link, none, optional,
-    paged_table, section, session_link, short_table,
+    LIST_BUDGET, PAGE_ROWS, PageContent, Tone, commas, empty, facts, heading, heading_below, link, none,
+    notice, optional, paged_table, section, session_link, short_table,
 };
 use bytes::Bytes;
+use futures::future::join_all;
 use maud::{Markup, html};
 use oarlock_node::request::{MemberReply, MemberRequest};
-use oarlock_types::auth::ResourceKind;
+use oarlock_types::auth::{MissingAccess, ResourceKind, Right};
 use oarlock_types::command::{QueryReply, SessionInfo};
 use oarlock_types::event::Keyspace;
 use oarlock_types::lock::reply::{ClaimInfo, ClaimState};
 use oarlock_types::lock::{LockKind, LockQuery, LockReply};
-use oarlock_types::{Gate, Query, SessionId};
+use oarlock_types::{Caller, Gate, Query, SessionId};
 use std::time::Duration;
 
 /// Number of attached names after which the list reads no more of them.
 const ATTACHED_MAX: usize = 5000;
 /// Number of attached names in a row of the list.
 const NAMES_IN_ROW: usize = 2;
+/// Number of reads after which the list looks for no further sessions that the caller may see.
+const READS_MAX: usize = 20;
 /// Time for the leader to tell how long a session lives on.
 const TIME_LEFT_WAIT: Duration = Duration::from_secs(1);
 
@@ -74,54 +78,126 @@ fn attached_link((keyspace, attached): &(Keyspace, Bytes)) -> Markup {
     }
 }
 
-/// Renders the list.
-pub async fn list(visit: &Visit) -> PageResult<PageContent> {
-    let after = visit.query.number("after")?.unwrap_or(0);
-    let body = listing(visit, after).await.unwrap_or_else(|error| {
-        html! {
-            (error.markup())
-            @if error.is_denied() { p { "You can still open your own sessions, from the pages of their locks and keys." } }
-        }
-    });
-    Ok(PageContent {
-        heading: heading(&[], html! { "Sessions" }),
-        body,
-        command: "oarlock session ls".to_owned(),
-    })
+/// The sessions of one page that the caller may see.
+#[derive(Default)]
+struct VisibleSessions {
+    found: Vec<SessionInfo>,
+    /// True if further sessions follow, which the caller may or may not see.
+    more: bool,
+    /// True if sessions were left out that the caller may not see.
+    is_partial: bool,
 }
 
-async fn listing(visit: &Visit, after: u64) -> PageResult<Markup> {
-    let (found, more) = sessions(visit, after, PAGE_ROWS).await?;
-    if found.is_empty() {
-        return Ok(empty("No client has a session. To open one, run:", "oarlock session open"));
+/// Reads the sessions that the caller may see. The state refuses a whole list for one forbidden session, so the member
+/// lists the ids itself, and reads each session in the caller's name.
+async fn visible_sessions(visit: &Visit, mut after: u64) -> PageResult<VisibleSessions> {
+    if visit.is_unrestricted() {
+        let (found, more) = sessions(visit, after, PAGE_ROWS).await?;
+        return Ok(VisibleSessions { found, more, is_partial: false });
     }
-    let (mut rows, mut read) = (Vec::new(), 0);
+    let mut member = visit.clone();
+    member.caller = Caller::Server;
+    let mut visible = VisibleSessions::default();
+    for _ in 0..READS_MAX {
+        let (all, more) = sessions(&member, after, PAGE_ROWS).await?;
+        let reads: Vec<_> = all.iter().map(|info| session(visit, info.session, false)).collect();
+        for (listed, read) in all.iter().zip(join_all(reads).await) {
+            after = listed.session.0;
+            match read {
+                Ok(info) => visible.found.push(info),
+                Err(error) if error.is_denied() => visible.is_partial = true,
+                // The session has just ended.
+                Err(error) if error.rejection().is_some() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        visible.more = more || visible.found.len() > PAGE_ROWS;
+        if !more || visible.found.len() >= PAGE_ROWS {
+            break;
+        }
+    }
+    visible.found.truncate(PAGE_ROWS);
+    Ok(visible)
+}
+
+/// Renders the list.
+pub async fn list(visit: &Visit) -> PageResult<PageContent> {
+    let visit = &visit.probe();
+    let VisibleSessions { found, more, is_partial } =
+        visible_sessions(visit, visit.query.number("after")?.unwrap_or(0)).await?;
+    let mut rows = Vec::new();
+    let mut names_read = 0;
     for info in &found {
-        let attached = match read < ATTACHED_MAX {
-            true => session(visit, info.session, true).await.ok().map(|info| info.attached),
-            false => None,
-        };
-        read += attached.as_ref().map_or(0, Vec::len);
-        rows.push(html! {
-            td { (session_link(info.session)) }
-            td { (optional(&info.principal)) }
-            td { @match &attached {
-                None => { span.muted { "not read" } }
-                Some(attached) if attached.is_empty() => { (none()) }
-                Some(attached) => {
-                    (commas(attached.iter().take(NAMES_IN_ROW).map(attached_link)))
-                    @if attached.len() > NAMES_IN_ROW { " and " (number((attached.len() - NAMES_IN_ROW) as u64)) " more" }
-                }
-            } }
-            td { (relative(info.opened_ms)) }
-            td.n { (duration(info.timeout_ms)) }
-        });
+        let whole =
+            if names_read < ATTACHED_MAX { session(visit, info.session, true).await.ok() } else { None };
+        names_read += whole.as_ref().map_or(0, |whole| whole.attached.len());
+        rows.push(list_row(visit, info, whole.as_ref()).await);
     }
-    let columns =
-        [Text("Session"), Text("User"), Text("Locks, pools and keys"), Text("Opened"), Number("Timeout")];
-    Ok(paged_table(("Sessions", &columns), &rows, (more, LIST_BUDGET), |last| {
-        page("sessions").with_number("after", found[last].session.0)
-    }))
+    let columns = [
+        Text("Client"),
+        Text("Locks, pools and keys"),
+        Text("User"),
+        Text("Opened"),
+        Number("Timeout"),
+        Text("Session"),
+    ];
+    // The advice is the same for all sessions, and the hidden ones' ids stay off the page.
+    let denial = visit.denial(MissingAccess::Attached(Right::Read, SessionId(0))).to_string();
+    let advice = denial.split_once(BEFORE_COMMAND).map_or("", |(_, command)| command);
+    let body = html! {
+        @if is_partial {
+            (notice(Tone::Plain, "Incomplete", html! {
+                "Some sessions are left out, because they have keys, locks or pools that none of "
+                (name(visit.caller.name().unwrap_or_default())) "'s roles may read. "
+                "To allow reading everything, run: " code { (prose(advice)) }
+            }))
+        }
+        @if !rows.is_empty() {
+            (paged_table(("Sessions", &columns), &rows, (more, LIST_BUDGET), |last| {
+                page("sessions").with_number("after", found[last].session.0)
+            }))
+        } @else if more {
+            (empty("You may see none of the sessions that were read. Open a session from its lock or key, or search for its id.", ""))
+        } @else if !is_partial {
+            (empty("No client has a session. To open one, run:", "oarlock session open"))
+        }
+    };
+    // The command fails as a whole for one forbidden session.
+    let may_list_all = visit.is_unrestricted() || !is_partial && !more && visit.query.get("after").is_none();
+    let command = if may_list_all { "oarlock session ls".to_owned() } else { String::new() };
+    Ok(PageContent { heading: heading(&[], html! { "Sessions" }), body, command })
+}
+
+/// Shows a session in the list. `whole` is the same session with its attached names, if they were read.
+async fn list_row(visit: &Visit, info: &SessionInfo, whole: Option<&SessionInfo>) -> Markup {
+    let attached = whole.map_or(&[][..], |whole| whole.attached.as_slice());
+    let has_locks = attached.iter().any(|(keyspace, _)| *keyspace == Keyspace::Lock);
+    let claims = if has_locks { claims(visit, info.session).await.unwrap_or_default() } else { Vec::new() };
+    let client = claims.iter().map(|(_, claim)| &claim.metadata).find(|metadata| !metadata.is_empty());
+    let item = |one: &(Keyspace, Bytes)| {
+        let claim = claims.iter().find(|(lock, _)| *lock == one.1).map(|(_, claim)| &claim.state);
+        match (&one.0, claim, etcd_locks::lock_of(&one.1, info.session)) {
+            (Keyspace::Lock, Some(ClaimState::Waiting { .. }), _) => {
+                html! { "waits for " (attached_link(one)) }
+            }
+            (Keyspace::Lock, Some(_), _) => html! { "holds " (attached_link(one)) },
+            (Keyspace::Kv, _, Some(lock)) => html! { "claims " (link("locks", "name", lock)) },
+            (Keyspace::Pool, ..) => html! { "works in " (attached_link(one)) },
+            _ => attached_link(one),
+        }
+    };
+    html! {
+        td { (client.map_or_else(none, name)) }
+        td {
+            @if whole.is_none() { span.muted { "not read" } } @else if attached.is_empty() { (none()) }
+            (commas(attached.iter().take(NAMES_IN_ROW).map(item)))
+            @if attached.len() > NAMES_IN_ROW { " and " (number((attached.len() - NAMES_IN_ROW) as u64)) " more" }
+        }
+        td { (optional(&info.principal)) }
+        td { (relative(info.opened_ms)) }
+        td.n { (duration(info.timeout_ms)) }
+        td { (session_link(info.session)) }
+    }
 }
 
 /// Renders one session.
@@ -140,7 +216,8 @@ pub async fn detail(visit: &Visit) -> PageResult<PageContent> {
             ("User", optional(&info.principal)),
             ("Opened", relative(info.opened_ms)),
             ("Timeout", html! { (duration(info.timeout_ms)) }),
-            ("Without keep-alives, ends in", time_left(visit, id).await),
+            ("Without keep-alives, ends in", time_left(&visit.probe(), id).await),
+            ("Lease in etcd's tools", html! { span.id { (format!("{:x}", id.0)) } }),
         ]))
         (section("When it ends", freed))
         @if may_end { p { a.button href=(page("sessions/end").with_number("id", id.0)) { "End session" } } }
@@ -151,7 +228,7 @@ pub async fn detail(visit: &Visit) -> PageResult<PageContent> {
 
 async fn time_left(visit: &Visit, session: SessionId) -> Markup {
     if visit.is_current {
-        let asked = visit.console.handle.call_as(&visit.caller, MemberRequest::SessionTimeLeft { session });
+        let asked = visit.call(MemberRequest::SessionTimeLeft { session });
         if let Ok(Ok(MemberReply::TimeLeft { left_ms })) = tokio::time::timeout(TIME_LEFT_WAIT, asked).await {
             return html! { (duration(left_ms)) };
         }
@@ -188,8 +265,11 @@ pub async fn effects_of_end(visit: &Visit, info: &SessionInfo) -> PageResult<Mar
     let total = claims.len() + others.clone().count();
     rows.extend(others.take(PAGE_ROWS).map(|attached| {
         let (kind, effect) = match attached.0 {
-            Keyspace::Pool => ("pool", "its member leaves, and the shards go to others"),
+            Keyspace::Pool => ("pool", "its member leaves, and loses its shards"),
             Keyspace::Tree => ("znode", "is deleted"),
+            Keyspace::Kv if etcd_locks::lock_of(&attached.1, info.session).is_some() => {
+                ("key", "is deleted, which ends its claim on a lock of etcd's clients")
+            }
             Keyspace::Kv | Keyspace::Lock => ("key", "is deleted"),
         };
         html! { td.muted { (kind) } td { (attached_link(attached)) } td { (effect) } }

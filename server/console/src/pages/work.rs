@@ -7,7 +7,7 @@ use super::key::key_address;
 use crate::address::page;
 use crate::error::PageResult;
 use crate::shim_records::{ShimCallKeys, can_be_settled, text};
-use crate::text::{command, counted, name, number, prose, relative};
+use crate::text::{command, counted, name, number, prose, quoted, relative};
 use crate::visit::Visit;
 use crate::widgets::TableColumn::{Actions, Number, Text};
 use crate::widgets::{PageContent, Tone, empty, heading, link, none, notice, section, short_table, state};
@@ -69,11 +69,16 @@ pub async fn list(visit: &Visit) -> PageResult<PageContent> {
         ("atomic", "Transactions", "/atomic"),
         ("queue", "Queue", "/queues/NAME"),
     ];
+    let mut sections = [
+        ("Calls at shims", reader().calls().await),
+        ("Requests of replicated services", reader().requests().await),
+        ("Transactions over databases", reader().transactions().await),
+        ("Queues", reader().queues().await),
+    ];
+    // What the caller may see comes first.
+    sections.sort_by_key(|(_, content)| content.is_err());
     let body = html! {
-        (section("Calls at shims", reader().calls().await))
-        (section("Requests of replicated services", reader().requests().await))
-        (section("Transactions over databases", reader().transactions().await))
-        (section("Queues", reader().queues().await))
+        @for (title, content) in sections { (section(title, content)) }
         details open[roots.iter().any(|(field, ..)| visit.query.get(field).is_some())] {
             summary { "Look below other roots" }
             form.row action=(page("work")) {
@@ -84,11 +89,26 @@ pub async fn list(visit: &Visit) -> PageResult<PageContent> {
             }
         }
     };
-    Ok(PageContent {
-        heading: heading(&[], html! { "Unfinished work" }),
-        body,
-        command: "oarlock work".to_owned(),
-    })
+    Ok(PageContent { heading: heading(&[], html! { "Unfinished work" }), body, command: list_command(visit) })
+}
+
+/// Returns the command that lists the work below the roots in the address.
+fn list_command(visit: &Visit) -> String {
+    let mut command = "oarlock work".to_owned();
+    for field in ["shim", "service", "atomic"] {
+        let Some(root) = visit.query.get(field) else { continue };
+        let root = root.strip_suffix(b"/").unwrap_or(&root[..]);
+        command += &match field {
+            "atomic" => format!(" --root={}", quoted(root)),
+            _ => root_flag(field, root),
+        };
+    }
+    command
+}
+
+/// Returns the flag that names the root of a shim or of a service.
+fn root_flag(field: &str, root: &[u8]) -> String {
+    format!(" --{field}-root {}", quoted(&[last_part(root), b"=", root].concat()))
 }
 
 fn last_part(root: &[u8]) -> &[u8] {
@@ -175,12 +195,8 @@ impl WorkReader<'_> {
     /// Returns a command of `oarlock work` for the call or request `rest` below a root.
     fn work_command(&self, words: &str, field: &str, kind: &str, root: &[u8], rest: &[u8]) -> String {
         let work = [kind.as_bytes(), b"/", last_part(root), b"/", rest].concat();
-        let own_root = match self.visit.query.get(field) {
-            Some(_) => {
-                format!(" --{field}-root {}", crate::text::quoted(&[last_part(root), b"=", root].concat()))
-            }
-            None => String::new(),
-        };
+        let own_root =
+            if self.visit.query.get(field).is_some() { root_flag(field, root) } else { String::new() };
         command(&format!("work {words}{own_root}"), &[&work])
     }
 

@@ -42,8 +42,8 @@ pub async fn unknown(uri: Uri, headers: HeaderMap) -> Response {
     if grpc {
         return tonic::Status::unimplemented(format!("{} is not offered here", uri.path())).into_http();
     }
-    let text =
-        format!("there is nothing at {}; see /health, /readyz, /livez, /version, /metrics\n", uri.path());
+    let paths = "/health, /readyz, /livez, /version, /metrics, and on a port for clients /console/";
+    let text = format!("there is nothing at {}; see {paths}\n", uri.path());
     (StatusCode::NOT_FOUND, text).into_response()
 }
 

@@ -30,7 +30,22 @@ impl Handle {
         caller: &Caller,
         request: MemberRequest,
     ) -> impl Future<Output = RequestResult> + Send + use<> {
-        let waiting = self.begin_call(caller, request);
+        let record = self.shared.record(caller, None, &request);
+        self.call_with_record(caller, request, record)
+    }
+
+    /// Makes a request like [`call_as`](Self::call_as), but leaves it to the caller what the audit log gets: the
+    /// outcome completes `record`. For the console, whose pages repeat their queries.
+    ///
+    /// # Errors
+    /// See [`call_as`](Self::call_as).
+    pub fn call_with_record(
+        &self,
+        caller: &Caller,
+        request: MemberRequest,
+        record: Option<PendingRecord>,
+    ) -> impl Future<Output = RequestResult> + Send + use<> {
+        let waiting = self.begin_call(caller, request, record);
         async move {
             // The sender is dropped without a reply only when the member has ended.
             waiting?.await.unwrap_or(Err(Refusal::ShuttingDown))
@@ -41,6 +56,7 @@ impl Handle {
         &self,
         caller: &Caller,
         request: MemberRequest,
+        record: Option<PendingRecord>,
     ) -> Result<oneshot::Receiver<RequestResult>, Refusal> {
         let needs_conn = matches!(
             request,
@@ -55,7 +71,6 @@ impl Handle {
             });
         }
         let (sender, receiver) = oneshot::channel();
-        let record = self.shared.record(caller, None, &request);
         let tag = self.shared.calls.insert(PendingCall { sender, record });
         let request = TaggedRequest::new(tag, request);
         let (tenant, bundle) = (Tenant { caller, from: remote::address() }, BundleLoad::of([&request]));

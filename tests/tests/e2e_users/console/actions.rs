@@ -53,7 +53,12 @@ async fn each_action_is_offered_and_done_for_a_role_or_neither() {
             );
             assert_eq!(root.get(&address).await.text().contains(result), is_permitted, "{user} {action}");
             if let Some(back) = response.header("location").strip_prefix("/console/") {
-                assert!(visitor.get(back).await.text().contains("Done"), "{user} {action}");
+                assert!(!visitor.get(back).await.text().contains("Done"), "an address alone proves nothing");
+                let cookie = format!("cookie: {}", response.cookie());
+                assert!(
+                    visitor.send("GET", back, &[&cookie], "").await.text().contains("Done"),
+                    "{user} {action}"
+                );
             }
         }
     }

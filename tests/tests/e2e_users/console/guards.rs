@@ -16,7 +16,7 @@ async fn put_twice(cluster: &Cluster) {
 }
 
 /// Sends a GET with these header lines, and returns the lines of the response as they come.
-async fn open(member: &MemberProcess, address: &str, headers: &str) -> Lines<BufReader<TcpStream>> {
+pub async fn open(member: &MemberProcess, address: &str, headers: &str) -> Lines<BufReader<TcpStream>> {
     let mut socket = TcpStream::connect(("127.0.0.1", member.options.client_port)).await.expect("it listens");
     socket
         .write_all(format!("GET /console/{address} HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes())
@@ -25,7 +25,8 @@ async fn open(member: &MemberProcess, address: &str, headers: &str) -> Lines<Buf
     BufReader::new(socket).lines()
 }
 
-async fn read_until(lines: &mut Lines<BufReader<TcpStream>>, words: &str) {
+/// Reads lines until one has these words.
+pub async fn read_until(lines: &mut Lines<BufReader<TcpStream>>, words: &str) {
     let read =
         async { while !lines.next_line().await.expect("read").expect("it goes on").contains(words) {} };
     tokio::time::timeout(PATIENCE, read).await.unwrap_or_else(|_| panic!("no line has {words:?}"));

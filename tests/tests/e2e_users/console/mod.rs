@@ -1,8 +1,12 @@
 //! Tests the web console of real members over plain HTTP. `tests/console/run.py` tests it in a browser.
 
 mod actions;
+mod answers;
 mod guards;
+mod logins;
 mod pages;
+mod permissions;
+mod proxy;
 mod visitor;
 
 use oarlock_client::{Client, Credentials};
@@ -11,7 +15,7 @@ use std::process::Child;
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(60);
-const MAIN_PAGES: [&str; 7] = ["", "keys", "locks", "sessions", "pools", "work", "access"];
+const MAIN_PAGES: [&str; 8] = ["", "keys", "locks", "sessions", "pools", "services", "work", "access"];
 /// Record of a call with an unknown outcome, and the record that lists it as open.
 const UNKNOWN_CALL: &str = "{\"state\":\"unknown\",\"why\":\"timeout\"}\n";
 const OPEN_CALL: &str = r#"{"method":"POST","path":"/pay","at":1,"why":"timeout"}"#;

@@ -95,7 +95,7 @@ async fn hostile_names_and_values_stay_text_on_every_page() {
         waiting.extend(page.links());
     }
     let expected = "keys keys?key keys?prefix keys/compare?key keys/deleted?prefix keys/restore?key locks locks?name \
-                    locks/revoke?name sessions sessions?id sessions/end?id pools pools?pool pools?service \
+                    locks/revoke?name sessions sessions?id sessions/end?id pools pools?pool services?service \
                     pools/drain?pool work work/settle?root access access?user search?q";
     for page in expected.split_whitespace() {
         assert!(showing.contains(page), "{page} does not show the name; these do: {showing:?}");

@@ -36,10 +36,7 @@ impl<'m> ConsoleVisitor<'m> {
     pub async fn logged_in(member: &'m MemberProcess, user: &str) -> Self {
         let response = Self::at(member).post("login", &format!("user={user}&password={user}")).await;
         assert_eq!(response.status, 303, "{response:?}");
-        Self {
-            member,
-            cookie: response.header("set-cookie").split(';').next().unwrap_or_default().to_owned(),
-        }
+        Self { member, cookie: response.cookie() }
     }
 
     /// Sends a request for an address below `/console/`.
@@ -86,6 +83,16 @@ impl ConsoleResponse {
         self.head.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": ")).unwrap_or_default()
     }
 
+    /// Returns the name and value of the cookie that the response sets; empty if it sets none.
+    pub fn cookie(&self) -> String {
+        self.header("set-cookie").split(';').next().unwrap_or_default().to_owned()
+    }
+
+    /// Returns the command at the end of the page.
+    pub fn command(&self) -> Option<String> {
+        self.between("On the command line</span> <code>", "</code>").map(unquoted)
+    }
+
     /// Returns the text that a reader sees, with a space between cells.
     pub fn text(&self) -> String {
         let spaced = self.body.replace("</td>", " </td>");
@@ -121,7 +128,8 @@ impl ConsoleResponse {
         format!("seen={seen}&typed={}", encoded(typed))
     }
 
-    fn between(&self, start: &str, end: &str) -> Option<&str> {
+    /// Returns the markup between the first `start` and the next `end`.
+    pub fn between(&self, start: &str, end: &str) -> Option<&str> {
         self.body.split_once(start)?.1.split(end).next()
     }
 }
