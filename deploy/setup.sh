@@ -42,6 +42,7 @@ if [ "${1:-}" = --packages ]; then
 fi
 if [ "${1:-}" = --console ]; then
   need "command -v chromium" chromium
+  need "command -v pk12util" libnss3-tools # gives the browser a certificate
   need "command -v chromedriver" chromium-driver
   need "/usr/bin/python3 -c 'import selenium'" python3-selenium
   need "ls /usr/share/fonts/*/inter" fonts-inter # for screenshots; the console loads no fonts

@@ -73,6 +73,7 @@ fn check_console(installation: &mut Installation) {
     let key = "/console/keys?key=/app/limit";
     let page = installation.succeeds(&format!("{browser} 'https://10.0.0.1:2379{key}'"));
     assert!(page.contains("/app/limit") && !page.contains("type=\"password\""), "{page}");
+    assert!(page.split("</title>").next().is_some_and(|head| head.contains("prod")), "{page}");
 
     // The certificate of nginx logs nobody in.
     let visit = |path: &str| format!("{THROUGH_NGINX} -L 'https://console.example{path}'");
@@ -86,6 +87,26 @@ fn check_console(installation: &mut Installation) {
         let page = installation.succeeds(&visit(&format!("/console/{path}")));
         assert!(page.contains("anna") && !page.contains("Not permitted"), "{path}: {page}");
     }
+}
+
+/// Imports the CA and the user's certificate as the page says, and opens the console in Chromium.
+fn check_browser(installation: &mut Installation) {
+    if installation.run("type -P chromium && type -P pk12util").printed.lines().count() < 2 {
+        return oarlock_skip::skip("chromium", "chromium or libnss3-tools is not installed");
+    }
+    // The policy answers the question which certificate the browser should show.
+    installation.succeeds(
+        r#"store=sql:$HOME/.pki/nssdb; mkdir -p ~/.pki/nssdb; certutil -d $store -N --empty-password
+        certutil -d $store -A -n prod -t C,, -i prod/ca.crt
+        pk12util -d $store -i prod/user-me.p12 -w prod/user-me.password
+        mount -t tmpfs policies /etc/chromium; mkdir -p /etc/chromium/policies/managed
+        echo '{"AutoSelectCertificateForUrls": ["{\"pattern\": \"https://10.0.0.1:2379\", \"filter\": {}}"]}' \
+          >/etc/chromium/policies/managed/oarlock.json"#,
+    );
+    let page = installation.succeeds(
+        "chromium --headless --no-sandbox --disable-gpu --dump-dom 'https://10.0.0.1:2379/console/keys?prefix=/app/'",
+    );
+    assert!(page.contains("/app/limit"), "{page}");
 }
 
 /// Returns the results of a query to Prometheus's API.
@@ -144,6 +165,7 @@ fn the_manual_leads_from_empty_machines_to_a_restore() {
     check_permissions(&mut installation);
     check_crontab(&mut installation);
     check_console(&mut installation);
+    check_browser(&mut installation);
     check_prometheus(&mut installation);
     check_upgrade(&mut installation);
     check_restore(&mut installation);

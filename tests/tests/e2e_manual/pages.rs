@@ -18,7 +18,7 @@ const READERS: usize = 2;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Pages that do not run on the recommended installation, because their commands use clear text, start members of
-/// their own, or turn authentication on.
+/// their own, turn authentication on, or call a shim without a token.
 const ON_OPEN_CLUSTER: &[&str] = &[
     "README.md",
     "client/README.md",
@@ -27,10 +27,10 @@ const ON_OPEN_CLUSTER: &[&str] = &[
     "docs/from-etcd.md",
     "docs/guides/failover.md",
     "docs/guides/game-day.md",
-    "docs/guides/monitor.md",
     "docs/guides/restore.md",
     "docs/guides/second-site.md",
     "docs/guides/services.md",
+    "docs/guides/shim.md",
     "docs/guides/switchover.md",
     "docs/guides/three-sites.md",
     "docs/guides/transactions.md",

@@ -102,8 +102,10 @@ impl PlannedCluster {
         self.members.iter().map(|member| format!("{}:{METRICS_PORT}", member.bracketed_host())).collect()
     }
 
-    /// The text of `oarlockd.toml`. `token` tells this cluster from others with the same addresses.
-    pub fn server_settings(&self, member: &FoundingMember, token: &str) -> String {
+    /// The text of `oarlockd.toml`. `token` tells this cluster from others with the same addresses, and `title` names
+    /// it in the console.
+    pub fn server_settings(&self, member: &FoundingMember, token: &str, title: &str) -> String {
+        let title = Value::from(title);
         // The host may be a name, or an address that a router translates, so the member listens on all addresses.
         let any = if member.host.contains(':') { "[::]" } else { "0.0.0.0" };
         let (name, initial_cluster) = (&member.name, self.initial_cluster());
@@ -120,6 +122,9 @@ initial-advertise-peer-urls = "{peer_url}"
 
 # Metrics and probes, without TLS and without a login. Let only your monitoring reach this port.
 listen-metrics-urls = "http://{any}:{METRICS_PORT}"
+
+# The name of the cluster in the web console.
+console-title = {title}
 
 # Keeps one day of history.
 auto-compaction-retention = "24h"
@@ -191,7 +196,8 @@ mod tests {
     fn the_order_of_flags_changes_nothing_and_ipv6_gets_brackets() {
         let cluster = planned("b=fd00::2 a=[fd00::1]").expect("good");
         assert_eq!(cluster.initial_cluster(), "a=https://[fd00::1]:2380,b=https://[fd00::2]:2380");
-        let settings: toml::Table = cluster.server_settings(&cluster.members[1], "t").parse().expect("TOML");
+        let settings: toml::Table =
+            cluster.server_settings(&cluster.members[1], "t", "prod").parse().expect("TOML");
         assert_eq!(settings["listen-peer-urls"].as_str(), Some("https://[::]:2380"));
         assert_eq!(settings["advertise-client-urls"].as_str(), Some("https://[fd00::2]:2379"));
         assert_eq!(settings["listen-metrics-urls"].as_str(), Some("http://[::]:2381"));

@@ -36,10 +36,11 @@ pub fn run(common: &CommonArgs, args: ClusterPlanArgs) -> ExitResult {
     write_private(&directory.join(MEMBERS_FILE), cluster.initial_cluster() + "\n")?;
     users::write_user_settings(&directory, &wanted.users)?;
     users::write_roles(&directory, &cluster, &user)?;
-    let archives = cluster.members.iter().map(|member| write_archive(&directory, &cluster, member));
+    let mut context = context_of(&directory, &cluster, &user)?;
+    let archives =
+        cluster.members.iter().map(|member| write_archive(&directory, &cluster, member, &context.name));
     let archives = archives.collect::<Result<Vec<_>, _>>()?;
 
-    let mut context = context_of(&directory, &cluster, &user)?;
     let path = common.settings.named_file().map(Path::to_owned).or_else(args::user_settings_path);
     if let Some(file) = path.as_deref().and_then(|path| ClientSettingsFile::load(path).ok()) {
         context.choose_free_name(&file);
@@ -116,6 +117,7 @@ fn write_archive(
     directory: &Path,
     cluster: &PlannedCluster,
     member: &FoundingMember,
+    title: &str,
 ) -> Result<String, CommandError> {
     let read = |name: &str| {
         let path = directory.join(name);
@@ -126,7 +128,7 @@ fn write_archive(
     let token = format!("oarlock-{:08x}", crc32fast::hash(&authority));
     let file = |name, mode, contents| ArchivedFile { name, mode, contents };
     let files = [
-        file("oarlockd.toml", 0o644, cluster.server_settings(member, &token).into_bytes()),
+        file("oarlockd.toml", 0o644, cluster.server_settings(member, &token, title).into_bytes()),
         file("ca.crt", 0o644, authority),
         file("member.crt", 0o644, read(&format!("member-{}.crt", member.name))?),
         file("member.key", 0o600, read(&format!("member-{}.key", member.name))?),
