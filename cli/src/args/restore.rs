@@ -8,6 +8,7 @@ use std::time::Duration;
 
 /// Arguments of `restore`.
 #[derive(Debug, Args)]
+#[command(override_usage = "oarlock restore [OPTIONS] <PREFIX> <--at|--revision|--undo|--backup>")]
 #[command(group(ArgGroup::new("past").required(true).args(["at", "revision", "undo", "backup"])))]
 #[command(group(ArgGroup::new("files").args(["archive", "backup"])))]
 pub struct PrefixRestoreArgs {

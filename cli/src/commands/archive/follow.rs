@@ -265,8 +265,8 @@ impl LogFollower<'_> {
 
     fn other_cluster(&self, state: &AppliedState, reason: &str) -> FollowEnd {
         let error = CommandError::Usage(format!(
-            "the cluster does not continue the archive in {}: {reason}. A cluster that is new, restored, or recovered \
-             with --force-new-cluster needs a directory of its own",
+            "the cluster does not continue the archive in {}: {reason}. A cluster that is new, restored, or \
+             recovered with --force-new-cluster needs a directory of its own",
             self.archiver.args.to.display()
         ));
         let timeline = Timeline::of(Revision(state.revision)).get();
