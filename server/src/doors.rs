@@ -10,9 +10,10 @@ use oarlock_base::observe::calls::Calls;
 use oarlock_base::observe::log_rate_limit::LogRateLimit;
 use oarlock_base::open_files::OpenFileLimits;
 use oarlock_base::tls::Authorities;
+use oarlock_base::wall_clock::now_ms;
 use oarlock_console::Console;
 use oarlock_doors::auth::Authenticator;
-use oarlock_doors::diagnosis::ClusterDoctor;
+use oarlock_doors::diagnosis::{ClusterDoctor, CrashHistory};
 use oarlock_doors::discovery::api::ServiceApi;
 use oarlock_doors::discovery::cache::{Cache, CacheSource};
 use oarlock_doors::discovery::dns::{DnsResponder, Sockets, Zone};
@@ -29,6 +30,7 @@ use oarlock_doors::port::snapshots::SnapshotSource;
 use oarlock_doors::{etcd, json, native};
 use oarlock_node::handle::Handle;
 use oarlock_node::lifecycle::MemberStartError;
+use oarlock_node::storage::data_dir::MEMBER;
 use slog::{Logger, info};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -47,6 +49,12 @@ const FRAME_ROOM: usize = 64 << 10;
 const MONITORING_CONNECTIONS: usize = 16;
 
 impl RunningServer {
+    /// Notes this start, and begins to collect the facts for the findings.
+    fn doctor(&self, gate: Arc<Authenticator>, config: &Config) -> Arc<ClusterDoctor> {
+        let crashes = CrashHistory::note_start(&config.data_dir.join(MEMBER), now_ms());
+        ClusterDoctor::start(&self.node, gate, config, self.closing.clone(), crashes)
+    }
+
     /// Opens all doors and begins to serve clients.
     ///
     /// # Errors
@@ -67,7 +75,7 @@ impl RunningServer {
             Authenticator::new(handle.clone(), &config.authentication, logger.clone()).map_err(|error| {
                 MemberStartError::System { what: "cannot sign tokens", source: io::Error::other(error) }
             })?;
-        let doctor = ClusterDoctor::start(&self.node, gate.clone(), config, self.closing.clone());
+        let doctor = self.doctor(gate.clone(), config);
         let door = NativeDoor::new(handle.clone(), limits, Some(snapshots.clone()), gate.clone())
             .certified(authorities)
             .with_doctor(doctor.clone())

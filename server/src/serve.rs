@@ -6,6 +6,7 @@ use oarlock_base::config::Config;
 use oarlock_doors::diagnosis::note_graceful_shutdown;
 use oarlock_node::lifecycle::MemberStartError;
 use oarlock_node::runtime::{ExitReason, tokio_runtime};
+use oarlock_node::storage::data_dir::MEMBER;
 use slog::{Logger, info, warn};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -41,7 +42,7 @@ pub fn run(config: &Config, logger: &Logger) -> Result<ExitReason, MemberStartEr
         }
     });
     if ending.is_ok() {
-        note_graceful_shutdown(&config.data_dir);
+        note_graceful_shutdown(&config.data_dir.join(MEMBER));
     }
     ending
 }

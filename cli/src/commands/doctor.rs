@@ -118,7 +118,7 @@ async fn diagnose_outage(client: &Client, ignored: &[String]) -> Result<Diagnose
     }
 }
 
-/// Names the missing role, which the member's refusal does not.
+/// Names the missing role, which the refusal of a member of release 0.3 does not.
 fn with_hint(mut error: Error) -> Error {
     if let Error::Rejected { message, .. } = &mut error
         && message.ends_with("permission denied")

@@ -5,26 +5,25 @@
 //! not keep a member with a full disk from starting.
 
 use oarlock_findings::HISTORY_MS;
-use oarlock_node::storage::data_dir::MEMBER;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Times of the latest starts after a crash, in milliseconds since 1970.
-pub(super) struct CrashHistory(Vec<u64>);
+pub struct CrashHistory(Vec<u64>);
 
 impl CrashHistory {
     /// Notes that the member runs, and whether it has crashed before.
-    pub(super) fn note_start(data_dir: &Path, now_ms: u64) -> Self {
-        let path = data_dir.join(MEMBER).join("crashes");
+    pub fn note_start(member_dir: &Path, now_ms: u64) -> Self {
+        let path = member_dir.join("crashes");
         let stored = fs::read_to_string(&path).unwrap_or_default();
         let times = stored.lines().filter_map(|line| line.parse().ok());
         let mut times: Vec<u64> = times.filter(|time_ms| is_recent(*time_ms, now_ms)).collect();
-        if running_marker(data_dir).exists() {
+        if running_marker(member_dir).exists() {
             times.push(now_ms);
             let lines: Vec<String> = times.iter().map(u64::to_string).collect();
             let _ = fs::write(&path, lines.join("\n"));
         } else {
-            let _ = fs::File::create(running_marker(data_dir));
+            let _ = fs::File::create(running_marker(member_dir));
         }
         Self(times)
     }
@@ -36,12 +35,12 @@ impl CrashHistory {
 }
 
 /// Notes that the member has ended in an orderly way, so that its next start counts as no crash.
-pub fn note_graceful_shutdown(data_dir: &Path) {
-    let _ = fs::remove_file(running_marker(data_dir));
+pub fn note_graceful_shutdown(member_dir: &Path) {
+    let _ = fs::remove_file(running_marker(member_dir));
 }
 
-fn running_marker(data_dir: &Path) -> PathBuf {
-    data_dir.join(MEMBER).join("running")
+fn running_marker(member_dir: &Path) -> PathBuf {
+    member_dir.join("running")
 }
 
 /// A time far in the future is not recent, so that a clock that was set back leaves no lasting finding.
@@ -56,7 +55,6 @@ mod tests {
     #[test]
     fn only_recent_starts_without_a_graceful_shutdown_count() {
         let dir = tempfile::tempdir().expect("a directory");
-        fs::create_dir(dir.path().join(MEMBER)).expect("it is writable");
         let start = |now_ms| CrashHistory::note_start(dir.path(), now_ms);
         assert_eq!([1, 2, 3].map(|now_ms| start(now_ms).count(now_ms)), [0, 1, 2]);
         note_graceful_shutdown(dir.path());

@@ -21,7 +21,7 @@ mod recurring;
 mod survey;
 mod visibility;
 
-pub use crashes::note_graceful_shutdown;
+pub use crashes::{CrashHistory, note_graceful_shutdown};
 
 use crate::auth::{AdminAction, Authenticator};
 use crate::port::shutdown::ConnectionShutdown;
@@ -74,8 +74,9 @@ impl ClusterDoctor {
         authenticator: Arc<Authenticator>,
         config: &Config,
         shutdown: ConnectionShutdown,
+        crashes: CrashHistory,
     ) -> Arc<Self> {
-        let own = Arc::new(OwnFacts::new(node, config, shutdown));
+        let own = Arc::new(OwnFacts::new(node, config, shutdown, crashes));
         let source: Arc<dyn FactsSource> = own.clone();
         node.transport().serve_facts(Arc::downgrade(&source));
         let doctor = Arc::new(Self {

@@ -71,7 +71,12 @@ struct CounterSample {
 }
 
 impl OwnFacts {
-    pub(super) fn new(node: &MemberRuntime, config: &Config, shutdown: ConnectionShutdown) -> Self {
+    pub(super) fn new(
+        node: &MemberRuntime,
+        config: &Config,
+        shutdown: ConnectionShutdown,
+        crashes: CrashHistory,
+    ) -> Self {
         let addresses = &config.addresses;
         let is_peer_port_secure = config.tls.are_peers_secure && !config.tls.may_peers_be_clear;
         let peer_urls = addresses.listen_peer.iter().filter(|_| !is_peer_port_secure);
@@ -96,7 +101,7 @@ impl OwnFacts {
             fixed,
             started: Instant::now(),
             shutdown,
-            crashes: CrashHistory::note_start(&config.data_dir, now_ms()),
+            crashes,
             faults: Mutex::default(),
             published: Mutex::new((node.handle().status_now(), Instant::now())),
             samples: Mutex::default(),
