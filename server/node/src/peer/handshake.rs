@@ -109,7 +109,8 @@ impl HandshakeIdentity {
         if handshake.cluster_id != self.cluster_id {
             return Err(format!(
                 "it is of cluster {}, and this member is of cluster {}; \
-                 see --initial-cluster and --initial-cluster-token of both, or `oarlock site status` after a failover",
+                 see --initial-cluster and --initial-cluster-token of both, or `oarlock site status` after a failover. \
+                 After a restore, both must have restored the same file or moment",
                 ClusterId(handshake.cluster_id),
                 ClusterId(self.cluster_id)
             ));

@@ -23,7 +23,7 @@
 //! cluster, so the revision rises and history is removed here, too.
 
 use crate::auth;
-use crate::cluster::{invitations, membership, sites};
+use crate::cluster::{conditions, invitations, membership, sites};
 use crate::entry::counters::Counters;
 use crate::entry::overlay::EntryOverlay;
 use crate::keys;
@@ -157,10 +157,11 @@ fn into_mutations(overlay: EntryOverlay<'_>) -> Vec<Mutation> {
     finished.mutations
 }
 
-/// Removes the old members. Their ids are never used again, unless new members already have them.
+/// Removes the old members and their alarms. Their ids are never used again, unless new members already have them.
 fn replace_members(overlay: &mut EntryOverlay<'_>, members: &[ClusterMember]) {
     for old in membership::all(overlay) {
         membership::remove(overlay, old.node);
+        conditions::clear_alarms_of(overlay, old.node);
     }
     for member in members {
         overlay.delete(keys::removed_member(member.node));

@@ -91,14 +91,16 @@ impl fmt::Display for Denial {
 }
 
 impl Denial {
-    /// Returns the commands that give the user a permission. A user without a role gets one of its own name.
+    /// Returns the commands that give the user a permission. A user without a role gets a new one.
     fn grant(&self, permission: &str) -> String {
         let grant = |role: &str| format!("oarlock auth grant {role} {permission}");
         if let Some(role) = &self.role {
             return grant(&quoted(role));
         }
         let user = quoted(&self.user);
-        format!("oarlock auth add-role {user} && oarlock auth grant-role {user} {user} && {}", grant(&user))
+        // The user's name alone may be that of a built-in role.
+        let role = quoted(&format!("{}-role", self.user));
+        format!("oarlock auth add-role {role} && oarlock auth grant-role {user} {role} && {}", grant(&role))
     }
 }
 
