@@ -69,7 +69,8 @@ impl RunningServer {
         let handle = self.node.handle();
         let request_bytes = config.bounds.request_bytes;
         let frame_bytes = NativeLimits::default().frame_bytes.max(request_bytes + FRAME_ROOM);
-        let limits = NativeLimits { request_bytes, frame_bytes, ..NativeLimits::default() };
+        let election = Duration::from_millis(config.timing.election_ms);
+        let limits = NativeLimits { request_bytes, frame_bytes, election, ..NativeLimits::default() };
         let snapshots: Arc<dyn SnapshotSource> = Arc::new(MemberSnapshots(self.node.backup()));
         let gate =
             Authenticator::new(handle.clone(), &config.authentication, logger.clone()).map_err(|error| {
@@ -88,7 +89,7 @@ impl RunningServer {
         let (grpc, reporter) = native::routes(door.clone()).map_err(|error| unreadable(&error))?;
         let etcd_limits = etcd::door::EtcdLimits {
             request_bytes,
-            election: Duration::from_millis(config.timing.election_ms),
+            election,
             txn_ops: config.bounds.txn_ops,
             ..etcd::door::EtcdLimits::default()
         };

@@ -7,13 +7,17 @@ use crate::output::{self, say};
 use crate::stop::StopSignal;
 use futures::TryStreamExt;
 use indicatif::{ProgressBar, ProgressStyle};
-use oarlock_client::wire;
+use oarlock_client::{Client, wire};
 use serde_json::json;
 use std::fs::File;
 use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::path::Path;
 use std::process::ExitCode;
+use std::time::Duration;
 use tempfile::NamedTempFile;
+
+/// Time in which a member must show that it is up to date.
+const CONFIRM_TIME: Duration = Duration::from_secs(3);
 
 /// Runs a verb on snapshots.
 pub async fn run(common: &CommonArgs, verb: SnapshotVerb) -> Result<ExitCode, CommandError> {
@@ -79,7 +83,7 @@ async fn receive(
     common: &CommonArgs,
     mut write: impl FnMut(&[u8]) -> Result<(), CommandError>,
 ) -> Result<wire::SnapshotInfo, CommandError> {
-    let client = common.connect().await?;
+    let client = current_member(common).await?;
     let mut chunks = std::pin::pin!(client.snapshot().await?);
     let bar = progress_bar(0);
     let mut info = None;
@@ -97,6 +101,23 @@ async fn receive(
     }
     bar.finish_and_clear();
     Ok(info.unwrap_or_default())
+}
+
+/// Connects to the first endpoint that has all acknowledged writes. Without a majority none can show that, and a backup
+/// is needed all the more. Then any endpoint is used, with a warning.
+async fn current_member(common: &CommonArgs) -> Result<Client, CommandError> {
+    for endpoint in &common.endpoints {
+        let client = common.builder()?.discover(false).connect_lazy([endpoint])?;
+        // A linearizable read waits until the member has applied all that was committed.
+        match client.with_deadline(CONFIRM_TIME).members().await {
+            Err(error) if error.is_passing() => {}
+            // The request for the snapshot tells best why a caller is refused.
+            Ok(_) | Err(_) => return Ok(client),
+        }
+    }
+    let client = common.connect().await?;
+    eprintln!("warning: no endpoint has reached a leader, so this backup may lack the latest writes");
+    Ok(client)
 }
 
 fn exists(file: &Path) -> CommandError {

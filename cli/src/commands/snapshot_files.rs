@@ -128,7 +128,7 @@ pub(super) fn unusable(file: &Path, error: RestoreError) -> CommandError {
         | RestoreError::TimelineTooHigh(_)
         | RestoreError::NoTimelines => CommandError::Usage(error.to_string()),
         Snapshot(StreamError::Foreign { .. }) => CommandError::Local(format!(
-            "{}: {error}. A snapshot of etcd cannot be restored; docs/from-etcd.md shows how to copy its keys",
+            "{}: {error}. A snapshot of etcd cannot be restored; docs/from-etcd.md (installed in /usr/share/doc/oarlock) shows how to copy its keys",
             file.display()
         )),
         Snapshot(_) | State(_) | Contradiction(_) => {

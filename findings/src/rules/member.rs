@@ -73,7 +73,7 @@ fn damage(name: &str, facts: &MemberFacts) -> Option<Finding> {
     facts.is_disputed.then(|| {
         let says =
             format!("{name}'s data differs from another member's, and no majority decides which is right.");
-        let remedy = "Start the silent members. If none is left, see docs/findings.md#damaged-data.";
+        let remedy = "Start the silent members. If none is left, see docs/findings.md#damaged-data (installed in /usr/share/doc/oarlock).";
         finding(Code::DamagedData, name, says, "It refuses reads and writes.", remedy)
     })
 }

@@ -3,6 +3,7 @@
 mod accidents;
 mod archive;
 mod builds;
+mod cut_off;
 mod deploy;
 mod faults;
 mod figures;

@@ -67,9 +67,10 @@ impl SiteOverview<'_> {
         self.best.leader_id != 0 && (is_heard || self.has_answered(self.best.leader_id))
     }
 
-    /// Returns the silent members of a site. Without a leader, only this program's own questions show them.
+    /// Returns the silent members of a site. A leader tracks them only if there are several sites. Otherwise only this
+    /// program's own questions show them.
     fn silent(&self, site: &SiteProgress) -> Vec<String> {
-        if self.has_leader() {
+        if self.has_leader() && self.best.sites.len() > 1 {
             return self.names(&site.silent);
         }
         let members = self.best.members.iter().filter(|member| member.site == site.name);

@@ -1,6 +1,7 @@
 //! Access to the member for all services of etcd's API, with the API's limits.
 
 use super::{errors, leader};
+use crate::ask::leader_loss::LeaderLosses;
 use crate::auth::{AdminAction, Authenticator, InvalidToken};
 use oarlock_base::net::remote;
 use oarlock_node::handle::{Conn, Handle, ReplySink};
@@ -8,9 +9,8 @@ use oarlock_node::request::{Consistency, MemberReply, MemberRequest, MemberStatu
 use oarlock_proto::etcd::etcdserverpb::ResponseHeader;
 use oarlock_types::auth::AuthRejection;
 use oarlock_types::{Caller, Query, Rejection, Revision};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
@@ -76,13 +76,14 @@ pub struct EtcdDoor {
     handle: Handle,
     limits: EtcdLimits,
     authenticator: Arc<Authenticator>,
-    leader_losses: OnceLock<watch::Sender<()>>,
+    leader_losses: Arc<LeaderLosses>,
 }
 
 impl EtcdDoor {
     /// Creates the access to the member behind `handle`. `authenticator` identifies callers.
     pub fn new(handle: Handle, limits: EtcdLimits, authenticator: Arc<Authenticator>) -> Arc<Self> {
-        Arc::new(Self { handle, limits, authenticator, leader_losses: OnceLock::new() })
+        let leader_losses = LeaderLosses::new(handle.clone(), limits.election);
+        Arc::new(Self { handle, limits, authenticator, leader_losses })
     }
 
     /// The authenticator, which checks passwords and tokens.
@@ -100,8 +101,8 @@ impl EtcdDoor {
         &self.limits
     }
 
-    /// The signal for streams that end when the member has no leader. [`leader`] sets and sends it.
-    pub(super) fn leader_losses(&self) -> &OnceLock<watch::Sender<()>> {
+    /// The signal for streams that end when the member has no leader.
+    pub(super) fn leader_losses(&self) -> &Arc<LeaderLosses> {
         &self.leader_losses
     }
 

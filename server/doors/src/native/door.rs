@@ -19,7 +19,7 @@ use oarlock_types::limits::{PROPOSAL_BYTES_MAX, SESSION_WINDOW};
 use oarlock_types::site::SiteRecord;
 use oarlock_types::{Caller, MemberId, Query};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
@@ -39,6 +39,8 @@ pub struct NativeLimits {
     pub waiting_bytes: usize,
     /// Watches on a stream.
     pub watches: usize,
+    /// Election timeout. Streams of watches end after several of them without a leader.
+    pub election: Duration,
 }
 
 impl Default for NativeLimits {
@@ -50,6 +52,7 @@ impl Default for NativeLimits {
             spans: 16,
             waiting_bytes: 8 << 20,
             watches: 100_000,
+            election: Duration::from_secs(1),
         }
     }
 }

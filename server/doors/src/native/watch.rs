@@ -8,6 +8,7 @@ use super::ops::watch_id;
 use super::stream::next;
 use super::tags::{self, ReplyKind, tag};
 use super::watch_ids::WatchIds;
+use crate::ask::leader_loss::LeaderLosses;
 use crate::ask::outbox::{self, OpenRequestKind, Outbox, OutboxItem};
 use futures::Stream;
 use oarlock_node::handle::Conn;
@@ -28,12 +29,14 @@ const PROGRESS: u64 = 0;
 /// Implements the `Watch` service.
 pub struct WatchService {
     door: Arc<NativeDoor>,
+    leader_losses: Arc<LeaderLosses>,
 }
 
 impl WatchService {
     /// Creates the service.
     pub fn new(door: Arc<NativeDoor>) -> Self {
-        Self { door }
+        let leader_losses = LeaderLosses::new(door.handle().clone(), door.limits().election);
+        Self { door, leader_losses }
     }
 }
 
@@ -46,7 +49,7 @@ impl Watch for WatchService {
         request: Request<Streaming<v1::WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let door = self.door.admit(request.metadata())?;
-        Ok(Response::new(begin(door, request.into_inner())))
+        Ok(Response::new(begin(door, request.into_inner(), &self.leader_losses)))
     }
 }
 
@@ -63,7 +66,11 @@ impl outbox::DoorMessage for WatchStreamMessage {
     }
 }
 
-fn begin(door: Arc<NativeDoor>, incoming: Streaming<v1::WatchRequest>) -> WatchResponses {
+fn begin(
+    door: Arc<NativeDoor>,
+    incoming: Streaming<v1::WatchRequest>,
+    leader_losses: &Arc<LeaderLosses>,
+) -> WatchResponses {
     let outbox = Arc::new(Outbox::new(door.limits().of_stream()));
     let conn = Arc::new(door.open_conn(outbox.clone()));
     let watches = Arc::new(WatchIds::new(door.limits().watches));
@@ -73,7 +80,7 @@ fn begin(door: Arc<NativeDoor>, incoming: Streaming<v1::WatchRequest>) -> WatchR
         conn: conn.clone(),
         watches: watches.clone(),
     };
-    let reader = tokio::spawn(reader.run(incoming)).abort_handle();
+    let reader = tokio::spawn(reader.run(incoming, leader_losses.next())).abort_handle();
     WatchResponses { door, outbox, conn, watches, ready: VecDeque::new(), owed: 0, reader }
 }
 
@@ -85,18 +92,24 @@ struct WatchStreamReader {
 }
 
 impl WatchStreamReader {
-    /// Reads requests until the client stops sending. Its watches continue until it disconnects.
-    async fn run(self, mut incoming: Streaming<v1::WatchRequest>) {
-        let reason = loop {
-            self.outbox.admit(OpenRequestKind::Uncounted).await;
-            match next(&mut incoming, &self.door).await {
-                Ok(Some(request)) => self.request(request),
-                Ok(None) => return,
-                Err(error) => break error,
-            }
+    /// Serves the stream until it breaks, or the member has lost its leader.
+    async fn run(self, incoming: Streaming<v1::WatchRequest>, leader_lost: impl Future<Output = ()>) {
+        let reason = tokio::select! {
+            Err(error) = self.read(incoming) => error,
+            // The other members may go on without this one, and its watches would be silent for ever.
+            () = leader_lost => self.door.error(&Refusal::NoLeader),
         };
         self.outbox.push(WatchStreamMessage::End(errors::status(reason)));
         self.outbox.close();
+    }
+
+    /// Reads requests until the client stops sending. Its watches continue until it disconnects.
+    async fn read(&self, mut incoming: Streaming<v1::WatchRequest>) -> Result<(), v1::Error> {
+        loop {
+            self.outbox.admit(OpenRequestKind::Uncounted).await;
+            let Some(request) = next(&mut incoming, &self.door).await? else { return Ok(()) };
+            self.request(request);
+        }
     }
 
     fn request(&self, request: v1::WatchRequest) {

@@ -8,6 +8,8 @@ use std::fmt;
 
 /// Maximum length of a name in the advised command, in bytes. Errors travel in HTTP headers.
 const ADVISED_BYTES_MAX: usize = 200;
+/// Number of digits in a row from which a name counts as generated.
+const GENERATED_DIGITS: usize = 16;
 /// Prefix of the locks and records of `oarlock once`.
 const ONCE_JOBS: &str = "/oarlock/once/";
 
@@ -146,8 +148,20 @@ fn permission(right: Right, kind: ResourceKind, range: &KeyRange) -> String {
     if let (ResourceKind::Key, Some((service, _))) = (kind, instance.and_then(|rest| rest.split_once('/'))) {
         return format!("{right} {} --kind service", quoted(service));
     }
+    let text = before_generated_part(text);
     let is_exact = matches!(range, KeyRange::Key(_)) && text.len() == prefix.len();
     format!("{right} {}{} --kind {}", quoted(text), if is_exact { "" } else { " --prefix" }, kind.name())
+}
+
+/// Cuts a name before the first folder or file that contains a long number. Queues and barriers generate such names, so
+/// a permission for one of them would not cover the next.
+fn before_generated_part(name: &str) -> &str {
+    let is_generated = |part: &str| {
+        part.split(|c: char| !c.is_ascii_hexdigit()).any(|digits| digits.len() >= GENERATED_DIGITS)
+    };
+    let chosen: usize = name.split_inclusive('/').take_while(|part| !is_generated(part)).map(str::len).sum();
+    // A permission for everything is no good advice.
+    if chosen > 1 { &name[..chosen] } else { name }
 }
 
 /// Quotes a word for a shell, if it needs that.
@@ -173,6 +187,7 @@ mod tests {
         for (range, advised) in [
             (key(b"/a"), "/a --kind key"),
             (key(b"it's $(x)"), r"'it'\''s $(x)' --kind key"),
+            (key(b"/q/items/100-00000000000000000007"), "/q/items/ --prefix --kind key"),
             (key(b"/a\nb"), "/a --prefix --kind key"),
             (key(b"/a\xffb"), "/a --prefix --kind key"),
             (key(b"/oarlock/services/web/1"), "web --kind service"),

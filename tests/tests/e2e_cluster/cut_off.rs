@@ -1,0 +1,51 @@
+//! Tests a member that clients still reach, but that has lost its majority, and so may have old data.
+
+use oarlock_proto::v1::{self, watch_client::WatchClient};
+use oarlock_test_cluster::{Cluster, Oarlock};
+use std::time::Duration;
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_without_a_leader_ends_its_watches() {
+    let mut cluster = Cluster::start(3, &[]).await;
+    let create = v1::WatchCreate {
+        watch_id: 1,
+        range: Some(v1::KeyRange { key: "/k".into(), ..Default::default() }),
+        ..Default::default()
+    };
+    let create = v1::WatchRequest { request: Some(v1::watch_request::Request::Create(create)) };
+    let mut service = WatchClient::new(cluster.members[0].channel().await.expect("it listens"));
+    let mut responses = service.watch(futures::stream::iter([create])).await.expect("a stream").into_inner();
+    let created = responses.message().await.expect("it serves").expect("a response");
+    assert_eq!(created.refused, None);
+
+    cluster.members[1..].iter_mut().for_each(|member| member.kill());
+    let end = tokio::time::timeout(PATIENCE, responses.message()).await.expect("the watch is silent");
+    assert_eq!(end.expect_err("the stream ends").code(), tonic::Code::Unavailable);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_comes_from_a_member_with_a_leader_or_has_a_warning() {
+    let mut old = Cluster::start(2, &[]).await;
+    old.members[1].kill();
+    // Stands for the members on the other side of a partition.
+    let current = Cluster::start(1, &[]).await;
+    let revision = Oarlock::new(&current.endpoints()).json(&["put", "/new", "1"])["revision"].clone();
+    let file = |name: &str| old.directory().join(name).display().to_string();
+
+    let both = Oarlock::new(&[old.members[0].client_url(), current.members[0].client_url()]);
+    assert_eq!(both.json(&["snapshot", "save", &file("current")])["revision"], revision);
+
+    let saved = Oarlock::new(&old.endpoints()[..1]).run(&["snapshot", "save", &file("old")]);
+    assert!(saved.code == 0 && saved.err.contains("may lack the latest writes"), "{saved:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn site_status_counts_the_members_that_answer_also_with_one_site() {
+    let mut cluster = Cluster::start(3, &[]).await;
+    let follower = cluster.follower().await;
+    cluster.members[follower].kill();
+    let status = Oarlock::new(&cluster.endpoints()).text(&["site", "status"]);
+    assert!(status.contains("2 of 3"), "{status}");
+}
