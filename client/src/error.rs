@@ -202,6 +202,9 @@ impl Error {
                 let message = format!("{message} before the request was sent; nothing was done");
                 Self::NotProposed { code: v1::ErrorCode::Unavailable, message }
             }
+            tonic::Code::Unimplemented if message.is_empty() => Self::Invalid {
+                message: "the member's release does not have this call; upgrade the cluster".into(),
+            },
             tonic::Code::InvalidArgument | tonic::Code::OutOfRange | tonic::Code::Unimplemented => {
                 Self::Invalid { message }
             }

@@ -39,7 +39,16 @@ impl Client {
 
     async fn downgrade(&self, action: DowngradeAction, version: String) -> Result<()> {
         let request = DowngradeRequest { action: action.into(), version };
-        self.call(false, |connection| rpc::etcd::downgrade(connection, request.clone())).await.map(drop)
+        match self.call(false, |connection| rpc::etcd::downgrade(connection, request.clone())).await {
+            // The call is one of etcd's API, whose text is fixed.
+            Err(Error::Rejected { message, .. }) if message.ends_with("permission denied") => {
+                Err(Error::denied(
+                    "permission denied: the user lacks the role operator. To allow it, run: oarlock auth grant-role USER \
+                 operator",
+                ))
+            }
+            answer => answer.map(drop),
+        }
     }
 }
 

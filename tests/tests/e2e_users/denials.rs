@@ -69,6 +69,8 @@ async fn a_named_user_never_acts_as_the_user_of_the_certificate() {
         let ran = shell.run(line);
         assert_eq!(ran.code, REFUSED, "{line}: {ran:?}");
     }
+    let held = shell.run("oarlock --user app:secret upgrade hold");
+    assert!(held.code == REFUSED && held.err.contains("oarlock auth grant-role USER operator"), "{held:?}");
     shell.succeeds("oarlock auth grant-role app root; oarlock --user app:secret put /mine 1");
     let history = shell.succeeds("oarlock history /mine --output json").out;
     assert!(history.contains(r#""app""#) && !history.contains(r#""root""#), "{history}");
@@ -79,6 +81,8 @@ async fn the_commands_in_refusals_permit_what_was_refused() {
     let shell = RootShell::start().await;
     for (line, named) in [
         (r#"put "/it's \$(here)" 1"#, r#"may not write the key "/it's $(here)""#),
+        ("put -- -dash 1", "-dash"),
+        ("barrier enter /begin --size 1 -- true", "/begin"),
         ("get /open", r#"may not read the key "/open""#),
         ("ls /app/", r#"may not read all keys that begin with "/app/""#),
         ("lock deploy -- true", "deploy"),
@@ -93,7 +97,7 @@ async fn the_commands_in_refusals_permit_what_was_refused() {
         let mut ran = shell.run(&line);
         assert!(ran.err.contains(r#"the user "app""#) && ran.err.contains(named), "{line}: {ran:?}");
         // A command may need several permissions, and hears of them one by one.
-        for _ in 0..4 {
+        for _ in 0..8 {
             if ran.code == 0 {
                 break;
             }

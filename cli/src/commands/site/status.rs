@@ -199,7 +199,9 @@ impl SiteOverview<'_> {
                 "failover ordered: site {site} waits for its majority to begin timeline {timeline}"
             ));
         } else if !self.has_leader() {
-            let silence = best.leader_silent_ms.map(|ms| format!(" for {}", seconds(ms))).unwrap_or_default();
+            // With one site, members do not measure the silence.
+            let silent_ms = best.leader_silent_ms.filter(|ms| *ms > 0);
+            let silence = silent_ms.map(|ms| format!(" for {}", seconds(ms))).unwrap_or_default();
             let advice = match best.site == best.leading_site {
                 true => String::new(),
                 false => format!(

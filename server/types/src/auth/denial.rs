@@ -85,10 +85,16 @@ impl fmt::Display for Denial {
                 format!("oarlock auth grant-role {} {}", quoted(&self.user), duty.role())
             }
         };
-        if matches!(self.missing, MissingAccess::LockOrElection(..)) && command.ends_with("--kind lock") {
-            return write!(f, "To allow it for a lock (for an election, change --kind), run: {command}");
+        write!(f, "To allow it")?;
+        if let Some(role) = &self.role
+            && !matches!(self.missing, MissingAccess::Duty(_))
+        {
+            write!(f, " to everybody with the role {role:?}")?;
         }
-        write!(f, "To allow it, run: {command}")
+        if matches!(self.missing, MissingAccess::LockOrElection(..)) && command.contains("--kind lock") {
+            write!(f, " (for an election, change --kind)")?;
+        }
+        write!(f, ", run: {command}")
     }
 }
 
@@ -146,11 +152,18 @@ fn permission(right: Right, kind: ResourceKind, range: &KeyRange) -> String {
     let right = verb(if is_held { Right::ReadWrite } else { right });
     let instance = text.as_bytes().strip_prefix(SERVICES).and_then(|rest| str::from_utf8(rest).ok());
     if let (ResourceKind::Key, Some((service, _))) = (kind, instance.and_then(|rest| rest.split_once('/'))) {
-        return format!("{right} {} --kind service", quoted(service));
+        return format!("{right} {}", with_flags(service, "--kind service"));
     }
     let text = before_generated_part(text);
     let is_exact = matches!(range, KeyRange::Key(_)) && text.len() == prefix.len();
-    format!("{right} {}{} --kind {}", quoted(text), if is_exact { "" } else { " --prefix" }, kind.name())
+    let flags = format!("{}--kind {}", if is_exact { "" } else { "--prefix " }, kind.name());
+    format!("{right} {}", with_flags(text, &flags))
+}
+
+/// Joins a name and flags, so that the name is not read as a flag.
+fn with_flags(name: &str, flags: &str) -> String {
+    let word = quoted(name);
+    if name.starts_with('-') { format!("{flags} -- {word}") } else { format!("{word} {flags}") }
 }
 
 /// Cuts a name before the first folder or file that contains a long number. Queues and barriers generate such names, so
