@@ -163,6 +163,24 @@ tests:
       - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="peers-apart", severity="at-risk"}', value: 1}]}
       - *silent
 
+  - name: archiver-failing
+    interval: 1m
+    input_series:
+      - {series: 'oarlock_archive_age_seconds{job="backup", instance="behind"}', values: 5 65 125 185 5}
+      - {series: 'oarlock_archive_age_seconds{job="backup", instance="healthy"}', values: 5 5 5 5 5}
+      - {series: 'oarlock_archive_age_seconds{job="backup", instance="dies"}', values: 5 stale _ _ 5}
+      - {series: 'up{job="backup", instance="dies"}', values: 1 0 0 0 1}
+      - {series: 'up{job="archiver", instance="never-started"}', values: 0 0 0 0 1}
+      - {series: 'up{job="web", instance="w1"}', values: 0 0 0 0 0}
+    promql_expr_test:
+      - eval_time: 3m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="archiver-failing", severity="at-risk", instance="behind"}', value: 1}
+          - {labels: '{alertname="archiver-failing", severity="at-risk", instance="dies"}', value: 1}
+          - {labels: '{alertname="archiver-failing", severity="at-risk", instance="never-started"}', value: 1}
+      - {eval_time: 4m, expr: ALERTS, exp_samples: []}
+
   - name: clock-off
     interval: 1m
     input_series:

@@ -1,7 +1,7 @@
 # Alerts for Oarlock, under the names of the findings of `oarlock doctor`. docs/monitoring.md explains how to use them.
 # generate.py writes this file.
 #
-# The members apply the rules, and wait 10 s before a finding counts. So these alerts need no thresholds and no `for`.
+# The members apply the rules, and wait 10 s before a finding counts. So their alerts need no thresholds and no `for`.
 # Members with the same labels `job`, `cluster` and `namespace` that report the same `cluster_id` are one cluster.
 groups:
   - name: oarlock
@@ -15,10 +15,10 @@ groups:
             or on (job, cluster, namespace, instance) oarlock_available
           )
 
-      # The same, and the former members that are still targets, however long they are down.
+      # The time of each member's last answer. Former members stay while they are targets, however long they are down.
       - record: oarlock:known_members
         expr: >-
-          oarlock:members
+          timestamp(oarlock:members)
           or on (job, cluster, namespace, instance)
           (last_over_time(oarlock:known_members[1h]) and on (job, cluster, namespace, instance) up == 0)
 
@@ -39,10 +39,13 @@ groups:
       # Clusters that were there in the last day, and of which no member answers. An address or a pod that answers for
       # another cluster was restored or reused on purpose, and a job may have been renamed. Members without `cluster_id`
       # may have got one by an upgrade. The id alone proves nothing: clusters with the same settings have the same id.
+      # An address or a pod that is down counts only for the cluster for which it has answered last.
       - record: oarlock:lost_clusters
         expr: >-
           count by (job, cluster, namespace, cluster_id) (
-            last_over_time(oarlock:known_members[1d])
+            topk by (job, cluster, namespace, instance) (1, last_over_time(oarlock:known_members[1d]))
+            unless last_over_time(oarlock:known_members{pod!=""}[1d]) < on (job, cluster, namespace, pod) group_left ()
+              max by (job, cluster, namespace, pod) (last_over_time(oarlock:known_members[1d]))
             unless on (job, cluster, namespace, instance) oarlock:members
             unless on (job, cluster, namespace, pod) oarlock:members{pod!=""}
             unless on (cluster, namespace, cluster_id, instance) oarlock:members{cluster_id!=""}
@@ -70,6 +73,19 @@ groups:
         annotations:
           summary: A part of the cluster is not checked
           manual: docs/findings.md#what-is-not-checked
+
+      - alert: archiver-failing
+        expr: >-
+          group by (job, cluster, namespace, instance) (
+            oarlock_archive_age_seconds > 60
+            or up{job="archiver"} == 0
+            or up == 0 and on (job, cluster, namespace, instance) last_over_time(oarlock_archive_age_seconds[1d])
+          )
+        for: 1m
+        labels: {severity: at-risk}
+        annotations:
+          summary: An archiver is down, or its archive is more than a minute old
+          manual: docs/monitoring.md#alerts
 
       - alert: no-majority
         expr: oarlock:findings{code="no-majority"} > 0

@@ -112,6 +112,35 @@ tests:
       - {series: 'oarlock_available{job="members", namespace="prod", pod="oarlock-0", instance="d"}', values: _x5 1 1}
     promql_expr_test: [*no_answer, *silent_after]
 
+  - name: a cluster is restored at the same addresses, and then loses one member, and then all
+    interval: 30m
+    input_series:
+      - {series: 'oarlock_cluster_info{job="members", namespace="prod", instance="a", cluster_id="a1"}', values: _ 1 stale}
+      - {series: 'oarlock_cluster_info{job="members", namespace="prod", instance="a", cluster_id="e5"}', values: _ _ 1 stale}
+      - {series: 'oarlock_available{job="members", namespace="prod", instance="a"}', values: 1 1 1 stale}
+      - {series: 'up{job="members", namespace="prod", instance="a"}', values: 1 1 1 0x9}
+      - &d_id {series: 'oarlock_cluster_info{job="members", namespace="prod", instance="d", cluster_id="e5"}', values: _ _ 1x4 stale}
+      - &d_works {series: 'oarlock_available{job="members", namespace="prod", instance="d"}', values: _ _ 1x4 stale}
+    promql_expr_test:
+      - *silent_after
+      - &only_new_id
+        eval_time: 5h
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="no-answer", severity="broken", namespace="prod", cluster_id="e5"}', value: 1}
+          - {labels: '{alertname="OarlockNoAnswer", severity="critical", namespace="prod", cluster_id="e5"}', value: 1}
+
+  - name: a cluster is restored in the same pods, and then loses one member, and then all
+    interval: 30m
+    input_series:
+      - *a_id_ends
+      - *a_ends
+      - {series: 'oarlock_cluster_info{job="members", namespace="prod", pod="oarlock-0", instance="f", cluster_id="e5"}', values: _ _ 1 stale}
+      - {series: 'oarlock_available{job="members", namespace="prod", pod="oarlock-0", instance="f"}', values: _ _ 1 stale}
+      - *d_id
+      - *d_works
+    promql_expr_test: [*silent_after, *only_new_id]
+
   - name: a member of release 0.3 is replaced by one with an id
     interval: 30m
     input_series: [*a_ends, *c_id, *c_works]

@@ -22,7 +22,7 @@ HEAD = """\
 # {title} docs/monitoring.md explains how to use them.
 # generate.py writes this file.
 #
-# The members apply the rules, and wait 10 s before a finding counts. So these alerts need no thresholds and no `for`.
+# The members apply the rules, and wait 10 s before a finding counts. So their alerts need no thresholds and no `for`.
 # Members with the same labels `job`, `cluster` and `namespace` that report the same `cluster_id` are one cluster.
 groups:
   - name: {prefix}
@@ -36,10 +36,10 @@ groups:
             or on (job, cluster, namespace, instance) oarlock_available
           )
 
-      # The same, and the former members that are still targets, however long they are down.
+      # The time of each member's last answer. Former members stay while they are targets, however long they are down.
       - record: {prefix}:known_members
         expr: >-
-          {prefix}:members
+          timestamp({prefix}:members)
           or on (job, cluster, namespace, instance)
           (last_over_time({prefix}:known_members[1h]) and on (job, cluster, namespace, instance) up == 0)
 
@@ -60,10 +60,13 @@ groups:
       # Clusters that were there in the last day, and of which no member answers. An address or a pod that answers for
       # another cluster was restored or reused on purpose, and a job may have been renamed. Members without `cluster_id`
       # may have got one by an upgrade. The id alone proves nothing: clusters with the same settings have the same id.
+      # An address or a pod that is down counts only for the cluster for which it has answered last.
       - record: {prefix}:lost_clusters
         expr: >-
           count by (job, cluster, namespace, cluster_id) (
-            last_over_time({prefix}:known_members[1d])
+            topk by (job, cluster, namespace, instance) (1, last_over_time({prefix}:known_members[1d]))
+            unless last_over_time({prefix}:known_members{{pod!=""}}[1d]) < on (job, cluster, namespace, pod) group_left ()
+              max by (job, cluster, namespace, pod) (last_over_time({prefix}:known_members[1d]))
             unless on (job, cluster, namespace, instance) {prefix}:members
             unless on (job, cluster, namespace, pod) {prefix}:members{{pod!=""}}
             unless on (cluster, namespace, cluster_id, instance) {prefix}:members{{cluster_id!=""}}
@@ -80,6 +83,13 @@ UNCHECKED = """>-
           min by (job, cluster, namespace, cluster_id) (
             oarlock_unchecked * on (job, cluster, namespace, instance) group_left (cluster_id) {prefix}:observers
           ) > 0"""
+# An archiver that is down is known by its metric of the last day, or by the name of its job in docs/install.md.
+ARCHIVER_FAILING = """>-
+          group by (job, cluster, namespace, instance) (
+            oarlock_archive_age_seconds > 60
+            or up{{job="archiver"}} == 0
+            or up == 0 and on (job, cluster, namespace, instance) last_over_time(oarlock_archive_age_seconds[1d])
+          )"""
 
 
 @dataclass
@@ -98,6 +108,8 @@ def alerts() -> list[Alert]:
         Alert("no-answer", "broken", "No member answers Prometheus", NO_ANSWER, "monitoring.md#alerts", "10s"),
         Alert("unchecked", "advice", "A part of the cluster is not checked", UNCHECKED,
               "findings.md#what-is-not-checked", "5m"),
+        Alert("archiver-failing", "at-risk", "An archiver is down, or its archive is more than a minute old",
+              ARCHIVER_FAILING, "monitoring.md#alerts", "1m"),
     ]
     for name, severity, summary in re.findall(r'^    \w+ = "(.+?)", (\w+), "(.+)";$', CODES.read_text(), re.MULTILINE):
         summary = summary.replace("{member}", '{{ or $labels.member "the cluster" }}')
