@@ -1,5 +1,6 @@
 //! Tests `oarlock archive`, and restores from archives, with real members.
 
+mod advice;
 mod copies;
 mod freshness;
 mod retention;

@@ -143,7 +143,7 @@ pub async fn run(common: &CommonArgs, args: ArchiveRunArgs) -> Result<(), Comman
     ended?;
     upkeep.lock().await.verify()?;
     flushed.map_err(|error| CommandError::Local(archiver.write_failure(&error)))?;
-    progress::report(&archiver, true).await;
+    progress::sign_off(&archiver).await;
     eprintln!("stopped. {}", archiver.reach());
     Ok(())
 }

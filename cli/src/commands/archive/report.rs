@@ -7,9 +7,14 @@ use crate::moment::Moment;
 use crate::output::{self, say};
 use crate::stop::StopSignal;
 use crate::table;
+use crate::text::shell_word;
 use oarlock_node::archive::{Archive, ArchiveGap, ArchivePoint};
 use serde_json::{Value, json};
 use std::path::Path;
+
+/// Advice for an archive without a start file. Nothing shows whether such an archive has lost its oldest files.
+const MISSING_START_REMEDY: &str = ". If this is a copy, copy the *.start file from the original. Otherwise restart the \
+    archiver with a new directory, and keep this one for as long as you need its moments";
 
 /// Prints the ranges, the gaps and the known problems. Fails if no moment can be restored.
 pub fn status(common: &CommonArgs, dir: &Path) -> Result<(), CommandError> {
@@ -20,6 +25,10 @@ pub fn status(common: &CommonArgs, dir: &Path) -> Result<(), CommandError> {
         return Err(CommandError::NotFound(format!(
             "{dir} has no usable snapshot, so no moment can be restored"
         )));
+    }
+    if !common.is_json() {
+        let dir = shell_word(&dir.display().to_string());
+        say!("the files' contents were not read; to find damaged files, run: oarlock archive check {dir}");
     }
     Ok(())
 }
@@ -52,7 +61,9 @@ pub fn check(common: &CommonArgs, dir: &Path, is_deep: bool) -> Result<(), Comma
             ),
             (None, None) => "No moment can be restored".to_owned(),
         };
-        return Err(CommandError::Local(format!("{dir}: {first}{others}. {nearest}")));
+        let lacks_start = problems.iter().any(|problem| problem.file == "*.start");
+        let remedy = if lacks_start { MISSING_START_REMEDY } else { "" };
+        return Err(CommandError::Local(format!("{dir}: {first}{others}. {nearest}{remedy}")));
     }
     if archive.ranges().is_empty() {
         return Err(CommandError::Local(format!("{dir} has no snapshot yet, so no moment can be restored")));

@@ -125,6 +125,7 @@ fn warn(plan: &RestorePlan, args: &PrefixRestoreArgs) {
         let advice = if args.prefix.contains('*') { "; a prefix needs no *" } else { "" };
         eprintln!("warning: no key begins with {}, neither then nor now{advice}", shell_word(&args.prefix));
     }
+    scope::warn_of_exclusions(args);
     plan.scope.warn();
     if let Some(key) = &plan.lowered_number {
         eprintln!(

@@ -59,6 +59,22 @@ impl RestoreScope {
     }
 }
 
+/// Warns of each `--exclude` that can match no key below the prefix, or matches all of them.
+pub fn warn_of_exclusions(args: &PrefixRestoreArgs) {
+    let prefix = shell_word(&args.prefix);
+    for excluded in &args.exclude {
+        let shown = shell_word(excluded);
+        if args.prefix.starts_with(excluded.as_str()) {
+            eprintln!("warning: --exclude {shown} covers all of {prefix}, so no key is restored");
+        } else if !excluded.starts_with(args.prefix.as_str()) {
+            eprintln!(
+                "warning: --exclude {shown} is outside {prefix}, so it leaves nothing out. Write the whole prefix, \
+                 beginning with {prefix}"
+            );
+        }
+    }
+}
+
 fn listed(prefixes: &BTreeSet<String>) -> String {
     let named: Vec<&str> = prefixes.iter().take(NAMED_MAX).map(String::as_str).collect();
     named.join(", ") + if prefixes.len() > NAMED_MAX { " and others" } else { "" }

@@ -131,3 +131,21 @@ async fn one_prefix_comes_back_from_a_backup() {
     other.text(&[&words[..], &["--other-cluster"]].concat());
     assert_eq!(other.text(&["get", "/s/a"]), "1");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_exclusion_of_nothing_or_of_everything_gets_a_warning() {
+    let (_cluster, oarlock, _) = start(&[]).await;
+    oarlock.text(&["put", "/shop/ids/n", "1"]);
+    let (_, revision) = mark(&oarlock);
+    let warnings = |excluded| {
+        oarlock.run(&["restore", "/shop/", "--revision", &revision, "--exclude", excluded, "--dry-run"]).err
+    };
+    for (excluded, expected) in [
+        ("ids/", "warning: --exclude ids/ is outside /shop/"),
+        ("/shop/", "warning: --exclude /shop/ covers all of /shop/"),
+        ("/", "warning: --exclude / covers all of /shop/"),
+    ] {
+        assert!(warnings(excluded).contains(expected), "{expected}: {}", warnings(excluded));
+    }
+    assert!(!warnings("/shop/ids/").contains("--exclude"));
+}

@@ -153,7 +153,7 @@ async fn clocks_that_jump_neither_remove_files_nor_hide_a_dead_cluster() {
     archive.write_snapshot("/ahead").await;
     archive.wait_for_log("far more files than usual", 1).await;
     assert!(oldest.exists(), "{}", archive.process.log());
-    assert!(archive.oarlock.text(&["archive", "status", &archive.dir]).ends_with("its age is unknown"));
+    assert!(archive.oarlock.text(&["archive", "status", &archive.dir]).contains("its age is unknown"));
     let member = cluster.members[0].pid().expect("it runs");
     cluster.members[0].kill();
     Clock::forget(member);
