@@ -77,14 +77,22 @@ async fn lift(common: &CommonArgs, key: String) -> ExitResult {
 }
 
 async fn wait(common: &CommonArgs, key: String, patience: Option<Duration>) -> ExitResult {
-    let barrier = Barrier::new(&common.connect().await?, key.clone());
+    let client = common.connect().await?;
+    let barrier = Barrier::new(&client, key.clone());
     let lifted = match patience {
         None => barrier.wait().await?,
-        Some(patience) => {
-            let still_up =
-                || CommandError::ConditionFailed(format!("the barrier {key} is still up after {patience:?}"));
-            barrier.wait_for(patience).await?.ok_or_else(still_up)?
-        }
+        Some(patience) => match barrier.wait_for(patience).await? {
+            Some(lifted) => lifted,
+            // The time may have passed without an answer, or at a member that is cut off.
+            None => {
+                let page = client.range(oarlock_client::key(key.clone())).await?;
+                if !page.records.is_empty() {
+                    let still_up = format!("the barrier {key} is still up after {patience:?}");
+                    return Err(CommandError::ConditionFailed(still_up));
+                }
+                Lifted { revision: page.revision, how: How::NotUp }
+            }
+        },
     };
     let Lifted { revision, how } = lifted;
     let how = match how {

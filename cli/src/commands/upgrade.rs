@@ -60,14 +60,19 @@ fn text(upgrade: &Upgrade, verb: Option<UpgradeVerb>) -> String {
     } else {
         format!("release level {level}, the highest that the members' programs know")
     }];
+    let held_for_later = || {
+        format!(
+            "held: the level stays at {level} during the next upgrade, until you run `oarlock upgrade resume`. \
+             Until then, members can return to a release that knows level {level}, but to no earlier one"
+        )
+    };
     match verb {
         Some(UpgradeVerb::Hold) if level < program_level || *program_level == 0 => {
             lines.push("held: members can return to the release before".to_owned());
         }
-        Some(UpgradeVerb::Hold) => lines.push(format!(
-            "held: the level stays at {level} during the next upgrade, until you run `oarlock upgrade resume`. \
-             Until then, members can return to a release that knows level {level}, but to no earlier one"
-        )),
+        Some(UpgradeVerb::Hold) => lines.push(held_for_later()),
+        // Below the highest level, the hold is among the hindrances.
+        None if level >= program_level && !upgrade.held_for.is_empty() => lines.push(held_for_later()),
         Some(UpgradeVerb::Resume) | None => {}
     }
     if !waits_for.is_empty() {
@@ -109,6 +114,7 @@ mod tests {
         assert!(waits.contains("rises when") && waits.contains("n2"), "{waits}");
         assert!(text(&upgrade(0, &[]), None).contains("in a moment"));
         assert!(text(&upgrade(0, &["held"]), Some(UpgradeVerb::Hold)).contains("can return"));
+        assert!(text(&Upgrade { held_for: "3.5.0".into(), ..upgrade(1, &[]) }, None).contains("\nheld: "));
         let before_upgrade = text(&upgrade(1, &[]), Some(UpgradeVerb::Hold));
         assert!(
             before_upgrade.contains("\nheld: the level stays at 1")

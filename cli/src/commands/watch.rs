@@ -4,15 +4,20 @@ use crate::args::{CommonArgs, WatchArgs};
 use crate::error::CommandError;
 use crate::output;
 use futures::TryStreamExt;
-use oarlock_client::{WatchEvent, WatchItem, key, prefix};
+use oarlock_client::{Client, KeyRange, WatchEvent, WatchItem, key, prefix};
 use serde_json::json;
 use std::process::ExitCode;
 
 /// Prints changes until interrupted, or until `--count` of them were printed.
 pub async fn run(common: &CommonArgs, args: WatchArgs) -> Result<ExitCode, CommandError> {
     let range = if args.prefix { prefix(args.key) } else { key(args.key) };
-    let mut watch = common.connect().await?.watch(range);
-    if let Some(revision) = args.revision {
+    let client = common.connect().await?;
+    let start = match args.revision {
+        Some(revision) => Some(revision),
+        None => next_revision(&client, range.clone()).await,
+    };
+    let mut watch = client.watch(range);
+    if let Some(revision) = start {
         watch = watch.from(revision);
     }
     if args.previous {
@@ -43,6 +48,13 @@ pub async fn run(common: &CommonArgs, args: WatchArgs) -> Result<ExitCode, Comma
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Reads the revision of the cluster's next change. A member that is cut off would begin at its own, and report old
+/// changes as new. Returns `None` without a majority, or if the caller is refused, which the watch then reports.
+async fn next_revision(client: &Client, range: KeyRange) -> Option<u64> {
+    let page = client.range(range).limit(1).keys_only().await;
+    Some(page.ok()?.revision + 1)
 }
 
 fn print_current(common: &CommonArgs, record: &oarlock_client::KeyValue) {

@@ -60,11 +60,15 @@ async fn has(cluster: &Cluster, key: &str) -> bool {
     read(&cluster.members[0], key).await.expect("reads go on").is_some()
 }
 
-async fn until(mut holds: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !holds().await {
-        assert!(Instant::now() < deadline, "it does not come to hold");
-        tokio::time::sleep(Duration::from_millis(20)).await;
+#[track_caller]
+fn until(mut holds: impl AsyncFnMut() -> bool) -> impl Future<Output = ()> {
+    let caller = std::panic::Location::caller();
+    async move {
+        let deadline = Instant::now() + PATIENCE;
+        while !holds().await {
+            assert!(Instant::now() < deadline, "the condition at {caller} does not come to hold");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
     }
 }
 

@@ -190,3 +190,28 @@ fn turning_authentication_on_warns_of_those_who_are_locked_out() {
     );
     assert!(printed.contains("cannot restart n1, n3. "), "{printed}");
 }
+
+#[test]
+fn a_member_that_is_cut_off_is_not_taken_for_current() {
+    let scratch = scratch();
+    let Some(mut installation) = Installation::start_cluster(scratch.path()) else { return };
+    installation.succeeds("oarlock barrier raise /app/gate");
+    installation.wait_for("oarlock --endpoints https://10.0.0.1:2379 get /app/gate && echo up", |got| {
+        got.contains("up")
+    });
+    // With wrong hardware addresses of its peers, n1 is still there for clients.
+    installation.succeeds(
+        "for m in 2 3; do ssh root@10.0.0.1 ip neigh replace 10.0.0.$m lladdr 02:00:00:00:00:99 dev eth0 nud permanent; done",
+    );
+    installation.wait_for("oarlock site status", |status| status.contains("2 of 3"));
+    let at_n1 = "oarlock --timeout 30s --endpoints https://10.0.0.1:2379";
+    let at_n2 = "oarlock --timeout 30s --endpoints https://10.0.0.2:2379";
+    installation.succeeds(&format!("{at_n2} put /app/w earlier && {at_n2} barrier lift /app/gate"));
+    installation.succeeds(&format!("{at_n1} barrier wait /app/gate --for 100ms"));
+
+    installation.succeeds(&format!("{at_n1} watch /app/w --count 1 >watch.log 2>&1 & true"));
+    installation.wait_for("cat watch.log", |log| log.contains("watching from"));
+    installation.succeeds(&format!("{at_n2} put /app/w later"));
+    let log = installation.wait_for("cat watch.log", |log| log.contains("PUT"));
+    assert!(log.contains("later"), "{log}");
+}

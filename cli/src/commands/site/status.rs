@@ -74,7 +74,10 @@ impl SiteOverview<'_> {
             return self.names(&site.silent);
         }
         let members = self.best.members.iter().filter(|member| member.site == site.name);
-        self.names(&members.map(|member| member.id).filter(|id| !self.has_answered(*id)).collect::<Vec<_>>())
+        // A member that answers, but does not know the leader, is cut off from it.
+        let is_present =
+            |id: u64| self.answer_of(id).is_some_and(|own| own.leader_id != 0 || !self.has_leader());
+        self.names(&members.map(|member| member.id).filter(|id| !is_present(*id)).collect::<Vec<_>>())
     }
 
     fn rows(&self) -> Vec<SiteRow<'_>> {
