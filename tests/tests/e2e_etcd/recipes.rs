@@ -126,16 +126,17 @@ async fn a_caller_that_goes_away_leaves_nothing_behind() {
         LockClient::new(channel).lock(LockRequest { name: "l".into(), lease: 0 }).await
     });
     until(async || leases(member).await == 3).await;
+    let has_watches = async |count: u32| {
+        let metrics = member.http_get("/metrics").await.unwrap_or_default();
+        metrics.lines().any(|line| line == format!("oarlock_watches {count}"))
+    };
+    // One watch is the queue's, and one belongs to the leader's planner of pools.
+    until(async || has_watches(2).await).await;
     waiting.abort();
     orphan.abort();
     until(async || leases(member).await == 2).await;
     until(async || !has(&cluster, "l/22").await).await;
-    let watches = async || {
-        let metrics = member.http_get("/metrics").await.unwrap_or_default();
-        let line = metrics.lines().find(|line| line.starts_with("oarlock_watches ")).map(str::to_owned);
-        line.is_none_or(|line| line.ends_with(" 0"))
-    };
-    until(watches).await;
+    until(async || has_watches(1).await).await;
     assert!(has(&cluster, "l/21").await, "whoever holds it is not disturbed");
 }
 
