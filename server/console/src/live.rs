@@ -44,7 +44,7 @@ struct LivePage {
     leader: Option<MemberId>,
     /// The leader before that one, and the time of the change.
     earlier_leader: Option<(MemberId, Instant)>,
-    /// All updates count as one visit in the audit log, as a watch does.
+    /// Audit state that all updates share, so that they count as one visit, as a watch does.
     audit: Arc<VisitAudit>,
     _place: OwnedSemaphorePermit,
 }

@@ -1,4 +1,4 @@
-//! What a request tells about a proxy between the browser and the member.
+//! Reads the headers of a proxy between the browser and the member.
 //!
 //! Any client can send these headers. So they change only the response to that client: its links, its cookie, and a
 //! warning. They never grant access.

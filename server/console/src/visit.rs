@@ -54,7 +54,7 @@ pub struct Visit {
     roles: Option<Vec<String>>,
     /// Message about the action that has led to the page.
     pub confirmation: Option<&'static str>,
-    /// What the audit log has of the visit.
+    /// Queries of the visit that the audit log has recorded.
     pub audit: Arc<VisitAudit>,
     purpose: QueryPurpose,
     /// True once a query was denied that was no probe.

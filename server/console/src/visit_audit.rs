@@ -22,7 +22,7 @@ pub enum QueryPurpose {
     Probe,
 }
 
-/// What the audit log has of one visit.
+/// Queries of one visit that the audit log has recorded.
 #[derive(Default)]
 pub struct VisitAudit {
     /// Ranges of keys whose reading was handed to the log.

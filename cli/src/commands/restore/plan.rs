@@ -221,11 +221,11 @@ impl StateComparison {
 /// Relation of a key to the revisions that the restore undoes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum KeyChange {
-    /// Any difference comes from these revisions.
+    /// A key whose difference, if any, comes from the undone revisions.
     ToUndo,
-    /// These revisions have not changed the key.
+    /// A key that the undone revisions have not changed.
     Unrelated,
-    /// These revisions have changed the key, and a later one has changed it again.
+    /// A key that the undone revisions have changed, and a later one has changed again.
     Overwritten,
 }
 

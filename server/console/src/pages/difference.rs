@@ -22,7 +22,7 @@ const LINES_MAX: usize = 1000;
 pub(super) const LINE_BUDGET: usize = 4 << 10;
 const BUDGET: usize = 48 << 10;
 
-/// What has happened to a line, or to a word of a line.
+/// Kind of change of a line, or of a word in a line.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LineChange {
     Kept,

@@ -19,7 +19,7 @@ const ONCE_JOBS: &str = "/oarlock/once/";
 pub struct Denial {
     /// Name of the user.
     pub user: String,
-    /// One of the user's roles that can be given permissions; `None` if it has only built-in roles.
+    /// Role to which the advised grant goes: the user's first that is not built in, if there is one.
     pub role: Option<String>,
     /// The access that the user lacks.
     pub missing: MissingAccess,

@@ -1,4 +1,4 @@
-//! How long a login to the console lasts, and where it is valid.
+//! Tests how long a login to the console lasts, and where it is valid.
 
 use super::visitor::ConsoleVisitor;
 use super::{PATIENCE, enable_authentication};
