@@ -3,6 +3,7 @@
 
 use super::{FailoverOrder, SitePosition};
 use crate::request::MemberStatus;
+use oarlock_state::planted;
 use oarlock_types::MemberId;
 use oarlock_types::command::ClusterMember;
 use oarlock_types::site::{SiteId, SiteRecord, Timeline};
@@ -122,7 +123,10 @@ pub fn reaction(own: &SiteReport, other: &SiteReport) -> Option<Reaction> {
     }
     if begun <= own.timeline() {
         // A group that has lost against another one in its own timeline stops as it would for the next timeline.
-        let has_lost = other.outranks(own) && begun == own.timeline() && own.successor.is_none();
+        // The cluster ids decide, also while this member only has the order: the rest of its group may have begun.
+        let is_rival = begun == own.timeline() && other.order.is_none();
+        let is_higher = other.cluster_id > own.cluster_id || planted("stop_own_group") && own.order.is_some();
+        let has_lost = is_rival && is_higher && own.successor.is_none();
         return has_lost.then_some(Reaction::Succeeded(begun.next()));
     }
     if let Some(order) = other.order_for(own) {

@@ -284,6 +284,16 @@ fn of_two_groups_in_one_timeline_exactly_one_stops() {
 }
 
 #[test]
+fn a_member_that_is_entering_its_timeline_stops_it_only_for_a_higher_group() {
+    let begun = SiteReport { cluster_id: 9, ..after_failover() };
+    let entering = SiteReport { cluster_id: 9, order: begun.begun_order.clone(), ..report(6, 100) };
+    assert_eq!(reaction(&entering, &begun), None, "its own group");
+    assert_eq!(reaction(&entering, &SiteReport { cluster_id: 8, ..begun.clone() }), None, "that one stops");
+    let higher = SiteReport { cluster_id: 10, ..begun };
+    assert_eq!(reaction(&entering, &higher), Some(Reaction::Succeeded(Timeline(2))));
+}
+
+#[test]
 fn a_voter_that_does_not_know_that_its_site_counts_may_lack_covered_writes() {
     let mut voter = report(4, 95);
     let mut learner = report(5, 100);

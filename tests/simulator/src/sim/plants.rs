@@ -326,6 +326,7 @@ pub const ALL: [PlantedBug; 98] = [
     ),
     found_by_seeds("failover_keeps_tokens", SITES, "locks are not granted anew after a failover"),
     found_by_seeds("covered_by_one", SITES, "a write is covered when one member of each site knows it"),
+    found_by_seeds("stop_own_group", SITES, "a member that enters its timeline late stops its own group"),
     found_by_seeds(
         "failover_ignores_told",
         SITES,

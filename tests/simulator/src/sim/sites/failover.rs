@@ -1,7 +1,7 @@
 //! Switchovers and failovers, as the server's runtime carries them out.
 
 use super::{SITE_NAMES, SiteEvent, SiteRun};
-use crate::checks::Checked;
+use crate::checks::{Checked, Violation};
 use crate::sim::queue::{MS, SECOND};
 use crate::sim::world::SimEvent;
 use oarlock_node::io::CoreInput;
@@ -113,7 +113,7 @@ impl SiteRun<'_> {
     }
 
     /// Lets some members read the reports of the others, and react to them.
-    pub(super) fn exchange_reports(&mut self) {
+    pub(super) fn exchange_reports(&mut self) -> Checked {
         for machine in 0..self.machines.len() {
             let is_due = self.chance.one_in(4);
             let Some(own) = self.status(machine).filter(|_| is_due).map(SiteReport::of) else { continue };
@@ -125,6 +125,10 @@ impl SiteRun<'_> {
                         self.after(MS, SiteEvent::OrderArrives { member, order });
                     }
                     Some(Reaction::Succeeded(timeline)) => {
+                        if timeline > other.timeline() && own.cluster_id == other.cluster_id {
+                            let what = format!("member {member} stops its own group for timeline {timeline}");
+                            return Err(Violation::new("liveness", what));
+                        }
                         self.world.stats.count("site: successors heard of");
                         self.world.input(member, CoreInput::Successor(timeline));
                     }
@@ -132,5 +136,6 @@ impl SiteRun<'_> {
                 }
             }
         }
+        Ok(())
     }
 }

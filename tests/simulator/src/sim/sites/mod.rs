@@ -224,7 +224,7 @@ impl<'w> SiteRun<'w> {
             SiteEvent::Clients => return self.step_clients(),
             SiteEvent::Reports => {
                 self.after(REPORT_STEP, SiteEvent::Reports);
-                self.exchange_reports();
+                self.exchange_reports()?;
                 self.continue_admissions();
                 self.members().into_iter().for_each(|(member, _)| self.world.ask_for_status(member));
             }
