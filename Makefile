@@ -170,7 +170,7 @@ release: #r the same as `make packages`, but compiled for speed and for glibc 2.
 
 # Each part runs even if an earlier one fails.
 nightly: export OARLOCK_REQUIRE = all
-nightly: #t what CI has no time for, in twelve hours: docs/testing.md says what runs when
+nightly: #t what CI has no time for, in twelve hours: docs/internals/testing.md says what runs when
 	@failed=; for part in check-clone check-packages test-all test-optimized conformance console findings offline recovery fuzz "soak MINUTES=270" "long-faults MINUTES=30" "atomic MINUTES=60" "services MINUTES=60" "controls MINUTES=30"; do \
 	  $(MAKE) $$part || failed+=" make $$part;"; \
 	done; [ -z "$$failed" ] || { echo "failed:$$failed"; exit 1; }

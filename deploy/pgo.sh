@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Counts which functions Oarlock runs under load, for profile-guided optimization: deploy/pgo.sh TARGET_DIR FILE
 #
-# docs/decisions/0018-builds-for-speed-know-what-runs.md has the reasons. Functions that this script does not run gain
+# docs/internals/decisions/0018-builds-for-speed-know-what-runs.md has the reasons. Functions that this script does not run gain
 # nothing, so run everything here that must be fast.
 set -euo pipefail
 cd "$(dirname "$0")/.."

@@ -1,4 +1,4 @@
-//! The Oarlock server: starts a member with its doors, and stops it. `docs/architecture.md` has the overview.
+//! The Oarlock server: starts a member with its doors, and stops it. `docs/internals/architecture.md` has the overview.
 //!
 //! | crate | holds |
 //! | --- | --- |

@@ -182,7 +182,7 @@ fn fuzz_targets_have_the_versions_of_the_workspace() {
     );
 }
 
-/// Folders of `server/node` from top to bottom, as `docs/architecture.md` shows them. Each may use only lower ones. For
+/// Folders of `server/node` from top to bottom, as `docs/internals/architecture.md` shows them. Each may use only lower ones. For
 /// the server's crates, the compiler checks this.
 const NODE: [&[&str]; 8] = [
     &["archive"],
@@ -396,7 +396,7 @@ fn links_between_pages_lead_somewhere() {
 
 #[test]
 fn broken_links_are_found() {
-    let page = |text: &str| Source { path: "docs/testing.md".to_owned(), text: text.to_owned() };
+    let page = |text: &str| Source { path: "docs/internals/testing.md".to_owned(), text: text.to_owned() };
     let text =
         "# `a_b`: C, d\n```\n# no heading [x](no link)\n```\n## One\n## One\n[y](z.md#one) ![p](q.svg)";
     assert_eq!(anchors(text), ["a_b-c-d", "one", "one-1"]);
@@ -407,7 +407,7 @@ fn broken_links_are_found() {
     assert!(broken(&page(""), "../README.md#none-of-it").is_some_and(|why| why.ends_with("no such heading")));
 }
 
-/// Returns the files of the checkout whose full path is in a line, such as `docs/testing.md`.
+/// Returns the files of the checkout whose full path is in a line, such as `docs/internals/testing.md`.
 fn named(line: &str) -> impl Iterator<Item = &str> {
     let belongs = |c: char| c.is_alphanumeric() || "/._-*<>{}$…".contains(c);
     let words = line.split(move |c| !belongs(c)).map(|word| word.trim_end_matches(['.', '/']));
@@ -423,8 +423,8 @@ fn named(line: &str) -> impl Iterator<Item = &str> {
 #[test]
 fn files_that_texts_name_exist() {
     let names: Vec<&str> =
-        named("see `docs/testing.md`, server/src/b.rs. Not x/c.rs, docs/*.md or client/server").collect();
-    assert_eq!(names, ["docs/testing.md", "server/src/b.rs"]);
+        named("see `docs/internals/testing.md`, server/src/b.rs. Not x/c.rs, docs/*.md or client/server").collect();
+    assert_eq!(names, ["docs/internals/testing.md", "server/src/b.rs"]);
     let mut found = Vec::new();
     let mut look = |source: &Source, name: &str| {
         let beside = root().join(&source.path).parent().expect("it lies in a folder").join(name);

@@ -1,4 +1,4 @@
-//! Responses of a service with `Idempotency-Key` that can mean "try again later". `docs/decisions/0020` says when they
+//! Responses of a service with `Idempotency-Key` that can mean "try again later". `docs/internals/decisions/0020` says when they
 //! are the final answer to a call.
 
 /// Time in microseconds after which status 409 is the answer to a repeated call. The first attempt has ended by then.

@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 const EXEMPT_MAX: usize = 3;
 /// Number of pages that are tested concurrently. Each has three members of its own.
 const READERS: usize = 2;
-/// Time within which commands must end, even on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Time within which commands must end, even on a busy machine. The longest is a runbook that rewinds four databases.
+const PATIENCE: Duration = Duration::from_secs(180);
 
 /// Pages that do not run on the recommended installation, because their commands use clear text, start members of
 /// their own, turn authentication on, or call a shim without a token.
@@ -23,13 +23,13 @@ const ON_OPEN_CLUSTER: &[&str] = &[
     "README.md",
     "client/README.md",
     "docs/command-line.md",
-    "docs/discovery.md",
+    "docs/http-and-dns.md",
     "docs/from-etcd.md",
     "docs/guides/failover.md",
     "docs/guides/game-day.md",
     "docs/guides/restore.md",
     "docs/guides/second-site.md",
-    "docs/guides/services.md",
+    "docs/guides/durable-execution.md",
     "docs/guides/shim.md",
     "docs/guides/switchover.md",
     "docs/guides/three-sites.md",

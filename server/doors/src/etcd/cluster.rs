@@ -1,7 +1,7 @@
 //! The `Cluster` service: list and change the members.
 //!
 //! A new voter is added as a learner that becomes a voter automatically once it has caught up, so that adding one never
-//! endangers the quorum (see `docs/decisions`). etcd's clients expect a learner to stay one until it is promoted, so
+//! endangers the quorum (see `docs/internals/decisions`). etcd's clients expect a learner to stay one until it is promoted, so
 //! only members that an operator asked to stay learners are shown as such.
 
 use super::door::{EtcdCaller, EtcdDoor};

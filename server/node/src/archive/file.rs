@@ -1,4 +1,4 @@
-//! Files of an archive: names, descriptions and contents. `docs/archive-format.md` specifies them.
+//! Files of an archive: names, descriptions and contents. `docs/internals/archive-format.md` specifies them.
 //!
 //! A file is `body, description (JSON), length (u32), crc32 (u32), "OARLOCKA"`. The description comes last, so that a
 //! body can be written as it arrives, and a snapshot file is also a saved snapshot.

@@ -8,7 +8,7 @@
 //! Messages of one member arrive in order. Some may be lost, and consensus then sends them again. A snapshot never
 //! delays messages, and a slow peer does not affect the others. If the other side belongs to another cluster, uses
 //! another protocol or sends invalid data, only that connection is closed, the reason is logged, and the other side
-//! gets it as well. `docs/decisions/0002-peer-transport.md` explains why this is not gRPC.
+//! gets it as well. `docs/internals/decisions/0002-peer-transport.md` explains why this is not gRPC.
 //!
 //! Modules in reading order: [`frame`], [`handshake`], [`inbox`], `outgoing`, `admission`, `listener`,
 //! `snapshot_send`, `snapshot_receive`, [`transport`], [`traffic`], [`probe`], [`empty_member`], `round_trips`,

@@ -3,7 +3,7 @@
 //! delay.
 //!
 //! Sources: Burrows, "The Chubby lock service" (2006), section 2.4;
-//! `docs/decisions/0006-locks-in-the-state.md`.
+//! `docs/internals/decisions/0006-locks-in-the-state.md`.
 
 use super::exactly_once::Execution;
 use super::log_time::{EntryTime, measured_at_most};

@@ -2,7 +2,7 @@
 //! Only a leader that hands over may choose another waiter.
 //!
 //! Sources: Hunt et al., "ZooKeeper" (2010), section 2.4 (locks in order of arrival);
-//! `docs/decisions/0006-locks-in-the-state.md`.
+//! `docs/internals/decisions/0006-locks-in-the-state.md`.
 
 use super::{Checked, Violation};
 use crate::model::objects::{ClaimRequests, Objects};

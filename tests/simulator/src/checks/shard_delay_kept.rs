@@ -2,7 +2,7 @@
 //! other instances for the reassign delay, or without limit in a sticky pool. An operator may end both delays. The
 //! return of the instance ends the reassign delay.
 //!
-//! Sources: `docs/guides/sharding.md`; `docs/decisions/0007-pools.md`.
+//! Sources: `docs/guides/sharding.md`; `docs/internals/decisions/0007-pools.md`.
 
 use super::Violation;
 use crate::pool_record::TimedPoolEvent;

@@ -1,7 +1,7 @@
 //! Checks in true time that the target of a planned move gets the whole handoff timeout to prepare, and that no timeout
 //! cancels the move once the target is ready.
 //!
-//! Sources: `docs/guides/sharding.md`; `docs/decisions/0007-pools.md`.
+//! Sources: `docs/guides/sharding.md`; `docs/internals/decisions/0007-pools.md`.
 
 use super::Violation;
 use crate::pool_record::TimedPoolEvent;
