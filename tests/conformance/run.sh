@@ -80,7 +80,7 @@ tools() { # suite
     python) echo python3 ;;
     node) echo node npm ;;
     jetcd) echo java javac mvn ;;
-    examples) echo go python3 node npm java javac mvn ;;
+    examples) echo go python3 node java javac mvn ;;
     *) echo "suite-$1" ;;
   esac
 }
@@ -91,23 +91,6 @@ go_build() { # directory of the module, package, output
 
 # A program with a fixed version is built only once.
 go_build_once() { [ -x "$3" ] || go_build "$@"; }
-
-# Runs the programs of docs/languages.md, each with the client of its suite. Each program acquires a lock, writes under
-# it, and reports that.
-examples() {
-  example go main.go env -C "$here/go" go run
-  example python main.py "$cache/python/bin/python"
-  example js main.js env NODE_PATH="$cache/node/node_modules" node
-  example java Main.java java -cp "$cache/jetcd/lib/*"
-  echo "1..4"
-}
-example() { # language, file, command that runs it
-  local language=$1 file=$scratch/$2 said
-  shift 2
-  sed -n "/^\`\`\`$language\$/,/^\`\`\`\$/p" "$here/../../docs/languages.md" | sed '1d;$d' >"$file"
-  said=$(OARLOCK_ENDPOINTS=$endpoints timeout 120 "$@" "$file" 2>&1 | tail -n 1)
-  case $said in "written: "[Tt]rue) echo "ok $language" ;; *) echo "FAIL $language: $said" ;; esac
-}
 
 # Prints why a suite cannot run with these options, or nothing if it can.
 unfit() { # suite
@@ -150,7 +133,7 @@ prepare() { # suite
         { [ -d "$cache/jetcd/lib" ] || (cd "$here/jetcd" && mvn -q -B "-Dbuild=$cache/jetcd" \
           dependency:copy-dependencies "-DoutputDirectory=$cache/jetcd/lib"); } &&
         javac -d "$cache/jetcd/classes" -cp "$cache/jetcd/lib/*" "$here"/jetcd/src/main/java/conformance/*.java ;;
-    examples) prepare python && prepare node && prepare jetcd ;;
+    examples) prepare jetcd ;;
   esac 2>&1
 }
 
@@ -184,7 +167,7 @@ run_suite() { # suite, server, directory of the running cluster
       env -u REQUESTS_CA_BUNDLE -u CURL_CA_BUNDLE "$cache/python/bin/python" "$here/python/suite.py" "$endpoints" ;;
     node) NODE_PATH=$cache/node/node_modules node "$here/node/suite.js" "$endpoints" ;;
     jetcd) java -cp "$cache/jetcd/classes:$cache/jetcd/lib/*" conformance.Suite "$endpoints" ;;
-    examples) examples ;;
+    examples) "$here/examples.sh" "$3" "$cache/jetcd/lib" ;;
   esac 2>"$results/$1-$2.err"
 }
 

@@ -9,7 +9,7 @@ SCRATCH=$(mktemp -d)
 trap 'rm -rf "$SCRATCH"' EXIT
 export SCRATCH PATH="$SCRATCH:$PATH"
 ENDPOINTS=$("$here/cluster.sh" endpoints "$cluster")
-# etcdctl 3.4 puts the scheme of an endpoint into a header where HTTP/2 allows none (docs/compatibility.md).
+# etcdctl 3.4 puts the scheme of an endpoint into a header where HTTP/2 allows none (docs/from-etcd.md).
 case $etcdctl in */3.4/*) ENDPOINTS=$(sed 's,https*://,,g' <<<"$ENDPOINTS") ;; esac
 # A command that has its own endpoints must not get others from the environment.
 cat >"$SCRATCH/etcdctl" <<END
