@@ -6,6 +6,7 @@ use super::queue::{MS, SECOND};
 use super::world::{ProcessId, SimEvent, World};
 use oarlock_node::io::CoreInput;
 use oarlock_node::request::MemberRequest;
+use oarlock_types::Command;
 
 impl World {
     /// Sends a request over a connection.
@@ -22,6 +23,16 @@ impl World {
             Some(at) if !found.broken => self.queue.at(at, SimEvent::Ask { conn, tag, request }),
             _ => self.break_conn(conn),
         }
+    }
+
+    /// Delivers a request that the network has held. A session that it opens lives from now on.
+    pub(super) fn release_request(&mut self, request: MemberRequest) {
+        if let MemberRequest::Write(write) = &request
+            && let Command::OpenSession(open) = &write.command
+        {
+            self.signs.insert(open.principal.clone(), self.queue.now());
+        }
+        self.anonymous(request);
     }
 
     /// Returns the log time as a client could estimate it, while every running member has one.

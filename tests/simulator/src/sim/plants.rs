@@ -47,7 +47,7 @@ const SITES: &str = "sites";
 const POOLS: &str = "pools";
 
 /// List of all deliberate bugs.
-pub const ALL: [PlantedBug; 98] = [
+pub const ALL: [PlantedBug; 99] = [
     found_by_seeds("skip_sync", "storage", "the log is not synced"),
     found_by_seeds(
         "answer_before_persist",

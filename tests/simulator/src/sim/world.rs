@@ -238,7 +238,7 @@ impl World {
                 self.snapshot_arrives(from, to, checkpoint, message);
             }
             SimEvent::Ask { conn, tag, request } => self.request_arrives(conn, tag, request),
-            SimEvent::HeldRequest(request) => self.anonymous(request),
+            SimEvent::HeldRequest(request) => self.release_request(request),
             SimEvent::Answer { conn, tag, result } => {
                 self.trace.note(format_args!("answer {conn}.{tag} {result:?}"));
                 self.hand_answered(conn, tag, &result);
