@@ -274,12 +274,12 @@ offline: setup-tests #t tills sell through losses of a site, and minutes without
 
 outages: setup-optimized setup-tests #m how long nothing can be written: after 50 losses of the leader, and under each fault beside etcd
 	$(BUILD) $(SERVED) --bin oarlock-jepsen
-	$(BIN)/oarlock-jepsen failover --page docs/benchmarks/failover.md
+	$(BIN)/oarlock-jepsen failover
 	./jepsen/outages.sh $(BIN)
 
-sites: setup-optimized setup-tests #m two sites with 50 ms between them: lag, switchovers, 50 kills of a site: docs/benchmarks/sites.md
+sites: setup-optimized setup-tests #m two sites with 50 ms between them: lag, switchovers, 50 kills of a site
 	$(BUILD) $(SERVED) --bin oarlock-jepsen
-	$(BIN)/oarlock-jepsen sites --page docs/benchmarks/sites.md
+	$(BIN)/oarlock-jepsen sites
 
 recovery: export OARLOCK_REQUIRE = all
 recovery: setup-tests #t whole failovers with PostgreSQL by one command, timed, and with kills at every step: docs/runbooks.md
@@ -299,38 +299,38 @@ bench: build #m first figures: Oarlock by itself on the work of `make compare`, 
 micro: setup-optimized #m how long single pieces of a member's work take, such as applying 100 puts
 	cargo bench --locked --workspace --bench time
 
-compare: fast #m Oarlock, etcd and ZooKeeper in one run, for 20 minutes: docs/benchmarks/compare.md
+compare: fast #m Oarlock, etcd and ZooKeeper in one run, for 20 minutes
 	@./bench/compare $(FAST)
 
-scale: fast #m how Oarlock and etcd grow with keys, clients, watchers, sessions: docs/benchmarks/scale.md
+scale: fast #m how Oarlock and etcd grow with keys, clients, watchers, sessions
 	@./bench/scale $(FAST)
 
-lists: fast #m what it costs to list many keys in pages, also through Kubernetes: docs/benchmarks/lists.md
+lists: fast #m what it costs to list many keys in pages, also through Kubernetes
 	@./bench/lists $(FAST)
 
 archive: MEASURED_EXAMPLE = power_cut
-archive: setup-tests fast #m age and cost of an archive, kills, time of a restore, 25 minutes: docs/benchmarks/archive.md
+archive: setup-tests fast #m age and cost of an archive, kills, time of a restore, 25 minutes
 	@./bench/archive $(FAST)
 
 tail: MEASURED = --bin oarlock-jepsen
-tail: setup-tests fast #m the slowest calls beside other work, and with a slow member: tail.md and slow-member.md
+tail: setup-tests fast #m the slowest calls beside other work, and with a slow member
 	@./bench/tail $(FAST)
-	$(FAST)/oarlock-jepsen slow-member --page docs/benchmarks/slow-member.md
+	$(FAST)/oarlock-jepsen slow-member
 
-tls: fast #m what TLS costs Oarlock and etcd, 5 minutes: docs/benchmarks/tls.md
+tls: fast #m what TLS costs Oarlock and etcd, 5 minutes
 	@./bench/tls $(FAST)
 
 clients: MEASURED = --bin load-etcd-client
-clients: fast #m ordinary load, etcd-client and clientv3 on Oarlock and etcd, 4 minutes: docs/benchmarks/clients.md
+clients: fast #m ordinary load, etcd-client and clientv3 on Oarlock and etcd, 4 minutes
 	@./bench/clients $(FAST)
 
 transfers: MEASURED = --bin transfers --bin pipeline
-transfers: setup-tests fast #m what it costs to change two databases at once, beside Narayana: docs/benchmarks/atomic.md
+transfers: setup-tests fast #m what it costs to change two databases at once, beside Narayana
 	@./bench/atomic $(FAST)
 
 pace: MEASURED = --bin transfers
 pace: MEASURED_EXAMPLE = pace
-pace: setup-tests fast #m what it costs a service that calls others to be replicated, beside DBOS: docs/benchmarks/services.md
+pace: setup-tests fast #m what it costs a service that calls others to be replicated, beside DBOS
 	@./bench/services $(FAST)
 
 clean: #o remove what the build made (also RocksDB)

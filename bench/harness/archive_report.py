@@ -1,4 +1,4 @@
-"""Writes the sections of docs/benchmarks/archive.md. Each part of `bench/archive` replaces only its own."""
+"""Writes the sections of archive.md. Each part of `bench/archive` replaces only its own."""
 
 import re
 import statistics

@@ -1,4 +1,4 @@
-//! Checks that the figures in the README are equal to those of the pages to which it links.
+//! Checks that the figures in the README are equal to those of `docs/performance.md`.
 
 use oarlock_tests::root;
 use std::fs::read_to_string;
@@ -17,26 +17,24 @@ fn number(cell: &str) -> f64 {
 #[test]
 fn the_readme_has_the_figures_of_the_comparison() {
     let read = |name: &str| read_to_string(root().join(name)).expect("the file is in the tree");
-    let clients = read("docs/benchmarks/clients.md");
+    let page = read("docs/performance.md");
     let ratios = |work: &str| {
-        let ratio = |library| number(row(&clients, &format!("{work} | 64 | `{library}`"))[3]);
+        let ratio = |library| number(row(&page, &format!("{work} | `{library}`"))[4]);
         let [rust, go] = ["etcd-client", "clientv3"].map(ratio);
         format!("{:.1} to {:.1}", rust.min(go), rust.max(go))
     };
-    let failover = read("docs/benchmarks/failover.md");
     let faults = ["freeze", "partition", "power-cut"];
-    let longest_ms = faults.map(|fault| number(row(&failover, fault)[5])).into_iter().fold(0.0, f64::max);
+    let longest_ms = faults.map(|fault| number(row(&page, fault)[3])).into_iter().fold(0.0, f64::max);
     let with_library = longest_ms / 1000.0;
-    let outages = read("docs/benchmarks/outages.md");
     let faults = ["kill-leader", "pause-leader", "partition-leader"];
-    let through_etcd = faults.map(|fault| number(row(&outages, fault)[4])).into_iter().fold(0.0, f64::max);
+    let through_etcd = faults.map(|fault| number(row(&page, fault)[2])).into_iter().fold(0.0, f64::max);
 
     let text = read("README.md").split_whitespace().collect::<Vec<_>>().join(" ");
     for figure in [
         format!("{} times as many writes per second as etcd", ratios("put")),
         format!("{} times as many linearizable reads", ratios("get, linearizable")),
-        format!("[about {with_library:.1} s](docs/benchmarks/failover.md)"),
-        format!("[about {through_etcd:.1} s](docs/benchmarks/outages.md)"),
+        format!("[about {with_library:.1} s](docs/performance.md"),
+        format!("[about {through_etcd:.1} s](docs/performance.md"),
     ] {
         assert!(text.contains(&figure), "the benchmarks say, and the README does not: {figure}");
     }

@@ -1,5 +1,5 @@
 //! `oarlock-jepsen sites`: measures and checks two sites of three members with a slow link between them.
-//! `docs/benchmarks/sites.md` describes each measurement.
+//! `docs/internals/benchmarks.md` describes each measurement.
 //!
 //! | module | holds |
 //! | --- | --- |
@@ -74,7 +74,7 @@ pub struct SiteMeasurements {
     /// catch-up: number of writes while the link is cut.
     #[arg(long, default_value_t = 3_600_000, value_parser = value_parser!(u64).range(1..))]
     missed_writes: u64,
-    /// Replace the results of these measurements in this page: docs/benchmarks/sites.md.
+    /// Replace the results of these measurements in this page, each between `<!-- NAME -->` and `<!-- end -->`.
     #[arg(long)]
     page: Option<PathBuf>,
     #[command(flatten)]
