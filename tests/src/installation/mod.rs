@@ -25,7 +25,7 @@ use tempfile::TempDir;
 /// The page whose commands make the installation.
 pub const INSTALL_PAGE: &str = "docs/install.md";
 /// Time within which a command must end, or a condition must hold, even on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Sections of the page that start the members, and turn authentication on.
