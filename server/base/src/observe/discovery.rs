@@ -24,6 +24,8 @@ pub enum ServiceCall {
     Alive,
     /// Deregisters an instance.
     Deregister,
+    /// Reads the leader of an election.
+    Leader,
     /// Requests of other kinds.
     Other,
 }
@@ -38,6 +40,7 @@ impl ServiceCall {
             Self::Register => "register",
             Self::Alive => "alive",
             Self::Deregister => "deregister",
+            Self::Leader => "leader",
             Self::Other => "other",
         }
     }

@@ -10,6 +10,7 @@
 //! | `PUT /v1/services/SERVICE/INSTANCE` | registers an instance, or changes or renews its registration |
 //! | `PUT /v1/services/SERVICE/INSTANCE/alive` | heartbeat, optionally with the instance's health |
 //! | `DELETE /v1/services/SERVICE/INSTANCE` | deregisters an instance |
+//! | `GET /v1/leaders/ELECTION` | returns the leader of an election |
 //!
 //! Responses come from this member's [`Cache`] unless the request has `?consistency=linearizable`. While
 //! authentication is enabled, the caller needs permission to read or write the registry's keys, as in every
@@ -18,6 +19,7 @@
 mod body;
 mod error;
 mod heartbeat;
+mod leaders;
 mod list;
 mod parameters;
 mod proof;
@@ -45,7 +47,7 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tonic::metadata::MetadataMap;
 
-/// Prefix of all paths.
+/// Prefix of the paths of services.
 const ROOT: &str = "/v1/services";
 /// Largest number of waiting requests and streams on this member.
 const WAITING_MAX: usize = 10_000;
@@ -77,6 +79,9 @@ impl ServiceApi {
 
     /// Routes of the API.
     pub fn routes(self: Arc<Self>) -> Router {
+        let leaders = Router::new()
+            .route("/v1/leaders/{*election}", get(leaders::leader).fallback(leaders::wrong_method))
+            .with_state(self.clone());
         let below = Router::new()
             .route("/", get(list::list))
             .route("/{service}", get(resolve::service))
@@ -88,7 +93,7 @@ impl ServiceApi {
             .fallback(nothing_here)
             .method_not_allowed_fallback(wrong_method)
             .with_state(self);
-        Router::new().nest(ROOT, below)
+        leaders.nest(ROOT, below)
     }
 
     /// Returns the caller that the headers authenticate.

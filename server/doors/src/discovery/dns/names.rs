@@ -5,6 +5,7 @@
 //! | `SERVICE.service`, `_SERVICE._tcp`, `_SERVICE._udp` | a service |
 //! | `ZONE.zone.SERVICE.service` | a service, instances of the failure domain `ZONE` first |
 //! | `INSTANCE.SERVICE.instance` | one instance |
+//! | `ELECTION.leader` | the leader of an election |
 //! | `ns` | this server |
 
 use hickory_proto::rr::Name;
@@ -43,6 +44,11 @@ pub enum NameMeaning {
         /// Name of the instance.
         instance: String,
     },
+    /// The leader of an election.
+    Leader {
+        /// Name of the election.
+        election: String,
+    },
     /// A name that does not exist.
     Nothing,
 }
@@ -64,7 +70,8 @@ fn within(labels: &[&str]) -> NameMeaning {
     match labels {
         [] => NameMeaning::Apex,
         ["ns"] => NameMeaning::Server,
-        ["service" | "instance" | "_tcp" | "_udp"] => NameMeaning::EmptyNonTerminal,
+        ["service" | "instance" | "leader" | "_tcp" | "_udp"] => NameMeaning::EmptyNonTerminal,
+        [election, "leader"] if is_name(election) => NameMeaning::Leader { election: own(election) },
         [service, "service"] if is_name(service) => {
             NameMeaning::Service { service: own(service), zone: None }
         }

@@ -2,17 +2,32 @@
 //! counts the results.
 
 use super::rates::Rates;
-use super::reply::{self, DnsTransport};
+use super::reply::{self, DnsTransport, ZoneSource};
 use super::zone::{RegisteredServices, Zone};
 use crate::discovery::cache::Cache;
+use crate::discovery::leader::read_leader;
+use futures::future::BoxFuture;
 use hickory_proto::op::ResponseCode;
 use oarlock_base::observe::discovery::DiscoveryCounts;
 use oarlock_base::open_files::OpenFileLimits;
 use oarlock_node::handle::Handle;
+use oarlock_node::request::Consistency;
+use oarlock_types::Caller;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::Semaphore;
+
+/// Largest number of queries that wait for the member to read a leader. Further ones get SERVFAIL.
+const LEADER_READS_MAX: usize = 256;
+
+/// The reply to a packet, which is `None` if the packet gets none.
+pub enum DnsOutcome {
+    /// The reply is known.
+    Ready(Option<Vec<u8>>),
+    /// The member has to read a leader first.
+    AfterRead(BoxFuture<'static, Option<Vec<u8>>>),
+}
 
 /// Answers DNS queries from the cache.
 pub struct DnsResponder {
@@ -24,6 +39,7 @@ pub struct DnsResponder {
     rates: Rates,
     counts: DiscoveryCounts,
     connections: Arc<Semaphore>,
+    leader_reads: Arc<Semaphore>,
 }
 
 impl DnsResponder {
@@ -44,6 +60,7 @@ impl DnsResponder {
             rates: Rates::new(Instant::now()),
             counts,
             connections,
+            leader_reads: Arc::new(Semaphore::new(LEADER_READS_MAX)),
         })
     }
 
@@ -57,21 +74,52 @@ impl DnsResponder {
         &self.connections
     }
 
-    /// Returns the reply to a packet, or `None` if the packet gets none.
-    pub fn answer(&self, packet: &[u8], from: IpAddr, transport: DnsTransport) -> Option<Vec<u8>> {
+    /// Answers a packet.
+    pub fn answer(self: &Arc<Self>, packet: &[u8], from: IpAddr, transport: DnsTransport) -> DnsOutcome {
         if !self.rates.admit(from, Instant::now()) {
             self.counts.query("none", "limited");
-            return None;
+            return DnsOutcome::Ready(None);
         }
-        let source = if self.handle.auth_enabled() && !self.anonymous {
+        let source = self.source();
+        let Some(election) = source.ok().flatten().and_then(|zone| zone.election_in(packet)) else {
+            return DnsOutcome::Ready(self.reply(packet, transport, source, None));
+        };
+        let Ok(permit) = self.leader_reads.clone().try_acquire_owned() else {
+            return DnsOutcome::Ready(self.reply(packet, transport, Err(ResponseCode::ServFail), None));
+        };
+        let responder = self.clone();
+        let packet = packet.to_vec();
+        DnsOutcome::AfterRead(Box::pin(async move {
+            let read = read_leader(&responder.handle, &Caller::Server, &election, Consistency::Serializable);
+            let (source, value) = match read.await {
+                Ok(leader) => (responder.source(), leader.map(|leader| leader.value)),
+                Err(_) => (Err(ResponseCode::ServFail), None),
+            };
+            drop(permit);
+            responder.reply(&packet, transport, source, value.as_deref())
+        }))
+    }
+
+    /// Returns the zone, if queries may be answered from it now.
+    fn source(&self) -> ZoneSource<'_> {
+        if self.handle.auth_enabled() && !self.anonymous {
             Ok(None)
         } else if self.cache.is_loaded() && !self.handle.is_outdated() {
             Ok(Some(&self.zone))
         } else {
             Err(ResponseCode::ServFail)
-        };
+        }
+    }
+
+    fn reply(
+        &self,
+        packet: &[u8],
+        transport: DnsTransport,
+        source: ZoneSource<'_>,
+        leader: Option<&[u8]>,
+    ) -> Option<Vec<u8>> {
         let of = |service: &str| self.cache.service(service).instances;
-        let registered = RegisteredServices { of: &of, revision: self.cache.revision().get() };
+        let registered = RegisteredServices { of: &of, revision: self.cache.revision().get(), leader };
         let reply = reply::reply(packet, transport, source, &registered, &mut rand::rng());
         self.counts.query(reply.kind, reply.result);
         Some(reply.packet).filter(|packet| !packet.is_empty())

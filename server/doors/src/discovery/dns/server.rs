@@ -2,7 +2,9 @@
 
 use super::datagrams::Datagrams;
 use super::reply::DnsTransport;
-use super::responder::DnsResponder;
+use super::responder::{DnsOutcome, DnsResponder};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use oarlock_base::net::NetStream;
 use oarlock_base::net::listen::{Protocol, TransportSecurity, accept, bind_all};
 use oarlock_base::tasks::Tasks;
@@ -60,15 +62,28 @@ impl Sockets {
 
 async fn datagrams(socket: Datagrams, desk: Arc<DnsResponder>) {
     let mut buffer = [0; QUERY_BYTES_MAX];
+    // Queries for leaders wait here, so that they do not hold up others.
+    let mut waiting = FuturesUnordered::new();
     loop {
-        match socket.receive(&mut buffer).await {
-            Ok((length, way)) => {
-                if let Some(reply) = desk.answer(&buffer[..length], way.from.ip(), DnsTransport::Udp) {
-                    // An error can be ignored: clients without a reply ask again.
-                    let _ = socket.answer(&reply, &way);
+        let (reply, way) = tokio::select! {
+            Some(answered) = waiting.next(), if !waiting.is_empty() => answered,
+            received = socket.receive(&mut buffer) => {
+                let Ok((length, way)) = received else {
+                    tokio::time::sleep(PAUSE).await;
+                    continue;
+                };
+                match desk.answer(&buffer[..length], way.from.ip(), DnsTransport::Udp) {
+                    DnsOutcome::Ready(reply) => (reply, way),
+                    DnsOutcome::AfterRead(reply) => {
+                        waiting.push(reply.map(move |reply| (reply, way)));
+                        continue;
+                    }
                 }
             }
-            Err(_) => tokio::time::sleep(PAUSE).await,
+        };
+        if let Some(reply) = reply {
+            // An error can be ignored: clients without a reply ask again.
+            let _ = socket.answer(&reply, &way);
         }
     }
 }
@@ -88,7 +103,7 @@ impl Protocol for Queries {
 }
 
 /// Answers the queries of a TCP connection one after the other. The length of a message precedes it.
-async fn connection(stream: io::Result<NetStream>, from: IpAddr, desk: &DnsResponder) -> io::Result<()> {
+async fn connection(stream: io::Result<NetStream>, from: IpAddr, desk: &Arc<DnsResponder>) -> io::Result<()> {
     let mut stream = stream?;
     let mut buffer = [0; QUERY_BYTES_MAX];
     loop {
@@ -100,7 +115,11 @@ async fn connection(stream: io::Result<NetStream>, from: IpAddr, desk: &DnsRespo
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the query is too long"));
         };
         timeout(PATIENCE, stream.read_exact(query)).await??;
-        let Some(reply) = desk.answer(query, from, DnsTransport::Tcp) else { return Ok(()) };
+        let reply = match desk.answer(query, from, DnsTransport::Tcp) {
+            DnsOutcome::Ready(reply) => reply,
+            DnsOutcome::AfterRead(reply) => reply.await,
+        };
+        let Some(reply) = reply else { return Ok(()) };
         let length = u16::try_from(reply.len()).map_err(io::Error::other)?;
         let framed = [&length.to_be_bytes()[..], &reply].concat();
         timeout(PATIENCE, stream.write_all(&framed)).await??;

@@ -52,7 +52,7 @@ fn query(name: &str, kind: RecordType) -> Message {
 fn send(packet: &[u8], transport: DnsTransport, dns: Dns, web: &Arc<Instances>) -> DnsReply {
     let zone = Zone::new(dns, vec![IpAddr::from([127, 0, 0, 1])]);
     let of = |service: &str| if service == "web" { web.clone() } else { Arc::default() };
-    let registered = RegisteredServices { of: &of, revision: 77 };
+    let registered = RegisteredServices { of: &of, revision: 77, leader: None };
     reply::reply(packet, transport, Ok(Some(&zone)), &registered, &mut StdRng::seed_from_u64(1))
 }
 

@@ -3,10 +3,11 @@
 use super::names::{self, NameMeaning};
 use super::records;
 use crate::discovery::filter::{Filter, WantedHealth};
+use crate::discovery::leader::leader_address;
 use crate::discovery::roster::{Instances, Roster};
 use crate::discovery::table::InstanceEntry;
-use hickory_proto::op::{Query, ResponseCode};
-use hickory_proto::rr::rdata::{HINFO, NS, SOA, SRV};
+use hickory_proto::op::{Message, Query, ResponseCode};
+use hickory_proto::rr::rdata::{CNAME, HINFO, NS, SOA, SRV};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use oarlock_base::config::Dns;
 use rand::Rng;
@@ -15,6 +16,8 @@ use std::sync::Arc;
 
 /// TTL of the zone's own records in seconds.
 const APEX_TTL: u32 = 3600;
+/// The label `leader` as it is encoded in a query.
+const LEADER_LABEL: &[u8] = b"\x06leader";
 
 /// The answer to a question.
 #[derive(Debug, Default)]
@@ -45,12 +48,25 @@ pub struct RegisteredServices<'r> {
     pub of: &'r dyn Fn(&str) -> Arc<Instances>,
     /// Revision of the registry. Its low 32 bits are the zone's serial number.
     pub revision: u64,
+    /// Value of the leader, if the question is for an election that has one.
+    pub leader: Option<&'r [u8]>,
 }
 
 impl Zone {
     /// Creates a zone, with the addresses of this server.
     pub fn new(options: Dns, servers: Vec<IpAddr>) -> Self {
         Self { domain: options.domain.clone(), options, servers }
+    }
+
+    /// Returns the election whose leader a query asks for, if it asks for one.
+    pub fn election_in(&self, packet: &[u8]) -> Option<String> {
+        // Most queries are for services. This test keeps them from being decoded twice.
+        if !packet.windows(LEADER_LABEL.len()).any(|label| label.eq_ignore_ascii_case(LEADER_LABEL)) {
+            return None;
+        }
+        let message = Message::from_vec(packet).ok()?;
+        let meaning = names::name_meaning(message.queries.first()?.name(), &self.domain)?;
+        if let NameMeaning::Leader { election } = meaning { Some(election) } else { None }
     }
 
     /// Answers a question.
@@ -86,6 +102,7 @@ impl Zone {
             NameMeaning::Instance { service, instance } => {
                 (registered.of)(service).get(instance).map(|entry| self.instance(asked, service, entry))
             }
+            NameMeaning::Leader { .. } => registered.leader.map(|value| self.leader(asked, value)),
         }
         .unwrap_or(DnsAnswer { code: ResponseCode::NXDomain, ..DnsAnswer::default() });
         if answer.code == ResponseCode::NoError && asked.query_type() == RecordType::ANY {
@@ -222,6 +239,26 @@ impl Zone {
         answer
     }
 
+    /// Answers with the address in a leader's value. Other values are not published, because DNS has no logins.
+    fn leader(&self, asked: &Query, value: &[u8]) -> DnsAnswer {
+        let mut answer = DnsAnswer::default();
+        let Some(instance) = leader_address(value) else { return answer };
+        let record = |data| Record::from_rdata(asked.name().clone(), self.ttl(), data);
+        match instance.address.parse() {
+            Ok(ip) if asked.query_type() == RecordType::SRV && instance.port != 0 => {
+                answer.answers.push(record(RData::SRV(SRV::new(0, 1, instance.port, asked.name().clone()))));
+                answer.additionals.push(record(records::address(ip)));
+            }
+            Ok(ip) => answer.answers = self.matching(asked, vec![records::address(ip)], self.ttl()),
+            // A name with a CNAME record has no other records.
+            Err(_) => {
+                let alias = records::host(&instance.address).map(|host| RData::CNAME(CNAME(host)));
+                answer.answers.extend(alias.map(record));
+            }
+        }
+        answer
+    }
+
     fn instance(&self, asked: &Query, service: &str, entry: &Arc<InstanceEntry>) -> DnsAnswer {
         let instance = &entry.instance;
         let answers = match (instance.address.parse(), records::host(&instance.address)) {
@@ -234,7 +271,7 @@ impl Zone {
             }
             // A name with a CNAME record has no other records.
             (Err(_), Some(host)) => {
-                let alias = hickory_proto::rr::rdata::CNAME(host);
+                let alias = CNAME(host);
                 vec![Record::from_rdata(asked.name().clone(), self.ttl(), RData::CNAME(alias))]
             }
             (Err(_), None) => Vec::new(),
