@@ -1,6 +1,6 @@
 //! elect: runs a command while leading, and shows who leads.
 
-use super::{lock, lock_admin};
+use super::{etcd_holders, lock, lock_admin};
 use crate::args::{CommonArgs, ElectVerb, HoldArgs};
 use crate::child::{self, CommandEnd, CommandSpec};
 use crate::error::CommandError;
@@ -9,7 +9,7 @@ use crate::output::{self, insert_bytes, print_json, say};
 use crate::stop::StopSignal;
 use futures::StreamExt;
 use oarlock_client::lock::ObjectKind;
-use oarlock_client::{Error, Leader, Leadership, Observed, Session};
+use oarlock_client::{Client, Error, Leader, Leadership, Observed, Session};
 use serde_json::{Map, Value, json};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -147,14 +147,27 @@ fn has_passing_cause(error: &Error) -> bool {
 }
 
 async fn leader(common: &CommonArgs, name: String) -> Result<ExitCode, CommandError> {
-    let nobody = || CommandError::NotFound(format!("nobody leads {name:?}"));
-    let leader = common.connect().await?.election(name.clone()).leader().await?.ok_or_else(nobody)?;
+    let client = common.connect().await?;
+    let Some(leader) = client.election(name.clone()).leader().await? else {
+        return Err(not_found(&client, &name, format!("nobody leads {name:?}")).await);
+    };
+    lock_admin::warn_of_etcd_queue(&client, &name).await;
     print_observed(common, &Observed::Leader(leader));
     Ok(ExitCode::SUCCESS)
 }
 
+/// Creates the error for an election without a leader. It names a leader that uses etcd's API instead, if there is one.
+async fn not_found(client: &Client, name: &str, message: String) -> CommandError {
+    CommandError::NotFound(match etcd_holders::describe_holder(client, name).await {
+        Some(holder) => format!("nobody leads {name:?} through Oarlock's API, but {holder}"),
+        None => message,
+    })
+}
+
 async fn observe(common: &CommonArgs, name: String) -> Result<ExitCode, CommandError> {
-    let mut observed = common.connect().await?.election(name).observe();
+    let client = common.connect().await?;
+    lock_admin::warn_of_etcd_queue(&client, &name).await;
+    let mut observed = client.election(name).observe();
     while let Some(seen) = observed.next().await {
         print_observed(common, &seen?);
     }
@@ -165,12 +178,18 @@ async fn ls_elections(common: &CommonArgs) -> Result<ExitCode, CommandError> {
     let client = common.connect().await?;
     let mut elections = client.locks().list("").await?;
     elections.retain(|object| object.kind == ObjectKind::Election);
-    lock_admin::print_objects(common, &client, &elections, "there are no elections").await
+    lock_admin::print_objects(common, &client, &elections, "there are no elections").await?;
+    etcd_holders::mention_holders(&client, "").await;
+    Ok(ExitCode::SUCCESS)
 }
 
 async fn ls(common: &CommonArgs, name: String) -> Result<ExitCode, CommandError> {
-    let nobody = || CommandError::NotFound(format!("the election {name:?} has no leader and no candidates"));
-    let object = common.connect().await?.locks().describe(name.clone()).await?.ok_or_else(nobody)?;
+    let client = common.connect().await?;
+    let Some(object) = client.locks().describe(name.clone()).await? else {
+        let message = format!("the election {name:?} has no leader and no candidates");
+        return Err(not_found(&client, &name, message).await);
+    };
+    lock_admin::warn_of_etcd_queue(&client, &name).await;
     if common.is_json() {
         let all = object.holders.iter().chain(&object.withheld).chain(&object.queue);
         all.for_each(|place| print_json(&lock_admin::place_json(place)));

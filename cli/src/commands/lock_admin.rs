@@ -1,7 +1,7 @@
 //! Shows locks, semaphores and elections, and lets an operator take holds away.
 
 use super::listing::print_list;
-use super::lock;
+use super::{etcd_holders, lock};
 use crate::args::CommonArgs;
 use crate::error::CommandError;
 use crate::output::{escaped, escaped_line, insert_bytes, print_json, say, session_id, unix_ms};
@@ -11,7 +11,7 @@ use oarlock_client::lock::{
     Claim, Mode, ObjectInfo, ObjectKind, ObjectSummary, Place, PlaceState, Wait, WaitGraph,
 };
 use oarlock_client::wire::ErrorCode;
-use oarlock_client::{Client, Error, KeyValue, prefix};
+use oarlock_client::{Client, Error, prefix};
 use serde_json::{Map, Value, json};
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
@@ -31,8 +31,10 @@ pub async fn ls(common: &CommonArgs, prefix: String) -> Result<ExitCode, Command
         "" => "no lock is held".to_owned(),
         prefix => format!("no lock whose name begins with {prefix:?} is held"),
     };
-    let objects = client.locks().list(prefix).await?;
-    print_objects(common, &client, &objects, &if_empty).await
+    let objects = client.locks().list(prefix.clone()).await?;
+    print_objects(common, &client, &objects, &if_empty).await?;
+    etcd_holders::mention_holders(&client, &prefix).await;
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Prints a list of locks, semaphores or elections. In JSON, each has the claims of its holders.
@@ -41,14 +43,14 @@ pub async fn print_objects(
     client: &Client,
     objects: &[ObjectSummary],
     if_empty: &str,
-) -> Result<ExitCode, CommandError> {
+) -> Result<(), CommandError> {
     if common.is_json() {
         let documents = futures::stream::iter(objects).map(|object| summary_with_claims(client, object));
         let mut documents = documents.buffered(CONCURRENT_READS);
         while let Some(document) = documents.try_next().await? {
             print_json(&document);
         }
-        return Ok(ExitCode::SUCCESS);
+        return Ok(());
     }
     let mut rows = table::with_header(&["NAME", "KIND", "HOLDERS", "USED", "IN LOCK DELAY", "WAITING"]);
     for object in objects {
@@ -62,7 +64,7 @@ pub async fn print_objects(
         ]);
     }
     print_list(rows, &["IN LOCK DELAY", "USED"], if_empty);
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 async fn summary_with_claims(client: &Client, object: &ObjectSummary) -> Result<Value, Error> {
@@ -206,17 +208,12 @@ pub async fn warn_of_etcd_queue(client: &Client, name: &str) {
     let looking = client.range(prefix(first.clone())).keys_only().limit(ETCD_KEYS_MAX);
     // The warning is not essential. Missing permission or a slow answer must not hold up the command.
     let Ok(Ok(page)) = tokio::time::timeout(ETCD_TIMEOUT, looking).await else { return };
-    if page.records.iter().any(|record| is_etcd_claim(record, &first)) {
+    if page.records.iter().any(|record| etcd_holders::claimed_name(record) == Some(name.as_bytes())) {
         eprintln!(
             "CAUTION: a client of etcd holds {name:?} or waits for it (`etcdctl lock` or `elect`). Its queue is in \
              the keys under {first:?} and is not this one: both can be held at the same time"
         );
     }
-}
-
-/// True if a key is an entry in the queue of etcd's recipes: after the prefix comes its lease in hexadecimal.
-fn is_etcd_claim(record: &KeyValue, first: &str) -> bool {
-    record.owner != 0 && record.key == format!("{first}{:x}", record.owner)
 }
 
 fn summary_json(object: &ObjectSummary) -> Value {
@@ -284,15 +281,6 @@ fn details_json(object: &ObjectInfo, graph: Option<&WaitGraph>) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_key_of_etcds_queue_ends_in_its_lease() {
-        let of = |key: &'static str, owner| KeyValue { key: key.into(), owner, ..KeyValue::default() };
-        assert!(is_etcd_claim(&of("report/1f", 0x1f), "report/"));
-        assert!(
-            !is_etcd_claim(&of("report/1f", 0), "report/") && !is_etcd_claim(&of("report/x", 7), "report/")
-        );
-    }
 
     #[test]
     fn a_place_says_what_it_has_come_to() {

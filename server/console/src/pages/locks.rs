@@ -77,7 +77,7 @@ pub async fn list(visit: &Visit) -> PageResult<PageContent> {
             (tabs("Locks", &views))
             (listed)
             p.muted {
-                "This list lacks the locks of etcd's clients, which are keys. Search for such a lock's name, or look at the "
+                "This list lacks the locks and elections of etcd's clients, which are keys. Search for the name of one, or look at the "
                 a href=(page("sessions")) { "sessions" } ". The locks of ZooKeeper's clients are znodes, which no page shows."
             }
         },
