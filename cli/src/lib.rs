@@ -21,6 +21,7 @@ mod output;
 mod stop;
 mod table;
 mod text;
+mod toml_file;
 mod yaml;
 
 use args::{Arguments, Verb};
@@ -91,6 +92,9 @@ async fn run(arguments: Arguments) -> Result<ExitCode, CommandError> {
         Verb::Add(add) => kv::add(&common, add).await,
         Verb::Txn(txn) => txn::run(&common, txn).await,
         Verb::Watch(watch) => watch::run(&common, watch).await,
+        Verb::Render(render) => commands::render::run(&common, render).await,
+        Verb::Export(args) => commands::key_file::export::run(&common, args).await,
+        Verb::Import(args) => commands::key_file::import::run(&common, args).await,
         Verb::History(of) => history::run(&common, of).await,
         Verb::Restore(restore) => commands::restore::run(&common, restore).await,
         Verb::Session(verb) => session::run(&common, verb).await,

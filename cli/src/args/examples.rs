@@ -2,7 +2,6 @@
 //! empty cluster: `tests/white_box` runs them all.
 
 use clap::Command;
-use clap::builder::styling::Styles;
 
 /// Columns of the narrowest usual terminal, less the indentation. A line that wraps cannot be copied.
 #[cfg(test)]
@@ -25,6 +24,14 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
     ("doctor", &["oarlock doctor", "oarlock doctor --ignore open-access --output json"]),
     ("get", &["oarlock get /greeting", "oarlock get /greeting --long", "oarlock get --prefix /config/"]),
     ("ls", &["oarlock ls /config/", "oarlock ls --count"]),
+    ("export", &["oarlock export /config/ >config.json"]),
+    (
+        "import",
+        &[
+            "oarlock import config.json --prune --dry-run",
+            "oarlock export /config/ | oarlock import - --prefix /copy/",
+        ],
+    ),
     ("delete", &["oarlock delete /greeting", "oarlock delete --prefix /config/"]),
     ("cas", &["oarlock cas /owner 0 anna         # only if the key does not exist"]),
     ("add", &["oarlock add /visits", "oarlock add /stock -5"]),
@@ -34,6 +41,14 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
         &[
             "oarlock watch --prefix /config/   # until interrupted",
             "oarlock watch --prefix / --revision 1 --count 2",
+        ],
+    ),
+    (
+        "render",
+        &[
+            r#"echo 'port = {{ key("/config/port", default=80) }}' > app.conf.j2"#,
+            "oarlock render app.conf.j2 --to app.conf --once",
+            "oarlock render app.conf.j2 --to app.conf --reload date  # until interrupted",
         ],
     ),
     (
@@ -86,6 +101,8 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
         &[
             r#"oarlock once "report/$(date -u +%F)" -- echo 'one host does this today'"#,
             "oarlock once migration-7 --attempts 1 --keep forever -- echo 'never twice'",
+            r#"oarlock once "sync/$(date -u +%FT%R)" --overlap skip --quiet -- echo 'one run at a time'"#,
+            "oarlock once --list",
         ],
     ),
     ("semaphore", &["oarlock semaphore uploads 3 -- echo 'one of three at a time'"]),
@@ -387,14 +404,12 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
     ("completions", &["source <(oarlock completions bash)"]),
 ];
 
-/// Adds the examples to the help of the command and of its verbs.
+/// Adds the examples to the help of all verbs.
 pub fn add_to(command: Command) -> Command {
-    let command = command.mut_subcommands(|verb| {
+    command.mut_subcommands(|verb| {
         let name = verb.get_name().to_owned();
         with_examples(verb, &name)
-    });
-    let more = "For examples: oarlock COMMAND -h. For global options, such as --endpoints: oarlock --help";
-    command.after_help(more).after_long_help("For examples: oarlock COMMAND -h")
+    })
 }
 
 /// The examples in the help of a verb. A group of verbs without its own shows the first example of its first verbs,
@@ -417,12 +432,7 @@ fn with_examples(command: Command, words: &str) -> Command {
         let words = format!("{words} {}", verb.get_name());
         with_examples(verb, &words)
     });
-    let examples = examples_of(words);
-    let more = "For global options, such as --endpoints and --output: --help";
-    let heading = Styles::styled();
-    let heading = heading.get_header();
-    let examples = format!("{heading}Examples:{heading:#}\n  {}", examples.join("\n  "));
-    command.after_help(format!("{examples}\n\n{more}")).after_long_help(examples)
+    super::help::with_ending(command, words, &examples_of(words))
 }
 
 #[cfg(test)]

@@ -10,8 +10,10 @@ mod cluster;
 mod connection;
 mod doctor;
 mod examples;
+mod help;
 mod hints;
 mod journal;
+mod key_file;
 mod kv;
 mod lock;
 mod login;
@@ -23,6 +25,7 @@ mod plan;
 mod pool;
 mod quota;
 mod recipes;
+mod render;
 mod restore;
 mod runbook;
 mod service;
@@ -53,12 +56,13 @@ pub use examples::EXAMPLES;
 pub use journal::JournalVerb;
 #[cfg(feature = "atomic")]
 pub use journal::{JournalCheckArgs, JournalFileArgs};
+pub use key_file::{ExportArgs, ImportArgs};
 pub use kv::{AddArgs, CasArgs, DeleteArgs, GetArgs, HistoryArgs, LsArgs, PutArgs, TxnArgs, WatchArgs};
 pub use lock::{AcquireArgs, ElectVerb, HoldArgs, LockArgs, LockRunArgs, LockVerb, SemaphoreArgs};
 pub use login::{LoginArgs, ask_secretly, login_hint, typed_password_variable};
 pub use monitor::MonitorVerb;
 pub use name::NameVerb;
-pub use once::OnceArgs;
+pub use once::{OnceArgs, OverlapPolicy};
 pub use outbox::OutboxArgs;
 #[cfg(feature = "atomic")]
 pub use outbox::{OutboxVerb, RelayArgs};
@@ -66,6 +70,7 @@ pub use plan::ClusterPlanArgs;
 pub use pool::{PoolDrainArgs, PoolJoinArgs, PoolPlanArgs, PoolVerb};
 pub use quota::{QuotaKind, QuotaOfArgs, QuotaVerb, SetQuotaArgs};
 pub use recipes::{BarrierEnterArgs, BarrierVerb, QueueRunArgs, QueueVerb};
+pub use render::RenderArgs;
 pub use restore::PrefixRestoreArgs;
 pub use runbook::{RunbookRunArgs, RunbookStatusArgs, RunbookVerb};
 pub use service::{AgentArgs, RegisterArgs, ResolveArgs, ServiceVerb};
@@ -90,11 +95,8 @@ const ENDPOINTS_VARIABLE: &str = "OARLOCK_ENDPOINTS";
 const ENDPOINT_DEFAULT: &str = "127.0.0.1:2379";
 
 /// The command line of Oarlock, a coordination service.
-///
-/// Exit codes: 0 done, 1 local error, 2 wrong usage, 3 not found, 4 a condition is false,
-/// 5 refused, 6 not done and may be retried, 7 unknown whether it was done, 8 the session is lost.
 #[derive(Debug, Parser)]
-#[command(name = "oarlock", version, verbatim_doc_comment)]
+#[command(name = "oarlock", version)]
 pub struct Arguments {
     /// Options that all verbs take.
     #[command(flatten)]
@@ -215,6 +217,17 @@ pub enum Verb {
     Txn(TxnArgs),
     /// Print the changes of keys as they happen.
     Watch(WatchArgs),
+    /// Keep a file in step with keys, services and leaders.
+    Render(RenderArgs),
+    /// Write the keys below a prefix to standard output, as JSON.
+    ///
+    /// The keys are of one revision, sorted, and one on each line. Keys with a session or a time to live are left out.
+    Export(ExportArgs),
+    /// Write the keys of a file into the cluster.
+    ///
+    /// Checks the whole file first, and prints each key that it changes. Keys with a session or a time to live are
+    /// never changed. The writes are not one transaction: if the command stops, repeat it.
+    Import(ImportArgs),
     /// Show how keys changed, when, and who changed them.
     History(HistoryArgs),
     /// Undo changes: put the keys below a prefix back to an earlier time.
@@ -297,6 +310,15 @@ pub enum Verb {
     #[command(subcommand)]
     Certs(CertsVerb),
     /// Write the certificates and settings for a new cluster with TLS.
+    ///
+    /// Connects to nothing. The directory gets an archive for each member, a settings file for each user, the script
+    /// roles.sh, and ca.key, which you must keep secret and never copy to a member.
+    ///
+    /// Your own settings file gets a context. If the file has no other cluster, oarlock then connects to this one, and
+    /// no longer to 127.0.0.1.
+    ///
+    /// You can run the command again with the same members, for example to add users. It keeps the CA, renews only
+    /// certificates that expire soon, and never changes what your settings file already contains.
     Plan(ClusterPlanArgs),
     /// Hand leadership to another member.
     MoveLeader(MoveLeaderArgs),
@@ -323,7 +345,7 @@ pub enum Verb {
 
 /// The whole command line as clap describes it, with examples.
 pub fn command() -> clap::Command {
-    examples::add_to(Arguments::command())
+    help::with_overview(examples::add_to(Arguments::command()))
 }
 
 /// Parses the command line of this process. `Err` has the exit code; everything has been printed by then.
@@ -355,7 +377,13 @@ fn parse_words<W: Clone + Into<OsString>>(
         Err(error) if error.use_stderr() => read(without_variables(command())).err().unwrap_or(error),
         read => return read,
     };
-    Err(hints::improve(error, &command(), &words.iter().cloned().map(Into::into).collect::<Vec<_>>()))
+    let words: Vec<OsString> = words.iter().cloned().map(Into::into).collect();
+    if error.kind() == ErrorKind::InvalidSubcommand
+        && let Some(topic) = help::topic(&words)
+    {
+        return Err(topic);
+    }
+    Err(hints::improve(error, &command(), &words))
 }
 
 /// The command without environment variables that are set. The help lists the others, so they stay.
@@ -455,7 +483,8 @@ mod tests {
         let set = || plain().mut_arg("endpoints", |arg| arg.env("PATH"));
         for words in [&["oarlock"][..], &["oarlock", "session"], &["oarlock", "atomic"]] {
             let message = parse_words(set, words).expect_err("it is not complete").to_string();
-            assert!(message.contains("\nCommands:\n"), "{message}");
+            let heading = if words.len() == 1 { "\nCoordinate:\n" } else { "\nCommands:\n" };
+            assert!(message.contains(heading), "{message}");
             assert_eq!(message, parse_words(plain, words).expect_err("it is not complete").to_string());
         }
     }

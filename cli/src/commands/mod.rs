@@ -10,6 +10,7 @@ mod archived_keys;
 pub mod atomic;
 pub mod auth;
 pub mod barrier;
+pub mod bulk_write;
 pub mod certs;
 pub mod cluster;
 #[cfg(feature = "server")]
@@ -17,10 +18,12 @@ pub mod dev;
 pub mod doctor;
 pub mod elect;
 pub mod ephemeral;
+mod etcd_holders;
 pub mod history;
 mod invite;
 #[cfg(feature = "atomic")]
 pub mod journal;
+pub mod key_file;
 pub mod kv;
 mod listing;
 pub mod lock;
@@ -37,6 +40,7 @@ pub mod plan;
 pub mod pool;
 pub mod queue;
 pub mod quota;
+pub mod render;
 pub mod restore;
 pub mod runbook;
 pub mod service;

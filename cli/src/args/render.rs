@@ -1,0 +1,35 @@
+//! Flags of `render`.
+
+use clap::Args;
+use std::path::PathBuf;
+
+/// Arguments of `render`.
+#[derive(Debug, Args)]
+pub struct RenderArgs {
+    /// The template, in Jinja's syntax. It is read once, at the start.
+    ///
+    /// It can call key("/app/port"), keys("/app/"), service("web") and leader("billing"). If one of them finds
+    /// nothing and has no argument `default=`, the file stays as it is. The filters json, yaml, shell and nginx
+    /// quote a value, and fromjson parses one.
+    pub template: PathBuf,
+    /// The file to write. With -, print the result once.
+    ///
+    /// The file is replaced atomically, and only if it differs. It keeps its mode and its owner.
+    #[arg(long, value_name = "FILE")]
+    pub to: PathBuf,
+    /// Shell command that must accept the new file, whose path is in OARLOCK_NEW_FILE.
+    ///
+    /// It runs before the file is replaced, for at most a minute.
+    #[arg(long, value_name = "CMD")]
+    pub check: Option<String>,
+    /// Shell command to run after the file was replaced.
+    ///
+    /// It may take a minute. If it fails, it is run again, also by the next `oarlock render` for this file.
+    #[arg(long, value_name = "CMD")]
+    pub reload: Option<String>,
+    /// Render once and exit, instead of following changes.
+    ///
+    /// The exit code is 3 if the template misses a key, an instance or a leader, and 4 if the check fails.
+    #[arg(long)]
+    pub once: bool,
+}
