@@ -15,8 +15,8 @@ ENTRY = re.compile(r"  [-<\[]|      --")
 
 
 def run(program: str, arguments: list[str]) -> str:
-    # The help shows the values of variables, so it gets none.
-    return subprocess.run([program, *arguments], env={}, check=True, capture_output=True, text=True).stdout
+    # The help shows the values of variables and adapts to the terminal, so it gets neither.
+    return subprocess.check_output([program, *arguments], env={}, stdin=subprocess.DEVNULL, text=True)
 
 
 def escaped(text: str) -> str:
@@ -66,7 +66,12 @@ def verbatim(lines: list[str]) -> list[str]:
 def write_pages(program: str, folder: Path, words: list[str], summary: str, version: str) -> None:
     """Writes the page of a command, and those of its subcommands."""
     name = "-".join(["oarlock", *words])
-    found = sections(run(program, [*words, "--help"]))
+    help_text = run(program, [*words, "--help"])
+    tables = {"Examples", "Exit codes"}
+    if not words:
+        tables |= sections(help_text).keys() - {"Description"}
+        help_text += run(program, ["help", "commands"]) + run(program, ["help", "options"])
+    found = sections(help_text)
     below = commands(found.get("Commands", []))
     page = [f'.TH {name.upper()} 1 "" "{version}"', ".ad l", ".nh", ".SH NAME", rf"{name} \- {escaped(summary)}"]
     page += [".SH SYNOPSIS", *verbatim([line.strip() for line in found.pop("Usage")])]
@@ -77,7 +82,7 @@ def write_pages(program: str, folder: Path, words: list[str], summary: str, vers
         if heading == "Commands":
             for command, text in below.items():
                 page += [".TP", f".BR {name}-{command} (1)", escaped(text)]
-        elif heading == "Examples":
+        elif heading in tables:
             page += verbatim(lines)
         else:
             page += paragraphs(lines, ".PP" if heading == "Description" else ".IP")

@@ -11,18 +11,31 @@ pub enum ArchiveVerb {
     /// Copy every change of the cluster into a directory, until stopped.
     ///
     /// `oarlock snapshot restore DIR --at TIME` restores any moment from it. The archiver needs the role `backup`. It
-    /// begins at the first endpoint, and goes on at another member if that one fails.
+    /// begins at the first endpoint, so name a follower first, and goes on at another member if that one fails.
+    ///
+    /// The archiver keeps trying if its disk is full or no member answers, except that it ends with exit code 6 if
+    /// its directory does not exist yet. If no member has the next entry any more, it records a gap and saves a new
+    /// snapshot. It also saves one if a file that the newest moment needs is missing or damaged.
+    ///
+    /// The exit code is 1 if another archiver writes to the directory, and 2 if the directory has the archive of
+    /// another cluster. A cluster that was restored, or recovered with --force-new-cluster, needs a new directory.
     Run(ArchiveRunArgs),
     /// Show which moments an archive can restore, and its gaps. The exit code is 3 if it can restore none.
+    ///
+    /// Does not read the files' contents; `oarlock archive check` does.
     Status {
         /// The archive's directory.
         dir: PathBuf,
     },
     /// Verify that no file of an archive is damaged, missing or from another archive.
+    ///
+    /// The exit code is 1 if one is. A gap that the archiver has recorded is listed, and is no error.
     Check {
         /// The archive's directory.
         dir: PathBuf,
         /// Also replay all changes in a temporary directory, and compare the result with the cluster's digests.
+        ///
+        /// Needs room in TMPDIR for the state and for the changes between two snapshots.
         #[arg(long)]
         deep: bool,
     },

@@ -142,6 +142,10 @@ pub enum SnapshotVerb {
     ///
     /// Run it on every member of the new cluster with that member's flags, then start them. From an archive,
     /// give all of them the same --at or --revision.
+    ///
+    /// The exit code is 3 if the archive cannot restore that moment; the message names the nearest ones that it can.
+    /// It is 1 if a needed file is damaged or missing. If only a snapshot is damaged, an older one is used. A restore
+    /// that fails leaves no directory.
     #[command(
         override_usage = "oarlock snapshot restore <FILE> --data-dir <DIR> --name <NAME> --initial-cluster <NAME=URL>"
     )]

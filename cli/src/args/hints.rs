@@ -4,7 +4,7 @@ use clap::Command;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use std::ffi::OsString;
 
-/// Commands of etcdctl, Consul, kubectl, Redis and ZooKeeper, and what to type instead.
+/// Commands of etcdctl, Consul, kubectl, Redis and ZooKeeper, other words that people guess, and what to type instead.
 const COMMANDS: &[(&[&str], &str)] = &[
     (&["set", "create", "write"], "to set a key: oarlock put KEY VALUE"),
     (&["setex", "expire"], "for a key that expires: oarlock put KEY VALUE --ttl 10s"),
@@ -26,6 +26,37 @@ const COMMANDS: &[(&[&str], &str)] = &[
     ),
     (&["unlock"], "a lock is released when its holder ends; to take it away: oarlock lock revoke"),
     (&["config", "context"], "list clusters in ~/.config/oarlock.toml, and choose one with --context NAME"),
+    (&["login", "connect"], "for the options that choose a cluster and a user: oarlock help options"),
+    (&["mutex", "flock", "locks"], "to hold a lock: oarlock lock NAME -- COMMAND; to list: oarlock lock ls"),
+    (&["cron", "job", "schedule"], "to run a cron job on one of many hosts: oarlock once NAME -- COMMAND"),
+    (&["shard", "shards", "partition"], "to assign shards to workers: oarlock pool"),
+    (&["leader"], "for an election's leader: oarlock elect leader NAME; for the cluster's: oarlock status"),
+    (&["election", "campaign"], "to run a command as the leader: oarlock elect run"),
+    (&["register", "deregister"], "for instances: oarlock service register, oarlock service deregister"),
+    (&["catalog", "discover", "resolve", "dns"], "to find instances: oarlock service resolve SERVICE"),
+    (&["template", "confd"], "to keep a file in step with keys and services: oarlock render"),
+    (&["dump", "load", "copy", "cp"], "to copy keys: oarlock export PREFIX, oarlock import FILE"),
+    (&["log", "audit"], "to see who changed a key: oarlock history KEY"),
+    (
+        &["init", "setup", "install", "bootstrap"],
+        "for a trial cluster: oarlock dev; to set up a real one: oarlock plan",
+    ),
+    (&["start", "serve", "server"], "the server is the program oarlockd; for a trial cluster: oarlock dev"),
+    (
+        &["console", "ui", "web", "dashboard"],
+        "open /console/ of any member; with oarlock dev: http://127.0.0.1:2379/console/",
+    ),
+    (&["cluster", "node", "nodes"], "to see the members: oarlock status; to change them: oarlock member"),
+    (&["join", "leave"], "to change the members: oarlock member invite, oarlock member remove"),
+    (&["alarm", "alarms", "check"], "to see alarms and other problems: oarlock doctor"),
+    (&["defrag"], "Oarlock frees disk space by itself; to delete old revisions: oarlock compact"),
+    (&["tls", "ca"], "to create certificates: oarlock certs make"),
+    (
+        &["failover", "switchover"],
+        "to let another site lead: oarlock site switchover; if the leading site is gone: oarlock site failover",
+    ),
+    (&["options", "flags"], "for the global options: oarlock help options"),
+    (&["commands"], "to list all commands: oarlock help commands"),
 ];
 
 /// Flags of other tools: the commands that they are typed with (none: any), the flags, and what to type instead.

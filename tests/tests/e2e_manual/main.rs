@@ -1,5 +1,6 @@
 //! Tests of the manual: its commands and examples must work as printed, and its figures must match.
 
+mod commands;
 mod examples;
 mod figures;
 mod installation;

@@ -37,7 +37,7 @@ fn every_command_has_a_man_page() {
     let page = |name: &str| std::fs::read_to_string(folder.path().join(name)).expect(name);
     assert!(std::fs::read_dir(folder.path()).expect("it exists").count() > 160);
     let top = page("oarlock.1");
-    for part in [".BR oarlock-lock (1)", r"\-\-endpoints <", "/usr/share/doc/oarlock"] {
+    for part in [".BR oarlock-lock (1)", r"\-\-endpoints <", ".SH EXIT CODES", "/usr/share/doc/oarlock"] {
         assert!(top.contains(part), "{part}: {top}");
     }
     let run = page("oarlock-lock-run.1");
