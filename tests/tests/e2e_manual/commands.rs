@@ -1,6 +1,6 @@
 //! Checks the help of `oarlock`, and generates the reference in `docs/commands` from it.
 //!
-//! After a change of the help, run `UPDATE_GOLDENFILES=1 cargo test --workspace --test e2e_manual commands::`.
+//! After a change of the help, run `UPDATE_GOLDENFILES=1 make quick TEST=e2e_manual ONLY=commands::`.
 
 use oarlock_test_cluster::binary;
 use oarlock_tests::root;
