@@ -9,8 +9,10 @@ use oarlock_node::runtime::open_peer_certificates;
 use oarlock_node::storage::data_dir::DataDir;
 use slog::{Logger, warn};
 use std::error::Error;
+use std::io::Write;
 
-/// Checks certificates, keys and the data directory, and logs the warnings that a start would.
+/// Checks certificates, keys and the data directory, and logs the warnings that a start would. Then prints the
+/// settings in effect.
 ///
 /// # Errors
 /// The first reason why the member would not start, with the line of the settings file if there is one.
@@ -21,7 +23,14 @@ pub fn run(config: &Config, logger: &Logger) -> Result<(), String> {
     check_files(config, logger).map_err(|error| {
         let message = error.to_string();
         config.lines.locate(&message).unwrap_or(message)
-    })
+    })?;
+    let lines = config.in_effect.iter().map(String::as_str);
+    for line in lines.chain(["# The settings are valid. All others have their defaults: see oarlockd --help"])
+    {
+        // The exit code is the result, also if nobody reads the output.
+        let _ = writeln!(std::io::stdout(), "{line}");
+    }
+    Ok(())
 }
 
 fn check_files(config: &Config, logger: &Logger) -> Result<(), Box<dyn Error>> {

@@ -19,7 +19,7 @@ pub struct RunbookRunArgs {
     /// The runbook: a TOML file with a table `step` for each step. Commands run in its directory.
     pub file: PathBuf,
     /// Validate the runbook and run the checks of its steps, but change nothing.
-    #[arg(long)]
+    #[arg(long, visible_alias = "check")]
     pub dry_run: bool,
     /// Start a new run from the first step, although the last run is done or unfinished.
     #[arg(long)]

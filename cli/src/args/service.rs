@@ -181,10 +181,10 @@ pub struct ResolveArgs {
 /// Arguments of `agent`.
 #[derive(Debug, Args)]
 pub struct AgentArgs {
-    /// The agent's configuration file, in TOML. See docs/guides/discovery.md.
+    /// The agent's configuration file, in TOML. See docs/agent.md.
     #[arg(long)]
     pub config: PathBuf,
-    /// Check the configuration and stop.
-    #[arg(long)]
+    /// Check the configuration, print it without secrets, and stop.
+    #[arg(long, visible_alias = "check")]
     pub dry_run: bool,
 }

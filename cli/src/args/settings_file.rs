@@ -208,6 +208,11 @@ fn string(name: &str, value: &DeValue<'_>) -> Result<Option<String>, String> {
 
 fn path_from(directory: &Path, word: &str) -> PathBuf {
     let in_home = word.strip_prefix("~/").and_then(|rest| Some(absolute_variable("HOME")?.join(rest)));
+    if word.contains('$') || (word.starts_with('~') && in_home.is_none()) {
+        eprintln!(
+            "warning: the path {word:?} in the settings file is used as written. Write the whole path, or begin it with ~/"
+        );
+    }
     in_home.unwrap_or_else(|| directory.join(word))
 }
 

@@ -20,7 +20,7 @@ has_systemd() { [ -d /run/systemd/system ]; }
 # errors and warnings.
 check_settings() { # file
   (cd /var/lib/oarlock && env -i PATH="$PATH" setpriv --reuid oarlock --regid oarlock --init-groups \
-    oarlockd --config-file "$1" --check 2>&1)
+    oarlockd --config-file "$1" --check >/dev/null) 2>&1
 }
 
 # Prints `ready`, `waiting` (for a majority, or to stop), `failed` or `stopped`.

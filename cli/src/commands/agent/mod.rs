@@ -54,6 +54,11 @@ pub async fn run(common: &CommonArgs, args: AgentArgs) -> Result<ExitCode, Comma
     let monitor = MonitorWorker::of(&client, &config)?;
     check_replicas(&config.replica)?;
     if args.dry_run {
+        if common.is_json() {
+            output::print_json(&json!(config.in_effect));
+        } else {
+            output::write(format_args!("{}", config.in_effect));
+        }
         eprintln!("{} is valid", args.config.display());
         return Ok(ExitCode::SUCCESS);
     }

@@ -1,6 +1,7 @@
 //! The agent's configuration file.
 
 mod hold;
+mod in_effect;
 mod journal;
 mod monitor;
 mod offline;
@@ -22,7 +23,7 @@ pub use shim::ShimOf;
 
 use crate::args::CheckTlsArgs;
 use crate::error::CommandError;
-use crate::text;
+use crate::{text, toml_file};
 use oarlock_client::registry::{Check, Instance};
 use resource_check::resource_check;
 use serde::Deserialize;
@@ -32,6 +33,10 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 use values::{list, maybe_number, maybe_time, number, ports, time};
+
+/// Tables whose keys the user chooses.
+const USER_TABLES: [&str; 6] =
+    ["metadata", "ports", "headers", "prometheus_headers", "backends", "earlier_programs"];
 
 /// Contents of the configuration file.
 #[derive(Debug, Deserialize)]
@@ -78,6 +83,9 @@ pub struct Config {
     /// Replicas of services whose handlers are in programs of this machine.
     #[serde(default)]
     pub replica: Vec<ReplicaOf>,
+    /// The settings as `--check` prints them, without secrets.
+    #[serde(skip)]
+    pub in_effect: toml::Table,
 }
 
 /// A database that takes part in transactions.
@@ -157,13 +165,21 @@ struct CheckOf {
 impl Config {
     /// Reads the file.
     pub fn load(path: &Path) -> Result<Self, CommandError> {
-        Self::parse(&text::read_file_or_stdin(Some(path))?)
-            .map_err(|why| CommandError::Usage(format!("{}: {why}", path.display())))
+        let mut config = Self::parse(&text::read_file_or_stdin(Some(path))?)
+            .map_err(|why| CommandError::Usage(format!("{}: {why}", path.display())))?;
+        for warning in in_effect::unexpanded_paths(&mut config.in_effect) {
+            eprintln!("warning: {}: {warning}", path.display());
+        }
+        Ok(config)
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        // The parser's whole message quotes the line, which may contain a password.
-        let config: Self = toml::from_str(text).map_err(|error| describe_error(text, &error))?;
+        let mut config: Self = toml_file::parse(text, &USER_TABLES)?;
+        config.in_effect = toml_file::parse(text, &USER_TABLES)?;
+        in_effect::hide_secrets(&mut config.in_effect);
+        for (name, time) in [("session_timeout", config.session_timeout), ("drain", config.drain)] {
+            config.in_effect.insert(name.to_owned(), humantime::format_duration(time).to_string().into());
+        }
         let Self { service, resource, shim, replica, hold, .. } = &config;
         if let Some(offline) = &config.offline {
             offline.check(config.http.is_some())?;
@@ -201,13 +217,6 @@ impl Config {
 pub fn resources(path: &Path) -> Result<(Option<String>, Vec<Resource>), CommandError> {
     let config = Config::load(path)?;
     Ok((config.atomic_root, config.resource))
-}
-
-/// The parser's message and the line number, without the line itself, which may contain a password.
-fn describe_error(text: &str, error: &toml::de::Error) -> String {
-    let before = error.span().and_then(|span| text.get(..span.start));
-    let line = before.map(|before| format!("line {}: ", before.matches('\n').count() + 1));
-    format!("{}{}", line.unwrap_or_default(), error.message())
 }
 
 impl Service {

@@ -107,11 +107,7 @@ impl Runbook {
         // A shell would take the CR of a command with several lines for part of a word.
         let text = text.replace("\r\n", "\n");
         let source = RunbookSource(&text);
-        // The parser's whole message quotes the line, which may contain a password.
-        let written: RunbookToml = toml::from_str(&text).map_err(|error| match error.span() {
-            Some(span) => format!("line {}: {}", source.line_at(span.start), error.message()),
-            None => error.message().to_owned(),
-        })?;
+        let written: RunbookToml = crate::toml_file::parse(&text, &["names"])?;
         if let Some(extra) = written.step.get(STEPS_MAX) {
             return Err(source.error(extra, format!("a runbook may have {STEPS_MAX} steps")));
         }

@@ -2,6 +2,7 @@
 
 use super::ConfigError;
 use super::setting_sources::{GivenSetting, SettingSource};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use yaml_rust2::{Yaml, YamlLoader};
 
@@ -24,9 +25,10 @@ pub(super) fn read(path: PathBuf) -> Result<Vec<GivenSetting>, ConfigError> {
     };
     let text = text.trim_start_matches('\u{feff}');
     let pairs = if is_yaml(&path, text) { yaml(text) } else { toml(text) };
-    match pairs {
+    match pairs.and_then(refuse_both_spellings) {
         Ok(pairs) => {
             let given = |(name, value): (String, String)| {
+                let name = hyphenated(&name);
                 let source = SettingSource::File(path.clone(), line_of(text, &name));
                 GivenSetting { name, value, source }
             };
@@ -34,6 +36,22 @@ pub(super) fn read(path: PathBuf) -> Result<Vec<GivenSetting>, ConfigError> {
         }
         Err(what) => Err(ConfigError::Syntax { path, what }),
     }
+}
+
+/// Returns a name with hyphens, as its flag has them. A file may have underscores instead.
+fn hyphenated(name: &str) -> String {
+    name.replace('_', "-")
+}
+
+/// Refuses a file that has a setting with hyphens and with underscores, because one of them would be ignored.
+fn refuse_both_spellings(pairs: SettingPairs) -> Result<SettingPairs, String> {
+    let mut spellings = BTreeMap::new();
+    for (name, _) in &pairs {
+        if let Some(other) = spellings.insert(hyphenated(name), name).filter(|other| *other != name) {
+            return Err(format!("{other} and {name} are the same setting; remove one of them"));
+        }
+    }
+    Ok(pairs)
 }
 
 /// Finds the line in which a setting begins, counted from 1. The parsers do not keep it.
@@ -47,9 +65,11 @@ fn line_of(text: &str, name: &str) -> Option<usize> {
         if !line.starts_with([' ', '\t']) {
             prefix = "";
         }
-        match PARTS.iter().find(|(part, _)| *part == key) {
+        match PARTS.iter().find(|(part, _)| *part == hyphenated(key)) {
             Some((_, begin)) => prefix = begin,
-            None if renamed(format!("{prefix}{key}")) == name => return Some(number),
+            None if hyphenated(&renamed(format!("{prefix}{key}"))) == hyphenated(name) => {
+                return Some(number);
+            }
             None => {}
         }
     }
@@ -111,7 +131,7 @@ fn yaml(text: &str) -> Result<SettingPairs, String> {
         [Yaml::Hash(settings)] => {
             for (name, value) in settings {
                 let name = yaml_text("a name", name)?;
-                match (PARTS.iter().find(|(part, _)| *part == name), value) {
+                match (PARTS.iter().find(|(part, _)| *part == hyphenated(&name)), value) {
                     (Some((_, begin)), Yaml::Hash(part)) => {
                         for (inner, value) in part {
                             let name = format!("{begin}{}", yaml_text("a name", inner)?);
@@ -119,7 +139,9 @@ fn yaml(text: &str) -> Result<SettingPairs, String> {
                         }
                     }
                     (Some(_), Yaml::Null) => {}
-                    (None, Yaml::Hash(_)) if name == DISCOVERY => pairs.push((name, "given".into())),
+                    (None, Yaml::Hash(_)) if hyphenated(&name) == DISCOVERY => {
+                        pairs.push((name, "given".into()))
+                    }
                     _ => pairs.push((name.clone(), yaml_text(&name, value)?)),
                 }
             }
@@ -131,14 +153,14 @@ fn yaml(text: &str) -> Result<SettingPairs, String> {
 }
 
 fn renamed(name: String) -> String {
-    ALLOWED.iter().find(|(from, _)| *from == name).map_or(name, |(_, to)| (*to).to_owned())
+    ALLOWED.iter().find(|(from, _)| *from == hyphenated(&name)).map_or(name, |(_, to)| (*to).to_owned())
 }
 
 /// Converts a value to the text that the command line would have. Null becomes an empty text.
 fn yaml_text(name: &str, value: &Yaml) -> Result<String, String> {
     match value {
         Yaml::String(text) | Yaml::Real(text) => Ok(text.clone()),
-        Yaml::Integer(number) if name == TIME => Ok(format!("{number}ns")),
+        Yaml::Integer(number) if hyphenated(name) == TIME => Ok(format!("{number}ns")),
         Yaml::Integer(number) => Ok(number.to_string()),
         Yaml::Boolean(value) => Ok(value.to_string()),
         Yaml::Null => Ok(String::new()),

@@ -16,6 +16,7 @@ mod etcd_flags;
 mod file;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
+mod in_effect;
 mod join_token;
 mod joiner;
 mod setting_lines;
@@ -23,6 +24,7 @@ mod setting_sources;
 mod settings;
 mod tls;
 mod tuning;
+mod units;
 mod url;
 mod web;
 
@@ -99,14 +101,16 @@ impl ConfigError {
     version,
     about = "A member of an Oarlock cluster",
     after_help = "Every setting has a variable: --data-dir is OARLOCK_DATA_DIR.\nA flag wins over the environment, \
-        and the environment over the file. Where none of them says anything, etcd's variable counts, ETCD_DATA_DIR.",
+        and the environment over the file. Where none of them says anything, etcd's variable counts, ETCD_DATA_DIR.\n\
+        Sizes and times may have units: 8GiB, 500ms, 5m.",
     max_term_width = 100
 )]
 struct CommandLine {
-    /// Settings under the same names, in TOML or as etcd's file in YAML
+    /// Settings under the same names, in TOML or as etcd's file in YAML. Also: --config
     #[arg(long, value_name = "FILE")]
     config_file: Option<String>,
-    /// Check the settings and the files that they name, and exit without starting: with 0 if all is well
+    /// Check the settings and the files that they name, print the settings, and exit without starting: with 0 if all
+    /// is well. Also: --dry-run
     #[arg(long)]
     check: bool,
     #[command(flatten)]
@@ -166,6 +170,8 @@ pub struct Config {
     pub remarks: Vec<String>,
     /// Places of the settings in the settings file, for error messages.
     pub lines: SettingLines,
+    /// The settings that were given and count, each as a line with its source. Secrets are left out.
+    pub in_effect: Vec<String>,
     /// Only check the settings, and do not start.
     pub only_check: bool,
 }
@@ -189,8 +195,9 @@ impl Config {
     ) -> Result<Self, ConfigError> {
         let names = setting_sources::SettingNames::new();
         // `--check` is no setting: in a file or a variable, it would keep a member from ever starting.
-        let (checks, args): (Vec<_>, Vec<_>) =
-            args.into_iter().skip(1).partition(|word| word == "--check" || word == "-check");
+        let is_check =
+            |word: &OsString| matches!(word.to_str(), Some("--check" | "-check" | "--dry-run" | "-dry-run"));
+        let (checks, args): (Vec<_>, Vec<_>) = args.into_iter().skip(1).partition(is_check);
         let line = names.parse_command_line(args.into_iter())?;
         let (mut all, mut given, mut remarks) = names.read_environment(variables);
         given.extend(line);
@@ -200,12 +207,14 @@ impl Config {
         }
         all.extend(given);
         let lines = SettingLines::of(&all, &names);
-        let (line, about_etcd) = names.read(all)?;
-        let mut config = Self::from_settings(line.settings, has_member).map_err(|error| {
+        let parsed = names.read(all)?;
+        let mut config = Self::from_settings(parsed.settings, has_member).map_err(|error| {
             lines.locate(&error.to_string()).map_or(error, |what| ConfigError::Given { what })
         })?;
-        (config.lines, config.only_check) = (lines, !checks.is_empty());
-        remarks.extend(about_etcd);
+        config.lines = lines;
+        config.in_effect = parsed.in_effect;
+        config.only_check = !checks.is_empty();
+        remarks.extend(parsed.remarks);
         config.remarks.splice(0..0, remarks);
         Ok(config)
     }
@@ -275,6 +284,7 @@ impl Config {
             auditing: Auditing::from_settings(&settings)?,
             remarks,
             lines: SettingLines::default(),
+            in_effect: Vec::new(),
             only_check: false,
             addresses,
             name,

@@ -3,7 +3,7 @@
 
 use super::etcd_flags::EtcdFlag;
 use super::joiner::SECRETS;
-use super::{CommandLine, ConfigError};
+use super::{CommandLine, ConfigError, Settings, in_effect};
 use clap::{CommandFactory, Parser};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -85,6 +85,15 @@ pub(super) fn variable(flag: &str) -> String {
     format!("{OARLOCK_PREFIX}{}", flag.to_uppercase().replace('-', "_"))
 }
 
+/// The settings of all sources together, before they are validated.
+pub(super) struct ParsedSettings {
+    pub(super) settings: Settings,
+    /// Warnings about settings of etcd that have no effect here, and about paths.
+    pub(super) remarks: Vec<String>,
+    /// A line for each setting that counts.
+    pub(super) in_effect: Vec<String>,
+}
+
 /// Names of all settings.
 pub(super) struct SettingNames {
     /// Main name of each setting, by name and alias, and whether the setting is a boolean flag, which can stand without
@@ -129,6 +138,8 @@ impl SettingNames {
                 reject_argument(word)?;
                 continue;
             };
+            // `--config` is the spelling of `oarlock`. It is no alias, because `OARLOCK_CONFIG` names another file.
+            let name = if name == "config" { "config-file" } else { name };
             let Some(is_switch) = self.is_switch(name) else {
                 reject_argument(if matches!(name, "help" | "version") {
                     format!("--{name}").into()
@@ -217,12 +228,11 @@ impl SettingNames {
         format!("{given} changes nothing: there is no such setting{}", meant.unwrap_or_default())
     }
 
-    /// Parses the collected settings; the last one of a name counts. Also returns remarks about settings of etcd that
-    /// have no effect here.
+    /// Parses the collected settings; the last one of a name counts.
     ///
     /// # Errors
     /// Fails for an unknown setting, an invalid value, and a setting of etcd that is refused.
-    pub(super) fn read(&self, given: Vec<GivenSetting>) -> Result<(CommandLine, Vec<String>), ConfigError> {
+    pub(super) fn read(&self, given: Vec<GivenSetting>) -> Result<ParsedSettings, ConfigError> {
         let mut last: BTreeMap<String, GivenSetting> = BTreeMap::new();
         for mut one in given {
             let name = self.all.get(&one.name).map_or(&one.name, |(long, _)| long);
@@ -233,7 +243,9 @@ impl SettingNames {
             }
             last.insert(name.clone(), one);
         }
-        let (mut words, mut remarks) = (vec!["oarlockd".to_owned()], Vec::new());
+        let mut words = vec!["oarlockd".to_owned()];
+        let mut remarks = Vec::new();
+        let mut lines = Vec::new();
         for (name, one) in &mut last {
             if self.is_switch(name) == Some(true) {
                 one.value = normalize_bool(&one.value).to_owned();
@@ -242,6 +254,8 @@ impl SettingNames {
                 // In a file, an empty value means that the setting is not set.
                 if !(one.value.is_empty() && matches!(one.source, SettingSource::File(..))) {
                     words.push(format!("--{name}={}", one.value));
+                    lines.push(in_effect::describe(name, one));
+                    remarks.extend(in_effect::unexpanded_path(name, one));
                 }
                 continue;
             }
@@ -254,7 +268,7 @@ impl SettingNames {
             }
         }
         match CommandLine::try_parse_from(&words) {
-            Ok(line) => Ok((line, remarks)),
+            Ok(line) => Ok(ParsedSettings { settings: line.settings, remarks, in_effect: lines }),
             Err(error) => Err(error_with_source(last.into_iter(), error)),
         }
     }

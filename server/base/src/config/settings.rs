@@ -2,6 +2,7 @@
 //! has are named as in etcd.
 
 use super::joiner::Hidden;
+use super::units;
 use clap::Args;
 
 macro_rules! settings {
@@ -46,6 +47,7 @@ settings! {
     /// Origins under which a proxy without TLS serves the console, such as http://console.example [default: none]
     console_origins: String, "ORIGINS";
     /// Seconds after the last loaded page at which a login to the console ends [default: 43200]
+    #[arg(value_parser = units::seconds)]
     console_login_ttl: u64, "SECONDS";
     /// Networks of proxies that say whom they speak for, by the PROXY protocol: 10.0.0.0/8,... [default: none]
     proxy_protocol_from: String, "NETWORKS";
@@ -84,22 +86,28 @@ settings! {
     /// A file with a token for --join
     token_file: String, "FILE";
     /// Milliseconds between two heartbeats of a leader [default: 100]
+    #[arg(value_parser = units::milliseconds)]
     heartbeat_interval: u64, "MS";
     /// Milliseconds without a leader after which a member stands for election [default: 1000]
+    #[arg(value_parser = units::milliseconds)]
     election_timeout: u64, "MS";
     /// Log entries kept for members that are behind; beyond it they get a snapshot [default: 100000]
     snapshot_count: u64, "ENTRIES";
     /// Bytes per second at which snapshots are sent to other members; 0 for no limit [default: 104857600]
+    #[arg(value_parser = units::bytes)]
     snapshot_rate_limit: u64, "BYTES";
     /// Bytes of log kept for members at other sites; beyond it they get a snapshot [default: a quarter of the disk, at most 4294967296]
+    #[arg(value_parser = units::bytes)]
     site_log_bytes: u64, "BYTES";
     /// Bytes of disk kept free: below it only what frees space is accepted [default: half of the disk, at most 268435456]
+    #[arg(value_parser = units::bytes)]
     reserve_disk_bytes: u64, "BYTES";
     /// How history is compacted: off, periodic or revision [default: off, unless a retention is given]
     auto_compaction_mode: String, "MODE";
     /// What compaction keeps: a time (72h, 30m; a bare number is hours) or a number of revisions; 0 is off [default: 0]
     auto_compaction_retention: String, "AMOUNT";
     /// Bytes of the largest request [default: 1572864]
+    #[arg(value_parser = units::bytes)]
     max_request_bytes: u64, "BYTES";
     /// Operations in one branch of a transaction of etcd's API, and comparisons; at most 1024 [default: 128]
     max_txn_ops: u64, "COUNT";
@@ -113,12 +121,16 @@ settings! {
     /// Client connections at once [default: 50000]
     max_connections: u64, "COUNT";
     /// Memory for the cache of what is on disk, in bytes [default: 67108864]
+    #[arg(value_parser = units::bytes)]
     cache_bytes: u64, "BYTES";
     /// Memory for recent changes before they are written to disk, in bytes [default: 16777216]
+    #[arg(value_parser = units::bytes)]
     overlay_bytes: u64, "BYTES";
     /// Memory for changes that watchers have not read yet, in bytes, for all of them together [default: 67108864]
+    #[arg(value_parser = units::bytes)]
     watch_buffer_bytes: u64, "BYTES";
     /// Size of the log's files, in bytes; whole files are forgotten [default: 67108864, less on disks below 2 GiB]
+    #[arg(value_parser = units::bytes)]
     log_segment_bytes: u64, "BYTES";
     /// Threads: compact (all on one), spread, or auto (compact on up to two cores) [default: auto]
     runtime: String, "KIND";
@@ -135,10 +147,12 @@ settings! {
     /// The release of etcd that clients of its API are told they speak to [default: 3.6.14]
     emulated_etcd_version: String, "VERSION";
     /// Bytes of state above which only what frees space is accepted; 0 for no such limit [default: 0]
+    #[arg(value_parser = units::signed_bytes)]
     quota_backend_bytes: i64, "BYTES";
     /// What clients get for their password: simple, or jwt,sign-method=...,pub-key=...,priv-key=...,ttl=... [default: simple]
     auth_token: String, "KIND";
     /// Seconds without use after which a simple token ends [default: 300]
+    #[arg(value_parser = units::seconds)]
     auth_token_ttl: u64, "SECONDS";
     /// How much work hashing a password is, from 4 to 31; each step doubles it [default: 10]
     bcrypt_cost: u32, "COST";
