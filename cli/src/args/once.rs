@@ -1,17 +1,37 @@
 //! Flags of `once`.
 
 use super::lock::AcquireArgs;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use std::time::Duration;
 
 /// Arguments of `once`.
 #[derive(Debug, Args)]
-#[command(override_usage = "oarlock once [OPTIONS] <NAME> -- <COMMAND>...")]
+#[command(
+    override_usage = "oarlock once [OPTIONS] <NAME> -- <COMMAND>...\n       oarlock once --list [PREFIX]"
+)]
 pub struct OnceArgs {
     /// Name of this run, the same on all hosts, such as report/2026-12-22.
     ///
     /// Its record is the key /oarlock/once/NAME. Delete that key to let the job run again.
-    pub name: String,
+    #[arg(required_unless_present = "list")]
+    pub name: Option<String>,
+    /// List the recorded runs, failed ones first. With a name, list only those that begin with it.
+    #[arg(long, conflicts_with_all = ["command", "attempts", "overlap", "retry_after"])]
+    pub list: bool,
+    /// What to do while another run of the same job is running.
+    ///
+    /// Runs belong to the same job if their names are equal up to the last slash, as sync/12:00 and sync/12:01 are. A
+    /// run with `allow` neither waits nor keeps others waiting.
+    #[arg(long, value_enum, default_value = "allow")]
+    pub overlap: OverlapPolicy,
+    /// After a failed attempt, the next host waits this long before it starts the command again.
+    ///
+    /// Each start of `oarlock once` makes at most one attempt. After a crash, the time counts from the attempt's start.
+    #[arg(long, value_name = "TIME", value_parser = crate::text::time)]
+    pub retry_after: Option<Duration>,
+    /// Print only failures and warnings, so that cron sends no mail when all is well.
+    #[arg(long, short)]
+    pub quiet: bool,
     /// Start the command at most this often, on all hosts together [default: no limit].
     ///
     /// After a failure or a crash, the next host starts the command again. With 1, it is never repeated.
@@ -30,6 +50,17 @@ pub struct OnceArgs {
     /// a value for --guard in OARLOCK_GUARD.
     #[arg(last = true)]
     pub command: Vec<String>,
+}
+
+/// Behavior of a run while another run of its job is running.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum OverlapPolicy {
+    /// Run at the same time.
+    Allow,
+    /// Wait until the other run has ended.
+    Wait,
+    /// Run nothing, record nothing, and exit with 0.
+    Skip,
 }
 
 fn retention(word: &str) -> Result<Duration, String> {

@@ -196,18 +196,27 @@ pub async fn acquire(
     args: &AcquireArgs,
     stop: &StopSignal,
 ) -> Result<Hold, CommandError> {
-    let lock = lock.metadata(metadata(args)).lock_delay(args.lock_delay());
     let name = names.join(" and ");
-    let doing = format!("waiting for {name}");
     let notice = async {
         tokio::time::sleep(WAIT_NOTICE_AFTER).await;
         print_blockers(session, names).await;
         std::future::pending().await
     };
     tokio::select! {
-        taken = stop.run_unless_stopped(&doing, take(&lock, &name, args)) => taken,
+        taken = acquire_without_notice(lock, &name, args, stop) => taken,
         never = notice => never,
     }
+}
+
+/// Acquires a lock as the options say, without a note about its holders.
+pub async fn acquire_without_notice(
+    lock: Lock,
+    name: &str,
+    args: &AcquireArgs,
+    stop: &StopSignal,
+) -> Result<Hold, CommandError> {
+    let lock = lock.metadata(metadata(args)).lock_delay(args.lock_delay());
+    stop.run_unless_stopped(&format!("waiting for {name}"), take(&lock, name, args)).await
 }
 
 async fn take(lock: &Lock, name: &str, args: &AcquireArgs) -> Result<Hold, CommandError> {

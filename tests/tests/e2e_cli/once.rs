@@ -43,7 +43,7 @@ fn hosts_that_start_together_or_late(oarlock: &Oarlock) {
     oarlock.text(&["delete", "/oarlock/once/report/1"]);
     assert_eq!(job(oarlock, &["report/1"]), "1");
     assert!(oarlock.fails(USAGE, &["once", "report/", "--", "true"]).contains("date missing"));
-    assert!(oarlock.fails(USAGE, &["once", "ls"]).contains("oarlock ls /oarlock/once/"));
+    assert!(oarlock.fails(USAGE, &["once", "ls"]).contains("oarlock once --list"));
 }
 
 fn failures(oarlock: &Oarlock) {

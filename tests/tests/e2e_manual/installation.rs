@@ -21,6 +21,8 @@ const PERMISSIONS: [(&str, &[&str], &[&str]); 5] = [
             "elect run /app/billing a -- true",
             "pool create /app/carts --slots 4",
             "once app/report/1 -- true",
+            "once app/report/2 --overlap wait -- true",
+            "once --list app/",
             "service ls",
         ],
         &["put /other 1", "once other/1 -- true", "service register web 2 --port 80 -- true", "compact"],
@@ -52,9 +54,9 @@ fn check_permissions(installation: &mut Installation) {
     assert_eq!(installation.succeeds("oarlock auth users; oarlock auth roles"), before);
 }
 
-/// Runs the job of the crontab in the guide to locks, with only the variables of that file.
+/// Runs the job of the crontab in the guide to cron jobs, with only the variables of that file.
 fn check_crontab(installation: &mut Installation) {
-    let path = "docs/guides/locks.md";
+    let path = "docs/guides/cron.md";
     let page = Page::parse(path, &std::fs::read_to_string(root().join(path)).expect("it is in the tree"));
     let crontab = &page.blocks.iter().find(|block| block.is("crontab")).expect("the page has one").text;
     let variables: Vec<&str> = crontab.lines().filter(|line| line.starts_with("OARLOCK_")).collect();
@@ -195,7 +197,7 @@ fn turning_authentication_on_warns_of_those_who_are_locked_out() {
 fn a_member_that_is_cut_off_is_not_taken_for_current() {
     let scratch = scratch();
     let Some(mut installation) = Installation::start_cluster(scratch.path()) else { return };
-    installation.succeeds("oarlock barrier raise /app/gate");
+    installation.succeeds("oarlock upgrade hold && oarlock upgrade hold && oarlock barrier raise /app/gate");
     installation.wait_for("oarlock --endpoints https://10.0.0.1:2379 get /app/gate && echo up", |got| {
         got.contains("up")
     });
@@ -208,6 +210,9 @@ fn a_member_that_is_cut_off_is_not_taken_for_current() {
     let at_n2 = "oarlock --timeout 30s --endpoints https://10.0.0.2:2379";
     installation.succeeds(&format!("{at_n2} put /app/w earlier && {at_n2} barrier lift /app/gate"));
     installation.succeeds(&format!("{at_n1} barrier wait /app/gate --for 100ms"));
+
+    installation.succeeds(&format!("{at_n2} upgrade resume && {at_n1} upgrade hold"));
+    installation.wait_for(&format!("{at_n2} upgrade"), |upgrade| upgrade.contains("\nheld: "));
 
     installation.succeeds(&format!("{at_n1} watch /app/w --count 1 >watch.log 2>&1 & true"));
     installation.wait_for("cat watch.log", |log| log.contains("watching from"));

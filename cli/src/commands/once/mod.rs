@@ -7,10 +7,12 @@
 //! The command and the last write cannot be one atomic step. If the runner dies between them, the next host runs
 //! the command again, unless `--attempts` forbids it.
 
+mod list;
+mod overlap;
 mod record;
 
 use super::lock;
-use crate::args::{CommonArgs, OnceArgs};
+use crate::args::{AcquireArgs, CommonArgs, OnceArgs, OverlapPolicy};
 use crate::child::{self, CommandEnd, CommandSpec};
 use crate::error::{CommandError, ExitResult};
 use crate::output;
@@ -19,6 +21,7 @@ use crate::text::shell_word;
 use oarlock_client::lock::{Hold, PlaceState};
 use oarlock_client::milliseconds::now_ms;
 use oarlock_client::{Client, Error, Session, key};
+use overlap::RunAdmission;
 use record::{JobRecord, JobState, PREFIX};
 use serde_json::json;
 use std::process::ExitCode;
@@ -31,40 +34,43 @@ const SIGNAL_DELAY_MAX: Duration = Duration::from_millis(100);
 
 /// Runs the command unless the job is done. Ends with the command's exit code, or with 0 if it was done before.
 pub async fn run(common: &CommonArgs, args: OnceArgs) -> ExitResult {
-    check(&args)?;
+    let name = args.name.as_deref().unwrap_or_default();
+    if args.list {
+        return list::run(common, name).await;
+    }
+    check(name, &args)?;
     let stop = StopSignal::listen()?;
     let session = lock::open(common, args.acquire.ttl(), &stop).await?;
-    let job = OnceJob {
-        common,
-        session: &session,
-        key: format!("{PREFIX}{}", args.name),
-        args: &args,
-        stop: &stop,
-    };
+    let job =
+        OnceJob { common, session: &session, name, key: format!("{PREFIX}{name}"), args: &args, stop: &stop };
     let outcome = job.run().await;
     // The result is stored, so a failure to close the session must not change the exit code.
     lock::close_quickly(session).await;
     outcome
 }
 
-fn check(args: &OnceArgs) -> Result<(), CommandError> {
+fn check(name: &str, args: &OnceArgs) -> Result<(), CommandError> {
     if args.command.is_empty() {
         return Err(CommandError::Usage(format!(
-            "the command is missing: oarlock once NAME -- COMMAND\n`oarlock ls {PREFIX}` lists the jobs, and \
+            "the command is missing: oarlock once NAME -- COMMAND\n`oarlock once --list` lists the runs, and \
              `oarlock delete {PREFIX}NAME` lets one run again"
         )));
     }
     // `report/$DAY` without the variable would run on the first day only.
-    if args.name.is_empty() || args.name.ends_with('/') {
-        let name = &args.name;
+    if name.is_empty() || name.ends_with('/') {
         let why = "is a variable or the date missing? Write a name such as report/2026-12-22";
         return Err(CommandError::Usage(format!("the name {name:?} is empty or ends with a slash; {why}")));
     }
+    if args.overlap != OverlapPolicy::Allow && overlap::job_of(name).is_none() {
+        return Err(CommandError::Usage(format!(
+            "--overlap needs a name of the form JOB/RUN, such as sync/12:00, and {name:?} has no slash"
+        )));
+    }
     let limit = LOCK_NAME_BYTES_MAX - PREFIX.len();
-    if args.name.len() > limit {
+    if name.len() > limit {
         return Err(CommandError::Usage(format!(
             "the name has {} bytes, and the limit is {limit}",
-            args.name.len()
+            name.len()
         )));
     }
     Ok(())
@@ -73,6 +79,7 @@ fn check(args: &OnceArgs) -> Result<(), CommandError> {
 struct OnceJob<'a> {
     common: &'a CommonArgs,
     session: &'a Session,
+    name: &'a str,
     /// Key of the record, and name of the lock.
     key: String,
     args: &'a OnceArgs,
@@ -87,9 +94,7 @@ impl OnceJob<'_> {
         if let Some(done) = known.filter(|record| record.state == JobState::Done) {
             return Ok(self.skip(&done));
         }
-        let mutex = self.session.mutex(self.key.clone());
-        let names = std::slice::from_ref(&self.key);
-        let hold = lock::acquire(self.session, mutex, names, &self.args.acquire, self.stop).await?;
+        let hold = self.acquire(&self.key, &self.args.acquire).await?;
         let clock = ClusterClock::read(client, &self.key, &hold).await?;
         let previous = record::read(client, &self.key, clock.now_ms()).await?;
         if let Some(previous) = &previous {
@@ -97,9 +102,17 @@ impl OnceJob<'_> {
                 return Ok(self.skip(previous));
             }
             self.check_attempts(previous)?;
+            self.wait_before_retry(previous, &clock).await?;
         }
-        let code = self.attempt(&hold, &clock, previous).await?;
-        // If this fails, the lock is released with the session.
+        let job_hold = match overlap::admit(self).await? {
+            RunAdmission::Start(job_hold) => job_hold,
+            RunAdmission::Skip(reason) => return Ok(self.skip_overlapping(previous.as_ref(), &reason)),
+        };
+        let code = self.attempt(&hold, job_hold.as_ref(), &clock, previous).await?;
+        // If these fail, the locks are released with the session.
+        if let Some(job_hold) = job_hold {
+            let _ = job_hold.release().await;
+        }
         let _ = hold.release().await;
         tokio::select! {
             () = record::remove_expired(client, clock.now_ms()) => {}
@@ -108,36 +121,92 @@ impl OnceJob<'_> {
         Ok(ExitCode::from(code))
     }
 
+    async fn acquire(&self, name: &str, options: &AcquireArgs) -> Result<Hold, CommandError> {
+        let mutex = self.session.mutex(name.to_owned());
+        if self.args.quiet {
+            lock::acquire_without_notice(mutex, name, options, self.stop).await
+        } else {
+            lock::acquire(self.session, mutex, &[name.to_owned()], options, self.stop).await
+        }
+    }
+
+    /// Prints a message that is no failure, unless `--quiet` is given.
+    fn inform(&self, message: &str) {
+        if !self.args.quiet {
+            eprintln!("{message}");
+        }
+    }
+
+    fn skip_overlapping(&self, previous: Option<&JobRecord>, reason: &str) -> ExitCode {
+        if self.common.is_json() {
+            output::print_json(
+                &json!({ "name": self.name, "ran": false, "skipped": reason, "record": previous }),
+            );
+        } else {
+            self.inform(&format!("{} is skipped: {reason}", self.name));
+        }
+        ExitCode::SUCCESS
+    }
+
     fn skip(&self, done: &JobRecord) -> ExitCode {
         self.report(done, false, &format!("is already done, {}; nothing to run", done.author()));
         ExitCode::SUCCESS
     }
 
     fn check_attempts(&self, previous: &JobRecord) -> Result<(), CommandError> {
-        let (name, end) = (&self.args.name, previous.describe_failure());
+        let name = self.name;
+        let end = previous.describe_failure();
         if self.args.attempts.is_some_and(|limit| previous.attempt >= limit) {
             return Err(CommandError::ConditionFailed(format!(
                 "{name} has not succeeded, and no attempts are left: {end}. To run it again, type: oarlock delete {}",
                 shell_word(&self.key)
             )));
         }
-        eprintln!("retrying {name}: {end}");
+        self.inform(&format!("retrying {name}: {end}"));
         Ok(())
+    }
+
+    /// Waits for the rest of `--retry-after`. This host keeps the lock meanwhile, so the standbys stay behind it.
+    async fn wait_before_retry(
+        &self,
+        previous: &JobRecord,
+        clock: &ClusterClock,
+    ) -> Result<(), CommandError> {
+        let passed = Duration::from_millis(clock.now_ms().saturating_sub(previous.at_unix_ms));
+        let left = self.args.retry_after.unwrap_or_default().saturating_sub(passed);
+        if left.is_zero() {
+            return Ok(());
+        }
+        let name = self.name;
+        let shown = humantime::format_duration(Duration::from_secs(left.as_secs().saturating_add(1)));
+        let options = &self.args.acquire;
+        if options.at_once || options.wait.is_some_and(|limit| limit < left) {
+            return Err(CommandError::ConditionFailed(format!(
+                "{name} has not succeeded, and --retry-after allows the next attempt only in {shown}"
+            )));
+        }
+        self.inform(&format!("the next attempt of {name} starts in {shown}"));
+        let pause = async {
+            tokio::time::sleep(left).await;
+            Ok(())
+        };
+        self.stop.run_unless_stopped(&format!("waiting to retry {name}"), pause).await
     }
 
     /// Runs the command between two writes of the record. Returns its exit code.
     async fn attempt(
         &self,
         hold: &Hold,
+        job_hold: Option<&Hold>,
         clock: &ClusterClock,
         previous: Option<JobRecord>,
     ) -> Result<u8, CommandError> {
-        let name = &self.args.name;
+        let name = self.name;
         let attempt = previous.as_ref().map_or(0, |previous| previous.attempt).saturating_add(1);
         let by = lock::metadata(&self.args.acquire);
         let record = |state| JobRecord::new(state, attempt, by.clone(), clock.now_ms(), self.args.keep);
         self.write(hold, Some(&record(JobState::Started))).await?;
-        eprintln!("running {name}: attempt {attempt}, fencing token {}", hold.guard().revision);
+        self.inform(&format!("running {name}: attempt {attempt}, fencing token {}", hold.guard().revision));
         let mut variables = lock::prepare_command(self.session, hold, &self.key);
         variables.push(("OARLOCK_ATTEMPT", attempt.to_string()));
         let running = match CommandSpec::new(&self.args.command, variables).spawn().await {
@@ -148,9 +217,10 @@ impl OnceJob<'_> {
                 return Err(failure);
             }
         };
-        let lost = hold.lost();
+        let losses = std::iter::once(hold).chain(job_hold).map(|hold| Box::pin(hold.lost()));
+        let lost = futures::future::select_all(losses);
         let ended =
-            child::supervise(running, self.session, self.stop, async { lost.await.cause.to_string() });
+            child::supervise(running, self.session, self.stop, async { lost.await.0.cause.to_string() });
         let (state, code) = match ended.await? {
             CommandEnd::Done(0) if self.is_signalled().await => (JobState::Interrupted, 0),
             CommandEnd::Done(0) => (JobState::Done, 0),
@@ -189,9 +259,9 @@ impl OnceJob<'_> {
 
     fn report(&self, record: &JobRecord, ran_here: bool, outcome: &str) {
         if self.common.is_json() {
-            output::print_json(&json!({ "name": self.args.name, "ran": ran_here, "record": record }));
-        } else {
-            eprintln!("{} {outcome}", self.args.name);
+            output::print_json(&json!({ "name": self.name, "ran": ran_here, "record": record }));
+        } else if !(self.args.quiet && record.state == JobState::Done) {
+            eprintln!("{} {outcome}", self.name);
         }
     }
 }

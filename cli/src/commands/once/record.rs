@@ -41,8 +41,8 @@ pub(super) struct JobRecord {
     /// Number of the last attempt, from 1.
     pub attempt: u32,
     /// The runner of that attempt.
-    by: String,
-    at_unix_ms: u64,
+    pub by: String,
+    pub at_unix_ms: u64,
     /// `None` if the record is kept for ever.
     expires_unix_ms: Option<u64>,
 }
@@ -57,14 +57,19 @@ impl JobRecord {
         serde_json::to_string(self).expect("text and numbers become JSON")
     }
 
-    fn is_expired(&self, now_ms: u64) -> bool {
+    pub fn is_expired(&self, now_ms: u64) -> bool {
         self.expires_unix_ms.is_some_and(|expires| expires <= now_ms)
+    }
+
+    /// Returns the time at which this record was written, as text.
+    pub fn time(&self) -> String {
+        let at = SystemTime::UNIX_EPOCH + Duration::from_millis(self.at_unix_ms.min(PRINTABLE_MS_MAX));
+        humantime::format_rfc3339_seconds(at).to_string()
     }
 
     /// Says who wrote this record, and when.
     pub fn author(&self) -> String {
-        let at = SystemTime::UNIX_EPOCH + Duration::from_millis(self.at_unix_ms.min(PRINTABLE_MS_MAX));
-        format!("by {} at {}", escaped_line(self.by.as_bytes()), humantime::format_rfc3339_seconds(at))
+        format!("by {} at {}", escaped_line(self.by.as_bytes()), self.time())
     }
 
     /// Says how an attempt ended that did not succeed, to the next holder of the lock.
