@@ -12,14 +12,19 @@ const TEXT_MIN: usize = 14;
 /// Blanks around a cell.
 const PADDING: usize = 2;
 
-/// An empty table in the project's style, with these column headings.
+/// An empty table in the project's style, with these column headings. On a terminal, all headings are in lower case.
+/// In a file or a pipe they stay as given, because scripts may look for them.
 pub fn with_header(header: &[&str]) -> Table {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
-    table.set_header(header.to_vec());
     // A terminal that nobody has given a size, as in CI jobs, reports no columns. It is treated like a file.
     if table.width() == Some(0) {
         table.force_no_tty();
+    }
+    if table.width().is_some() {
+        table.set_header(header.iter().map(|heading| heading.to_lowercase()));
+    } else {
+        table.set_header(header.to_vec());
     }
     table
 }
@@ -29,7 +34,7 @@ pub fn print(mut table: Table, spare: &[&str]) {
     let left_out = fit(&mut table, spare);
     say!("{table}");
     if !left_out.is_empty() {
-        eprintln!("(no room for {}; -o json has all)", left_out.join(", "));
+        eprintln!("(no room for {}; -o json has all)", left_out.join(", ").to_lowercase());
     }
 }
 
@@ -45,8 +50,8 @@ fn fit<'a>(table: &mut Table, spare: &[&'a str]) -> Vec<&'a str> {
     let is_too_wide = |shown: &[usize]| shown.iter().map(|at| widths[*at]).sum::<usize>() > room + 1;
     let mut left_out = Vec::new();
     for spare in spare {
-        if is_too_wide(&shown) && names.iter().any(|name| name == spare) {
-            shown.retain(|at| names[*at] != *spare);
+        if is_too_wide(&shown) && names.iter().any(|name| name.eq_ignore_ascii_case(spare)) {
+            shown.retain(|at| !names[*at].eq_ignore_ascii_case(spare));
             left_out.push(*spare);
         }
     }

@@ -10,7 +10,11 @@ use crate::table;
 use oarlock_client::wire::SessionRecord;
 use serde_json::{Value, json};
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
+
+/// Explanation of the two numbers of a session, which look like times.
+const LEGEND: &str =
+    "(last touch is an index in the Raft log; last write is the number of the session's last write)";
 
 /// Runs a verb on sessions.
 pub async fn run(common: &CommonArgs, verb: SessionVerb) -> Result<ExitCode, CommandError> {
@@ -66,6 +70,8 @@ async fn get(common: &CommonArgs, id: u64) -> Result<ExitCode, CommandError> {
     for owned in record.attached_keys.iter().chain(&record.attached_nodes) {
         say!("owns {}", output::escaped(owned));
     }
+    say!("opened {}", opened(&record));
+    eprintln!("{LEGEND}");
     Ok(ExitCode::SUCCESS)
 }
 
@@ -75,17 +81,25 @@ async fn ls(common: &CommonArgs, limit: u64) -> Result<ExitCode, CommandError> {
         sessions.iter().map(as_json).for_each(|record| output::print_json(&record));
         return Ok(ExitCode::SUCCESS);
     }
-    let mut table = table::with_header(&["session", "timeout", "last touch", "last write"]);
+    let mut table = table::with_header(&["session", "timeout", "last touch", "last write", "opened"]);
     for record in &sessions {
         let timeout = format!("{:?}", Duration::from_millis(record.timeout_ms));
         let numbers = [record.session.to_string(), timeout, record.last_touch.to_string()];
-        table.add_row(numbers.into_iter().chain([record.last_sequence.to_string()]));
+        table.add_row(numbers.into_iter().chain([record.last_sequence.to_string(), opened(record)]));
     }
-    table::print(table, &[]);
+    table::print(table, &["last write", "last touch"]);
+    if !sessions.is_empty() {
+        eprintln!("{LEGEND}");
+    }
     if more {
         eprintln!("there are more; see --limit");
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn opened(record: &SessionRecord) -> String {
+    let time = SystemTime::UNIX_EPOCH + Duration::from_millis(record.opened_unix_ms);
+    humantime::format_rfc3339_seconds(time).to_string()
 }
 
 fn as_json(record: &SessionRecord) -> Value {

@@ -28,8 +28,11 @@ pub async fn run(common: &CommonArgs, verb: PoolVerb) -> Result<ExitCode, Comman
         PoolVerb::Routes { pool, follow, key } => routes::run(common, pool, follow, key).await,
         other => {
             let client = common.connect().await?;
-            let revision = change(&client, other).await.map_err(with_not_found)?;
+            let (revision, effect) = change(&client, other).await.map_err(with_not_found)?;
             print_revision(common, revision);
+            if !common.is_json() {
+                eprintln!("{effect}");
+            }
             Ok(ExitCode::SUCCESS)
         }
     }
@@ -43,9 +46,10 @@ fn print_revision(common: &CommonArgs, revision: u64) {
     }
 }
 
-/// Runs a verb that changes something, and returns the revision of the change.
-async fn change(client: &Client, verb: PoolVerb) -> Result<u64, CommandError> {
+/// Runs a verb that changes something, and returns the revision of the change and a sentence about it.
+async fn change(client: &Client, verb: PoolVerb) -> Result<(u64, String), CommandError> {
     let pools = client.pools();
+    let effect = describe_effect(&verb);
     let revision = match verb {
         PoolVerb::Create(args) => {
             let shards = args.slots.map_or(Shards::Named, Shards::Slots);
@@ -76,7 +80,20 @@ async fn change(client: &Client, verb: PoolVerb) -> Result<u64, CommandError> {
         | PoolVerb::Plan(_)
         | PoolVerb::Routes { .. } => return Err(CommandError::Usage("this verb changes nothing".into())),
     };
-    Ok(revision)
+    Ok((revision, effect))
+}
+
+fn describe_effect(verb: &PoolVerb) -> String {
+    match verb {
+        PoolVerb::Create(args) => format!("the pool {} is created", args.pool),
+        PoolVerb::Delete { pool, .. } => format!("the pool {pool} is deleted"),
+        PoolVerb::Cordon(args) => format!("{} is cordoned, and gets no new shards", args.instance),
+        PoolVerb::Activate(args) => format!("{} is active", args.instance),
+        PoolVerb::Move { shard, to, .. } => format!("shard {shard} is moving to {to}"),
+        PoolVerb::Pin { shard, to: Some(to), .. } => format!("shard {shard} is pinned to {to}"),
+        PoolVerb::Pin { shard, to: None, .. } => format!("shard {shard} is not pinned any more"),
+        _ => "the pool is changed".to_owned(),
+    }
 }
 
 /// Parses words of the form `SHARD=NUMBER`. The number may be missing if there is a default.

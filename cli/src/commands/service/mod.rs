@@ -87,10 +87,11 @@ fn no_such(service: &str, instance: &str) -> CommandError {
     ))
 }
 
-/// An instance as JSON: its record, and its name.
+/// An instance as JSON: its record, and its name, also in the field `name` as over HTTP.
 fn as_json(listed: &Listed) -> Value {
     // This never fails: a record is plain data.
     let mut document = serde_json::to_value(&listed.record).unwrap_or_default();
     document["instance"] = json!(listed.id);
+    document["name"] = json!(listed.id);
     document
 }

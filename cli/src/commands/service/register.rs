@@ -68,6 +68,11 @@ fn print_registration(common: &CommonArgs, registration: &Registration) {
             }));
         } else {
             say!("{service}/{instance} is registered at {} by session {session}", record.authority());
+            if record.port == 0 {
+                eprintln!(
+                    "warning: {service}/{instance} has port 0, to which no caller can connect; add --port"
+                );
+            }
         }
     }
 }

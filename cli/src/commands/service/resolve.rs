@@ -75,12 +75,13 @@ pub(super) async fn watch(
 }
 
 fn print(common: &CommonArgs, change: &Change) {
-    let (word, listed) = match change {
-        Change::Set(listed) => ("set", listed),
-        Change::Gone(listed) => ("gone", listed),
+    // `event` has the words of `oarlock watch`, and of the stream over HTTP.
+    let (word, event, listed) = match change {
+        Change::Set(listed) => ("set", "put", listed),
+        Change::Gone(listed) => ("gone", "delete", listed),
     };
     if common.is_json() {
-        output::print_json(&json!({ "change": word, "instance": as_json(listed) }));
+        output::print_json(&json!({ "change": word, "event": event, "instance": as_json(listed) }));
         return;
     }
     let Listed { id, record } = listed;
