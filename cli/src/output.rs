@@ -187,6 +187,15 @@ pub fn record_line(record: &KeyValue, long: bool) -> Vec<u8> {
     line
 }
 
+/// A record whose key and value fit on one line, and differ wherever the original bytes differ.
+pub fn escaped_record(record: KeyValue) -> KeyValue {
+    let escape = |bytes: &[u8]| {
+        let parts: Vec<String> = bytes.split(|byte| *byte == b'\\').map(escaped_line).collect();
+        bytes::Bytes::from(parts.join(r"\\"))
+    };
+    KeyValue { key: escape(&record.key), value: escape(&record.value), ..record }
+}
+
 /// A number of bytes with a unit, for people.
 pub fn human_bytes(count: u64) -> String {
     indicatif::HumanBytes(count).to_string()

@@ -5,6 +5,7 @@ use crate::error::{Error, Result};
 use crate::member_discovery::SERIALIZABLE_MEMBERS;
 use crate::rpc;
 use futures::Stream;
+use oarlock_proto::etcd::etcdserverpb::LeaseTimeToLiveRequest;
 use oarlock_proto::v1;
 use std::time::Duration;
 
@@ -214,6 +215,13 @@ impl Client {
             Err(Error::Rejected { code: v1::ErrorCode::SessionNotFound, .. }) => Ok(None),
             Err(error) => Err(error),
         }
+    }
+
+    /// Returns the time until a session expires without a keep-alive, rounded down to seconds; `None` if it has ended.
+    pub async fn session_time_left(&self, session: u64) -> Result<Option<Duration>> {
+        let request = LeaseTimeToLiveRequest { id: session.cast_signed(), keys: false };
+        let answer = self.call(true, |connection| rpc::etcd::time_to_live(connection, request)).await?;
+        Ok(u64::try_from(answer.ttl).ok().map(Duration::from_secs))
     }
 
     /// Returns a page of the live sessions with ids above `after`, and whether there are more.

@@ -240,5 +240,6 @@ services! {
     etcd {
         status(StatusRequest) -> pb::StatusResponse;
         downgrade(DowngradeRequest) -> pb::DowngradeResponse;
+        time_to_live(LeaseTimeToLiveRequest) -> pb::LeaseTimeToLiveResponse;
     }
 }

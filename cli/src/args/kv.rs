@@ -11,6 +11,7 @@ pub struct PutArgs {
     /// The key.
     pub key: String,
     /// The value; `-` reads it from standard input.
+    #[arg(allow_negative_numbers = true)]
     pub value: String,
     /// Delete the key after this time, such as 10s, unless it is written again.
     #[arg(long, value_name = "TIME", value_parser = crate::text::time, conflicts_with = "owner")]
@@ -52,16 +53,31 @@ pub struct GetArgs {
     /// Print revisions, version and owner too.
     #[arg(long, short)]
     pub long: bool,
+    /// Print exactly the bytes of the value, without a line break after them.
+    #[arg(long, conflicts_with_all = ["prefix", "long"])]
+    pub raw: bool,
+    /// Print the time until the key expires, instead of its value.
+    #[arg(long, conflicts_with_all = ["prefix", "long", "raw", "revision", "serializable"])]
+    pub ttl: bool,
 }
 
 /// Arguments of `delete`.
 #[derive(Debug, Args)]
 pub struct DeleteArgs {
     /// The key, or the prefix with --prefix.
-    pub key: String,
+    #[arg(required_unless_present = "all")]
+    pub key: Option<String>,
     /// Delete all keys that begin with KEY. More than 10,000 keys are deleted in several steps.
+    ///
+    /// An empty prefix means every key. Without --all, the command then asks at a terminal, and warns in a script.
     #[arg(long)]
     pub prefix: bool,
+    /// Delete every key of the cluster, including Oarlock's own records.
+    #[arg(long)]
+    pub all: bool,
+    /// List the keys that would be deleted, and delete nothing.
+    #[arg(long)]
+    pub dry_run: bool,
     /// Delete at most this many keys, in key order.
     #[arg(long, default_value_t = 0, hide_default_value = true)]
     pub limit: u64,
@@ -97,6 +113,9 @@ pub struct LsArgs {
     /// Print only the number of keys.
     #[arg(long)]
     pub count: bool,
+    /// Print each key on one line: write line breaks, tabs and backslashes as \n, \t and \\.
+    #[arg(long)]
+    pub escape: bool,
     /// List in descending order.
     #[arg(long)]
     pub reverse: bool,
@@ -113,6 +132,7 @@ pub struct CasArgs {
     /// The revision of the key's last change, or 0 if the key must not exist.
     pub mod_revision: u64,
     /// The new value.
+    #[arg(allow_negative_numbers = true)]
     pub value: String,
 }
 
@@ -151,6 +171,9 @@ pub struct TxnArgs {
     /// A command that runs under a lock finds the whole value in OARLOCK_GUARD.
     #[arg(long)]
     pub guard: Vec<String>,
+    /// Allow `delete-prefix ""`, which deletes every key, without a question or a warning.
+    #[arg(long)]
+    pub all: bool,
 }
 
 /// Arguments of `watch`.
@@ -164,13 +187,19 @@ pub struct WatchArgs {
     /// Start at this revision. Default: the next change.
     #[arg(long)]
     pub revision: Option<u64>,
+    /// Print the current values first, and then every change after them.
+    #[arg(long, conflicts_with = "revision")]
+    pub initial: bool,
+    /// Print each key on one line: write line breaks, tabs and backslashes as \n, \t and \\.
+    #[arg(long)]
+    pub escape: bool,
     /// Print the previous values, too.
     #[arg(long)]
     pub previous: bool,
     /// If the history was compacted, print the current values and continue.
     #[arg(long)]
     pub resync: bool,
-    /// Stop after this many events.
+    /// Stop after this many changes. Current values do not count.
     #[arg(long)]
     pub count: Option<u64>,
 }

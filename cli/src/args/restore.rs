@@ -1,5 +1,6 @@
 //! Flags of `restore`, which puts the keys below a prefix back to an earlier state.
 
+use crate::commands::bulk_write::OwnRecords;
 use crate::moment::Moment;
 use clap::{ArgGroup, Args};
 use std::ops::RangeInclusive;
@@ -57,6 +58,13 @@ pub struct PrefixRestoreArgs {
     /// Do not ask for confirmation.
     #[arg(long)]
     pub yes: bool,
+}
+
+impl PrefixRestoreArgs {
+    /// Returns those of Oarlock's own records that are restored.
+    pub fn own_records(&self) -> OwnRecords {
+        if self.all_keys { OwnRecords::All } else { OwnRecords::Named }
+    }
 }
 
 /// Parses a revision, or a range such as `31-35`. Revision 1 is the empty state, and has no changes.

@@ -39,6 +39,7 @@ pub struct EphemeralArgs {
     /// The key.
     pub key: String,
     /// The value.
+    #[arg(allow_negative_numbers = true)]
     pub value: String,
     /// The session's timeout: if this process dies, the key is deleted after this time.
     #[arg(long, default_value = "10s", value_parser = crate::text::time)]

@@ -1,13 +1,15 @@
 //! put, get, delete, ls, cas, add: read and write keys.
 
+use super::bulk_write::{keys_text, restore_command};
 use crate::args::{AddArgs, CasArgs, CommonArgs, DeleteArgs, GetArgs, LsArgs, PutArgs};
 use crate::error::{CommandError, ExitResult};
 use crate::guard;
 use crate::output::{self, say};
 use crate::text;
 use futures::TryStreamExt;
-use oarlock_client::{Client, Error, Session, key, prefix};
+use oarlock_client::{Client, Error, KeyRange, KeyValue, Session, key, prefix};
 use serde_json::json;
+use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -76,7 +78,13 @@ pub async fn get(common: &CommonArgs, args: GetArgs) -> ExitResult {
         let GetArgs { key, revision, serializable, long, .. } = args;
         return ls(common, LsArgs { prefix: key, revision, serializable, long, ..LsArgs::default() }).await;
     }
-    let mut get = common.connect().await?.get(args.key.clone());
+    if args.raw && common.is_json() {
+        return Err(CommandError::Usage(
+            "--raw prints only the bytes of the value; leave out --output".into(),
+        ));
+    }
+    let client = common.connect().await?;
+    let mut get = client.get(args.key.clone());
     if let Some(revision) = args.revision {
         get = get.at(revision);
     }
@@ -85,7 +93,15 @@ pub async fn get(common: &CommonArgs, args: GetArgs) -> ExitResult {
     }
     let not_found = || CommandError::NotFound(format!("key {:?} does not exist", args.key));
     let record = get.await?.ok_or_else(not_found)?;
-    if common.is_json() {
+    if args.ttl {
+        let time_left = match record.owner {
+            0 => None,
+            session => Some(client.session_time_left(session).await?.ok_or_else(not_found)?),
+        };
+        print_time_left(common, &record, time_left);
+    } else if args.raw {
+        output::write_bytes(&record.value);
+    } else if common.is_json() {
         output::print_json(&output::record_json(&record));
     } else if args.long {
         output::print_bytes_line(&[&output::record_line(&record, true)]);
@@ -98,10 +114,37 @@ pub async fn get(common: &CommonArgs, args: GetArgs) -> ExitResult {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Prints when a key expires; `time_left` is `None` for a key without a session.
+fn print_time_left(common: &CommonArgs, record: &KeyValue, time_left: Option<Duration>) {
+    if common.is_json() {
+        let mut document = output::record_json(record);
+        document["ttl_ms"] = json!(time_left.map(|time| time.as_secs().saturating_mul(1000)));
+        output::print_json(&document);
+        return;
+    }
+    match time_left {
+        Some(time) => say!("expires in {}", humantime::format_duration(time)),
+        None => say!("does not expire"),
+    }
+}
+
 /// Removes keys.
 pub async fn delete(common: &CommonArgs, args: DeleteArgs) -> ExitResult {
-    let range = if args.prefix { prefix(args.key) } else { key(args.key) };
+    let name = args.key.clone().unwrap_or_default();
+    if args.all && !name.is_empty() {
+        let message =
+            format!("--all means every key; for those that begin with {name:?}, use --prefix alone");
+        return Err(CommandError::Usage(message));
+    }
+    let is_empty_prefix = args.prefix && name.is_empty();
+    let range = if args.prefix || args.all { prefix(name) } else { key(name) };
     let client = common.connect().await?;
+    if args.dry_run {
+        return list_deletions(common, &client, range, args.limit).await;
+    }
+    if is_empty_prefix && !args.all {
+        confirm_empty_prefix(&client).await?;
+    }
     let mut delete = client.delete(range).limit(args.limit);
     for token in guard::parse_tokens(&client, &args.guard).await? {
         delete = delete.guard(token);
@@ -121,6 +164,40 @@ pub async fn delete(common: &CommonArgs, args: DeleteArgs) -> ExitResult {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Prints the keys that a delete would remove.
+async fn list_deletions(common: &CommonArgs, client: &Client, range: KeyRange, limit: u64) -> ExitResult {
+    let mut records = std::pin::pin!(client.range(range).limit(limit).keys_only().stream());
+    let mut count = 0;
+    while let Some(record) = records.try_next().await? {
+        count += 1;
+        if common.is_json() {
+            let mut object = serde_json::Map::from_iter([("action".to_owned(), json!("delete"))]);
+            output::insert_bytes(&mut object, "key", &record.key);
+            output::print_json(&object.into());
+        } else {
+            say!("delete  {}", output::escaped_line(&record.key));
+        }
+    }
+    eprintln!("this was a dry run: it would delete {}", keys_text(count));
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Asks at a terminal before an empty prefix deletes every key, because the usual cause is a variable that is not
+/// set. A script may mean it, so there it only warns. Prints the command that brings the keys back.
+pub(super) async fn confirm_empty_prefix(client: &Client) -> Result<(), CommandError> {
+    if std::io::stdin().is_terminal() && std::io::stderr().is_terminal() {
+        crate::confirm::confirm("The prefix is empty. Delete every key of the cluster?")?;
+    } else {
+        eprintln!("warning: the prefix is empty, and matches every key. If you mean that, add --all");
+    }
+    // A user who may only write gets no revision, and can still delete.
+    if let Ok(page) = client.range(prefix("")).limit(1).keys_only().await {
+        let restore = restore_command("");
+        eprintln!("to undo this: {restore} --revision {} --only-deleted --all-keys", page.revision);
+    }
+    Ok(())
 }
 
 /// Lists keys.
@@ -154,7 +231,10 @@ pub async fn ls(common: &CommonArgs, args: LsArgs) -> ExitResult {
     while let Some(record) = records.try_next().await? {
         if common.is_json() {
             output::print_json(&output::record_json(&record));
-        } else if args.keys_only && !args.long {
+            continue;
+        }
+        let record = if args.escape { output::escaped_record(record) } else { record };
+        if args.keys_only && !args.long {
             output::print_bytes_line(&[&output::terminal_safe(&record.key)]);
         } else {
             output::print_bytes_line(&[&output::record_line(&record, args.long)]);

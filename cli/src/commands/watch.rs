@@ -4,16 +4,17 @@ use crate::args::{CommonArgs, WatchArgs};
 use crate::error::CommandError;
 use crate::output;
 use futures::TryStreamExt;
-use oarlock_client::{Client, KeyRange, WatchEvent, WatchItem, key, prefix};
+use oarlock_client::{Client, KeyRange, KeyValue, WatchEvent, WatchItem, key, prefix};
 use serde_json::json;
 use std::process::ExitCode;
 
 /// Prints changes until interrupted, or until `--count` of them were printed.
 pub async fn run(common: &CommonArgs, args: WatchArgs) -> Result<ExitCode, CommandError> {
-    let range = if args.prefix { prefix(args.key) } else { key(args.key) };
+    let range = if args.prefix { prefix(args.key.clone()) } else { key(args.key.clone()) };
     let client = common.connect().await?;
     let start = match args.revision {
         Some(revision) => Some(revision),
+        None if args.initial => Some(print_initial(common, &args, &client, range.clone()).await? + 1),
         None => next_revision(&client, range.clone()).await,
     };
     let mut watch = client.watch(range);
@@ -34,15 +35,15 @@ pub async fn run(common: &CommonArgs, args: WatchArgs) -> Result<ExitCode, Comma
             WatchItem::Created { next_revision } => eprintln!("watching from revision {next_revision}"),
             WatchItem::Progress { .. } => {}
             WatchItem::Events(events) => {
-                for event in events.iter().take(usize::try_from(left).unwrap_or(usize::MAX)) {
-                    print_event(common, event);
+                for event in events.into_iter().take(usize::try_from(left).unwrap_or(usize::MAX)) {
+                    print_event(common, &args, event);
                     left -= 1;
                 }
             }
             WatchItem::Resync { revision, records, .. } => {
                 eprintln!("history is compacted; as of revision {revision}:");
-                for record in &records {
-                    print_current(common, record);
+                for record in records {
+                    print_current(common, &args, record);
                 }
             }
         }
@@ -57,25 +58,45 @@ async fn next_revision(client: &Client, range: KeyRange) -> Option<u64> {
     Some(page.ok()?.revision + 1)
 }
 
-fn print_current(common: &CommonArgs, record: &oarlock_client::KeyValue) {
+/// Prints the current values, all of one revision, and returns that revision.
+async fn print_initial(
+    common: &CommonArgs,
+    args: &WatchArgs,
+    client: &Client,
+    range: KeyRange,
+) -> Result<u64, CommandError> {
+    let revision = client.range(range.clone()).limit(1).keys_only().await?.revision;
+    let mut records = std::pin::pin!(client.range(range).at(revision).stream());
+    while let Some(record) = records.try_next().await? {
+        print_current(common, args, record);
+    }
+    Ok(revision)
+}
+
+/// Returns a record as the text output shows it.
+fn shown(args: &WatchArgs, record: KeyValue) -> KeyValue {
+    if args.escape { output::escaped_record(record) } else { record }
+}
+
+fn print_current(common: &CommonArgs, args: &WatchArgs, record: KeyValue) {
     if common.is_json() {
-        output::print_json(&json!({ "event": "current", "record": output::record_json(record) }));
+        output::print_json(&json!({ "event": "current", "record": output::record_json(&record) }));
     } else {
-        output::print_bytes_line(&[b"CURRENT\t", &output::record_line(record, true)]);
+        output::print_bytes_line(&[b"CURRENT\t", &output::record_line(&shown(args, record), true)]);
     }
 }
 
-fn print_event(common: &CommonArgs, event: &WatchEvent) {
+fn print_event(common: &CommonArgs, args: &WatchArgs, event: WatchEvent) {
     if common.is_json() {
-        let mut document = output::event_json(event);
+        let mut document = output::event_json(&event);
         document["previous"] = json!(event.previous.as_ref().map(output::record_json));
         output::print_json(&document);
         return;
     }
     let name = if event.deleted { "delete" } else { "put" };
     let cause = event.cause.as_str_name().to_lowercase();
-    let record = output::record_line(&event.record, false);
     let revision = event.record.mod_revision;
+    let record = output::record_line(&shown(args, event.record), false);
     let why = if event.cause == oarlock_client::wire::watch_event::Cause::Request {
         String::new()
     } else {
@@ -83,7 +104,7 @@ fn print_event(common: &CommonArgs, event: &WatchEvent) {
     };
     let what = format!("{}\t{revision}\t", name.to_uppercase());
     output::print_bytes_line(&[what.as_bytes(), &record, why.as_bytes()]);
-    if let Some(previous) = &event.previous {
-        output::print_bytes_line(&[b"\tbefore: ", &output::record_line(previous, true)]);
+    if let Some(previous) = event.previous {
+        output::print_bytes_line(&[b"\tbefore: ", &output::record_line(&shown(args, previous), true)]);
     }
 }

@@ -1,16 +1,16 @@
 //! restore: puts the keys below a prefix back to an earlier state, while the cluster runs.
 //!
 //! The command compares the earlier keys with the present ones, prints the differences, and keeps them in a temporary
-//! file ([`plan`]). After the confirmation it writes exactly these, in small transactions ([`steps`]). So its memory
+//! file ([`plan`]). After the confirmation it writes exactly these, in small transactions ([`BulkWriter`]). So its memory
 //! does not grow with the number of keys, and a compaction while it waits for the answer does no harm.
 
 mod plan;
 mod scope;
-mod steps;
-mod stored_writes;
-mod undo_hint;
 
 use super::archived_keys;
+use super::bulk_write::{
+    BulkWriter, PlannedWrite, StepOutcome, WriteProgress, interrupted, keys_text, undo_hint,
+};
 use crate::args::{CommonArgs, PrefixRestoreArgs};
 use crate::error::{CommandError, ExitResult};
 use crate::moment::Moment;
@@ -22,11 +22,9 @@ use futures::{StreamExt, TryStreamExt};
 use oarlock_client::wire::ErrorCode;
 use oarlock_client::{Client, Error, KeyValue, prefix};
 use plan::{ComparedStates, RestorePlan};
-use serde_json::json;
+use serde_json::{Map, Value, json};
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
-use steps::RestoreProgress;
-use undo_hint::undo_hint;
 
 /// Records in the order of their keys.
 pub type RecordStream = LocalBoxStream<'static, Result<KeyValue, CommandError>>;
@@ -76,18 +74,19 @@ pub async fn run(common: &CommonArgs, args: PrefixRestoreArgs) -> ExitResult {
         Some(_) => format!("repeat the command with --revision {revision}"),
         None => "repeat the command".to_owned(),
     };
-    let mut progress = RestoreProgress::default();
+    let mut progress = WriteProgress::default();
     if !args.dry_run && counts.changes() > 0 {
         if !args.yes {
             ask(format!("Change {}?", keys_text(counts.changes())), &stop).await?;
         }
         let lease = open_lease(&client, args.ttl).await?;
-        let written = steps::write(&client, plan, lease, &mut progress, common.is_json(), &stop).await;
+        let writer = BulkWriter { client: &client, lease, count: counts.changes(), stop: &stop };
+        let written = writer.write(plan.into_writes(), &mut progress, conflict_printer(common)).await;
         if written.is_err() {
-            let restored = format!("{} of {}", progress.restored, keys_text(counts.changes()));
+            let restored = format!("{} of {}", progress.written, keys_text(counts.changes()));
             eprintln!("stopped after {restored}. To restore the rest, {repeat}");
             eprintln!("before this command, the prefix was at revision {shown_revision}");
-            if let Some(hint) = undo_hint(&args, &progress) {
+            if let Some(hint) = undo_hint(&args.prefix, args.own_records(), &progress) {
                 eprintln!("{hint}");
             }
         }
@@ -98,15 +97,33 @@ pub async fn run(common: &CommonArgs, args: PrefixRestoreArgs) -> ExitResult {
             "action": "summary", "revision": revision, "time": args.at.as_ref().map(Moment::rfc3339),
             "previous_revision": shown_revision, "dry_run": args.dry_run,
             "create": counts.create, "update": counts.update, "delete": counts.delete, "skip": counts.skip,
-            "left_out": left_out, "restored": progress.restored, "conflicts": progress.conflicts,
+            "left_out": left_out, "restored": progress.written, "conflicts": progress.conflicts,
             "undo": progress.revisions.map(|(first, last)| format!("{first}-{last}")),
         }));
-    } else if let Some(hint) = undo_hint(&args, &progress) {
-        say!("restored {}; {hint}", keys_text(progress.restored));
+    } else if let Some(hint) = undo_hint(&args.prefix, args.own_records(), &progress) {
+        say!("restored {}; {hint}", keys_text(progress.written));
     } else if args.dry_run {
         eprintln!("this was a dry run: nothing was changed");
     }
     conclude(counts, progress.conflicts, &repeat)
+}
+
+/// Returns a function that prints the keys that somebody has changed after the list was made.
+fn conflict_printer(common: &CommonArgs) -> impl Fn(&PlannedWrite, StepOutcome) {
+    move |write: &PlannedWrite, outcome| match outcome {
+        StepOutcome::Conflict if common.is_json() => {
+            let mut object = Map::from_iter([("action".to_owned(), json!("conflict"))]);
+            output::insert_bytes(&mut object, "key", &write.key);
+            output::print_json(&Value::Object(object));
+        }
+        StepOutcome::Conflict => {
+            say!(
+                "conflict  {}  was changed meanwhile, and is not restored",
+                output::escaped_line(&write.key)
+            );
+        }
+        StepOutcome::Written | StepOutcome::Unknown => {}
+    }
 }
 
 fn target_text(args: &PrefixRestoreArgs, revision: u64) -> String {
@@ -165,10 +182,6 @@ async fn open_lease(client: &Client, ttl: Option<Duration>) -> Result<u64, Comma
     Ok(id)
 }
 
-fn keys_text(count: u64) -> String {
-    if count == 1 { "1 key".to_owned() } else { format!("{count} keys") }
-}
-
 /// Asks for confirmation on another thread, because a signal does not interrupt reading from the terminal.
 async fn ask(question: String, stop: &StopSignal) -> Result<(), CommandError> {
     let (sender, answer) = tokio::sync::oneshot::channel();
@@ -177,10 +190,6 @@ async fn ask(question: String, stop: &StopSignal) -> Result<(), CommandError> {
         answer = answer => answer.unwrap_or_else(|_| Err(interrupted())),
         () = stop.requested() => Err(interrupted()),
     }
-}
-
-fn interrupted() -> CommandError {
-    CommandError::Local("interrupted".into())
 }
 
 /// Reads the earlier keys from the cluster's own history.

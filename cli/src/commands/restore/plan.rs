@@ -2,8 +2,10 @@
 
 use super::RecordStream;
 use super::scope::RestoreScope;
-use super::stored_writes::{StoredWrites, WriteRecorder};
 use crate::args::PrefixRestoreArgs;
+use crate::commands::bulk_write::{
+    PlannedWrite, StoredWrites, WriteRecorder, interrupted, temporary_file_error,
+};
 use crate::commands::history::short_value;
 use crate::error::CommandError;
 use crate::output::{self, say};
@@ -18,19 +20,6 @@ use std::io::{self, IsTerminal};
 
 /// Number of differences that a terminal shows. Files and pipes get all.
 const TERMINAL_LINES_MAX: u64 = 50;
-
-/// A write of one key, with the condition for it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PlannedWrite {
-    /// The key.
-    pub key: Bytes,
-    /// Revision of the key's last change when it was shown; 0 if it did not exist.
-    pub mod_revision: u64,
-    /// The earlier value; `None` deletes the key.
-    pub value: Option<Bytes>,
-    /// The key had an owner, and gets the time to live of `--ttl` in its place.
-    pub expires: bool,
-}
 
 /// Number of keys for each action.
 #[derive(Clone, Copy, Debug, Default)]
@@ -98,8 +87,8 @@ impl RestorePlan {
         is_json: bool,
         stop: &StopSignal,
     ) -> Result<Self, CommandError> {
-        let mut shrinking = WriteRecorder::new().map_err(file_error)?;
-        let mut growing = WriteRecorder::new().map_err(file_error)?;
+        let mut shrinking = WriteRecorder::new().map_err(temporary_file_error)?;
+        let mut growing = WriteRecorder::new().map_err(temporary_file_error)?;
         let lines_max = if io::stdout().is_terminal() { TERMINAL_LINES_MAX } else { u64::MAX };
         let mut counts = RestoreCounts::default();
         let mut scope = RestoreScope::default();
@@ -108,7 +97,7 @@ impl RestorePlan {
         let mut differences = StateComparison::begin(states).await?;
         while let Some(difference) = differences.next().await? {
             if stop.is_requested() {
-                return Err(super::interrupted());
+                return Err(interrupted());
             }
             counts.compared += 1;
             let Some(mut action) = difference.action(args) else { continue };
@@ -138,20 +127,20 @@ impl RestorePlan {
                 lowered_number = Some(difference.key.clone());
             }
             let recorder = if difference.frees_space() { &mut shrinking } else { &mut growing };
-            recorder.add(&difference.into_write()).map_err(file_error)?;
+            recorder.add(&difference.into_write()).map_err(temporary_file_error)?;
         }
         let hidden = (counts.changes() + counts.skip).saturating_sub(lines_max);
         if hidden > 0 && !is_json {
             say!("… and {hidden} more; to see all, add: --dry-run | less");
         }
-        let shrinking = shrinking.finish().map_err(file_error)?;
-        let growing = growing.finish().map_err(file_error)?;
+        let shrinking = shrinking.finish().map_err(temporary_file_error)?;
+        let growing = growing.finish().map_err(temporary_file_error)?;
         Ok(Self { counts, scope, lowered_number, shrinking, growing })
     }
 
-    /// Returns the next write; `None` after the last one.
-    pub fn next_write(&mut self) -> Result<Option<PlannedWrite>, CommandError> {
-        self.shrinking.next().or_else(|| self.growing.next()).transpose().map_err(file_error)
+    /// Returns the writes in their order.
+    pub fn into_writes(self) -> impl Iterator<Item = io::Result<PlannedWrite>> {
+        self.shrinking.chain(self.growing)
     }
 }
 
@@ -383,12 +372,4 @@ impl KnownLeases<'_> {
         self.is_lease.insert(session, is_lease);
         Ok(is_lease)
     }
-}
-
-fn file_error(error: io::Error) -> CommandError {
-    let directory = std::env::temp_dir();
-    CommandError::Local(format!(
-        "cannot keep the list of changes in {}: {error}; TMPDIR chooses another directory",
-        directory.display()
-    ))
 }

@@ -8,7 +8,7 @@ use crate::guard;
 use crate::output::{self, say};
 use crate::text;
 use oarlock_client::wire::{OpResult, op_result::Result as Kind};
-use oarlock_client::{KeyValue, TxnOutcome};
+use oarlock_client::{KeyValue, TxnOutcome, op, prefix};
 use script::Script;
 use serde_json::{Map, Value, json};
 use std::process::ExitCode;
@@ -19,6 +19,10 @@ pub async fn run(common: &CommonArgs, args: TxnArgs) -> Result<ExitCode, Command
     let file = args.file.as_deref().filter(|file| file.as_os_str() != "-");
     let script = Script::parse(&text::read_file_or_stdin(file)?)?;
     let client = common.connect().await?;
+    let delete_all = op::delete(prefix(""));
+    if !args.all && script.then.iter().chain(&script.otherwise).any(|op| *op == delete_all) {
+        super::kv::confirm_empty_prefix(&client).await?;
+    }
     let mut txn = client.txn();
     for token in guard::parse_tokens(&client, &args.guard).await? {
         txn = txn.guard(token);

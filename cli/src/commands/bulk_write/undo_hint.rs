@@ -1,7 +1,6 @@
-//! The command that undoes a restore.
+//! The command that undoes a change of many keys.
 
-use super::steps::RestoreProgress;
-use crate::args::PrefixRestoreArgs;
+use super::{OwnRecords, WriteProgress};
 use crate::text::shell_word;
 
 /// Flags with a value that choose the cluster or the user. Those with a password or a token are not repeated.
@@ -20,16 +19,19 @@ const CONNECTION_FLAGS: [&str; 10] = [
 const SKIP_VERIFICATION: &str = "--insecure-skip-tls-verify";
 
 /// Returns the sentence with the command; `None` if nothing was written.
-pub fn undo_hint(args: &PrefixRestoreArgs, progress: &RestoreProgress) -> Option<String> {
+pub fn undo_hint(prefix: &str, own_records: OwnRecords, progress: &WriteProgress) -> Option<String> {
     let (first, last) = progress.revisions?;
-    let typed = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
-    let flags = connection_flags(typed);
-    let prefix = shell_word(&args.prefix);
     let revisions = if first == last { first.to_string() } else { format!("{first}-{last}") };
-    let all_keys = if args.all_keys { " --all-keys" } else { "" };
+    let all_keys = if own_records == OwnRecords::All { " --all-keys" } else { "" };
     let has_other_writes = last - first + 1 > progress.transactions;
     let others = if has_other_writes { ", and what others wrote below the prefix meanwhile" } else { "" };
-    Some(format!("to undo this{others}: oarlock{flags} restore {prefix} --undo {revisions}{all_keys}"))
+    Some(format!("to undo this{others}: {} --undo {revisions}{all_keys}", restore_command(prefix)))
+}
+
+/// Returns `oarlock restore PREFIX` with the flags that lead to the cluster of this process.
+pub fn restore_command(prefix: &str) -> String {
+    let typed = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
+    format!("oarlock{} restore {}", connection_flags(typed), shell_word(prefix))
 }
 
 /// Returns those of the typed words that lead a command to the same cluster, each after a space.

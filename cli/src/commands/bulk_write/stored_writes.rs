@@ -1,6 +1,6 @@
-//! Writes of a restore in a file without a name, which only this user can read and which disappears with the process.
+//! Planned writes in a file without a name, which only this user can read and which disappears with the process.
 
-use super::plan::PlannedWrite;
+use super::PlannedWrite;
 use bytes::Bytes;
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
