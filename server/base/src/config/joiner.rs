@@ -107,7 +107,7 @@ mod tests {
         let given =
             |(name, value)| GivenSetting { name, value, source: SettingSource::File(PathBuf::new(), None) };
         let given = file::toml(text).expect("TOML").into_iter().map(given).collect();
-        Joiner::from_settings(&SettingNames::new().read(given)?.0.settings)
+        Joiner::from_settings(&SettingNames::new().read(given)?.settings)
     }
 
     #[test]
