@@ -179,7 +179,7 @@ mod tests {
 
     #[test]
     fn dashes_are_suggested_only_where_they_help() {
-        assert!(message("put k -5").contains("'-- -5'"));
+        assert!(message("put k -x").contains("'-- -x'"));
         for line in ["get --bogus k", "put k v --bogus 1", "ls --bogus", "ephemeral k v --bogus"] {
             assert!(!message(line).contains("-- --"), "{}", message(line));
         }
