@@ -6,9 +6,11 @@
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::rpc;
+use futures::FutureExt;
 use oarlock_proto::etcd::etcdserverpb::{
-    DowngradeRequest, StatusRequest, downgrade_request::DowngradeAction,
+    DowngradeRequest, DowngradeResponse, StatusRequest, downgrade_request::DowngradeAction,
 };
+use tonic::{Response, Status};
 
 impl Client {
     /// Holds the release level where it is, so that members can return to the previous release. Check the
@@ -20,9 +22,6 @@ impl Client {
     pub async fn hold_upgrade(&self) -> Result<()> {
         let status =
             self.call(true, |connection| rpc::etcd::status(connection, StatusRequest::default())).await?;
-        if status.downgrade_info.is_some_and(|info| info.enabled) {
-            return Ok(());
-        }
         let version = release_before(&status.version).ok_or_else(|| Error::Unknown {
             message: format!(
                 "the member says that its API is of etcd {:?}, which is no release",
@@ -39,7 +38,11 @@ impl Client {
 
     async fn downgrade(&self, action: DowngradeAction, version: String) -> Result<()> {
         let request = DowngradeRequest { action: action.into(), version };
-        match self.call(false, |connection| rpc::etcd::downgrade(connection, request.clone())).await {
+        // A late copy of a cancellation could end a later hold, and the level never falls again.
+        let is_repeatable = action == DowngradeAction::Enable;
+        let attempt =
+            |connection| rpc::etcd::downgrade(connection, request.clone()).map(accept_existing_hold);
+        match self.call(is_repeatable, attempt).await {
             // The call is one of etcd's API, whose text is fixed.
             Err(Error::Rejected { message, .. }) if message.ends_with("permission denied") => {
                 Err(Error::denied(
@@ -49,6 +52,19 @@ impl Client {
             }
             answer => answer.map(drop),
         }
+    }
+}
+
+/// Response to a request that holds the level, or lets it rise.
+type DowngradeResult = std::result::Result<Response<DowngradeResponse>, Status>;
+
+/// Turns the refusal of a second hold into a success.
+fn accept_existing_hold(result: DowngradeResult) -> DowngradeResult {
+    match result {
+        Err(status) if status.message().ends_with("downgrade job in progress") => {
+            Ok(Response::new(DowngradeResponse::default()))
+        }
+        other => other,
     }
 }
 
