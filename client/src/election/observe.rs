@@ -55,7 +55,7 @@ impl Observer {
     /// # Errors
     /// The errors of a read.
     pub async fn leader(&self) -> Result<Option<Leader>> {
-        let (object, _) = self.client.locks().describe_page(self.name.clone(), 0, 0).await?;
+        let object = self.client.locks().find(self.name.clone(), 0).await?;
         Ok(object.and_then(|object| leader_of(&object, &self.name)))
     }
 

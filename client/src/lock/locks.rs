@@ -79,7 +79,16 @@ impl Locks {
 
     /// Returns one lock, with all its holders and the first 1000 waiters; `None` if it has neither holders nor waiters.
     pub async fn describe(&self, name: impl Into<Bytes>) -> Result<Option<ObjectInfo>> {
-        Ok(self.describe_page(name.into(), 0, QUEUE_MAX).await?.0)
+        self.find(name.into(), QUEUE_MAX).await
+    }
+
+    /// Returns one lock with its first waiters. Unlike a list, this needs only the permission for that name.
+    pub(crate) async fn find(&self, name: Bytes, limit: u64) -> Result<Option<ObjectInfo>> {
+        match self.existing(name, 0, limit).await {
+            Ok((found, _)) => Ok(Some(found.into())),
+            Err(error) if error.is_refused(Reason::NobodyHolds) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// Returns one lock, with a page of its queue, and the revision that was read. A watch from the next revision on

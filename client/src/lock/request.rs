@@ -202,8 +202,8 @@ impl Lock {
 
     /// Returns the holders of a lock; empty if they cannot be read.
     async fn holders(&self, name: &Bytes) -> Vec<Place> {
-        let described = self.session.client().locks().describe_page(name.clone(), 0, 0).await;
-        described.ok().and_then(|(object, _)| object).map_or_else(Vec::new, |object| object.holders)
+        let described = self.session.client().locks().find(name.clone(), 0).await;
+        described.ok().flatten().map_or_else(Vec::new, |object| object.holders)
     }
 }
 

@@ -152,7 +152,7 @@ fn permission_to_read_is_enough_on_the_recommended_installation() {
         r#"oarlock auth add-role reader
         oarlock auth grant reader read /app/port --kind key
         oarlock auth grant reader read web --kind service
-        oarlock auth grant reader read billing --prefix
+        oarlock auth grant reader read billing --kind election
         echo a-long-password >reader.password
         oarlock auth add reader --role reader --new-password-file reader.password
         oarlock put /app/port 80
