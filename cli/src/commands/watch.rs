@@ -17,7 +17,7 @@ pub async fn run(common: &CommonArgs, args: WatchArgs) -> Result<ExitCode, Comma
         None if args.initial => Some(print_initial(common, &args, &client, range.clone()).await? + 1),
         None => next_revision(&client, range.clone()).await,
     };
-    let mut watch = client.watch(range);
+    let mut watch = client.watch(range.clone());
     if let Some(revision) = start {
         watch = watch.from(revision);
     }
@@ -29,10 +29,19 @@ pub async fn run(common: &CommonArgs, args: WatchArgs) -> Result<ExitCode, Comma
     }
     let mut items = watch.start();
     let mut left = args.count.unwrap_or(u64::MAX);
+    let mut has_begun = false;
     while left > 0 {
         let Some(item) = items.try_next().await? else { break };
         match item {
-            WatchItem::Created { next_revision } => eprintln!("watching from revision {next_revision}"),
+            WatchItem::Created { next_revision } => {
+                // A member without a leader accepts the watch again and again, but has no changes for it.
+                if has_begun && lacks_majority(&client, range.clone()).await {
+                    eprintln!("warning: no member reaches a majority; the watch goes on when one does");
+                } else {
+                    eprintln!("watching from revision {next_revision}");
+                }
+                has_begun = true;
+            }
             WatchItem::Progress { .. } => {}
             WatchItem::Events(events) => {
                 for event in events.into_iter().take(usize::try_from(left).unwrap_or(usize::MAX)) {
@@ -56,6 +65,10 @@ pub async fn run(common: &CommonArgs, args: WatchArgs) -> Result<ExitCode, Comma
 async fn next_revision(client: &Client, range: KeyRange) -> Option<u64> {
     let page = client.range(range).limit(1).keys_only().await;
     Some(page.ok()?.revision + 1)
+}
+
+async fn lacks_majority(client: &Client, range: KeyRange) -> bool {
+    client.range(range).limit(1).keys_only().await.is_err_and(|error| error.is_passing())
 }
 
 /// Prints the current values, all of one revision, and returns that revision.

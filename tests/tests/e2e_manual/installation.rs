@@ -220,3 +220,16 @@ fn a_member_that_is_cut_off_is_not_taken_for_current() {
     let log = installation.wait_for("cat watch.log", |log| log.contains("PUT"));
     assert!(log.contains("later"), "{log}");
 }
+
+#[test]
+fn a_watch_says_that_the_majority_is_gone_and_goes_on_afterwards() {
+    let scratch = scratch();
+    let Some(mut installation) = Installation::start_cluster(scratch.path()) else { return };
+    installation.succeeds("oarlock --timeout 5s watch /app/w --count 1 >watch.log 2>&1 & true");
+    installation.wait_for("cat watch.log", |log| log.contains("watching from"));
+    installation.succeeds("for m in 2 3; do ssh root@10.0.0.$m systemctl stop oarlock; done");
+    installation.wait_for("cat watch.log", |log| log.contains("no member reaches a majority"));
+    installation.succeeds("for m in 2 3; do ssh root@10.0.0.$m systemctl start --no-block oarlock; done");
+    installation.wait_for("oarlock put /app/w back", |_| true);
+    installation.wait_for("cat watch.log", |log| log.contains("PUT"));
+}
