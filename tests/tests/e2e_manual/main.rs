@@ -8,3 +8,4 @@ mod monitoring;
 mod packages;
 mod pages;
 mod reference;
+mod sizes;
