@@ -74,6 +74,9 @@ impl ClientBuilder {
     /// Sets whether a read or write of keys that takes unusually long is also sent to a second member, and whether
     /// calls, sessions and watches leave a member that is slower than others. Writes are hedged only if
     /// [`remember_writes`](Self::remember_writes) is 10 s or more. Default: yes.
+    ///
+    /// Hedging begins after 20 responses. A call is hedged when it takes longer than 99 of the last 100, and at least
+    /// 10 ms; at most one call in 20 is. A member that loses three times in a row is avoided for a minute.
     pub fn hedge_requests(mut self, hedge_requests: bool) -> Self {
         self.hedge_requests = hedge_requests;
         self
@@ -104,7 +107,8 @@ impl ClientBuilder {
     }
 
     /// Sets the client's own [site](crate::site). The client uses members of other sites only while those of its own
-    /// fail. Default: the sites of the endpoints that you pass to [`connect`](Self::connect).
+    /// fail, and tries its own again after a minute. Default: the sites of the endpoints that you pass to
+    /// [`connect`](Self::connect).
     pub fn site(mut self, site: impl Into<String>) -> Self {
         self.site = Some(site.into());
         self

@@ -25,7 +25,7 @@ pub(super) const ALL: [Scenario; 2] = [
     },
     Scenario {
         name: "backup_with_held_lock",
-        source: "docs/operations.md",
+        source: "docs/guides/restore.md",
         recreates: "a backup is made while a session holds a lock and an ephemeral key, and is restored",
         judged_by: "restore_ends_sessions",
         participants: ScenarioSetup { members: 1, ..ALONE },
