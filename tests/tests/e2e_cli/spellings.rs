@@ -10,7 +10,7 @@ fn check_member(file_name: &str, text: &str, flags: &[&str]) -> CommandOutput {
     let directory = tempfile::tempdir().expect("a temporary directory");
     std::fs::write(directory.path().join(file_name), text).expect("written");
     let mut command = Command::new(binary("oarlockd"));
-    command.args(["--config", file_name, "--dry-run"]).args(flags).current_dir(directory.path());
+    command.args(["--config-file", file_name, "--dry-run"]).args(flags).current_dir(directory.path());
     command.output().expect("it runs").into()
 }
 

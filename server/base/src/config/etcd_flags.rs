@@ -102,9 +102,10 @@ const ALL: &[(EtcdFlagHandling, &str)] = &[
         "enable-distributed-tracing! distributed-tracing-address distributed-tracing-service-name \
          distributed-tracing-instance-id distributed-tracing-sampling-rate",
     ),
+    (EtcdFlagHandling::Ignored("to read settings from a file, write --config-file"), "config"),
     (
         EtcdFlagHandling::Ignored(OLD),
-        "next-cluster-version-compatible! cluster-active-size cluster-remove-delay cluster-sync-interval config \
+        "next-cluster-version-compatible! cluster-active-size cluster-remove-delay cluster-sync-interval \
          force! max-result-buffer max-retry-attempts peer-heartbeat-interval peer-election-timeout \
          retry-interval snapshot v! vv!",
     ),

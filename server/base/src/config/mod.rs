@@ -106,7 +106,7 @@ impl ConfigError {
     max_term_width = 100
 )]
 struct CommandLine {
-    /// Settings under the same names, in TOML or as etcd's file in YAML. Also: --config
+    /// Settings under the same names, in TOML or as etcd's file in YAML
     #[arg(long, value_name = "FILE")]
     config_file: Option<String>,
     /// Check the settings and the files that they name, print the settings, and exit without starting: with 0 if all

@@ -138,8 +138,6 @@ impl SettingNames {
                 reject_argument(word)?;
                 continue;
             };
-            // `--config` is the spelling of `oarlock`. It is no alias, because `OARLOCK_CONFIG` names another file.
-            let name = if name == "config" { "config-file" } else { name };
             let Some(is_switch) = self.is_switch(name) else {
                 reject_argument(if matches!(name, "help" | "version") {
                     format!("--{name}").into()
