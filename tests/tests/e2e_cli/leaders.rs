@@ -106,6 +106,32 @@ async fn dns_and_http_follow_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_without_a_majority_names_no_leader_and_claims_no_small_age() {
+    let mut cluster = Cluster::start(3, &[]).await;
+    let client = Client::connect(cluster.endpoints()).await.expect("the cluster is ready");
+    let session = client.session().timeout(TIMEOUT).open().await.expect("a session");
+    let _leadership = session.election("billing").campaign("127.0.0.7:80").await.expect("it is vacant");
+    let deadline = Instant::now() + TIMEOUT;
+    while request(&cluster, "GET", "/v1/leaders/billing", None, "").await.0 != 200 {
+        assert!(Instant::now() < deadline, "the member does not find the leader");
+    }
+    cluster.members[1].kill();
+    cluster.members[2].kill();
+    while !matches!(request(&cluster, "GET", "/v1/leaders/billing", None, "").await.0, 503 | 504) {
+        assert!(Instant::now() < deadline, "the member keeps naming the leader");
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+
+    cluster.members[0].kill();
+    cluster.members[0].start();
+    while !cluster.members[0].http_get("/v1/services/web").await.is_some_and(|got| got.contains("age_ms")) {
+        assert!(Instant::now() < deadline + TIMEOUT, "the member does not answer");
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    assert_eq!(request(&cluster, "GET", "/v1/services/web", None, "").await.1["age_ms"], i32::MAX);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_needs_permission_for_its_service_or_its_election() {
     let (cluster, client, dns) = start().await;
     let oarlock = Oarlock::new(&cluster.endpoints());
@@ -132,6 +158,8 @@ async fn a_leader_needs_permission_for_its_service_or_its_election() {
         let login = request(&cluster, "POST", "/v3/auth/authenticate", None, &login).await.1;
         let found = request(&cluster, "GET", "/v1/leaders/billing", login["token"].as_str(), "").await;
         assert_eq!(found.0, status, "{user}: {found:?}");
+        assert_eq!(found.1["address"].is_string(), status == 200, "{user}: {found:?}");
+        assert_eq!(found.1["value"].is_string(), user == "election", "{user}: {found:?}");
     }
     assert_eq!(request(&cluster, "GET", "/v1/leaders/billing", None, "").await.0, 401);
     assert_eq!(

@@ -215,6 +215,7 @@ const PATHS: &[(&str, &str, PermittedCallers, &str)] = &[
     ("GET", "/v1/services", Users, ""),
     ("GET", "/v1/services/web", Entitled, ""),
     ("GET", "/v1/services/web/1", Entitled, ""),
+    ("GET", "/v1/leaders/web", Entitled, ""),
     ("PUT", "/v1/services/web/2", Entitled, r#"{"address":"127.0.0.1"}"#),
     ("PUT", "/v1/services/web/1/alive", Entitled, r#"{"session":"$S","secret":"$X"}"#),
     ("DELETE", "/v1/services/web/1", Entitled, r#"{"session":"$S","secret":"$X"}"#),

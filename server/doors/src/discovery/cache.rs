@@ -22,6 +22,8 @@ use tokio::time::{sleep_until, timeout};
 const CHANNELS: usize = 64;
 /// Time that a request waits for the registry to be read for the first time.
 const LOAD_PATIENCE: Duration = Duration::from_secs(5);
+/// Age of data that no quorum has confirmed since the member started. Its milliseconds fit into 32 bits with a sign.
+const AGE_UNKNOWN: Duration = Duration::from_millis((1 << 31) - 1);
 
 /// The cache of the registry.
 pub struct Cache {
@@ -32,7 +34,6 @@ pub struct Cache {
     through: watch::Sender<Revision>,
     channels: Vec<watch::Sender<()>>,
     begun: Once,
-    since: Instant,
     source: CacheSource,
 }
 
@@ -75,7 +76,6 @@ impl Cache {
             through: watch::Sender::new(Revision(0)),
             channels: (0..CHANNELS).map(|_| watch::Sender::new(())).collect(),
             begun: Once::new(),
-            since: Instant::now(),
             source,
         })
     }
@@ -124,11 +124,11 @@ impl Cache {
         *self.through.borrow()
     }
 
-    /// Upper limit of the cache's age. Before the first confirmation by a quorum, this is the time since the
-    /// cache was created.
+    /// Upper limit of the cache's age. Before the first confirmation by a quorum, the member's state can be of any
+    /// age, and this is a very long time.
     pub fn age(&self) -> Duration {
         let fresh = *self.confirmed_at.lock().unwrap_or_else(PoisonError::into_inner);
-        fresh.unwrap_or(self.since).elapsed()
+        fresh.map_or(AGE_UNKNOWN, |fresh| fresh.elapsed())
     }
 
     /// Waits until the service has changed after this revision, or until the deadline. If this member has not

@@ -21,7 +21,7 @@ use tokio::time::MissedTickBehavior;
 /// Interval at which a quorum is asked for the current revision, to find out whether the cache is up to date.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
 /// Time to wait for the first answer of a quorum before the registry is read without one. With that answer, the
-/// first response can state a small age; without it, the age would be the cache's whole lifetime.
+/// first response can state a small age; without it, the age is unknown.
 const FIRST_PROBE: Duration = Duration::from_millis(500);
 /// Timeout of a read in milliseconds: longer than an election, shorter than the usual timeout of HTTP clients.
 pub const READ_MS: u32 = 3_000;

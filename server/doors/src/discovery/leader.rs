@@ -12,6 +12,10 @@ use oarlock_types::lock::reply::ClaimState;
 use oarlock_types::lock::{LockKind, LockQuery, LockRejection, LockReply};
 use oarlock_types::{Caller, Query, Rejection, Revision};
 use std::net::IpAddr;
+use std::time::Duration;
+
+/// Age of the member's state above which it does not name a leader by itself.
+const AGE_MAX: Duration = Duration::from_secs(5);
 
 /// The leader of an election.
 pub struct ElectedLeader {
@@ -21,6 +25,12 @@ pub struct ElectedLeader {
     pub token: Revision,
     /// Revision of the state that was read.
     pub revision: Revision,
+}
+
+/// Returns how a member reads a leader if its state has this age. A member that is cut off must fail, so that its
+/// clients ask another one, and do not stay with a former leader.
+pub fn consistency_at(age: Duration) -> Consistency {
+    if age <= AGE_MAX { Consistency::Serializable } else { Consistency::Linearizable }
 }
 
 /// Reads the leader of an election. Returns `None` if there is none, or if the name is that of a lock.

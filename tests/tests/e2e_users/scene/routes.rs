@@ -18,7 +18,11 @@ pub fn routes() -> Vec<String> {
         // Paths that the server composes at run time belong to calls in JSON.
         let given = text.split(".route(").skip(1).filter_map(|rest| rest.trim_start().strip_prefix('"'));
         let given = given.filter_map(|rest| rest.split('"').next());
-        routes.extend(given.map(|path| format!("{prefix}{}", path.trim_end_matches('/'))));
+        for path in given {
+            // A path with a version is not nested.
+            let prefix = if path.starts_with("/v1/") { "" } else { prefix };
+            routes.push(format!("{prefix}{}", path.trim_end_matches('/')));
+        }
     }
     routes
 }

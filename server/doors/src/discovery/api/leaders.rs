@@ -5,7 +5,7 @@ use super::error::ServiceApiError;
 use super::list::{QueryPairs, parse_query};
 use super::parameters::{PathParameters, ServiceQuery};
 use super::response::ResponseFreshness;
-use crate::discovery::leader::{ElectedLeader, leader_address, read_leader};
+use crate::discovery::leader::{ElectedLeader, consistency_at, leader_address, read_leader};
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
@@ -48,45 +48,61 @@ async fn find(
     if asked != (ServiceQuery { linearizable: asked.linearizable, ..ServiceQuery::default() }) {
         return Err(ServiceApiError::bad("the only parameter for a leader is consistency"));
     }
-    let reader = reader(api, api.caller(headers)?, &election).await?;
-    let (consistency, age) = if asked.linearizable {
-        (Consistency::Linearizable, Duration::ZERO)
-    } else {
-        // The cache is filled from this member's state, so that state is no older than the cache.
-        (Consistency::Serializable, api.cache().await?.age())
+    let caller = api.caller(headers)?;
+    // The cache is filled from this member's state, so that state is no older than the cache.
+    let cache_age = if asked.linearizable { Duration::MAX } else { api.cache().await?.age() };
+    let consistency = consistency_at(cache_age);
+    let age = if consistency == Consistency::Linearizable { Duration::ZERO } else { cache_age };
+    let read = read_leader(&api.handle, &caller, &election, consistency).await.map_err(ServiceApiError::from);
+    let (leader, detail) = match read {
+        Err(denied)
+            if denied.is(StatusCode::FORBIDDEN) && may_find_service(api, &caller, &election).await =>
+        {
+            (read_leader(&api.handle, &Caller::Server, &election, consistency).await?, LeaderDetail::Address)
+        }
+        read => (read?, LeaderDetail::Value),
     };
-    let Some(leader) = read_leader(&api.handle, &reader, &election, consistency).await? else {
+    let Some(leader) = leader else {
         let text =
             format!("nobody leads {election:?}; for an election of etcd's API, use /v3/election/leader");
         return Err(ServiceApiError::new(StatusCode::NOT_FOUND, "not_found", text));
     };
     let freshness = ResponseFreshness { revision: leader.revision, age };
-    Ok(freshness.response(&document(&election, &leader, freshness)))
+    Ok(freshness.response(&document(&election, &leader, detail, freshness)))
 }
 
-/// Returns on whose behalf the election is read. A caller who may find the service of this name may also find its
-/// leader. Any other caller needs permission to read the election, which the read itself checks.
-async fn reader(api: &ServiceApi, caller: Caller, election: &str) -> Result<Caller, ServiceApiError> {
-    if !registry::is_name(election) || !api.handle.auth_enabled() {
-        return Ok(caller);
-    }
-    match api.check_read(&caller, KeyRange::prefix(registry::prefix(election).as_bytes())).await {
-        Ok(()) => Ok(Caller::Server),
-        Err(error) if error.is(StatusCode::FORBIDDEN) => Ok(caller),
-        Err(error) => Err(error),
-    }
+/// The part of a leader's value that a caller may see.
+#[derive(Clone, Copy)]
+enum LeaderDetail {
+    /// The whole value, for a caller who may read the election.
+    Value,
+    /// Only the address, for a caller who may find the service of this name. The rest can be a secret.
+    Address,
 }
 
-fn document(election: &str, leader: &ElectedLeader, freshness: ResponseFreshness) -> Value {
+async fn may_find_service(api: &ServiceApi, caller: &Caller, name: &str) -> bool {
+    registry::is_name(name)
+        && api.check_read(caller, KeyRange::prefix(registry::prefix(name).as_bytes())).await.is_ok()
+}
+
+fn document(
+    election: &str,
+    leader: &ElectedLeader,
+    detail: LeaderDetail,
+    freshness: ResponseFreshness,
+) -> Value {
     let mut document = json!({
         "election": election,
         "token": leader.token.get(),
         "revision": freshness.revision.get(),
         "age_ms": freshness.age_ms(),
     });
-    match std::str::from_utf8(&leader.value) {
-        Ok(text) => document["value"] = json!(text),
-        Err(_) => document["value_base64"] = json!(BASE64_STANDARD.encode(&leader.value)),
+    match (detail, std::str::from_utf8(&leader.value)) {
+        (LeaderDetail::Address, _) => {}
+        (LeaderDetail::Value, Ok(text)) => document["value"] = json!(text),
+        (LeaderDetail::Value, Err(_)) => {
+            document["value_base64"] = json!(BASE64_STANDARD.encode(&leader.value))
+        }
     }
     if let Some(instance) = leader_address(&leader.value) {
         document["address"] = json!(instance.address);

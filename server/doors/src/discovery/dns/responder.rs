@@ -5,13 +5,12 @@ use super::rates::Rates;
 use super::reply::{self, DnsTransport, ZoneSource};
 use super::zone::{RegisteredServices, Zone};
 use crate::discovery::cache::Cache;
-use crate::discovery::leader::read_leader;
+use crate::discovery::leader::{consistency_at, read_leader};
 use futures::future::BoxFuture;
 use hickory_proto::op::ResponseCode;
 use oarlock_base::observe::discovery::DiscoveryCounts;
 use oarlock_base::open_files::OpenFileLimits;
 use oarlock_node::handle::Handle;
-use oarlock_node::request::Consistency;
 use oarlock_types::Caller;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -90,7 +89,8 @@ impl DnsResponder {
         let responder = self.clone();
         let packet = packet.to_vec();
         DnsOutcome::AfterRead(Box::pin(async move {
-            let read = read_leader(&responder.handle, &Caller::Server, &election, Consistency::Serializable);
+            let consistency = consistency_at(responder.cache.age());
+            let read = read_leader(&responder.handle, &Caller::Server, &election, consistency);
             let (source, value) = match read.await {
                 Ok(leader) => (responder.source(), leader.map(|leader| leader.value)),
                 Err(_) => (Err(ResponseCode::ServFail), None),
