@@ -55,6 +55,10 @@ pub struct WriteProgress {
     pub transactions: u64,
     /// Revisions of the first and the last of these.
     pub revisions: Option<(u64, u64)>,
+    /// Revision of the cluster before the first transaction.
+    pub start_revision: u64,
+    /// True if the cluster has not answered the last transaction, and may have written its keys.
+    pub is_last_step_unknown: bool,
 }
 
 /// Result of the write of one key.
@@ -103,6 +107,9 @@ impl BulkWriter<'_> {
             if self.stop.is_requested() {
                 return Err(interrupted());
             }
+            if progress.start_revision == 0 {
+                progress.start_revision = client.range(key(step[0].key.clone())).keys_only().await?.revision;
+            }
             match write_all_or_none(client, &step, self.lease).await {
                 Ok(Some(revision)) => {
                     progress.written += step.len() as u64;
@@ -130,6 +137,7 @@ impl BulkWriter<'_> {
                 }
                 Err(error) => {
                     if !error.had_no_effect() {
+                        progress.is_last_step_unknown = true;
                         report_all(&step, StepOutcome::Unknown);
                     }
                     bar.finish_and_clear();
