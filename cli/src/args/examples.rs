@@ -101,7 +101,7 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
         &[
             r#"oarlock once "report/$(date -u +%F)" -- echo 'one host does this today'"#,
             "oarlock once migration-7 --attempts 1 --keep forever -- echo 'never twice'",
-            r#"oarlock once "sync/$(date -u +%FT%R)" --overlap skip --quiet -- echo 'one run at a time'"#,
+            r#"oarlock once "sync/$(date -u +%FT%R)" --overlap skip --quiet -- echo alone"#,
             "oarlock once --list",
         ],
     ),

@@ -25,6 +25,8 @@ async fn runs_of_a_job_wait_for_each_other_or_are_skipped() {
     let mut second = oarlock.start(&mut oarlock.command(&words("sync/2 --overlap wait -- echo ran")));
     wait_for_line(second.stderr.as_mut().expect("a pipe"), "waiting for /oarlock/once/sync/, ");
     assert_eq!(states(&oarlock, "sync/2"), [""; 0]);
+    assert_eq!(once(&oarlock, "sync/6 -- false").0, 1);
+    assert_eq!(once(&oarlock, "sync/6 --overlap skip -q -- echo ran").0, CONDITION, "it has failed");
     assert_eq!(finish(first).code, 0);
     assert_eq!(finish(second).out, "ran\n");
 

@@ -106,7 +106,7 @@ impl OnceJob<'_> {
         }
         let job_hold = match overlap::admit(self).await? {
             RunAdmission::Start(job_hold) => job_hold,
-            RunAdmission::Skip(reason) => return Ok(self.skip_overlapping(previous.as_ref(), &reason)),
+            RunAdmission::Skip(reason) => return self.skip_overlapping(previous.as_ref(), &reason),
         };
         let code = self.attempt(&hold, job_hold.as_ref(), &clock, previous).await?;
         // If these fail, the locks are released with the session.
@@ -137,15 +137,20 @@ impl OnceJob<'_> {
         }
     }
 
-    fn skip_overlapping(&self, previous: Option<&JobRecord>, reason: &str) -> ExitCode {
-        if self.common.is_json() {
-            output::print_json(
-                &json!({ "name": self.name, "ran": false, "skipped": reason, "record": previous }),
-            );
-        } else {
-            self.inform(&format!("{} is skipped: {reason}", self.name));
+    fn skip_overlapping(&self, previous: Option<&JobRecord>, reason: &str) -> ExitResult {
+        let name = self.name;
+        if let Some(failed) = previous {
+            return Err(CommandError::ConditionFailed(format!(
+                "{name} has not succeeded: {}. It is not retried, because {reason}",
+                failed.describe_failure()
+            )));
         }
-        ExitCode::SUCCESS
+        if self.common.is_json() {
+            output::print_json(&json!({ "name": name, "ran": false, "skipped": reason, "record": null }));
+        } else {
+            self.inform(&format!("{name} is skipped: {reason}"));
+        }
+        Ok(ExitCode::SUCCESS)
     }
 
     fn skip(&self, done: &JobRecord) -> ExitCode {
