@@ -2,7 +2,7 @@
 //! break out of.
 
 use minijinja::value::{Kwargs, ValueKind};
-use minijinja::{Environment, Error, ErrorKind, Value};
+use minijinja::{Environment, Error, ErrorKind, Value, escape_formatter};
 
 /// Adds the filters to an environment.
 pub fn add_to(environment: &mut Environment<'static>) {
@@ -11,6 +11,22 @@ pub fn add_to(environment: &mut Environment<'static>) {
     environment.add_filter("shell", shell);
     environment.add_filter("nginx", nginx);
     environment.add_filter("fromjson", from_json);
+    environment.add_filter("bool", boolean);
+    // By default, these would be written as in Python: `True` and `None`.
+    environment.set_formatter(|out, state, value| match value.kind() {
+        ValueKind::Bool => escape_formatter(out, state, &Value::from(value.is_true().to_string())),
+        ValueKind::None => escape_formatter(out, state, &Value::from("null")),
+        _ => escape_formatter(out, state, value),
+    });
+}
+
+/// Parses a text as a boolean. The engine's own filter takes every text that is not empty for true, even "false".
+fn boolean(value: &Value) -> Result<bool, Error> {
+    match single_text(value, "bool")?.trim().to_ascii_lowercase().as_str() {
+        "true" | "yes" | "on" | "1" => Ok(true),
+        "false" | "no" | "off" | "0" | "" => Ok(false),
+        _ => Err(invalid("the filter bool takes true, yes, on or 1, and false, no, off or 0".into())),
+    }
 }
 
 fn json(value: &Value, options: Kwargs) -> Result<Value, Error> {

@@ -24,9 +24,12 @@ async fn keys_and_leaders(fixture: &RenderFixture) {
 {{ name }}={{ value }}
 {% endfor %}
 {{ (key("/app/a") | fromjson).port }} {{ key("/none", default=5) }} {{ leader("billing") }}
-{{ leader("other", default=none) is none }}
+{{ leader("other", default=none) is none }} {{ "false" | bool }} {{ "On" | bool }} {{ none }}
 "#;
-    assert_eq!(fixture.rendered(template), "a={\"port\": 80}\nb={{ 1 + 1 }} <&>\n80 5 127.0.0.7:80\nTrue\n");
+    assert_eq!(
+        fixture.rendered(template),
+        "a={\"port\": 80}\nb={{ 1 + 1 }} <&>\n80 5 127.0.0.7:80\ntrue false true null\n"
+    );
 }
 
 async fn instances(fixture: &RenderFixture) {
