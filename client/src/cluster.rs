@@ -220,8 +220,16 @@ impl Client {
     /// Returns the time until a session expires without a keep-alive, rounded down to seconds; `None` if it has ended.
     pub async fn session_time_left(&self, session: u64) -> Result<Option<Duration>> {
         let request = LeaseTimeToLiveRequest { id: session.cast_signed(), keys: false };
-        let answer = self.call(true, |connection| rpc::etcd::time_to_live(connection, request)).await?;
-        Ok(u64::try_from(answer.ttl).ok().map(Duration::from_secs))
+        match self.call(true, |connection| rpc::etcd::time_to_live(connection, request)).await {
+            Ok(answer) => Ok(u64::try_from(answer.ttl).ok().map(Duration::from_secs)),
+            // The call is one of etcd's API, whose text is fixed.
+            Err(Error::Rejected { message, .. }) if message.ends_with("permission denied") => {
+                Err(Error::denied(format!(
+                    "permission denied: only the owner of session {session} and the role root may see its time"
+                )))
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Returns a page of the live sessions with ids above `after`, and whether there are more.

@@ -423,7 +423,8 @@ fn named(line: &str) -> impl Iterator<Item = &str> {
 #[test]
 fn files_that_texts_name_exist() {
     let names: Vec<&str> =
-        named("see `docs/internals/testing.md`, server/src/b.rs. Not x/c.rs, docs/*.md or client/server").collect();
+        named("see `docs/internals/testing.md`, server/src/b.rs. Not x/c.rs, docs/*.md or client/server")
+            .collect();
     assert_eq!(names, ["docs/internals/testing.md", "server/src/b.rs"]);
     let mut found = Vec::new();
     let mut look = |source: &Source, name: &str| {

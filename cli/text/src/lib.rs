@@ -5,6 +5,9 @@ use std::time::Duration;
 /// Parses a time such as `5s`, `1500ms` or `1h 30m`. A bare number is seconds.
 pub fn time(word: &str) -> Result<Duration, String> {
     let plain = unquoted(word);
+    if plain.strip_suffix('M').is_some_and(|count| count.trim_end().parse::<u64>().is_ok()) {
+        eprintln!("warning: in the time {plain}, M means months; for minutes, write m");
+    }
     let seconds = plain.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     seconds
         .or_else(|| humantime::parse_duration(plain).ok())

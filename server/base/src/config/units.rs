@@ -41,6 +41,10 @@ fn whole_units(text: &str, unit: Duration) -> Option<u64> {
     if let Ok(count) = text.parse() {
         return Some(count);
     }
+    // `5M` would be five months, and is most probably meant as minutes.
+    if text.contains('M') {
+        return None;
+    }
     let nanoseconds = humantime::parse_duration(text).ok()?.as_nanos();
     let count = nanoseconds / unit.as_nanos();
     if count * unit.as_nanos() == nanoseconds { u64::try_from(count).ok() } else { None }

@@ -293,7 +293,14 @@ impl<'v> Access<'v> {
             Some(kind) => has(kind.resource_kind()),
             None => has(ResourceKind::Lock) || has(ResourceKind::Election),
         };
-        self.require(is_permitted, || MissingAccess::LockOrElection(right, name.clone()))
+        self.require(is_permitted, || {
+            if has(ResourceKind::Lock) {
+                // The permission for a lock was not enough, so this is an election.
+                MissingAccess::Permission(right, ResourceKind::Election, range.clone())
+            } else {
+                MissingAccess::LockOrElection(right, name.clone())
+            }
+        })
     }
 
     fn check_read(&self, kind: ResourceKind, range: &KeyRange) -> AccessResult {
