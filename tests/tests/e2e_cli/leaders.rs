@@ -79,6 +79,7 @@ async fn dns_and_http_follow_the_leader() {
     for (value, kind, records, address) in [
         ("127.0.0.8", RecordType::A, &["127.0.0.8"][..], json!(["127.0.0.8", 0])),
         ("https://127.0.0.9:8443/api", RecordType::A, &["127.0.0.9"], json!(["127.0.0.9", 8443])),
+        ("redis://se#cret@127.0.0.6:1/db", RecordType::A, &["127.0.0.6"], json!(["127.0.0.6", 1])),
         ("[fd00::7]:80", RecordType::AAAA, &["fd00::7"], json!(["fd00::7", 80])),
         ("fd00::8", RecordType::A, &[], json!(["fd00::8", 0])),
         ("db.example.com:5432", RecordType::A, &["db.example.com."], json!(["db.example.com", 5432])),

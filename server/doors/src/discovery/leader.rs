@@ -68,7 +68,8 @@ pub fn leader_address(value: &[u8]) -> Option<Instance> {
     let value = std::str::from_utf8(value).ok()?.trim();
     let authority = match value.split_once("://") {
         Some((scheme, rest)) if scheme.bytes().all(|byte| byte.is_ascii_alphanumeric()) => {
-            rest.split(['/', '?', '#']).next()?
+            // A login ends at the last `@`, because people do not escape a `/` or `#` in their password.
+            rest.rsplit('@').next()?.split(['/', '?', '#']).next()?
         }
         Some(_) | None => value,
     };
