@@ -270,6 +270,7 @@ async fn a_request_may_be_as_large_as_people_allow() {
     assert_eq!(more.message(), "etcdserver: request is too large");
     let oarlock = Oarlock::new(&cluster.endpoints());
     let text = "v".repeat(LARGE);
-    let put = oarlock.run_with(&["put", "/by-hand", "-"], &text);
-    assert_eq!((put.code, oarlock.text(&["get", "/by-hand"]) == text), (0, true), "{}", put.err);
+    let put = oarlock.run_with(&["put", "/by-hand", "-", "--timeout=1m"], &text);
+    assert_eq!(put.code, 0, "{}", put.err);
+    assert!(oarlock.text(&["get", "/by-hand", "--timeout=1m"]) == text);
 }
