@@ -29,18 +29,21 @@ pub async fn run(common: &CommonArgs, args: WatchArgs) -> Result<ExitCode, Comma
     }
     let mut items = watch.start();
     let mut left = args.count.unwrap_or(u64::MAX);
-    let mut has_begun = false;
+    let mut last_notice = None;
     while left > 0 {
         let Some(item) = items.try_next().await? else { break };
         match item {
             WatchItem::Created { next_revision } => {
                 // A member without a leader accepts the watch again and again, but has no changes for it.
-                if has_begun && lacks_majority(&client, range.clone()).await {
-                    eprintln!("warning: no member reaches a majority; the watch goes on when one does");
+                let notice = if last_notice.is_some() && lacks_majority(&client, range.clone()).await {
+                    "warning: no member reaches a majority; the watch goes on when one does".to_owned()
                 } else {
-                    eprintln!("watching from revision {next_revision}");
+                    format!("watching from revision {next_revision}")
+                };
+                if last_notice.as_ref() != Some(&notice) {
+                    eprintln!("{notice}");
                 }
-                has_begun = true;
+                last_notice = Some(notice);
             }
             WatchItem::Progress { .. } => {}
             WatchItem::Events(events) => {

@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Parses a time such as `5s`, `1500ms` or `1h 30m`. A bare number is seconds.
 pub fn time(word: &str) -> Result<Duration, String> {
     let plain = unquoted(word);
-    if plain.strip_suffix('M').is_some_and(|count| count.trim_end().parse::<u64>().is_ok()) {
+    if plain.split(|character: char| !character.is_alphabetic()).any(|unit| unit == "M") {
         eprintln!("warning: in the time {plain}, M means months; for minutes, write m");
     }
     let seconds = plain.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
