@@ -76,8 +76,8 @@ impl Floor {
             println!("{name} and {other} work on {} at the same time", String::from_utf8_lossy(shard));
             self.overlaps.fetch_add(1, SeqCst);
         }
+        let _step = RunningStep { floor: self, shard };
         tokio::time::sleep(Duration::from_millis(2)).await;
-        self.busy.lock().expect("whole").remove(shard);
         *self.steps.lock().expect("whole").entry(shard.clone()).or_default() += 1;
     }
 
@@ -86,10 +86,17 @@ impl Floor {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
+}
 
-    /// Forgets a dead worker, which no longer works on anything.
-    fn forget(&self, name: &str) {
-        self.busy.lock().expect("whole").retain(|_, busy| busy != name);
+/// A step on a shard. It ends when this is dropped, so also when its worker is killed.
+struct RunningStep<'a> {
+    floor: &'a Floor,
+    shard: &'a Bytes,
+}
+
+impl Drop for RunningStep<'_> {
+    fn drop(&mut self) {
+        self.floor.busy.lock().expect("whole").remove(self.shard);
     }
 }
 
@@ -115,19 +122,17 @@ impl Worker {
     }
 
     /// Kills the worker without warning. Its shards become free when its session ends.
-    fn kill(self, floor: &Floor) {
+    fn kill(self) {
         println!("{} is killed", self.name);
         self.runtime.shutdown_background();
-        floor.forget(&self.name);
     }
 
     /// Hands all shards over to warm successors, and leaves.
-    async fn drain(self, floor: &Floor) {
+    async fn drain(self) {
         let owned = self.handle.owned().len();
         let left = self.handle.drain(Duration::from_secs(30)).await.expect("a member");
         println!("{} handed {} of {owned} shards over", self.name, owned - left.len());
         self.runtime.shutdown_background();
-        floor.forget(&self.name);
     }
 }
 
@@ -155,8 +160,8 @@ async fn main() -> ExitCode {
         tokio::time::sleep(Duration::from_secs(2)).await;
         let victim = workers.remove(0);
         match next % 2 {
-            0 => victim.kill(&floor),
-            _ => victim.drain(&floor).await,
+            0 => victim.kill(),
+            _ => victim.drain().await,
         }
         workers.push(start(next).await);
         next += 1;
