@@ -18,7 +18,7 @@ pub struct OnceArgs {
     /// List the recorded runs, failed ones first. With a name, list only those that begin with it.
     #[arg(long, conflicts_with_all = ["command", "attempts", "overlap", "retry_after"])]
     pub list: bool,
-    /// What to do while another run of the same job is running.
+    /// Behavior while another run of the same job is running.
     ///
     /// Runs belong to the same job if their names are equal up to the last slash, as sync/12:00 and sync/12:01 are. A
     /// run with `allow` neither waits nor keeps others waiting.

@@ -6,12 +6,12 @@ const OWN_PREFIXES: [&str; 3] = ["/oarlock/", "/atomic/", "/shims/"];
 /// Parts of a queue whose keys end with the id of an item.
 const QUEUE_PARTS: [&[u8]; 6] = [b"items", b"claims", b"attempts", b"holds", b"dead", b"reasons"];
 
-/// Those of Oarlock's own records that a command includes.
+/// Choice of Oarlock's own records that a command includes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OwnRecords {
-    /// Those that the command's prefix names.
+    /// Records that the command's prefix names.
     Named,
-    /// All of them, as with `--all-keys`.
+    /// Every record, as with `--all-keys`.
     All,
 }
 

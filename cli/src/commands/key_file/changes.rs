@@ -2,7 +2,7 @@
 
 use super::KEY_BYTES_MAX;
 use super::rename::PrefixReplacement;
-use super::sort::SortedKeys;
+use super::sort::SortedFileKeys;
 use crate::args::ImportArgs;
 use crate::commands::bulk_write::{self, PlannedWrite, StoredWrites, WriteRecorder, temporary_file_error};
 use crate::error::CommandError;
@@ -33,7 +33,7 @@ pub struct ImportCounts {
     pub unchanged: u64,
     /// Keys that are left alone, with a line that says why.
     pub skip: u64,
-    /// Those of the skipped keys that the file has, and a session owns.
+    /// Skipped keys that the file has, and a session owns.
     pub blocked: u64,
 }
 
@@ -138,7 +138,7 @@ impl<'a> ImportPlanner<'a> {
     /// Finds the writes, and prints the keys that are skipped. `refused` makes the error for a fault of the file.
     pub async fn plan(
         mut self,
-        keys: SortedKeys,
+        keys: SortedFileKeys,
         refused: impl Fn(String) -> CommandError,
     ) -> Result<ImportPlan, CommandError> {
         self.bar.set_length(keys.count);
@@ -178,7 +178,7 @@ impl<'a> ImportPlanner<'a> {
     /// file may have no prefix, and the user no permission for all keys.
     fn present_keys(
         &self,
-        keys: &SortedKeys,
+        keys: &SortedFileKeys,
     ) -> Result<LocalBoxStream<'static, Result<KeyValue, Error>>, String> {
         let Some((lowest, highest)) = &keys.bounds else { return Ok(stream::empty().boxed_local()) };
         let lowest = self.replacement.apply(lowest)?;

@@ -1,6 +1,6 @@
 //! Streaming parser for the files of `oarlock export`, `etcdctl get -w json` and `consul kv export`.
 
-use super::sort::{KeySorter, SortedKeys};
+use super::sort::{KeySorter, SortedFileKeys};
 use super::{FORMAT_VERSION, VALUE_BYTES_MAX, encoding};
 use crate::commands::bulk_write::temporary_file_error;
 use crate::commands::history::short_value;
@@ -22,8 +22,8 @@ const ENTRY_BYTES_MAX: usize = 6 * VALUE_BYTES_MAX + 1024 * 1024;
 /// Content of a file that was read to its end.
 pub struct KeyFile {
     /// The keys with their values.
-    pub keys: SortedKeys,
-    /// What the file says about its keys.
+    pub keys: SortedFileKeys,
+    /// Statements of the file about its keys, such as their prefix.
     pub facts: KeyFileFacts,
 }
 

@@ -20,7 +20,7 @@ pub struct KeySorter {
 }
 
 /// The keys of a file in key order, with their values. A key that the file has twice is here twice.
-pub struct SortedKeys {
+pub struct SortedFileKeys {
     /// The keys.
     pub writes: StoredWrites,
     /// The lowest and the highest key; `None` if there are no keys.
@@ -57,10 +57,10 @@ impl KeySorter {
     }
 
     /// Returns all keys in order.
-    pub fn finish(mut self) -> io::Result<SortedKeys> {
+    pub fn finish(mut self) -> io::Result<SortedFileKeys> {
         let last_run = self.store_buffer()?;
         let writes = self.runs.into_iter().flatten().try_fold(last_run, merge)?;
-        Ok(SortedKeys { writes, bounds: self.bounds, count: self.count })
+        Ok(SortedFileKeys { writes, bounds: self.bounds, count: self.count })
     }
 
     fn store_buffer(&mut self) -> io::Result<StoredWrites> {

@@ -1,6 +1,6 @@
 //! Waits until something that a rendering has read has changed, and until a burst of changes has ended.
 
-use super::view::{ClusterView, TemplateInput};
+use super::view::{TemplateData, TemplateInput};
 use futures::StreamExt;
 use futures::future::ready;
 use futures::stream::{self, BoxStream};
@@ -18,7 +18,7 @@ const WATCHES_MAX: usize = 64;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns when the next rendering is due: after a burst of changes of the view, or after `pause` without a change.
-pub async fn wait(view: Option<&ClusterView>, pause: Duration) {
+pub async fn wait(view: Option<&TemplateData>, pause: Duration) {
     let Some(view) = view else { return sleep(pause).await };
     let is_all_watched = view.values.len() + view.leaders.len() <= WATCHES_MAX;
     let pause = if is_all_watched { pause } else { pause.min(POLL_INTERVAL) };
@@ -35,7 +35,7 @@ pub async fn wait(view: Option<&ClusterView>, pause: Duration) {
 }
 
 /// Starts a watch for each input of the view. Each has an item whenever its input changes.
-fn watches(view: &ClusterView) -> impl Iterator<Item = BoxStream<'static, Result<()>>> {
+fn watches(view: &TemplateData) -> impl Iterator<Item = BoxStream<'static, Result<()>>> {
     let next_revision = view.revision.unwrap_or_default() + 1;
     let of_keys = view.values.keys().filter_map(TemplateInput::range).map(move |range| {
         let items = view.client.watch(range).from(next_revision).start();

@@ -29,7 +29,7 @@ use std::time::Duration;
 use target::TargetFile;
 use template::FileTemplate;
 use tokio::time::Instant;
-use view::ClusterView;
+use view::TemplateData;
 
 /// Time after which the template is rendered although no watch has reported a change. A member that is cut off keeps
 /// its watches silent, but it cannot answer a read, so the client then moves to another member.
@@ -78,7 +78,7 @@ struct FileRenderer<'a> {
     /// The client, once the cluster has answered.
     client: Option<Client>,
     /// Data of the last rendering; `None` if it could not be read.
-    view: Option<ClusterView>,
+    view: Option<TemplateData>,
     /// Warnings of the last rendering about instances that were left out.
     left_out: BTreeSet<String>,
 }

@@ -4,7 +4,7 @@
 //! that reads the cluster, and wait for the answers.
 
 use super::filters;
-use super::view::{ClusterView, TemplateInput};
+use super::view::{TemplateData, TemplateInput};
 use crate::error::CommandError;
 use crate::text;
 use minijinja::syntax::SyntaxConfig;
@@ -63,10 +63,10 @@ impl FileTemplate {
     pub async fn render(
         &self,
         client: &Client,
-    ) -> Result<(ClusterView, Result<String, CommandError>), CommandError> {
+    ) -> Result<(TemplateData, Result<String, CommandError>), CommandError> {
         let mut elections = Vec::new();
         for _ in 0..ATTEMPTS_MAX {
-            let mut view = ClusterView::begin(client.clone(), &elections).await?;
+            let mut view = TemplateData::begin(client.clone(), &elections).await?;
             match self.render_view(&mut view).await {
                 Ok(rendered) if view.is_consistent => return Ok((view, rendered)),
                 Ok(_) => {}
@@ -82,7 +82,7 @@ impl FileTemplate {
 
     async fn render_view(
         &self,
-        view: &mut ClusterView,
+        view: &mut TemplateData,
     ) -> Result<Result<String, CommandError>, CommandError> {
         let (sender, mut requests) = mpsc::channel(1);
         let mut environment = self.environment.clone();

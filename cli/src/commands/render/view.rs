@@ -24,7 +24,7 @@ const NAME_BYTES_MAX: usize = 63;
 pub enum TemplateInput {
     /// The value of a key.
     Key(String),
-    /// All keys below a prefix.
+    /// The keys below a prefix.
     Prefix(String),
     /// The healthy instances of a service.
     Service(String),
@@ -66,7 +66,7 @@ impl TemplateInput {
 }
 
 /// The data that one rendering has read.
-pub struct ClusterView {
+pub struct TemplateData {
     /// The client that reads.
     pub client: Client,
     /// Revision of all keys; `None` until the first of them is read.
@@ -81,7 +81,7 @@ pub struct ClusterView {
     pub left_out: BTreeSet<String>,
 }
 
-impl ClusterView {
+impl TemplateData {
     /// Begins a view with the leaders of the elections that an earlier attempt has asked for.
     pub async fn begin(client: Client, elections: &[String]) -> Result<Self, CommandError> {
         Ok(Self {
