@@ -167,6 +167,7 @@ fn of_session(view: &dyn View, session: SessionId, request: Option<u64>) -> Resu
                     .collect()
             }
         };
+        let ahead = store::count_ahead_of_each(view, &name, &positions);
         for position in positions {
             let record = store::claim_at(view, &name, position);
             if !collector.takes(&record) {
@@ -175,8 +176,7 @@ fn of_session(view: &dyn View, session: SessionId, request: Option<u64>) -> Resu
             match position {
                 ClaimPosition::Holding { .. } => holds.push((name.clone(), record.info(0))),
                 ClaimPosition::Waiting { priority, ticket } => {
-                    let position = store::count_ahead(view, &name, priority, ticket);
-                    waits.push((name.clone(), record.info(position)));
+                    waits.push((name.clone(), record.info(ahead[&(ticket, priority)])));
                 }
             }
         }

@@ -11,6 +11,8 @@ use bytes::Bytes;
 use oarlock_types::event::{EventKind, Keyspace};
 use oarlock_types::ids::Revision;
 use oarlock_types::lock::{LockClaim, LockEvent};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 /// The lock, if it exists.
@@ -58,6 +60,32 @@ pub(super) fn count_ahead(view: &dyn View, name: &[u8], priority: u32, ticket: R
         ControlFlow::Continue(())
     });
     count
+}
+
+/// Returns the number of waiters before each of these claims that waits, by its ticket and priority. Reads the queue
+/// once, however many they are.
+pub(super) fn count_ahead_of_each(
+    view: &dyn View,
+    name: &[u8],
+    positions: &[ClaimPosition],
+) -> BTreeMap<(Revision, u32), u64> {
+    let waiting = positions.iter().filter_map(|position| match *position {
+        ClaimPosition::Waiting { priority, ticket } => Some((Reverse(priority), ticket)),
+        ClaimPosition::Holding { .. } => None,
+    });
+    let mut counts = BTreeMap::new();
+    let mut count = 0;
+    let (mut from, _) = layout::queue(name);
+    for (Reverse(priority), ticket) in waiting.collect::<BTreeSet<_>>() {
+        let to = layout::queued(name, priority, ticket);
+        view.scan(&from, &to, false, &mut |_, _| {
+            count += 1;
+            ControlFlow::Continue(())
+        });
+        counts.insert((ticket, priority), count);
+        from = to;
+    }
+    counts
 }
 
 /// Changes the counts of an existing lock.
