@@ -97,11 +97,9 @@ impl RunningServer {
         let etcd_door = etcd::door::EtcdDoor::new(handle.clone(), etcd_limits, gate.clone());
         let kv = etcd::kv::EtcdKvService::new(etcd_door.clone());
         let grpc = etcd::add_to(grpc, &etcd_door, &kv, &setup);
-        let gateway = json::routes(&etcd::gateway::API, &grpc, request_bytes).merge(json::routes(
-            &native::gateway::SITES_API,
-            &grpc,
-            request_bytes,
-        ));
+        let grpc = count_calls(grpc.into_axum_router(), &counts);
+        let json_apis = [&etcd::gateway::API, &native::gateway::APPLICATION_API, &native::gateway::SITES_API];
+        let gateway = json::routes(&json_apis, &grpc.clone().into(), request_bytes);
         let console =
             Console::new(handle.clone(), gate.clone(), doctor.clone(), &config.web, self.closing.clone());
         let discovery = self.discovery(gate, dns, config, logger);
@@ -113,7 +111,7 @@ impl RunningServer {
             config.emulation,
         );
         let plain = http::routes(handle.clone(), exposition.with_findings(doctor.clone()), config.emulation);
-        let router = count_calls(grpc.into_axum_router(), &counts)
+        let router = grpc
             .merge(gateway)
             .merge(discovery)
             .merge(plain.clone())

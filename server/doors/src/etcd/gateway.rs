@@ -15,6 +15,7 @@ pub static API: JsonApi = JsonApi {
     internal_error: |what| {
         Status::internal(format!("etcdserver: fault of the server: {what}. Please report it"))
     },
+    details: None,
 };
 
 const PATHS: &[JsonMethod] = &[

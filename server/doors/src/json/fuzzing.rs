@@ -17,6 +17,7 @@ static API: JsonApi = JsonApi {
     end_with_body: &[],
     too_large: || Status::invalid_argument("too large"),
     internal_error: Status::internal,
+    details: None,
 };
 
 /// Calls whose requests are read. `Txn` is not a stream, but has the request with the most nesting.

@@ -55,6 +55,12 @@ pub(super) fn messages(
     (messages, broken)
 }
 
+/// Returns the refusal of a body that cannot be read: there is no memory for it, or the client has broken off.
+pub(super) fn unreadable(error: axum::Error) -> Status {
+    let text = error.to_string();
+    meter::refusal(error).unwrap_or_else(|| Status::cancelled(text))
+}
+
 /// The body of a request, which is parsed message by message.
 struct JsonMessageReader {
     call: CallSchema,
@@ -81,10 +87,7 @@ impl JsonMessageReader {
             match self.body.next().await {
                 Some(Ok(more)) => self.left.extend_from_slice(&more),
                 None => return self.parse_end(),
-                Some(Err(error)) => {
-                    let text = error.to_string();
-                    return Err(meter::refusal(error).unwrap_or_else(|| Status::cancelled(text)));
-                }
+                Some(Err(error)) => return Err(unreadable(error)),
             }
         }
     }
@@ -176,7 +179,7 @@ pub(super) async fn reply_lines(
             Ok(line) => line?,
             Err(status) => {
                 replies.ended = true;
-                format!("{}\n", last_line(&status)).into()
+                format!("{}\n", last_line(&status, replies.call.error_details(&status))).into()
             }
         };
         Some((line, replies))

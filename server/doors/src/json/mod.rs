@@ -14,17 +14,20 @@ mod schema;
 #[cfg(test)]
 mod tests;
 
-use crate::port::meter::{self, BufferedBytes};
+use crate::port::meter::BufferedBytes;
 use axum::Router;
-use axum::body::Body;
+use axum::body::{Body, BodyDataStream};
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderValue, header};
+use axum::http::{HeaderMap, HeaderValue, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use call::ServiceChannel;
+use futures::StreamExt;
+use oarlock_proto::v1;
 use refusal::refused;
 use schema::{CallSchema, Schemas};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::OnceCell;
 use tonic::Status;
 use tonic::metadata::{MetadataKey, MetadataMap, MetadataValue};
@@ -32,6 +35,8 @@ use tonic::service::Routes;
 
 /// Prefix of HTTP headers that become metadata of the call.
 const METADATA_PREFIX: &str = "grpc-metadata-";
+/// Time limit for reading the rest of a body that is too large.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A path and the gRPC method that it calls: path without prefix, service, method.
 pub type JsonMethod = (&'static str, &'static str, &'static str);
@@ -48,6 +53,8 @@ pub struct JsonApi {
     pub too_large: fn() -> Status,
     /// Returns the error for a fault of the server, with its description.
     pub internal_error: fn(String) -> Status,
+    /// Returns the `details` of an error. etcd's errors have none.
+    pub details: Option<fn(&Status) -> v1::Error>,
 }
 
 /// A path that the compiled-in schemas do not describe. This is an error of the build.
@@ -55,12 +62,15 @@ pub struct JsonApi {
 #[error("the compiled-in schemas cannot be used for JSON: {0}")]
 struct SchemaError(String);
 
+/// Schemas for all APIs in JSON, read at the first call. They take 5 MiB, and many clusters never use JSON.
+#[derive(Clone, Default)]
+struct LazySchemas(Arc<OnceCell<Schemas>>);
+
 /// A path of an API, with what is needed to call its method.
 struct JsonRoute {
     api: &'static JsonApi,
     path: JsonMethod,
-    /// Schemas, read at the first call in JSON. They take 5 MiB, and many clusters never use JSON.
-    schemas: Arc<OnceCell<Schemas>>,
+    schemas: LazySchemas,
     channel: ServiceChannel,
     /// Maximum bytes of one message in JSON.
     bytes_max: usize,
@@ -72,9 +82,19 @@ struct JsonCall<'w> {
     call: CallSchema,
 }
 
-/// Creates the routes for all paths of an API. Each path calls one of `services`.
-pub fn routes(api: &'static JsonApi, services: &Routes, request_bytes: usize) -> Router {
-    let schemas = Arc::<OnceCell<Schemas>>::default();
+/// Creates the routes for all paths of the APIs. Each path calls one of `services`.
+pub fn routes(apis: &[&'static JsonApi], services: &Routes, request_bytes: usize) -> Router {
+    let schemas = LazySchemas::default();
+    let routes = apis.iter().map(|api| routes_of(api, &schemas, services, request_bytes));
+    routes.fold(Router::new(), Router::merge)
+}
+
+fn routes_of(
+    api: &'static JsonApi,
+    schemas: &LazySchemas,
+    services: &Routes,
+    request_bytes: usize,
+) -> Router {
     // In JSON, keys and values grow by a third, and names of fields are written out.
     let bytes_max = 2 * request_bytes;
     let mut router = Router::new();
@@ -86,25 +106,46 @@ pub fn routes(api: &'static JsonApi, services: &Routes, request_bytes: usize) ->
         }
     }
     for prefix in api.prefixes {
-        router = router.route(&format!("{prefix}/{{*path}}"), any(path_not_found));
+        let not_found = any(path_not_found).with_state((api, schemas.clone()));
+        router = router.route(&format!("{prefix}/{{*path}}"), not_found);
     }
     router
 }
 
-async fn path_not_found() -> Response {
-    refused(&Status::not_found("Not Found"))
+async fn path_not_found(State((api, schemas)): State<(&'static JsonApi, LazySchemas)>, uri: Uri) -> Response {
+    let message = match api.details {
+        Some(_) => format!("{} is not offered here", uri.path()),
+        // etcd's exact words.
+        None => "Not Found".to_owned(),
+    };
+    schemas.refuse(api, &Status::not_found(message)).await
 }
 
 async fn serve(State(way): State<Arc<JsonRoute>>, request: Request) -> Response {
-    if request.method() != http::Method::POST {
-        return refused(&Status::unimplemented("Method Not Allowed"));
+    match way.forward(request).await {
+        Ok(response) => response,
+        Err(status) => way.schemas.refuse(way.api, &status).await,
     }
-    way.forward(request).await.unwrap_or_else(|status| refused(&status))
+}
+
+impl LazySchemas {
+    async fn get(&self) -> Result<&Schemas, String> {
+        self.0.get_or_try_init(read_schemas).await
+    }
+
+    /// Returns the response to a call that is refused as a whole.
+    async fn refuse(&self, api: &JsonApi, status: &Status) -> Response {
+        let schemas = self.get().await.ok();
+        refused(status, schemas.and_then(|schemas| schemas.error_details(api, status)))
+    }
 }
 
 impl JsonRoute {
     async fn forward(&self, request: Request) -> Result<Response, Status> {
-        let schemas = self.schemas.get_or_try_init(read_schemas).await.map_err(self.api.internal_error)?;
+        if request.method() != http::Method::POST {
+            return Err(Status::unimplemented("Method Not Allowed"));
+        }
+        let schemas = self.schemas.get().await.map_err(self.api.internal_error)?;
         let call = schemas
             .call(self.api, self.path)
             .map_err(|error| (self.api.internal_error)(error.to_string()))?;
@@ -112,11 +153,11 @@ impl JsonRoute {
         let gate = JsonCall { route: self, call };
         let metadata = metadata(request.headers());
         let kept = request.extensions().get::<BufferedBytes>().cloned().unwrap_or_default();
-        let body = request.into_body();
+        let body = (request.into_body(), kept);
         match streams {
             (false, false) => gate.unary(metadata, body).await,
             (false, true) => gate.server_stream(metadata, body).await,
-            (true, _) => gate.both_streams(metadata, (body, kept)).await,
+            (true, _) => gate.both_streams(metadata, body).await,
         }
     }
 }
@@ -128,17 +169,21 @@ async fn read_schemas() -> Result<Schemas, String> {
 }
 
 impl JsonCall<'_> {
-    async fn unary(&self, metadata: MetadataMap, body: Body) -> Result<Response, Status> {
+    async fn unary(&self, metadata: MetadataMap, body: (Body, BufferedBytes)) -> Result<Response, Status> {
         let message = self.only_message(body).await?;
         let reply = self.route.channel.unary(self.call.path(), metadata, message).await?;
         let text = self.call.reply_to_json(reply)?;
         Ok(as_json(Body::from(text)))
     }
 
-    async fn server_stream(&self, metadata: MetadataMap, body: Body) -> Result<Response, Status> {
+    async fn server_stream(
+        &self,
+        metadata: MetadataMap,
+        body: (Body, BufferedBytes),
+    ) -> Result<Response, Status> {
         let message = self.only_message(body).await?;
         let replies = self.route.channel.server_stream(self.call.path(), metadata, message).await?;
-        Ok(as_json(lines::reply_lines(self.call.clone(), replies, None).await?))
+        Ok(as_stream(lines::reply_lines(self.call.clone(), replies, None).await?))
     }
 
     async fn both_streams(
@@ -154,13 +199,22 @@ impl JsonCall<'_> {
             status = &mut broken => return Err(status),
             replies = self.route.channel.both_streams(self.call.path(), metadata, messages) => replies?,
         };
-        Ok(as_json(lines::reply_lines(self.call.clone(), replies, Some(broken)).await?))
+        Ok(as_stream(lines::reply_lines(self.call.clone(), replies, Some(broken)).await?))
     }
 
     /// Reads the only message of a body. An empty body is a message without fields.
-    async fn only_message(&self, body: Body) -> Result<bytes::Bytes, Status> {
-        let unread = |error| meter::refusal(error).unwrap_or_else(self.route.api.too_large);
-        let bytes = axum::body::to_bytes(body, self.route.bytes_max).await.map_err(unread)?;
+    async fn only_message(&self, (body, kept): (Body, BufferedBytes)) -> Result<bytes::Bytes, Status> {
+        let mut chunks = body.into_data_stream();
+        let mut bytes = Vec::new();
+        while let Some(chunk) = chunks.next().await {
+            let chunk = chunk.map_err(lines::unreadable)?;
+            if bytes.len() + chunk.len() > self.route.bytes_max {
+                drop(bytes);
+                discard(chunks, &kept).await;
+                return Err((self.route.api.too_large)());
+            }
+            bytes.extend_from_slice(&chunk);
+        }
         let mut bytes: &[u8] = &bytes;
         if bytes.trim_ascii().is_empty() {
             bytes = b"{}";
@@ -170,9 +224,26 @@ impl JsonCall<'_> {
     }
 }
 
+/// Reads the rest of a body that is too large. Many clients read the response only when they have sent everything. If
+/// the connection were closed before that, they could not know that the request was refused.
+async fn discard(mut chunks: BodyDataStream, kept: &BufferedBytes) {
+    let read_all = async {
+        kept.set(0);
+        while let Some(Ok(_)) = chunks.next().await {
+            kept.set(0);
+        }
+    };
+    let _ = tokio::time::timeout(DISCARD_TIMEOUT, read_all).await;
+}
+
 fn as_json(body: Body) -> Response {
     let json = HeaderValue::from_static("application/json");
     ([(header::CONTENT_TYPE, json)], body).into_response()
+}
+
+/// Returns the response for a stream. Without the header, nginx would hold lines back until its buffer is full.
+fn as_stream(lines: Body) -> Response {
+    ([("x-accel-buffering", "no")], as_json(lines)).into_response()
 }
 
 /// Returns the metadata of the call: the token, and the headers that the client wants to be passed on.

@@ -11,8 +11,11 @@ use prost::Message;
 use prost_reflect::{
     DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor, MethodDescriptor, SerializeOptions,
 };
+use serde_json::Value;
 use std::fmt::Display;
 use tonic::Status;
+
+const REPLY_FORM: SerializeOptions = SerializeOptions::new().use_proto_field_name(true);
 
 /// Schemas of all gRPC services in this program.
 pub(super) struct Schemas {
@@ -44,6 +47,11 @@ impl Schemas {
         let found = described.methods().find(|found| found.name() == method).ok_or_else(missing)?;
         let path = format!("/{service}/{method}").parse().map_err(|_| missing())?;
         Ok(CallSchema { api, method: found, path })
+    }
+
+    /// Returns the `details` of an error in JSON, if the errors of the API have them.
+    pub(super) fn error_details(&self, api: &JsonApi, status: &Status) -> Option<Value> {
+        error_details(&self.pool, api, status)
     }
 }
 
@@ -86,12 +94,22 @@ impl CallSchema {
         let fault = |error: &dyn Display| (self.api.internal_error)(error.to_string());
         let message = DynamicMessage::decode(self.method.output(), reply).map_err(|error| fault(&error))?;
         let mut text = Vec::new();
-        let options = SerializeOptions::new().use_proto_field_name(true);
         message
-            .serialize_with_options(&mut serde_json::Serializer::new(&mut text), &options)
+            .serialize_with_options(&mut serde_json::Serializer::new(&mut text), &REPLY_FORM)
             .map_err(|error| fault(&error))?;
         Ok(text)
     }
+
+    /// Returns the `details` of an error in JSON, if the errors of the API have them.
+    pub(super) fn error_details(&self, status: &Status) -> Option<Value> {
+        error_details(self.method.parent_pool(), self.api, status)
+    }
+}
+
+fn error_details(pool: &DescriptorPool, api: &JsonApi, status: &Status) -> Option<Value> {
+    let error = (api.details?)(status).encode_to_vec();
+    let message = DynamicMessage::decode(pool.get_message_by_name("oarlock.v1.Error")?, &error[..]).ok()?;
+    message.serialize_with_options(serde_json::value::Serializer, &REPLY_FORM).ok()
 }
 
 /// Returns true if a text lacks only further digits to be the beginning of JSON. `serde_json` reports a number that

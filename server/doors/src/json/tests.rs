@@ -4,6 +4,7 @@ use super::refusal::{last_line, refused};
 use super::schema::Schemas;
 use super::*;
 use crate::etcd::gateway::API;
+use crate::native::gateway::{APPLICATION_API, SITES_API};
 use futures::{StreamExt, stream};
 use oarlock_proto::etcd::etcdserverpb as pb;
 use oarlock_proto::etcd::mvccpb::KeyValue;
@@ -44,7 +45,7 @@ fn every_path_is_described_and_named_once() {
 #[test]
 fn every_path_can_be_routed() {
     // The router panics if two paths are in conflict.
-    let _ = routes(&API, &Routes::default(), 1024);
+    let _ = routes(&[&API, &APPLICATION_API, &SITES_API], &Routes::default(), 1024);
 }
 
 #[test]
@@ -113,13 +114,13 @@ fn replies_have_the_schemas_names_and_leave_out_defaults() {
 #[tokio::test]
 async fn refusals_have_the_names_of_both_releases() {
     let status: Status = crate::etcd::errors::COMPACTED.into();
-    let response = refused(&status);
+    let response = refused(&status, None);
     assert_eq!(response.status(), 400);
     let body = axum::body::to_bytes(response.into_body(), 1000).await.expect("short");
     let text = "etcdserver: mvcc: required revision has been compacted";
     let body: serde_json::Value = serde_json::from_slice(&body).expect("JSON");
     assert_eq!(body, serde_json::json!({ "error": text, "code": 11, "message": text }));
-    let line = last_line(&status)["error"].clone();
+    let line = last_line(&status, None)["error"].clone();
     assert_eq!(
         (&line["grpc_code"], &line["http_code"], &line["code"]),
         (&11.into(), &400.into(), &11.into())
@@ -132,7 +133,7 @@ async fn ask(method: &str, path: &str, body: &str) -> (u16, String) {
 }
 
 async fn ask_services(services: &Routes, method: &str, path: &str, body: &str) -> (u16, String) {
-    let router = routes(&API, services, 1024);
+    let router = routes(&[&API], services, 1024);
     let request = http::Request::builder().method(method).uri(path).body(Body::from(body.to_owned()));
     let response = tower::ServiceExt::oneshot(router, request.expect("proper")).await.expect("infallible");
     let status = response.status().as_u16();

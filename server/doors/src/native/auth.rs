@@ -1,4 +1,4 @@
-//! The `Auth` service: users, roles and permissions.
+//! The `Auth` service: logins, users, roles and permissions.
 //!
 //! Passwords are hashed here, and only the hash goes to the node. The state checks who may call what when it
 //! executes the request.
@@ -81,6 +81,13 @@ fn demand_password(password: &str) -> Form<()> {
 
 #[tonic::async_trait]
 impl Auth for AuthService {
+    async fn login(&self, request: Request<v1::LoginRequest>) -> AuthServiceResult<v1::LoginResponse> {
+        // A token in the request is ignored: it is usually the one that has ended.
+        let v1::LoginRequest { name, password } = request.into_inner();
+        let token = self.door.log_in(name, password).await.map_err(status)?;
+        Ok(Response::new(v1::LoginResponse { header: Some(self.door.header_now()), token }))
+    }
+
     async fn status(
         &self,
         request: Request<v1::AuthStatusRequest>,

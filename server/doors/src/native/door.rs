@@ -13,15 +13,18 @@ use oarlock_node::handle::{Conn, Handle, ReplySink};
 use oarlock_node::request::{Consistency, MemberReply, MemberRequest, MemberStatus, Refusal, WriteRequest};
 use oarlock_node::runtime::SiteOperations;
 use oarlock_proto::v1;
-use oarlock_types::auth::{AuthOp, AuthSecret};
-use oarlock_types::command::QueryReply;
+use oarlock_types::auth::{AuthOp, AuthRejection, AuthSecret};
+use oarlock_types::command::{KvTxn, QueryReply};
 use oarlock_types::limits::{PROPOSAL_BYTES_MAX, SESSION_WINDOW};
 use oarlock_types::site::SiteRecord;
-use oarlock_types::{Caller, MemberId, Query};
+use oarlock_types::{Caller, MemberId, Query, Rejection};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
+
+/// Time for which a stream waits for the majority before it asks again, in milliseconds.
+const MAJORITY_TIMEOUT_MS: u32 = 2_500;
 
 /// Limits of the native API.
 #[derive(Clone, Copy, Debug)]
@@ -149,7 +152,16 @@ impl NativeDoor {
     /// # Errors
     /// The request's token is not valid.
     pub fn caller(&self, metadata: &MetadataMap) -> Result<Caller, Status> {
-        self.gate.caller(metadata).map_err(|invalid| errors::status(errors::denied(invalid.to_string())))
+        self.gate.caller(metadata).map_err(|invalid| errors::status(errors::invalid_token(invalid)))
+    }
+
+    /// Checks a user's password, and returns a token. The token is empty while authentication is off.
+    pub async fn log_in(&self, name: String, password: String) -> Result<String, v1::Error> {
+        match self.gate.log_in(remote::address(), name, password).await {
+            Ok(token) => Ok(token),
+            Err(Refusal::Rejected(Rejection::Auth(AuthRejection::NotEnabled))) => Ok(String::new()),
+            Err(refusal) => Err(self.error(&refusal)),
+        }
     }
 
     /// Checks that the caller may do something that is not a request to the node, and that the node therefore
@@ -165,6 +177,17 @@ impl NativeDoor {
         }
         let (query, consistency) = (Query::Members, Consistency::Serializable);
         self.ask(MemberRequest::Read { query, consistency, timeout_ms: 0 }).await.map(drop)
+    }
+
+    /// Returns whether a majority confirms that this member's state is current.
+    pub async fn reaches_majority(&self) -> bool {
+        let nothing = KvTxn { compare: Vec::new(), then: Vec::new(), otherwise: Vec::new() };
+        let read = MemberRequest::Read {
+            query: Query::ReadTxn(nothing),
+            consistency: Consistency::Linearizable,
+            timeout_ms: MAJORITY_TIMEOUT_MS,
+        };
+        self.handle.call_as(&Caller::Server, read).await.is_ok()
     }
 
     /// Reads the sites from this member's state. The result is at least as new as all earlier replies of the member.

@@ -6,7 +6,7 @@
 
 use super::door::NativeDoor;
 use super::subjects::SubjectRejection;
-use crate::auth::unknown_certificate_user;
+use crate::auth::{InvalidToken, unknown_certificate_user};
 use bytes::Bytes;
 use oarlock_node::request::{Certainty, Refusal};
 use oarlock_proto::v1;
@@ -107,10 +107,11 @@ fn temporary(rejection: &Rejection) -> v1::Error {
     v1::Error { certainty: v1::Certainty::NotProposed.into(), ..rejected(rejection, error) }
 }
 
-/// Completes the error of a rejection with its certainty and its message.
+/// Completes the error of a rejection with its certainty, its message, and whether a login helps.
 fn rejected(rejection: &Rejection, error: v1::Error) -> v1::Error {
     let message = unknown_certificate_user(rejection).unwrap_or_else(|| rejection.to_string());
-    v1::Error { certainty: v1::Certainty::Rejected.into(), message, ..error }
+    let needs_login = matches!(rejection, Rejection::Auth(AuthRejection::NoToken | AuthRejection::Stale));
+    v1::Error { certainty: v1::Certainty::Rejected.into(), message, needs_login, ..error }
 }
 
 /// Returns the code for a rejection by access control: permission denied, or a request that does not fit the
@@ -162,6 +163,35 @@ pub fn denied(what: impl Into<String>) -> v1::Error {
         code: v1::ErrorCode::PermissionDenied.into(),
         certainty: v1::Certainty::NotProposed.into(),
         message: what.into(),
+        ..v1::Error::default()
+    }
+}
+
+/// Creates the error for a token that is not valid.
+pub fn invalid_token(invalid: InvalidToken) -> v1::Error {
+    v1::Error { needs_login: true, ..denied(invalid.to_string()) }
+}
+
+/// Returns the error in the details of a status. A status without details comes from the transport, and gets the error
+/// that fits its code.
+pub fn of_status(status: &Status) -> v1::Error {
+    let details = status.metadata().get_bin(DETAILS).and_then(|details| details.to_bytes().ok());
+    if let Some(error) = details.and_then(|details| v1::Error::decode(details).ok()) {
+        return error;
+    }
+    let code = match status.code() {
+        Code::InvalidArgument => v1::ErrorCode::InvalidArgument,
+        Code::OutOfRange => v1::ErrorCode::TooLarge,
+        Code::ResourceExhausted => v1::ErrorCode::Busy,
+        Code::NotFound | Code::Unimplemented => v1::ErrorCode::Unimplemented,
+        Code::Cancelled => v1::ErrorCode::Unavailable,
+        // The transport uses the codes above only while it reads a request. After any other, a write may have happened.
+        _ => return internal(status.message()),
+    };
+    v1::Error {
+        code: code.into(),
+        certainty: v1::Certainty::NotProposed.into(),
+        message: status.message().to_owned(),
         ..v1::Error::default()
     }
 }

@@ -5,8 +5,8 @@
 //!
 //! Modules in reading order: [`door`], [`convert`], [`errors`], [`subjects`]; [`calls`], the most frequent calls; the
 //! unary services [`kv`], [`session`], [`locks`], [`pools`], [`cluster`], [`sites`], [`maintenance`], [`doctor`] and [`auth`];
-//! then the streams: [`stream`] and [`frames`], which receive and send on a session stream, [`attach`], [`watch`]
-//! and [`archive`].
+//! then the streams: [`stream`] and [`frames`], which receive and send on a session stream, [`attach`], [`watch`],
+//! [`following`] and [`archive`].
 
 #![allow(clippy::result_large_err, reason = "tonic's services return `Status`, which is large, by value")]
 
@@ -19,6 +19,7 @@ pub mod convert;
 pub mod doctor;
 pub mod door;
 pub mod errors;
+pub mod following;
 pub mod frames;
 pub mod gateway;
 pub mod invitations;

@@ -12,7 +12,7 @@ use crate::port::unary;
 use bytes::Bytes;
 use oarlock_node::request::{Consistency, MemberRequest, WriteRequest};
 use oarlock_proto::v1::{self, sessions_server::Sessions};
-use oarlock_types::command::SessionInfo;
+use oarlock_types::command::{OutcomeKey, SessionInfo};
 use oarlock_types::{Command, Query, SessionId};
 use std::sync::Arc;
 use tonic::{Request, Response, Status, Streaming};
@@ -132,6 +132,15 @@ pub async fn open(
 /// was sent.
 pub async fn keep_alive(door: &NativeDoor, session: SessionId) -> Result<u64, v1::Error> {
     door.ask(MemberRequest::KeepAlive { session }).await.and_then(convert::alive)
+}
+
+/// Checks that the caller is the session's user, or root. Unlike a keep-alive, this does not extend the session.
+pub async fn check_owner(door: &NativeDoor, session: SessionId) -> Result<(), v1::Error> {
+    // The state tells the outcomes of a session's writes to exactly these callers.
+    let query = Query::Outcome { request: OutcomeKey::Session { session, sequence: 1 } };
+    door.ask(MemberRequest::Read { query, consistency: Consistency::Serializable, timeout_ms: 0 })
+        .await
+        .map(drop)
 }
 
 /// Returns a session if `secret` is its secret.

@@ -3,6 +3,7 @@
 use super::convert::{invalid, watch as convert};
 use super::door::NativeDoor;
 use super::errors;
+use super::following::next_heartbeat;
 use super::frames::{watch_frame, watch_reply};
 use super::ops::watch_id;
 use super::stream::next;
@@ -15,9 +16,11 @@ use oarlock_node::handle::Conn;
 use oarlock_node::request::{MemberRequest, Refusal};
 use oarlock_proto::v1::{self, watch_request, watch_server::Watch};
 use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -57,6 +60,7 @@ impl Watch for WatchService {
 enum WatchStreamMessage {
     Frame(v1::WatchFrame),
     Refused(v1::Error),
+    Heartbeat,
     End(Status),
 }
 
@@ -79,6 +83,7 @@ fn begin(
         outbox: outbox.clone(),
         conn: conn.clone(),
         watches: watches.clone(),
+        wants_heartbeats: Notify::new(),
     };
     let reader = tokio::spawn(reader.run(incoming, leader_losses.next())).abort_handle();
     WatchResponses { door, outbox, conn, watches, ready: VecDeque::new(), owed: 0, reader }
@@ -89,6 +94,7 @@ struct WatchStreamReader {
     outbox: Arc<Outbox<WatchStreamMessage>>,
     conn: Arc<Conn>,
     watches: Arc<WatchIds>,
+    wants_heartbeats: Notify,
 }
 
 impl WatchStreamReader {
@@ -98,9 +104,23 @@ impl WatchStreamReader {
             Err(error) = self.read(incoming) => error,
             // The other members may go on without this one, and its watches would be silent for ever.
             () = leader_lost => self.door.error(&Refusal::NoLeader),
+            never = self.send_heartbeats() => match never {},
         };
         self.outbox.push(WatchStreamMessage::End(errors::status(reason)));
         self.outbox.close();
+    }
+
+    /// Shows that the stream works, once a watch has asked for that. Progress frames alone do not suffice, because a
+    /// watch gets none while it searches a long history.
+    async fn send_heartbeats(&self) -> Infallible {
+        self.wants_heartbeats.notified().await;
+        loop {
+            next_heartbeat(&self.door).await;
+            self.outbox.admit(OpenRequestKind::Uncounted).await;
+            self.outbox.push(WatchStreamMessage::Heartbeat);
+            // A member that is too busy for this reports the progress with the next heartbeat.
+            let _ = self.conn.submit(tag(ReplyKind::Watch, PROGRESS), MemberRequest::WatchProgress);
+        }
     }
 
     /// Reads requests until the client stops sending. Its watches continue until it disconnects.
@@ -141,6 +161,9 @@ impl WatchStreamReader {
     fn create(&self, create: v1::WatchCreate) -> Result<(), Refusal> {
         let id = watch_id(create.watch_id)?;
         self.watches.begin(id)?;
+        if create.heartbeat {
+            self.wants_heartbeats.notify_one();
+        }
         let begun = convert::spec(create)
             .and_then(|spec| self.conn.submit(tag(ReplyKind::Watch, id), MemberRequest::Watch(spec)));
         if let Err(refusal) = begun {
@@ -186,6 +209,7 @@ impl WatchResponses {
             }
             OutboxItem::Door(WatchStreamMessage::Frame(frame)) => (Some(frame), None),
             OutboxItem::Door(WatchStreamMessage::Refused(error)) => (None, Some(error)),
+            OutboxItem::Door(WatchStreamMessage::Heartbeat) => (None, None),
             OutboxItem::Door(WatchStreamMessage::End(status)) => return Some(Err(status)),
         };
         let header = Some(self.door.header_now());

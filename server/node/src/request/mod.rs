@@ -157,6 +157,8 @@ pub enum EventFilter {
     Holders,
     /// Events about one claim at a lock or an election.
     Claim(LockClaim),
+    /// Events about the claims of one session, at all locks and elections.
+    Session(SessionId),
     /// Events about one instance that takes part in a pool.
     Member(Bytes),
     /// Changes of the addresses at which the shards of a pool are reached.

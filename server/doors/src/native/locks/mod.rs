@@ -1,14 +1,19 @@
 //! The `Locks` service: locks, semaphores and elections. [`op`] converts its requests, and [`reply`] its replies,
-//! rejections and events.
+//! rejections and events. [`follow`] streams the claims of a session.
 
+pub mod follow;
 pub mod op;
 pub mod reply;
 
 #[cfg(test)]
 mod tests;
 
-use super::convert::Form;
+use super::convert::{self, Form};
 use super::door::NativeDoor;
+use super::errors::status;
+use super::following::{self, StateStream};
+use super::session::{check_owner, session_with_secret};
+use follow::SessionClaims;
 use oarlock_node::request::{MemberRequest, WriteRequest};
 use oarlock_proto::v1::{self, locks_server::Locks};
 use std::sync::Arc;
@@ -39,6 +44,8 @@ impl LockService {
 
 #[tonic::async_trait]
 impl Locks for LockService {
+    type FollowSessionStream = StateStream<v1::ClaimStates>;
+
     async fn acquire(&self, request: Request<v1::AcquireRequest>) -> LockWriteResult {
         self.write(request, op::acquire).await
     }
@@ -93,5 +100,17 @@ impl Locks for LockService {
 
     async fn why(&self, request: Request<v1::WhyRequest>) -> LockResponse {
         self.read(request, op::why).await
+    }
+
+    async fn follow_session(
+        &self,
+        request: Request<v1::FollowSessionRequest>,
+    ) -> Result<Response<Self::FollowSessionStream>, Status> {
+        let door = self.door.admit(request.metadata())?;
+        let request = request.into_inner();
+        let session = convert::session::id(request.session).map_err(|refusal| door.refuse(refusal))?;
+        session_with_secret(&door, session, &request.secret).await.map_err(status)?;
+        check_owner(&door, session).await.map_err(status)?;
+        Ok(Response::new(following::begin(door, session, SessionClaims(session))))
     }
 }

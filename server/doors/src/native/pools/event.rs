@@ -80,7 +80,8 @@ fn copy(shard: Bytes, instance: Bytes) -> wire::Copy {
     wire::Copy { shard, instance, ..Default::default() }
 }
 
-fn loss(loss: ShardLossReason) -> wire::Loss {
+/// Converts the reason for the loss of a shard.
+pub fn loss(loss: ShardLossReason) -> wire::Loss {
     match loss {
         ShardLossReason::Released => wire::Loss::Released,
         ShardLossReason::Expired => wire::Loss::Expired,

@@ -1,9 +1,10 @@
 //! The `Pools` service: shard pools and their routes.
 //!
 //! [`op`] converts requests; [`reply`], [`event`], [`plan`] and [`table`] convert replies and events;
-//! [`routes`] streams routes.
+//! [`routes`] streams routes, and [`follow`] the shards of a member.
 
 pub mod event;
+pub mod follow;
 pub mod op;
 pub mod plan;
 pub mod reply;
@@ -16,7 +17,9 @@ mod tests;
 use super::convert::{self, Form};
 use super::door::{NativeDoor, signed};
 use super::errors::{self, status};
+use super::following::{self, StateStream};
 use bytes::Bytes;
+use follow::MemberShards;
 use oarlock_node::request::{MemberRequest, WriteRequest};
 use oarlock_proto::v1::{self, pools_server::Pools};
 use oarlock_state::pool::placement::{explain, plan, simulate};
@@ -72,6 +75,7 @@ async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -
 #[tonic::async_trait]
 impl Pools for PoolService {
     type RouteStream = RouteStream;
+    type FollowMemberStream = StateStream<v1::ShardStates>;
 
     async fn create(&self, request: Request<v1::CreatePoolRequest>) -> PoolWriteResult {
         self.write(request, op::create).await
@@ -187,5 +191,18 @@ impl Pools for PoolService {
         let door = self.door.admit(request.metadata())?;
         let routes = routes::begin(door.clone(), request.into_inner());
         Ok(Response::new(routes.map_err(|refusal| door.refuse(refusal))?))
+    }
+
+    async fn follow_member(
+        &self,
+        request: Request<v1::FollowMemberRequest>,
+    ) -> Result<Response<Self::FollowMemberStream>, Status> {
+        let door = self.door.admit(request.metadata())?;
+        let request = request.into_inner();
+        let malformed = |refusal| door.refuse(refusal);
+        let pool = convert::key::key(request.pool).map_err(malformed)?;
+        let instance = convert::key::key(request.instance).map_err(malformed)?;
+        let session = convert::session::id(request.session).map_err(malformed)?;
+        Ok(Response::new(following::begin(door, session, MemberShards::new(pool, instance, session))))
     }
 }

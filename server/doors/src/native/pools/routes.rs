@@ -10,11 +10,11 @@ use crate::native::door::NativeDoor;
 use crate::native::errors::status;
 use bytes::Bytes;
 use futures::Stream;
-use oarlock_node::request::{Consistency, EventFilter, MemberRequest, WatchSpec};
+use oarlock_node::request::{EventFilter, MemberRequest, WatchSpec};
 use oarlock_proto::v1;
-use oarlock_types::command::{KeyRange, KvTxn};
+use oarlock_types::Revision;
+use oarlock_types::command::KeyRange;
 use oarlock_types::event::{EventKind, Keyspace};
-use oarlock_types::{Query, Revision};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,8 +26,6 @@ pub type RouteStream = Pin<Box<dyn Stream<Item = Result<v1::RouteResponse, Statu
 /// Idle time after which the stream sends a response without changes, if a quorum can be reached. Clients that
 /// receive nothing for three times as long assume that the connection is broken.
 const SIGN_EVERY: Duration = Duration::from_secs(5);
-/// Timeout in milliseconds for reaching the quorum.
-const SIGN_MS: u32 = 2_500;
 
 /// Starts to serve routes.
 pub fn begin(door: Arc<NativeDoor>, request: v1::RouteRequest) -> Form<RouteStream> {
@@ -117,10 +115,7 @@ fn follow(door: &NativeDoor, pool: &Bytes, start: Revision) -> Result<Feed, v1::
 /// Asks for the watch's progress, if a quorum can be reached. Otherwise this member's data may be old, and the
 /// stream stays silent, so that clients notice.
 async fn ask_progress(door: &NativeDoor, feed: &Feed) -> Result<(), v1::Error> {
-    let nothing = KvTxn { compare: Vec::new(), then: Vec::new(), otherwise: Vec::new() };
-    let (query, consistency) = (Query::ReadTxn(nothing), Consistency::Linearizable);
-    let confirmed = door.ask(MemberRequest::Read { query, consistency, timeout_ms: SIGN_MS }).await;
-    if confirmed.is_err() {
+    if !door.reaches_majority().await {
         return Ok(());
     }
     feed.ask_progress().map_err(|refusal| door.error(&refusal))

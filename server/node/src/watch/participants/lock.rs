@@ -11,7 +11,7 @@ use crate::watch::{StateReader, WatchId};
 use bytes::Bytes;
 use oarlock_types::command::QueryReply;
 use oarlock_types::lock::{LockClaim, LockEvent, LockQuery, LockReply};
-use oarlock_types::{Event, Query};
+use oarlock_types::{Event, Query, SessionId};
 use std::collections::BTreeSet;
 
 /// Watches of selected events, by lock and claim. Observers get changes of the holders.
@@ -24,7 +24,10 @@ impl LockWatches {
         match concern {
             EventFilter::Claim(claim) => self.0.insert(object, Some(*claim), watch),
             EventFilter::Holders => self.0.insert(object, None, watch),
-            EventFilter::Everything | EventFilter::Member(_) | EventFilter::Routes => return false,
+            EventFilter::Everything
+            | EventFilter::Session(_)
+            | EventFilter::Member(_)
+            | EventFilter::Routes => return false,
         }
         true
     }
@@ -34,7 +37,10 @@ impl LockWatches {
         match concern {
             EventFilter::Claim(claim) => self.0.remove(object, Some(claim), watch),
             EventFilter::Holders => self.0.remove(object, None, watch),
-            EventFilter::Everything | EventFilter::Member(_) | EventFilter::Routes => return false,
+            EventFilter::Everything
+            | EventFilter::Session(_)
+            | EventFilter::Member(_)
+            | EventFilter::Routes => return false,
         }
         true
     }
@@ -74,6 +80,15 @@ pub(super) fn is_wanted(event: &Event, concern: &EventFilter) -> bool {
         (EventFilter::Claim(claim), LockAudience::Claim(named)) => named == *claim,
         (EventFilter::Claim(_), LockAudience::Holders) => true,
         (EventFilter::Claim(_), LockAudience::Nobody) => false,
+        (EventFilter::Session(session), _) => session_of(event) == Some(*session),
+    }
+}
+
+/// Returns the session of the claim that an event names.
+pub(super) fn session_of(event: &LockEvent) -> Option<SessionId> {
+    match audience(event) {
+        LockAudience::Claim(claim) => Some(claim.session),
+        LockAudience::Holders | LockAudience::Nobody => None,
     }
 }
 

@@ -8,8 +8,8 @@ use super::{StateReader, WatchId};
 use crate::request::{EventFilter, WatchSpec};
 use bytes::Bytes;
 use lock::LockWatches;
-use oarlock_types::Event;
 use oarlock_types::command::KeyRange;
+use oarlock_types::{Event, SessionId};
 use pool::PoolWatches;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -18,17 +18,31 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 pub(super) struct FilteredWatches {
     locks: LockWatches,
     pools: PoolWatches,
+    /// Watches of the claims of a session, at any lock.
+    sessions: BTreeMap<SessionId, BTreeSet<WatchId>>,
 }
 
 impl FilteredWatches {
     /// Adds a watch. Returns false if it has no filter.
     pub(super) fn insert(&mut self, spec: &WatchSpec, watch: WatchId) -> bool {
+        if let EventFilter::Session(session) = spec.concern {
+            self.sessions.entry(session).or_default().insert(watch);
+            return true;
+        }
         let KeyRange::Key(name) = &spec.range else { return false };
         self.locks.insert(name, &spec.concern, watch) || self.pools.insert(name, &spec.concern, watch)
     }
 
     /// Removes a watch. Returns false if it has no filter.
     pub(super) fn remove(&mut self, spec: &WatchSpec, watch: WatchId) -> bool {
+        if let EventFilter::Session(session) = spec.concern {
+            let watches = self.sessions.entry(session).or_default();
+            watches.remove(&watch);
+            if watches.is_empty() {
+                self.sessions.remove(&session);
+            }
+            return true;
+        }
         let KeyRange::Key(name) = &spec.range else { return false };
         self.locks.remove(name, &spec.concern, watch) || self.pools.remove(name, &spec.concern, watch)
     }
@@ -42,6 +56,11 @@ impl FilteredWatches {
     ) {
         self.locks.visit(event, source, show);
         self.pools.visit(event, source, show);
+        if let Some(session) = event.lock().and_then(lock::session_of)
+            && let Some(watches) = self.sessions.get(&session)
+        {
+            show(watches);
+        }
     }
 }
 

@@ -24,7 +24,10 @@ impl PoolWatches {
         match concern {
             EventFilter::Member(instance) => self.0.insert(pool, Some(instance.clone()), watch),
             EventFilter::Routes => self.0.insert(pool, None, watch),
-            EventFilter::Everything | EventFilter::Holders | EventFilter::Claim(_) => return false,
+            EventFilter::Everything
+            | EventFilter::Holders
+            | EventFilter::Claim(_)
+            | EventFilter::Session(_) => return false,
         }
         true
     }
@@ -34,7 +37,10 @@ impl PoolWatches {
         match concern {
             EventFilter::Member(instance) => self.0.remove(pool, Some(instance), watch),
             EventFilter::Routes => self.0.remove(pool, None, watch),
-            EventFilter::Everything | EventFilter::Holders | EventFilter::Claim(_) => return false,
+            EventFilter::Everything
+            | EventFilter::Holders
+            | EventFilter::Claim(_)
+            | EventFilter::Session(_) => return false,
         }
         true
     }
@@ -76,7 +82,10 @@ impl PoolWatches {
 pub(super) fn is_wanted(event: &Event, concern: &EventFilter) -> bool {
     let Some(event) = event.pool() else { return true };
     match (concern, audience(event)) {
-        (EventFilter::Everything | EventFilter::Holders | EventFilter::Claim(_), _) => true,
+        (
+            EventFilter::Everything | EventFilter::Holders | EventFilter::Claim(_) | EventFilter::Session(_),
+            _,
+        ) => true,
         (EventFilter::Routes, _) => event.changes_routes(),
         (EventFilter::Member(_), PoolAudience::Everybody | PoolAudience::OwnerOf(_)) => true,
         (EventFilter::Member(instance), PoolAudience::Named(named)) => named.contains(&instance),

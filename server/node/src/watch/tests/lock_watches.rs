@@ -148,3 +148,24 @@ fn observers_get_changes_of_holders_only() {
     world.hand_over();
     assert!(world.out.is_empty(), "nobody listens any more");
 }
+
+#[test]
+fn a_watch_of_a_session_gets_the_events_of_its_claims_only() {
+    let mut world = TestHub::contended(3);
+    let start = world.hub.through.next();
+    let of_session = |start| WatchSpec {
+        concern: EventFilter::Session(SessionId(2)),
+        ..WatchSpec::of(Keyspace::Lock, KeyRange::prefix(b""), start)
+    };
+    world.watch(1, of_session(Revision(0)));
+    world.apply(vec![revocation_request()]);
+    world.hand_over();
+    world.hand_over();
+    assert_eq!(world.lock_events(1), ["granted 2", "lost 2"]);
+    world.watch(2, of_session(start));
+    world.catch_up();
+    assert_eq!(world.lock_events(2), ["granted 2", "lost 2"]);
+    assert!(world.hub.cancel(at(1)) && world.hub.cancel(at(2)));
+    world.apply(vec![acquire(2)]);
+    assert!(world.out.is_empty(), "nobody listens any more");
+}
