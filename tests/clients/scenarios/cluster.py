@@ -1,0 +1,151 @@
+"""Clients outlast the faults of members and sites."""
+
+import asyncio
+import json
+from typing import Any
+
+from members import wait_until
+from suite.actor import Actor
+from suite.catalog import Sharing, scenario
+from suite.clusters import Cluster, DuringUpgrade, TwoSites
+from suite.drivers import RUST
+from suite.play import CALL_TIMEOUT, Play
+from suite.trace import expect
+
+
+def kill_leader(cluster: Cluster) -> None:
+    statuses: list[dict[str, Any]] = json.loads(cluster.oarlock("status", "--output=json"))
+    (leader,) = [status["name"] for status in statuses if status.get("role") == "leader"]
+    cluster.members[leader].kill()
+
+
+@scenario(Cluster, Sharing.OWN_CLUSTER)
+async def locks_and_watches_survive_a_killed_leader(play: Play) -> None:
+    a = await play.actor("a")
+    await a.lock("first").returns()
+    second = a.lock("second")
+    await play.until_claims(holders=1, waiters=1)
+    await a.call("watch", "changes", prefix="/count", after=await play.put("/start", "")).returns()
+    values: list[int] = []
+    killed = asyncio.create_task(play.together("loses its leader", lambda: kill_leader(play.cluster)))
+    while not killed.done():
+        values.append((await a.call("add", key="/count", delta=1, guard="first").returns())["value"])
+        await asyncio.sleep(0.05)
+    await killed
+    values.append((await a.call("add", key="/count", delta=1, guard="first").returns())["value"])
+    expect(values == list(range(1, len(values) + 1)), f"every add counts once; got {values}")
+    for value in values:
+        await a.next("changes").returns(events=[["/count", str(value)]])
+    await a.check("first").returns()
+    await a.release("first").returns()
+    await second.returns()
+
+
+@scenario(Cluster, Sharing.OWN_CLUSTER, is_slow=True)
+async def without_a_quorum_locks_are_lost_and_waiters_wait(play: Play) -> None:
+    def kill_two() -> None:
+        play.cluster.members["n2"].kill()
+        play.cluster.members["n3"].kill()
+
+    a = await play.actor("a", session_timeout=5, timeout=3)
+    b = await play.actor("b")
+    await a.lock("first").returns()
+    second = b.lock("second")
+    await play.until_claims(holders=1, waiters=1)
+    await play.together("loses its quorum", kill_two)
+    await a.put("/state", "no quorum").fails(("Unknown", "NotProposed"))
+    await a.loses("first", "unconfirmed")
+    await second.keeps_waiting()
+    await play.together("gets its quorum back", play.cluster.members["n2"].start)
+    await b.put("/other", "served").returns()
+    await a.check("first").fails("NotHeld", cause="unconfirmed")
+    await a.release("first").answer()
+    await second.returns()
+
+
+@scenario(TwoSites, Sharing.OWN_CLUSTER, is_slow=True)
+async def covered_write_survives_a_failover(play: Play) -> None:
+    leading = play.cluster.members["n1"]
+    following = play.cluster.members["b1"]
+    a = await play.actor("a")
+    hasty = await play.actor("hasty", members=["n1"], timeout=3)
+    await hasty.reach_cluster()
+    await a.lock("first").returns()
+    (claim,) = await play.until_claims(holders=1, waiters=0)
+    await play.together("loses the following site", following.kill)
+    await hasty.put("/order", "uncertain", covered=True).fails("Unknown")
+    covered = a.put("/order", "paid", covered=True)
+    await covered.keeps_waiting()
+    await play.together("gets the following site back", following.start)
+    await covered.returns()
+    await a.put("/order", "shipped", covered=True).returns()
+
+    def fail_over() -> None:
+        wait_until(following.is_ready, "the following site")
+        leading.kill()
+        play.cluster.oarlock("site", "failover", "b", "--pause=0")
+
+    await play.together("fails over", fail_over)
+    await a.get("/order").returns(value="shipped")
+    if play.driver != RUST:
+        await a.loses("first", "expired")
+    await a.lock("other", name="/other").returns()
+    (other,) = await play.until_claims(holders=1, waiters=0, name="/other")
+    # Only the Rust client keeps its session after a failover. The others let it expire, and open a new one.
+    expect((other["session"] == claim["session"]) == (play.driver == RUST), "only Rust keeps its session")
+    await a.put("/order", "closed", guard="other", covered=True).returns()
+
+
+@scenario(DuringUpgrade, Sharing.OWN_CLUSTER)
+async def member_of_the_previous_release_is_avoided(play: Play) -> None:
+    a = await play.actor("a")
+    await a.lock("first").returns()
+    second = a.lock("second")
+    await a.call("add", key="/count", delta=1, guard="first").returns(value=1)
+    await a.release("first").returns()
+    await second.returns()
+    only_old = await play.actor("only-old", members=["n1"], timeout=CALL_TIMEOUT if play.driver == RUST else 5)
+    lock = only_old.lock("old", name="/other", wait=0)
+    # The Rust client does not need what release 0.4 has added.
+    if play.driver == RUST:
+        await lock.returns()
+    else:
+        error = await lock.fails(("NotProposed", "Invalid"))
+        expect("0.4" in error["message"] or "0.3" in error["message"], "the message names the release")
+
+
+@scenario()
+async def discovery_finds_the_other_members(play: Play) -> None:
+    a = await play.actor("a", members=["n1"], discover=True)
+    await a.put("/state", "1").returns()
+    # A client may ask for the members in the background.
+    await asyncio.sleep(3)
+    await a.get("/state").returns()
+    a.network.refuse()
+    await a.put("/state", "2").returns()
+
+
+@scenario(sharing=Sharing.MIXED_DRIVERS, is_slow=True)
+async def all_drivers_compete_for_one_lock(play: Play) -> None:
+    rounds = 8
+    actors = [await play.actor(driver, driver) for driver in play.available_drivers]
+
+    async def count(actor: Actor, thread: int) -> None:
+        for number in range(rounds):
+            hold = f"turn{thread}-{number}"
+            await actor.lock(hold).returns()
+            if play.random.random() < 0.2:
+                play.random.choice(actors).network.cut()
+            value = (await actor.get("/count").returns())["value"]
+            await actor.check(hold).returns()
+            await actor.put("/count", str(int(value or 0) + 1), guard=hold).returns()
+            await actor.release(hold).returns()
+
+    threads = [asyncio.create_task(count(actor, thread)) for actor in actors for thread in range(2)]
+    try:
+        await asyncio.gather(*threads)
+    finally:
+        for thread in threads:
+            thread.cancel()
+    await actors[0].get("/count").returns(value=str(rounds * len(threads)))
+    await play.until_claims(holders=0, waiters=0)

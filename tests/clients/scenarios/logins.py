@@ -1,0 +1,140 @@
+"""Clients work on the recommended installation, with the least permissions that the manual gives an application."""
+
+from pathlib import Path
+
+from suite.actor import LOCK, Actor
+from suite.catalog import Sharing, scenario
+from suite.clusters import Installation
+from suite.drivers import ALL_DRIVERS
+from suite.play import Play
+from suite.trace import Json, expect
+
+from .pools import SHARD, found_pool
+from .registry import register
+
+# The kinds of errors for a missing permission, which depend on whether the member or the log has refused it.
+DENIED = ("Invalid", "Rejected")
+
+
+def certificate(play: Play, name: str) -> Json:
+    assert isinstance(play.cluster, Installation)
+    return play.cluster.certificate(name)
+
+
+async def actor_with_password(play: Play) -> Actor:
+    return await play.actor("anna", user="anna", password=Installation.PASSWORD, **certificate(play, "gateway"))
+
+
+def token_file(play: Play) -> Path:
+    return play.cluster.folder / f"{play.service}.token"
+
+
+async def renew_token_file(play: Play) -> None:
+    response = await play.api("Auth/Login", name="anna", password=Installation.PASSWORD)
+    new_file = token_file(play).with_suffix(".new")
+    new_file.write_text(response["token"] + "\n")
+    new_file.replace(token_file(play))
+
+
+async def actor_with_token_file(play: Play) -> Actor:
+    await renew_token_file(play)
+    return await play.actor("token", token_file=str(token_file(play)), **certificate(play, "gateway"))
+
+
+async def use_every_feature(play: Play, actor: Actor) -> None:
+    revision = (await actor.put("/state", "1").returns())["revision"]
+    await actor.call("watch", "changes", prefix="/state", after=revision).returns()
+    await actor.call("observe", "leaders", name=LOCK).returns()
+    await actor.next("leaders").returns(value=None)
+    await actor.campaign("first").returns()
+    await actor.next("leaders").returns(value="first")
+    second = actor.campaign("second")
+    await actor.put("/state", "2", guard="first", covered=True).returns()
+    await actor.next("changes").returns(events=[["/state", "2"]])
+    await actor.call("check_token", hold="first").returns(valid=True)
+    await play.until_claims(holders=1, waiters=1)
+    await actor.release("first").returns()
+    await second.returns()
+    await found_pool(actor)
+    await actor.put("/state", "3", guard=SHARD).returns()
+    await actor.call("routes", "routes", pool="/pool").returns()
+    await actor.sees("routes", "0", owner=actor.name)
+    await actor.call("leave", handle="member").returns()
+    await actor.call("ephemeral", "key", key="/alive", value="yes").returns()
+    await actor.call("close").returns()
+    await play.until_claims(holders=0, waiters=0)
+    expect(await play.record("/alive") is None, "the ephemeral key has ended with its session")
+
+
+@scenario(Installation, drivers=ALL_DRIVERS)
+async def certificate_logs_in(play: Play) -> None:
+    await use_every_feature(play, await play.actor("app"))
+
+
+@scenario(Installation)
+async def password_logs_in(play: Play) -> None:
+    await use_every_feature(play, await actor_with_password(play))
+
+
+@scenario(Installation)
+async def token_file_logs_in(play: Play) -> None:
+    await use_every_feature(play, await actor_with_token_file(play))
+
+
+@scenario(Installation)
+async def agent_registers_and_an_application_resolves(play: Play) -> None:
+    agent = await play.actor("agent", **certificate(play, "agent"))
+    app = await play.actor("app")
+    await register(play, agent, "one", 81)
+    await app.call("resolve", "instances", service=play.service).returns()
+    await app.sees("instances", instances=["192.0.2.1:81"])
+    await app.call("register", "two", service=play.service, instance="two", address="192.0.2.1", port=82).fails(DENIED)
+    await agent.call("leave", handle="one").returns()
+    await app.sees("instances", instances=[])
+
+
+@scenario(Installation)
+async def missing_permission_is_an_error_and_no_wait(play: Play) -> None:
+    # The timeout is longer than a step, so a client that repeats these calls fails the scenario.
+    app = await play.actor("app", timeout=100)
+    error = await app.put("foreign/key", "1").fails(DENIED)
+    expect("foreign/key" in error["message"], "the message names the key")
+    await app.get("foreign/key").fails(DENIED)
+    await app.lock("foreign", name="foreign/lock").fails(DENIED)
+    await app.call("cache", "cache", prefix="foreign/").fails(DENIED)
+    await app.lock("own").returns()
+
+
+@scenario(Installation)
+async def wrong_password_fails_at_once(play: Play) -> None:
+    anna = await play.actor("anna", user="anna", password="wrong", timeout=100, **certificate(play, "gateway"))
+    error = await anna.put("/state", "1").fails(DENIED)
+    expect("password" in error["message"], "the message names the password")
+    await anna.lock("first").fails(DENIED)
+
+
+@scenario(Installation, Sharing.OWN_CLUSTER, is_slow=True)
+async def locks_and_watches_survive_rotated_tokens(play: Play) -> None:
+    actors = [await actor_with_password(play), await actor_with_token_file(play)]
+    start = await play.put("/start", "")
+    waiters = []
+    for actor in actors:
+        name = f"/lock-{actor.name}"
+        await actor.lock("first", name=name).returns()
+        waiters.append(actor.lock("second", name=name))
+        await play.until_claims(holders=1, waiters=1, name=name)
+        await actor.call("watch", "changes", prefix=f"/{actor.name}/", after=start).returns()
+        await actor.put(f"/{actor.name}/state", "before").returns()
+        await actor.next("changes").returns()
+    # The program with the token file must not run between the rotation and the file's renewal.
+    actors[1].pause()
+    await play.together("rotates its tokens", lambda: play.cluster.oarlock("auth", "rotate"))
+    await renew_token_file(play)
+    actors[1].resume()
+    for actor, waiter in zip(actors, waiters, strict=True):
+        actor.network.cut()
+        await actor.put(f"/{actor.name}/state", "after", guard="first").returns()
+        await actor.next("changes").returns(events=[[f"/{actor.name}/state", "after"]])
+        await actor.check("first").returns()
+        await actor.release("first").returns()
+        await waiter.returns()

@@ -1,0 +1,250 @@
+"""A driver process, with the calls that a scenario makes on it. README.md describes the protocol."""
+
+import asyncio
+import contextlib
+import json
+import signal
+from collections.abc import Sequence
+from typing import Any
+
+from .invariant import Hold
+from .proxy import Network
+from .trace import Json, ScenarioFailure, Trace, eventually, expect, now, within_step
+
+ACQUIRING_CALLS = {"lock", "read_lock", "write_lock", "semaphore", "campaign"}
+# The name of the lock or election, unless a call gives another.
+LOCK = "/lock"
+
+
+def replace_prefix(value: Any, old: str, new: str) -> Any:
+    """Replaces the beginning of all strings in a JSON value."""
+    if isinstance(value, str) and value.startswith(old):
+        return new + value.removeprefix(old)
+    if isinstance(value, list):
+        return [replace_prefix(item, old, new) for item in value]
+    if isinstance(value, dict):
+        return {key: replace_prefix(item, old, new) for key, item in value.items()}
+    return value
+
+
+def describe(message: Json) -> str:
+    return " ".join(f"{key}={value}" for key, value in message.items() if key not in ("id", "at"))
+
+
+class Call:
+    """A call that was sent. An expected value that is a tuple lists alternatives."""
+
+    def __init__(self, actor: "Actor", request: Json) -> None:
+        self.actor = actor
+        self.request = request
+        self.sent_at = now()
+        self.answered: asyncio.Future[Json] = asyncio.get_running_loop().create_future()
+        self.hold: Hold | None = None
+
+    def __str__(self) -> str:
+        return f"{self.actor.name}'s call {self.request['id']} ({self.request['call']})"
+
+    async def answer(self) -> Json:
+        answer = await within_step(asyncio.shield(self.answered), f"the answer to {self}")
+        if answer.get("error") == "Driver":
+            raise ScenarioFailure(f"{self}: {answer.get('message')}")
+        return answer
+
+    async def returns(self, **expected: Any) -> Json:
+        answer = await self.answer()
+        expect("ok" in answer, f"{self} succeeds; got {describe(answer)}")
+        result: Json = answer["ok"]
+        self._compare(result, expected)
+        return result
+
+    async def fails(self, error: str | tuple[str, ...], **expected: Any) -> Json:
+        answer = await self.answer()
+        self._compare(answer, {"error": error, **expected})
+        return answer
+
+    async def keeps_waiting(self, seconds: float = 0.3) -> None:
+        await asyncio.sleep(seconds)
+        expect(not self.answered.done(), f"{self} still waits")
+
+    async def cancel(self) -> Json:
+        """Returns the answer, which is a result if the cancellation came too late."""
+        await self.actor.call("cancel", target=self.request["id"]).returns()
+        answer = await self.answer()
+        expect("ok" in answer or answer["error"] == "Cancelled", f"{self} is cancelled; got {describe(answer)}")
+        return answer
+
+    def _compare(self, actual: Json, expected: Json) -> None:
+        for field, value in expected.items():
+            alternatives = value if isinstance(value, tuple) else (value,)
+            if field not in actual or actual[field] not in alternatives:
+                raise ScenarioFailure(f"expected: {self} has {field}={value!r:.200}; got {describe(actual):.400}")
+
+
+class Actor:
+    """One client. Strings that begin with a slash get the play's prefix in calls, and lose it in answers."""
+
+    def __init__(self, name: str, process: asyncio.subprocess.Process, network: Network, trace: Trace, prefix: str) -> None:
+        self.name = name
+        self.network = network
+        self.holds: list[Hold] = []
+        self.notices: list[Json] = []
+        # Breaches of the protocol, and crashes.
+        self.problems: list[str] = []
+        self._process = process
+        self._trace = trace
+        self._prefix = prefix
+        self._calls: list[Call] = []
+        self._hold_by_name: dict[str, Hold] = {}
+        self._pool_by_member: dict[str, str] = {}
+        self._is_killed = False
+        self._readers = asyncio.gather(self._read_output(), self._read_log())
+
+    def call(self, call: str, as_: str | None = None, **fields: Any) -> Call:
+        """Sends a call, and does not wait for it."""
+        request = {"id": len(self._calls) + 1, "call": call, **({"as": as_} if as_ else {}), **fields}
+        self._trace.add(self.name, f"> {request['id']} {describe(request).removeprefix('call=')}")
+        sent = Call(self, request)
+        self._calls.append(sent)
+        if as_ and call in ACQUIRING_CALLS:
+            sent.hold = self._add_hold(as_, Hold.requested_by(f"{self.name}'s {as_}", request))
+        if as_ and call == "join_pool":
+            self._pool_by_member[as_] = request["pool"]
+        if self._process.returncode is not None:
+            raise ScenarioFailure(f"the driver of {self.name} has exited")
+        # The paths in `connect` are files.
+        line = request if call == "connect" else replace_prefix(request, "/", self._prefix)
+        assert self._process.stdin
+        self._process.stdin.write(json.dumps(line).encode() + b"\n")
+        return sent
+
+    def get(self, key: str) -> Call:
+        return self.call("get", key=key)
+
+    def put(self, key: str, value: str, **options: Any) -> Call:
+        return self.call("put", key=key, value=value, **options)
+
+    def lock(self, as_: str, name: str = LOCK, **options: Any) -> Call:
+        return self.call("lock", as_, name=name, **options)
+
+    def campaign(self, as_: str, **options: Any) -> Call:
+        """Campaigns with the name of the hold as the value."""
+        return self.call("campaign", as_, name=LOCK, value=as_, **options)
+
+    def check(self, hold: str) -> Call:
+        return self.call("check", hold=hold)
+
+    def release(self, hold: str, **options: Any) -> Call:
+        return self.call("release", hold=hold, **options)
+
+    def next(self, stream: str) -> Call:
+        return self.call("next", stream=stream)
+
+    async def reach_cluster(self) -> None:
+        """Reads until that succeeds. A client with a short timeout may need several calls on a loaded machine."""
+
+        async def has_read() -> bool:
+            return "ok" in await self.get("/any").answer()
+
+        await eventually(has_read, f"a response to {self.name}")
+
+    def printed(self, notice: str, hold: str | None = None) -> list[Json]:
+        return [line for line in self.notices if line["notice"] == notice and hold in (None, line["hold"])]
+
+    async def notice(self, notice: str, hold: str, number: int = 1) -> Json:
+        """Waits until the driver has printed this notice `number` times, and returns the last of them."""
+
+        async def find() -> list[Json]:
+            return self.printed(notice, hold)[number - 1 :]
+
+        return (await eventually(find, f"{self.name}'s notice {notice} of {hold}"))[0]
+
+    async def loses(self, hold: str, *causes: str) -> None:
+        """Waits until the library reports the loss by itself, and expects that a check agrees."""
+        notice = await self.notice("lost", hold)
+        expect(notice["cause"] in causes, f"{hold} is lost with one of the causes {causes}; got {notice['cause']}")
+        await self.check(hold).fails("NotHeld", cause=causes)
+
+    async def sees(self, view: str, shard: str | None = None, **expected: Sequence[Any] | str | None) -> None:
+        """Waits until a cache, a resolver or routes have this content."""
+
+        async def has_content() -> bool:
+            content = await self.call("read", view=view, **({"shard": shard} if shard else {})).returns()
+            return all(content[field] == value for field, value in expected.items())
+
+        await eventually(has_content, f"{expected} in {self.name}'s {view}")
+
+    def pause(self) -> None:
+        self._trace.add(self.name, "is paused")
+        self._process.send_signal(signal.SIGSTOP)
+
+    def resume(self) -> None:
+        self._trace.add(self.name, "is resumed")
+        self._process.send_signal(signal.SIGCONT)
+
+    async def kill(self) -> None:
+        """Ends the process, and reads the rest of its output."""
+        if not self._is_killed:
+            self._is_killed = True
+            with contextlib.suppress(ProcessLookupError):
+                self._process.kill()
+        await within_step(asyncio.shield(self._readers), f"the end of {self.name}'s output")
+        await self._process.wait()
+
+    def _add_hold(self, name: str, hold: Hold) -> Hold:
+        self._hold_by_name[name] = hold
+        self.holds.append(hold)
+        return hold
+
+    async def _read_log(self) -> None:
+        assert self._process.stderr
+        async for line in self._process.stderr:
+            self._trace.add(self.name, f"| {line.decode(errors='replace').rstrip()}")
+
+    async def _read_output(self) -> None:
+        assert self._process.stdout
+        async for line in self._process.stdout:
+            if not line.endswith(b"\n"):
+                break  # The driver was killed while it wrote.
+            try:
+                message = replace_prefix(json.loads(line), self._prefix, "/")
+                if "notice" in message:
+                    self._take_notice(message)
+                else:
+                    self._take_answer(message)
+            except (ValueError, LookupError, TypeError, asyncio.InvalidStateError) as error:
+                self.problems.append(f"{self.name} printed {line!r:.200}, which breaks the protocol: {error!r}")
+        if not self._is_killed:
+            self.problems.append(f"the driver of {self.name} has exited")
+        for call in self._calls:
+            if not call.answered.done():
+                call.answered.set_result({"error": "Driver", "message": "the driver has exited"})
+
+    def _take_answer(self, answer: Json) -> None:
+        self._trace.add(self.name, f"< {answer['id']} {describe(answer)}")
+        call = self._calls[answer["id"] - 1]
+        if call.hold and "ok" in answer:
+            call.hold.token = answer["ok"]["token"]
+            call.hold.granted_at = answer["at"]
+        if call.request["call"] == "check":
+            hold = self._hold_by_name[call.request["hold"]]
+            if "ok" in answer:
+                hold.record_valid(call.sent_at)
+            else:
+                hold.record_end(answer["at"])
+        call.answered.set_result(answer)
+
+    def _take_notice(self, notice: Json) -> None:
+        name = notice["hold"]
+        if notice["notice"] == "valid":
+            self._hold_by_name[name].record_valid(notice["at"])
+            return
+        self._trace.add(self.name, f"! {describe(notice).removeprefix('notice=')}")
+        self.notices.append(notice)
+        if notice["notice"] == "started":
+            if len(self.printed("started", name)) > len(self.printed("stopped", name)) + 1:
+                self.problems.append(f"{self.name} works twice at once on {name}")
+            member, shard = name.split("/")
+            resource = f"{self._pool_by_member[member]}/{shard}"
+            self._add_hold(name, Hold(f"{self.name}'s {name}", resource, token=notice["token"], granted_at=notice["at"]))
+        elif notice["notice"] == "lost":
+            self._hold_by_name[name].record_end(notice["at"])

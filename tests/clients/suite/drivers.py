@@ -1,0 +1,67 @@
+"""Finds and builds the drivers."""
+
+import os
+import shutil
+import subprocess
+import sys
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from . import CHECKOUT
+
+SOURCES = CHECKOUT / "tests/clients/drivers"
+# The folder into which deploy/setup.sh installs what Debian lacks.
+INSTALLED = Path(os.environ.get("OARLOCK_SERVERS", Path.home() / ".cache/oarlock/servers"))
+
+RUST = "rust"
+GO = "go"
+PYTHON = "python"
+ASYNCIO = "asyncio"
+GEVENT = "gevent"
+# The drivers that play every scenario.
+MAIN_DRIVERS = (RUST, GO, PYTHON, ASYNCIO)
+ALL_DRIVERS = (*MAIN_DRIVERS, GEVENT)
+
+
+class MissingRequirement(Exception):
+    """This machine lacks something, which tests/skip knows by the name `requirement`."""
+
+    def __init__(self, requirement: str, reason: str) -> None:
+        super().__init__(reason)
+        self.requirement = requirement
+
+
+@dataclass(frozen=True)
+class Driver:
+    name: str
+    command: list[str]
+    environment: dict[str, str] = field(default_factory=dict)
+
+
+def prepare(name: str, programs: Path, checkout: Path, scratch: Path) -> Driver:
+    """Returns a driver that uses the library in `checkout`. Build output goes into `scratch`."""
+    if name == RUST:
+        return Driver(name, [str(programs / "client-driver")])
+    if name == GO:
+        return Driver(name, [str(build_go(checkout, scratch))])
+    interpreter = INSTALLED / "python-gevent/bin/python" if name == GEVENT else Path(sys.executable)
+    if not interpreter.exists():
+        raise MissingRequirement("gevent", f"{interpreter} is missing; deploy/setup.sh --clients installs it")
+    library = checkout / "client/python"
+    environment = {
+        "PYTHONPATH": str(library / "src" if (library / "src").is_dir() else library),
+        "PYTHONPYCACHEPREFIX": str(scratch / "bytecode"),
+        "PYTHONDONTWRITEBYTECODE": "",
+    }
+    mode = "blocking" if name == PYTHON else name
+    return Driver(name, [str(interpreter), str(SOURCES / "python/driver.py"), mode], environment)
+
+
+def build_go(checkout: Path, scratch: Path) -> Path:
+    go = shutil.which("go", path=f"{INSTALLED / 'go-1.26/bin'}:{os.environ['PATH']}")
+    if not go:
+        raise MissingRequirement("go", "Go is not installed")
+    program = scratch / "go-driver"
+    command = [go, "build", "-buildvcs=false", "-o", str(program), "."]
+    subprocess.run(command, cwd=checkout / SOURCES.relative_to(CHECKOUT) / "go", check=True)
+    return program
