@@ -23,7 +23,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("names", nargs="*", metavar="NAME", help="play only the scenarios whose name contains one of these")
     parser.add_argument("--driver", action="append", choices=drivers.ALL_DRIVERS, help="may be repeated; default: all")
     parser.add_argument("--seed", type=int, default=int(time.time()), help="decides the order of scenarios, and random steps")
-    parser.add_argument("--jobs", type=int, default=12, help="plays at the same time on the shared clusters; default: 12")
+    parser.add_argument("--jobs", type=int, default=16, help="most plays at a time on the shared clusters; default: 16")
     parser.add_argument("--repeat", type=int, default=1, metavar="COUNT", help="play each scenario this many times")
     parser.add_argument("--trace", action="store_true", help="also print the traces of plays that pass")
     parser.add_argument("--checkout", type=Path, default=CHECKOUT, help="take the libraries for Go and Python from this copy")

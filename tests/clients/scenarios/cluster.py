@@ -4,7 +4,6 @@ import asyncio
 import json
 from typing import Any
 
-from members import wait_until
 from suite.actor import Actor
 from suite.catalog import Sharing, scenario
 from suite.clusters import Cluster, DuringUpgrade, TwoSites
@@ -81,7 +80,6 @@ async def covered_write_survives_a_failover(play: Play) -> None:
     await a.put("/order", "shipped", covered=True).returns()
 
     def fail_over() -> None:
-        wait_until(following.is_ready, "the following site")
         leading.kill()
         play.cluster.oarlock("site", "failover", "b", "--pause=0")
 

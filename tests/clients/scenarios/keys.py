@@ -1,6 +1,7 @@
 """Keys and values arrive as they were sent."""
 
-from suite.catalog import scenario
+from suite.catalog import Sharing, scenario
+from suite.clusters import SingleMember
 from suite.drivers import ALL_DRIVERS
 from suite.play import Play
 from suite.trace import expect
@@ -44,7 +45,8 @@ async def binary_keys_and_a_prefix_that_ends_with_ff(play: Play) -> None:
     await a.call("range", prefix=base + "80ff").returns(records=inside)
 
 
-@scenario()
+# Unoptimized members are busy with these values for seconds, which would end the short sessions of other plays.
+@scenario(SingleMember, Sharing.OWN_CLUSTER)
 async def values_of_1_mib_fill_several_pages(play: Play) -> None:
     a = await play.actor("a")
     records = [[f"/large/{index}", str(index) * (1 << 20)] for index in range(5)]

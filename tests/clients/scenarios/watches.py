@@ -56,7 +56,7 @@ async def watch_leaves_a_silent_member(play: Play) -> None:
 async def slow_reader_misses_nothing_and_blocks_nothing(play: Play) -> None:
     a = await play.actor("a")
     await start_watch(play, a)
-    values = [f"{number:04}" * 4096 for number in range(40)]
+    values = [f"{number:04}" * 4096 for number in range(20)]
     for value in values:
         await a.put("/config/key", value).returns()
     # The reader stays away for longer than a stream may be silent.

@@ -43,7 +43,7 @@ def prepare(name: str, programs: Path, checkout: Path, scratch: Path) -> Driver:
     if name == RUST:
         return Driver(name, [str(programs / "client-driver")])
     if name == GO:
-        return Driver(name, [str(build_go(checkout, scratch))])
+        return Driver(name, [str(build_go(checkout / SOURCES.relative_to(CHECKOUT) / "go", scratch))])
     interpreter = INSTALLED / "python-gevent/bin/python" if name == GEVENT else Path(sys.executable)
     if not interpreter.exists():
         raise MissingRequirement("gevent", f"{interpreter} is missing; deploy/setup.sh --clients installs it")
@@ -57,11 +57,11 @@ def prepare(name: str, programs: Path, checkout: Path, scratch: Path) -> Driver:
     return Driver(name, [str(interpreter), str(SOURCES / "python/driver.py"), mode], environment)
 
 
-def build_go(checkout: Path, scratch: Path) -> Path:
+def build_go(module: Path, scratch: Path) -> Path:
     go = shutil.which("go", path=f"{INSTALLED / 'go-1.26/bin'}:{os.environ['PATH']}")
     if not go:
         raise MissingRequirement("go", "Go is not installed")
-    program = scratch / "go-driver"
+    program = scratch / f"{module.name}-program"
     command = [go, "build", "-buildvcs=false", "-o", str(program), "."]
-    subprocess.run(command, cwd=checkout / SOURCES.relative_to(CHECKOUT) / "go", check=True)
+    subprocess.run(command, cwd=module, check=True)
     return program

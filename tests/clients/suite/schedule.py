@@ -1,6 +1,7 @@
 """Plays scenarios side by side, and prints their outcomes."""
 
 import asyncio
+import contextlib
 import itertools
 import random
 import time
@@ -9,14 +10,18 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from .catalog import Scenario, Sharing
-from .clusters import Cluster
+from .clusters import ApiError, Cluster
 from .drivers import Driver
-from .play import Play, Rendezvous, Stage
+from .play import Play, Rendezvous, Stage, encode
 from .trace import ScenarioFailure
 
 TRACE_LINES = 80
 OWN_CLUSTERS_AT_ONCE = 2
 DRIVERS_STARTING_AT_ONCE = 3
+# More than this many plays run only while a write takes less than FAST_WRITE_SECONDS. A loaded machine then needs longer,
+# instead of losing short sessions.
+PLAYS_UNDER_LOAD = 4
+FAST_WRITE_SECONDS = 0.12
 
 
 @dataclass(frozen=True)
@@ -50,6 +55,8 @@ class Schedule:
         self._seed = seed
         self._numbers = itertools.count(1)
         self._playing = asyncio.Semaphore(jobs)
+        self._running = 0
+        self._admitting = asyncio.Lock()
         self._starting = asyncio.Semaphore(DRIVERS_STARTING_AT_ONCE)
         self._own_clusters = asyncio.Semaphore(OWN_CLUSTERS_AT_ONCE)
         self._clusters: list[Cluster] = []
@@ -89,7 +96,20 @@ class Schedule:
     async def _play_in_turn(self, scenario: Scenario, driver: str) -> None:
         async with self._playing:
             cluster = await self._shared[scenario.cluster]
+            await self._wait_for_capacity(cluster)
+            self._running += 1
             await self._play(scenario, Stage(cluster, self._drivers, self._starting, self._seed, None), driver)
+            self._running -= 1
+
+    async def _wait_for_capacity(self, cluster: Cluster) -> None:
+        async with self._admitting:
+            while self._running >= PLAYS_UNDER_LOAD:
+                began = time.monotonic()
+                with contextlib.suppress(ApiError):
+                    await cluster.request("/v1/api/Kv/Put", {"key": encode("/probe")})
+                if time.monotonic() - began < FAST_WRITE_SECONDS:
+                    return
+                await asyncio.sleep(0.5)
 
     async def _play(self, scenario: Scenario, stage: Stage, driver: str) -> None:
         began = time.monotonic()
