@@ -1,0 +1,217 @@
+package oarlock
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/protobuf/proto"
+
+	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
+)
+
+const (
+	firstAttemptTimeout = time.Second
+	maxAttemptTimeout   = time.Minute
+	// minRetryTime is the least time that must be left for another attempt. One that is cut short would only turn a
+	// certain failure into an unknown outcome.
+	minRetryTime = 100 * time.Millisecond
+)
+
+// call is a unary request with the state of its attempts.
+type call struct {
+	method   string
+	request  proto.Message
+	response proto.Message
+	// deadline is the time at which the call gives up. Without one it continues through outages.
+	deadline time.Time
+	// read or write points to the options inside the request, if it has some.
+	read  *pb.ReadOptions
+	write *pb.WriteOptions
+
+	control   bool          // use the control connection
+	anonymous bool          // send no login token
+	closing   bool          // continue while the client closes
+	extraTime time.Duration // the member may wait this long on purpose
+
+	// undecided is true once an attempt of a write has got no answer, or the answer "unknown".
+	undecided bool
+}
+
+// retryState has the state that the attempts of a call or stream share.
+type retryState struct {
+	logins      int
+	oldReleases map[endpointAddress]bool
+}
+
+func (c *Client) callDeadline() time.Time { return time.Now().Add(c.config.Timeout) }
+
+// read makes a call that changes nothing. options must be part of the request.
+func (c *Client) read(ctx context.Context, method string, request proto.Message, options *pb.ReadOptions, response proto.Message) *Error {
+	return c.invoke(ctx, &call{method: method, request: request, response: response, read: options, deadline: c.callDeadline()})
+}
+
+// invoke repeats a call until it has an outcome, its deadline passes, or it is interrupted.
+func (c *Client) invoke(ctx context.Context, call *call) *Error {
+	err := c.attemptUntilOutcome(ctx, call)
+	switch {
+	case err == nil:
+		return nil
+	case call.undecided && !err.stored():
+		// An earlier attempt may have been executed, whatever the last one says.
+		return err.asUnknown()
+	case call.write == nil && err.Kind == ErrUnknown:
+		// A read has no effect that could be unknown.
+		return &Error{Kind: ErrNotProposed, Code: err.Code, Message: err.Message, details: err.details}
+	}
+	return err
+}
+
+func (c *Client) attemptUntilOutcome(ctx context.Context, call *call) *Error {
+	var retries retryState
+	var last *Error
+	for limit := firstAttemptTimeout; ; limit = min(2*limit, maxAttemptTimeout) {
+		if err := c.callInterruption(ctx, call, last); err != nil {
+			return err
+		}
+		begun := time.Now()
+		timeout := limit + call.extraTime
+		if !call.deadline.IsZero() {
+			timeout = min(timeout, call.deadline.Sub(begun))
+		}
+		var token *loginToken
+		if !call.anonymous {
+			token = c.login.current()
+		}
+		l, err := c.members.use()
+		if err == nil {
+			c.startDiscovery()
+			c.setWriteDeadline(call)
+			err = call.attempt(ctx, l, token, timeout)
+			c.members.done(l)
+			if err == nil {
+				return nil
+			}
+		}
+		if err.deadlinePassed() {
+			c.logTime.set(err.details.GetLogTimeMs())
+			if call.undecided {
+				// The deadline must not move, so every further attempt would be refused, too.
+				return err
+			}
+		}
+		if interrupted := c.callInterruption(ctx, call, last); interrupted != nil && err.details == nil {
+			if l != nil && ctx.Err() == context.DeadlineExceeded && l.noteGivenUp(begun) {
+				c.failOver(l, err)
+			}
+			return interrupted
+		}
+		if last = c.prepareRetry(ctx, &retries, l, token, err, call.deadline); last == nil {
+			continue
+		}
+		if !last.temporary() {
+			return last
+		}
+		if !call.deadline.IsZero() && time.Until(call.deadline) < minRetryTime {
+			if interrupted := c.callInterruption(ctx, call, last); interrupted != nil {
+				return interrupted
+			}
+			return last
+		}
+	}
+}
+
+func (c *Client) callInterruption(ctx context.Context, call *call, last *Error) *Error {
+	if call.closing {
+		return contextError(ctx, last)
+	}
+	return c.interruption(ctx, last)
+}
+
+// prepareRetry logs in or fails over after an error on the link l, which is nil if there was none. It returns nil after
+// a login, and otherwise the error that counts. The caller may try again if that is temporary.
+func (c *Client) prepareRetry(ctx context.Context, retries *retryState, l *link, token *loginToken, err *Error, deadline time.Time) *Error {
+	if err.details.GetNeedsLogin() && token != nil && retries.logins < maxLogins {
+		retries.logins++
+		return c.login.renew(ctx, token, deadline)
+	}
+	if err.oldRelease {
+		if retries.oldReleases == nil {
+			retries.oldReleases = map[endpointAddress]bool{}
+		}
+		retries.oldReleases[l.member.endpointAddress] = true
+		if len(retries.oldReleases) >= c.members.count() {
+			return newError(ErrInvalid, "no member knows this call; this client needs Oarlock 0.4 or later")
+		}
+	}
+	if !err.temporary() {
+		return err
+	}
+	// The failover comes after the pause, so that links are not replaced more often than that, however many calls fail.
+	select {
+	case <-time.After(25*time.Millisecond + rand.N(50*time.Millisecond)):
+	case <-ctx.Done():
+	}
+	if l != nil && !err.deadlinePassed() {
+		c.failOver(l, err)
+	}
+	return err
+}
+
+func (c *Client) failOver(l *link, reason *Error) {
+	if c.members.fail(l) {
+		c.log().Debug("oarlock: trying the next member", "failed", l.member.String(), "error", reason.Message)
+	}
+}
+
+// attempt sends the request once.
+func (call *call) attempt(ctx context.Context, l *link, token *loginToken, timeout time.Duration) *Error {
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= timeout {
+		timeout = time.Until(deadline)
+	} else {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, timeout)
+		defer cancel()
+	}
+	// The member gives up a little earlier, so that it can still say whether anything was done.
+	memberTimeout := uint32(max(timeout.Milliseconds()*9/10, 1))
+	if call.read != nil {
+		call.read.TimeoutMs = memberTimeout
+	}
+	if call.write != nil {
+		call.write.TimeoutMs = memberTimeout
+	}
+	conn := l.calls
+	if call.control {
+		conn = l.control
+	}
+
+	var result struct {
+		trailer metadata.MD
+		peer    peer.Peer
+	}
+	failure := conn.Invoke(token.attach(ctx), call.method, call.request, call.response, grpc.Trailer(&result.trailer), grpc.Peer(&result.peer))
+	if failure == nil {
+		l.noteAnswer()
+		return nil
+	}
+	if deadline, _ := ctx.Deadline(); !time.Now().Before(deadline) {
+		// gRPC can notice a deadline before the context does. The caller must be able to tell whose deadline it was.
+		<-ctx.Done()
+	}
+	if result.peer.Addr == nil {
+		// gRPC names the peer of every request that it has put on a connection.
+		return connectError(failure, l.member)
+	}
+	err := errorFromStatus(failure, result.trailer, l.member)
+	if err.details != nil {
+		l.noteAnswer()
+	}
+	if call.write != nil && err.Kind == ErrUnknown {
+		call.undecided = true
+	}
+	return err
+}

@@ -1,0 +1,158 @@
+package oarlock
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Client is a client of one Oarlock cluster. It is safe for concurrent use, and a program needs only one.
+type Client struct {
+	config  Config
+	members *memberSet
+	login   *login // nil without credentials
+	logTime logClock
+
+	// ctx ends when Close begins. transportCtx ends when Close has ended the session, which may need a login.
+	ctx             context.Context
+	cancel          context.CancelFunc
+	transportCtx    context.Context
+	cancelTransport context.CancelFunc
+	close           func() error
+	startDiscovery  func()
+
+	session atomic.Pointer[session]
+	opening chan struct{} // a mutex for opening a session, for which callers can stop waiting
+
+	mu          sync.Mutex
+	stopped     bool // no further goroutine may start
+	goroutines  sync.WaitGroup
+	memberships map[membershipName]*membership
+}
+
+// NewClient checks the settings and returns a client. It connects at the first call. Call [Client.Close] to release
+// its resources.
+func NewClient(config Config) (*Client, error) {
+	if err := config.complete(); err != nil {
+		return nil, newError(ErrInvalid, "%v", err)
+	}
+	c := &Client{config: config, opening: make(chan struct{}, 1), memberships: map[membershipName]*membership{}}
+	var err error
+	if c.members, err = newMemberSet(&c.config); err != nil {
+		return nil, newError(ErrInvalid, "%v", err)
+	}
+	if c.login, err = newLogin(c); err != nil {
+		return nil, newError(ErrInvalid, "%v", err)
+	}
+	c.transportCtx, c.cancelTransport = context.WithCancel(context.Background())
+	c.ctx, c.cancel = context.WithCancel(c.transportCtx)
+	c.close = sync.OnceValue(c.shutDown)
+	c.startDiscovery = sync.OnceFunc(func() {
+		if !config.DisableDiscovery {
+			c.spawn(c.discover)
+		}
+	})
+	return c, nil
+}
+
+// Close ends all calls, holds and iterators, and closes the session. The cluster then releases the client's locks and
+// shards, and deletes its ephemeral keys. Later calls fail at once with [ErrClosed].
+//
+// Close does not wait for the program's goroutines, so stop the work under locks and shards first. It waits for the
+// cluster at most for the shorter of the two timeouts in [Config]. After an error the session expires by itself. Close
+// may be called more than once.
+func (c *Client) Close() error { return c.close() }
+
+func (c *Client) shutDown() error {
+	// Under the mutex, a session that is being opened is either seen here, or never used.
+	c.mu.Lock()
+	c.cancel()
+	s := c.session.Load()
+	c.mu.Unlock()
+
+	// The program hears of the loss before the cluster can grant its locks to others.
+	wasAlive := s != nil && s.end(CauseClosed)
+	c.members.closeCalls()
+	var err *Error
+	if wasAlive {
+		err = s.closeAtCluster()
+	}
+
+	c.cancelTransport()
+	c.members.close()
+	c.mu.Lock()
+	c.stopped = true
+	c.mu.Unlock()
+	c.goroutines.Wait()
+	return err.orNil()
+}
+
+// spawn runs f in a goroutine for which Close waits, so f must not call the program's code. It reports false if the
+// client is closed.
+func (c *Client) spawn(f func()) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.stopped {
+		c.goroutines.Go(f)
+	}
+	return !c.stopped
+}
+
+// interruption returns the error for a call whose client is closed or whose context has ended, and otherwise nil. last
+// is the call's latest failure, if it had one.
+func (c *Client) interruption(ctx context.Context, last *Error) *Error {
+	if c.ctx.Err() != nil {
+		return closedError("the client")
+	}
+	return contextError(ctx, last)
+}
+
+func contextError(ctx context.Context, last *Error) *Error {
+	cause := ctx.Err()
+	if cause == nil {
+		return nil
+	}
+	err := &Error{Kind: ErrNotProposed, Message: context.Cause(ctx).Error(), interrupted: cause}
+	if last != nil {
+		err.Message += " (last error: " + last.Message + ")"
+	}
+	return err
+}
+
+// sleep waits for the duration, and reports false if the context or the client ends first.
+func (c *Client) sleep(ctx context.Context, duration time.Duration) bool {
+	select {
+	case <-time.After(duration):
+		return true
+	case <-ctx.Done():
+	case <-c.ctx.Done():
+	}
+	return false
+}
+
+func (c *Client) log() *slog.Logger {
+	if c.config.Logger != nil {
+		return c.config.Logger
+	}
+	return slog.Default()
+}
+
+// signal wakes all goroutines that wait for a change. The mutex of its owner protects it.
+type signal struct{ next chan struct{} }
+
+// wait returns a channel that the next notify closes.
+func (s *signal) wait() <-chan struct{} {
+	if s.next == nil {
+		s.next = make(chan struct{})
+	}
+	return s.next
+}
+
+func (s *signal) notify() {
+	if s.next != nil {
+		close(s.next)
+		s.next = nil
+	}
+}

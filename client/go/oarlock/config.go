@@ -1,0 +1,174 @@
+package oarlock
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+)
+
+const (
+	defaultEndpoint = "127.0.0.1:2379"
+	defaultTimeout  = 10 * time.Second
+)
+
+// Config has the settings of a [Client]. All fields are optional.
+//
+// Without Endpoints, the client uses the environment variables of the command line: OARLOCK_ENDPOINTS, and those that
+// are named below. It uses the variables for TLS only if no field for TLS is set, and likewise those for the login.
+//
+// The client reads files again for each new connection or login, so they may change while the program runs.
+type Config struct {
+	// Endpoints are the addresses of some members, such as "10.0.0.1:2379" or "https://db.example:2379". A string may
+	// be a list with commas or spaces. An address without a scheme uses TLS if there is a setting for TLS. The default
+	// is 127.0.0.1:2379.
+	Endpoints []string
+
+	// CAFile has the CA certificates to trust, as PEM (OARLOCK_CACERT). The default is those of the system.
+	CAFile string
+	// CertFile and KeyFile have the client certificate and its key, as PEM (OARLOCK_CERT, OARLOCK_CERT_KEY).
+	CertFile, KeyFile string
+	// TLS has further TLS settings. The files above replace its RootCAs and Certificates.
+	TLS *tls.Config
+
+	// User is the name with which the client logs in (OARLOCK_USER, which may be NAME:PASSWORD).
+	User string
+	// Password or PasswordFile has the user's password (OARLOCK_PASSWORD, OARLOCK_PASSWORD_FILE).
+	Password, PasswordFile string
+	// LoginToken or TokenFile has a token that is used in place of a user (OARLOCK_AUTH_JWT_TOKEN, OARLOCK_TOKEN_FILE).
+	LoginToken, TokenFile string
+
+	// SessionTimeout is the time after which the cluster releases the locks, shards and ephemeral keys of a client
+	// that has gone silent. The default is 10 seconds.
+	SessionTimeout time.Duration
+	// Timeout limits a call with all its retries. The default is 10 seconds.
+	Timeout time.Duration
+	// DisableDiscovery makes the client use only Endpoints, instead of all members of the cluster.
+	DisableDiscovery bool
+
+	// Logger gets warnings about failures in the background, and failovers at the level Debug. The default is
+	// [slog.Default]. Use [slog.DiscardHandler] for silence.
+	Logger *slog.Logger
+	// DialOptions are added to the options of every gRPC connection, for example for tracing. Do not add retries.
+	DialOptions []grpc.DialOption
+}
+
+// complete fills in the environment and the defaults, and checks the result.
+func (c *Config) complete() error {
+	if len(c.Endpoints) == 0 {
+		c.readEnvironment()
+	}
+	c.SessionTimeout = cmp.Or(c.SessionTimeout, defaultTimeout)
+	c.Timeout = cmp.Or(c.Timeout, defaultTimeout)
+	c.DialOptions = slices.Clone(c.DialOptions)
+	c.TLS = c.TLS.Clone()
+
+	hasPassword := c.Password != "" || c.PasswordFile != ""
+	hasToken := c.LoginToken != "" || c.TokenFile != ""
+	switch {
+	case c.SessionTimeout < time.Millisecond:
+		return fmt.Errorf("SessionTimeout is %v; it needs a unit, as in 10*time.Second", c.SessionTimeout)
+	case c.Timeout < time.Millisecond:
+		return fmt.Errorf("the Timeout is %v; it needs a unit, as in 10*time.Second", c.Timeout)
+	case (c.CertFile == "") != (c.KeyFile == ""):
+		return errors.New("a client certificate needs both CertFile and KeyFile")
+	case c.User != "" && !hasPassword:
+		return fmt.Errorf("the user %q needs a Password or a PasswordFile", c.User)
+	case c.User == "" && hasPassword:
+		return errors.New("a password needs a User")
+	case c.Password != "" && c.PasswordFile != "":
+		return errors.New("set Password or PasswordFile, not both")
+	case c.LoginToken != "" && c.TokenFile != "":
+		return errors.New("set LoginToken or TokenFile, not both")
+	case c.User != "" && hasToken:
+		return errors.New("set a user or a login token, not both")
+	}
+	_, err := c.loadTLS()
+	return err
+}
+
+func (c *Config) readEnvironment() {
+	c.Endpoints = []string{cmp.Or(strings.TrimSpace(os.Getenv("OARLOCK_ENDPOINTS")), defaultEndpoint)}
+	if !c.hasTLS() {
+		c.CAFile = os.Getenv("OARLOCK_CACERT")
+		c.CertFile = os.Getenv("OARLOCK_CERT")
+		c.KeyFile = os.Getenv("OARLOCK_CERT_KEY")
+	}
+	if cmp.Or(c.User, c.Password, c.PasswordFile, c.LoginToken, c.TokenFile) != "" {
+		return
+	}
+	c.User, c.Password, _ = strings.Cut(os.Getenv("OARLOCK_USER"), ":")
+	if c.User != "" && c.Password == "" {
+		c.Password = os.Getenv("OARLOCK_PASSWORD")
+		c.PasswordFile = os.Getenv("OARLOCK_PASSWORD_FILE")
+	}
+	c.LoginToken = os.Getenv("OARLOCK_AUTH_JWT_TOKEN")
+	c.TokenFile = os.Getenv("OARLOCK_TOKEN_FILE")
+}
+
+func (c *Config) hasTLS() bool { return c.TLS != nil || c.CAFile != "" || c.CertFile != "" }
+
+// loadTLS returns the TLS settings with the current content of the files.
+func (c *Config) loadTLS() (*tls.Config, error) {
+	config := new(tls.Config)
+	if c.TLS != nil {
+		config = c.TLS.Clone()
+	}
+	if c.CAFile != "" {
+		content, err := readFile(c.CAFile, "the CA certificates")
+		if err != nil {
+			return nil, err
+		}
+		config.RootCAs = x509.NewCertPool()
+		if !config.RootCAs.AppendCertsFromPEM(content) {
+			return nil, fmt.Errorf("%s has no CA certificate in PEM format", c.CAFile)
+		}
+	}
+	if c.CertFile != "" {
+		certificate, err := readFile(c.CertFile, "the client certificate")
+		if err != nil {
+			return nil, err
+		}
+		key, err := readFile(c.KeyFile, "the key of the client certificate")
+		if err != nil {
+			return nil, err
+		}
+		pair, err := tls.X509KeyPair(certificate, key)
+		if err != nil {
+			return nil, fmt.Errorf("cannot use %s with the key %s: %w", c.CertFile, c.KeyFile, err)
+		}
+		config.Certificates = []tls.Certificate{pair}
+	}
+	return config, nil
+}
+
+// readFile returns the content of a text file without a byte order mark.
+func readFile(path, subject string) ([]byte, error) {
+	content, err := os.ReadFile(path)
+	if err != nil {
+		return nil, fmt.Errorf("cannot read %s: %w", subject, err)
+	}
+	return bytes.TrimPrefix(content, []byte("\ufeff")), nil
+}
+
+// readSecret returns the content of a file without the line breaks at its end.
+func readSecret(path, subject string) (string, error) {
+	content, err := readFile(path, subject)
+	if err != nil {
+		return "", err
+	}
+	secret := strings.TrimRight(string(content), "\r\n")
+	if secret == "" {
+		return "", fmt.Errorf("cannot read %s: %s is empty", subject, path)
+	}
+	return secret, nil
+}

@@ -1,0 +1,84 @@
+package oarlock
+
+import (
+	"fmt"
+	"net"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+)
+
+// endpointAddress identifies the client port of a member.
+type endpointAddress struct {
+	hostPort string
+	secure   bool
+}
+
+func (a endpointAddress) String() string {
+	if a.secure {
+		return "https://" + a.hostPort
+	}
+	return "http://" + a.hostPort
+}
+
+// endpoint is an address with the client's knowledge of it. The mutex of the memberSet protects all but the address.
+type endpoint struct {
+	endpointAddress
+	failedAt time.Time
+	remote   bool // the member belongs to another site
+}
+
+// parseEndpoints returns the addresses in the texts, without duplicates. A text may be a whole list.
+func parseEndpoints(texts []string, defaultScheme string) ([]endpointAddress, error) {
+	isSeparator := func(r rune) bool { return r == ',' || unicode.IsSpace(r) }
+	var addresses []endpointAddress
+	for _, text := range strings.FieldsFunc(strings.Join(texts, ","), isSeparator) {
+		address, err := parseEndpoint(text, defaultScheme)
+		if err != nil {
+			return nil, err
+		}
+		if !slices.Contains(addresses, address) {
+			addresses = append(addresses, address)
+		}
+	}
+	if len(addresses) == 0 {
+		return nil, fmt.Errorf("the endpoints %q contain no address", texts)
+	}
+	return addresses, nil
+}
+
+func parseEndpoint(text, defaultScheme string) (endpointAddress, error) {
+	invalid := func(reason string) (endpointAddress, error) {
+		return endpointAddress{}, fmt.Errorf("the endpoint %q %s", text, reason)
+	}
+	if strings.Contains(text, "@") {
+		return endpointAddress{}, fmt.Errorf("an endpoint contains a user; set User and Password instead")
+	}
+	withScheme := text
+	if !strings.Contains(text, "://") {
+		withScheme = defaultScheme + "://" + text
+	}
+	parsed, err := url.Parse(withScheme)
+	switch {
+	case err != nil || parsed.Hostname() == "":
+		return invalid("is not an address such as 127.0.0.1:2379 or https://[::1]:2379")
+	case parsed.Scheme != "http" && parsed.Scheme != "https":
+		return invalid("must begin with http:// or https://")
+	case strings.Trim(parsed.Path, "/") != "" || parsed.RawQuery != "":
+		return invalid("must not have a path")
+	case strings.Contains(parsed.Hostname(), ":") && !strings.HasPrefix(parsed.Host, "["):
+		return invalid("needs brackets around an IPv6 address, as in [::1]:2379")
+	}
+	port := parsed.Port()
+	if port == "" {
+		// As in every URL, and as the command line reads it.
+		port = map[string]string{"http": "80", "https": "443"}[parsed.Scheme]
+	}
+	if number, err := strconv.ParseUint(port, 10, 16); err != nil || number == 0 {
+		return invalid("needs a port from 1 to 65535")
+	}
+	return endpointAddress{hostPort: net.JoinHostPort(parsed.Hostname(), port), secure: parsed.Scheme == "https"}, nil
+}

@@ -1,0 +1,208 @@
+package oarlock
+
+import (
+	"errors"
+	"fmt"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
+)
+
+// The kinds of errors. Every [Error] matches exactly one of them.
+var (
+	// ErrNotProposed means that the operation did not happen and will not. It is safe to repeat.
+	ErrNotProposed = errors.New("oarlock: the operation did not happen")
+	// ErrRejected means that the cluster rejected the operation, and will do so again unless its state changes.
+	ErrRejected = errors.New("oarlock: the operation was rejected")
+	// ErrUnknown means that the operation may have happened, or may still happen.
+	ErrUnknown = errors.New("oarlock: the operation may have happened")
+	// ErrInvalid means that the request or the configuration is wrong, or that the client is closed.
+	ErrInvalid = errors.New("oarlock: invalid request")
+	// ErrNotHeld means that a lock, lead or shard is lost or may be lost. Stop the work that it protects.
+	ErrNotHeld = errors.New("oarlock: not held")
+)
+
+// Common rejections. An error that matches one of them also matches [ErrRejected].
+var (
+	// ErrFenced means that the guard of a write is no longer current.
+	ErrFenced = errors.New("oarlock: the fencing token is not current")
+	// ErrTaken means that a lock was not granted within the time of [WithWait].
+	ErrTaken = errors.New("oarlock: the lock is taken")
+	// ErrCompacted means that the cluster no longer has the changes that a watch needs.
+	ErrCompacted = errors.New("oarlock: the revision is compacted")
+	// ErrNotFound means that a key does not exist.
+	ErrNotFound = errors.New("oarlock: key not found")
+)
+
+// ErrClosed matches the error of a call that Close has interrupted, or that was made after Close.
+var ErrClosed = errors.New("oarlock: closed")
+
+// The values of [Error].Cause: the reasons why a hold has ended.
+const (
+	CauseReleased    = "released"    // The program released it, or handed the shard over.
+	CauseExpired     = "expired"     // The session timed out, or another site took over.
+	CauseClosed      = "closed"      // The client or its session was closed, or the instance left the pool.
+	CauseRevoked     = "revoked"     // An operator took the lock away.
+	CauseForced      = "forced"      // An operator took the shard away, or deleted the pool.
+	CausePreempted   = "preempted"   // A candidate with a higher priority took the lead.
+	CauseHandedOff   = "handed_off"  // The lead was handed to another candidate.
+	CauseUnconfirmed = "unconfirmed" // The cluster did not confirm the session in time. It may still be alive.
+	CauseUnobserved  = "unobserved"  // It was gone after an interruption, and the reason is not known.
+)
+
+const (
+	codeFenced    = "FENCED"
+	codeTaken     = "TAKEN"
+	codeCompacted = "COMPACTED"
+	codeNotFound  = "KEY_NOT_FOUND"
+)
+
+// Error describes a failed call or a lost hold.
+type Error struct {
+	// Kind is [ErrNotProposed], [ErrRejected], [ErrUnknown], [ErrInvalid] or [ErrNotHeld].
+	Kind error
+	// Code is the name of an [pb.ErrorCode], such as "FENCED". For locks and pools it is the name of the reason, such
+	// as "TAKEN" or "POOL_NOT_FOUND". It is empty if the error does not come from the cluster.
+	Code string
+	// Cause is the reason for [ErrNotHeld], such as [CauseExpired].
+	Cause string
+	// Message describes the error for people.
+	Message string
+	// OldestRevision is the oldest revision that can still be read, for [ErrCompacted].
+	OldestRevision uint64
+
+	details     *pb.Error // nil unless a member has sent the error
+	interrupted error     // the error of a context, or ErrClosed
+	oldRelease  bool      // the member does not know the call
+}
+
+// Error returns the message.
+func (e *Error) Error() string { return "oarlock: " + e.Message }
+
+// Unwrap returns the error of the context that has interrupted the call, [ErrClosed], or nil.
+func (e *Error) Unwrap() error { return e.interrupted }
+
+// Is reports whether target is the kind of the error, or the rejection that its code stands for.
+func (e *Error) Is(target error) bool {
+	switch target {
+	case ErrFenced:
+		return e.Code == codeFenced
+	case ErrTaken:
+		return e.Code == codeTaken
+	case ErrCompacted:
+		return e.Code == codeCompacted
+	case ErrNotFound:
+		return e.Code == codeNotFound
+	}
+	return target == e.Kind
+}
+
+// temporary reports whether the same request may succeed a moment later, at this member or another.
+func (e *Error) temporary() bool {
+	if e.interrupted != nil || e.hasCode(pb.ErrorCode_NO_SPACE) {
+		return false
+	}
+	return e.Kind == ErrNotProposed || e.Kind == ErrUnknown
+}
+
+// stored reports whether the cluster keeps the error as the outcome of a write, so that all its copies get it. Some
+// permissions are checked before the idempotency key is looked up.
+func (e *Error) stored() bool {
+	return e.Kind == ErrRejected && e.details != nil && !e.hasCode(pb.ErrorCode_PERMISSION_DENIED)
+}
+
+func (e *Error) hasCode(code pb.ErrorCode) bool { return e.details.GetCode() == code }
+
+func (e *Error) deadlinePassed() bool { return e.details.GetLogTimeMs() != 0 }
+
+// orNil converts to the interface without turning a nil pointer into an error.
+func (e *Error) orNil() error {
+	if e == nil {
+		return nil
+	}
+	return e
+}
+
+func newError(kind error, format string, args ...any) *Error {
+	return &Error{Kind: kind, Message: fmt.Sprintf(format, args...)}
+}
+
+func rejection(code, format string, args ...any) *Error {
+	return &Error{Kind: ErrRejected, Code: code, Message: fmt.Sprintf(format, args...)}
+}
+
+func notHeld(subject, cause string) *Error {
+	return &Error{Kind: ErrNotHeld, Cause: cause, Message: subject + " is not held: " + cause}
+}
+
+func closedError(subject string) *Error {
+	return &Error{Kind: ErrInvalid, Message: subject + " is closed", interrupted: ErrClosed}
+}
+
+// asUnknown returns the error for a write that may have happened, although its last attempt failed with e.
+func (e *Error) asUnknown() *Error {
+	if e.Kind == ErrUnknown {
+		return e
+	}
+	return &Error{Kind: ErrUnknown, Message: "the write may have happened: " + e.Message, interrupted: e.interrupted}
+}
+
+// errorFromDetails converts an error that a member has sent.
+func errorFromDetails(details *pb.Error) *Error {
+	err := &Error{
+		Kind:           ErrUnknown,
+		Code:           details.GetCode().String(),
+		Message:        details.GetMessage(),
+		OldestRevision: details.GetOldestRevision(),
+		details:        details,
+	}
+	if reason := details.GetObject().GetReason(); reason != pb.ObjectRefusal_REASON_UNSPECIFIED {
+		err.Code = reason.String()
+	}
+	if reason := details.GetPool().GetReason(); reason != pb.PoolRefusal_REASON_UNSPECIFIED {
+		err.Code = reason.String()
+	}
+	switch details.GetCertainty() {
+	case pb.Certainty_REJECTED:
+		err.Kind = ErrRejected
+	case pb.Certainty_NOT_PROPOSED:
+		switch details.GetCode() {
+		case pb.ErrorCode_INVALID_ARGUMENT, pb.ErrorCode_TOO_LARGE, pb.ErrorCode_UNIMPLEMENTED, pb.ErrorCode_PERMISSION_DENIED:
+			// Every member would refuse this request.
+			err.Kind = ErrInvalid
+		default:
+			err.Kind = ErrNotProposed
+		}
+	}
+	return err
+}
+
+// errorFromStatus converts the error of a gRPC call that may have reached the member. Without details from the member,
+// the outcome is unknown unless the transport has refused the request.
+func errorFromStatus(err error, trailer metadata.MD, member *endpoint) *Error {
+	if encoded := trailer.Get("oarlock-error-bin"); len(encoded) > 0 {
+		details := new(pb.Error)
+		if proto.Unmarshal([]byte(encoded[0]), details) == nil {
+			return errorFromDetails(details)
+		}
+	}
+	state := status.Convert(err)
+	switch state.Code() {
+	case codes.PermissionDenied, codes.Unauthenticated:
+		return rejection(pb.ErrorCode_PERMISSION_DENIED.String(), "%s", state.Message())
+	case codes.InvalidArgument, codes.OutOfRange:
+		return newError(ErrInvalid, "%s", state.Message())
+	case codes.Unimplemented:
+		message := member.String() + " does not know this call; this client needs Oarlock 0.4 or later"
+		return &Error{Kind: ErrNotProposed, Message: message, oldRelease: true}
+	}
+	return newError(ErrUnknown, "no answer from %s: %s", member, state.Message())
+}
+
+func connectError(err error, member *endpoint) *Error {
+	return newError(ErrNotProposed, "cannot connect to %s: %s", member, status.Convert(err).Message())
+}

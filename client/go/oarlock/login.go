@@ -1,0 +1,202 @@
+package oarlock
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc/metadata"
+
+	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
+)
+
+const (
+	// maxLogins limits the new tokens for one call.
+	maxLogins = 4
+	// refusedLoginPause is the time for which a refused login is not tried again. Each costs a member much CPU time.
+	refusedLoginPause = time.Second
+	// loginPending is the token until the cluster asks for a login. It proves nothing, and keeps the member from taking
+	// the user from the client certificate.
+	loginPending = "login-pending"
+)
+
+// loginToken is the token that all calls send. It is nil for a client without credentials.
+type loginToken struct{ text string }
+
+// attach returns a context whose only gRPC metadata for the login is this token. A server that passes its own caller's
+// metadata on must not log in to Oarlock with that.
+func (t *loginToken) attach(ctx context.Context) context.Context {
+	if inherited, ok := metadata.FromOutgoingContext(ctx); ok {
+		inherited.Delete("token")
+		inherited.Delete("authorization")
+		ctx = metadata.NewOutgoingContext(ctx, inherited)
+	}
+	if t == nil {
+		return ctx
+	}
+	return metadata.AppendToOutgoingContext(ctx, "token", t.text)
+}
+
+func parseLoginToken(text string) (*loginToken, error) {
+	text = strings.TrimPrefix(strings.TrimSpace(text), "Bearer ")
+	if text == "" || strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' }) {
+		return nil, errors.New("the login token is empty, or has characters that no token has")
+	}
+	return &loginToken{text}, nil
+}
+
+// login replaces the client's token when the cluster refuses it. All calls that wait share one renewal.
+type login struct {
+	client *Client
+	token  atomic.Pointer[loginToken]
+
+	mu     sync.Mutex
+	latest *renewal
+}
+
+// renewal is one attempt to get a token. Its fields may be read when done is closed.
+type renewal struct {
+	done  chan struct{}
+	err   *Error
+	ended time.Time
+}
+
+func newLogin(c *Client) (*login, error) {
+	if c.config.User == "" && c.config.LoginToken == "" && c.config.TokenFile == "" {
+		return nil, nil
+	}
+	l := &login{client: c}
+	l.token.Store(&loginToken{loginPending})
+	if c.config.User == "" {
+		token, err := l.givenToken()
+		if err == nil {
+			l.token.Store(token)
+		} else if c.config.TokenFile == "" {
+			// A file, in contrast, may still be written before the cluster asks for a token.
+			return nil, err
+		}
+	}
+	return l, nil
+}
+
+func (l *login) current() *loginToken {
+	if l == nil {
+		return nil
+	}
+	return l.token.Load()
+}
+
+// renew returns when the refused token is replaced. It waits at most until the deadline, if there is one.
+func (l *login) renew(ctx context.Context, refused *loginToken, deadline time.Time) *Error {
+	r := l.startRenewal(refused)
+	if r == nil {
+		return nil
+	}
+	var timeout <-chan time.Time
+	if !deadline.IsZero() {
+		timeout = time.After(time.Until(deadline))
+	}
+	select {
+	case <-r.done:
+		return r.err
+	case <-timeout:
+		return newError(ErrNotProposed, "the login did not finish in time")
+	case <-ctx.Done():
+		return l.client.interruption(ctx, nil)
+	}
+}
+
+// startRenewal returns the renewal to wait for, or nil if the token is already replaced.
+func (l *login) startRenewal(refused *loginToken) *renewal {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.token.Load() != refused {
+		return nil
+	}
+	if r := l.latest; r != nil {
+		isRunning := r.ended.IsZero()
+		wasRefused := r.err != nil && r.err.details != nil && !r.err.temporary()
+		if isRunning || wasRefused && time.Since(r.ended) < refusedLoginPause {
+			return r
+		}
+	}
+	r := &renewal{done: make(chan struct{})}
+	l.latest = r
+	// The renewal has its own goroutine, because the caller that began it may give up before the others.
+	started := l.client.spawn(func() {
+		token, err := l.nextToken(refused)
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if err == nil {
+			l.token.Store(token)
+		}
+		r.err = err
+		r.ended = time.Now()
+		close(r.done)
+	})
+	if !started {
+		r.err = closedError("the client")
+		close(r.done)
+	}
+	return r
+}
+
+func (l *login) nextToken(refused *loginToken) (*loginToken, *Error) {
+	if l.client.config.User != "" {
+		return l.logIn()
+	}
+	denied := pb.ErrorCode_PERMISSION_DENIED.String()
+	token, err := l.givenToken()
+	if err != nil {
+		return nil, rejection(denied, "%v", err)
+	}
+	if token.text == refused.text {
+		return nil, rejection(denied, "the cluster does not accept the login token; get a new one")
+	}
+	return token, nil
+}
+
+func (l *login) givenToken() (*loginToken, error) {
+	config := &l.client.config
+	if config.TokenFile == "" {
+		return parseLoginToken(config.LoginToken)
+	}
+	text, err := readSecret(config.TokenFile, "the login token")
+	if err != nil {
+		return nil, err
+	}
+	return parseLoginToken(text)
+}
+
+// logIn exchanges the password for a token.
+func (l *login) logIn() (*loginToken, *Error) {
+	c := l.client
+	request := &pb.LoginRequest{Name: c.config.User, Password: c.config.Password}
+	if c.config.PasswordFile != "" {
+		var err error
+		if request.Password, err = readSecret(c.config.PasswordFile, "the password"); err != nil {
+			return nil, newError(ErrInvalid, "%v", err)
+		}
+	}
+	response := new(pb.LoginResponse)
+	err := c.invoke(c.transportCtx, &call{
+		method:    pb.Auth_Login_FullMethodName,
+		request:   request,
+		response:  response,
+		deadline:  c.callDeadline(),
+		control:   true,
+		anonymous: true,
+		closing:   true,
+	})
+	if err != nil {
+		return nil, err
+	}
+	if response.GetToken() == "" {
+		// Authentication is off.
+		return &loginToken{loginPending}, nil
+	}
+	return &loginToken{response.GetToken()}, nil
+}

@@ -1,0 +1,234 @@
+package oarlock
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
+)
+
+// avoidFailedFor is the time for which a member that has failed is used only if all others have failed, too.
+const avoidFailedFor = 5 * time.Second
+
+// memberSet has the known members, and the link to the one in use. Calls take its mutex only during a failover.
+type memberSet struct {
+	config        *Config
+	given         []endpointAddress
+	defaultScheme string
+	current       atomic.Pointer[link] // nil before the first call, and after a failure
+
+	mu          sync.Mutex
+	endpoints   []*endpoint
+	ownSites    map[string]bool
+	links       map[*link]struct{} // the current link, and earlier ones that still carry calls
+	callsClosed bool
+	closed      bool
+}
+
+func newMemberSet(config *Config) (*memberSet, error) {
+	m := &memberSet{config: config, defaultScheme: "http", links: map[*link]struct{}{}}
+	if config.hasTLS() {
+		m.defaultScheme = "https"
+	}
+	var err error
+	if m.given, err = parseEndpoints(config.Endpoints, m.defaultScheme); err != nil {
+		return nil, err
+	}
+	for _, address := range m.given {
+		m.endpoints = append(m.endpoints, &endpoint{endpointAddress: address})
+	}
+	return m, nil
+}
+
+// use returns the link to the member in use. The caller must pass it to done.
+func (m *memberSet) use() (*link, *Error) {
+	if l := m.current.Load(); l != nil && l.tryUse() {
+		return l, nil
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	l := m.current.Load()
+	if l == nil {
+		var err *Error
+		if l, err = m.openLocked(m.bestLocked()); err != nil {
+			return nil, err
+		}
+		m.current.Store(l)
+	}
+	l.users.Add(1)
+	return l, nil
+}
+
+func (m *memberSet) done(l *link) {
+	if l.users.Add(-1) > 0 {
+		return
+	}
+	l.close()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.links, l)
+}
+
+// open returns a link that is not in use. The caller must pass it to done or to moveTo.
+func (m *memberSet) open(member *endpoint) (*link, *Error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.openLocked(member)
+}
+
+func (m *memberSet) openLocked(member *endpoint) (*link, *Error) {
+	if m.closed {
+		return nil, closedError("the client")
+	}
+	l, err := newLink(m.config, member)
+	if err != nil {
+		// The TLS files may be half replaced.
+		member.failedAt = time.Now()
+		return nil, newError(ErrNotProposed, "%v", err)
+	}
+	if m.callsClosed {
+		l.calls.Close()
+	}
+	m.links[l] = struct{}{}
+	return l, nil
+}
+
+// bestLocked returns the member to use next: one of the own site that has not failed recently, or else such a member of
+// another site. Among equals it is the one whose failure is longest ago.
+func (m *memberSet) bestLocked() *endpoint {
+	rank := func(member *endpoint) int {
+		switch {
+		case time.Since(member.failedAt) < avoidFailedFor:
+			return 2
+		case member.remote:
+			return 1
+		}
+		return 0
+	}
+	return slices.MinFunc(m.endpoints, func(a, b *endpoint) int {
+		if order := rank(a) - rank(b); order != 0 {
+			return order
+		}
+		return a.failedAt.Compare(b.failedAt)
+	})
+}
+
+// fail stops using a link, and reports whether it was still in use. So many calls that fail together cause one failover.
+func (m *memberSet) fail(l *link) bool {
+	m.mu.Lock()
+	wasInUse := m.current.CompareAndSwap(l, nil)
+	if wasInUse {
+		l.member.failedAt = time.Now()
+	}
+	m.mu.Unlock()
+	if wasInUse {
+		l.retire()
+		m.done(l)
+	}
+	return wasInUse
+}
+
+// moveTo uses a link from open.
+func (m *memberSet) moveTo(l *link) {
+	m.mu.Lock()
+	previous := m.current.Swap(l)
+	m.mu.Unlock()
+	if previous != nil {
+		previous.retire()
+		m.done(previous)
+	}
+}
+
+// nearer returns the members of the own site, if one of another site is in use.
+func (m *memberSet) nearer() []*endpoint {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if l := m.current.Load(); l == nil || !l.member.remote {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(m.endpoints), func(member *endpoint) bool { return member.remote })
+}
+
+func (m *memberSet) count() int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return len(m.endpoints)
+}
+
+// learn replaces the discovered members. The given endpoints always stay.
+func (m *memberSet) learn(list *pb.ListMembersResponse) {
+	// Passwords and tokens go to these members, too.
+	needsTLS := !slices.ContainsFunc(m.given, func(address endpointAddress) bool { return !address.secure })
+	addresses := slices.Clone(m.given)
+	siteOf := map[endpointAddress]string{}
+	for _, member := range list.GetMembers() {
+		for _, url := range member.GetClientUrls() {
+			address, err := parseEndpoint(url, m.defaultScheme)
+			if err != nil || needsTLS && !address.secure {
+				continue
+			}
+			siteOf[address] = member.GetSite()
+			if !slices.Contains(addresses, address) {
+				addresses = append(addresses, address)
+			}
+		}
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.findOwnSitesLocked(list, siteOf)
+	known := m.endpoints
+	m.endpoints = nil
+	for _, address := range addresses {
+		member := &endpoint{endpointAddress: address}
+		if i := slices.IndexFunc(known, func(e *endpoint) bool { return e.endpointAddress == address }); i >= 0 {
+			member = known[i]
+		}
+		site, isListed := siteOf[address]
+		member.remote = isListed && !m.ownSites[site]
+		m.endpoints = append(m.endpoints, member)
+	}
+}
+
+// findOwnSitesLocked takes the sites of the given endpoints. If those are a load balancer or other names, it takes the
+// site of the first member that has answered.
+func (m *memberSet) findOwnSitesLocked(list *pb.ListMembersResponse, siteOf map[endpointAddress]string) {
+	sites := map[string]bool{}
+	for _, address := range m.given {
+		if site, ok := siteOf[address]; ok {
+			sites[site] = true
+		}
+	}
+	if len(sites) == 0 {
+		for _, member := range list.GetMembers() {
+			if m.ownSites[member.GetSite()] {
+				return
+			}
+			if member.GetId() == list.GetHeader().GetMemberId() {
+				sites[member.GetSite()] = true
+			}
+		}
+	}
+	m.ownSites = sites
+}
+
+// closeCalls interrupts all calls and streams, and leaves only the control connections usable.
+func (m *memberSet) closeCalls() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.callsClosed = true
+	for l := range m.links {
+		l.calls.Close()
+	}
+}
+
+func (m *memberSet) close() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.closed = true
+	for l := range m.links {
+		l.close()
+	}
+}

@@ -1,0 +1,138 @@
+package oarlock
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
+)
+
+// Owner describes the owner of a shard.
+type Owner struct {
+	Instance string
+	// Address and Zone are those of [WithAddress] and [WithZone].
+	Address, Zone string
+	// Epoch is the fencing token under which the instance owns the shard.
+	Epoch uint64
+}
+
+// Routes is a copy of a pool's routing table, which follows the cluster. It can be a moment behind, so an owner must check
+// its [Shard] for each request. It is safe for concurrent use.
+type Routes struct {
+	view
+	slots   int
+	members map[string]*pb.RouteMember
+	owners  map[string]Owner // without Address and Zone
+}
+
+// Routes reads the owners of a pool's shards, and follows their changes until Close. The context limits only the first read.
+func (c *Client) Routes(ctx context.Context, pool string) (*Routes, error) {
+	r := new(Routes)
+	r.replace(nil)
+	filled := r.changed.wait()
+	var last atomic.Pointer[Error]
+	r.start(c, "the routing table", func(ctx context.Context) *Error {
+		return stream[pb.RouteResponse]{
+			method:  pb.Pools_Route_FullMethodName,
+			silence: routeSilence,
+			request: func() proto.Message { return &pb.RouteRequest{Pool: []byte(pool), After: r.Revision()} },
+			handle:  r.apply,
+			broken:  last.Store,
+		}.follow(ctx, c)
+	})
+	var err error
+	select {
+	case <-filled:
+		err = r.Err()
+	case <-ctx.Done():
+		err = c.interruption(ctx, last.Load())
+	case <-time.After(c.config.Timeout):
+		err = newError(ErrNotProposed, "no member has sent the routes of the pool %q", pool)
+		if failure := last.Load(); failure != nil {
+			err = newError(ErrNotProposed, "cannot read the routes of the pool %q: %s", pool, failure.Message)
+		}
+	}
+	if err != nil {
+		r.Close()
+		return nil, err
+	}
+	return r, nil
+}
+
+// Owner returns the owner of a shard, and reports whether it has one.
+func (r *Routes) Owner(shard string) (Owner, bool) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	owner, ok := r.owners[shard]
+	member := r.members[owner.Instance]
+	owner.Address = member.GetAddress()
+	owner.Zone = member.GetZone()
+	return owner, ok
+}
+
+// Slots returns the number of the pool's slots, or zero if its shards have names. In all clients, the shard of a key is the
+// decimal number XXH3_64(key) mod Slots, with seed 0.
+func (r *Routes) Slots() int {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return r.slots
+}
+
+func (r *Routes) apply(response *pb.RouteResponse) *Error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.revision = response.GetVersion()
+	switch kind := response.GetKind().(type) {
+	case *pb.RouteResponse_Table:
+		r.replace(kind.Table)
+	case *pb.RouteResponse_Changes:
+		if table := kind.Changes.GetFounded(); table != nil {
+			r.replace(table)
+		}
+		for _, change := range kind.Changes.GetChanges() {
+			r.change(change)
+		}
+	default:
+		return nil
+	}
+	r.changed.notify()
+	return nil
+}
+
+func (r *Routes) replace(table *pb.RouteTable) {
+	r.slots = int(table.GetSlots())
+	r.members = map[string]*pb.RouteMember{}
+	r.owners = map[string]Owner{}
+	for _, member := range table.GetMembers() {
+		r.members[string(member.GetInstance())] = member
+	}
+	for _, route := range table.GetShards() {
+		r.setOwner(route.GetShard(), route.GetInstance(), route.GetEpoch())
+	}
+}
+
+func (r *Routes) change(change *pb.RouteChange) {
+	switch change := change.GetChange().(type) {
+	case *pb.RouteChange_Member:
+		r.members[string(change.Member.GetInstance())] = change.Member
+	case *pb.RouteChange_MemberGone:
+		delete(r.members, string(change.MemberGone))
+	case *pb.RouteChange_ShardGone:
+		delete(r.owners, string(change.ShardGone))
+	case *pb.RouteChange_Owner:
+		r.setOwner(change.Owner.GetShard(), change.Owner.GetInstance(), change.Owner.GetEpoch())
+	case *pb.RouteChange_PoolGone:
+		r.replace(nil)
+	}
+}
+
+func (r *Routes) setOwner(shard, instance []byte, epoch uint64) {
+	if epoch == 0 {
+		delete(r.owners, string(shard))
+		return
+	}
+	r.owners[string(shard)] = Owner{Instance: string(instance), Epoch: epoch}
+}

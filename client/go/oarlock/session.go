@@ -1,0 +1,278 @@
+package oarlock
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc/connectivity"
+
+	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
+)
+
+// validityCheckInterval limits the sleep of the goroutine that reports the end of validity. Go's timers stand still while
+// the machine sleeps, so it must look at the clock again soon after a resume.
+const validityCheckInterval = 200 * time.Millisecond
+
+// session is the session on which a client's holds and ephemeral keys depend.
+//
+// A session is valid while the cluster has promised that it does not expire. When validity ends, all holds are lost for
+// good, but the session continues and may become valid again.
+type session struct {
+	client    *Client
+	id        uint64
+	secret    []byte
+	clusterID uint64
+	timeout   time.Duration
+
+	// ctx ends with the session.
+	ctx    context.Context
+	cancel context.CancelFunc
+	// validUntil is the end of validity on the clock of bootTime, or zero. It changes only under mu.
+	validUntil atomic.Int64
+	// slowLink is the link that was still connecting when a keep-alive ran out of time. Only keepAlive uses it.
+	slowLink *link
+
+	// mu is never held during a call or while the program's code runs.
+	mu          sync.Mutex
+	endCause    string // empty while the session continues
+	holds       map[*hold]struct{}
+	becameValid signal
+	claims      claimTable
+}
+
+// currentSession returns the client's session, and opens one if there is none.
+func (c *Client) currentSession(ctx context.Context) (*session, *Error) {
+	if s := c.session.Load(); s != nil && s.ctx.Err() == nil {
+		return s, nil
+	}
+	select {
+	case c.opening <- struct{}{}:
+		defer func() { <-c.opening }()
+	case <-ctx.Done():
+		return nil, c.interruption(ctx, nil)
+	case <-c.ctx.Done():
+		return nil, c.interruption(ctx, nil)
+	}
+	if s := c.session.Load(); s != nil && s.ctx.Err() == nil {
+		return s, nil
+	}
+
+	// An attempt whose response is lost leaves an empty session behind, which expires.
+	response := new(pb.OpenSessionResponse)
+	err := c.invoke(ctx, &call{
+		method:   pb.Sessions_Open_FullMethodName,
+		request:  &pb.OpenSessionRequest{TimeoutMs: uint64(c.config.SessionTimeout.Milliseconds())},
+		response: response,
+		deadline: c.callDeadline(),
+	})
+	if err != nil {
+		return nil, err
+	}
+	s := newSession(c, response)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ctx.Err() != nil {
+		s.cancel()
+		return nil, closedError("the client")
+	}
+	c.session.Store(s)
+	c.goroutines.Go(s.keepAlive)
+	c.goroutines.Go(s.watchValidity)
+	return s, nil
+}
+
+// awaitSession is like currentSession, but continues through outages.
+func (c *Client) awaitSession(ctx context.Context) (*session, *Error) {
+	var last *Error
+	for {
+		s, err := c.currentSession(ctx)
+		switch {
+		case err == nil:
+			return s, nil
+		case err.interrupted != nil && last != nil:
+			return nil, c.interruption(ctx, last)
+		case !err.temporary():
+			return nil, err
+		}
+		c.log().Warn("oarlock: cannot open a session; trying again", "error", err.Message)
+		last = err
+	}
+}
+
+func newSession(c *Client, opened *pb.OpenSessionResponse) *session {
+	s := &session{
+		client:    c,
+		id:        opened.GetSession(),
+		secret:    opened.GetSecret(),
+		clusterID: opened.GetHeader().GetClusterId(),
+		timeout:   time.Duration(opened.GetTimeoutMs()) * time.Millisecond,
+		holds:     map[*hold]struct{}{},
+		claims:    claimTable{byNumber: map[uint64]*claim{}},
+	}
+	s.ctx, s.cancel = context.WithCancel(c.ctx)
+	return s
+}
+
+// keepAlive renews the session's validity until the session ends.
+func (s *session) keepAlive() {
+	isFailing := false
+	for s.ctx.Err() == nil {
+		sent := bootTime()
+		err := s.sendKeepAlive(sent)
+		if err == nil {
+			isFailing = false
+			s.sleepUntil(sent + s.timeout/3)
+			continue
+		}
+		if !err.temporary() && !isFailing && s.ctx.Err() == nil {
+			isFailing = true
+			s.client.log().Warn("oarlock: cannot keep the session alive", "session", s.id, "error", err.Message)
+		}
+		s.sleepUntil(bootTime() + s.timeout/20)
+	}
+}
+
+// sleepUntil waits until a time on the clock of bootTime, or until the session ends.
+func (s *session) sleepUntil(end time.Duration) {
+	for left := end - bootTime(); left > 0; left = end - bootTime() {
+		if !s.client.sleep(s.ctx, min(left, time.Second)) {
+			return
+		}
+	}
+}
+
+// sendKeepAlive makes one attempt. sent must have been read before.
+func (s *session) sendKeepAlive(sent time.Duration) *Error {
+	c := s.client
+	l, err := c.members.use()
+	if err != nil {
+		return err
+	}
+	defer c.members.done(l)
+	token := c.login.current()
+	response := new(pb.KeepAliveResponse)
+	request := &pb.KeepAliveRequest{Session: s.id}
+	keepAlive := &call{method: pb.Sessions_KeepAlive_FullMethodName, request: request, response: response, control: true}
+	err = keepAlive.attempt(s.ctx, l, token, s.timeout/6)
+	switch {
+	case s.ctx.Err() != nil:
+		return contextError(s.ctx, nil)
+	case s.endIfGone(response.GetHeader(), err):
+		return newError(ErrNotProposed, "the session has ended")
+	case err == nil && response.GetValidForMs() == 0:
+		return newError(ErrNotProposed, "the cluster promises nothing during the pause after a failover")
+	case err == nil:
+		s.extendValidity(sent + time.Duration(response.GetValidForMs())*time.Millisecond)
+	case err.details.GetNeedsLogin() && token != nil:
+		if failed := c.login.renew(s.ctx, token, time.Now().Add(s.timeout/6)); failed != nil {
+			return failed
+		}
+		return newError(ErrNotProposed, "the login token was replaced")
+	case l.control.GetState() == connectivity.Connecting && s.slowLink != l:
+		// A handshake takes several round trips, and would take as long at the next member. It gets one more attempt.
+		s.slowLink = l
+	case err.temporary():
+		c.failOver(l, err)
+	}
+	return err
+}
+
+// endIfGone ends the session if the response to one of its requests shows that it is over, and reports whether it did.
+// Another cluster id means that another site has taken over, which may have lost grants. The session then expires there.
+func (s *session) endIfGone(header *pb.Header, err *Error) bool {
+	isUnknownThere := err != nil && err.hasCode(pb.ErrorCode_SESSION_NOT_FOUND)
+	isOtherCluster := err == nil && header.GetClusterId() != 0 && header.GetClusterId() != s.clusterID
+	if !isUnknownThere && !isOtherCluster {
+		return false
+	}
+	if s.end(CauseExpired) {
+		s.client.log().Warn("oarlock: the session has expired", "session", s.id)
+	}
+	return true
+}
+
+func (s *session) extendValidity(until time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	// A late response must not bridge a gap in which the program could have been told that its holds are lost.
+	wasValid := s.checkValidityLocked()
+	if s.endCause != "" || until <= bootTime() || int64(until) <= s.validUntil.Load() {
+		return
+	}
+	s.validUntil.Store(int64(until))
+	if !wasValid {
+		s.becameValid.notify()
+	}
+}
+
+// checkValidityLocked reports whether the session is valid now. If validity has ended, all holds are lost.
+func (s *session) checkValidityLocked() bool {
+	if bootTime() < time.Duration(s.validUntil.Load()) {
+		return true
+	}
+	s.loseHoldsLocked(CauseUnconfirmed)
+	return false
+}
+
+func (s *session) loseHoldsLocked(cause string) {
+	for h := range s.holds {
+		h.loseLocked(cause)
+	}
+	s.validUntil.Store(0)
+}
+
+// watchValidity reports the end of validity to the holds. It never waits for the network.
+func (s *session) watchValidity() {
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		select {
+		case <-timer.C:
+		case <-s.ctx.Done():
+			return
+		}
+		s.mu.Lock()
+		isValid := s.checkValidityLocked()
+		becameValid := s.becameValid.wait()
+		s.mu.Unlock()
+		if !isValid {
+			select {
+			case <-becameValid:
+			case <-s.ctx.Done():
+			}
+		}
+		timer.Reset(min(time.Duration(s.validUntil.Load())-bootTime(), validityCheckInterval))
+	}
+}
+
+// end loses all holds and stops the session's goroutines. It reports false if the session had ended before.
+func (s *session) end(cause string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.endCause != "" {
+		return false
+	}
+	s.endCause = cause
+	s.loseHoldsLocked(cause)
+	s.cancel()
+	return true
+}
+
+// closeAtCluster releases everything that the session has, without waiting for its expiry.
+func (s *session) closeAtCluster() *Error {
+	c := s.client
+	err := c.invoke(c.transportCtx, &call{
+		method:   pb.Sessions_Close_FullMethodName,
+		request:  &pb.CloseSessionRequest{Session: s.id, Secret: s.secret},
+		response: new(pb.CloseSessionResponse),
+		deadline: time.Now().Add(min(c.config.Timeout, s.timeout)),
+		control:  true,
+		closing:  true,
+	})
+	if err == nil || err.hasCode(pb.ErrorCode_SESSION_NOT_FOUND) {
+		return nil
+	}
+	return newError(ErrUnknown, "cannot close the session, which will expire instead: %s", err.Message)
+}

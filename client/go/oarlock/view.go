@@ -1,0 +1,193 @@
+package oarlock
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+
+	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
+)
+
+// view is the common part of the local copies that follow the cluster: Cache, Service and Routes.
+type view struct {
+	stop context.CancelFunc
+	done chan struct{}
+
+	mu       sync.RWMutex // also protects the content of the embedding type
+	revision uint64
+	changed  signal
+	err      *Error
+}
+
+// start runs follow until it fails, or until the view or the client is closed.
+func (v *view) start(c *Client, subject string, follow func(context.Context) *Error) {
+	ctx, stop := context.WithCancel(c.ctx)
+	v.stop = stop
+	v.done = make(chan struct{})
+	run := func() {
+		defer close(v.done)
+		defer stop()
+		err := follow(ctx)
+		if ctx.Err() != nil {
+			err = closedError(subject)
+		}
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		v.err = err
+		v.changed.notify()
+	}
+	if !c.spawn(run) {
+		run()
+	}
+}
+
+// Revision returns the revision of the latest change that the copy has, or of its first read.
+func (v *view) Revision() uint64 {
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	return v.revision
+}
+
+// Changed returns a channel that is closed at the next change. Call it before you read, so that you miss no change. Once Err
+// returns an error, the channel is always closed.
+func (v *view) Changed() <-chan struct{} {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.err != nil {
+		return v.done
+	}
+	return v.changed.wait()
+}
+
+// Err returns nil while the copy follows the cluster, also during an outage. Otherwise it returns the reason why the copy has
+// stopped: [ErrClosed], or a refusal by the cluster. The last content stays readable.
+func (v *view) Err() error {
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	return v.err.orNil()
+}
+
+// Close stops following the cluster. It always returns nil, and may be called more than once.
+func (v *view) Close() error {
+	v.stop()
+	<-v.done
+	return nil
+}
+
+// prefixView is a copy of the keys with a prefix, each decoded as a T.
+type prefixView[T any] struct {
+	view
+	// decode reports false for a key that is to be left out.
+	decode  func(KeyValue) (T, bool)
+	entries map[string]T
+}
+
+// open reads the keys, and then follows them in the background.
+func (v *prefixView[T]) open(ctx context.Context, c *Client, subject, prefix string) error {
+	records, revision, err := c.Range(ctx, prefix)
+	if err != nil {
+		return err
+	}
+	v.entries = make(map[string]T, len(records))
+	v.revision = revision
+	for _, record := range records {
+		v.store(v.entries, record)
+	}
+	v.start(c, subject, func(ctx context.Context) *Error {
+		// A resync replaces the content only when all its pages are there.
+		resync := map[string]T{}
+		create := &pb.WatchCreate{Range: prefixRange(prefix), StartRevision: revision + 1, Resync: true}
+		return c.watchFrames(ctx, create, func(frame *pb.WatchFrame) bool {
+			switch kind := frame.GetKind().(type) {
+			case *pb.WatchFrame_Created_:
+				clear(resync)
+			case *pb.WatchFrame_Events_:
+				v.apply(kind.Events)
+			case *pb.WatchFrame_Resync:
+				for _, record := range kind.Resync.GetRecords() {
+					v.store(resync, decodeKeyValue(record))
+				}
+				if kind.Resync.GetLast() {
+					v.replace(resync, kind.Resync.GetRevision())
+					resync = map[string]T{}
+				}
+			}
+			return true
+		})
+	})
+	return nil
+}
+
+func (v *prefixView[T]) store(entries map[string]T, record KeyValue) {
+	if entry, ok := v.decode(record); ok {
+		entries[record.Key] = entry
+	} else {
+		delete(entries, record.Key)
+	}
+}
+
+func (v *prefixView[T]) apply(events *pb.WatchFrame_Events) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for _, event := range events.GetEvents() {
+		if event.GetKind() == pb.WatchEvent_DELETE {
+			delete(v.entries, string(event.GetRecord().GetKey()))
+		} else {
+			v.store(v.entries, decodeKeyValue(event.GetRecord()))
+		}
+	}
+	v.revision = events.GetThroughRevision()
+	v.changed.notify()
+}
+
+func (v *prefixView[T]) replace(entries map[string]T, revision uint64) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.entries = entries
+	v.revision = revision
+	v.changed.notify()
+}
+
+// sorted returns the entries in the order of their keys.
+func (v *prefixView[T]) sorted() []T {
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	entries := make([]T, 0, len(v.entries))
+	for _, key := range slices.Sorted(maps.Keys(v.entries)) {
+		entries = append(entries, v.entries[key])
+	}
+	return entries
+}
+
+// Cache is a read-only copy of the keys with a prefix, which follows the cluster. It always shows the keys of one revision,
+// and keeps them during an outage. It is safe for concurrent use. Do not modify the values that it returns.
+type Cache struct{ prefixView[KeyValue] }
+
+// Cache reads the keys that begin with a prefix, and follows their changes until Close. The context limits only the first read.
+func (c *Client) Cache(ctx context.Context, prefix string) (*Cache, error) {
+	cache := new(Cache)
+	cache.decode = func(record KeyValue) (KeyValue, bool) { return record, true }
+	if err := cache.open(ctx, c, "the cache", prefix); err != nil {
+		return nil, err
+	}
+	return cache, nil
+}
+
+// Get returns a key, whose name includes the prefix, and reports whether it exists.
+func (c *Cache) Get(key string) (KeyValue, bool) {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	record, ok := c.entries[key]
+	return record, ok
+}
+
+// All returns all keys, in order.
+func (c *Cache) All() []KeyValue { return c.sorted() }
+
+// Len returns the number of keys.
+func (c *Cache) Len() int {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return len(c.entries)
+}
