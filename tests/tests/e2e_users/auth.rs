@@ -363,6 +363,11 @@ async fn web_pages_of_others_are_not_served() {
     for stranger in ["http://evil.example", "http://localhost:8080", "https://localhost", "null"] {
         assert!(put(&[&format!("origin: {stranger}")]).await.contains("403"), "{stranger}");
     }
+    for (origin, status) in [("https://console.example", "200"), ("http://evil.example", "403")] {
+        let answer =
+            member.http("POST", "/v1/api/Kv/Put", &[format!("origin: {origin}")], r#"{"key": "YQ=="}"#).await;
+        assert_eq!(&answer.expect("an answer")[9..12], status, "{origin}");
+    }
     let head = ["origin: https://console.example".to_owned()];
     let asked = member.http("OPTIONS", "/v3/kv/put", &head, "").await.expect("an answer");
     assert!(asked.contains("access-control-allow-origin: https://console.example"), "{asked}");

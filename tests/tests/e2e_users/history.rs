@@ -172,6 +172,9 @@ async fn the_audit_log_says_who_did_what_by_every_door() {
     let head = [format!("authorization: {app}")];
     let json = r#"{"key":"L3NlY3JldA==","value":"YS12YWx1ZQ=="}"#;
     member.http("POST", "/v3/kv/put", &head, json).await.expect("an answer");
+    member.http("POST", "/v1/api/Kv/Put", &head, json).await.expect("an answer");
+    let login = r#"{"name":"app","password":"wrong-password"}"#;
+    member.http_post("/v1/api/Auth/Login", login).await.expect("an answer");
     member.http("PUT", "/v1/services/web/1", &head, r#"{"address":"127.0.0.1"}"#).await.expect("an answer");
     member
         .http("GET", "/v1/services/web", &["authorization: stolen".to_owned()], "")
@@ -204,9 +207,9 @@ async fn the_audit_log_says_who_did_what_by_every_door() {
         ("- - add_user {user:app} done", 1),
         ("- - grant_permission {role:app} done", 1),
         ("- - enable_authentication null done", 1),
-        ("app password login null refused", 1),
+        ("app password login null refused", 2),
         ("- password login null refused", 1),
-        ("app token put {key:/secret} refused", 3),
+        ("app token put {key:/secret} refused", 4),
         ("- token show_token null refused", 1),
         ("app token put {key:/app/pay/1} done", 1),
         ("app token read {key:/app/pay/1} done", 1),

@@ -2,7 +2,8 @@
 //! The processes are real.
 
 use super::scene::{
-    Caller, Door, Operator, PATIENCE, Proof, Scene, http, is_refusal, methods, path, signed, watch_of,
+    Caller, Door, Operator, PATIENCE, Proof, Scene, http, is_refusal, methods, needs_login, path, signed,
+    watch_of,
 };
 use futures::StreamExt;
 use oarlock_client::{Client, Credentials, WatchItem, prefix};
@@ -78,6 +79,7 @@ const CALLS: &[(&str, PermittedCallers, &str)] = &[
     ("oarlock.v1.Locks/List", Entitled, r#"{"prefix":"$K"}"#),
     ("oarlock.v1.Locks/OfSession", Entitled, r#"{"session":"$S"}"#),
     ("oarlock.v1.Locks/Why", Entitled, r#"{"name":"$K"}"#),
+    ("oarlock.v1.Locks/FollowSession", Entitled, r#"{"session":"$S"}"#),
     ("oarlock.v1.Pools/Create", Entitled, r#"{"pool":"$K","shards":{"slots":4},"policy":{"moves_max":1}}"#),
     ("oarlock.v1.Pools/SetPolicy", Entitled, r#"{"pool":"$K","policy":{"moves_max":1}}"#),
     ("oarlock.v1.Pools/AddShards", Entitled, r#"{"pool":"$K","shards":[{"shard":"$K","number":1}]}"#),
@@ -106,6 +108,7 @@ const CALLS: &[(&str, PermittedCallers, &str)] = &[
     ("oarlock.v1.Pools/Explain", Entitled, r#"{"pool":"$K","shard":"MQ=="}"#),
     ("oarlock.v1.Pools/Plan", Entitled, r#"{"pool":"$K"}"#),
     ("oarlock.v1.Pools/Route", Entitled, r#"{"pool":"$K"}"#),
+    ("oarlock.v1.Pools/FollowMember", Entitled, r#"{"pool":"$K","instance":"$K","session":"$S"}"#),
     ("oarlock.v1.Pools/Leave", Entitled, r#"{"pool":"$K","instance":"$K","session":"$S"}"#),
     ("oarlock.v1.Pools/Delete", Entitled, r#"{"pool":"$K"}"#),
     ("oarlock.v1.Cluster/ListMembers", Users, "{}"),
@@ -185,6 +188,7 @@ const CALLS: &[(&str, PermittedCallers, &str)] = &[
     ("etcdserverpb.Auth/UserRevokeRole", Entitled, r#"{"name":"new","role":"new"}"#),
     ("etcdserverpb.Auth/RoleDelete", Entitled, r#"{"role":"new"}"#),
     ("etcdserverpb.Auth/UserDelete", Entitled, r#"{"name":"new"}"#),
+    ("oarlock.v1.Auth/Login", All, r#"{"name":"app","password":"app"}"#),
     ("oarlock.v1.Auth/Status", All, "{}"),
     ("oarlock.v1.Auth/Enable", Entitled, "{}"),
     ("oarlock.v1.Auth/ListUsers", Entitled, "{}"),
@@ -263,8 +267,10 @@ async fn walk(door: Door, proof: Proof) {
             let method = methods.iter().find(|method| path(method) == *called).expect("compared elsewhere");
             let caller = scene.caller(name).await;
             let refused = whom.refuses(&caller);
+            // `app` is logged in, so that another login would not help it.
+            let must_log_in = refused && name != "app" && called.starts_with("oarlock.");
             for told in door.ask(member, &caller, (method, &fill(json)), refused).await {
-                if is_refusal(&told) != refused {
+                if is_refusal(&told) != refused || needs_login(&told) != must_log_in {
                     wrong.push(format!("{called} by {name}: {told}"));
                 }
             }

@@ -4,6 +4,7 @@ use super::routes::gateway_paths;
 use super::{Caller, PATIENCE, signed};
 use bytes::{Buf, BufMut, Bytes};
 use futures::StreamExt;
+use oarlock_proto::v1;
 use oarlock_test_cluster::MemberProcess;
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor};
@@ -49,7 +50,7 @@ impl Door {
         let mut answers = Vec::new();
         if self == Self::Json {
             for path in json_paths(method) {
-                answers.push(http(member, caller, ("POST", path), json, quiet).await);
+                answers.push(http(member, caller, ("POST", &path), json, quiet).await);
             }
         } else {
             let channel = member.channel_with(caller.tls.as_ref()).await.expect("it listens");
@@ -72,6 +73,11 @@ pub fn is_refusal(text: &str) -> bool {
     words.iter().any(|words| text.contains(words))
 }
 
+/// Returns whether an answer has a native error that asks for a login.
+pub fn needs_login(text: &str) -> bool {
+    ["\"needs_login\":true", "\"needsLogin\":true"].iter().any(|field| text.contains(field))
+}
+
 /// Returns all calls in the protobuf schemas.
 pub fn methods() -> Vec<MethodDescriptor> {
     let pool = DescriptorPool::decode(oarlock_proto::DESCRIPTORS).expect("the schemas are readable");
@@ -83,10 +89,33 @@ pub fn path(method: &MethodDescriptor) -> String {
 }
 
 /// Returns the paths at which a call can be made in JSON.
-fn json_paths(method: &MethodDescriptor) -> &'static [String] {
+fn json_paths(method: &MethodDescriptor) -> Vec<String> {
     static PATHS: LazyLock<BTreeMap<(String, String), Vec<String>>> = LazyLock::new(gateway_paths);
     let call = (method.parent_service().full_name().to_owned(), method.name().to_owned());
-    PATHS.get(&call).map_or(&[], Vec::as_slice)
+    PATHS.get(&call).into_iter().flatten().cloned().chain(application_path(method)).collect()
+}
+
+/// Returns the path below `/v1/api` that a call must have, if it is one of those for applications.
+pub fn application_path(method: &MethodDescriptor) -> Option<String> {
+    let (service, _) = method.full_name().strip_prefix("oarlock.v1.")?.split_once('.')?;
+    let is_offered = match (service, method.name()) {
+        ("Sessions", name) => name != "Stream",
+        ("Kv" | "Watch" | "Locks" | "Pools", _)
+        | ("Auth", "Login")
+        | ("Cluster", "ListMembers")
+        | ("Sites", "WaitUntilCovered") => true,
+        _ => false,
+    };
+    is_offered.then(|| format!("/v1/api/{service}/{}", method.name()))
+}
+
+/// Returns the message of a status, and `needs_login` from its details as JSON has it.
+fn describe(status: &Status) -> String {
+    let details = status
+        .metadata()
+        .get_bin("oarlock-error-bin")
+        .map(|details| v1::Error::decode(details.to_bytes().expect("base64")).expect("an error"));
+    format!("{} \"needs_login\":{}", status.message(), details.is_some_and(|error| error.needs_login))
 }
 
 async fn grpc(
@@ -114,7 +143,7 @@ async fn grpc(
     let talk = async {
         let mut replies = match grpc.streaming(request, path, Encoded).await {
             Ok(replies) => replies.into_inner(),
-            Err(status) => return last = status.message().to_owned(),
+            Err(status) => return last = describe(&status),
         };
         while !is_refusal(&last) {
             match replies.message().await {
@@ -123,7 +152,7 @@ async fn grpc(
                     last = serde_json::to_string(&reply).expect("plain data");
                 }
                 Ok(None) => return,
-                Err(status) => last = status.message().to_owned(),
+                Err(status) => last = describe(&status),
             }
         }
     };
@@ -164,7 +193,8 @@ async fn talk(
 ) -> io::Result<()> {
     stream.write_all(request.as_bytes()).await?;
     stream.flush().await?;
-    while !is_refusal(&String::from_utf8_lossy(said)) && stream.read_buf(said).await? > 0 {}
+    let has_whole_refusal = |said: &[u8]| said.ends_with(b"\n") && is_refusal(&String::from_utf8_lossy(said));
+    while !has_whole_refusal(said) && stream.read_buf(said).await? > 0 {}
     Ok(())
 }
 

@@ -3,7 +3,7 @@
 mod ask;
 mod routes;
 
-pub use ask::{Door, http, is_refusal, methods, path};
+pub use ask::{Door, application_path, http, is_refusal, methods, needs_login, path};
 pub use routes::{leads_to, routes};
 
 use oarlock_client::Tls;
