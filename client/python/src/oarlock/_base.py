@@ -1,0 +1,59 @@
+"""The constructor that the blocking client and the asyncio client share."""
+
+from collections.abc import Iterable
+
+from ._runtime import Core
+from ._settings import FilePath, LoginSettings, TlsSettings, make_settings
+
+
+class BaseClient:
+    def __init__(
+        self,
+        endpoints: str | Iterable[str] | None = None,
+        *,
+        timeout: float = 10,
+        session_timeout: float = 10,
+        discover: bool = True,
+        ca_file: FilePath | None = None,
+        cert_file: FilePath | None = None,
+        key_file: FilePath | None = None,
+        insecure_skip_tls_verify: bool = False,
+        user: str | None = None,
+        password: str | None = None,
+        password_file: FilePath | None = None,
+        login_token: str | None = None,
+        token_file: FilePath | None = None,
+    ) -> None:
+        """Checks the settings. Nothing is sent until the first call.
+
+        Args:
+            endpoints: Members, such as ``"10.0.0.1:2379,10.0.0.2:2379"`` or a list. Without a scheme they use TLS if
+                there are TLS settings. If None, the client reads ``OARLOCK_ENDPOINTS`` and the command line's variables
+                for TLS and login, and falls back to ``127.0.0.1:2379``.
+            timeout: The limit for one call, with all its retries.
+            session_timeout: The time after which a client that is dead or cut off loses its locks, shards and
+                ephemeral keys.
+            discover: Also use the members that the cluster reports.
+            ca_file: The CA certificates to trust (PEM). By default, those that this machine trusts.
+            cert_file: A client certificate (PEM).
+            key_file: The private key of ``cert_file`` (PEM).
+            insecure_skip_tls_verify: Accept any server. An attacker on the network can then read and change everything.
+            user: The user to log in as, with ``password`` or ``password_file``.
+            login_token: A login token (JWT), instead of a user.
+            token_file: A file with a login token. Like the other files, it may be replaced while the program runs.
+
+        Raises:
+            Invalid: A setting is invalid, or a file for TLS cannot be used.
+        """
+        tls = TlsSettings(ca_file, cert_file, key_file, insecure_skip_tls_verify)
+        login = LoginSettings(user, password, password_file, login_token, token_file)
+        self._core = Core(make_settings(endpoints, tls, login, timeout, session_timeout, discover=discover))
+
+    def __repr__(self) -> str:
+        endpoints = ",".join(endpoint.url for endpoint in self._core.settings.endpoints)
+        return f"<{type(self).__module__}.{type(self).__name__} {endpoints}{' closed' if self.closed else ''}>"
+
+    @property
+    def closed(self) -> bool:
+        """Whether ``close`` was called."""
+        return self._core.is_closed

@@ -1,0 +1,454 @@
+"""Locks and elections: the program's requests, the claims that stand for them in the cluster, and their cleanup.
+
+A `LockRequest` is one call of the program. It has one `_Claim` at a time, and takes a new one after an unknown outcome
+or under a new session. Two sources report a claim's state, the response to `Acquire` and the session's stream, and the
+higher revision counts. The client releases or cancels every claim that exists and that no request wants. That one rule
+handles all races, such as an `Acquire` that arrives after its caller has given up.
+
+Waiting needs no thread: background jobs change the state and set `LockRequest.changed`, and the caller's own thread or
+task takes the grant with `LockRequest.poll`.
+"""
+
+import collections
+import enum
+import itertools
+import math
+from dataclasses import dataclass
+from typing import Literal
+
+from ._concurrency import Signal, logger, now, retry_pause, start_thread
+from ._errors import Error, NotHeld, NotProposed, Rejected, Taken, closed_error, is_temporary
+from ._runtime import Runtime
+from ._session import ERROR_PAUSE, SESSION_NOT_FOUND, HoldState, Session
+from ._stream import MessageStream
+from ._transport import Call
+from ._types import Guard
+from ._wire import Data, Json, encode, get_int, get_name, integer, milliseconds, revision_of, seconds, to_name
+
+
+@dataclass(frozen=True, slots=True)
+class LockSpec:
+    name: str
+    guard_kind: Literal["lock", "election"]
+    # The `AcquireRequest` without its claim.
+    request: Json
+
+
+def _request(name: Data, kind: Json, mode: Json, metadata: Data, lock_delay: float) -> Json:
+    part = {"name": encode(name), "kind": kind, "mode": mode}
+    return {"parts": [part], "metadata": encode(metadata), "lock_delay_ms": milliseconds("lock_delay", lock_delay)}
+
+
+def mutex(name: Data, metadata: Data, lock_delay: float) -> LockSpec:
+    return LockSpec(to_name(name), "lock", _request(name, {}, {}, metadata, lock_delay))
+
+
+def read_write(name: Data, mode: Literal["SHARED", "EXCLUSIVE"], metadata: Data, lock_delay: float) -> LockSpec:
+    return LockSpec(to_name(name), "lock", _request(name, {"kind": "READ_WRITE"}, {"mode": mode}, metadata, lock_delay))
+
+
+def semaphore(name: Data, capacity: int, weight: int, metadata: Data, lock_delay: float) -> LockSpec:
+    kind = {"kind": "SEMAPHORE", "capacity": integer("capacity", capacity, 1, 2**32 - 1)}
+    mode = {"mode": "WEIGHT", "weight": integer("weight", weight, 1, capacity)}
+    return LockSpec(to_name(name), "lock", _request(name, kind, mode, metadata, lock_delay))
+
+
+def election(name: Data, value: Data, priority: int, lock_delay: float, *, preempt: bool) -> LockSpec:
+    request = _request(name, {"kind": "ELECTION"}, {}, value, lock_delay)
+    request.update(priority=int(integer("priority", priority, 0, 2**32 - 1)), preempt=bool(preempt))
+    return LockSpec(to_name(name), "election", request)
+
+
+class _State(enum.Enum):
+    # The claim does not exist yet, or no longer.
+    ABSENT = enum.auto()
+    WAITING = enum.auto()
+    HOLDING = enum.auto()
+
+
+class _Claim:
+    def __init__(self, table: "ClaimTable", number: int, name: str, request: "LockRequest | None") -> None:
+        self.table = table
+        self.number = number
+        self.name = name
+        # The request that wants the claim. Once this is None, it stays None.
+        self.request = request
+        self.unwanted = Signal()
+        # Whether the call of `Acquire` has ended. Until then, the claim's absence means nothing.
+        self.is_answered = request is None
+        self.state = _State.ABSENT
+        self.token = 0
+        # The revision at which `state` was true.
+        self.revision = 0
+        self.is_being_removed = False
+        # Set when the claim is unwanted, and known to be gone.
+        self.removed = Signal()
+
+    @property
+    def fields(self) -> Json:
+        return {
+            "name": encode(self.name),
+            "claim": {"session": str(self.table.session.id), "request": str(self.number)},
+        }
+
+    def note(self, revision: int, state: _State, token: int = 0) -> bool:
+        """Records a state, unless a later one is known."""
+        if revision < self.revision:
+            return False
+        self.revision = revision
+        self.state = state
+        self.token = token
+        return True
+
+
+class _SessionStream(MessageStream):
+    method = "Locks/FollowSession"
+
+
+class ClaimTable:
+    """The claims of one session. Methods need the runtime's mutex, except those that run in a thread of their own."""
+
+    def __init__(self, session: Session) -> None:
+        self.session = session
+        self._runtime = session.runtime
+        self._claims: dict[int, _Claim] = {}
+        self._numbers = itertools.count(1)
+        self._stream_revision = 0
+        # Removed claims that the stream may still report as present, which would cause needless releases.
+        self._removed: collections.deque[_Claim] = collections.deque()
+        start_thread("claims", self._follow)
+        session.on_valid.add(self._wake_holders)
+        session.ended.subscribe(self._session_ended)
+
+    @staticmethod
+    def of(session: Session) -> "ClaimTable":
+        runtime = session.runtime
+        if runtime.claims is None or runtime.claims.session is not session:
+            runtime.claims = ClaimTable(session)
+        return runtime.claims
+
+    def add(self, request: "LockRequest") -> _Claim:
+        claim = _Claim(self, next(self._numbers), request.spec.name, request)
+        self._claims[claim.number] = claim
+        return claim
+
+    def give_up(self, claim: _Claim) -> None:
+        claim.request = None
+        claim.unwanted.set()
+        self.judge(claim)
+
+    def judge(self, claim: _Claim) -> None:
+        """Acts on the claim's current state."""
+        if self.session.ended.is_set:
+            claim.removed.set()
+        elif claim.request is not None:
+            if claim.is_answered:
+                claim.request.claim_changed(claim)
+        elif claim.is_being_removed:
+            # The removal judges the claim again when it is done.
+            pass
+        elif claim.state is not _State.ABSENT:
+            claim.is_being_removed = True
+            self._runtime.background.submit(lambda: self._remove(claim))
+        elif claim.is_answered:
+            # If a delayed `Acquire` still creates the claim, the stream reports one that the table lacks.
+            claim.removed.set()
+            self._removed.append(claim)
+            self._forget_removed()
+
+    def _forget_removed(self) -> None:
+        while self._removed and self._removed[0].revision <= self._stream_revision:
+            claim = self._removed.popleft()
+            if claim.state is _State.ABSENT and self._claims.get(claim.number) is claim:
+                del self._claims[claim.number]
+
+    def _wake_holders(self) -> None:
+        for claim in self._claims.values():
+            if claim.request and claim.state is _State.HOLDING:
+                claim.request.changed.set()
+
+    def _session_ended(self) -> None:
+        for claim in self._claims.copy().values():
+            claim.removed.set()
+            if claim.request:
+                claim.request.claim_lost(claim, "expired")
+        self._claims.clear()
+        self._removed.clear()
+
+    def _follow(self) -> None:
+        session = self.session
+        stream = _SessionStream(self._runtime.transport, {"session": str(session.id), "secret": session.secret})
+        session.ended.subscribe(stream.close)
+        while not session.ended.is_set:
+            try:
+                for message in stream:
+                    session.check_cluster(message)
+                    with self._runtime.mutex:
+                        if not session.ended.is_set:
+                            self._handle(message)
+            except Error as error:
+                session.check_error(error)
+                if not session.ended.is_set:
+                    self._stream_failed(error)
+                    session.ended.wait(ERROR_PAUSE)
+
+    def _stream_failed(self, error: Error) -> None:
+        logger.error("cannot follow the locks of session %d: %s", self.session.id, error)
+        with self._runtime.mutex:
+            # Without the stream, no waiter would learn of its grant.
+            for claim in self._claims.copy().values():
+                if claim.request and claim.state is _State.WAITING:
+                    claim.request.fail(error)
+
+    def _handle(self, message: Json) -> None:
+        revision = revision_of(message)
+        changed: dict[_Claim, None] = {}
+        if message.get("whole"):
+            changed = {claim: None for claim in self._claims.values() if claim.note(revision, _State.ABSENT)}
+        for report in message.get("claims", []):
+            number = get_int(report, "request")
+            claim = self._claims.get(number)
+            if claim is None:
+                claim = self._claims[number] = _Claim(self, number, get_name(report, "name"), None)
+            state = _State.HOLDING if "token" in report else _State.WAITING if "waiting" in report else _State.ABSENT
+            if claim.note(revision, state, get_int(report, "token")):
+                changed[claim] = None
+            # A loss is final, even if the same message reports that the claim waits or holds again.
+            if "lost" in report and claim.request:
+                claim.request.claim_lost(claim, str(report["lost"]).lower())
+        if changed:
+            self._stream_revision = max(self._stream_revision, revision)
+        for claim in changed:
+            self.judge(claim)
+        self._forget_removed()
+
+    def _remove(self, claim: _Claim) -> None:
+        """Releases or cancels a claim. Runs in the background."""
+        with self._runtime.mutex:
+            token = claim.token
+            known_revision = claim.revision
+        try:
+            removed_at = self._release_or_cancel(claim, token)
+        except Error as error:
+            if not self.session.ended.is_set:
+                logger.warning("cannot release %r, and will try again: %s", claim.name, error)
+                self.session.ended.wait(ERROR_PAUSE)
+            removed_at = None
+        with self._runtime.mutex:
+            claim.is_being_removed = False
+            if removed_at is not None:
+                claim.note(max(removed_at, known_revision), _State.ABSENT)
+            self.judge(claim)
+
+    def _release_or_cancel(self, claim: _Claim, token: int) -> int:
+        """Returns the revision of the removal, or 0 if the claim was already gone."""
+        while True:
+            try:
+                if token:
+                    holds = [{**claim.fields, "token": str(token)}]
+                    return revision_of(self.session.write_until_decided("Locks/Release", {"holds": holds}))
+                return revision_of(self.session.write_until_decided("Locks/Cancel", claim.fields))
+            except Rejected as error:
+                if error.code != "OBJECT":
+                    raise
+                if error.reason == "ALREADY_GRANTED":
+                    token = get_int(error._details["object"], "token")
+                elif token:
+                    # A leader that was preempted waits in the queue again.
+                    token = 0
+                else:
+                    return 0
+
+
+class LockRequest:
+    """One call that acquires a lock. The caller calls `start`, then `poll` after each change, or `abandon`."""
+
+    def __init__(self, runtime: Runtime, spec: LockSpec, wait: float | None) -> None:
+        self._runtime = runtime
+        self.spec = spec
+        self._wait = math.inf if wait is None else seconds("wait", wait)
+        self._queue_deadline = now() + self._wait
+        # A short wait must not fail on a free lock, just because the cluster's answer took longer.
+        self._answer_deadline = now() + max(self._wait, runtime.settings.timeout)
+        self.changed = Signal()
+        self._claim: _Claim | None = None
+        self._hold: HoldState | None = None
+        self._error: Error | None = None
+        self._last_failure: Error | None = None
+        self._is_over = False
+
+    def start(self) -> None:
+        self._runtime.attach(self)
+        self._runtime.acquirers.submit(self._acquire)
+
+    def poll(self) -> "Grant | None":
+        """Returns the grant, or None if the caller has to wait. Raises the error with which the request has ended."""
+        with self._runtime.locked():
+            self.changed.clear()
+            if self._error:
+                raise self._error._copy()
+            claim = self._claim
+            is_answered = claim is not None and claim.is_answered
+            # The clock is read here, because the process may have been paused since the grant arrived.
+            if claim and is_answered and claim.state is _State.HOLDING and claim.table.session.valid_for():
+                self._hold = HoldState(claim.table.session, Guard(self.spec.guard_kind, self.spec.name, claim.token))
+                return Grant(self, claim, self._hold)
+            if claim and is_answered and claim.state is _State.WAITING and now() >= self._queue_deadline:
+                raise Taken(f"{self.spec.name!r} is still taken after {self._wait:g} s", "OBJECT", "TAKEN")
+            if now() >= self._answer_deadline:
+                reason = self._last_failure or "the cluster did not answer in time"
+                raise NotProposed(f"{self.spec.name!r} was not acquired: {reason}", "TIMED_OUT")
+            return None
+
+    def time_to_next_poll(self) -> float:
+        left = self._queue_deadline - now()
+        if left > 0:
+            return left
+        claim = self._claim
+        # The deadline may have passed just after the last poll.
+        is_queued = claim is not None and claim.is_answered and claim.state is _State.WAITING
+        return 0 if is_queued else self._answer_deadline - now()
+
+    def abandon(self) -> None:
+        """Ends the request. If it has got the lock, the program loses it before the cluster hears of it."""
+        with self._runtime.locked():
+            self._is_over = True
+            if self._hold:
+                self._hold.lose("released")
+            self._drop_claim()
+            self._runtime.detach(self)
+
+    def fail(self, error: Error) -> None:
+        if self._hold is None:
+            self._error = self._error or error
+            self.abandon()
+            self.changed.set()
+
+    def client_closed(self) -> None:
+        self.fail(closed_error())
+
+    def claim_changed(self, claim: _Claim) -> None:
+        has_other_token = self._hold is not None and claim.token != self._hold.guard.token
+        if claim.state is _State.ABSENT or has_other_token:
+            self.claim_lost(claim, "unobserved")
+        else:
+            self.changed.set()
+
+    def claim_lost(self, claim: _Claim, cause: str) -> None:
+        assert claim is self._claim, "a claim refers to a request only while it is the request's current one"
+        if self._hold:
+            self._hold.lose(cause)
+            self.abandon()
+        elif self._runtime.closed.is_set:
+            self.fail(closed_error())
+        elif cause in ("expired", "closed", "preempted", "handed_off"):
+            # The program has seen no grant, so it simply keeps waiting.
+            self._queue_again()
+        else:
+            self.fail(NotHeld(self.spec.name, cause))
+
+    def _drop_claim(self) -> None:
+        claim, self._claim = self._claim, None
+        if claim:
+            claim.table.give_up(claim)
+
+    def _queue_again(self) -> None:
+        self._drop_claim()
+        if not self._is_over:
+            self._runtime.acquirers.submit(self._acquire)
+
+    def _acquire(self) -> None:
+        """Makes one claim. Runs in the background."""
+        runtime = self._runtime
+        if self._is_over:
+            return
+        try:
+            session = runtime.session()
+            with runtime.mutex:
+                if self._is_over or session.ended.is_set:
+                    self._queue_again()
+                    return
+                claim = self._claim = ClaimTable.of(session).add(self)
+        except Error as error:
+            self._acquire_failed(None, error)
+            return
+        except RuntimeError as error:
+            self._acquire_failed(None, Error(f"cannot start a thread: {error}"))
+            return
+        request = {**self.spec.request, "claim": claim.fields["claim"], "wait": self._wait > 0}
+        try:
+            response = runtime.transport.call(cancelled=claim.unwanted).write("Locks/Acquire", request)
+        except Error as error:
+            session.check_error(error)
+            self._acquire_failed(claim, error)
+            return
+        session.check_cluster(response)
+        result = response.get("result", {})
+        # A token and a ticket are the revisions at which the claim got its state, also in a repeated response.
+        token = get_int(result.get("granted", {}), "token")
+        revision = token or get_int(result.get("queued", {}), "ticket")
+        with runtime.mutex:
+            claim.is_answered = True
+            if revision > claim.revision:
+                claim.note(revision, _State.HOLDING if token else _State.WAITING, token)
+            claim.table.judge(claim)
+
+    def _acquire_failed(self, claim: _Claim | None, error: Error) -> None:
+        may_repeat = is_temporary(error) or error.code == SESSION_NOT_FOUND
+        if may_repeat and not self._is_over:
+            if self._wait == math.inf and self._last_failure is None:
+                logger.warning("still trying to acquire %r: %s", self.spec.name, error)
+            self._runtime.closed.wait(retry_pause())
+        with self._runtime.mutex:
+            if claim:
+                claim.is_answered = True
+            if claim and claim is not self._claim:
+                # The request has ended, or has already queued again.
+                claim.table.judge(claim)
+            elif may_repeat:
+                self._last_failure = error
+                self._queue_again()
+            else:
+                self.fail(error)
+
+
+class Grant:
+    """A lock that has reached the program."""
+
+    def __init__(self, request: LockRequest, claim: _Claim, state: HoldState) -> None:
+        self._request = request
+        self._claim = claim
+        self.state = state
+        self.timeout = state.runtime.settings.timeout
+        # Whether the program released the lock while it still held it.
+        self.was_released = False
+
+    @property
+    def is_confirmed(self) -> bool:
+        """Whether the cluster is known to have removed the claim."""
+        return self._claim.state is _State.ABSENT
+
+    def release(self) -> Signal:
+        """Begins the release, and returns the signal of its end."""
+        with self.state.runtime.locked():
+            if self.state.valid_for():
+                self.was_released = True
+            self._request.abandon()
+        return self._claim.removed
+
+    def loss(self) -> NotHeld | None:
+        """Returns the error for a loss that the program did not cause by its own release."""
+        cause = self.state.cause
+        return None if cause is None or self.was_released else NotHeld(self.state.guard.name, cause)
+
+    def proclaim(self, value: Data, call: Call) -> None:
+        name = self.state.guard.name
+        if not self.state.valid_for():
+            raise NotHeld(name, self.state.cause or "unconfirmed")
+        held = {**self._claim.fields, "token": str(self.state.guard.token)}
+        try:
+            call.write("Locks/Proclaim", {"held": held, "metadata": encode(value)})
+        except Rejected as error:
+            if error.reason != "NOT_HELD" and error.code != SESSION_NOT_FOUND:
+                raise
+            raise NotHeld(name, self.state.cause or "unobserved") from error

@@ -1,0 +1,196 @@
+"""The clock, signals and background threads.
+
+No mutex exists at module level, and `threading`, `socket` and `time` are used through their attributes. So gevent may
+patch them after this package was imported, and a forked process inherits nothing that it must lock.
+"""
+
+import collections
+import contextlib
+import logging
+import math
+import random
+import threading
+import time
+from collections.abc import Callable
+from typing import Generic, TypeVar
+
+from ._errors import Error
+
+logger = logging.getLogger("oarlock")
+
+_Value = TypeVar("_Value")
+# The monotonic clock stops while the machine sleeps, but sessions expire meanwhile.
+_CLOCK = getattr(time, "CLOCK_BOOTTIME", None)
+# Longest single wait. The timeouts of locks and sockets use the monotonic clock, so waits read `now` again.
+WAIT_SLICE = 1.0
+_IDLE_TIMEOUT = 20.0
+# The program's seed must neither affect this package nor be consumed by it.
+_random = random.SystemRandom()
+
+
+def now() -> float:
+    return time.monotonic() if _CLOCK is None else time.clock_gettime(_CLOCK)
+
+
+def retry_pause() -> float:
+    return _random.uniform(0.025, 0.075)
+
+
+class Signal:
+    """An event with callbacks, for which both threads and tasks can wait.
+
+    It needs no mutex, because removing an item from a dict is atomic. So it works in signal handlers, in finalizers and
+    after a fork. A callback runs once, in any thread, and must not wait.
+    """
+
+    __slots__ = ("_callbacks", "is_set")
+
+    def __init__(self) -> None:
+        self.is_set = False
+        self._callbacks: dict[Callable[[], object], None] = {}
+
+    def set(self) -> None:
+        self.is_set = True
+        while True:
+            try:
+                callback, _ = self._callbacks.popitem()
+            except KeyError:
+                return
+            callback()
+
+    def clear(self) -> None:
+        """Resets a signal that has one waiter. The waiter calls this before it looks at the state."""
+        self.is_set = False
+
+    def subscribe(self, callback: Callable[[], object]) -> None:
+        self._callbacks[callback] = None
+        if self.is_set and self.unsubscribe(callback):
+            callback()
+
+    def unsubscribe(self, callback: Callable[[], object]) -> bool:
+        """Returns false if the callback was already taken to be called."""
+        return self._callbacks.pop(callback, False) is None
+
+    def wait(self, timeout: float | None = None) -> bool:
+        if self.is_set:
+            return True
+        deadline = math.inf if timeout is None else now() + timeout
+        waiter = threading.Lock()
+        waiter.acquire()
+        wake = waiter.release
+        try:
+            self.subscribe(wake)
+            while not self.is_set and (left := deadline - now()) > 0:
+                if waiter.acquire(timeout=min(left, WAIT_SLICE)):
+                    break
+            return self.is_set
+        finally:
+            self.unsubscribe(wake)
+
+
+class Outcome(Signal, Generic[_Value]):
+    """A signal that carries the result of background work. The first result counts."""
+
+    __slots__ = ("_results",)
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._results: list[_Value | BaseException] = []
+
+    def finish(self, result: _Value | BaseException) -> None:
+        if not self._results:
+            self._results.append(result)
+        self.set()
+
+    def run(self, function: Callable[[], _Value]) -> None:
+        try:
+            self.finish(function())
+        except Exception as error:
+            self.finish(error)
+
+    def result(self) -> _Value:
+        result = self._results[0]
+        if isinstance(result, Error):
+            raise result._copy() from result.__cause__
+        if isinstance(result, BaseException):
+            raise result
+        return result
+
+
+def start_thread(name: str, target: Callable[[], object]) -> None:
+    threading.Thread(target=target, name=f"oarlock-{name}", daemon=True).start()
+
+
+class Workers:
+    """A pool of daemon threads. `ThreadPoolExecutor` would delay the program's exit, and never shrinks.
+
+    The last thread stays until `close`, because no thread can be started while `atexit` functions run.
+    """
+
+    def __init__(self, name: str, size: int) -> None:
+        self._name = name
+        self._size = size
+        self._mutex = threading.RLock()
+        self._jobs: collections.deque[Callable[[], object]] = collections.deque()
+        self._idle: list[Signal] = []
+        self._count = 0
+        self._is_closed = False
+        self._is_abandoned = False
+
+    def submit(self, job: Callable[[], object]) -> None:
+        if self._is_abandoned:
+            return
+        with self._mutex:
+            self._jobs.append(job)
+            if self._idle:
+                self._idle.pop().set()
+                return
+            if self._count >= self._size:
+                return
+            self._count += 1
+        try:
+            start_thread(self._name, self._work)
+        except RuntimeError:
+            with self._mutex:
+                self._count -= 1
+                if self._count == 0:
+                    self._jobs.clear()
+                    raise
+
+    def close(self) -> None:
+        """Lets each thread end when no job is left."""
+        with self._mutex:
+            self._is_closed = True
+            while self._idle:
+                self._idle.pop().set()
+
+    def abandon(self) -> None:
+        """Drops all jobs without taking the mutex."""
+        self._is_abandoned = True
+        self._jobs.clear()
+
+    def _work(self) -> None:
+        while job := self._next_job():
+            try:
+                job()
+            except Exception:
+                logger.exception("a background job of the client failed")
+            # An idle thread must not keep the job's client alive.
+            del job
+
+    def _next_job(self) -> Callable[[], object] | None:
+        wake = Signal()
+        has_timed_out = False
+        while not self._is_abandoned:
+            with self._mutex:
+                with contextlib.suppress(ValueError):
+                    self._idle.remove(wake)
+                if self._jobs:
+                    return self._jobs.popleft()
+                if self._is_closed or (has_timed_out and self._count > 1):
+                    self._count -= 1
+                    return None
+                wake.clear()
+                self._idle.append(wake)
+            has_timed_out = not wake.wait(_IDLE_TIMEOUT)
+        return None

@@ -1,0 +1,170 @@
+"""Objects of the blocking client that stay open: watches, caches, memberships and registrations."""
+
+import dataclasses
+from collections.abc import Callable
+from typing import Any, Generic, Self, TypeVar
+
+from ._concurrency import Outcome, now
+from ._ephemeral import EphemeralKey
+from ._pool import DRAIN_TIMEOUT, PoolMember
+from ._readers import CacheReader, Reader, ResolverReader, RoutesReader
+from ._registry import Health, Instance, encode_instance, parse_health
+from ._stream import Stream
+from ._types import Event, Leader
+from ._views import View
+from ._wire import Data
+
+_Item = TypeVar("_Item")
+_View = TypeVar("_View", bound=View)
+
+
+def _wait_for_start(started: Outcome[None], undo: Callable[[], object]) -> None:
+    try:
+        started.wait()
+        started.result()
+    except BaseException:
+        undo()
+        raise
+
+
+class _Closing:
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *exc_info: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        raise NotImplementedError
+
+
+class _Iterator(_Closing, Generic[_Item]):
+    def __init__(self, stream: Stream[_Item]) -> None:
+        self._stream = stream
+        stream.start()
+
+    def __repr__(self) -> str:
+        return f"<oarlock.{type(self).__name__} {self._stream}>"
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> _Item:
+        return next(self._stream)
+
+    def close(self) -> None:
+        """Ends the iteration, also if another thread waits in it."""
+        self._stream.close()
+
+
+class Watch(_Iterator[list[Event]]):
+    """An iterator over the changes below a prefix. Each item is the list of the events of one revision."""
+
+
+class Observation(_Iterator[Leader | None]):
+    """An iterator over the leaders of an election. None stands for a vacancy."""
+
+
+class _Follower(Reader[_View], _Closing):
+    def __init__(self, view: _View) -> None:
+        super().__init__(view)
+        _wait_for_start(view.start(), view.close)
+
+    def wait_for_change(self, after: int, timeout: float | None = None) -> bool:
+        """Waits until `revision` is above ``after``. Returns False if the timeout passes first."""
+        deadline = now() + (float("inf") if timeout is None else timeout)
+        while self.revision <= after and now() < deadline:
+            self._view.changed_after(after).wait(deadline - now())
+        return self.revision > after
+
+    def close(self) -> None:
+        """Stops following the cluster. Later reads raise `Closed`."""
+        self._view.close()
+
+
+class Cache(CacheReader, _Follower[Any]):
+    """A read-only mapping from the keys below a prefix to their records, which follows the cluster.
+
+    Reads never wait. During an outage they return the last known state.
+    """
+
+
+class Routes(RoutesReader, _Follower[Any]):
+    """The owners of a pool's shards, which follow the cluster. During an outage it has the last known state."""
+
+
+class Resolver(ResolverReader, _Follower[Any]):
+    """The instances of a service, which follow the cluster. Iterating yields the usable ones."""
+
+
+class Membership(_Closing):
+    """The membership of an instance in a pool. Leaving its ``with`` block calls `leave`."""
+
+    def __init__(self, member: PoolMember) -> None:
+        self._member = member
+        _wait_for_start(member.start(), lambda: member.leave(0))
+
+    def __repr__(self) -> str:
+        return f"<oarlock.Membership {self._member}>"
+
+    @property
+    def is_member(self) -> bool:
+        """Whether the instance is in the pool, as far as the client knows."""
+        return self._member.is_member
+
+    def leave(self, drain: float = DRAIN_TIMEOUT) -> None:
+        """Moves the shards to other members for up to ``drain`` seconds, stops the remaining work, and leaves.
+
+        If the cluster or ``work`` takes more than twice the client's timeout beyond that, the call returns, and the
+        client finishes in the background.
+        """
+        left, limit = self._member.leave(drain)
+        left.wait(limit)
+
+    def close(self) -> None:
+        """Calls `leave`."""
+        self.leave()
+
+
+class _OwnedKey(_Closing):
+    def __init__(self, key: EphemeralKey) -> None:
+        self._key = key
+        _wait_for_start(key.start(), key.close)
+
+    def __repr__(self) -> str:
+        return f"<oarlock.{type(self).__name__} {self._key.key!r}>"
+
+    def close(self) -> None:
+        """Deletes the key, unless somebody else has taken it over. After the timeout, the client keeps trying."""
+        self._key.close().wait(self._key.timeout)
+
+    def _write(self, value: Data) -> None:
+        written = self._key.set(value)
+        written.wait(self._key.timeout)
+        self._key.check_written(written)
+
+
+class Ephemeral(_OwnedKey):
+    """A key that exists while this client lives. Leaving its ``with`` block deletes it."""
+
+    def set(self, value: Data) -> None:
+        """Replaces the value.
+
+        Raises:
+            Unknown: The timeout has passed. The client keeps trying.
+            Rejected: Somebody else has taken the key over.
+        """
+        self._write(value)
+
+
+class Registration(_OwnedKey):
+    """A registered instance of a service. Leaving its ``with`` block deregisters it."""
+
+    def __init__(self, key: EphemeralKey, instance: Instance) -> None:
+        super().__init__(key)
+        self._instance = instance
+
+    def set_health(self, health: Health | str, reason: str = "") -> None:
+        """Changes the health, for example to ``"draining"`` before a shutdown. Raises like `Ephemeral.set`."""
+        instance = dataclasses.replace(self._instance, health=parse_health(health), health_reason=reason)
+        self._write(encode_instance(instance))

@@ -1,0 +1,156 @@
+"""Calls that need no session: keys, tokens, coverage and the leader of an election."""
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from ._concurrency import now
+from ._errors import Closed, Compacted, Error, Invalid, Unknown
+from ._transport import Call
+from ._txn import (
+    Add,
+    Compare,
+    Get,
+    ModRevision,
+    Operation,
+    Put,
+    TxnResult,
+    encode_compare,
+    encode_operation,
+    parse_result,
+)
+from ._types import CasResult, Guard, GuardLike, Leader, Record, Records, encode_guard, parse_record
+from ._wire import (
+    Data,
+    Json,
+    encode,
+    get_bytes,
+    get_int,
+    integer,
+    key_range,
+    prefix_range,
+    revision_of,
+    to_bytes,
+    to_name,
+)
+
+_PAGE_BYTES = 1 << 20
+# Time for which the server waits in one request. It is below that of an attempt, so the member does not seem stuck.
+_COVERAGE_WAIT_MS = 500
+
+
+@dataclass(frozen=True, slots=True)
+class WriteOptions:
+    guard: GuardLike | None
+    covered: bool
+    idempotency_key: Data | None
+
+
+def _write(call: Call, method: str, request: Json, options: WriteOptions) -> Json:
+    key = None if options.idempotency_key is None else to_bytes(options.idempotency_key)
+    if key == b"":
+        raise Invalid("idempotency_key is empty")
+    response = call.write(method, request, key, [] if options.guard is None else [encode_guard(options.guard)])
+    if options.covered and response.get("header", {}).get("several_sites"):
+        try:
+            wait_until_covered(call.renewed(), revision_of(response))
+        except Closed:
+            raise _not_covered(revision_of(response), "the client is closed") from None
+    return response
+
+
+def get(call: Call, key: Data) -> Record | None:
+    return next(map(parse_record, call.read("Kv/Range", {"range": key_range(key)}).get("records", [])), None)
+
+
+def read_prefix(call: Call, prefix: Data) -> Records:
+    whole = prefix_range(prefix)
+    records: list[Record] = []
+    revision = 0
+    while True:
+        rest = {**whole, "key": encode(records[-1].key + b"\0")} if records else whole
+        try:
+            page = call.read("Kv/Range", {"range": rest, "revision": str(revision), "byte_budget": str(_PAGE_BYTES)})
+        except Compacted:
+            # The first page's revision is gone. The read begins again, within what is left of this page's time.
+            records.clear()
+            revision = 0
+            continue
+        revision = revision or revision_of(page)
+        records.extend(map(parse_record, page.get("records", [])))
+        if not page.get("more"):
+            return Records(tuple(records), revision)
+        call = call.renewed()
+
+
+def put(call: Call, key: Data, value: Data, options: WriteOptions) -> int:
+    return revision_of(_write(call, "Kv/Put", {"key": encode(key), "value": encode(value)}, options))
+
+
+def delete(call: Call, key: Data, options: WriteOptions, *, prefix: bool) -> int:
+    keys = prefix_range(key) if prefix else key_range(key)
+    return get_int(_write(call, "Kv/Delete", {"range": keys}, options), "deleted")
+
+
+def txn(
+    call: Call,
+    when: Iterable[Compare],
+    then: Iterable[Operation],
+    otherwise: Iterable[Operation],
+    options: WriteOptions,
+) -> TxnResult:
+    body = {
+        "compare": [encode_compare(compare) for compare in when],
+        "then": [encode_operation(operation) for operation in then],
+        "otherwise": [encode_operation(operation) for operation in otherwise],
+    }
+    return parse_result(_write(call, "Kv/Txn", {"txn": body}, options), body["then"], body["otherwise"])
+
+
+def cas(call: Call, key: Data, mod_revision: int, value: Data, options: WriteOptions) -> CasResult:
+    result = txn(call, [ModRevision(key) == mod_revision], [Put(key, value)], [Get(key)], options)
+    if result.succeeded:
+        return CasResult(True, result.revision)
+    current = get(call.renewed(), key) if result.results is None else result.results[0]
+    assert not isinstance(current, int), "the result of a read is a record"
+    return CasResult(False, result.revision, current)
+
+
+def add(call: Call, key: Data, delta: int, options: WriteOptions) -> int:
+    result = txn(call, [], [Add(key, delta)], [], options)
+    if not result.results or not isinstance(result.results[0], int):
+        raise Invalid(f"idempotency_key names another write, which happened at revision {result.revision}")
+    return result.results[0]
+
+
+def check_token(call: Call, guard: GuardLike) -> bool:
+    return bool(call.read("Kv/CheckToken", {"guard": encode_guard(guard)}).get("current"))
+
+
+def wait_until_covered(call: Call, revision: int) -> None:
+    request = {"revision": integer("revision", revision), "timeout_ms": _COVERAGE_WAIT_MS}
+    while now() < call.deadline:
+        try:
+            coverage = call.repeatable("Sites/WaitUntilCovered", request).get("coverage")
+        except Closed:
+            raise
+        except Error as error:
+            raise _not_covered(revision, error.message) from error
+        if coverage == "COVERED":
+            return
+        if coverage == "LOST":
+            raise Unknown(f"rewound: a failover has lost revision {revision}")
+    raise _not_covered(revision, "a site is behind or silent")
+
+
+def _not_covered(revision: int, reason: str) -> Unknown:
+    return Unknown(f"revision {revision} is written, but a failover may still lose it: {reason}")
+
+
+def leader(call: Call, name: Data) -> tuple[Leader | None, int]:
+    """Returns the leader of an election, and the revision that was read."""
+    response = call.read("Locks/Describe", {"name": encode(name)})
+    holders = response.get("described", {}).get("holders")
+    if not holders:
+        return None, revision_of(response)
+    guard = Guard("election", to_name(name), get_int(holders[0]["state"]["holding"], "token"))
+    return Leader(get_bytes(holders[0], "metadata"), guard), revision_of(response)

@@ -1,0 +1,58 @@
+"""The login token that all calls and streams of a client share."""
+
+import contextlib
+import threading
+from collections.abc import Callable
+
+from ._concurrency import Outcome, now
+from ._errors import Error, Invalid, is_temporary
+from ._settings import LoginSettings, checked_token
+from ._wire import Json
+
+# The token of a client that has not logged in yet. It keeps the member from using the name in its certificate.
+_PENDING = "login-pending"
+# Seconds for which a refused password is not sent again. Checking one costs a member tens of milliseconds of CPU time.
+_REFUSED_FOR = 1.0
+
+
+class Login:
+    def __init__(self, settings: LoginSettings, log_in: Callable[[Json], Json]) -> None:
+        self._settings = settings
+        self._log_in = log_in
+        self._mutex = threading.RLock()
+        self._renewal: Outcome[None] | None = None
+        self._refused_until = 0.0
+        self.token = _PENDING if settings.user or settings.token_file else ""
+        if settings.token or settings.token_file:
+            # The file may still be created before a token is needed.
+            with contextlib.suppress(Invalid):
+                self.token = settings.read_token()
+
+    def renew(self, refused: str, refusal: Error, run: Callable[[Callable[[], None]], None]) -> Outcome[None]:
+        """Replaces a refused token, by a job that is passed to `run`. Callers share a renewal that is under way."""
+        renewal = Outcome[None]()
+        with self._mutex:
+            if self.token != refused:
+                renewal.finish(None)
+                return renewal
+            if self._renewal and (not self._renewal.is_set or now() < self._refused_until):
+                return self._renewal
+            run(lambda: renewal.run(lambda: self._replace_token(refusal)))
+            self._renewal = renewal
+        return renewal
+
+    def _replace_token(self, refusal: Error) -> None:
+        if not self._settings.user:
+            token = self._settings.read_token() if self._settings.token_file else self.token
+            if token == self.token:
+                raise refusal._copy()
+            self.token = token
+            return
+        try:
+            response = self._log_in({"name": self._settings.user, "password": self._settings.read_password()})
+        except Error as error:
+            if not is_temporary(error):
+                self._refused_until = now() + _REFUSED_FOR
+            raise
+        # The token is empty while authentication is off.
+        self.token = checked_token(response.get("token") or _PENDING)

@@ -1,0 +1,82 @@
+"""Reads of caches, routes and resolvers. They never wait, so the blocking client and the asyncio client share them."""
+
+from collections.abc import ItemsView, Iterator, Mapping, ValuesView
+from typing import Generic, TypeVar
+
+from ._registry import Instance
+from ._types import Owner, Record
+from ._views import CacheView, ResolverView, RoutesView, View
+from ._wire import Data, to_bytes, to_name
+
+_View = TypeVar("_View", bound=View)
+
+
+class Reader(Generic[_View]):
+    def __init__(self, view: _View) -> None:
+        self._view = view
+
+    def __repr__(self) -> str:
+        view = self._view
+        return f"<{type(self).__module__}.{type(self).__name__} {view.name!r} revision={view.revision}>"
+
+    @property
+    def revision(self) -> int:
+        """The revision of the content."""
+        with self._view.reading():
+            return self._view.revision
+
+
+class CacheReader(Reader[CacheView], Mapping[Data, Record]):
+    def __getitem__(self, key: Data) -> Record:
+        with self._view.reading():
+            return self._view.records[to_bytes(key)]
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self.snapshot())
+
+    def __len__(self) -> int:
+        with self._view.reading():
+            return len(self._view.records)
+
+    def items(self) -> ItemsView[bytes, Record]:
+        """Returns the items of a `snapshot`."""
+        return self.snapshot().items()
+
+    def values(self) -> ValuesView[Record]:
+        """Returns the records of a `snapshot`."""
+        return self.snapshot().values()
+
+    def snapshot(self) -> dict[bytes, Record]:
+        """Returns a copy of the content at one revision, ordered by key."""
+        with self._view.reading():
+            records = self._view.records.copy()
+        return dict(sorted(records.items()))
+
+
+class RoutesReader(Reader[RoutesView]):
+    @property
+    def slots(self) -> int:
+        """The number of shards; 0 if the shards have names."""
+        with self._view.reading():
+            return self._view.slots
+
+    def owner(self, shard: Data | int) -> Owner | None:
+        """Returns the owner of a shard, given by name or slot number, or None if it has none now."""
+        with self._view.reading():
+            return self._view.owner(str(shard) if isinstance(shard, int) else to_name(shard))
+
+    def snapshot(self) -> dict[str, Owner | None]:
+        """Returns all shards with their owners, at one revision."""
+        with self._view.reading():
+            return {shard: self._view.owner(shard) for shard in self._view.shards}
+
+
+class ResolverReader(Reader[ResolverView]):
+    def __iter__(self) -> Iterator[Instance]:
+        return iter(self.instances())
+
+    def instances(self, *, include_unusable: bool = False) -> list[Instance]:
+        """Returns the instances that may get new work, ordered by name; on request also draining and critical ones."""
+        with self._view.reading():
+            instances = self._view.instances.copy()
+        return [instance for _, instance in sorted(instances.items()) if include_unusable or instance.is_usable]

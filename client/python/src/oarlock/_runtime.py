@@ -1,0 +1,207 @@
+"""The state of a client within one process: its threads, connections and session, and their end."""
+
+import contextlib
+import os
+import sys
+import threading
+import weakref
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Protocol
+
+from ._concurrency import Outcome, Signal, Workers, logger, now, start_thread
+from ._errors import Error, NotProposed, closed_error
+from ._session import Session
+from ._settings import Settings
+from ._transport import Call, Transport
+
+if TYPE_CHECKING:
+    from ._claims import ClaimTable
+    from ._ephemeral import EphemeralKey
+    from ._pool import PoolMember
+
+
+class Resource(Protocol):
+    def client_closed(self) -> None:
+        """Ends the resource without I/O. Runs under the runtime's mutex."""
+
+
+_runtimes: set["weakref.ref[Runtime]"] = set()
+
+
+def _abandon_inherited_runtimes() -> None:
+    for reference in _runtimes.copy():
+        if runtime := reference():
+            runtime.check_process()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_abandon_inherited_runtimes)
+
+
+class Runtime:
+    """Everything that a forked process must not use.
+
+    One mutex protects the session, its claims, shards and keys. Nobody holds it while waiting for the network or
+    running the program's code. It is reentrant, because a signal handler or a finalizer may call the client.
+    """
+
+    def __init__(self, core: "Core") -> None:
+        self._core = weakref.ref(core)
+        self.settings = core.settings
+        self.transport = Transport(core.settings)
+        self.mutex = threading.RLock()
+        self.closed = Signal()
+        self.is_abandoned = False
+        # Separate pools, so that no release queues behind acquisitions, or behind the calls of asyncio tasks.
+        self.acquirers = Workers("acquire", 8)
+        self.background = Workers("background", 8)
+        self.callers = Workers("call", 16)
+        self.claims: ClaimTable | None = None
+        self.pool_members: dict[tuple[str, str], PoolMember] = {}
+        self.ephemeral_keys: dict[bytes, EphemeralKey] = {}
+        # Each resource keeps the client alive, so that `Client().lock("a")` stays held.
+        self._resources: dict[Resource, Core | None] = {}
+        # The end of each call of `work` that has not returned.
+        self.running_work: set[Signal] = set()
+        self._session: Session | None = None
+        self._opening: Outcome[Session] | None = None
+        _runtimes.add(weakref.ref(self, _runtimes.discard))
+
+    def attach(self, resource: Resource) -> None:
+        with self.locked():
+            if self.closed.is_set:
+                raise closed_error()
+            self._resources[resource] = self._core()
+
+    def detach(self, resource: Resource) -> None:
+        self._resources.pop(resource, None)
+
+    def locked(self) -> contextlib.AbstractContextManager[object]:
+        """Returns the mutex for a call of the program, which may come from a forked process."""
+        self.check_process()
+        return self.mutex
+
+    def check_process(self) -> None:
+        """Drops everything in a forked process, and during the interpreter's exit: the threads are gone then.
+
+        Servers such as uWSGI fork without running Python's hooks, so calls check the process id, too.
+        """
+        if self.is_abandoned or not (self.transport.is_inherited or sys.is_finalizing()):
+            return
+        self.is_abandoned = True
+        # A thread that no longer runs may hold the old mutex.
+        self.mutex = threading.RLock()
+        for workers in (self.acquirers, self.background, self.callers):
+            workers.abandon()
+        self.transport.abandon()
+        self._end("forked" if self.transport.is_inherited else "closed")
+
+    def session(self) -> Session:
+        """Returns the session, and opens one if there is none. Only background threads call this."""
+        with self.mutex:
+            if self.closed.is_set:
+                raise closed_error()
+            if self._session and not self._session.ended.is_set:
+                return self._session
+            opening = self._opening
+            if opening is None or opening.is_set:
+                started = opening = Outcome[Session]()
+                start_thread("open", lambda: started.run(self._open_session))
+                self._opening = opening
+        if not opening.wait(2 * self.settings.timeout):
+            raise NotProposed("no session was opened in time", "TIMED_OUT")
+        return opening.result()
+
+    def _open_session(self) -> Session:
+        session = Session.open(self)
+        with self.mutex:
+            if self.closed.is_set:
+                # The session owns nothing, and expires by itself.
+                raise closed_error()
+            self._session = session
+            session.start()
+        # This starts a thread that stays, for releases in `atexit` functions.
+        self.background.submit(lambda: logger.debug("opened session %d", session.id))
+        return session
+
+    def close(self) -> Callable[[], None] | None:
+        """Ends everything within the process. Returns a function that tells the cluster, if that is needed."""
+        with self.locked():
+            if self.closed.is_set:
+                return None
+            session = self._session
+            is_alive = session is not None and not session.ended.is_set
+            is_inside_work = any(member.is_inside_job() for member in self.pool_members.values())
+            self._end("closed")
+        self.transport.close()
+        for workers in (self.acquirers, self.background, self.callers):
+            workers.close()
+        if session is None or not is_alive:
+            return None
+        return lambda: self._close_session(session, 0 if is_inside_work else self.settings.timeout)
+
+    def _end(self, cause: str) -> None:
+        self.closed.set()
+        if self._session:
+            self._session.end(cause)
+        if self._opening:
+            self._opening.finish(closed_error())
+        for resource in self._resources.copy():
+            resource.client_closed()
+        self._resources.clear()
+
+    def _close_session(self, session: Session, wait_for_work: float) -> None:
+        # Closing the session hands its shards to other members at once, so their work must have returned.
+        deadline = now() + wait_for_work
+        if not all(ended.wait(deadline - now()) for ended in self.running_work.copy()):
+            logger.debug("work on a shard is still running, so session %d is left to expire", session.id)
+            return
+        transport = self.transport.successor()
+        try:
+            # Soon after its validity, the session expires anyway.
+            session.close(transport.call(min(self.settings.timeout, max(session.valid_until - now(), 0) + 1)))
+        except Error as error:
+            logger.debug("session %d is left to expire: %s", session.id, error)
+        finally:
+            transport.close()
+
+
+class Core:
+    """The part of a client that survives a fork. It creates a runtime at the first call in each process."""
+
+    def __init__(self, settings: Settings) -> None:
+        self.settings = settings
+        self.is_closed = False
+        # At most one item. `setdefault` is atomic, so no mutex is needed.
+        self._runtimes: dict[int, Runtime] = {}
+
+    def __del__(self) -> None:
+        # Nothing is held any more, because each resource keeps this object alive. The session is left to expire.
+        self.close()
+
+    def runtime(self) -> Runtime:
+        if self.is_closed or sys.is_finalizing():
+            raise closed_error()
+        pid = os.getpid()
+        runtime = self._runtimes.get(pid)
+        if runtime is None:
+            runtime = self._runtimes.setdefault(pid, Runtime(self))
+            for other in self._runtimes.copy().keys() - {pid}:
+                if inherited := self._runtimes.pop(other, None):
+                    inherited.check_process()
+        if self.is_closed:
+            # `close` has run in between, and may have missed the new runtime.
+            runtime.close()
+            raise closed_error()
+        return runtime
+
+    def transport(self) -> Transport:
+        return self.runtime().transport
+
+    def call(self) -> Call:
+        return self.transport().call()
+
+    def close(self) -> Callable[[], None] | None:
+        self.is_closed = True
+        finishers = [runtime.close() for runtime in self._runtimes.copy().values()]
+        return next(filter(None, finishers), None)

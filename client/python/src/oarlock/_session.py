@@ -1,0 +1,179 @@
+"""The session: its keep-alives, the time for which it is certainly alive, and what depends on that.
+
+Methods that change state need the runtime's mutex, unless they take it themselves.
+"""
+
+import logging
+import os
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Self
+
+from ._concurrency import Signal, logger, now, retry_pause, start_thread
+from ._errors import Error, is_temporary
+from ._transport import Call
+from ._types import Guard
+from ._wire import Json, cluster_of, get_int, milliseconds
+
+if TYPE_CHECKING:
+    from ._runtime import Runtime
+
+SESSION_NOT_FOUND = "SESSION_NOT_FOUND"
+# Seconds between attempts after an error that only an operator can repair, such as a missing permission.
+ERROR_PAUSE = 1.0
+# Longest sleep of the timer. It is the delay with which a loss is reported after the machine has slept.
+_TIMER_SLICE = 0.25
+
+
+class Session:
+    def __init__(self, runtime: "Runtime", opened: Json) -> None:
+        self.runtime = runtime
+        self.id = get_int(opened, "session")
+        self.secret = str(opened.get("secret", ""))
+        self._timeout = get_int(opened, "timeout_ms") / 1000
+        self._cluster = cluster_of(opened)
+        # Only a keep-alive gives validity, because after a failover the cluster promises nothing for a while.
+        self.valid_until = 0.0
+        self._was_valid = False
+        self.holds: set[HoldState] = set()
+        # Called under the mutex when validity returns.
+        self.on_valid: set[Callable[[], None]] = set()
+        self.ended = Signal()
+
+    @classmethod
+    def open(cls, runtime: "Runtime") -> Self:
+        # If a response is lost, its session owns nothing and expires.
+        request = {"timeout_ms": milliseconds("session_timeout", runtime.settings.session_timeout)}
+        return cls(runtime, runtime.transport.call().repeatable("Sessions/Open", request))
+
+    def start(self) -> None:
+        try:
+            start_thread("timer", self._report_losses)
+            start_thread("keep-alive", self._keep_alive)
+        except RuntimeError:
+            self.end("closed")
+            raise
+
+    def close(self, call: Call) -> None:
+        call.repeatable("Sessions/Close", {"session": str(self.id), "secret": self.secret})
+
+    def valid_for(self) -> float:
+        """Reads the clock, and returns the seconds for which the session is certainly alive."""
+        if self.ended.is_set:
+            return 0
+        left = self.valid_until - now()
+        if left > 0:
+            return left
+        if self._was_valid:
+            self._was_valid = False
+            self._lose_holds("unconfirmed")
+            self._warn("the cluster has not confirmed session %d in time; its locks and shards count as lost", self.id)
+        return 0
+
+    def end(self, cause: str) -> None:
+        with self.runtime.mutex:
+            if self.ended.is_set:
+                return
+            self._lose_holds(cause)
+            self.ended.set()
+            if cause == "expired":
+                self._warn("session %d has expired", self.id)
+
+    def check_cluster(self, message: Json) -> None:
+        """Ends the session if a message comes from another site's timeline, which may lack the session's locks."""
+        if cluster_of(message) not in (0, self._cluster):
+            self.end("expired")
+
+    def check_error(self, error: Error) -> None:
+        if error.code == SESSION_NOT_FOUND:
+            self.end("expired")
+
+    def write_until_decided(
+        self, method: str, request: Json, on_failure: Callable[[Error], None] | None = None
+    ) -> Json:
+        """Repeats a write until it succeeds, fails for good, or the session ends.
+
+        All copies have one idempotency key, so none can take effect after this has returned or was rejected.
+        """
+        key = os.urandom(16)
+        while True:
+            try:
+                return self.runtime.transport.call(cancelled=self.ended).write(method, request, key)
+            except Error as error:
+                self.check_error(error)
+                if self.ended.is_set or not is_temporary(error):
+                    raise
+                if on_failure:
+                    on_failure(error)
+            self.ended.wait(retry_pause())
+
+    def _lose_holds(self, cause: str) -> None:
+        for hold in self.holds.copy():
+            hold.lose(cause)
+
+    def _warn(self, message: str, *arguments: object) -> None:
+        # Log handlers are the program's code, and may block.
+        self.runtime.background.submit(lambda: logger.log(logging.WARNING, message, *arguments))
+
+    def _report_losses(self) -> None:
+        while not self.ended.is_set:
+            with self.runtime.mutex:
+                left = self.valid_for()
+            self.ended.wait(min(left or _TIMER_SLICE, _TIMER_SLICE))
+
+    def _keep_alive(self) -> None:
+        due = now()
+        while not self.ended.is_set:
+            if now() < due:
+                self.ended.wait(min(due - now(), _TIMER_SLICE))
+                continue
+            sent = now()
+            if sent - due > self._timeout / 6:
+                reason = "the process was paused, or a thread or greenlet did not yield"
+                self._warn("a keep-alive starts %.1f s late: %s", sent - due, reason)
+            is_confirmed = self._send_keep_alive(sent)
+            due = max(sent + self._timeout / 3, now()) if is_confirmed else now() + self._timeout / 20
+
+    def _send_keep_alive(self, sent: float) -> bool:
+        try:
+            call = self.runtime.transport.call(self._timeout / 6, self.ended)
+            response = call.once("Sessions/KeepAlive", {"session": str(self.id)})
+        except Error as error:
+            self.check_error(error)
+            return False
+        self.check_cluster(response)
+        valid_for = get_int(response, "valid_for_ms") / 1000
+        with self.runtime.mutex:
+            # If validity has run out before this response, holds are lost, even if the timer has not noticed yet.
+            self.valid_for()
+            self.valid_until = max(self.valid_until, sent + valid_for)
+            if not self._was_valid and self.valid_until > now() and not self.ended.is_set:
+                self._was_valid = True
+                for callback in self.on_valid.copy():
+                    callback()
+        return valid_for > 0
+
+
+class HoldState:
+    """Whether a lock, lead or shard is held. Create it under the mutex, while the session is valid."""
+
+    def __init__(self, session: Session, guard: Guard) -> None:
+        self.runtime = session.runtime
+        self._session = session
+        self.guard = guard
+        self.cause: str | None = None
+        self.lost = Signal()
+        session.holds.add(self)
+
+    def valid_for(self) -> float:
+        with self.runtime.locked():
+            left = self._session.valid_for()
+            if not left:
+                # The session has reported this already, unless an interrupt or a fork has cut that short.
+                self.lose("forked" if self.runtime.is_abandoned else "unconfirmed")
+            return 0 if self.cause else left
+
+    def lose(self, cause: str) -> None:
+        if self.cause is None:
+            self.cause = cause
+        self._session.holds.discard(self)
+        self.lost.set()

@@ -1,0 +1,166 @@
+"""Streams from the cluster, which resume at another member after a failure or silence."""
+
+import collections
+from collections.abc import Callable
+from typing import ClassVar, Generic, Self, TypeVar
+
+from ._concurrency import Signal, now, retry_pause
+from ._errors import Error, closed_error, is_temporary, needs_login
+from ._http import Connection
+from ._transport import Call, OpenStream, Transport, lost_connection, read_message
+from ._wire import Json
+
+_Item = TypeVar("_Item")
+
+
+class Stream(Generic[_Item]):
+    """An iterator that reads from its connection only when it has no item left. It has no thread of its own.
+
+    One thread or task iterates, and any may call `close`. The iterator raises the first error that is not temporary.
+    """
+
+    method: ClassVar[str]
+    # Seconds without a message after which the member counts as failed.
+    silence_limit: ClassVar[float] = 5.0
+
+    def __init__(self, current_transport: Callable[[], Transport]) -> None:
+        self._link: _Link | None = None
+        self.current_transport = current_transport
+        self.items: collections.deque[_Item] = collections.deque()
+        self.closed = Signal()
+        self.pause = 0.0
+
+    def __del__(self) -> None:
+        self.disconnect()
+
+    def request(self, call: Call) -> Json:
+        """Returns the request with which the stream begins, or resumes after the last message."""
+        raise NotImplementedError
+
+    def handle(self, message: Json) -> None:
+        """Appends the items of a message, and remembers where to resume."""
+        raise NotImplementedError
+
+    def can_resume(self, error: Error) -> bool:
+        return is_temporary(error)
+
+    def close(self) -> None:
+        self.closed.set()
+        self.disconnect()
+
+    def disconnect(self) -> None:
+        link, self._link = self._link, None
+        if link:
+            link.close()
+
+    @property
+    def connection(self) -> Connection | None:
+        link = self._link
+        if link and link.transport.is_inherited:
+            self.disconnect()
+            return None
+        return link.stream.connection if link else None
+
+    def start(self, call: Call | None = None) -> None:
+        """Connects. Raises also a temporary error, when the call's timeout has passed."""
+        self.disconnect()
+        call = call or self.current_transport().call(cancelled=self.closed)
+        link = _Link(call.transport, call.open_stream(self.method, self.request(call)))
+        try:
+            self.handle(link.stream.first_message)
+            self._link = link
+        except BaseException:
+            link.close()
+            raise
+        if self.closed.is_set:
+            self.disconnect()
+
+    def resume(self, call: Call | None = None) -> None:
+        """Connects, or returns without a connection after a temporary error."""
+        self.pause = retry_pause()
+        try:
+            self.start(call)
+        except Error as error:
+            if not self.closed.is_set and not self.can_resume(error):
+                raise
+
+    def receive(self, deadline: float, silent_at: float) -> bool:
+        """Handles the next message or failure. Returns false if there was none by the deadline."""
+        link = self._link
+        if link is None:
+            return True
+        try:
+            with link.stream.connection as connection:
+                self.handle(read_message(connection, deadline))
+        except OSError as error:
+            if isinstance(error, TimeoutError) and now() < silent_at:
+                return False
+            self._failed(link, lost_connection(link.stream.choice.endpoint, error))
+        except Error as error:
+            self._failed(link, error)
+        except BaseException:
+            # An interrupt may have left half a message in the connection.
+            self.disconnect()
+            raise
+        return True
+
+    def has_ended(self) -> bool:
+        """Returns whether the stream is closed. Raises `Closed` if the client is."""
+        if self.closed.is_set:
+            return True
+        if self.current_transport().closed.is_set:
+            raise closed_error()
+        return False
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> _Item:
+        while not self.has_ended():
+            if self.items:
+                return self.items.popleft()
+            if self.connection:
+                silent_at = now() + self.silence_limit
+                self.receive(silent_at, silent_at)
+            elif not self.closed.wait(self.pause):
+                self.resume()
+        raise StopIteration
+
+    def _failed(self, link: "_Link", error: Error) -> None:
+        was_interrupted = link.stream.connection.is_closed
+        self.disconnect()
+        self.pause = retry_pause()
+        # After `needs_login`, the next attempt is refused again, and logs in.
+        if was_interrupted or needs_login(error):
+            return
+        if not self.can_resume(error):
+            raise error
+        if is_temporary(error):
+            link.transport.failed(link.stream.choice, error)
+
+
+class _Link:
+    """The connection of a stream. It is closed when the client moves to another member."""
+
+    def __init__(self, transport: Transport, stream: OpenStream) -> None:
+        self.transport = transport
+        self.stream = stream
+        stream.choice.ended.subscribe(self.close)
+
+    def close(self) -> None:
+        self.stream.choice.ended.unsubscribe(self.close)
+        self.transport.connections.discard(self.stream.connection)
+
+
+class MessageStream(Stream[Json]):
+    """A stream whose first message has the whole state, so that it always resumes with the same request."""
+
+    def __init__(self, transport: Transport, request: Json) -> None:
+        super().__init__(lambda: transport)
+        self._request = request
+
+    def request(self, call: Call) -> Json:
+        return self._request
+
+    def handle(self, message: Json) -> None:
+        self.items.append(message)

@@ -1,0 +1,271 @@
+"""Copies of keys, instances and routes that a background thread keeps current."""
+
+import contextlib
+import os
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any
+
+from . import _kv
+from ._concurrency import Outcome, Signal, logger, start_thread
+from ._errors import Error, closed_error
+from ._registry import Instance, parse_instance, service_prefix
+from ._runtime import Core, Runtime
+from ._stream import MessageStream, Stream
+from ._transport import Call, Transport
+from ._types import Event, Owner, Record, parse_record
+from ._watch import WatchStream, events_by_revision
+from ._wire import Data, Json, encode, get_int, get_name, prefix_range, to_name
+
+
+class View:
+    """A copy that changes only under the runtime's mutex. In a forked process, its first read restarts it."""
+
+    def __init__(self, core: Core, name: Data) -> None:
+        self._core = core
+        self._runtime = core.runtime()
+        self.name = name
+        self.revision = 0
+        self._error: Error | None = None
+        self._stopped = Signal()
+        self._changed = Signal()
+        self._pid = os.getpid()
+
+    def start(self) -> Outcome[None]:
+        runtime = self._runtime
+        stopped = self._stopped
+        started = Outcome[None]()
+        runtime.attach(self)
+        stopped.subscribe(lambda: started.finish(self._error or closed_error()))
+        start_thread("view", lambda: self._run(runtime, started, stopped))
+        return started
+
+    def close(self) -> None:
+        with self._runtime.locked():
+            self._fail(closed_error("cache, resolver or routing table"))
+
+    def client_closed(self) -> None:
+        if self._runtime.is_abandoned:
+            self._stopped.set()
+        else:
+            self._fail(closed_error())
+
+    @contextlib.contextmanager
+    def reading(self) -> Iterator[None]:
+        if self._pid != os.getpid():
+            self._restart()
+        with self._runtime.locked():
+            if self._error:
+                raise self._error._copy()
+            yield
+
+    def changed_after(self, revision: int) -> Signal:
+        with self.reading():
+            if self.revision <= revision:
+                return self._changed
+        changed = Signal()
+        changed.set()
+        return changed
+
+    def follow(self, runtime: Runtime, started: Outcome[None], stopped: Signal) -> None:
+        """Loads the content, finishes `started`, and applies changes until `stopped`."""
+        raise NotImplementedError
+
+    def publish(self, revision: int) -> None:
+        self.revision = revision
+        changed, self._changed = self._changed, Signal()
+        changed.set()
+
+    def open(self, stream: Stream[Any], stopped: Signal) -> None:
+        stopped.subscribe(stream.close)
+        # Only the first start reports an outage. In a forked process, the view serves what it has inherited meanwhile.
+        if not self.revision:
+            stream.start()
+
+    def _restart(self) -> None:
+        runtime = self._core.runtime()
+        with runtime.mutex:
+            if self._pid != os.getpid() and not self._error:
+                self._runtime.check_process()
+                self._runtime = runtime
+                self._stopped = Signal()
+                self._pid = os.getpid()
+                self.start()
+
+    def _run(self, runtime: Runtime, started: Outcome[None], stopped: Signal) -> None:
+        try:
+            self.follow(runtime, started, stopped)
+        except Error as error:
+            if started.is_set and not stopped.is_set:
+                logger.error("stopped following %r: %s", self.name, error)
+            with runtime.mutex:
+                if not stopped.is_set:
+                    self._fail(error)
+        finally:
+            with runtime.mutex:
+                if not stopped.is_set:
+                    self._fail(Error(f"the thread that follows {self.name!r} has failed"))
+
+    def _fail(self, error: Error) -> None:
+        self._error = self._error or error
+        self._runtime.detach(self)
+        self._stopped.set()
+        self._changed.set()
+
+
+@dataclass(frozen=True, slots=True)
+class _Replacement:
+    records: list[Record] | tuple[Record, ...]
+    revision: int
+
+
+class _PrefixStream(WatchStream[_Replacement | list[Event]]):
+    def __init__(self, transport: Transport, prefix: Data) -> None:
+        super().__init__(lambda: transport, {"range": prefix_range(prefix), "resync": True})
+        self._prefix = prefix
+        self._pages: list[Record] = []
+
+    def request(self, call: Call) -> Json:
+        self._pages = []
+        if not self.next_revision:
+            records = _kv.read_prefix(call, self._prefix)
+            self.items.append(_Replacement(records.records, records.revision))
+            self.next_revision = records.revision + 1
+            # Many pages may have used up the call's time.
+            call.deadline = call.renewed().deadline
+        return super().request(call)
+
+    def handle(self, message: Json) -> None:
+        page = message.get("frame", {}).get("resync")
+        if page is None:
+            super().handle(message)
+            return
+        self._pages.extend(map(parse_record, page.get("records", [])))
+        if page.get("last"):
+            self.items.append(_Replacement(self._pages, get_int(page, "revision")))
+            self._pages = []
+            self.next_revision = get_int(page, "revision") + 1
+
+    def handle_events(self, events: Json) -> None:
+        self.items.extend(events_by_revision(events))
+
+
+class CacheView(View):
+    def __init__(self, core: Core, prefix: Data) -> None:
+        super().__init__(core, prefix)
+        prefix_range(prefix)
+        self.records: dict[bytes, Record] = {}
+
+    def follow(self, runtime: Runtime, started: Outcome[None], stopped: Signal) -> None:
+        stream = _PrefixStream(runtime.transport, self.name)
+        self.open(stream, stopped)
+        for item in stream:
+            if isinstance(item, _Replacement):
+                records = {record.key: record for record in item.records}
+                with runtime.mutex:
+                    self.replace(records)
+                    self.publish(item.revision)
+                started.finish(None)
+            else:
+                with runtime.mutex:
+                    for event in item:
+                        self.apply(event)
+                    self.publish(item[0].revision)
+
+    def replace(self, records: dict[bytes, Record]) -> None:
+        self.records = records
+
+    def apply(self, event: Event) -> None:
+        if event.deleted:
+            self.records.pop(event.key, None)
+        else:
+            self.records[event.key] = event.record
+
+
+class ResolverView(CacheView):
+    def __init__(self, core: Core, service: str) -> None:
+        super().__init__(core, service_prefix(service))
+        self.instances: dict[bytes, Instance] = {}
+
+    def replace(self, records: dict[bytes, Record]) -> None:
+        self.instances = {key: instance for key, record in records.items() if (instance := parse_instance(record))}
+
+    def apply(self, event: Event) -> None:
+        if not event.deleted and (instance := parse_instance(event.record)):
+            self.instances[event.key] = instance
+        else:
+            self.instances.pop(event.key, None)
+
+
+class _RouteStream(MessageStream):
+    method = "Pools/Route"
+    silence_limit = 15.0
+
+
+class RoutesView(View):
+    def __init__(self, core: Core, pool: Data) -> None:
+        super().__init__(core, to_name(pool))
+        self.slots = 0
+        # The instance and the epoch of each shard. The instance is empty if the shard has no owner.
+        self.shards: dict[str, tuple[str, int]] = {}
+        self._members: dict[str, Json] = {}
+
+    def owner(self, shard: str) -> Owner | None:
+        instance, epoch = self.shards.get(shard, ("", 0))
+        if not instance:
+            return None
+        member = self._members.get(instance, {})
+        return Owner(instance, member.get("address", ""), member.get("zone", ""), epoch)
+
+    def follow(self, runtime: Runtime, started: Outcome[None], stopped: Signal) -> None:
+        while not stopped.is_set:
+            stream = _RouteStream(runtime.transport, {"pool": encode(self.name)})
+            self.open(stream, stopped)
+            try:
+                for message in stream:
+                    with runtime.mutex:
+                        self._handle(message)
+                    started.finish(None)
+            except Error as error:
+                if error.reason != "POOL_NOT_FOUND":
+                    raise
+                # The pool was deleted while the stream was disconnected. It may be created again.
+                with runtime.mutex:
+                    self._replace({})
+                stopped.unsubscribe(stream.close)
+                stopped.wait(1)
+
+    def _handle(self, message: Json) -> None:
+        if "table" in message:
+            self._replace(message["table"])
+        elif "changes" in message:
+            if "founded" in message["changes"]:
+                self._replace(message["changes"]["founded"])
+            for change in message["changes"].get("changes", []):
+                self._apply(change)
+        else:
+            return
+        self.publish(get_int(message, "version"))
+
+    def _replace(self, table: Json) -> None:
+        self.slots = get_int(table, "slots")
+        self._members = {get_name(member, "instance"): member for member in table.get("members", [])}
+        self.shards = {get_name(route, "shard"): _owner_in(route) for route in table.get("shards", [])}
+
+    def _apply(self, change: Json) -> None:
+        if "member" in change:
+            self._members[get_name(change["member"], "instance")] = change["member"]
+        elif "member_gone" in change:
+            self._members.pop(get_name(change, "member_gone"), None)
+        elif "shard" in change:
+            self.shards.setdefault(get_name(change["shard"], "shard"), _owner_in(change["shard"]))
+        elif "shard_gone" in change:
+            self.shards.pop(get_name(change, "shard_gone"), None)
+        elif "owner" in change:
+            self.shards[get_name(change["owner"], "shard")] = _owner_in(change["owner"])
+        elif "pool_gone" in change:
+            self._replace({})
+
+
+def _owner_in(route: Json) -> tuple[str, int]:
+    return get_name(route, "instance"), get_int(route, "epoch")

@@ -1,0 +1,196 @@
+"""The driver for the asyncio client, with a task for each call."""
+
+import asyncio
+import contextlib
+import json
+import os
+import sys
+import time
+from collections.abc import Coroutine
+from typing import Any
+
+import oarlock
+import oarlock.aio
+
+from . import protocol
+from .protocol import CHECK_INTERVAL, Json, decode, emit
+
+
+class AsyncioDriver:
+    client: oarlock.aio.Client
+
+    def __init__(self) -> None:
+        self.named: dict[str, Any] = {}
+        self.releasing: dict[oarlock.aio.Lock, asyncio.Event] = {}
+        self.tasks: set[asyncio.Task[None]] = set()
+        self.cancellable: dict[int, asyncio.Task[None]] = {}
+
+    def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = asyncio.create_task(coroutine)
+        self.tasks.add(task)
+        task.add_done_callback(self.tasks.discard)
+        return task
+
+    async def answer(self, request: Json) -> None:
+        result: Json
+        try:
+            result = {"ok": await self.call(request) or {}}
+        except asyncio.CancelledError:
+            result = {"error": "Cancelled", "message": "cancelled"}
+        except Exception as error:
+            result = protocol.describe(error)
+        emit({"id": request["id"], **result})
+
+    async def call(self, request: Json) -> Json | None:
+        name = request["call"]
+        if name == "connect":
+            self.client = oarlock.aio.Client(**protocol.settings(request))
+        elif name == "close":
+            await self.client.close()
+        elif name in protocol.LOCK_CALLS:
+            lock = self.named[request["as"]] = await getattr(self.client, name)(**protocol.lock_arguments(request))
+            self.releasing[lock] = asyncio.Event()
+            self.spawn(self.check_until_release(request["as"], lock))
+            self.spawn(self.stay_in_block(request["as"], lock))
+            return {"token": lock.guard.token}
+        elif name in ("get", "range", "put", "delete", "add", "cas", "txn"):
+            return await self.call_keys(request)
+        elif "hold" in request:
+            return await self.call_hold(request, self.named[request["hold"]])
+        elif "as" in request:
+            self.named[request["as"]] = await self.open(request)
+        else:
+            return await self.call_other(request)
+        return None
+
+    async def call_keys(self, request: Json) -> Json | None:
+        client = self.client
+        options = protocol.write_options(request, self.named)
+        match request["call"]:
+            case "get":
+                return protocol.value_of(await client.get(decode(request["key"])))
+            case "range":
+                return protocol.records_of(await client.range(decode(request["prefix"])))
+            case "put":
+                return {"revision": await client.put(decode(request["key"]), decode(request["value"]), **options)}
+            case "delete":
+                return {"deleted": await client.delete(decode(request["key"]), **options)}
+            case "add":
+                return {"value": await client.add(decode(request["key"]), request["delta"], **options)}
+        return {"succeeded": (await client.txn(**protocol.txn_arguments(request), **options)).succeeded}
+
+    async def call_hold(self, request: Json, hold: oarlock.aio.Lock) -> Json | None:
+        match request["call"]:
+            case "check":
+                hold.check()
+            case "release":
+                self.releasing[hold].set()
+                await hold.release()
+            case "proclaim":
+                await hold.proclaim(decode(request["value"]))
+            case "check_token":
+                return {"valid": await self.client.check_token(hold)}
+            case unknown:
+                raise LookupError(unknown)
+        return None
+
+    async def open(self, request: Json) -> object:
+        client = self.client
+        match request["call"]:
+            case "watch":
+                return await client.watch(decode(request["prefix"]), request.get("after"))
+            case "observe":
+                return await client.observe(request["name"])
+            case "cache":
+                return await client.cache(decode(request["prefix"]))
+            case "resolve":
+                return await client.resolve(request["service"])
+            case "routes":
+                return await client.routes(request["pool"])
+            case "ephemeral":
+                return await client.ephemeral(decode(request["key"]), decode(request["value"]))
+            case "register":
+                return await client.register(**protocol.pick(request, "service", "instance", "address", "port"))
+            case "join_pool":
+                return await self.join_pool(request)
+        raise LookupError(request["call"])
+
+    async def call_other(self, request: Json) -> Json | None:
+        match request["call"]:
+            case "cancel":
+                self.cancellable[request["target"]].cancel()
+            case "block":
+                time.sleep(request["seconds"])
+            case "leader":
+                return protocol.value_of(await self.client.leader(request["name"]))
+            case "next":
+                return protocol.item_of(await anext(self.named[request["stream"]]))
+            case "read":
+                return protocol.read_view(self.named[request["view"]], request)
+            case "create_pool":
+                await self.client.create_pool(request["name"], request["slots"])
+            case "set_health":
+                await self.named[request["handle"]].set_health(request["health"])
+            case "leave":
+                await self.named[request["handle"]].close()
+            case unknown:
+                raise LookupError(unknown)
+        return None
+
+    async def check_until_release(self, name: str, lock: oarlock.aio.Lock) -> None:
+        while not self.releasing[lock].is_set():
+            protocol.report_validity(name, lock)
+            await asyncio.sleep(CHECK_INTERVAL)
+
+    async def stay_in_block(self, name: str, lock: oarlock.aio.Lock) -> None:
+        """Reports the cancellation of the block as the loss. Stays inside, because leaving would release the lock."""
+        if lock.cause:
+            emit({"notice": "lost", "hold": name, "cause": lock.cause})
+            return
+        with contextlib.suppress(oarlock.NotHeld):
+            async with lock:
+                try:
+                    await self.releasing[lock].wait()
+                except asyncio.CancelledError:
+                    emit({"notice": "lost", "hold": name, "cause": lock.cause})
+                    await self.releasing[lock].wait()
+
+    async def join_pool(self, request: Json) -> oarlock.aio.Membership:
+        async def report(name: str, shard: oarlock.aio.Shard, end: float) -> None:
+            while time.monotonic() < end:
+                protocol.report_validity(name, shard)
+                await asyncio.sleep(CHECK_INTERVAL)
+
+        async def work(shard: oarlock.aio.Shard) -> None:
+            name = f"{request['as']}/{shard.name}"
+            self.named[name] = shard
+            emit({"notice": "started", "hold": name, "token": shard.guard.token})
+            with contextlib.suppress(asyncio.CancelledError):
+                await report(name, shard, float("inf"))
+            end = time.monotonic() + request.get("linger", 0)
+            while time.monotonic() < end:
+                with contextlib.suppress(asyncio.CancelledError):
+                    await report(name, shard, end)
+            emit({"notice": "stopped", "hold": name, "cause": shard.cause})
+
+        async def prepare(shard: str) -> None:
+            emit({"notice": "prepared", "hold": f"{request['as']}/{shard}"})
+
+        preparation = prepare if request.get("prepare") else None
+        return await self.client.join_pool(request["pool"], request["instance"], work, prepare=preparation)
+
+
+async def read_requests() -> None:
+    driver = AsyncioDriver()
+    reader = asyncio.StreamReader(limit=64 << 20)
+    await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
+    async for line in reader:
+        request = json.loads(line)
+        task = driver.spawn(driver.answer(request))
+        if request.get("cancellable"):
+            driver.cancellable[request["id"]] = task
+    os._exit(0)
+
+
+def serve() -> None:
+    asyncio.run(read_requests())
