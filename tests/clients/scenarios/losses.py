@@ -32,7 +32,7 @@ async def paused_leader_is_fenced(play: Play) -> None:
 
 
 @scenario(drivers=ALL_DRIVERS)
-async def holder_that_is_cut_off_hears_of_it_without_the_network(play: Play) -> None:
+async def holder_that_is_cut_off_is_fenced(play: Play) -> None:
     a = await play.actor("a", session_timeout=SHORT_SESSION)
     b = await play.actor("b")
     await a.lock("first").returns()
@@ -44,6 +44,14 @@ async def holder_that_is_cut_off_hears_of_it_without_the_network(play: Play) -> 
     third = a.lock("third")
     await b.release("second").returns()
     await third.returns()
+
+
+@scenario(drivers=ALL_DRIVERS)
+async def timer_reports_a_loss_that_nobody_checks(play: Play) -> None:
+    a = await play.actor("a", session_timeout=SHORT_SESSION)
+    await a.lock("first", unchecked=True).returns()
+    a.network.hold()
+    await a.loses("first", "unconfirmed")
 
 
 @scenario(is_slow=True)

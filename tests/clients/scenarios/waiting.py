@@ -103,6 +103,17 @@ async def waiter_queues_again_after_its_session_expired(play: Play) -> None:
 
 
 @scenario()
+async def waiter_that_an_operator_removes_hears_why(play: Play) -> None:
+    a = await play.actor("a")
+    await a.lock("first").returns()
+    second = a.lock("second")
+    _, claim = await play.until_claims(holders=1, waiters=1)
+    await play.revoke(claim)
+    await second.fails("NotHeld", cause="revoked")
+    await a.check("first").returns()
+
+
+@scenario()
 async def wait_outlasts_an_outage_longer_than_the_timeout(play: Play) -> None:
     a = await play.actor("a", timeout=2)
     await a.reach_cluster()

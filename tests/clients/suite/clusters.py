@@ -92,7 +92,9 @@ class Cluster:
         raise ApiError(f"the runner's call {path} failed: {failure}")
 
     def _run(self, *command: str | Path) -> str:
-        done = subprocess.run(command, env=self._environment, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
+        done = subprocess.run(
+            command, env=self._environment, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False
+        )
         if done.returncode != 0:
             raise ApiError(f"{' '.join(map(str, command))} failed: {done.stderr}")
         return done.stdout

@@ -93,7 +93,9 @@ class Play:
     async def actor(self, name: str, driver: str | None = None, members: Sequence[str] = (), **settings: Any) -> Actor:
         """Starts a client that reaches `members`, or all, through proxies. `settings` are fields of `connect`."""
         program = self._stage.drivers[driver or self.driver]
-        network = Network(self.trace, name, {member: self.cluster.members[member].port for member in members or self.cluster.members})
+        network = Network(
+            self.trace, name, {member: self.cluster.members[member].port for member in members or self.cluster.members}
+        )
         await network.open()
         inherited = {key: value for key, value in os.environ.items() if not key.startswith("OARLOCK_")}
         async with self._stage.starting:
