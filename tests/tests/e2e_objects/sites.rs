@@ -91,6 +91,19 @@ async fn one_site_needs_no_second_question() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_silent_site_is_waited_for_until_the_deadline() {
+    let mut sites = SitesWithClients::start().await;
+    sites.stop_second_site().await;
+    let revision = sites.at_a.put("/order", "paid").await.expect("the first site serves").revision;
+    assert_eq!(sites.at_a.coverage(revision, PATIENCE).await.expect("answered"), Coverage::SiteSilent);
+    let deadline = Duration::from_secs(2);
+    let begun = tokio::time::Instant::now();
+    let waited = sites.at_a.with_deadline(deadline).wait_until_covered(revision).await;
+    assert!(matches!(waited, Err(Error::Unknown { .. })), "{waited:?}");
+    assert!(begun.elapsed() >= deadline / 2, "it gave up after {:?}", begun.elapsed());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_learn_whether_they_saw_what_a_failover_has_lost() {
     let mut sites = SitesWithClients::start().await;
     let client = sites.at_a.clone();
