@@ -72,7 +72,8 @@ pub enum Refusal {
     ShuttingDown,
     /// The state is over its quota: only deletes, sessions and compaction are accepted.
     #[error(
-        "the state takes {used_mib} MiB, over the quota of {quota_mib} MiB; delete keys and compact, or raise --quota-backend-bytes. Nothing was done"
+        "the state takes {used_mib} MiB, over the quota of {} MiB; delete keys and compact, or raise --quota-backend-bytes. Nothing was done",
+        quota_text(*.quota_mib)
     )]
     OverQuota {
         /// MiB of state, rounded up.
@@ -129,6 +130,11 @@ pub enum Certainty {
     Rejected,
     /// The request may have been executed, or may yet be.
     Unknown,
+}
+
+/// Returns the text for a number of MiB that was rounded down.
+fn quota_text(mib: u64) -> String {
+    if mib == 0 { "less than 1".to_owned() } else { mib.to_string() }
 }
 
 impl Refusal {
