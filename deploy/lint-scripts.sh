@@ -20,5 +20,8 @@ files() { # extension, pattern of the first line
 failed=0
 files sh '^#!.*\b(ba)?sh$' | xargs -d '\n' shellcheck --external-sources --source-path=SCRIPTDIR || failed=1
 files py '^#!.*python' | xargs -d '\n' ruff check --no-cache --line-length 130 || failed=1
+# The Python client is published, so its pyproject.toml has stricter rules, and it is formatted.
+ruff check --no-cache client/python || failed=1
+ruff format --no-cache --check --exclude '*.md' client/python || failed=1
 files py '^#!.*python' | xargs -d '\n' mypy --strict --cache-dir=/dev/null --scripts-are-modules || failed=1
 exit $failed

@@ -341,7 +341,7 @@ class LockRequest:
             self.abandon()
         elif self._runtime.closed.is_set:
             self.fail(closed_error())
-        elif cause in ("expired", "closed", "preempted", "handed_off"):
+        elif cause in ("expired", "closed", "preempted", "handed_off", "unobserved"):
             # The program has seen no grant, so it simply keeps waiting.
             self._queue_again()
         else:

@@ -239,7 +239,7 @@ class Client(BaseClient):
 
     def leader(self, name: Data) -> Leader | None:
         """Returns the leader of an election, or None if it has none."""
-        return _kv.leader(self._core.call(), name)[0]
+        return _kv.leader(self._core.call(), name)
 
     def observe(self, name: Data) -> Observation:
         """Returns an iterator over the current leader of an election and each later one. None stands for a vacancy."""

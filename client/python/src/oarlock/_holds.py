@@ -1,12 +1,13 @@
 """Locks, leads and shards as the program sees them."""
 
+import inspect
 import threading
 from collections.abc import Callable
 from typing import NoReturn, Self
 
 from ._claims import Grant
 from ._concurrency import Signal, logger, start_thread
-from ._errors import NotHeld
+from ._errors import Invalid, NotHeld
 from ._pool import RESTART_PAUSE, Job
 from ._session import HoldState
 from ._types import Guard
@@ -93,8 +94,13 @@ class Lock(Hold):
     def __init__(self, grant: Grant) -> None:
         super().__init__(grant.state)
         self._grant = grant
+        self._is_entered = False
 
     def __enter__(self) -> Self:
+        # Leaving an inner block would release the lock, and the outer one would go on without it.
+        if self._is_entered and not self.cause:
+            raise Invalid(f"the block of {self.name!r} was already entered; locks are not reentrant")
+        self._is_entered = True
         try:
             self.check()
         except BaseException:
@@ -147,8 +153,7 @@ class ThreadRunner:
 
     def __init__(self, work: Callable[[Shard], object], prepare: Callable[[str], object] | None) -> None:
         for function in (work, prepare or work):
-            # 0x80 is CO_COROUTINE.
-            if not callable(function) or getattr(getattr(function, "__code__", None), "co_flags", 0) & 0x80:
+            if not callable(function) or inspect.iscoroutinefunction(function):
                 raise TypeError(f"expected a blocking function, not {function!r}; oarlock.aio takes coroutines")
         self._work = work
         self._prepare = prepare

@@ -146,9 +146,29 @@ def _not_covered(revision: int, reason: str) -> Unknown:
     return Unknown(f"revision {revision} is written, but a failover may still lose it: {reason}")
 
 
-def leader(call: Call, name: Data) -> tuple[Leader | None, int]:
-    """Returns the leader of an election, and the revision that was read."""
-    response = call.read("Locks/Describe", {"name": encode(name)})
+def leader(call: Call, name: Data) -> Leader | None:
+    return _describe_election(call, name)[0]
+
+
+def leader_with_revision(call: Call, name: Data) -> tuple[Leader | None, int]:
+    while True:
+        found, revision = _describe_election(call, name)
+        if revision:
+            return found, revision
+        # The refusal for an election without candidates has no revision, but a list has one.
+        listing = call.read("Locks/List", {"prefix": encode(name), "limit": "1"})
+        if all(get_bytes(entry, "name") != to_bytes(name) for entry in listing.get("listed", {}).get("objects", [])):
+            return None, revision_of(listing)
+
+
+def _describe_election(call: Call, name: Data) -> tuple[Leader | None, int]:
+    """Returns the leader, and the revision that was read. The revision is 0 if the election does not exist."""
+    try:
+        response = call.read("Locks/Describe", {"name": encode(name)})
+    except Error as error:
+        if error.reason == "NOBODY_HOLDS":
+            return None, 0
+        raise
     holders = response.get("described", {}).get("holders")
     if not holders:
         return None, revision_of(response)

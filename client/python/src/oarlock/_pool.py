@@ -98,6 +98,7 @@ class Job:
         with self._runtime.locked():
             self._slot.job = None
             self._slot.is_prepared = self.is_prepared and not self.stop.is_set
+            self.stop.set()
             self._member.advance(self._slot)
 
 

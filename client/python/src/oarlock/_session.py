@@ -165,7 +165,13 @@ class HoldState:
         session.holds.add(self)
 
     def valid_for(self) -> float:
-        with self.runtime.locked():
+        self.runtime.check_process()
+        # The usual case needs no mutex, if it reads in this order: after a gap in its validity, the session loses its
+        # holds before it extends `valid_until`.
+        left = self._session.valid_until - now()
+        if left > 0 and self.cause is None and not self._session.ended.is_set:
+            return left
+        with self.runtime.mutex:
             left = self._session.valid_for()
             if not left:
                 # The session has reported this already, unless an interrupt or a fork has cut that short.

@@ -220,7 +220,7 @@ def _response_error(url: str, status: int, body: Json) -> Error:
 def parse_json(text: bytearray) -> Json:
     try:
         message = json.loads(text)
-    except ValueError:
+    except (ValueError, RecursionError):
         message = None
     if not isinstance(message, dict):
         raise ProtocolError("the response is not a JSON object")

@@ -76,7 +76,7 @@ class LeaderStream(WatchStream[Leader | None]):
 
     def request(self, call: Call) -> Json:
         if not self.next_revision:
-            leader, revision = _kv.leader(call, self._name)
+            leader, revision = _kv.leader_with_revision(call, self._name)
             self._report(leader)
             self.next_revision = revision + 1
         return super().request(call)

@@ -187,7 +187,7 @@ class Client(BaseClient):
 
     async def leader(self, name: Data) -> Leader | None:
         """Returns the leader of an election, or None if it has none."""
-        return await self._call(lambda call: _kv.leader(call, name)[0])
+        return await self._call(lambda call: _kv.leader(call, name))
 
     def observe(self, name: Data) -> Observation:
         """Returns an asynchronous iterator over the current leader and each later one. None stands for a vacancy."""

@@ -37,7 +37,7 @@ class AsyncioDriver:
             result = {"ok": await self.call(request) or {}}
         except asyncio.CancelledError:
             result = {"error": "Cancelled", "message": "cancelled"}
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001 - every call gets an answer
             result = protocol.describe(error)
         emit({"id": request["id"], **result})
 
@@ -50,7 +50,8 @@ class AsyncioDriver:
         elif name in protocol.LOCK_CALLS:
             lock = self.named[request["as"]] = await getattr(self.client, name)(**protocol.lock_arguments(request))
             self.releasing[lock] = asyncio.Event()
-            self.spawn(self.check_until_release(request["as"], lock))
+            if not request.get("unchecked"):
+                self.spawn(self.check_until_release(request["as"], lock))
             self.spawn(self.stay_in_block(request["as"], lock))
             return {"token": lock.guard.token}
         elif name in ("get", "range", "put", "delete", "add", "cas", "txn"):
@@ -120,7 +121,7 @@ class AsyncioDriver:
             case "cancel":
                 self.cancellable[request["target"]].cancel()
             case "block":
-                time.sleep(request["seconds"])
+                time.sleep(request["seconds"])  # noqa: ASYNC251
             case "leader":
                 return protocol.value_of(await self.client.leader(request["name"]))
             case "next":

@@ -41,11 +41,12 @@ class BlockingDriver:
             result = {"ok": self.call(request) or {}}
         except Interrupt:
             result = {"error": "Cancelled", "message": "interrupted"}
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001 - every call gets an answer
             result = protocol.describe(error)
         emit({"id": request["id"], **result})
         if request["call"] in protocol.LOCK_CALLS and "ok" in result:
-            spawn(self.check_until_release, request["as"], self.named[request["as"]])
+            if not request.get("unchecked"):
+                spawn(self.check_until_release, request["as"], self.named[request["as"]])
             spawn(self.report_loss, request["as"], self.named[request["as"]])
 
     def call(self, request: Json) -> Json | None:
@@ -174,7 +175,7 @@ class BlockingDriver:
         if child == 0:
             try:
                 os.write(writing, json.dumps(self.use_in_child(request, lock)).encode())
-            except BaseException:
+            except Exception:  # noqa: BLE001 - the child must not return into the driver
                 traceback.print_exc()
             finally:
                 os._exit(0)
@@ -249,7 +250,7 @@ def serve_threads() -> None:
 def serve_greenlets() -> None:
     gevent = importlib.import_module("gevent")
     driver = BlockingDriver()
-    greenlets = {}
+    greenlets: dict[int, Any] = {}
     for request in map(json.loads, importlib.import_module("gevent.fileobject").FileObjectPosix(0, "rb")):
         if request["call"] == "cancel":
             greenlets[request["target"]].kill(Interrupt, block=False)

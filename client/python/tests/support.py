@@ -1,0 +1,52 @@
+"""One member that all tests share, and programs that run in a process of their own."""
+
+import atexit
+import functools
+import os
+import subprocess
+import sys
+import tempfile
+import textwrap
+import unittest
+from pathlib import Path
+
+from members import LocalCluster
+
+import oarlock
+
+from . import PROJECT
+
+# Limit for everything that should happen soon. It is long, because the machine may be overloaded.
+TIMEOUT = 60
+PROGRAMS = Path(os.environ.get("TEST_PROGRAMS", Path.home() / ".cache/oarlock/target/bin"))
+
+
+@functools.cache
+def endpoint() -> str:
+    cluster = LocalCluster(PROGRAMS, 1).__enter__()
+    atexit.register(cluster.__exit__)
+    return cluster.members["n1"].url
+
+
+@functools.cache
+def environment() -> dict[str, str]:
+    bytecode = tempfile.TemporaryDirectory(prefix="oarlock-bytecode-")
+    atexit.register(bytecode.cleanup)
+    inherited = {name: value for name, value in os.environ.items() if not name.startswith(("OARLOCK_", "PYTHON"))}
+    return {**inherited, "PYTHONPATH": str(PROJECT / "src"), "PYTHONPYCACHEPREFIX": bytecode.name}
+
+
+def run_python(program: str, *arguments: str) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-c", textwrap.dedent(program), *arguments]
+    return subprocess.run(command, env=environment(), capture_output=True, text=True, timeout=2 * TIMEOUT, check=False)
+
+
+class ClientTest(unittest.TestCase):
+    """A test with a client, and a name of its own for keys and locks."""
+
+    def setUp(self) -> None:
+        self.name = f"/{self.id()}"
+        self.client = self.new_client()
+
+    def new_client(self) -> oarlock.Client:
+        return self.enterContext(oarlock.Client(endpoint(), timeout=TIMEOUT, session_timeout=TIMEOUT))

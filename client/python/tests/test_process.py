@@ -1,0 +1,116 @@
+"""Imports, signals, forks and exits, each in a process of its own."""
+
+import textwrap
+
+from .support import TIMEOUT, ClientTest, endpoint, run_python
+
+PRELUDE = f"""
+import atexit, os, signal, sys, threading, time
+import oarlock
+url, name = sys.argv[1:]
+client = oarlock.Client(url, timeout={TIMEOUT}, session_timeout={10 * TIMEOUT})
+"""
+
+
+class ProcessTest(ClientTest):
+    def assert_prints(self, expected: str, program: str) -> None:
+        # With a host name, the client resolves it in a thread.
+        result = run_python(PRELUDE + textwrap.dedent(program), endpoint().replace("127.0.0.1", "localhost"), self.name)
+        self.assertEqual((result.returncode, result.stdout.split()), (0, expected.split()), result.stderr)
+        self.assertNotIn("Traceback", result.stderr)
+
+    def assert_lock_is_free(self) -> None:
+        self.client.lock(self.name, wait=TIMEOUT).release()
+
+    def test_import_is_quick_and_starts_nothing(self) -> None:
+        program = """
+            import sys, threading, time
+            began = time.process_time()
+            import oarlock
+            print(time.process_time() - began)
+            oarlock.Client("127.0.0.1:1")
+            assert threading.active_count() == 1 and not {"asyncio", "ssl"} & sys.modules.keys()
+            oarlock.aio.Client
+        """
+        results = [run_python(program) for _ in range(4)]
+        self.assertEqual({result.stderr for result in results}, {""})
+        self.assertLess(min(float(result.stdout) for result in results), 0.2)
+
+    def test_keyboard_interrupt_ends_a_wait_and_leaves_the_queue(self) -> None:
+        program = """
+            signal.signal(signal.SIGALRM, signal.default_int_handler)
+            held = client.lock(name)
+            watch = client.watch(name)
+            for wait in (lambda: client.lock(name), lambda: next(watch)):
+                try:
+                    signal.setitimer(signal.ITIMER_REAL, 0.3)
+                    wait()
+                except KeyboardInterrupt:
+                    print("interrupted")
+            held.release()
+            with client.lock(name):
+                print(client.put(name, "") == next(watch)[0].revision)
+        """
+        self.assert_prints("interrupted interrupted True", program)
+
+    def test_signal_handler_may_close_the_client_while_its_thread_holds_the_mutex(self) -> None:
+        program = """
+            signal.signal(signal.SIGALRM, lambda *_: client.close())
+            lock = client.lock(name)
+            with client._core.runtime().mutex:
+                signal.raise_signal(signal.SIGALRM)
+            print(lock.cause)
+        """
+        self.assert_prints("closed", program)
+        self.assert_lock_is_free()
+
+    def test_fork_while_another_thread_holds_the_mutexes(self) -> None:
+        program = """
+            lock, cache, watch = client.lock(name), client.cache(name), client.watch(name)
+            lost, revision = lock.lost, cache.revision
+            runtime = client._core.runtime()
+            transport = runtime.transport
+            holding, forked = threading.Event(), threading.Event()
+
+            def hold_mutexes():
+                with runtime.mutex, runtime.background._mutex, transport.connections._mutex, lost._cond:
+                    holding.set()
+                    forked.wait()
+
+            threading.Thread(target=hold_mutexes).start()
+            holding.wait()
+            if os.fork() == 0:
+                print(lost.is_set(), lock.cause, lock.release())
+                with client.lock(name + "/child"):
+                    client.put(name, "child")
+                print(cache.wait_for_change(revision), cache[name].text, next(watch)[0].text, flush=True)
+                sys.exit()
+            forked.set()
+            os.wait()
+            print(lock.cause, client.check_token(lock), next(watch)[0].text)
+        """
+        self.assert_prints("True forked False True child child None True child", program)
+
+    def test_exit_waits_for_nothing(self) -> None:
+        program = """
+            def generator():
+                with client.lock(name):
+                    yield
+
+            suspended = generator()
+            next(suspended)
+            threading.Thread(target=client.lock, args=[name], daemon=True).start()
+            client.create_pool(name, 2)
+            kept = client.cache(name), client.watch(name), client.join_pool(name, "a", lambda _: time.sleep(1000))
+        """
+        self.assert_prints("", program)
+
+    def test_atexit_function_may_release_and_close(self) -> None:
+        program = """
+            client.lock(name)
+            other = client.lock(name + "/other")
+            atexit.register(client.close)
+            atexit.register(lambda: print(other.release()))
+        """
+        self.assert_prints("True", program)
+        self.assert_lock_is_free()
