@@ -107,12 +107,27 @@ test-optimized: test-programs #t the quick tests, with the optimized server
 	@./deploy/setup.sh --quick-tests
 	$(DEV_BIN)/run-tests quick $(TARGET)/dev-tests.json
 
+GO_CLIENT_TESTS := ./client/go/internal/test.sh
+PYTHON_CLIENT_TESTS := cd client/python && python3 -B -m unittest
 test-rest: setup-tests test-programs
 	-./tests/conformance/run.sh --prepare --quick $(TEST_PROGRAMS)
 	$(DEV_BIN)/run-tests rest $(TARGET)/dev-tests.json $(TARGET)/optimized-tests.json \
 	  --also "cargo test $(DEV_FLAGS) --workspace --doc" \
 	  --also "./tests/conformance/run.sh --quick $(TEST_PROGRAMS)" \
+	  --also "./tests/clients/run.py $(TEST_PROGRAMS)" \
+	  --also "$(GO_CLIENT_TESTS)" \
+	  --also "$(PYTHON_CLIENT_TESTS)" \
 	  --also "python3 -m unittest discover -s bench"
+
+test-clients: export TEST_PROGRAMS := $(DEV_BIN)
+test-clients: setup #t the client libraries' scenarios and own tests; or some scenarios: make test-clients ONLY="losses:: --driver go"
+	@./deploy/setup.sh --clients
+	$(DEV_BUILD) $(SERVED) --bin client-driver
+	./tests/clients/run.py $(TEST_PROGRAMS) $(ONLY)
+ifndef ONLY
+	$(GO_CLIENT_TESTS)
+	$(PYTHON_CLIENT_TESTS)
+endif
 
 quick: setup ## some tests, soon after a change: make quick TEST=e2e_etcd ONLY=kv::, or make quick CRATE=oarlock-doors
 ifdef TEST
@@ -126,7 +141,7 @@ fmt: ## rewrite the formatting
 	cargo fmt --all
 	cargo fmt --manifest-path tests/fuzz/Cargo.toml
 
-lint: setup ## check formatting, and run clippy, ruff, mypy and shellcheck
+lint: setup ## check formatting, and run clippy, ruff, mypy, shellcheck, go vet and staticcheck
 	@./deploy/setup.sh --lint
 	@failed=0; check() { echo "$$*"; "$$@" || failed=1; }; \
 	check cargo clippy $(DEV_FLAGS) --workspace --all-targets -- -D warnings; \
@@ -134,6 +149,7 @@ lint: setup ## check formatting, and run clippy, ruff, mypy and shellcheck
 	check cargo fmt --all --check; \
 	check cargo fmt --manifest-path tests/fuzz/Cargo.toml --check; \
 	check ./deploy/lint-scripts.sh; \
+	check ./deploy/lint-go.sh; \
 	exit $$failed
 
 build: setup-optimized ## build oarlockd and oarlock, optimized
@@ -171,7 +187,7 @@ release: #r the same as `make packages`, but compiled for speed and for glibc 2.
 # Each part runs even if an earlier one fails.
 nightly: export OARLOCK_REQUIRE = all
 nightly: #t what CI has no time for, in twelve hours: docs/internals/testing.md says what runs when
-	@failed=; for part in check-clone check-packages test-all test-optimized conformance console findings offline recovery fuzz "soak MINUTES=270" "long-faults MINUTES=30" "atomic MINUTES=60" "services MINUTES=60" "controls MINUTES=30"; do \
+	@failed=; for part in check-clone check-packages test-all test-optimized conformance console findings offline recovery fuzz "soak MINUTES=270" "long-faults MINUTES=30" "atomic MINUTES=60" "services MINUTES=60" soak-clients soak-workers "controls MINUTES=30"; do \
 	  $(MAKE) $$part || failed+=" make $$part;"; \
 	done; [ -z "$$failed" ] || { echo "failed:$$failed"; exit 1; }
 
@@ -229,6 +245,17 @@ soak: setup-tests #t the simulator and real servers under faults for hours: make
 	$(BUILD) $(SERVED) --bin sim --bin oarlock-jepsen
 	base=$$(date +%s); $(BIN)/sim --seeds $$base..$$((base + 100000000)) --minutes $(or $(MINUTES),120) --jobs 1 --keep-going & \
 	$(BIN)/oarlock-jepsen tour --total $(or $(MINUTES),120)m --nemesis swarm --store $(STORE); jepsen=$$?; wait $$! && exit $$jepsen
+
+setup-soak: setup
+	@./deploy/setup.sh --clients
+	$(BUILD) $(SERVED) --bin client-driver
+	cd tests/clients && python3 -B -m unittest --quiet soak.test_checks
+
+soak-clients: setup-soak #t the clients for Rust, Go and Python compete for locks and shards under faults: make soak-clients MINUTES=10
+	cd tests/clients && python3 -B -m soak.competition $(BIN) --minutes $(or $(MINUTES),10)
+
+soak-workers: setup-soak #t gunicorn and 1,000 goroutines hold locks while members are killed: make soak-workers MINUTES=10
+	cd tests/clients && python3 -B -m soak.workers $(BIN) --minutes $(or $(MINUTES),10)
 
 jepsen: setup-tests #t real servers under faults, every workload in turn: make jepsen MINUTES=20
 	$(BUILD) $(SERVED) --bin oarlock-jepsen
@@ -323,6 +350,9 @@ tls: fast #m what TLS costs Oarlock and etcd, 5 minutes
 clients: MEASURED = --bin load-etcd-client
 clients: fast #m ordinary load, etcd-client and clientv3 on Oarlock and etcd, 4 minutes
 	@./bench/clients $(FAST)
+
+go-client: fast #m puts and hand-overs of a lock with the Go client, beside clientv3 on etcd: make go-client ROUNDS=5
+	@./bench/go-client $(FAST) -rounds $(or $(ROUNDS),5)
 
 transfers: MEASURED = --bin transfers --bin pipeline
 transfers: setup-tests fast #m what it costs to change two databases at once, beside Narayana

@@ -5,7 +5,7 @@
 #   --quick-tests  make test          --lint      make lint, licenses    --packages        make packages
 #   --tests        make test-all      --findings  make findings          --check-packages  make check-packages
 #   --pgo          make fast          --console   make console           --old-glibc       make release
-#   --fuzz         make fuzz
+#   --fuzz         make fuzz          --clients   make test-clients
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -58,6 +58,9 @@ if [ "${1:-}" = --check-packages ]; then
   need "command -v openssl" openssl
   need "command -v pgrep" procps
 fi
+if [ "${1:-}" = --clients ]; then
+  need "python3 -c 'import ensurepip'" python3-venv # for gevent
+fi
 if [ "${1:-}" = --findings ]; then
   need "python3 -c 'import ensurepip'" python3-venv # for Grafana's library of types
 fi
@@ -67,6 +70,7 @@ if [ "${1:-}" = --tests ]; then
   need "ls /usr/sbin/nginx" nginx-light # stands before the console in the recommended installation
   need "ls /usr/lib/*/faketime/libfaketimeMT.so.1" libfaketime # clocks that jump
   need "command -v python3" python3 # the reports of benchmarks
+  need "/usr/bin/python3 -c 'import ensurepip'" python3-venv # installs the Python client as its README says
   need "command -v valgrind" valgrind # counts instructions, which no other work on the machine disturbs
   need "command -v ip" iproute2 # a network for what the documentation says to type
   need "command -v dig" bind9-dnsutils # asks for services as the documentation does
@@ -154,8 +158,17 @@ fi
 if [ "${1:-}" = --tests ]; then
   newer mysql-server 8.4 bin/mysqld
   newer rabbitmq-server 4.2 bin/rabbitmq-server
-  # For etcd's own clients. A Go that is installed is used if it is new enough.
+fi
+if [ "${1:-}" = --tests ] || [ "${1:-}" = --clients ] || [ "${1:-}" = --lint ]; then
+  # For etcd's clients and Oarlock's. A Go that is installed is used if it is new enough.
   (cd tests/conformance/go && GOTOOLCHAIN=local go list -m >/dev/null 2>&1) || newer go 1.26 bin/go
+fi
+if [ "${1:-}" = --tests ] || [ "${1:-}" = --clients ]; then
+  folder="${OARLOCK_SERVERS:-$HOME/.cache/oarlock/servers}/python-gevent"
+  if ! "$folder/bin/python" -c 'import gunicorn.workers.ggevent' >/dev/null 2>&1; then
+    python3 -m venv --clear "$folder"
+    "$folder/bin/pip" install --quiet --disable-pip-version-check gevent==26.9.0 'gunicorn[gevent]==27.0.1'
+  fi
 fi
 if [ "${1:-}" = --findings ]; then
   folder="${OARLOCK_SERVERS:-$HOME/.cache/oarlock/servers}/grafana-sdk"

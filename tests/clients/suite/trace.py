@@ -29,7 +29,9 @@ def expect(condition: bool, what: str) -> None:
 
 async def within_step(awaitable: Awaitable[Result], what: str) -> Result:
     try:
-        return await asyncio.wait_for(awaitable, STEP_TIMEOUT)
+        # `wait_for` of Python 3.11 loses a cancellation that comes together with the result.
+        async with asyncio.timeout(STEP_TIMEOUT):
+            return await awaitable
     except TimeoutError:
         raise ScenarioFailure(f"waited {STEP_TIMEOUT:.0f} s for {what}") from None
 

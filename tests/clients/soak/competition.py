@@ -1,0 +1,222 @@
+"""All drivers compete for locks and shards, and add to counters, while members and clients fail."""
+
+import argparse
+import asyncio
+import base64
+import contextlib
+import functools
+import itertools
+import random
+import sys
+import time
+from collections import Counter, defaultdict
+
+from suite import drivers
+from suite.actor import Actor, describe
+from suite.invariant import Hold
+from suite.play import Play, Stage, encode
+from suite.trace import Json, ScenarioFailure, eventually, expect, now
+
+from . import faults
+from .checks import DIGITS, Addition, WriteOutcome, check_exactly_once, check_fencing, check_tokens
+from .command_line import argument_parser, run_and_judge
+from .faults import ClusterWithFaults, PeerNetwork
+
+# Timeout of sessions and of calls, in seconds.
+TIMEOUT = 3
+# The longest faults outlast the deadline of a write, which is 5 s after its timeout.
+FAULT_SECONDS = (0.5, 2, 4, 6, 10)
+# Each client has a contender for each entry, so two of its own also compete.
+CONTENDERS = ("/lock-a", "/lock-b", "/lock-b")
+POOL = "/pool"
+SHARDS = 8
+UNGUARDED = "/unguarded"
+
+
+class Competition:
+    def __init__(self, play: Play, cluster: ClusterWithFaults, peers: PeerNetwork, seed: int) -> None:
+        self.play = play
+        self.cluster = cluster
+        self.peers = peers
+        self.random = play.random
+        # Faults have their own generator, so that the seed repeats them whatever the clients do.
+        self.fault_random = random.Random(seed)
+        self.actors: list[Actor] = []
+        self.additions: list[Addition] = []
+        self.fault_count = 0
+        self.longest_recovery = 0.0
+        self.is_over = False
+        self._numbers: dict[str, itertools.count[int]] = defaultdict(itertools.count)
+        # When each client sent its last successful addition under each lock, in the pool, and without a guard.
+        self._progress_at: dict[tuple[str, str], int] = defaultdict(int)
+
+    async def run(self, seconds: float) -> None:
+        for driver in self.play.available_drivers:
+            self.actors.append(await self.play.actor(driver, driver, session_timeout=TIMEOUT, timeout=TIMEOUT))
+        await self.play.api("Pools/Create", pool=encode(self.play.path(POOL)), shards={"slots": SHARDS})
+        async with asyncio.TaskGroup() as tasks:
+            for actor in self.actors:
+                tasks.create_task(self.add_unguarded(actor))
+                tasks.create_task(self.work_in_pool(actor))
+                for index, lock in enumerate(CONTENDERS):
+                    # A driver can have only one cancellable call.
+                    waits: list[Json] = [{}, {}, {"wait": 0}, {"wait": 1}, {"cancellable": True} if index == 0 else {}]
+                    tasks.create_task(self.contend(actor, lock, waits))
+            await self.make_faults(seconds)
+            self.is_over = True
+
+    async def make_faults(self, seconds: float) -> None:
+        """Waits for progress after every fault. Otherwise the next one could free a lock that a client has forgotten."""
+        began = time.monotonic()
+        await self.wait_for_progress()
+        while time.monotonic() < began + seconds:
+            length = self.fault_random.choice(FAULT_SECONDS)
+            async with contextlib.AsyncExitStack() as stack:
+                for fault in await faults.draw(self.fault_random, self.cluster, self.peers, self.actors):
+                    description = f"{await stack.enter_async_context(fault)}, for {length} s"
+                    self.fault_count += 1
+                    self.play.trace.add("fault", description)
+                    print(f"{self.play.trace.seconds(now()):6.1f}  {description}", flush=True)
+                await asyncio.sleep(length)
+            self.play.trace.add("fault", "has ended")
+            await self.wait_for_progress()
+
+    async def wait_for_progress(self) -> None:
+        since = now()
+
+        async def has_added(client: str, kind: str) -> bool:
+            return self._progress_at[client, kind] > since
+
+        for actor, kind in itertools.product(self.actors, (UNGUARDED, *CONTENDERS, POOL)):
+            await eventually(functools.partial(has_added, actor.name, kind), f"an addition of {actor.name} under {kind}")
+        self.cluster.expect_all_running()
+        self.longest_recovery = max(self.longest_recovery, (now() - since) / 1e9)
+
+    async def add(self, actor: Actor, kind: str, guard: Hold | None = None) -> None:
+        resource = guard.resource if guard else UNGUARDED
+        counter, digit = divmod(next(self._numbers[resource]), DIGITS)
+        addition = Addition(actor.name, f"/counters{resource}/{counter}", digit, guard, now())
+        self.additions.append(addition)
+        options = {"guard": name_in_driver(guard)} if guard else {}
+        known_holds = len(actor.holds)
+        answer = await actor.call("add", None, key=addition.key, delta=addition.delta, **options).answer()
+        addition.answered_at = answer["at"]
+        if guard and any(hold.label == guard.label for hold in actor.holds[known_holds:]):
+            # The work on the shard has started again, and the driver may have sent either token.
+            addition.guard = None
+        if "ok" in answer:
+            addition.outcome = WriteOutcome.DONE
+            addition.returned_sum = answer["ok"]["value"]
+            self._progress_at[actor.name, kind] = addition.sent_at
+        elif guard and answer.get("code") == "FENCED":
+            addition.outcome = WriteOutcome.FENCED
+        elif answer["error"] == "NotProposed":
+            addition.outcome = WriteOutcome.NOT_DONE
+        else:
+            expect(answer["error"] == "Unknown", f"a fault explains {actor.name}'s answer {describe(answer)}")
+
+    async def add_unguarded(self, actor: Actor) -> None:
+        while not self.is_over:
+            await self.add(actor, UNGUARDED)
+            await asyncio.sleep(self.random.uniform(0, 0.6))
+
+    async def contend(self, actor: Actor, lock: str, waits: list[Json]) -> None:
+        """Uses a lock without looking at its checks, and sometimes after the release, so that only fencing protects."""
+        while not self.is_over:
+            wait = self.random.choice(waits)
+            call = actor.lock(f"h{next(self._numbers[actor.name])}", lock, **wait)
+            if "cancellable" in wait:
+                await asyncio.sleep(self.random.choice([0, 0.005, 0.5]))
+                await actor.call("cancel", target=call.request["id"]).returns()
+            answer = await call.answer()
+            if "ok" not in answer:
+                is_explained = answer["error"] in ("Cancelled", "NotProposed", "Unknown") or answer.get("code") == "TAKEN"
+                expect(bool(wait) and is_explained, f"{call} does not fail with {describe(answer)}")
+                await asyncio.sleep(0.2)
+                continue
+            await self.add(actor, lock, call.hold)
+            await asyncio.sleep(self.random.uniform(0, 0.3))
+            await self.add(actor, lock, call.hold)
+            await actor.release(call.request["as"]).answer()
+            if self.random.random() < 0.1:
+                await self.add(actor, UNGUARDED, call.hold)
+
+    async def work_in_pool(self, actor: Actor) -> None:
+        """Writes under the actor's shards, also under those that it has just lost. Leaves and joins from time to time."""
+        while not self.is_over:
+            member = f"m{next(self._numbers[actor.name])}"
+            joined = actor.call("join_pool", member, pool=POOL, instance=actor.name, linger=self.random.choice([0, 0.3]))
+            if "ok" not in await joined.answer():
+                await asyncio.sleep(0.5)
+                continue
+            known_holds = len(actor.holds)
+            leave_at = time.monotonic() + self.random.uniform(10, 60)
+            while time.monotonic() < leave_at and not self.is_over:
+                await asyncio.sleep(0.3)
+                runs = {hold.label: hold for hold in actor.holds[known_holds:] if hold.resource.startswith(POOL)}
+                if recent := [hold for hold in runs.values() if hold.valid_at > now() - TIMEOUT * 1e9]:
+                    await self.add(actor, POOL, self.random.choice(recent))
+            await actor.call("leave", handle=member).answer()
+
+    async def check(self) -> list[str]:
+        """Compares the history with the counters, which it reads without a client library, and prints the counts."""
+        stored = {}
+        for key in {addition.key for addition in self.additions}:
+            record = await self.play.record(key)
+            stored[key] = int(base64.b64decode(record["value"])) if record else 0
+        holds = [hold for actor in self.actors for hold in actor.holds if hold.granted_at]
+        print(f"{self.fault_count} faults; all clients made progress within {self.longest_recovery:.1f} s after each")
+        for actor in self.actors:
+            print(f"{actor.name:8} {self.counts(actor, stored)}")
+        return [
+            *check_tokens(holds),
+            *check_exactly_once(self.additions, stored),
+            *check_fencing(holds, self.additions, stored),
+        ]
+
+    def counts(self, actor: Actor, stored: dict[str, int]) -> str:
+        own = [addition for addition in self.additions if addition.client == actor.name]
+        outcomes = Counter(addition.outcome for addition in own)
+        happened = sum(addition.times_in(stored[addition.key]) for addition in own if addition.outcome is WriteOutcome.UNKNOWN)
+        locks = sum(hold.resource in CONTENDERS for hold in actor.holds if hold.granted_at)
+        lost = sum(notice["cause"] != "released" for notice in actor.printed("lost"))
+        additions = ", ".join(f"{outcomes[outcome]} {outcome.value}" for outcome in WriteOutcome)
+        shards = len(actor.printed("started"))
+        return f"{locks} locks ({lost} lost), {shards} shards; additions: {additions} ({happened} happened)"
+
+
+def name_in_driver(hold: Hold) -> str:
+    return hold.label.split()[-1]
+
+
+async def compete(cluster: ClusterWithFaults, arguments: argparse.Namespace) -> list[str]:
+    chosen = arguments.driver or drivers.MAIN_DRIVERS
+    prepared = {name: drivers.prepare(name, cluster.programs, arguments.checkout.resolve(), cluster.folder) for name in chosen}
+    peers = PeerNetwork(list(cluster.members.values()))
+    await peers.open()
+    await asyncio.to_thread(cluster.start)
+    play = Play(Stage(cluster, prepared, asyncio.Semaphore(), arguments.seed, None), "", 0)
+    competition = Competition(play, cluster, peers, arguments.seed)
+    problems = []
+    try:
+        await competition.run(60 * arguments.minutes)
+    except* ScenarioFailure as failures:
+        problems += [str(failure) for failure in failures.exceptions]
+    finally:
+        problems += await play.finish()
+    # A run that was cut short may have left members killed or frozen.
+    if competition.is_over:
+        problems += await competition.check()
+    await peers.close()
+    (cluster.folder / "trace.log").write_text("\n".join(play.trace.tail(sys.maxsize)))
+    return problems
+
+
+def main() -> int:
+    parser = argument_parser(__doc__)
+    parser.add_argument("--driver", action="append", choices=drivers.ALL_DRIVERS, help="may be repeated; default: all but gevent")
+    return run_and_judge(compete, parser.parse_args())
+
+
+if __name__ == "__main__":
+    sys.exit(main())
