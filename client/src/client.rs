@@ -3,7 +3,7 @@
 use crate::credentials::{Credentials, Login};
 use crate::endpoints::{ConnectOptions, Endpoints};
 use crate::error::Result;
-use crate::milliseconds::whole_ms;
+use crate::milliseconds::{TIME_LIMIT_MAX, whole_ms};
 use oarlock_proto::v1;
 use oarlock_tls::Tls;
 use std::net::IpAddr;
@@ -48,7 +48,7 @@ pub struct ClientBuilder {
 impl ClientBuilder {
     /// Sets the time limit for each call, including its retries. Default: 10 s.
     pub fn deadline(mut self, deadline: Duration) -> Self {
-        self.deadline = deadline;
+        self.deadline = deadline.min(TIME_LIMIT_MAX);
         self
     }
 

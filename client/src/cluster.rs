@@ -144,7 +144,7 @@ impl Client {
 
     /// Returns the status of one endpoint. Makes only one attempt, without failover.
     pub async fn status_of(&self, endpoint: &str, timeout: Duration) -> Result<v1::StatusResponse> {
-        let ask = |connection| rpc::maintenance::status(connection, v1::StatusRequest {});
+        let ask = |connection| rpc::member::status(connection, v1::StatusRequest {});
         self.call_endpoint(endpoint, timeout, ask).await
     }
 

@@ -9,6 +9,9 @@ use tonic::Status;
 /// Message of etcd's API for a request without a token.
 pub(crate) const NOBODY_TO_ETCD: &str = "user name is empty";
 
+/// Ending of a message that asks for a new login.
+const LOG_IN_AGAIN: &str = "; log in again";
+
 /// Result of a client call.
 pub type Result<T> = std::result::Result<T, Error>;
 
@@ -165,7 +168,11 @@ impl Error {
     /// Converts the error of a stream's frame.
     pub(crate) fn from_wire(error: v1::Error) -> Self {
         let code = error.code();
-        let message = error.message.clone();
+        let mut message = error.message.clone();
+        // The variants have no field for this flag, so it is kept in the form that members of release 0.3 use.
+        if error.needs_login && !asks_for_login(&message) {
+            message.push_str(LOG_IN_AGAIN);
+        }
         if error.certainty() == v1::Certainty::NotProposed && is_callers_fault(code) {
             return Self::Invalid { message };
         }
@@ -211,6 +218,12 @@ impl Error {
             _ => Self::Unknown { message: format!("connection lost: {message}") },
         }
     }
+}
+
+/// Returns whether a message asks for a login. Its text differs in etcd's API, and in the client's own errors.
+pub(crate) fn asks_for_login(message: &str) -> bool {
+    let endings = [LOG_IN_AGAIN, "; log in first", "; get a new one", "invalid auth token", NOBODY_TO_ETCD];
+    endings.iter().any(|ending| message.ends_with(ending))
 }
 
 /// Returns the server's details of a failed call, if it has sent some.
@@ -272,6 +285,20 @@ mod tests {
         assert!(wire(E::TimedOut, C::Unknown).is_passing());
         let later = v1::Error { code: 9999, ..v1::Error::default() };
         assert!(!Error::from_wire(later).had_no_effect(), "without a certainty nothing is certain");
+    }
+
+    #[test]
+    fn the_flag_asks_for_a_login_whatever_the_message_says() {
+        let refusal = |message: &str, needs_login| {
+            let code = v1::ErrorCode::PermissionDenied.into();
+            let certainty = v1::Certainty::Rejected.into();
+            let message = message.to_owned();
+            Error::from_wire(v1::Error { code, certainty, message, needs_login, ..v1::Error::default() })
+        };
+        assert!(refusal("the token is too old", true).wants_login());
+        assert!(!refusal("no role allows this", false).wants_login());
+        assert!(refusal("the token is not valid; log in again", false).wants_login(), "a member of 0.3");
+        assert_eq!(refusal("no token; log in first", true).to_string(), "no token; log in first");
     }
 
     #[tokio::test]

@@ -2,6 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
+/// Upper limit for the time limits of callers: ten years. Adding a longer one to the present could overflow.
+pub(crate) const TIME_LIMIT_MAX: Duration = Duration::from_secs(10 * 365 * 86_400);
+
 /// Returns the current wall-clock time in milliseconds since 1970.
 pub fn now_ms() -> u64 {
     to_unix_ms(SystemTime::now())

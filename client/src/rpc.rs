@@ -109,7 +109,8 @@ pub(crate) fn snapshot(
     connection: CallConnection,
     message: v1::SnapshotRequest,
 ) -> ResponseFuture<Streaming<v1::SnapshotChunk>> {
-    Box::pin(send_authenticated(connection, AuthenticatedCall::new, message, |channel, request| async {
+    let authentication = AuthenticatedCall::with_password_before_login;
+    Box::pin(send_authenticated(connection, authentication, message, |channel, request| async {
         MaintenanceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX).snapshot(request).await
     }))
 }
@@ -231,6 +232,14 @@ services! {
     }
     doctor {
         diagnose(DiagnoseRequest) -> v1::DiagnoseResponse;
+    }
+}
+
+// The status of one member, which operators ask for when there is no leader.
+services! {
+    v1, with_password_before_login;
+    member {
+        status(StatusRequest) -> v1::StatusResponse;
     }
 }
 

@@ -4,12 +4,14 @@
 //! members can return to the previous release.
 
 use crate::client::Client;
+use crate::credentials::unavailable;
 use crate::error::{Error, Result};
 use crate::rpc;
 use futures::FutureExt;
 use oarlock_proto::etcd::etcdserverpb::{
     DowngradeRequest, DowngradeResponse, StatusRequest, downgrade_request::DowngradeAction,
 };
+use oarlock_proto::v1::ErrorCode;
 use tonic::{Response, Status};
 
 impl Client {
@@ -20,6 +22,7 @@ impl Client {
     /// Works with members of every release, even before the first one is upgraded, because it sends the same request as
     /// `etcdctl downgrade enable`.
     pub async fn hold_upgrade(&self) -> Result<()> {
+        self.find_majority().await?;
         let status =
             self.call(true, |connection| rpc::etcd::status(connection, StatusRequest::default())).await?;
         let version = release_before(&status.version).ok_or_else(|| Error::Unknown {
@@ -33,7 +36,19 @@ impl Client {
 
     /// Lets the release level rise again.
     pub async fn resume_upgrade(&self) -> Result<()> {
+        self.find_majority().await?;
         self.downgrade(DowngradeAction::Cancel, String::new()).await
+    }
+
+    /// Switches to a member that reaches the majority. Any other would leave the outcome of a write unknown.
+    async fn find_majority(&self) -> Result<()> {
+        match self.members().await {
+            Err(error) if error.is_passing() => Err(unavailable(
+                "no member that answers reaches a majority, so nothing was done; see `oarlock status`".into(),
+            )),
+            // The write tells best why a caller is refused.
+            Ok(_) | Err(_) => Ok(()),
+        }
     }
 
     async fn downgrade(&self, action: DowngradeAction, version: String) -> Result<()> {
@@ -43,12 +58,12 @@ impl Client {
         let attempt =
             |connection| rpc::etcd::downgrade(connection, request.clone()).map(accept_existing_hold);
         match self.call(is_repeatable, attempt).await {
-            // The call is one of etcd's API, whose text is fixed.
+            // The call is one of etcd's API, whose text is fixed. The refusal of this read names the user and the role.
             Err(Error::Rejected { message, .. }) if message.ends_with("permission denied") => {
-                Err(Error::denied(
-                    "permission denied: the user lacks the role operator. To allow it, run: oarlock auth grant-role USER \
-                 operator",
-                ))
+                Err(match self.invitations().await {
+                    Err(denial) if denial.code() == Some(ErrorCode::PermissionDenied) => denial,
+                    Ok(_) | Err(_) => Error::denied("permission denied: the user lacks the role operator"),
+                })
             }
             answer => answer.map(drop),
         }

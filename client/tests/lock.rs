@@ -176,3 +176,121 @@ async fn no_token_is_returned_after_the_validity_and_the_loss_has_its_cause() {
     assert!(soon(&mut state).await.is_some());
     assert_eq!(hold.guard(), stale, "guards are the log's to judge");
 }
+
+/// Opens a session whose validity ends soon when it is not confirmed.
+async fn short_session(cluster: &FakeCluster) -> Session {
+    let client = session(cluster).await.client().clone();
+    client.session().timeout(Duration::from_secs(3)).open().await.expect("it opens")
+}
+
+/// Stops the confirmations of a session, and waits until its validity has ended.
+async fn end_validity(cluster: &FakeCluster, session: &Session) {
+    cluster.faults[0].cut_off.store(true, SeqCst);
+    until(cluster, |_| session.valid_for().is_zero()).await;
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn the_time_in_which_the_machine_was_suspended_counts_against_the_validity() {
+    let cluster = FakeCluster::start(1).await;
+    let session = short_session(&cluster).await;
+    let hold = session.mutex("a").acquire().await.expect("free");
+    let lost = tokio::spawn(hold.lost());
+    tokio::task::yield_now().await;
+    cluster.faults[0].cut_off.store(true, SeqCst);
+    // As in a suspended machine, no task runs and the clock of the timers stands still, while real time passes.
+    tokio::time::pause();
+    std::thread::sleep(session.timeout());
+    let woken = tokio::time::Instant::now();
+    assert!(matches!(hold.token(), Err(Error::NotHeld { .. })));
+    assert!(session.valid_for().is_zero() && session.valid_until() <= woken);
+    assert_eq!(lost.await.expect("no panic").cause, LossCause::Unconfirmed);
+    assert!(woken.elapsed() < Duration::from_millis(500), "by the paused clock: {:?}", woken.elapsed());
+}
+
+#[tokio::test]
+async fn a_lock_stays_lost_when_its_session_is_confirmed_again() {
+    let cluster = FakeCluster::start(1).await;
+    let session = short_session(&cluster).await;
+    let hold = session.mutex("a").acquire().await.expect("free");
+    end_validity(&cluster, &session).await;
+    cluster.faults[0].cut_off.store(false, SeqCst);
+    until(&cluster, |_| !session.valid_for().is_zero()).await;
+    assert!(matches!(hold.token(), Err(Error::NotHeld { .. })) && hold.valid_for().is_zero());
+    assert_eq!(soon(hold.lost()).await.cause, LossCause::Unconfirmed);
+    hold.release().await.expect("the session has kept it");
+    soon(session.mutex("a").acquire()).await.expect("free").token().expect("a new grant is valid");
+}
+
+#[tokio::test]
+async fn a_grant_is_held_back_until_the_session_is_confirmed_again() {
+    let cluster = FakeCluster::start(1).await;
+    let session = short_session(&cluster).await;
+    end_validity(&cluster, &session).await;
+    let waiting = soon(session.mutex("a").enqueue()).await.expect("the member still takes writes");
+    let mut granted = Box::pin(waiting.granted());
+    assert!(futures::poll!(&mut granted).is_pending(), "a grant without validity");
+    cluster.faults[0].cut_off.store(false, SeqCst);
+    soon(granted).await.expect("granted").token().expect("valid");
+}
+
+#[tokio::test]
+async fn a_grant_that_is_held_back_ends_with_its_session() {
+    let cluster = FakeCluster::start(1).await;
+    let session = short_session(&cluster).await;
+    end_validity(&cluster, &session).await;
+    let waiting = soon(session.mutex("a").enqueue()).await.expect("the member still takes writes");
+    cluster.lose();
+    let granted = soon(waiting.cancel()).await;
+    assert!(matches!(granted, Err(Error::SessionLost { .. })), "{granted:?}");
+}
+
+#[tokio::test]
+async fn a_single_attempt_gives_up_a_grant_without_validity_at_its_deadline() {
+    let cluster = FakeCluster::start(1).await;
+    let client = session(&cluster).await.client().with_deadline(Duration::from_secs(3));
+    let session = client.session().timeout(Duration::from_secs(3)).open().await.expect("it opens");
+    end_validity(&cluster, &session).await;
+    let lock = session.mutex("a").try_acquire();
+    let lead = session.election("b").campaign("me").try_lead();
+    let (lock, lead) = soon(futures::future::join(lock, lead)).await;
+    assert!(matches!(lock, Err(Error::Unknown { .. })), "{lock:?}");
+    assert!(matches!(lead, Err(Error::Unknown { .. })), "{lead:?}");
+    until(&cluster, |objects| objects.is_free("a") && objects.is_free("b")).await;
+}
+
+#[tokio::test]
+async fn a_lock_is_lost_before_the_servers_learn_that_its_session_is_closed() {
+    let cluster = FakeCluster::start(1).await;
+    let session = session(&cluster).await;
+    let hold = session.mutex("a").acquire().await.expect("free");
+    let mut closing = Box::pin(session.clone().close());
+    assert!(futures::poll!(&mut closing).is_pending());
+    assert!(matches!(hold.token(), Err(Error::NotHeld { .. })), "the next holder may get it at any time");
+    assert_eq!(soon(hold.lost()).await.cause, LossCause::Closed);
+    soon(closing).await.expect("closed");
+    assert!(session.valid_for().is_zero());
+}
+
+#[tokio::test]
+async fn the_longest_duration_means_no_time_limit() {
+    let cluster = FakeCluster::start(1).await;
+    let client = session(&cluster).await.client().with_deadline(Duration::MAX);
+    let session = client.session().open().await.expect("it opens");
+    let hold = soon(session.mutex("a").acquire_timeout(Duration::MAX)).await.expect("answered");
+    assert!(hold.is_some());
+}
+
+#[tokio::test]
+async fn a_refused_request_reveals_the_loss_of_the_session_before_the_next_keep_alive() {
+    let cluster = FakeCluster::start(1).await;
+    let client = session(&cluster).await.client().clone();
+    let session = client.session().timeout(Duration::from_secs(600)).open().await.expect("it opens");
+    let hold = session.mutex("a").acquire().await.expect("free");
+    // The stream's first keep-alive has its response by the end of another round trip.
+    session.put("a", "1").await.expect("written");
+    cluster.lose();
+    let refused = soon(session.mutex("b").acquire()).await;
+    assert!(matches!(refused, Err(Error::SessionLost { .. })), "{refused:?}");
+    assert!(session.is_over() && hold.token().is_err());
+}

@@ -1,7 +1,7 @@
 //! Login of a client: gets a token, and replaces it when the cluster refuses it.
 
 use super::{CredentialSource, Credentials, read_secret, token_header};
-use crate::error::{Error, NOBODY_TO_ETCD, Result};
+use crate::error::{Error, NOBODY_TO_ETCD, Result, asks_for_login};
 use crate::liveness_probe::LivenessProbe;
 use oarlock_proto::etcd::etcdserverpb::{AuthenticateRequest, auth_client::AuthClient};
 use oarlock_proto::{LOGIN_PENDING, v1};
@@ -220,13 +220,9 @@ impl Error {
     /// Returns whether the cluster requires a login, or does not accept the token (any more). The request was
     /// not executed.
     pub fn wants_login(&self) -> bool {
-        // Only the message of the error shows this, and its text differs in etcd's API. `next_header` asks for a new
-        // token.
-        let words =
-            ["; log in again", "; log in first", "; get a new one", "invalid auth token", NOBODY_TO_ETCD];
         match self {
             Self::Rejected { code: v1::ErrorCode::PermissionDenied, message, .. }
-            | Self::Invalid { message } => words.iter().any(|words| message.ends_with(words)),
+            | Self::Invalid { message } => asks_for_login(message),
             _ => false,
         }
     }
@@ -238,14 +234,22 @@ impl Error {
     }
 }
 
+/// Use of the password in place of a token, after a call was refused.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PasswordUse {
+    Never,
+    /// Members of release 0.3.0 refuse the password in this call, so a login comes next.
+    Once,
+    Always,
+}
+
 /// Token of one call, with the number of tokens that were refused for it.
 pub(crate) struct AuthenticatedCall {
     login: Arc<Login>,
     channel: Channel,
     token: LoginToken,
     refused: u32,
-    /// True if the call may carry the password in place of a token.
-    accepts_password: bool,
+    password_use: PasswordUse,
     /// Header with the password, once the call was refused without it.
     password: Option<AsciiMetadataValue>,
 }
@@ -253,7 +257,13 @@ pub(crate) struct AuthenticatedCall {
 impl AuthenticatedCall {
     pub(crate) fn new(login: Arc<Login>, channel: Channel) -> Self {
         let token = login.token();
-        Self { login, channel, token, refused: 0, accepts_password: false, password: None }
+        Self { login, channel, token, refused: 0, password_use: PasswordUse::Never, password: None }
+    }
+
+    /// Creates a call that tries the password itself if the client has no token yet, because a login needs a leader.
+    pub(crate) fn with_password_before_login(login: Arc<Login>, channel: Channel) -> Self {
+        let call = Self::new(login, channel);
+        if call.token.is_empty() { Self { password_use: PasswordUse::Once, ..call } } else { call }
     }
 
     /// Creates a call that sends the password itself if it is refused, because a login needs a leader.
@@ -263,7 +273,7 @@ impl AuthenticatedCall {
             true => login.credentials.password_header().ok().flatten(),
             false => None,
         };
-        Self { accepts_password: true, password, ..Self::new(login, channel) }
+        Self { password_use: PasswordUse::Always, password, ..Self::new(login, channel) }
     }
 
     /// Creates a request that carries the token.
@@ -284,11 +294,16 @@ impl AuthenticatedCall {
             return Err(refused);
         }
         self.refused += 1;
-        if self.accepts_password {
+        self.password = None;
+        if self.password_use != PasswordUse::Never {
             let header = self.login.credentials.password_header();
             self.password = header.map_err(|message| status_of(&Error::denied(message)))?;
             if self.password.is_some() {
-                self.login.needs_password.store(true, Relaxed);
+                if self.password_use == PasswordUse::Once {
+                    self.password_use = PasswordUse::Never;
+                } else {
+                    self.login.needs_password.store(true, Relaxed);
+                }
                 return Ok(());
             }
         }

@@ -110,8 +110,8 @@ impl Campaign {
         let late = |_| Error::Unknown {
             message: format!("no answer within {deadline:?}; a lead that is granted later is given up"),
         };
-        match tokio::time::timeout(deadline, self.stand()).await.map_err(late)? {
-            Ok(candidate) => Ok(Ok(candidate.elected().await?)),
+        match tokio::time::timeout(deadline, self.into_future()).await.map_err(late)? {
+            Ok(leadership) => Ok(Ok(leadership)),
             Err(error) if error.is_refused(Reason::Taken) => {
                 let described = session.client().locks().describe(name.clone()).await;
                 let holders = described.ok().flatten().map_or_else(Vec::new, |object| object.holders);

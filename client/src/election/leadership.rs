@@ -50,6 +50,11 @@ impl Leadership {
         self.hold.lost()
     }
 
+    /// Returns the refusal because of which the leadership was lost; see [`Hold::refusal`].
+    pub fn refusal(&self) -> Option<crate::Error> {
+        self.hold.refusal()
+    }
+
     /// Returns a stream of requests to resign; see [`Hold::revocation_requested`].
     pub fn revocation_requested(&self) -> impl Stream<Item = RevocationRequest> + Send + Unpin + 'static {
         self.hold.revocation_requested()

@@ -90,7 +90,7 @@ pub enum LossCause {
     /// so the program must stop all work that needs the lock. The session may still turn out to be alive.
     Unconfirmed,
     /// The lock was not held any more when the servers could be reached again, and the event with the reason was
-    /// compacted.
+    /// compacted. Or the user may not watch the lock, so the client gave it up: see [`Hold::refusal`](super::Hold::refusal).
     Unobserved,
 }
 

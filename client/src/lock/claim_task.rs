@@ -136,6 +136,11 @@ impl ClaimTask {
         match self.follow(&mut tracker, from).await {
             ClaimEnd::Nothing => {}
             ClaimEnd::Abandoned => self.give_up(&tracker).await,
+            // A holder must hear of its loss before another client can get the lock.
+            ClaimEnd::Refused(error) if tracker.waits_for().is_none() => {
+                self.refuse(error);
+                self.give_up(&tracker).await;
+            }
             ClaimEnd::Refused(error) => {
                 self.give_up(&tracker).await;
                 self.refuse(error);

@@ -1,17 +1,17 @@
 //! A held lock.
 
 use super::claim::{Claim, LossCause, Lost, RevocationRequest};
-use super::claim_status::ClaimStatus;
+use super::claim_status::{ClaimPhase, ClaimStatus};
 use super::claim_task::ClaimHandle;
 use crate::error::{Error, Result};
 use crate::milliseconds::whole_ms;
+use crate::session::SessionValidity;
 use crate::types::Token;
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use oarlock_proto::v1::{self, object_op::Op};
 use std::future::Future;
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// Held lock, several locks held together, or a share of a semaphore. Dropping it releases the lock in the background;
 /// [`release`](Self::release) waits for that and reports errors.
@@ -23,6 +23,8 @@ pub struct Hold {
     pub(super) grant: u64,
     /// The tokens of this grant.
     pub(super) granted: Vec<Token>,
+    /// The number of lapses of the session's validity before this grant.
+    pub(super) lapses: u64,
 }
 
 impl Hold {
@@ -35,7 +37,8 @@ impl Hold {
     /// For several locks, this is the token of the first one by name; all of them have the same revision.
     ///
     /// # Errors
-    /// [`Error::NotHeld`] if the lock was lost, or its validity has ended.
+    /// [`Error::NotHeld`] if the lock was lost, or its validity has ended. That is final even if the session is
+    /// confirmed again: release the lock, and acquire it again. Only a failover gives the holder a new token.
     pub fn token(&self) -> Result<Token> {
         if let Some(lost) = self.loss() {
             return Err(self.not_held(&lost));
@@ -73,16 +76,19 @@ impl Hold {
     pub fn lost(&self) -> impl Future<Output = Lost> + Send + 'static {
         let mut status = self.handle.status.subscribe();
         let mut validity = self.handle.session.validity();
-        let (grant, renewals) = (self.grant, status.borrow().renewals);
+        let grant = self.grant;
+        let lapses = self.lapses;
+        let renewals = status.borrow().renewals;
         async move {
             loop {
-                if let Some(lost) = status.borrow_and_update().loss_of(grant) {
-                    return lost.clone();
+                let current = validity.borrow_and_update().clone();
+                if let Some(lost) = loss(&status.borrow_and_update(), &current, grant, lapses) {
+                    return lost;
                 }
-                let until = validity.borrow_and_update().until;
-                if until <= Instant::now() || status.borrow().renewals != renewals {
+                if status.borrow().renewals != renewals {
                     return Lost::of(LossCause::Unconfirmed);
                 }
+                let until = current.end.instant();
                 tokio::select! {
                     changed = status.changed() => if changed.is_err() {
                         return Lost::of(LossCause::Released); // the handle was dropped
@@ -95,6 +101,13 @@ impl Hold {
                 }
             }
         }
+    }
+
+    /// Returns the servers' refusal to let this client watch the lock, if the lock was lost because of it. A holder needs
+    /// the permissions to read and to write.
+    pub fn refusal(&self) -> Option<Error> {
+        let ClaimPhase::Rejected(refusal) = &self.handle.status.borrow().phase else { return None };
+        Some(refusal.clone())
     }
 
     /// Returns a stream of requests to release the lock, beginning with the latest one since the grant.
@@ -184,15 +197,16 @@ impl Hold {
 
     /// Returns the reason why the lock was lost, if it was.
     fn loss(&self) -> Option<Lost> {
-        let status = self.handle.status.borrow();
-        if let Some(lost) = status.loss_of(self.grant) {
-            return Some(lost.clone());
-        }
-        self.handle.session.valid_for().is_zero().then(|| Lost::of(LossCause::Unconfirmed))
+        let validity = self.handle.session.validity();
+        let validity = validity.borrow();
+        let lost = loss(&self.handle.status.borrow(), &validity, self.grant, self.lapses);
+        // The claim's task learns of the session's loss a moment later.
+        lost.or_else(|| validity.is_over().then(|| Lost::of(LossCause::Expired)))
     }
 
     fn not_held(&self, lost: &Lost) -> Error {
-        Error::NotHeld { what: format!("claim {}", self.claim()), cause: lost.to_string() }
+        let cause = self.refusal().map_or_else(|| lost.to_string(), |refusal| refusal.to_string());
+        Error::NotHeld { what: format!("claim {}", self.claim()), cause }
     }
 
     pub(crate) fn holds(&self) -> Vec<v1::Held> {
@@ -222,4 +236,16 @@ impl Hold {
     pub(crate) async fn write(&self, op: Op) -> Result<v1::ObjectResponse> {
         self.handle.session.send_lock_op(op, Vec::new(), false).await
     }
+}
+
+/// Returns the reason why a grant is lost, if it is. `lapses` is the number of the session's lapses before the grant.
+fn loss(status: &ClaimStatus, validity: &SessionValidity, grant: u64, lapses: u64) -> Option<Lost> {
+    if let Some(lost) = status.loss_of(grant) {
+        return Some(lost.clone());
+    }
+    if validity.is_closed {
+        return Some(Lost::of(LossCause::Closed));
+    }
+    let token = status.tokens.first().map_or(0, |token| token.revision);
+    validity.has_lapsed_since(lapses, token).then(|| Lost::of(LossCause::Unconfirmed))
 }

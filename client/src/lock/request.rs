@@ -5,7 +5,7 @@ use super::hold::Hold;
 use super::info::Place;
 use super::waiting::Waiting;
 use crate::error::{Error, Result};
-use crate::milliseconds::whole_ms;
+use crate::milliseconds::{TIME_LIMIT_MAX, whole_ms};
 use crate::session::Session;
 use crate::types::Token;
 use bytes::Bytes;
@@ -136,10 +136,9 @@ impl Lock {
 
     async fn attempt(self) -> Result<std::result::Result<Hold, Busy>> {
         let deadline = self.session.deadline();
-        let attempt =
-            tokio::time::timeout(deadline, self.claim(false)).await.map_err(|_| no_answer(deadline))?;
-        match attempt {
-            Ok(waiting) => Ok(Ok(waiting.granted().await?)),
+        let attempt = async { self.claim(false).await?.granted().await };
+        match tokio::time::timeout(deadline, attempt).await.map_err(|_| no_answer(deadline))? {
+            Ok(hold) => Ok(Ok(hold)),
             Err(error) if error.is_refused(Reason::Taken) => {
                 let name = error.refusal().map_or_else(Bytes::new, |refusal| refusal.name.clone());
                 let holders = self.holders(&name).await;
@@ -172,7 +171,7 @@ impl Lock {
         let enqueue = self.enqueue();
         let limit = timeout.saturating_add(self.session.deadline());
         let wait = async move {
-            let end = tokio::time::Instant::now() + timeout;
+            let end = tokio::time::Instant::now() + timeout.min(TIME_LIMIT_MAX);
             let waiting = enqueue.await?;
             match tokio::time::timeout_at(end, waiting.settled()).await {
                 Ok(settled) => {

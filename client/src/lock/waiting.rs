@@ -89,13 +89,17 @@ impl Waiting {
         self.handle.follow_position(self.since.elapsed() > POSITION_IS_FRESH);
     }
 
-    /// Waits until the lock is granted.
+    /// Waits until the lock is granted. While the session is in jeopardy, the grant is held back, because the holder
+    /// would have to stop at once.
     ///
     /// # Errors
     /// [`Error::NotHeld`] if the claim was removed from the queue, [`Error::SessionLost`] if its session
     /// ended.
     pub async fn granted(self) -> Result<Hold> {
         self.settled().await?;
+        if self.is_granted() {
+            self.handle.session.confirmed().await?;
+        }
         self.into_hold()
     }
 
@@ -105,7 +109,7 @@ impl Waiting {
     /// Same as for [`granted`](Self::granted).
     pub async fn cancel(self) -> Result<Option<Hold>> {
         if self.is_granted() {
-            return self.into_hold().map(Some);
+            return self.granted().await.map(Some);
         }
         let name = self.handle.name();
         let request = v1::CancelRequest { name, claim: Some(self.claim().into()), options: None };
@@ -142,7 +146,8 @@ impl Waiting {
     fn into_hold(self) -> Result<Hold> {
         let status = self.handle.status.borrow().clone();
         if status.grants > self.earlier_grants {
-            return Ok(Hold { handle: self.handle, grant: status.grants, granted: status.tokens });
+            let lapses = self.handle.session.validity().borrow().lapses;
+            return Ok(Hold { handle: self.handle, grant: status.grants, granted: status.tokens, lapses });
         }
         let error = match status.phase {
             ClaimPhase::Ended(Lost { cause: LossCause::Expired | LossCause::Closed, .. }) => {

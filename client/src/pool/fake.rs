@@ -34,7 +34,7 @@ use super::owned::Owned;
 use super::routes::{RouteFeed, Routes};
 use super::slots::slot_name;
 use crate::error::{Error, Result};
-use crate::session::{SessionState, Validity};
+use crate::session::{BootInstant, SessionState, SessionValidity};
 use crate::types::Token;
 use bytes::Bytes;
 use oarlock_proto::v1::{self, route_change::Change, route_response::Kind};
@@ -42,7 +42,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 use tokio::sync::{Notify, mpsc, watch};
-use tokio::time::Instant;
 
 /// Simulated pool. Cheap to clone; all clones are the same pool.
 #[derive(Clone)]
@@ -73,7 +72,7 @@ struct FakeShard {
 
 struct FakeMember {
     owned: Owned,
-    validity: watch::Sender<Validity>,
+    validity: watch::Sender<SessionValidity>,
     /// Assignments that the member has not received yet. The queue has no limit.
     undelivered: VecDeque<Assignment>,
     changed: Arc<Notify>,
@@ -117,7 +116,7 @@ impl FakePool {
     pub fn join(&self, instance: impl Into<Bytes>, address: impl Into<String>) -> Member {
         let instance = instance.into();
         self.expire(instance.clone());
-        let (validity, receiver) = watch::channel(Validity::healthy(Instant::now() + LONG));
+        let (validity, receiver) = watch::channel(SessionValidity::new(BootInstant::now() + LONG, 0));
         let owned = Owned::new(self.shared.name.clone(), receiver);
         let (member, channels) = Member::new(self.shared.name.clone(), instance.clone(), owned.clone());
         let changed = Arc::new(Notify::new());
@@ -209,7 +208,7 @@ impl FakePool {
         let mut pool = self.lock();
         let owned = pool.owned_by(&instance);
         let member = pool.member(&instance);
-        member.validity.send_replace(Validity::healthy(Instant::now()));
+        member.validity.send_replace(SessionValidity::new(BootInstant::now(), 0));
         for (shard, epoch) in owned {
             let token = Token::of_shard(self.shared.name.clone(), shard.clone(), epoch);
             member.tell(Assignment::Lost { shard, token, cause: ShardLoss::Unconfirmed });
@@ -225,7 +224,7 @@ impl FakePool {
         let mut pool = self.lock();
         let owned = pool.owned_by(&instance);
         let member = pool.member(&instance);
-        member.validity.send_replace(Validity::healthy(Instant::now() + LONG));
+        member.validity.send_replace(SessionValidity::new(BootInstant::now() + LONG, 0));
         for (shard, epoch) in owned {
             let token = Token::of_shard(self.shared.name.clone(), shard.clone(), epoch);
             member.tell(Assignment::Assigned { shard, token });

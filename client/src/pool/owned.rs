@@ -1,14 +1,13 @@
 //! Shards that a member currently owns, and their fencing tokens.
 
 use crate::error::{Error, Result};
-use crate::session::{SessionState, Validity};
+use crate::session::SessionValidity;
 use crate::types::Token;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::{Arc, RwLock, RwLockReadGuard};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::Instant;
 
 /// Shards that a member currently owns. Cheap to clone; all clones show the same shards.
 #[derive(Clone, Debug)]
@@ -20,11 +19,11 @@ pub struct Owned {
 #[derive(Debug)]
 struct OwnedInner {
     epochs: BTreeMap<Bytes, u64>,
-    validity: watch::Receiver<Validity>,
+    validity: watch::Receiver<SessionValidity>,
 }
 
 impl Owned {
-    pub(super) fn new(pool: Bytes, validity: watch::Receiver<Validity>) -> Self {
+    pub(super) fn new(pool: Bytes, validity: watch::Receiver<SessionValidity>) -> Self {
         Self { pool, inner: Arc::new(RwLock::new(OwnedInner { epochs: BTreeMap::new(), validity })) }
     }
 
@@ -87,7 +86,7 @@ impl Owned {
     }
 
     /// Switches to the validity of another session.
-    pub(super) fn use_session(&self, validity: watch::Receiver<Validity>) {
+    pub(super) fn use_session(&self, validity: watch::Receiver<SessionValidity>) {
         self.write().validity = validity;
     }
 
@@ -103,32 +102,28 @@ impl Owned {
 
 impl OwnedInner {
     fn valid_for(&self) -> Duration {
-        let validity = self.validity.borrow();
-        match validity.state {
-            SessionState::Healthy | SessionState::Jeopardy => {
-                validity.until.saturating_duration_since(Instant::now())
-            }
-            SessionState::Lost { .. } => Duration::ZERO,
-        }
+        self.validity.borrow().time_left()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::session::{BootInstant, SessionState};
 
     #[tokio::test(start_paused = true)]
     async fn tokens_end_with_the_validity_and_come_back_with_it() {
-        let (sender, validity) = watch::channel(Validity::healthy(Instant::now() + Duration::from_secs(3)));
+        let (sender, validity) =
+            watch::channel(SessionValidity::new(BootInstant::now() + Duration::from_secs(300), 0));
         let owned = Owned::new("p".into(), validity);
         owned.set(BTreeMap::from([("a".into(), 5)]));
         assert_eq!(owned.token("a").expect("owned"), Token::of_shard("p", "a", 5));
         assert!(matches!(owned.token("b"), Err(Error::NotHeld { .. })));
-        tokio::time::advance(Duration::from_secs(3)).await;
+        tokio::time::advance(Duration::from_secs(300)).await;
         let error = owned.token("a").expect_err("not valid any more");
         assert!(error.to_string().contains("shard \"a\" of pool \"p\""), "{error}");
         assert!(owned.is_empty() && owned.shards().is_empty() && !owned.contains("a"));
-        sender.send_replace(Validity::healthy(Instant::now() + Duration::from_secs(3)));
+        sender.send_replace(SessionValidity::new(BootInstant::now() + Duration::from_secs(300), 0));
         assert!(owned.contains("a"));
         sender.send_modify(|validity| validity.state = SessionState::Lost { cause: "x".into() });
         assert!(owned.token("a").is_err());

@@ -91,9 +91,9 @@ pub(super) struct RegistrationTask {
     status: watch::Sender<RegistrationStatus>,
     /// Time since which the record should be critical.
     critical_since: Option<Instant>,
-    /// The previous session of this registration; 0 at first.
-    session_before: u64,
-    /// The timeline in which that session was opened.
+    /// Owners from which the next session may take the key over.
+    former_owner: FormerOwner,
+    /// The timeline in which the previous session was opened.
     timeline_before: u64,
 }
 
@@ -102,8 +102,9 @@ pub(super) struct RegistrationTask {
 enum FormerOwner {
     /// Any owner: an earlier run of this program, or a process that is to be replaced.
     Anybody,
-    /// The previous session of this registration, or no session.
-    Session(u64),
+    /// The previous session of this registration, the owner from which that was to take the key over, or no session.
+    /// The previous session may have failed before it wrote the key.
+    Sessions { previous: u64, its_predecessor: u64 },
     /// No other owner, because the key was already written with the current session.
     Nobody,
 }
@@ -112,7 +113,7 @@ impl FormerOwner {
     fn includes(self, owner: u64) -> bool {
         match self {
             Self::Anybody => true,
-            Self::Session(session) => owner == session || owner == 0,
+            Self::Sessions { previous, its_predecessor } => [previous, its_predecessor, 0].contains(&owner),
             Self::Nobody => false,
         }
     }
@@ -123,6 +124,8 @@ struct KnownKey<'s> {
     session: &'s Session,
     /// Owners from which the key may be taken over, as long as nothing was written with this session.
     may_take_from: FormerOwner,
+    /// Owner of the key when this session first read it; 0 for none.
+    first_owner: u64,
     /// Revision of the key's last change; 0 if the key does not exist.
     revision: u64,
     /// Revision up to which all changes are known.
@@ -142,7 +145,6 @@ impl RegistrationTask {
         reports: Arc<watch::Sender<Option<CheckResult>>>,
         status: watch::Sender<RegistrationStatus>,
     ) -> Self {
-        let (critical_since, session_before, timeline_before) = (None, 0, 0);
         Self {
             source,
             key,
@@ -151,9 +153,9 @@ impl RegistrationTask {
             desired,
             reports,
             status,
-            critical_since,
-            session_before,
-            timeline_before,
+            critical_since: None,
+            former_owner: FormerOwner::Anybody,
+            timeline_before: 0,
         }
     }
 
@@ -204,7 +206,9 @@ impl RegistrationTask {
         let session = self.source.session().await.map_err(RegistrationEnd::Retry)?;
         let mut known = self.claim(&session).await?;
         self.refresh_target().await?;
-        (self.session_before, self.timeline_before) = (session.id(), timeline_of(known.seen));
+        self.former_owner =
+            FormerOwner::Sessions { previous: session.id(), its_predecessor: known.first_owner };
+        self.timeline_before = timeline_of(known.seen);
         let mut changes = self.desired.subscribe();
         let mut watch: Option<Watch> = None;
         let mut lost = Box::pin(session.lost());
@@ -287,16 +291,17 @@ impl RegistrationTask {
         // After a failover, the key may belong to a session of this registration before the previous one.
         let timeline = timeline_of(outcome.revision);
         let is_kept = |record: KeyValue| timeline_of(record.mod_revision) < timeline;
-        let may_take_from = match self.session_before {
-            0 => FormerOwner::Anybody,
-            _ if timeline > self.timeline_before && outcome.first_record().is_some_and(is_kept) => {
-                FormerOwner::Anybody
-            }
-            before => FormerOwner::Session(before),
+        let is_from_before_failover =
+            timeline > self.timeline_before && outcome.first_record().is_some_and(is_kept);
+        let mut known = KnownKey {
+            session,
+            may_take_from: if is_from_before_failover { FormerOwner::Anybody } else { self.former_owner },
+            first_owner: outcome.first_record().map_or(0, |record| record.owner),
+            revision: 0,
+            seen: outcome.revision,
+            record: None,
+            unconfirmed: Vec::new(),
         };
-        let (revision, seen) = (0, outcome.revision);
-        let mut known =
-            KnownKey { session, may_take_from, revision, seen, record: None, unconfirmed: Vec::new() };
         if let Some(current) = outcome.first_record() {
             self.note_change(&mut known, Some(&current), outcome.revision)?;
         }

@@ -1,5 +1,6 @@
 //! Keep-alives of a session: when each was sent, and which were confirmed.
 
+use super::BootInstant;
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -8,7 +9,7 @@ use tokio::time::Instant;
 pub(super) struct KeepAlives {
     timeout: Duration,
     /// Number and time of each keep-alive without a response.
-    sent: VecDeque<(u64, Instant)>,
+    sent: VecDeque<(u64, BootInstant)>,
     next: u64,
     /// Time at which the latest confirmed keep-alive was sent, or at which the stream began.
     confirmed: Instant,
@@ -31,7 +32,7 @@ impl KeepAlives {
     }
 
     /// Records that a keep-alive is sent now, and returns its number.
-    pub(super) fn send(&mut self, now: Instant) -> u64 {
+    pub(super) fn send(&mut self, now: BootInstant) -> u64 {
         let number = self.next;
         self.next += 1;
         self.sent.push_back((number, now));
@@ -40,7 +41,7 @@ impl KeepAlives {
 
     /// Handles the response to a keep-alive, and returns when that keep-alive was sent. There will be no responses to
     /// older ones.
-    pub(super) fn take_response(&mut self, number: u64) -> Option<Instant> {
+    pub(super) fn take_response(&mut self, number: u64) -> Option<BootInstant> {
         while let Some((sent, at)) = self.sent.front().copied() {
             if sent > number {
                 return None;
@@ -71,9 +72,9 @@ mod tests {
 
     #[test]
     fn a_confirmation_counts_from_when_its_keep_alive_was_sent() {
-        let start = Instant::now();
+        let start = BootInstant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let mut keep_alives = KeepAlives::new(Duration::from_millis(900), start);
+        let mut keep_alives = KeepAlives::new(Duration::from_millis(900), start.instant());
         let numbers = [keep_alives.send(at(0)), keep_alives.send(at(300)), keep_alives.send(at(600))];
         assert_eq!(keep_alives.take_response(numbers[1]), Some(at(300)));
         assert_eq!(keep_alives.take_response(numbers[0]), None, "it is older than the one that was answered");

@@ -110,7 +110,15 @@ impl Session {
         let (reply, answer) = oneshot::channel();
         let command = SessionCommand::Op(QueuedOperation { op, guards, exactly_once, reply });
         self.shared.commands.send(command).await.map_err(|_| self.ended_error())?;
-        answer.await.map_err(|_| self.ended_error())?
+        let answer = answer.await.map_err(|_| self.ended_error())?;
+        if answer.as_ref().is_err_and(|error| error.code() == Some(v1::ErrorCode::SessionNotFound)) {
+            // The session's task has sent a keep-alive because of this error. With its response, the session's state
+            // agrees with the error that the caller gets.
+            if tokio::time::timeout(self.deadline(), self.lost()).await.is_ok() {
+                return Err(self.ended_error());
+            }
+        }
+        answer
     }
 }
 

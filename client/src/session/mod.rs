@@ -19,6 +19,7 @@
 //! # }
 //! ```
 
+mod boot_instant;
 mod expiry_warning;
 mod keep_alives;
 mod locks;
@@ -31,7 +32,9 @@ mod stream;
 mod task;
 mod watches;
 
+pub(crate) use boot_instant::BootInstant;
 pub(crate) use locks::SessionWatch;
+pub(crate) use state::SessionValidity;
 pub use state::{SessionState, Validity};
 pub(crate) use watches::WatchMessage;
 
@@ -43,18 +46,20 @@ use crate::milliseconds::whole_ms;
 use crate::rpc;
 use crate::types::{KeyValue, Token};
 use bytes::Bytes;
-use futures::Stream;
+use futures::{Stream, StreamExt};
 use oarlock_proto::v1::{self, client_op::Op, server_item::Item};
 use seen::SeenHistory;
 use std::future::Future;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use task::{QueuedOperation, SessionCommand, SessionTask};
 use tokio::sync::{mpsc, oneshot, watch};
 
 /// Capacity of the queue to the session's task. When the queue is full, callers wait.
 const COMMANDS_MAX: usize = 1024;
+/// Divisor of the timeout: a session is in jeopardy when at most a third of it is left.
+const JEOPARDY_DIVISOR: u32 = 3;
 
 /// Session of this client. Cheap to clone; all clones are the same session. It ends when [`close`](Session::close) is
 /// called, when the last clone was dropped and the timeout has passed, or when the servers receive no keep-alive for
@@ -70,7 +75,9 @@ struct SessionInner {
     timeout: Duration,
     deadline: Duration,
     commands: mpsc::Sender<SessionCommand>,
-    state: watch::Receiver<Validity>,
+    state: watch::Receiver<SessionValidity>,
+    /// Sender of `state`. The session's task owns it, so that the channel closes when the task ends.
+    state_sender: Weak<watch::Sender<SessionValidity>>,
     next_claim: AtomicU64,
     next_watch: AtomicU64,
     floor: RevisionFloor,
@@ -117,17 +124,19 @@ impl SessionBuilder {
             id: 0,
             is_lease: self.is_lease,
         };
-        let sent = tokio::time::Instant::now();
+        let sent = BootInstant::now();
         // A repeated request may open two sessions. The unused one expires.
         let opened =
             self.client.call(true, |connection| rpc::sessions::open(connection, request.clone())).await?;
         let timeout = Duration::from_millis(opened.timeout_ms);
         let (commands, receiver) = mpsc::channel(COMMANDS_MAX);
-        let (validity, state) = watch::channel(Validity::healthy(sent + timeout));
         let deadline = self.client.inner.options.deadline;
         let client = self.client.clone();
         let ends_at_failover = Arc::<AtomicBool>::default();
         let seen = SeenHistory::new(&opened.header.unwrap_or_default(), ends_at_failover.clone());
+        let validity = Arc::new(watch::Sender::new(SessionValidity::new(sent + timeout, seen.timeline())));
+        let state = validity.subscribe();
+        let state_sender = Arc::downgrade(&validity);
         SessionTask::new(self.client, opened.session, opened.secret, timeout, seen, receiver, validity)
             .start();
         let id = opened.session;
@@ -139,6 +148,7 @@ impl SessionBuilder {
             deadline,
             commands,
             state,
+            state_sender,
             client,
             next_claim,
             next_watch,
@@ -177,29 +187,41 @@ impl Session {
     }
 
     /// Returns how long the program may still rely on what the session owns, for example on a lock. The time counts
-    /// from when the last confirmed keep-alive was sent. Returns zero when it has passed, or when the session is lost.
+    /// from when the last confirmed keep-alive was sent. On Linux, it also passes while the machine is suspended.
+    /// Returns zero when it has passed, or when the session is lost or closed.
     pub fn valid_for(&self) -> Duration {
-        self.valid_until().saturating_duration_since(tokio::time::Instant::now())
+        self.shared.state.borrow().time_left()
     }
 
     /// Returns the time until which the program may rely on what the session owns; see [`valid_for`](Self::valid_for).
+    /// Tokio's clock stops while the machine is suspended, so call this again instead of keeping the result.
     pub fn valid_until(&self) -> tokio::time::Instant {
-        let validity = self.shared.state.borrow();
-        match validity.state {
-            SessionState::Healthy | SessionState::Jeopardy => validity.until,
-            SessionState::Lost { .. } => validity.until.min(tokio::time::Instant::now()),
-        }
+        self.shared.state.borrow().until()
     }
 
     /// Returns a stream of the session's states, beginning with the current one, each with the end of its validity.
     /// States that follow each other too quickly are skipped. The stream ends with the session.
     pub fn states(&self) -> impl Stream<Item = Validity> + Send + Unpin + 'static {
-        tokio_stream::wrappers::WatchStream::new(self.shared.state.clone())
+        let states = tokio_stream::wrappers::WatchStream::new(self.shared.state.clone());
+        states.map(|validity| Validity { until: validity.until(), state: validity.state })
     }
 
     /// Returns the current state and validity, for callers that check them repeatedly.
-    pub(crate) fn validity(&self) -> watch::Receiver<Validity> {
+    pub(crate) fn validity(&self) -> watch::Receiver<SessionValidity> {
         self.shared.state.clone()
+    }
+
+    /// Waits until the session is not in jeopardy, so that a new holder has time to work.
+    ///
+    /// # Errors
+    /// [`Error::SessionLost`] if the session ends first.
+    pub(crate) async fn confirmed(&self) -> Result<()> {
+        let mut validity = self.validity();
+        let is_confirmed =
+            |validity: &SessionValidity| validity.time_left() > self.timeout() / JEOPARDY_DIVISOR;
+        let settled = validity.wait_for(|validity| validity.is_over() || is_confirmed(validity)).await;
+        let is_over = settled.map_or(true, |validity| validity.is_over());
+        if is_over { Err(self.ended_error()) } else { Ok(()) }
     }
 
     /// Returns whether the session was lost or closed. After that, no operation is possible.
@@ -221,7 +243,7 @@ impl Session {
     pub async fn changed(&self) -> SessionState {
         let mut state = self.shared.state.clone();
         state.mark_unchanged();
-        if state.changed().await.is_err() {
+        if state.changed().await.is_err() || state.borrow().is_closed {
             return SessionState::Lost { cause: "the session was closed".into() };
         }
         state.borrow().state.clone()
@@ -237,7 +259,7 @@ impl Session {
                 let validity = state.borrow_and_update().clone();
                 let is = validity.state == SessionState::Jeopardy;
                 if is && !was {
-                    then(validity.until.saturating_duration_since(tokio::time::Instant::now()));
+                    then(validity.time_left());
                 }
                 was = is;
                 if state.changed().await.is_err() {
@@ -301,8 +323,12 @@ impl Session {
         Ok(Ok(Token::of_key(single, outcome.revision)))
     }
 
-    /// Ends the session now. The servers remove everything that it owns in one revision.
+    /// Ends the session now. The servers remove everything that it owns in one revision. Its locks and shards count as
+    /// lost from this call on, because others may get them before the response arrives.
     pub async fn close(self) -> Result<()> {
+        if let Some(sender) = self.shared.state_sender.upgrade() {
+            sender.send_modify(|validity| validity.is_closed = true);
+        }
         match self.submit(Op::CloseSession(true), Vec::new(), false).await {
             Ok(_)
             | Err(Error::SessionLost { .. })

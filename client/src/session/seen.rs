@@ -30,6 +30,11 @@ impl SeenHistory {
         }
     }
 
+    /// Returns the latest timeline that the session has seen.
+    pub(super) fn timeline(&self) -> u64 {
+        timeline_of(self.revision)
+    }
+
     /// Creates the message that attaches the session to a stream.
     pub(super) fn hello(&self, session: u64, secret: bytes::Bytes) -> v1::Hello {
         v1::Hello { attach: session, secret, open: None, seen_revision: self.revision, origin: self.origin }

@@ -1,11 +1,12 @@
 //! Task that keeps a session alive and sends its operations.
 
+use super::boot_instant::BootInstant;
 use super::expiry_warning;
 use super::keep_alives::KeepAlives;
 use super::pipeline::{PROBE_ID, Pipeline};
 use super::seen::SeenHistory;
 use super::slow_member::SlowMemberCheck;
-use super::state::{SessionState, Validity};
+use super::state::{SessionState, SessionValidity};
 use super::stream::{SessionStream, StreamBroken};
 use super::watches::{NewWatches, SessionWatches};
 use crate::client::Client;
@@ -51,7 +52,7 @@ pub(super) struct SessionTask {
     timeout: Duration,
     seen: SeenHistory,
     commands: mpsc::Receiver<SessionCommand>,
-    validity: Arc<watch::Sender<Validity>>,
+    validity: Arc<watch::Sender<SessionValidity>>,
     pipeline: Pipeline,
     watches: SessionWatches,
     slow_member: SlowMemberCheck,
@@ -93,10 +94,9 @@ impl SessionTask {
         timeout: Duration,
         seen: SeenHistory,
         commands: mpsc::Receiver<SessionCommand>,
-        validity: watch::Sender<Validity>,
+        validity: Arc<watch::Sender<SessionValidity>>,
     ) -> Self {
         let pipeline = Pipeline::new();
-        let validity = Arc::new(validity);
         let (watches, abandoned, close_id, token) =
             (SessionWatches::default(), false, None, LoginToken::default());
         Self {
@@ -185,7 +185,7 @@ impl SessionTask {
     /// Opens a stream to an endpoint and attaches the session to it.
     async fn attach(&mut self, url: &str) -> std::result::Result<(SessionStream, LivenessProbe), StreamEnd> {
         let timeout = (self.timeout / 3).max(ATTACH_TIME_MIN);
-        let sent = Instant::now();
+        let sent = BootInstant::now();
         self.token = self.client.login_token();
         let place = (url, self.client.inner.endpoints.silent.limit(self.timeout));
         let hello = self.seen.hello(self.session, self.secret.clone());
@@ -302,6 +302,10 @@ impl SessionTask {
             let revision = self.seen.note(&item, self.pipeline.is_write(item.id));
             self.client.inner.endpoints.coverage.note_response(revision, frame.several_sites);
             closed |= self.close_id == Some(item.id) && means_closed(&item);
+            if is_session_not_found(&item) {
+                // The missing session may be this one, or the owner that a write has named. A keep-alive shows which.
+                ticks.reset_immediately();
+            }
             match self.login_refusal(&item) {
                 Some(refused) => refused_login = Some(refused),
                 None => self.handle_item(stream, item)?,
@@ -381,7 +385,7 @@ impl SessionTask {
         let sent = keep_alives.take_response(alive.keep_alive);
         match sent {
             Some(sent) if alive.valid_for_ms > 0 => {
-                keep_alives.confirm(sent);
+                keep_alives.confirm(sent.instant());
                 self.confirm(sent, alive.valid_for_ms);
             }
             // Currently there is no quorum that confirms sessions.
@@ -391,29 +395,22 @@ impl SessionTask {
     }
 
     fn send_keep_alive(&self, stream: &SessionStream, keep_alives: &mut KeepAlives) -> StreamResult {
-        let now = Instant::now();
-        if keep_alives.is_overdue(now) {
+        if keep_alives.is_overdue(Instant::now()) {
             return Err(StreamEnd::Disconnected);
         }
-        let keep_alive = keep_alives.send(now);
+        let keep_alive = keep_alives.send(BootInstant::now());
         let acked_up_to = self.pipeline.acked_up_to();
         Ok(stream.send(v1::ClientFrame { keep_alive, acked_up_to, ..Default::default() })?)
     }
 
     /// Extends the validity. The granted time counts from when the keep-alive was sent, which was before the server
     /// received it.
-    fn confirm(&self, sent: Instant, valid_for_ms: u64) {
+    fn confirm(&self, sent: BootInstant, valid_for_ms: u64) {
         if valid_for_ms == 0 {
             return;
         }
-        let until = sent + Duration::from_millis(valid_for_ms);
-        self.validity.send_if_modified(|validity| {
-            let is_news = until > validity.until || validity.state != SessionState::Healthy;
-            if is_news {
-                *validity = Validity::healthy(until.max(validity.until));
-            }
-            is_news
-        });
+        let end = sent + Duration::from_millis(valid_for_ms);
+        self.validity.send_if_modified(|validity| validity.confirm(end, self.seen.timeline()));
     }
 }
 
@@ -442,9 +439,9 @@ fn stream_end(error: Error) -> StreamEnd {
 
 /// Returns whether the response to a close means that the session has ended.
 fn means_closed(item: &v1::ServerItem) -> bool {
-    match &item.item {
-        Some(Item::Done(_)) => true,
-        Some(Item::Error(error)) => error.code() == v1::ErrorCode::SessionNotFound,
-        _ => false,
-    }
+    matches!(item.item, Some(Item::Done(_))) || is_session_not_found(item)
+}
+
+fn is_session_not_found(item: &v1::ServerItem) -> bool {
+    matches!(&item.item, Some(Item::Error(error)) if error.code() == v1::ErrorCode::SessionNotFound)
 }

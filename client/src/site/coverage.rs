@@ -162,7 +162,10 @@ impl Client {
             if coverage == Coverage::Covered {
                 known.covered.fetch_max(revision, SeqCst);
             }
-            if coverage != Coverage::NotYet || end.is_some_and(|end| Instant::now() >= end) {
+            // A member also reports a silent site when the time of one request is over.
+            let is_pending =
+                coverage == Coverage::NotYet || coverage == Coverage::SiteSilent && !give_up_if_silent;
+            if !is_pending || end.is_some_and(|end| Instant::now() >= end) {
                 return Ok(coverage);
             }
         }

@@ -142,7 +142,7 @@ async fn authentication_is_switched_on_and_off_while_clients_go_on() {
     assert_eq!(watching.await.expect("it saw the end"), counts.iter().sum::<i64>(), "each change once");
     let here = client.get("/app/idle").await.expect("it is known").expect("its session lives");
     assert_eq!(here.owner, idle.id());
-    assert!(hold.token().is_ok(), "the lock is still held");
+    assert!(client.check_token(&hold.guard()).await.expect("it is known"), "the lock is still held");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

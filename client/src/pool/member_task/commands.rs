@@ -2,6 +2,7 @@
 
 use super::{CompletedRequest, MemberDeparture, MemberTask};
 use crate::error::{Error, Result};
+use crate::milliseconds::TIME_LIMIT_MAX;
 use crate::pool::member::MemberCommand;
 use crate::session::Session;
 use bytes::Bytes;
@@ -64,7 +65,7 @@ impl MemberTask {
 
     pub(super) fn ask_drain(&mut self, timeout: Duration, done: oneshot::Sender<Result<Vec<Bytes>>>) {
         let (pool, instance, session) = self.identity();
-        let mut leaving = MemberDeparture::at(Instant::now() + timeout);
+        let mut leaving = MemberDeparture::at(Instant::now() + timeout.min(TIME_LIMIT_MAX));
         leaving.drained = Some(done);
         self.leaving = Some(leaving);
         let state = v1::PoolMemberState::Draining.into();

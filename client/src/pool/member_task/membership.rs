@@ -16,10 +16,11 @@ const NAME_PAUSE: Duration = Duration::from_millis(250);
 
 impl MemberTask {
     pub(super) fn validity_changed(&mut self, is_open: bool) -> EventResult {
-        let state = self.validity.borrow_and_update().state.clone();
-        match state {
+        let validity = self.validity.borrow_and_update().clone();
+        let is_closed = validity.is_closed || !is_open || self.session.is_over();
+        match validity.state {
             SessionState::Lost { .. } => self.reopen(),
-            SessionState::Healthy | SessionState::Jeopardy if !is_open || self.session.is_over() => {
+            SessionState::Healthy | SessionState::Jeopardy if is_closed => {
                 // Closing the session is a valid way to end the member.
                 return Err(MemberEnd(None));
             }
@@ -154,9 +155,7 @@ impl MemberTask {
     pub(super) fn joined(&mut self, answer: Result<v1::PoolResponse>) -> EventResult {
         match answer {
             Ok(_) => {
-                if let Some(started) = self.started.take() {
-                    let _ = started.send(Ok(()));
-                }
+                self.report_start();
                 self.ask_read(Duration::ZERO);
                 Ok(())
             }
@@ -175,6 +174,13 @@ impl MemberTask {
         }
     }
 
+    /// Tells the caller of `start` that the member has joined, unless it knows already.
+    fn report_start(&mut self) {
+        if let Some(started) = self.started.take() {
+            let _ = started.send(Ok(()));
+        }
+    }
+
     pub(super) fn read(&mut self, answer: Result<(v1::PoolInfo, u64)>) -> EventResult {
         match answer {
             Ok(_) if self.is_suspended => {}
@@ -187,6 +193,8 @@ impl MemberTask {
                     self.ask_join(PAUSE);
                     return Ok(());
                 }
+                // The response to the join is dropped as outdated if the validity ended and returned before it.
+                self.report_start();
                 let assignments = self.shards.update(&pool);
                 self.deliver_later(assignments);
                 self.ask_watch(revision + 1);

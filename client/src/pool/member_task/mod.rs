@@ -13,7 +13,7 @@ use super::assignment::{Assignment, ShardAssignments, ShardLoss};
 use super::member::{MemberChannels, MemberCommand};
 use super::owned::Owned;
 use crate::error::{Error, Result};
-use crate::session::{Session, SessionWatch, Validity, WatchMessage};
+use crate::session::{Session, SessionValidity, SessionWatch, WatchMessage};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -28,7 +28,7 @@ pub(super) struct MemberTask {
     session: Session,
     /// True if the task has opened the session itself, and has to close it.
     is_own: bool,
-    validity: watch::Receiver<Validity>,
+    validity: watch::Receiver<SessionValidity>,
     /// True if the session's validity has ended. Then the member owns nothing until the session is confirmed again or
     /// replaced.
     is_suspended: bool,

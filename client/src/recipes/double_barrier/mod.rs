@@ -106,7 +106,7 @@ impl DoubleBarrier {
     /// # Errors
     /// Same as for [`enter`](Self::enter).
     pub async fn enter_for(&self, timeout: Duration) -> Result<Option<Inside>> {
-        let end = tokio::time::Instant::now() + timeout;
+        let end = tokio::time::Instant::now() + timeout.min(crate::milliseconds::TIME_LIMIT_MAX);
         let view = self.view();
         let Some((entry, begun)) = within(timeout, self.take_place(&view)).await? else {
             return Ok(None);
