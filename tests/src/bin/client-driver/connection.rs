@@ -1,0 +1,93 @@
+//! The driver's client, and its current session.
+
+use crate::protocol::{CallFailure, CallOutcome, DriverCall};
+use oarlock_client::{Client, Credentials, Error, Session, Tls};
+use std::time::Duration;
+use tokio::sync::{Mutex, watch};
+
+/// Pause before another attempt to open a session.
+const PAUSE: Duration = Duration::from_millis(50);
+/// Default of both timeouts.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+pub struct DriverConnection {
+    pub client: Client,
+    pub session_timeout: Duration,
+    session: Mutex<Option<Session>>,
+    is_closed: watch::Sender<bool>,
+}
+
+impl DriverConnection {
+    /// Creates the client, without using the network.
+    pub fn new(call: &DriverCall) -> CallOutcome<Self> {
+        let timeout = call.seconds("timeout")?.unwrap_or(TIMEOUT);
+        let mut builder = Client::builder().deadline(timeout).discover(call.flag("discover"));
+        if call.has("cacert") {
+            let mut tls = Tls::new().authorities(call.text("cacert")?);
+            if call.has("cert") {
+                tls = tls.certificate(call.text("cert")?, call.text("cert_key")?);
+            }
+            builder = builder.tls(tls);
+        }
+        if call.has("user") {
+            builder = builder.credentials(Credentials::password(call.text("user")?, call.text("password")?));
+        } else if call.has("token_file") {
+            builder = builder.credentials(Credentials::token_file(call.text("token_file")?));
+        }
+        Ok(Self {
+            client: builder.connect_lazy(call.field::<Vec<String>>("endpoints")?)?,
+            session_timeout: call.seconds("session_timeout")?.unwrap_or(TIMEOUT),
+            session: Mutex::default(),
+            is_closed: watch::Sender::new(false),
+        })
+    }
+
+    /// Returns the current session. Opens one if there is none, or if it is lost.
+    pub async fn session(&self) -> CallOutcome<Session> {
+        let current = async {
+            let mut current = self.session.lock().await;
+            if let Some(session) = current.as_ref().filter(|session| !session.is_over()) {
+                return Ok(session.clone());
+            }
+            let session = self.client.session().timeout(self.session_timeout).open().await?;
+            Ok(current.insert(session).clone())
+        };
+        tokio::select! {
+            biased;
+            () = self.closed() => Err(CallFailure::Closed),
+            session = current => session,
+        }
+    }
+
+    /// Returns a session like [`session`](Self::session), but waits until an outage is over.
+    pub async fn session_after_outage(&self) -> CallOutcome<Session> {
+        loop {
+            match self.session().await {
+                Err(CallFailure::Library(error)) if error.is_passing() => tokio::time::sleep(PAUSE).await,
+                session => return session,
+            }
+        }
+    }
+
+    /// Returns whether a call has failed because its session is lost. The next call then gets a new session.
+    pub async fn discard_lost_session<T>(&self, outcome: &CallOutcome<T>) -> bool {
+        let Err(CallFailure::Library(Error::SessionLost { session, .. })) = outcome else { return false };
+        let lost = *session;
+        self.session.lock().await.take_if(|current| current.id() == lost);
+        true
+    }
+
+    /// Completes when `close` has begun.
+    pub async fn closed(&self) {
+        let _ = self.is_closed.subscribe().wait_for(|is_closed| *is_closed).await;
+    }
+
+    pub async fn close(&self) -> CallOutcome<()> {
+        self.is_closed.send_replace(true);
+        let session = self.session.lock().await.take();
+        if let Some(session) = session {
+            session.close().await?;
+        }
+        Ok(())
+    }
+}
