@@ -28,8 +28,9 @@ import (
 const Scheme = "oarlock"
 
 const (
-	serviceConfig = `{"loadBalancingConfig": [{"round_robin": {}}]}`
-	retryPause    = time.Second
+	roundRobin = `{"loadBalancingConfig": [{"round_robin": {}}]}`
+	pickFirst  = `{"loadBalancingConfig": [{"pick_first": {}}]}`
+	retryPause = time.Second
 )
 
 // NewBuilder returns a builder for grpc.WithResolvers or [resolver.Register]. The client must stay open while connections use it.
@@ -106,8 +107,14 @@ func (r *serviceResolver) follow(ctx context.Context) error {
 }
 
 func (r *serviceResolver) update(instances []oarlock.Instance) {
+	if len(instances) == 0 {
+		// Unlike round_robin, pick_first passes the reason on to the calls that fail.
+		_ = r.conn.UpdateState(resolver.State{ServiceConfig: r.conn.ParseServiceConfig(pickFirst)})
+		r.conn.ReportError(fmt.Errorf("the service %q has no usable instance", r.service))
+		return
+	}
 	hasWeight := slices.ContainsFunc(instances, func(instance oarlock.Instance) bool { return instance.Weight > 0 })
-	state := resolver.State{ServiceConfig: r.conn.ParseServiceConfig(serviceConfig)}
+	state := resolver.State{ServiceConfig: r.conn.ParseServiceConfig(roundRobin)}
 	for _, instance := range instances {
 		if instance.Weight > 0 || !hasWeight {
 			state.Addresses = append(state.Addresses, resolver.Address{Addr: instance.HostPort()})
@@ -115,7 +122,4 @@ func (r *serviceResolver) update(instances []oarlock.Instance) {
 	}
 	// An error asks for another resolution, which would find the same instances.
 	_ = r.conn.UpdateState(state)
-	if len(instances) == 0 {
-		r.conn.ReportError(fmt.Errorf("the service %q has no usable instance", r.service))
-	}
 }

@@ -1,6 +1,7 @@
 package oarlock
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
 	"time"
@@ -19,6 +20,11 @@ const (
 	// minRetryTime is the least time that must be left for another attempt. One that is cut short would only turn a
 	// certain failure into an unknown outcome.
 	minRetryTime = 100 * time.Millisecond
+	// maxRetryingCalls limits the calls that are being repeated, and maxAcquiringCalls the requests for locks that have no
+	// response yet. Further calls wait in the client. Otherwise a thousand goroutines would send copies faster than a slow
+	// cluster can answer them.
+	maxRetryingCalls  = 32
+	maxAcquiringCalls = 64
 )
 
 // call is a unary request with the state of its attempts.
@@ -59,6 +65,10 @@ func (c *Client) invoke(ctx context.Context, call *call) *Error {
 	err := c.attemptUntilOutcome(ctx, call)
 	switch {
 	case err == nil:
+		// The time in the response to a read saves the client's first write a call.
+		if response, ok := call.response.(responseWithHeader); ok && response.GetHeader().GetLogTimeMs() != 0 {
+			c.logTime.setFirst(response.GetHeader().GetLogTimeMs())
+		}
 		return nil
 	case call.undecided && !err.stored():
 		// An earlier attempt may have been executed, whatever the last one says.
@@ -73,6 +83,8 @@ func (c *Client) invoke(ctx context.Context, call *call) *Error {
 func (c *Client) attemptUntilOutcome(ctx context.Context, call *call) *Error {
 	var retries retryState
 	var last *Error
+	// Logins and the end of the session must not wait for the calls that depend on them.
+	needsSlot := !call.control
 	for limit := firstAttemptTimeout; ; limit = min(2*limit, maxAttemptTimeout) {
 		if err := c.callInterruption(ctx, call, last); err != nil {
 			return err
@@ -115,13 +127,35 @@ func (c *Client) attemptUntilOutcome(ctx context.Context, call *call) *Error {
 		if !last.temporary() {
 			return last
 		}
-		if !call.deadline.IsZero() && time.Until(call.deadline) < minRetryTime {
-			if interrupted := c.callInterruption(ctx, call, last); interrupted != nil {
-				return interrupted
-			}
-			return last
+		if needsSlot && c.takeSlot(ctx, c.retrying, call.deadline) {
+			needsSlot = false
+			defer func() { <-c.retrying }()
+		}
+		if needsSlot || !call.deadline.IsZero() && time.Until(call.deadline) < minRetryTime {
+			return cmp.Or(c.callInterruption(ctx, call, last), last)
 		}
 	}
+}
+
+// takeSlot waits for room in a semaphore. It reports false if the context, the client or the deadline, if any, ends first.
+func (c *Client) takeSlot(ctx context.Context, slots chan<- struct{}, deadline time.Time) bool {
+	select {
+	case slots <- struct{}{}:
+		return true
+	default:
+	}
+	var timeout <-chan time.Time
+	if !deadline.IsZero() {
+		timeout = time.After(time.Until(deadline))
+	}
+	select {
+	case slots <- struct{}{}:
+		return true
+	case <-timeout:
+	case <-ctx.Done():
+	case <-c.ctx.Done():
+	}
+	return false
 }
 
 func (c *Client) callInterruption(ctx context.Context, call *call, last *Error) *Error {

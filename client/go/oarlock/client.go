@@ -24,7 +24,8 @@ type Client struct {
 	startDiscovery  func()
 
 	session atomic.Pointer[session]
-	opening chan struct{} // a mutex for opening a session, for which callers can stop waiting
+	// Semaphores for the call that opens a session, for calls that are being repeated, and for requests for locks.
+	opening, retrying, acquiring chan struct{}
 
 	mu          sync.Mutex
 	stopped     bool // no further goroutine may start
@@ -38,7 +39,13 @@ func NewClient(config Config) (*Client, error) {
 	if err := config.complete(); err != nil {
 		return nil, newError(ErrInvalid, "%v", err)
 	}
-	c := &Client{config: config, opening: make(chan struct{}, 1), memberships: map[membershipName]*membership{}}
+	c := &Client{
+		config:      config,
+		opening:     make(chan struct{}, 1),
+		retrying:    make(chan struct{}, maxRetryingCalls),
+		acquiring:   make(chan struct{}, maxAcquiringCalls),
+		memberships: map[membershipName]*membership{},
+	}
 	var err error
 	if c.members, err = newMemberSet(&c.config); err != nil {
 		return nil, newError(ErrInvalid, "%v", err)

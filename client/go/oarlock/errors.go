@@ -77,6 +77,7 @@ type Error struct {
 
 	details     *pb.Error // nil unless a member has sent the error
 	interrupted error     // the error of a context, or ErrClosed
+	loginFailed bool      // the client could not get a login token
 	oldRelease  bool      // the member does not know the call
 }
 

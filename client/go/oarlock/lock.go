@@ -199,14 +199,19 @@ func (r *lockRequest) noAnswer(last *Error) *Error {
 
 // claimOnce asks for the lock with one claim. Without a lock and without an error, the caller should use a new claim.
 func (c *Client) claimOnce(ctx context.Context, request *lockRequest, waitEnd time.Time) (*Lock, *Error) {
+	if !c.takeSlot(ctx, c.acquiring, time.Time{}) {
+		return nil, c.interruption(ctx, nil)
+	}
 	s, err := c.awaitSession(ctx)
 	if err != nil {
+		<-c.acquiring
 		return nil, err
 	}
 	claim := s.addClaim([]byte(request.name))
 	encoded := request.encode(s, claim)
 	response := new(pb.ObjectResponse)
 	err = c.write(ctx, pb.Locks_Acquire_FullMethodName, encoded, encoded.Options, response)
+	<-c.acquiring
 	switch {
 	case s.endIfGone(response.GetHeader(), err):
 		return nil, nil

@@ -132,6 +132,8 @@ func (l *login) startRenewal(refused *loginToken) *renewal {
 		defer l.mu.Unlock()
 		if err == nil {
 			l.token.Store(token)
+		} else {
+			err.loginFailed = true
 		}
 		r.err = err
 		r.ended = time.Now()

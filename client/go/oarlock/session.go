@@ -6,8 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"google.golang.org/grpc/connectivity"
-
 	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
 )
 
@@ -31,8 +29,6 @@ type session struct {
 	cancel context.CancelFunc
 	// validUntil is the end of validity on the clock of bootTime, or zero. It changes only under mu.
 	validUntil atomic.Int64
-	// slowLink is the link that was still connecting when a keep-alive ran out of time. Only keepAlive uses it.
-	slowLink *link
 
 	// mu is never held during a call or while the program's code runs.
 	mu          sync.Mutex
@@ -47,14 +43,10 @@ func (c *Client) currentSession(ctx context.Context) (*session, *Error) {
 	if s := c.session.Load(); s != nil && s.ctx.Err() == nil {
 		return s, nil
 	}
-	select {
-	case c.opening <- struct{}{}:
-		defer func() { <-c.opening }()
-	case <-ctx.Done():
-		return nil, c.interruption(ctx, nil)
-	case <-c.ctx.Done():
+	if !c.takeSlot(ctx, c.opening, time.Time{}) {
 		return nil, c.interruption(ctx, nil)
 	}
+	defer func() { <-c.opening }()
 	if s := c.session.Load(); s != nil && s.ctx.Err() == nil {
 		return s, nil
 	}
@@ -113,70 +105,6 @@ func newSession(c *Client, opened *pb.OpenSessionResponse) *session {
 	}
 	s.ctx, s.cancel = context.WithCancel(c.ctx)
 	return s
-}
-
-// keepAlive renews the session's validity until the session ends.
-func (s *session) keepAlive() {
-	isFailing := false
-	for s.ctx.Err() == nil {
-		sent := bootTime()
-		err := s.sendKeepAlive(sent)
-		if err == nil {
-			isFailing = false
-			s.sleepUntil(sent + s.timeout/3)
-			continue
-		}
-		if !err.temporary() && !isFailing && s.ctx.Err() == nil {
-			isFailing = true
-			s.client.log().Warn("oarlock: cannot keep the session alive", "session", s.id, "error", err.Message)
-		}
-		s.sleepUntil(bootTime() + s.timeout/20)
-	}
-}
-
-// sleepUntil waits until a time on the clock of bootTime, or until the session ends.
-func (s *session) sleepUntil(end time.Duration) {
-	for left := end - bootTime(); left > 0; left = end - bootTime() {
-		if !s.client.sleep(s.ctx, min(left, time.Second)) {
-			return
-		}
-	}
-}
-
-// sendKeepAlive makes one attempt. sent must have been read before.
-func (s *session) sendKeepAlive(sent time.Duration) *Error {
-	c := s.client
-	l, err := c.members.use()
-	if err != nil {
-		return err
-	}
-	defer c.members.done(l)
-	token := c.login.current()
-	response := new(pb.KeepAliveResponse)
-	request := &pb.KeepAliveRequest{Session: s.id}
-	keepAlive := &call{method: pb.Sessions_KeepAlive_FullMethodName, request: request, response: response, control: true}
-	err = keepAlive.attempt(s.ctx, l, token, s.timeout/6)
-	switch {
-	case s.ctx.Err() != nil:
-		return contextError(s.ctx, nil)
-	case s.endIfGone(response.GetHeader(), err):
-		return newError(ErrNotProposed, "the session has ended")
-	case err == nil && response.GetValidForMs() == 0:
-		return newError(ErrNotProposed, "the cluster promises nothing during the pause after a failover")
-	case err == nil:
-		s.extendValidity(sent + time.Duration(response.GetValidForMs())*time.Millisecond)
-	case err.details.GetNeedsLogin() && token != nil:
-		if failed := c.login.renew(s.ctx, token, time.Now().Add(s.timeout/6)); failed != nil {
-			return failed
-		}
-		return newError(ErrNotProposed, "the login token was replaced")
-	case l.control.GetState() == connectivity.Connecting && s.slowLink != l:
-		// A handshake takes several round trips, and would take as long at the next member. It gets one more attempt.
-		s.slowLink = l
-	case err.temporary():
-		c.failOver(l, err)
-	}
-	return err
 }
 
 // endIfGone ends the session if the response to one of its requests shows that it is over, and reports whether it did.

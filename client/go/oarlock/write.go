@@ -49,14 +49,14 @@ func WithIdempotencyKey(key string) WriteOption {
 	return func(s *writeSettings) { s.idempotencyKey = key }
 }
 
-// writeResponse is the response to any write.
-type writeResponse interface {
+// responseWithHeader is the response to any write, and to most reads.
+type responseWithHeader interface {
 	proto.Message
 	GetHeader() *pb.Header
 }
 
 // writeWith makes a write with the program's options. options must be part of the request.
-func (c *Client) writeWith(ctx context.Context, method string, request proto.Message, options *pb.WriteOptions, response writeResponse, opts []WriteOption) *Error {
+func (c *Client) writeWith(ctx context.Context, method string, request proto.Message, options *pb.WriteOptions, response responseWithHeader, opts []WriteOption) *Error {
 	var settings writeSettings
 	for _, apply := range opts {
 		apply(&settings)
@@ -81,13 +81,13 @@ func (c *Client) writeWith(ctx context.Context, method string, request proto.Mes
 }
 
 // write makes a write that happens at most once. options must be part of the request.
-func (c *Client) write(ctx context.Context, method string, request proto.Message, options *pb.WriteOptions, response writeResponse) *Error {
+func (c *Client) write(ctx context.Context, method string, request proto.Message, options *pb.WriteOptions, response responseWithHeader) *Error {
 	return c.invokeWrite(ctx, &call{method: method, request: request, write: options, deadline: c.callDeadline()}, response)
 }
 
 // writeUntilSettled repeats a write until it succeeds, fails for good, or is interrupted. Unless it is interrupted, no
 // copy of it can take effect afterwards, and so none can overtake the caller's next write. A write may happen twice.
-func (c *Client) writeUntilSettled(ctx context.Context, method string, request proto.Message, options *pb.WriteOptions, response writeResponse) *Error {
+func (c *Client) writeUntilSettled(ctx context.Context, method string, request proto.Message, options *pb.WriteOptions, response responseWithHeader) *Error {
 	for {
 		options.Idempotency = nil
 		err := c.invokeWrite(ctx, &call{method: method, request: request, write: options}, response)
@@ -99,11 +99,11 @@ func (c *Client) writeUntilSettled(ctx context.Context, method string, request p
 	}
 }
 
-func (c *Client) invokeWrite(ctx context.Context, call *call, response writeResponse) *Error {
+func (c *Client) invokeWrite(ctx context.Context, call *call, response responseWithHeader) *Error {
 	call.response = response
 	if !c.logTime.known() {
 		// After other errors, the write itself tells best why this caller is refused.
-		if _, err := c.listMembers(ctx, call.deadline); err != nil && err.Kind == ErrNotProposed {
+		if _, err := c.listMembers(ctx, call.deadline); err != nil && (err.Kind == ErrNotProposed || err.loginFailed) {
 			return err
 		}
 	}

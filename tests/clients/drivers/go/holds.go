@@ -46,12 +46,13 @@ func (d *driver) acquire(ctx context.Context, r *request) (object, error) {
 }
 
 // monitor prints the notices of a lock until its release begins.
-func (d *driver) monitor(name string, lock *heldLock) {
+func (d *driver) monitor(r *request, lock *heldLock) {
+	name := r.As
 	ctx := lock.Context(context.Background())
 	context.AfterFunc(ctx, func() {
 		d.print(object{"notice": "lost", "hold": name, "cause": causeOf(context.Cause(ctx))}, now())
 	})
-	for !lock.releasing.Load() {
+	for !r.Unchecked && !lock.releasing.Load() {
 		d.reportValid(name, lock)
 		time.Sleep(checkInterval)
 	}

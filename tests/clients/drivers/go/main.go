@@ -52,6 +52,7 @@ type request struct {
 	Capacity, Weight uint64
 	Priority         uint32
 	Preempt          bool
+	Unchecked        bool
 
 	After               *uint64
 	Stream, View, Shard string
@@ -132,7 +133,7 @@ func (d *driver) answer(ctx context.Context, r *request) {
 	d.print(line, now())
 	// Notices about a lock begin after the answer with its token.
 	if lock, unknown := find[*heldLock](d, r.As); err == nil && unknown == nil {
-		d.monitor(r.As, lock)
+		d.monitor(r, lock)
 	}
 }
 

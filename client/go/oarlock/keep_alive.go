@@ -1,0 +1,118 @@
+package oarlock
+
+import (
+	"time"
+
+	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
+)
+
+// keepAliveResult is the outcome of one keep-alive.
+type keepAliveResult struct {
+	sent time.Duration // on the clock of bootTime
+	took time.Duration
+	err  *Error
+}
+
+// keepAlive renews the session's validity three times per timeout, until the session ends.
+//
+// A keep-alive that is slow is not cancelled when the next one goes to another member. Its response still counts, from the time
+// when it was sent. Otherwise a client whose round trips take a sixth of the timeout would never have a valid session.
+func (s *session) keepAlive() {
+	results := make(chan keepAliveResult)
+	var roundTrip time.Duration // of the last success
+	isRefused := false
+	for s.ctx.Err() == nil {
+		sent := bootTime()
+		l, err := s.client.members.use()
+		result := keepAliveResult{sent: sent, err: err}
+		if err == nil {
+			s.startKeepAlive(l, sent, results)
+			// If the whole cluster is slow, a failover for every keep-alive would only make it slower.
+			result = s.awaitKeepAlive(sent, min(max(s.timeout/6, 2*roundTrip), s.timeout/3), results)
+		}
+		if s.ctx.Err() != nil {
+			return
+		}
+		if result.err == nil {
+			isRefused = false
+			roundTrip = result.took
+			s.sleepUntil(result.sent + s.timeout/3)
+			continue
+		}
+		switch {
+		case result.err == errKeepAliveAgain:
+		case result.err.temporary() && l != nil:
+			s.client.failOver(l, result.err)
+		case !isRefused:
+			isRefused = true
+			s.client.log().Warn("oarlock: cannot keep the session alive", "session", s.id, "error", result.err.Message)
+		}
+		s.sleepUntil(bootTime() + s.timeout/20)
+	}
+}
+
+// errKeepAliveAgain is the result of a keep-alive that has confirmed nothing, although its member works.
+var errKeepAliveAgain = newError(ErrNotProposed, "the keep-alive must be repeated")
+
+// startKeepAlive sends a keep-alive in the background, and then gives the link back.
+func (s *session) startKeepAlive(l *link, sent time.Duration, results chan<- keepAliveResult) {
+	s.client.spawn(func() {
+		err := s.sendKeepAlive(l, sent)
+		s.client.members.done(l)
+		select {
+		case results <- keepAliveResult{sent: sent, took: bootTime() - sent, err: err}:
+		case <-s.ctx.Done():
+		}
+	})
+}
+
+// awaitKeepAlive returns the result of the keep-alive that was sent last, or the success of an earlier one.
+func (s *session) awaitKeepAlive(sent, limit time.Duration, results <-chan keepAliveResult) keepAliveResult {
+	timeout := time.After(limit)
+	for {
+		select {
+		case result := <-results:
+			if result.sent == sent || result.err == nil {
+				return result
+			}
+		case <-timeout:
+			return keepAliveResult{sent: sent, err: newError(ErrNotProposed, "no answer to a keep-alive within %v", limit)}
+		case <-s.ctx.Done():
+			return keepAliveResult{sent: sent, err: contextError(s.ctx, nil)}
+		}
+	}
+}
+
+// sendKeepAlive makes one attempt. sent must have been read before.
+func (s *session) sendKeepAlive(l *link, sent time.Duration) *Error {
+	c := s.client
+	token := c.login.current()
+	response := new(pb.KeepAliveResponse)
+	request := &pb.KeepAliveRequest{Session: s.id}
+	keepAlive := &call{method: pb.Sessions_KeepAlive_FullMethodName, request: request, response: response, control: true}
+	err := keepAlive.attempt(s.ctx, l, token, s.timeout)
+	switch {
+	case s.endIfGone(response.GetHeader(), err):
+		return errKeepAliveAgain
+	case err == nil && response.GetValidForMs() == 0:
+		// The cluster promises nothing during the pause after a failover.
+		return errKeepAliveAgain
+	case err == nil:
+		s.extendValidity(sent + time.Duration(response.GetValidForMs())*time.Millisecond)
+	case err.details.GetNeedsLogin() && token != nil:
+		if failed := c.login.renew(s.ctx, token, time.Now().Add(s.timeout)); failed != nil {
+			return failed
+		}
+		return errKeepAliveAgain
+	}
+	return err
+}
+
+// sleepUntil waits until a time on the clock of bootTime, or until the session ends.
+func (s *session) sleepUntil(end time.Duration) {
+	for left := end - bootTime(); left > 0; left = end - bootTime() {
+		if !s.client.sleep(s.ctx, min(left, time.Second)) {
+			return
+		}
+	}
+}
