@@ -85,10 +85,11 @@ def main() -> int:
         outcomes = run(arguments, Path(scratch))
     failed = [outcome for outcome in outcomes if outcome.problems]
     print()
-    for outcome in outcomes if arguments.trace else failed:
-        print(outcome.details())
+    for outcome in outcomes:
+        if arguments.trace and not outcome.problems:
+            print(outcome.details())
     for outcome in failed:
-        print(outcome.summary())
+        print(f"{outcome.summary()}: {outcome.problems[0].splitlines()[0]}")
     # tests/runner counts lines in the format of Rust's test harness.
     counts = f"{len(outcomes) - len(failed)} passed; {len(failed)} failed"
     print(f"test result: {'FAILED' if failed else 'ok'}. {counts}; finished in {time.monotonic() - began:.0f} s")

@@ -72,7 +72,8 @@ async def numbers_above_2_to_the_53_stay_exact(play: Play) -> None:
 @scenario()
 async def bad_requests_fail_and_the_client_goes_on(play: Play) -> None:
     a = await play.actor("a")
-    await a.put("/huge", "x" * (2 << 20)).fails("Invalid")
+    # If sending takes more than a second, the first attempt has no answer, and the client cannot know its outcome.
+    await a.put("/huge", "x" * 1_700_000).fails(("Invalid", "Unknown"))
     await a.put("", "no key").fails("Invalid")
     await a.put("/text", "no number").returns()
     await a.call("add", key="/text", delta=1).fails("Rejected", code="BAD_VALUE")

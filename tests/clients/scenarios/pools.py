@@ -129,3 +129,18 @@ async def restarted_member_waits_until_its_name_is_free(play: Play) -> None:
     await join(new, instance="old")
     started = await new.notice("started", SHARD)
     expect(started["token"] > epoch, "epochs rise")
+
+
+@scenario()
+async def join_outlasts_the_validity_of_its_session(play: Play) -> None:
+    a = await play.actor("a", session_timeout=SHORT_SESSION)
+    await a.call("create_pool", name=POOL, slots=1).returns()
+    await a.lock("witness").returns()
+    (claim,) = await play.until_claims(holders=1, waiters=0)
+    async with play.keeping_alive(claim["session"]):
+        a.network.refuse()
+        joined = a.call("join_pool", "member", pool=POOL, instance="a")
+        await a.loses("witness", "unconfirmed")
+        await a.network.heal()
+        await joined.returns()
+        await a.notice("started", SHARD)

@@ -147,7 +147,7 @@ async def grant_waits_until_the_session_is_confirmed(play: Play) -> None:
     second = b.lock("second")
     _, claim = await play.until_claims(holders=1, waiters=1)
     async with play.keeping_alive(claim["session"]):
-        # The streams that are open still bring the grant.
+        # A stream that stays open still brings the grant.
         b.network.hold(Direction.REQUESTS)
         await b.loses("witness", "unconfirmed")
         await a.release("first").returns()
@@ -164,12 +164,17 @@ async def grant_that_arrives_after_the_session_expired_is_ignored(play: Play) ->
     await a.lock("first").returns()
     second = b.lock("second")
     await play.until_claims(holders=1, waiters=1)
+    await second.keeps_waiting(0.5)
     b.pause()
     await a.release("first").returns()
+    # The grant reaches b's socket, and the news of the session's end does not.
+    await asyncio.sleep(0.5)
+    b.network.hold()
     third = await a.lock("third").returns()
     b.resume()
+    await second.keeps_waiting(1)
+    await b.network.heal()
     await play.until_claims(holders=1, waiters=1)
-    await second.keeps_waiting()
     await a.release("third").returns()
     expect((await second.returns())["token"] > third["token"], "the waiter gets a new grant")
 

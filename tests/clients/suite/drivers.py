@@ -47,12 +47,8 @@ def prepare(name: str, programs: Path, checkout: Path, scratch: Path) -> Driver:
     interpreter = INSTALLED / "python-gevent/bin/python" if name == GEVENT else Path(sys.executable)
     if not interpreter.exists():
         raise MissingRequirement("gevent", f"{interpreter} is missing; deploy/setup.sh --clients installs it")
-    library = checkout / "client/python"
-    environment = {
-        "PYTHONPATH": str(library / "src" if (library / "src").is_dir() else library),
-        "PYTHONPYCACHEPREFIX": str(scratch / "bytecode"),
-        "PYTHONDONTWRITEBYTECODE": "",
-    }
+    # Without cached bytecode, every start would compile the library.
+    environment = {"PYTHONPATH": str(checkout / "client/python/src"), "PYTHONDONTWRITEBYTECODE": ""}
     mode = "blocking" if name == PYTHON else name
     return Driver(name, [str(interpreter), str(SOURCES / "python/driver.py"), mode], environment)
 

@@ -127,3 +127,5 @@ class Schedule:
         outcome = Outcome(f"{scenario.name} [{label}]", time.monotonic() - began, problems, play.trace.tail(TRACE_LINES))
         self.outcomes.append(outcome)
         print(outcome.summary(), flush=True)
+        if problems:
+            print(outcome.details(), flush=True)

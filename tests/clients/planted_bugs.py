@@ -1,0 +1,151 @@
+#!/usr/bin/env python3
+"""Tests the scenarios: plants one bug at a time in a copy of a client library, and expects a scenario to fail.
+
+Takes the folder of the programs, and parts of the names of bugs. When a library changes, a bug's text may need to change.
+"""
+
+import argparse
+import shutil
+import subprocess
+import sys
+import tempfile
+from dataclasses import dataclass
+from pathlib import Path
+
+from suite import CHECKOUT
+
+COPIED = ("client/go", "client/python", "tests/clients/drivers")
+SOURCES = {"go": "client/go/oarlock", "python": "client/python/src/oarlock"}
+
+
+@dataclass(frozen=True)
+class Edit:
+    file: str
+    old: str
+    new: str
+
+
+@dataclass(frozen=True)
+class PlantedBug:
+    name: str
+    scenario: str
+    go: Edit
+    python: Edit
+
+
+BUGS = [
+    PlantedBug(
+        "each attempt of a write has its own idempotency key",
+        "writes::add_whose_response_is_lost",
+        go=Edit(
+            "write.go",
+            "if call.write == nil || call.undecided {",
+            "if call.write != nil { rand.Read(call.write.Idempotency.Key) }; if call.write == nil || call.undecided {",
+        ),
+        python=Edit(
+            "_transport.py", '"idempotency": idempotency,', '"idempotency": {**idempotency, "key": encode(os.urandom(16))},'
+        ),
+    ),
+    PlantedBug(
+        "writes have no deadline",
+        "writes::write_that_arrives_after_its_deadline",
+        go=Edit("write.go", "if call.write == nil || call.undecided {", "if true {"),
+        python=Edit("_attempts.py", "return self._not_after_ms", "return 0"),
+    ),
+    PlantedBug(
+        "validity counts from the response",
+        "losses::late_keep_alive_responses",
+        go=Edit("keep_alive.go", "s.extendValidity(sent +", "s.extendValidity(bootTime() +"),
+        python=Edit("_session.py", "sent + valid_for", "now() + valid_for"),
+    ),
+    PlantedBug(
+        "no timer reports the end of validity",
+        "losses::timer_reports_a_loss",
+        go=Edit("session.go", "c.goroutines.Go(s.watchValidity)", ""),
+        python=Edit("_session.py", 'start_thread("timer", self._report_losses)', ""),
+    ),
+    PlantedBug(
+        "a lost hold comes back with the session's validity",
+        "losses::unconfirmed_lock_is_lost_for_good",
+        go=Edit("hold.go", "loss != nil {\n\t\t\treturn 0", "loss != nil && left <= 0 {\n\t\t\treturn 0"),
+        python=Edit(
+            "_holds.py",
+            "self._state.valid_for()\n        return self._state.cause",
+            "return None if self._state._session.valid_for() else self._state.cause",
+        ),
+    ),
+    PlantedBug(
+        "a grant reaches the program without validity",
+        "waiting::grant_that_arrives_after_the_session_expired",
+        go=Edit("lock.go", "if s.checkValidityLocked() {", "if true {"),
+        python=Edit("_claims.py", " and claim.table.session.valid_for():", ":"),
+    ),
+    PlantedBug(
+        "calls share a claim number",
+        "waiting::two_threads_of_one_client",
+        go=Edit("claims.go", "s.claims.lastNumber++", "s.claims.lastNumber = 1"),
+        python=Edit("_claims.py", "next(self._numbers)", "1"),
+    ),
+    PlantedBug(
+        "a claim with an unknown outcome is not abandoned",
+        "waiting::claim_with_an_unknown_outcome",
+        go=Edit("lock.go", "ErrUnknown:\n\t\ts.abandon(claim)", "ErrUnknown:"),
+        python=Edit(
+            "_claims.py",
+            "self._last_failure = error\n",
+            "self._last_failure = error; self._claim = None; claim and setattr(claim, 'is_being_removed', True)\n",
+        ),
+    ),
+    PlantedBug(
+        "a claim that the table lacks is not released",
+        "giving_up::acquire_that_arrives_after_its_caller_gave_up",
+        go=Edit("claims.go", "report.GetRequest(), unwanted: true}", "report.GetRequest()}"),
+        python=Edit(
+            "_claims.py", 'claim = self._claims[number] = _Claim(self, number, get_name(report, "name"), None)', "continue"
+        ),
+    ),
+]
+
+
+def plant(copy: Path, driver: str, edit: Edit) -> None:
+    for folder in COPIED:
+        shutil.copytree(CHECKOUT / folder, copy / folder, dirs_exist_ok=True)
+    file = copy / SOURCES[driver] / edit.file
+    text = file.read_text()
+    if text.count(edit.old) != 1:
+        sys.exit(f"{SOURCES[driver]}/{edit.file} must contain this exactly once: {edit.old!r}")
+    file.write_text(text.replace(edit.old, edit.new))
+
+
+def first_error(programs: Path, copy: Path, driver: str, scenario: str) -> str | None:
+    """Plays a scenario, and returns why it has failed."""
+    runner = Path(__file__).with_name("run.py")
+    command = [sys.executable, str(runner), str(programs), scenario, f"--driver={driver}", f"--checkout={copy}"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    if "test result: " not in done.stdout:
+        sys.exit(f"the scenario did not run:\n{done.stdout}{done.stderr}")
+    return next((line for line in done.stdout.splitlines() if line.startswith("error: ")), None)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("programs", type=Path)
+    parser.add_argument("names", nargs="*", metavar="NAME")
+    parser.add_argument("--driver", choices=SOURCES, help="default: both")
+    arguments = parser.parse_intermixed_args()
+    selected = [bug for bug in BUGS if not arguments.names or any(name in bug.name for name in arguments.names)]
+    missed = 0
+    with tempfile.TemporaryDirectory(prefix="oarlock-planted-") as folder:
+        for bug in selected:
+            for driver, edit in (("go", bug.go), ("python", bug.python)):
+                if arguments.driver not in (None, driver):
+                    continue
+                plant(Path(folder), driver, edit)
+                error = first_error(arguments.programs, Path(folder), driver, bug.scenario)
+                missed += error is None
+                print(f"{'caught' if error else 'NOT CAUGHT'} [{driver}] {bug.name}: {bug.scenario}\n    {error}", flush=True)
+    return 1 if missed or not selected else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
