@@ -19,15 +19,24 @@
 //!   agent.toml`.
 //! * Blocks of `rust` are compiled by the package `oarlock-pages`, one after the other in one function. A block with a
 //!   file name must be equal to that file of the checkout.
+//! * A block of `go` or `python` without a file name runs at its place in the page, as the body of a program of its own.
+//!   It has a `client`; in Go also a `ctx` and its imports, and it may return an error. A comment `prints: TEXT` is a
+//!   line of its output.
+//! * `go endless` and `python endless` mark blocks that run until they are stopped. Such a block gets SIGTERM when it has
+//!   printed its lines, and must then end without an error. With `go endless trigger=COMMAND`, the shell repeats the
+//!   command until then.
+//! * The READMEs of the Go and Python clients begin in an empty directory, beside the checkout `../oarlock`. `go` and
+//!   `pip` work there without a network.
 //! * `sh needs=etcdctl` marks a block that depends on earlier uses of that program. The block is skipped if the program
 //!   is missing.
-//! * `sh no-test` and `rust ignore` mark blocks that cannot be tested. A page may have a few of them.
+//! * `sh no-test`, `go no-test` and `rust ignore` mark blocks that cannot be tested. A page may have a few of them.
 //!
 //! | module | holds |
 //! | --- | --- |
 //! | [`page`] | the pages and the code in them |
 //! | [`commands`] | the commands of a code block |
 //! | [`terminal`] | a shell in private namespaces |
+//! | [`programs`] | the blocks of Go and Python |
 //! | [`databases`] | the databases that the shell reaches |
 //! | [`printed`] | the comparison of a command's output with the output that a page shows |
 
@@ -35,6 +44,7 @@ pub mod commands;
 pub mod databases;
 pub mod page;
 pub mod printed;
+pub mod programs;
 pub mod terminal;
 
 use commands::{ShellCommand, commands};
@@ -127,6 +137,7 @@ impl PageRunner {
     /// Runs the commands of a page, and compares their effects with the page.
     pub fn run(&mut self, page: &Page) {
         let mut last = BlockResult::LeftOut;
+        let has_go_program = self.compile_go(page);
         for block in &page.blocks {
             let place = |line: usize| format!("{}:{}", page.path, block.line + line);
             if block.is("sh") {
@@ -141,7 +152,14 @@ impl PageRunner {
                     BlockResult::LeftOut | BlockResult::Stuck => {}
                 }
             } else if let Some(name) = block.file_name() {
-                self.run_hidden(&format!("cat >{name} <<'END OF FILE'\n{}END OF FILE", block.text));
+                self.save(name, &block.text);
+            } else if programs::is_program_body(block) {
+                last = BlockResult::LeftOut;
+                if block.is_exempt() {
+                    self.exempt.push(format!("{}: {}", place(0), block.info));
+                } else if block.is("python") || has_go_program {
+                    self.run_program(page, block);
+                }
             }
             if matches!(last, BlockResult::Stuck) {
                 break;
@@ -213,6 +231,10 @@ impl PageRunner {
     /// Runs a command that the page does not show, and returns whether it succeeded.
     fn run_hidden(&mut self, command: &str) -> bool {
         self.terminal.run("hidden", command).code == Some(0)
+    }
+
+    fn save(&mut self, path: &str, text: &str) {
+        self.run_hidden(&format!("cat >{path} <<'END OF FILE'\n{text}END OF FILE"));
     }
 
     fn check_result(&mut self, place: &str, commands: &[ShellCommand], typed: &ShellResult) {

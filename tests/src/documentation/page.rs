@@ -3,6 +3,10 @@
 use std::fs;
 use std::path::Path;
 
+/// Pages of the manual outside of `docs`.
+pub const READMES: [&str; 4] =
+    ["README.md", "client/README.md", "client/go/README.md", "client/python/README.md"];
+
 /// A page of the documentation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page {
@@ -31,7 +35,7 @@ pub struct Block {
 
 /// Returns all pages for users below this directory.
 pub fn pages(root: &Path) -> Vec<Page> {
-    let mut paths = vec!["README.md".to_owned(), "client/README.md".to_owned()];
+    let mut paths = READMES.map(str::to_owned).to_vec();
     for directory in ["docs", "docs/guides"] {
         let entries = fs::read_dir(root.join(directory)).expect("the documentation is in the tree");
         let names = entries.map(|entry| entry.expect("it can be listed").file_name());

@@ -4,6 +4,7 @@
 
 use oarlock_tests::documentation::PageRunner;
 use oarlock_tests::documentation::page::{Page, pages};
+use oarlock_tests::documentation::programs::is_program_body;
 use oarlock_tests::installation::{INSTALL_PAGE, Installation, scratch};
 use oarlock_tests::root;
 use std::path::Path;
@@ -17,33 +18,43 @@ const READERS: usize = 2;
 /// Time within which commands must end, even on a busy machine. The longest is a runbook that rewinds four databases.
 const PATIENCE: Duration = Duration::from_secs(180);
 
-/// Pages that do not run on the recommended installation, because their commands use clear text, start members of
-/// their own, turn authentication on, or call a shim without a token.
+/// Pages that do not run on the recommended installation, each with the reason.
 const ON_OPEN_CLUSTER: &[&str] = &[
-    "README.md",
-    "client/README.md",
-    "docs/command-line.md",
-    "docs/http-and-dns.md",
-    "docs/from-etcd.md",
-    "docs/guides/durable-execution.md",
-    "docs/guides/elections.md",
-    "docs/guides/shim.md",
-    "docs/guides/transactions.md",
+    "README.md",                   // starts a cluster on this machine
+    "client/README.md",            // its first program connects without TLS
+    "docs/from-etcd.md",           // the cluster stands in for an etcd without TLS
+    "docs/guides/transactions.md", // its Rust program connects without TLS
     "docs/languages.md",
-    "docs/operations.md",
+    "docs/operations.md", // starts its own members
     "docs/protocol.md",
-    "docs/security.md",
-    "docs/settings.md",
-    "docs/sites.md",
-    "docs/tls.md",
+    "docs/security.md", // turns authentication on
+    "docs/sites.md",    // starts its own members, and kills those of `make cluster`
+    "docs/tls.md",      // makes its own certificates and member
 ];
+
+/// READMEs that install a client library into a new project, each with its tool for that.
+const IN_NEW_PROJECT: [(&str, &str); 2] = [("client/go/README.md", "go"), ("client/python/README.md", "pip")];
+
+/// Command that connects the client libraries as the user `me`. They do not read the settings file of `oarlock`.
+const EXPORT_SETTINGS: &str = "export OARLOCK_ENDPOINTS=https://10.0.0.1:2379,https://10.0.0.2:2379,https://10.0.0.3:2379 \
+    OARLOCK_CACERT=$PLAN/ca.crt OARLOCK_CERT=$PLAN/user-me.crt OARLOCK_CERT_KEY=$PLAN/user-me.key";
 
 /// Starts the shell for a page, with its cluster. Returns `None`, and skips the page, if this machine does not meet a
 /// requirement.
 fn start_shell(page: &Page, scratch: &Path) -> Option<PageRunner> {
     if !ON_OPEN_CLUSTER.contains(&page.path.as_str()) {
         let mut installation = Installation::start_cluster(scratch)?;
-        installation.succeeds(&format!("cd {:?}", root()));
+        installation.succeeds(&format!("cd {:?} && ln -s \"$PLAN\" prod", root()));
+        let installer = IN_NEW_PROJECT.iter().find(|(path, _)| *path == page.path);
+        if installer.is_some() || page.blocks.iter().any(is_program_body) {
+            installation.succeeds(EXPORT_SETTINGS);
+        }
+        if let Some((_, tool)) = installer {
+            installation.succeeds("ln -s \"$PWD\" ~/oarlock && mkdir ~/project && cd ~/project");
+            if !installation.runner.provide(tool) {
+                return None;
+            }
+        }
         installation.runner.typed = 0;
         return Some(installation.runner);
     }
@@ -198,11 +209,54 @@ fn mistakes_are_found_where_they_are() {
         ("guides/wrong.md:45: did not end", "sleep 600"),
         ("guides/wrong.md:25: not printed", "$ ended\n  | begun\n  | done 1 of 2\n"),
     ];
-    let all = reader.failures.join("\n");
-    assert_eq!(reader.failures.len(), expected.len(), "{all}");
+    assert_failures(&reader, &expected);
+    assert_eq!(reader.exempt, ["guides/wrong.md:35: sh no-test"]);
+    assert!(!root().join("made.toml").exists() && !root().join("report").exists());
+}
+
+/// Page with a mistake of each kind that a block of Go or Python can have. No block needs a server.
+const WRONG_PROGRAMS: &str = "\
+```go
+fmt.Println(\"one\") // prints: one
+return errors.New(\"two\")
+```
+
+```python
+print(\"one\")  # prints: two
+```
+
+```python endless
+client.never()  # prints: never
+```
+";
+
+#[test]
+fn mistakes_in_go_and_python_are_found() {
+    let scratch = scratch();
+    let mut reader = match PageRunner::new(&root(), scratch.path(), PATIENCE) {
+        Ok(reader) => reader,
+        Err(lacking) => return oarlock_skip::skip("namespaces", lacking),
+    };
+    if !reader.provide("go") {
+        return;
+    }
+    reader.run(&Page::parse("wrong.md", WRONG_PROGRAMS));
+    reader.run(&Page::parse("typo.md", "```go\nclient.Never()\n```\n"));
+    assert_failures(
+        &reader,
+        &[
+            ("wrong.md:2: ended with 1", "two"),
+            ("wrong.md:7: not printed", "$ two\n  | one\n"),
+            ("wrong.md:11: ended with 1", "File \"wrong.md\", line 11"),
+            ("typo.md: does not compile", "typo.md:2: client.Never undefined"),
+        ],
+    );
+}
+
+/// Checks how each failure begins, and a part of it.
+fn assert_failures(reader: &PageRunner, expected: &[(&str, &str)]) {
+    assert_eq!(reader.failures.len(), expected.len(), "{}", reader.failures.join("\n"));
     for (failure, (begin, part)) in reader.failures.iter().zip(expected) {
         assert!(failure.starts_with(begin) && failure.contains(part), "not {begin}, {part}:\n{failure}");
     }
-    assert_eq!(reader.exempt, ["guides/wrong.md:35: sh no-test"]);
-    assert!(!root().join("made.toml").exists() && !root().join("report").exists());
 }

@@ -1,12 +1,13 @@
 //! Holds each page of the manual to its size, so that the manual stays one that people can read.
 
+use oarlock_tests::documentation::page::READMES;
 use oarlock_tests::root;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
 /// Maximum number of words of all pages together.
-const MANUAL_WORDS_MAX: usize = 60_000;
+const MANUAL_WORDS_MAX: usize = 62_000;
 /// Directories that do not count: pages for contributors, and the generated reference.
 const APART: [&str; 2] = ["docs/internals", "docs/commands"];
 
@@ -36,7 +37,7 @@ fn read_limits() -> BTreeMap<String, usize> {
 fn no_page_is_longer_than_its_limit() {
     let limits = read_limits();
     let mut sizes = BTreeMap::new();
-    for path in ["README.md", "client/README.md", "docs"] {
+    for path in READMES.into_iter().chain(["docs"]) {
         count_words(&root().join(path), &mut sizes);
     }
     assert!(sizes.keys().eq(limits.keys()), "tests/page-sizes.txt must list exactly these: {sizes:#?}");
