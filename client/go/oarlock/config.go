@@ -19,6 +19,8 @@ import (
 const (
 	defaultEndpoint = "127.0.0.1:2379"
 	defaultTimeout  = 10 * time.Second
+	// maxTimeout keeps sums of timeouts from overflowing.
+	maxTimeout = 365 * 24 * time.Hour
 )
 
 // Config has the settings of a [Client]. All fields are optional.
@@ -68,7 +70,7 @@ func (c *Config) complete() error {
 		c.readEnvironment()
 	}
 	c.SessionTimeout = cmp.Or(c.SessionTimeout, defaultTimeout)
-	c.Timeout = cmp.Or(c.Timeout, defaultTimeout)
+	c.Timeout = min(cmp.Or(c.Timeout, defaultTimeout), maxTimeout)
 	c.DialOptions = slices.Clone(c.DialOptions)
 	c.TLS = c.TLS.Clone()
 

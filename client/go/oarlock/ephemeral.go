@@ -138,7 +138,7 @@ func (e *Ephemeral) run() {
 		}
 		e.report(version, err)
 		if err != nil {
-			// The key stays with a session that has ended for at most its timeout, so old owners need not pile up.
+			// Earlier owners can be forgotten: if one still has the key, its expiry deletes it.
 			owners = owners[max(len(owners)-2, 0):]
 			c.sleep(e.ctx, retryPause)
 			continue

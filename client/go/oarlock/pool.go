@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 	"time"
+	"unicode/utf8"
 
 	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
 )
@@ -84,6 +85,9 @@ func (c *Client) JoinPool(ctx context.Context, pool, instance string, work func(
 	m := newMembership(ctx, c, membershipName{pool, instance}, work)
 	for _, option := range opts {
 		option.applyToPool(m)
+	}
+	if !utf8.ValidString(m.address) || !utf8.ValidString(m.zone) {
+		return newError(ErrInvalid, "the address %q and the zone %q must be UTF-8", m.address, m.zone)
 	}
 	if err := c.reserveMembership(ctx, m); err != nil {
 		if err.interrupted == ErrClosed {
