@@ -148,7 +148,8 @@ async def hold_locks(cluster: ClusterWithFaults, arguments: argparse.Namespace) 
     checkout = arguments.checkout.resolve()
     go_service = drivers.build_go(checkout / "tests/clients/soak/go_service", cluster.folder)
     python = drivers.prepare(drivers.GEVENT, cluster.programs, checkout, cluster.folder)
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("OARLOCK_")} | python.environment
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("OARLOCK_")}
+    environment |= {"PYTHONPATH": python.environment["PYTHONPATH"], "PYTHONDONTWRITEBYTECODE": "1"}
     environment["OARLOCK_ENDPOINTS"] = ",".join(member.url for member in cluster.members.values())
     await asyncio.to_thread(cluster.start)
 
