@@ -3,12 +3,14 @@
 use super::snapshot_files;
 use crate::args::{CommonArgs, SnapshotVerb};
 use crate::error::CommandError;
+use crate::moment::Moment;
 use crate::output::{self, say};
 use crate::stop::StopSignal;
 use futures::TryStreamExt;
 use indicatif::{ProgressBar, ProgressStyle};
+use oarlock_client::milliseconds::now_ms;
 use oarlock_client::{Client, wire};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::path::Path;
@@ -18,6 +20,39 @@ use tempfile::NamedTempFile;
 
 /// Time in which a member must show that it is up to date.
 const CONFIRM_TIME: Duration = Duration::from_secs(3);
+
+/// A snapshot that was received.
+struct ReceivedSnapshot {
+    info: wire::SnapshotInfo,
+    /// True if a majority has confirmed that the member had all acknowledged writes.
+    is_current: bool,
+}
+
+impl ReceivedSnapshot {
+    fn to_json(&self, file: &str, bytes: u64) -> Value {
+        let wire::SnapshotInfo { revision, index, .. } = self.info;
+        json!({ "file": file, "revision": revision, "index": index, "bytes": bytes, "current": self.is_current })
+    }
+
+    fn warn_unless_current(&self) {
+        if self.is_current {
+            return;
+        }
+        // Members before release 0.3 report no time.
+        let stamp_ms = self.info.stamp_ms;
+        let end = if stamp_ms == 0 {
+            String::new()
+        } else {
+            let age = Duration::from_secs(now_ms().saturating_sub(stamp_ms) / 1000);
+            let time = Moment::from_unix_ms(stamp_ms).rfc3339();
+            format!(" Its state is from {time}, {} ago.", humantime::format_duration(age))
+        };
+        eprintln!(
+            "warning: no endpoint has reached a leader, so this backup may lack the latest writes.{end} Other \
+             members may have a newer state: compare their revisions in `oarlock status`"
+        );
+    }
+}
 
 /// Runs a verb on snapshots.
 pub async fn run(common: &CommonArgs, verb: SnapshotVerb) -> Result<ExitCode, CommandError> {
@@ -37,19 +72,18 @@ async fn save(common: &CommonArgs, file: &Path) -> Result<(), CommandError> {
     }
     let stop = StopSignal::listen_without_exit()?;
     let mut unfinished = UnfinishedSnapshot::beside(file)?;
-    let info = tokio::select! {
+    let saved = tokio::select! {
         saved = receive(common, |data| unfinished.write(data)) => saved?,
         () = stop.requested() => return Err(stopped(file)),
     };
     unfinished.finish(file)?;
     let size = std::fs::metadata(file).map_or(0, |meta| meta.len());
     if common.is_json() {
-        let file = file.display().to_string();
-        let (revision, index) = (info.revision, info.index);
-        output::print_json(&json!({ "file": file, "revision": revision, "index": index, "bytes": size }));
+        output::print_json(&saved.to_json(&file.display().to_string(), size));
     } else {
-        say!("saved {}: revision {}, {}", file.display(), info.revision, output::human_bytes(size));
+        say!("saved {}: revision {}, {}", file.display(), saved.info.revision, output::human_bytes(size));
     }
+    saved.warn_unless_current();
     Ok(())
 }
 
@@ -69,11 +103,17 @@ async fn save_to_stdout(common: &CommonArgs) -> Result<(), CommandError> {
             CommandError::Local(format!("the snapshot is incomplete: cannot write it: {error}"))
         })
     };
-    let wire::SnapshotInfo { revision, index, .. } = receive(common, write).await?;
+    let saved = receive(common, write).await?;
+    // Scripts read the last line.
+    saved.warn_unless_current();
     if common.is_json() {
-        eprintln!("{}", json!({ "file": "-", "revision": revision, "index": index, "bytes": size }));
+        eprintln!("{}", saved.to_json("-", size));
     } else {
-        eprintln!("saved to standard output: revision {revision}, {}", output::human_bytes(size));
+        eprintln!(
+            "saved to standard output: revision {}, {}",
+            saved.info.revision,
+            output::human_bytes(size)
+        );
     }
     Ok(())
 }
@@ -82,8 +122,14 @@ async fn save_to_stdout(common: &CommonArgs) -> Result<(), CommandError> {
 async fn receive(
     common: &CommonArgs,
     mut write: impl FnMut(&[u8]) -> Result<(), CommandError>,
-) -> Result<wire::SnapshotInfo, CommandError> {
-    let client = current_member(common).await?;
+) -> Result<ReceivedSnapshot, CommandError> {
+    let current = current_member(common).await?;
+    let is_current = current.is_some();
+    // Without a majority, a backup is needed all the more.
+    let client = match current {
+        Some(client) => client,
+        None => common.connect().await?,
+    };
     let mut chunks = std::pin::pin!(client.snapshot().await?);
     let bar = progress_bar(0);
     let mut info = None;
@@ -100,24 +146,21 @@ async fn receive(
         bar.inc(chunk.data.len() as u64);
     }
     bar.finish_and_clear();
-    Ok(info.unwrap_or_default())
+    Ok(ReceivedSnapshot { info: info.unwrap_or_default(), is_current })
 }
 
-/// Connects to the first endpoint that has all acknowledged writes. Without a majority none can show that, and a backup
-/// is needed all the more. Then any endpoint is used, with a warning.
-async fn current_member(common: &CommonArgs) -> Result<Client, CommandError> {
+/// Connects to the first endpoint that has all acknowledged writes. Without a majority none can show that.
+async fn current_member(common: &CommonArgs) -> Result<Option<Client>, CommandError> {
     for endpoint in &common.endpoints {
         let client = common.builder()?.discover(false).connect_lazy([endpoint])?;
         // A linearizable read waits until the member has applied all that was committed.
         match client.with_deadline(CONFIRM_TIME).members().await {
             Err(error) if error.is_passing() => {}
             // The request for the snapshot tells best why a caller is refused.
-            Ok(_) | Err(_) => return Ok(client),
+            Ok(_) | Err(_) => return Ok(Some(client)),
         }
     }
-    let client = common.connect().await?;
-    eprintln!("warning: no endpoint has reached a leader, so this backup may lack the latest writes");
-    Ok(client)
+    Ok(None)
 }
 
 fn exists(file: &Path) -> CommandError {

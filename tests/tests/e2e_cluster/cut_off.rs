@@ -5,6 +5,8 @@ use oarlock_test_cluster::{Cluster, Oarlock};
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(30);
+const REFUSED: i32 = 5;
+const NOT_DONE: i32 = 6;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_without_a_leader_ends_its_watches() {
@@ -39,6 +41,40 @@ async fn a_backup_comes_from_a_member_with_a_leader_or_has_a_warning() {
 
     let saved = Oarlock::new(&old.endpoints()[..1]).run(&["snapshot", "save", &file("old")]);
     assert!(saved.code == 0 && saved.err.contains("may lack the latest writes"), "{saved:?}");
+    assert!(saved.err.contains("Its state is from 2"), "{saved:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_password_gives_the_status_and_a_backup_without_a_leader() {
+    let mut cluster = Cluster::start(2, &["--bcrypt-cost=4"]).await;
+    cluster.wait_risen(PATIENCE).await;
+    let oarlock = Oarlock::new(&cluster.endpoints()[..1]);
+    oarlock.run_with(&["auth", "add", "root", "--role", "root", "--new-password-file", "-"], "secret");
+    oarlock.text(&["auth", "enable"]);
+    cluster.members[1].kill();
+    let file = cluster.directory().join("backup").display().to_string();
+
+    // A busy machine can miss the two seconds that `status` gives each member.
+    let has_answer = |_| oarlock.run(&["--user=root:secret", "status"]).code == 0;
+    assert!((0..10).any(has_answer), "the member never answers");
+    oarlock.fails(REFUSED, &["--user=root:wrong", "snapshot", "save", &file]);
+    assert_eq!(oarlock.json(&["--user=root:secret", "snapshot", "save", &file])["current"], false);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_upgrade_is_resumed_at_a_member_with_a_majority_or_not_at_all() {
+    let mut old = Cluster::start(2, &[]).await;
+    old.members[1].kill();
+    // Stands for the members on the other side of a partition.
+    let current = Cluster::start(1, &[]).await;
+    let majority = Oarlock::new(&current.endpoints());
+    assert!(majority.json(&["upgrade", "hold"])["held"].is_string());
+
+    let failure = Oarlock::new(&old.endpoints()[..1]).fails(NOT_DONE, &["--timeout=3s", "upgrade", "resume"]);
+    assert!(failure.contains("reaches a majority, so nothing was done"), "{failure}");
+    Oarlock::new(&[old.members[0].client_url(), current.members[0].client_url()])
+        .text(&["upgrade", "resume"]);
+    assert!(majority.json(&["upgrade"])["held"].is_null());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

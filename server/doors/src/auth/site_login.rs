@@ -1,4 +1,4 @@
-//! Passwords in the calls of the services `Sites` and `Doctor`.
+//! Passwords in the calls of the services `Sites` and `Doctor`, and in those for a member's status and snapshot.
 //!
 //! An ordinary login reads linearizably, so that an old password gets no token. That needs a leader, and a failover is
 //! ordered when there is none. So these calls may carry the password itself, which the member compares with its own

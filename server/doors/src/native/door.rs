@@ -124,7 +124,7 @@ impl NativeDoor {
         self.doctor.as_deref()
     }
 
-    /// Returns the access for the caller of a request to the services `Sites` and `Doctor`, which may have a password
+    /// Returns the access for the caller of a request that must work without a leader, and so may have a password
     /// in place of a token.
     ///
     /// # Errors

@@ -36,7 +36,7 @@ impl Maintenance for MaintenanceService {
         &self,
         request: Request<v1::StatusRequest>,
     ) -> Result<Response<v1::StatusResponse>, Status> {
-        let door = self.door.admit(request.metadata())?;
+        let door = self.door.admit_without_leader(request.metadata()).await?;
         let node = door.ask(MemberRequest::Status).await.and_then(member::status).map_err(status)?;
         let header =
             v1::Header { revision: node.revision.get(), index: node.applied, ..v1::Header::default() };
@@ -118,7 +118,7 @@ impl Maintenance for MaintenanceService {
         &self,
         request: Request<v1::SnapshotRequest>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
-        let door = self.door.admit(request.metadata())?;
+        let door = self.door.admit_without_leader(request.metadata()).await?;
         door.check(AdminAction::SaveState).await.map_err(status)?;
         let Some(source) = door.snapshots() else {
             let what = "this member offers no snapshots over the network; copy its data directory while it is stopped";
