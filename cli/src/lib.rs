@@ -15,6 +15,7 @@ mod child;
 mod commands;
 mod confirm;
 mod error;
+mod grant_advice;
 mod guard;
 mod moment;
 mod output;
@@ -27,6 +28,7 @@ mod yaml;
 use args::{Arguments, Verb};
 use error::CommandError;
 use futures::future::LocalBoxFuture;
+use grant_advice::NeededPermission;
 use std::process::ExitCode;
 
 pub use args::{EXAMPLES, command};
@@ -48,12 +50,18 @@ pub fn main() -> ExitCode {
         }
         export(arguments.common.child_variables());
     }
+    let permission = NeededPermission::of(&arguments.verb);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let outcome = match runtime {
         Ok(runtime) => runtime.block_on(boxed(arguments)),
         Err(error) => Err(CommandError::Local(format!("cannot start the runtime: {error}"))),
     };
-    outcome.unwrap_or_else(|failure| failure.report(is_json))
+    outcome.unwrap_or_else(|mut failure| {
+        if let Some(permission) = permission {
+            permission.advise(&mut failure);
+        }
+        failure.report(is_json)
+    })
 }
 
 /// Sets variables in this process, so that every child inherits them: commands under a lock as well as the health

@@ -19,6 +19,10 @@ pub enum AuthVerb {
     /// End all tokens that were given out, by signing new ones with another key. Clients with a password
     /// log in again by themselves.
     Rotate,
+    /// Print a token of your user, for the header oarlock-token of a shim, or for HTTP clients.
+    ///
+    /// You need a password: a client certificate gives no token. While authentication is off, nothing is printed.
+    Token,
     /// List the users with their roles.
     #[command(visible_alias = "ls")]
     Users,

@@ -352,6 +352,7 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
     ("auth remove", &["oarlock auth remove runner --dry-run", "oarlock auth remove runner"]),
     ("auth remove-role", &["oarlock auth remove-role ci"]),
     ("auth rotate", &["oarlock auth rotate"]),
+    ("auth token", &["oarlock auth token --user root --password-file root.password"]),
     ("auth enable", &["oarlock auth enable"]),
     ("auth status", &["oarlock auth status"]),
     ("auth disable", &["oarlock auth disable --user root --password-file root.password"]),

@@ -6,7 +6,7 @@
 //! socket it reads orders, one a line ([`KeeperOrder`]), and writes one line: empty once the command runs, or else
 //! the reason why it does not.
 
-use super::tree;
+use super::{SIGNAL_CODE_BASE, tree};
 use crate::stop::is_ignored;
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::sys::prctl;
@@ -229,7 +229,7 @@ impl HoldKeeper {
         loop {
             let (process, code) = match waitpid(Pid::from_raw(-1), Some(WaitPidFlag::WNOHANG)) {
                 Ok(WaitStatus::Exited(process, code)) => (process, u8::try_from(code).unwrap_or(1)),
-                Ok(WaitStatus::Signaled(process, ..)) => (process, 1),
+                Ok(WaitStatus::Signaled(process, signal, _)) => (process, SIGNAL_CODE_BASE + signal as u8),
                 Ok(WaitStatus::StillAlive) | Err(_) => return,
                 Ok(_) => continue,
             };

@@ -15,6 +15,7 @@ use nix::sys::signal::Signal;
 use oarlock_client::{Error, Session};
 use std::future::Future;
 use std::os::fd::AsRawFd;
+use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +37,13 @@ const VALIDITY_INTERVAL_MAX: Duration = Duration::from_millis(500);
 const VALIDITY_INTERVAL_MIN: Duration = Duration::from_millis(20);
 /// Stands for "no limit" in messages to the keeper.
 const NO_LIMIT: Duration = Duration::from_secs(366 * 24 * 3600);
+/// A command that a signal has killed has this exit code plus the signal's number, as in shells.
+const SIGNAL_CODE_BASE: u8 = 128;
+
+/// Returns the signal for which an exit code stands.
+pub fn signal_of(code: u8) -> Option<Signal> {
+    Signal::try_from(i32::from(code.checked_sub(SIGNAL_CODE_BASE)?)).ok()
+}
 
 /// The end of a command. Everything that the command started has ended, too.
 pub enum CommandEnd {
@@ -162,12 +170,12 @@ impl RunningCommand {
         let status = self.process.wait().await;
         let status =
             status.map_err(|error| CommandError::Local(format!("cannot wait for the command: {error}")))?;
-        let code = status.code().and_then(|code| u8::try_from(code).ok());
-        if code.is_none() {
+        if status.code().is_none() {
             // The keeper was killed, and its children now belong to this process.
             tree::signal_descendants(Signal::SIGKILL);
         }
-        Ok(code.unwrap_or(1))
+        let code = status.code().or(status.signal().map(|signal| i32::from(SIGNAL_CODE_BASE) + signal));
+        Ok(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1))
     }
 
     /// Asks the command to end, and waits for it. It is killed after `grace`, or when `at_once` completes.

@@ -84,14 +84,13 @@ impl Candidacy<'_> {
 
     /// Waits until elected, and runs the command.
     async fn term(&self, session: &Session, stop: &StopSignal) -> Result<CommandEnd, CommandError> {
-        session.on_jeopardy(|left| {
-            eprintln!("the cluster does not answer; your session lasts for another {left:?}")
-        });
+        lock::warn_in_jeopardy(session, "your session");
         lock_admin::warn_of_etcd_queue(session.client(), &self.name).await;
         let leadership = tokio::select! {
             elected = self.elected(session) => elected?,
             () = stop.requested() => return Ok(CommandEnd::Interrupted(0)),
         };
+        lock::check_read_permission(session, &[leadership.guard()]).await?;
         let (name, token) = (&self.name, leadership.guard().revision);
         eprintln!("you are the leader of {name}: claim {}, fencing token {token}", leadership.claim());
         let variables = vec![
@@ -102,7 +101,8 @@ impl Candidacy<'_> {
         ];
         let lost = leadership.lost();
         let start = CommandSpec::new(&self.hold.command, variables);
-        let ended = child::run(start, session, stop, async { lost.await.cause.to_string() }).await?;
+        let lost = async { lock::loss_text(&lost.await, leadership.refusal()) };
+        let ended = child::run(start, session, stop, lost).await?;
         match ended {
             CommandEnd::Done(_) | CommandEnd::Interrupted(_) => leadership.resign().await?,
             CommandEnd::Lost(_) => {}

@@ -45,7 +45,7 @@ async fn run_with_key(
     let taking = take(session.client(), session, args);
     let token = stop.run_unless_stopped(&format!("waiting for {}", args.key), taking).await?;
     eprintln!("{} is kept by session {}, token {}", args.key, session.id(), token.revision);
-    session.on_jeopardy(|left| eprintln!("the cluster does not answer; the key stays for another {left:?}"));
+    super::lock::warn_in_jeopardy(session, "the key");
     let environment = vec![
         ("OARLOCK_SESSION", session.id().to_string()),
         ("OARLOCK_KEY", args.key.clone()),

@@ -9,8 +9,9 @@ use crate::output::escaped_line;
 use crate::stop::StopSignal;
 use crate::text;
 use futures::StreamExt;
-use oarlock_client::Session;
-use oarlock_client::lock::{Busy, Hold, Lock, ObjectInfo, Waiting};
+use oarlock_client::lock::{Busy, Hold, Lock, Lost, ObjectInfo, Waiting};
+use oarlock_client::wire::ErrorCode;
+use oarlock_client::{Error, Session, Token};
 use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -19,6 +20,8 @@ use std::time::Duration;
 const CLOSE_MAX: Duration = Duration::from_secs(1);
 /// Time in the queue after which the user is told whom this process waits for.
 const WAIT_NOTICE_AFTER: Duration = Duration::from_millis(200);
+/// Time limit for checking that a holder may watch its lock.
+const PERMISSION_CHECK_MAX: Duration = Duration::from_secs(1);
 
 /// Runs a verb on locks, or holds one.
 pub async fn run(common: &CommonArgs, args: LockArgs) -> Result<ExitCode, CommandError> {
@@ -142,6 +145,7 @@ async fn run_under(
     command: &[String],
     stop: &StopSignal,
 ) -> Result<ExitCode, CommandError> {
+    check_read_permission(session, &hold.guards()).await?;
     eprintln!(
         "you hold {}: claim {}, fencing token {}",
         names.join(" and "),
@@ -150,16 +154,46 @@ async fn run_under(
     );
     let lost = hold.lost();
     let start = CommandSpec::new(command, prepare_command(session, &hold, &names.join(" ")));
-    let ended = child::run(start, session, stop, async { lost.await.cause.to_string() }).await?;
+    let ended = child::run(start, session, stop, async { loss_text(&lost.await, hold.refusal()) }).await?;
     let code = ended.code(session)?;
     hold.release().await?;
     Ok(ExitCode::from(code))
 }
 
+/// Fails if the user may take these locks, but not watch them. It would lose them just after the command has started.
+pub async fn check_read_permission(session: &Session, tokens: &[Token]) -> Result<(), Error> {
+    let client = session.client().with_deadline(PERMISSION_CHECK_MAX);
+    let checks = futures::future::join_all(tokens.iter().map(|token| client.check_token(token))).await;
+    // The hold itself reports all other trouble.
+    let is_denial = |error: &Error| error.code() == Some(ErrorCode::PermissionDenied);
+    checks.into_iter().filter_map(Result::err).find(is_denial).map_or(Ok(()), Err)
+}
+
+/// Says why a hold was lost.
+pub fn loss_text(lost: &Lost, refusal: Option<Error>) -> String {
+    refusal.map_or_else(|| lost.to_string(), |refusal| refusal.to_string())
+}
+
+/// Warns whenever the cluster does not confirm a session. `held` names what ends with it, such as `the lock`.
+pub fn warn_in_jeopardy(session: &Session, held: &'static str) {
+    session.on_jeopardy(move |left| eprintln!("{}", jeopardy_text(held, left)));
+}
+
+fn jeopardy_text(held: &str, left: Duration) -> String {
+    // Rounded down, because the holder must not rely on more.
+    match left.as_secs() {
+        _ if left.is_zero() => format!("the cluster does not answer; you may have lost {held}"),
+        0 => format!("the cluster does not answer; you keep {held} for less than a second"),
+        seconds => {
+            let left = humantime::format_duration(Duration::from_secs(seconds));
+            format!("the cluster does not answer; you keep {held} for another {left}")
+        }
+    }
+}
+
 /// Begins to print warnings about a hold, and returns the environment variables for the command under it.
 pub fn prepare_command(session: &Session, hold: &Hold, name: &str) -> Vec<(&'static str, String)> {
-    session
-        .on_jeopardy(|left| eprintln!("the cluster does not answer; you hold the lock for another {left:?}"));
+    warn_in_jeopardy(session, "the lock");
     print_revocation_requests(hold);
     vec![
         ("OARLOCK_LOCK", name.to_owned()),
@@ -288,4 +322,22 @@ fn print_revocation_requests(hold: &Hold) {
             eprintln!("{by} asks you to release {name}{colon}{}", escaped_line(request.reason.as_bytes()));
         }
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_remaining_time_is_never_overstated_and_never_zero() {
+        for (left_ms, end) in [
+            (0, "you may have lost the lock"),
+            (999, "for less than a second"),
+            (3_999, "for another 3s"),
+            (200_000, "for another 3m 20s"),
+        ] {
+            let text = jeopardy_text("the lock", Duration::from_millis(left_ms));
+            assert!(text.ends_with(end), "{text}");
+        }
+    }
 }

@@ -19,6 +19,7 @@ async fn a_job_runs_until_it_has_succeeded_once() {
     let oarlock = Oarlock::new(&cluster.endpoints());
     hosts_that_start_together_or_late(&oarlock);
     failures(&oarlock);
+    a_job_that_is_killed(&oarlock);
     runners_that_do_not_finish(&oarlock);
     old_records(&oarlock);
 }
@@ -64,6 +65,15 @@ fn failures(oarlock: &Oarlock) {
         );
     }
     assert_eq!(job(oarlock, &["no-log"]), "");
+}
+
+fn a_job_that_is_killed(oarlock: &Oarlock) {
+    oarlock.fails(137, &["once", "out-of-memory", "--", "sh", "-c", "kill -KILL $$"]);
+    let listed = oarlock.json(&["once", "--list", "out-of-memory"]);
+    assert_eq!(listed["record"]["exit_code"], 137);
+    let retried = oarlock.run(&["once", "out-of-memory", "--", "true"]);
+    assert!(retried.err.contains("failed with exit code 137 (SIGKILL)"), "{retried:?}");
+    oarlock.fails(143, &["lock", "any", "--", "sh", "-c", "kill -TERM $$"]);
 }
 
 /// A job that ends with exit code 0 when it is stopped.

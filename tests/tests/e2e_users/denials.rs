@@ -1,5 +1,6 @@
 //! Tests that a named user wins over the client certificate, and that each refusal names the command that permits it.
 
+use oarlock_proto::v1::{KeepAliveRequest, sessions_client::SessionsClient};
 use oarlock_test_cluster::{Certificates, Cluster, CommandOutput, Oarlock, binary};
 use std::process::Command;
 use std::time::Duration;
@@ -15,7 +16,7 @@ struct RootShell {
 
 impl RootShell {
     async fn start() -> Self {
-        let files = Certificates::make(&["root"]);
+        let files = Certificates::make(&["root", "app"]);
         let mut flags = files.of_all();
         flags.push("--bcrypt-cost=4".into());
         let cluster = Cluster::start(1, &flags.iter().map(String::as_str).collect::<Vec<_>>()).await;
@@ -70,7 +71,7 @@ async fn a_named_user_never_acts_as_the_user_of_the_certificate() {
         assert_eq!(ran.code, REFUSED, "{line}: {ran:?}");
     }
     let held = shell.run("oarlock --user app:secret upgrade hold");
-    assert!(held.code == REFUSED && held.err.contains("oarlock auth grant-role USER operator"), "{held:?}");
+    assert!(held.code == REFUSED && held.err.contains("oarlock auth grant-role app operator"), "{held:?}");
     shell.succeeds("oarlock auth grant-role app root; oarlock --user app:secret put /mine 1");
     let history = shell.succeeds("oarlock history /mine --output json").out;
     assert!(history.contains(r#""app""#) && !history.contains(r#""root""#), "{history}");
@@ -79,32 +80,38 @@ async fn a_named_user_never_acts_as_the_user_of_the_certificate() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_commands_in_refusals_permit_what_was_refused() {
     let shell = RootShell::start().await;
+    shell.succeeds("oarlock queue put /jobs job && oarlock pool create shards --slots 1");
     for (line, named) in [
         (r#"put "/it's \$(here)" 1"#, r#"may not write the key "/it's $(here)""#),
         ("put -- -dash 1", "-dash"),
         ("barrier enter /begin --size 1 -- true", "/begin"),
         ("get /open", r#"may not read the key "/open""#),
         ("ls /app/", r#"may not read all keys that begin with "/app/""#),
+        ("add /count 1", "/count"),
+        ("cas /swapped 0 v", "/swapped"),
+        ("ephemeral /mine v -- true", "/mine"),
+        ("barrier raise /gate -- true", "/gate"),
+        ("queue put /new job", "/new/"),
+        ("queue run /jobs -- true", "/jobs/"),
         ("lock deploy -- true", "deploy"),
+        ("lock one 'and two' -- true", "lock"),
+        ("elect ls payroll", "payroll"),
         ("elect run billing me -- true", "billing"),
         ("once report/1 -- true", "once"),
         ("service register web 1 --port 80 -- true", "/oarlock/services/web/"),
         ("pool create caches --slots 4", r#"the pool "caches""#),
+        ("pool join shards --instance a -- true", "shards"),
         ("auth users", "lacks the role auditor"),
         ("compact", "lacks the role operator"),
     ] {
         let line = format!("oarlock --user app:secret {line}");
-        let mut ran = shell.run(&line);
+        // A write that was sent twice gets its remembered outcome, which has no explanation.
+        let is_explained = |ran: &CommandOutput| ran.err != "oarlock: permission denied\n";
+        let ran = (0..5).map(|_| shell.run(&line)).find(is_explained).expect("a refusal is explained");
         assert!(ran.err.contains(r#"the user "app""#) && ran.err.contains(named), "{line}: {ran:?}");
-        // A command may need several permissions, and hears of them one by one.
-        for _ in 0..8 {
-            if ran.code == 0 {
-                break;
-            }
-            let advice = ran.err.rsplit_once(", run: ").unwrap_or_else(|| panic!("{line}: {ran:?}")).1;
-            shell.succeeds(advice);
-            ran = shell.run(&line);
-        }
+        let advice = ran.err.rsplit_once(", run: ").unwrap_or_else(|| panic!("{line}: {ran:?}")).1;
+        shell.succeeds(advice);
+        let ran = shell.run(&line);
         assert!(ran.code == 0 && !ran.err.contains("permission denied"), "{line}: {ran:?}");
     }
     assert_eq!(shell.run("oarlock --user app:secret put /other 1").code, REFUSED);
@@ -117,4 +124,58 @@ async fn whoever_may_read_one_lock_sees_why_it_is_held() {
     shell.succeeds("oarlock auth grant ci read deploy --kind lock");
     let ran = shell.succeeds(r#"oarlock lock deploy -- "$0" --user app:secret lock why deploy"#);
     assert!(ran.out.contains("holds") && ran.err.contains("deadlocks were not looked for"), "{ran:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_holder_that_may_not_read_its_lock_hears_what_is_missing() {
+    let shell = RootShell::start().await;
+    shell.succeeds("oarlock auth add-role ci; oarlock auth grant-role app ci");
+    shell.succeeds("oarlock auth grant ci write /only/ --prefix");
+    for verb in ["lock /only/lock", "semaphore /only/semaphore 2", "elect run /only/election"] {
+        let ran = shell.run(&format!("oarlock --user app:secret {verb} -- sleep 60"));
+        assert!(ran.err.contains(r#"the user "app" may not read"#), "{verb}: {ran:?}");
+        assert!(
+            ran.code != 0 && ran.err.contains("oarlock auth grant ci readwrite /only/"),
+            "{verb}: {ran:?}"
+        );
+    }
+
+    shell.succeeds("oarlock auth grant ci readwrite taken --kind lock");
+    let app = shell.files.client("app", &shell.cluster).await.expect("it connects");
+    let session = app.session().open().await.expect("every user may");
+    let hold = session.mutex("taken").acquire().await.expect("it may");
+    shell.succeeds("oarlock auth grant ci write taken --kind lock");
+    tokio::time::timeout(PATIENCE, hold.lost()).await.expect("the watch ends");
+    let cause = hold.token().expect_err("it is lost").to_string();
+    assert!(cause.contains("oarlock auth grant ci readwrite taken --kind lock"), "{cause}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refused_keep_alive_names_the_user_and_the_session() {
+    let shell = RootShell::start().await;
+    let root = shell.files.client("root", &shell.cluster).await.expect("it connects");
+    let session = root.session().timeout(PATIENCE).open().await.expect("root may");
+    let as_app = shell.cluster.members[0].channel_with(Some(&shell.files.tls("app"))).await;
+    let mut sessions = SessionsClient::new(as_app.expect("it listens"));
+    let refused = sessions.keep_alive(KeepAliveRequest { session: session.id() }).await;
+    let refused = refused.expect_err("the session is root's");
+    let expected = format!(r#"the user "app" does not own session {}. Only its owner"#, session.id());
+    assert!(refused.message().contains(&expected), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_password_gives_a_token() {
+    let shell = RootShell::start().await;
+    let token = shell.succeeds("oarlock --user app:secret auth token").out;
+    // The connection has root's certificate, and the token decides.
+    let ran = shell.run(&format!("oarlock --auth-jwt-token={} put /k 1", token.trim()));
+    assert!(ran.err.contains(r#"the user "app" may not write"#), "{ran:?}");
+    for (line, cause) in [
+        ("oarlock auth token", "only a password gives a token"),
+        ("oarlock --user app:wrong auth token", "with this password"),
+    ] {
+        let ran = shell.run(line);
+        assert!(ran.code != 0 && ran.out.is_empty() && ran.err.contains(cause), "{line}: {ran:?}");
+    }
+    assert_eq!(shell.succeeds("oarlock auth disable >&2 && oarlock auth token").out, "");
 }

@@ -31,6 +31,7 @@ async fn run_verb(common: &CommonArgs, verb: AuthVerb) -> Result<ExitCode, Comma
         AuthVerb::Status | AuthVerb::Enable | AuthVerb::Disable | AuthVerb::Rotate => {
             change_or_show_status(common, &verb).await?;
         }
+        AuthVerb::Token => print_token(common).await?,
         AuthVerb::Users => show::users(common, &common.connect().await?.users().await?),
         AuthVerb::Add { name, roles, password, no_password } => {
             let password =
@@ -116,6 +117,25 @@ async fn change_or_show_status(common: &CommonArgs, verb: &AuthVerb) -> Result<(
                 if is_on { "authentication is on" } else { off },
             );
         }
+    }
+    Ok(())
+}
+
+async fn print_token(common: &CommonArgs) -> Result<(), CommandError> {
+    let client = common.connect().await?;
+    let token = client.token().await?;
+    if token.is_none() && client.is_auth_enabled().await? {
+        // A token would stay valid after its certificate was revoked.
+        let message = "only a password gives a token, not a client certificate. Add --user NAME. To give a user a \
+                       password, run: oarlock auth password NAME";
+        return Err(CommandError::Usage(message.into()));
+    }
+    if common.is_json() {
+        output::print_json(&json!({ "token": token }));
+    } else if let Some(token) = token {
+        say!("{token}");
+    } else {
+        eprintln!("authentication is off, so you need no token");
     }
     Ok(())
 }

@@ -222,10 +222,13 @@ impl OnceJob<'_> {
                 return Err(failure);
             }
         };
-        let losses = std::iter::once(hold).chain(job_hold).map(|hold| Box::pin(hold.lost()));
-        let lost = futures::future::select_all(losses);
-        let ended =
-            child::supervise(running, self.session, self.stop, async { lost.await.0.cause.to_string() });
+        let holds: Vec<&Hold> = std::iter::once(hold).chain(job_hold).collect();
+        let losses = futures::future::select_all(holds.iter().map(|hold| Box::pin(hold.lost())));
+        let lost = async {
+            let (lost, index, _) = losses.await;
+            lock::loss_text(&lost, holds[index].refusal())
+        };
+        let ended = child::supervise(running, self.session, self.stop, lost);
         let (state, code) = match ended.await? {
             CommandEnd::Done(0) if self.is_signalled().await => (JobState::Interrupted, 0),
             CommandEnd::Done(0) => (JobState::Done, 0),

@@ -1,5 +1,6 @@
 //! The stored record of a job of `oarlock once`, and the removal of expired records.
 
+use crate::child;
 use crate::error::CommandError;
 use crate::output::escaped_line;
 use crate::text::shell_word;
@@ -75,7 +76,10 @@ impl JobRecord {
     /// Says how an attempt ended that did not succeed, to the next holder of the lock.
     pub fn describe_failure(&self) -> String {
         let end = match self.state {
-            JobState::Failed { exit_code } => format!("failed with exit code {exit_code}"),
+            JobState::Failed { exit_code } => match child::signal_of(exit_code) {
+                Some(signal) => format!("failed with exit code {exit_code} ({signal})"),
+                None => format!("failed with exit code {exit_code}"),
+            },
             JobState::Interrupted => "was interrupted".to_owned(),
             JobState::Started | JobState::Done => "crashed or lost its lock".to_owned(),
         };

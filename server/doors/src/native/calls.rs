@@ -5,10 +5,11 @@ use super::convert::{Form, outcome, read, session, write};
 use super::door::{NativeDoor, Signed};
 use super::errors::status;
 use super::ops::within;
+use super::session::explain_keep_alive;
 use crate::port::unary::{CallStep, Unary, UnaryRequest};
 use oarlock_node::request::{self, MemberRequest};
 use oarlock_proto::v1;
-use oarlock_types::SessionId;
+use oarlock_types::{Caller, SessionId};
 use prost::Message;
 use std::sync::Arc;
 use tonic::metadata::MetadataMap;
@@ -86,6 +87,7 @@ fn delete(message: v1::DeleteRequest) -> Form<MemberRequest> {
 /// `Sessions.KeepAlive`: keeps a session alive.
 pub struct KeepAliveCall {
     session: SessionId,
+    who: Caller,
 }
 
 impl Unary for KeepAliveCall {
@@ -101,10 +103,12 @@ impl Unary for KeepAliveCall {
     ) -> Result<UnaryRequest<Self>, Status> {
         let who = door.caller(metadata)?;
         let session = session::id(message.session).map_err(|refusal| door.refuse(refusal))?;
-        Ok(UnaryRequest { who, ask: MemberRequest::KeepAlive { session }, call: Self { session } })
+        let call = Self { session, who: who.clone() };
+        Ok(UnaryRequest { who, ask: MemberRequest::KeepAlive { session }, call })
     }
 
     fn end(self, door: &Arc<NativeDoor>, reply: request::RequestResult) -> CallStep<v1::KeepAliveResponse> {
+        let reply = reply.map_err(|refusal| explain_keep_alive(refusal, &self.who, self.session));
         let valid_for_ms = reply.map_err(|refusal| door.error(&refusal)).and_then(session::alive);
         let answer = |valid_for_ms| {
             let (header, session) = (Some(door.header_now()), self.session.get());

@@ -10,10 +10,11 @@ use super::stream;
 use crate::auth::secrets::secrets_match;
 use crate::port::unary;
 use bytes::Bytes;
-use oarlock_node::request::{Consistency, MemberRequest, WriteRequest};
+use oarlock_node::request::{Consistency, MemberRequest, Refusal, WriteRequest};
 use oarlock_proto::v1::{self, sessions_server::Sessions};
+use oarlock_types::auth::{AuthRejection, Denial, MissingAccess};
 use oarlock_types::command::{OutcomeKey, SessionInfo};
-use oarlock_types::{Command, Query, SessionId};
+use oarlock_types::{Caller, Command, Query, Rejection, SessionId};
 use std::sync::Arc;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -131,7 +132,22 @@ pub async fn open(
 /// Sends a keep-alive. Returns for how many milliseconds the session stays alive, counted from when the request
 /// was sent.
 pub async fn keep_alive(door: &NativeDoor, session: SessionId) -> Result<u64, v1::Error> {
-    door.ask(MemberRequest::KeepAlive { session }).await.and_then(convert::alive)
+    let reply = door.handle().call_as(door.who(), MemberRequest::KeepAlive { session }).await;
+    let reply = reply.map_err(|refusal| explain_keep_alive(refusal, door.who(), session));
+    reply.map_err(|refusal| door.error(&refusal)).and_then(convert::alive)
+}
+
+/// Adds the user and the session to the refusal of a keep-alive. The leader answers keep-alives in batches, and so
+/// names neither.
+pub(super) fn explain_keep_alive(refusal: Refusal, who: &Caller, session: SessionId) -> Refusal {
+    match (&refusal, who.name()) {
+        (Refusal::Rejected(Rejection::Auth(AuthRejection::PermissionDenied)), Some(user)) => {
+            let missing = MissingAccess::Ownership(session);
+            let denial = Denial { user: user.to_owned(), role: None, missing, has_other_right: false };
+            Refusal::Rejected(Rejection::Denied(Box::new(denial)))
+        }
+        _ => refusal,
+    }
 }
 
 /// Checks that the caller is the session's user, or root. Unlike a keep-alive, this does not extend the session.
