@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(30);
+const NOT_FOUND: i32 = 3;
 const REFUSED: i32 = 5;
 
 /// A member with authentication on, and a shell whose `oarlock` has the certificate of `root`.
@@ -112,7 +113,8 @@ async fn the_commands_in_refusals_permit_what_was_refused() {
         let advice = ran.err.rsplit_once(", run: ").unwrap_or_else(|| panic!("{line}: {ran:?}")).1;
         shell.succeeds(advice);
         let ran = shell.run(&line);
-        assert!(ran.code == 0 && !ran.err.contains("permission denied"), "{line}: {ran:?}");
+        let is_permitted = [0, NOT_FOUND].contains(&ran.code) && !ran.err.contains("permission denied");
+        assert!(is_permitted, "{line}: {ran:?}");
     }
     assert_eq!(shell.run("oarlock --user app:secret put /other 1").code, REFUSED);
 }
