@@ -118,7 +118,18 @@ class Outcome(Signal, Generic[_Value]):
 
 
 def start_thread(name: str, target: Callable[[], object]) -> None:
-    threading.Thread(target=target, name=f"oarlock-{name}", daemon=True).start()
+    thread = threading.Thread(target=target, name=f"oarlock-{name}", daemon=True)
+    # Under gevent, a thread is a greenlet and survives a fork. `threading` has forgotten it then, and would print a
+    # traceback when it ends.
+    if unregister := getattr(thread, "_delete", None):
+
+        def unregister_quietly() -> None:
+            del vars(thread)["_delete"]
+            with contextlib.suppress(KeyError):
+                unregister()
+
+        vars(thread)["_delete"] = unregister_quietly
+    thread.start()
 
 
 class Workers:

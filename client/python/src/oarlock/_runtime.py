@@ -172,8 +172,8 @@ class Core:
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
         self.is_closed = False
-        # At most one item. `setdefault` is atomic, so no mutex is needed.
-        self._runtimes: dict[int, Runtime] = {}
+        # At most one item, by process id and kind of threads. `setdefault` is atomic, so no mutex is needed.
+        self._runtimes: dict[tuple[int, object], Runtime] = {}
 
     def __del__(self) -> None:
         # Nothing is held any more, because each resource keeps this object alive. The session is left to expire.
@@ -182,13 +182,15 @@ class Core:
     def runtime(self) -> Runtime:
         if self.is_closed or sys.is_finalizing():
             raise closed_error()
-        pid = os.getpid()
-        runtime = self._runtimes.get(pid)
+        # gevent replaces `get_ident`. Threads and greenlets that shared the older mutexes could deadlock.
+        key = (os.getpid(), threading.get_ident)
+        runtime = self._runtimes.get(key)
         if runtime is None:
-            runtime = self._runtimes.setdefault(pid, Runtime(self))
-            for other in self._runtimes.copy().keys() - {pid}:
-                if inherited := self._runtimes.pop(other, None):
-                    inherited.check_process()
+            runtime = self._runtimes.setdefault(key, Runtime(self))
+            for other in self._runtimes.copy().keys() - {key}:
+                older = self._runtimes.pop(other, None)
+                if older and older.close():
+                    logger.warning("gevent patched threads after the client's first call; its locks and keys are lost")
         if self.is_closed:
             # `close` has run in between, and may have missed the new runtime.
             runtime.close()

@@ -200,8 +200,9 @@ def _send_request(connection: Connection, attempt: Attempt, method: str, request
             raise
     is_json = connection.content_type.startswith("application/json")
     if status != 200 or not is_json:
-        body_of_error = connection.read_body(attempt.deadline)
-        raise _response_error(url, status, parse_json(body_of_error) if is_json else {})
+        text = connection.read_body(attempt.deadline)
+        body_of_error = parse_json(text) if is_json else {"message": text[:200].decode(errors="replace").strip()}
+        raise _response_error(url, status, body_of_error)
 
 
 def _response_error(url: str, status: int, body: Json) -> Error:
@@ -211,8 +212,8 @@ def _response_error(url: str, status: int, body: Json) -> Error:
         if status == 413:
             return Invalid(f"{url} refuses the request as too large", "TOO_LARGE")
         if "code" not in body:
-            # A proxy has answered.
-            message = f"{url} answered with HTTP status {status}"
+            # A proxy has answered, or a member that expects TLS.
+            message = f"{url} answered with HTTP status {status}: {body.get('message', '')!r}"
             return Unknown(message) if status >= 500 else NotProposed(message, "UNAVAILABLE")
     return from_status(body)
 
