@@ -19,8 +19,8 @@ const KNOWN_MAX: usize = 4096;
 const NEVER: u64 = u64::MAX;
 /// Error for a call without a token. It begins with the words of the servers.
 const NO_TOKEN: &str = "authentication is on and the request carries no token; log in first. A caller needs a password or a \
-    JSON web token, because a client certificate gives no token. Send the output of `oarlock --user NAME auth token` in \
-    the header oarlock-token, or start the calling agent with --user";
+    JSON web token, because a client certificate gives no token. `oarlock --user NAME auth token` prints one, and an \
+    agent with --user sends one by itself";
 
 /// Replicated service that may call. Written as `shop` if the owner of a key makes its calls, as `shop=2of3` if
 /// replicas vote, and as `shop@/eu/shop` if the service's keys are not below the default prefix.
