@@ -13,8 +13,7 @@ import collections
 import enum
 import itertools
 import math
-from dataclasses import dataclass
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from ._concurrency import Signal, logger, now, retry_pause, start_thread
 from ._errors import Error, NotHeld, NotProposed, Rejected, Taken, closed_error, is_temporary
@@ -26,8 +25,7 @@ from ._types import Guard
 from ._wire import Data, Json, encode, get_int, get_name, integer, milliseconds, revision_of, seconds, to_name
 
 
-@dataclass(frozen=True, slots=True)
-class LockSpec:
+class LockSpec(NamedTuple):
     name: str
     guard_kind: Literal["lock", "election"]
     # The `AcquireRequest` without its claim.

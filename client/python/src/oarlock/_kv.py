@@ -1,7 +1,7 @@
 """Calls that need no session: keys, tokens, coverage and the leader of an election."""
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+from typing import NamedTuple
 
 from ._concurrency import now
 from ._errors import Closed, Compacted, Error, Invalid, Unknown
@@ -38,8 +38,7 @@ _PAGE_BYTES = 1 << 20
 _COVERAGE_WAIT_MS = 500
 
 
-@dataclass(frozen=True, slots=True)
-class WriteOptions:
+class WriteOptions(NamedTuple):
     guard: GuardLike | None
     covered: bool
     idempotency_key: Data | None

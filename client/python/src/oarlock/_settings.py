@@ -4,7 +4,7 @@ import os
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 from ._errors import Invalid
 from ._wire import milliseconds
@@ -18,8 +18,7 @@ _DEFAULT_ENDPOINT = "127.0.0.1:2379"
 _ENDPOINT = r"(?:(https?)://)?(?:\[([0-9a-f:.]+(?:%\w+)?)\]|([\w.-]+))(?::([0-9]{1,5}))?/*"
 
 
-@dataclass(frozen=True, slots=True)
-class Endpoint:
+class Endpoint(NamedTuple):
     is_secure: bool
     host: str
     port: int
@@ -53,8 +52,7 @@ def parse_endpoint(text: str, default_scheme: str) -> Endpoint:
     return Endpoint(is_secure, host, port)
 
 
-@dataclass(frozen=True, slots=True)
-class TlsSettings:
+class TlsSettings(NamedTuple):
     ca_file: FilePath | None = None
     cert_file: FilePath | None = None
     key_file: FilePath | None = None
@@ -136,8 +134,7 @@ def _read_secret(path: FilePath, what: str) -> str:
     return text
 
 
-@dataclass(frozen=True, slots=True)
-class Settings:
+class Settings(NamedTuple):
     endpoints: tuple[Endpoint, ...]
     tls: TlsSettings
     login: LoginSettings

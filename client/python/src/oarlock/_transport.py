@@ -5,8 +5,7 @@ import math
 import os
 import threading
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from ._attempts import LogClock, WriteAttempts
 from ._concurrency import Signal, Workers, logger, now, retry_pause
@@ -33,8 +32,7 @@ _LOCAL_READ = {"options": {"consistency": "SERIALIZABLE"}}
 _NO_API = "UNIMPLEMENTED"
 
 
-@dataclass(frozen=True, slots=True)
-class Attempt:
+class Attempt(NamedTuple):
     endpoint: Endpoint
     token: str
     deadline: float
@@ -44,8 +42,7 @@ class Attempt:
         return max(int(min(self.deadline - now(), 60) * _SERVER_SHARE * 1000), 1)
 
 
-@dataclass(frozen=True, slots=True)
-class OpenStream:
+class OpenStream(NamedTuple):
     connection: Connection
     choice: Choice
     token: str

@@ -3,8 +3,7 @@
 import contextlib
 import os
 from collections.abc import Iterator
-from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 from . import _kv
 from ._concurrency import Outcome, Signal, logger, start_thread
@@ -113,8 +112,7 @@ class View:
         self._changed.set()
 
 
-@dataclass(frozen=True, slots=True)
-class _Replacement:
+class _Replacement(NamedTuple):
     records: list[Record] | tuple[Record, ...]
     revision: int
 
