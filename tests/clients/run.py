@@ -52,7 +52,10 @@ async def play(schedule: Schedule, selected: list[Scenario]) -> None:
     # A cancellation stops members and drivers, as Ctrl-C does.
     task = asyncio.create_task(schedule.run(selected))
     loop.add_signal_handler(signal.SIGTERM, task.cancel)
-    await task
+    try:
+        await task
+    except asyncio.CancelledError:
+        sys.exit("the run was interrupted")
 
 
 def run(arguments: argparse.Namespace, scratch: Path) -> list[Outcome]:

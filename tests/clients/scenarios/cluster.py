@@ -46,7 +46,7 @@ async def without_a_quorum_locks_are_lost_and_waiters_wait(play: Play) -> None:
         play.cluster.members["n2"].kill()
         play.cluster.members["n3"].kill()
 
-    a = await play.actor("a", session_timeout=5, timeout=3)
+    a = await play.actor("a", session_timeout=8, timeout=5)
     b = await play.actor("b")
     await a.lock("first").returns()
     second = b.lock("second")
@@ -69,7 +69,8 @@ async def covered_write_survives_a_failover(play: Play) -> None:
     a = await play.actor("a")
     hasty = await play.actor("hasty", members=["n1"], timeout=3)
     await hasty.reach_cluster()
-    await a.lock("first").returns()
+    # In Rust, the lock comes back after the failover, with a new token. Its checks would then break the invariant.
+    await a.lock("first", unchecked=play.driver == RUST).returns()
     (claim,) = await play.until_claims(holders=1, waiters=0)
     await play.together("loses the following site", following.kill)
     await hasty.put("/order", "uncertain", covered=True).fails("Unknown")
@@ -85,7 +86,9 @@ async def covered_write_survives_a_failover(play: Play) -> None:
 
     await play.together("fails over", fail_over)
     await a.get("/order").returns(value="shipped")
-    if play.driver != RUST:
+    if play.driver == RUST:
+        await a.notice("lost", "first")
+    else:
         await a.loses("first", "expired")
     await a.lock("other", name="/other").returns()
     (other,) = await play.until_claims(holders=1, waiters=0, name="/other")

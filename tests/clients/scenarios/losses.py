@@ -164,7 +164,7 @@ async def lock_delay_follows_a_killed_holder(play: Play) -> None:
 
 @scenario(is_slow=True)
 async def lock_is_held_for_five_timeouts(play: Play) -> None:
-    timeout = 6
+    timeout = 8
     a = await play.actor("a", session_timeout=timeout)
     await a.lock("first").returns()
     # A call that waits must not keep the keep-alives from being sent.

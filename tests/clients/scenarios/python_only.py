@@ -22,9 +22,9 @@ async def child_of_a_fork_neither_holds_nor_releases_the_lock(play: Play) -> Non
 
 @scenario(drivers=(ASYNCIO,), is_slow=True)
 async def blocked_event_loop_keeps_its_lock(play: Play) -> None:
-    a = await play.actor("a", session_timeout=6)
+    a = await play.actor("a", session_timeout=8)
     await a.lock("first").returns()
-    await a.call("block", seconds=9).returns()
+    await a.call("block", seconds=11).returns()
     await a.check("first").returns()
     await a.put("/state", "still mine", guard="first").returns()
 

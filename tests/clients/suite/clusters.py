@@ -17,7 +17,7 @@ from .proxy import ReservedPort
 from .trace import Json, ScenarioFailure
 
 # Long enough that a loaded machine causes no election.
-ELECTION_TIMEOUT_MS = 3000
+TIMING_FLAGS = {"election-timeout": 3000, "heartbeat-interval": 500}
 
 
 class ApiError(ScenarioFailure):
@@ -106,7 +106,7 @@ class Cluster:
     def _add_members(self, *names: str) -> list[Member]:
         for name in names:
             member = Member(self._processes, self.programs, name, self.folder / name, self._reserve_port(), self._reserve_port())
-            member.flags = {"election-timeout": ELECTION_TIMEOUT_MS}
+            member.flags = TIMING_FLAGS
             self.members[name] = member
         return [self.members[name] for name in names]
 

@@ -16,11 +16,11 @@ from .play import Play, Rendezvous, Stage, encode
 from .trace import ScenarioFailure
 
 TRACE_LINES = 80
-OWN_CLUSTERS_AT_ONCE = 2
+OWN_CLUSTERS_AT_ONCE = 1
 DRIVERS_STARTING_AT_ONCE = 3
 # More than this many plays run only while a write takes less than FAST_WRITE_SECONDS. A loaded machine then needs longer,
 # instead of losing short sessions.
-PLAYS_UNDER_LOAD = 4
+PLAYS_UNDER_LOAD = 6
 FAST_WRITE_SECONDS = 0.12
 
 
@@ -64,8 +64,10 @@ class Schedule:
 
     async def run(self, scenarios: list[Scenario]) -> None:
         shuffled = random.Random(self._seed).sample(scenarios, len(scenarios))
+        # Even idle members cost processor time, so the other shared clusters start only when the plain one is nearly done.
+        ordered = sorted(shuffled, key=lambda scenario: (scenario.cluster is not Cluster, not scenario.is_slow))
         try:
-            await asyncio.gather(*map(self._run_scenario, sorted(shuffled, key=lambda scenario: not scenario.is_slow)))
+            await asyncio.gather(*map(self._run_scenario, ordered))
         finally:
             for cluster in self._clusters:
                 cluster.stop()
@@ -87,14 +89,14 @@ class Schedule:
                 await asyncio.gather(*(self._play(scenario, stage, driver) for driver in drivers))
                 await asyncio.to_thread(cluster.stop)
             return
-        if scenario.cluster not in self._shared:
-            self._shared[scenario.cluster] = asyncio.create_task(self._start_cluster(scenario.cluster))
         if scenario.sharing is Sharing.MIXED_DRIVERS:
             drivers = drivers[:1]
         await asyncio.gather(*(self._play_in_turn(scenario, driver) for driver in drivers))
 
     async def _play_in_turn(self, scenario: Scenario, driver: str) -> None:
         async with self._playing:
+            if scenario.cluster not in self._shared:
+                self._shared[scenario.cluster] = asyncio.create_task(self._start_cluster(scenario.cluster))
             cluster = await self._shared[scenario.cluster]
             await self._wait_for_capacity(cluster)
             self._running += 1
