@@ -155,7 +155,7 @@ async def hold_locks(cluster: ClusterWithFaults, arguments: argparse.Namespace) 
 
     trace = Trace()
     problems = []
-    services = []
+    services: list[Service] = []
     try:
         async with asyncio.TaskGroup() as tasks:
             background = [tasks.create_task(keep_sampling(services))]
