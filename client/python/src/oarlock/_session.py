@@ -8,8 +8,8 @@ import os
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Self
 
-from ._concurrency import Signal, logger, now, retry_pause, start_thread
-from ._errors import Error, is_temporary
+from ._concurrency import Outcome, Signal, Workers, logger, now, retry_pause, start_thread
+from ._errors import Error, Unknown, is_temporary
 from ._transport import Call
 from ._types import Guard
 from ._wire import Json, cluster_of, get_int, milliseconds
@@ -121,6 +121,8 @@ class Session:
             self.ended.wait(min(left or _TIMER_SLICE, _TIMER_SLICE))
 
     def _keep_alive(self) -> None:
+        # An attempt lasts at most one timeout, and at most five begin within that time.
+        senders = Workers("keep-alive-sender", 5)
         due = now()
         while not self.ended.is_set:
             if now() < due:
@@ -130,12 +132,29 @@ class Session:
             if sent - due > self._timeout / 6:
                 reason = "the process was paused, or a thread or greenlet did not yield"
                 self._warn("a keep-alive starts %.1f s late: %s", sent - due, reason)
-            is_confirmed = self._send_keep_alive(sent)
+            is_confirmed = self._attempt_keep_alive(senders, sent)
             due = max(sent + self._timeout / 3, now()) if is_confirmed else now() + self._timeout / 20
+        senders.close()
+
+    def _attempt_keep_alive(self, senders: Workers, sent: float) -> bool:
+        """Waits for a sixth of the timeout. A later response still counts, so that slow members cost no lock."""
+        transport = self.runtime.transport
+        choice = transport.members.current
+        confirmed = Outcome[bool]()
+        try:
+            senders.submit(lambda: confirmed.run(lambda: self._send_keep_alive(sent)))
+        except RuntimeError:
+            # No thread can be started now.
+            return False
+        if confirmed.wait(self._timeout / 6):
+            return confirmed.result()
+        if not self.ended.is_set:
+            transport.failed(choice, Unknown("a keep-alive has no response yet"))
+        return False
 
     def _send_keep_alive(self, sent: float) -> bool:
         try:
-            call = self.runtime.transport.call(self._timeout / 6, self.ended)
+            call = self.runtime.transport.call(self._timeout, self.ended)
             response = call.once("Sessions/KeepAlive", {"session": str(self.id)})
         except Error as error:
             self.check_error(error)
