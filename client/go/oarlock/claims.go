@@ -27,7 +27,6 @@ type claim struct {
 	token    uint64 // for claimGranted
 	cause    string // for claimGone
 	revision uint64 // of the report from which the state comes
-	reports  uint64 // counts the reports
 	changed  chan struct{}
 
 	hold *hold // set when the program has got the grant
@@ -191,7 +190,6 @@ func (c *claim) update(revision uint64, state claimState, token uint64, cause st
 	c.state = state
 	c.token = token
 	c.cause = cause
-	c.reports++
 	if c.hold == nil {
 		c.wake()
 		return
@@ -224,7 +222,8 @@ func (s *session) wakeClaimsLocked() {
 func (s *session) settleLocked(c *claim) {
 	switch {
 	case !c.unwanted || c.removing:
-	case c.state == claimGone || c.removed != 0 && s.claims.revision >= c.removed:
+	case !c.isLive() || c.removed != 0 && s.claims.revision >= c.removed:
+		// If the request of an unreported claim was executed, or will be, the stream reports a claim that the table lacks.
 		delete(s.claims.byNumber, c.number)
 	case c.removed != 0:
 		// The stream may still report earlier states. The entry keeps them from causing another removal.
@@ -240,13 +239,6 @@ func (s *session) abandon(c *claim) {
 	defer s.mu.Unlock()
 	c.unwanted = true
 	s.settleLocked(c)
-}
-
-// forget gives up a claim whose request certainly had no effect.
-func (s *session) forget(c *claim) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	delete(s.claims.byNumber, c.number)
 }
 
 // release ends the program's hold, and then removes its claim. After an error that continues in the background.
@@ -288,11 +280,6 @@ func (s *session) remove(c *claim) *Error {
 	token := c.token
 	s.mu.Unlock()
 	for {
-		s.mu.Lock()
-		reports := c.reports
-		wasReported := c.state != claimUnreported
-		s.mu.Unlock()
-
 		response := new(pb.ObjectResponse)
 		removal := s.removalCall(c, token)
 		removal.deadline = deadline
@@ -301,7 +288,7 @@ func (s *session) remove(c *claim) *Error {
 			return nil
 		}
 		if err == nil {
-			s.finishRemoval(c, response.GetHeader().GetRevision(), reports)
+			s.finishRemoval(c, response.GetHeader().GetRevision())
 			return nil
 		}
 		refusal := err.details.GetObject()
@@ -311,11 +298,9 @@ func (s *session) remove(c *claim) *Error {
 		case refusal.GetReason() == pb.ObjectRefusal_NOT_HELD:
 			// A leader that was preempted is in the queue again.
 			token = 0
-		case refusal.GetReason() == pb.ObjectRefusal_NOT_WAITING, !wasReported && !err.temporary():
-			// The claim is gone, or has not arrived. If it arrives, the stream reports it.
-			if s.finishRemoval(c, 0, reports) {
-				return nil
-			}
+		case refusal.GetReason() == pb.ObjectRefusal_NOT_WAITING:
+			s.finishRemoval(c, 0)
+			return nil
 		default:
 			return err
 		}
@@ -334,21 +319,15 @@ func (s *session) removalCall(c *claim, token uint64) *call {
 	return &call{method: pb.Locks_Release_FullMethodName, request: request, write: options}
 }
 
-// finishRemoval records that a claim was removed at a revision, or with revision zero, that the cluster did not have it. It
-// reports false if the removal must be repeated. reports is the claim's count from before the request.
-func (s *session) finishRemoval(c *claim, revision, reports uint64) bool {
+// finishRemoval records that a claim was removed at a revision, or with revision zero, that it was gone already.
+func (s *session) finishRemoval(c *claim, revision uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if revision == 0 {
-		if c.reports != reports && c.isLive() {
-			// The Acquire may have arrived just after the Cancel, and the stream does not report it twice.
-			return false
-		}
 		delete(s.claims.byNumber, c.number)
-		return true
+		return
 	}
 	c.removing = false
 	c.removed = revision
 	s.settleLocked(c)
-	return true
 }

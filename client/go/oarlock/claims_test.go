@@ -138,7 +138,7 @@ func TestClaimThatTheTableLacksIsRemoved(t *testing.T) {
 	if c == nil || !c.removing {
 		t.Fatalf("the claim is %+v", c)
 	}
-	s.finishRemoval(c, 7, c.reports)
+	s.finishRemoval(c, 7)
 	s.applyClaimStates(whole(6, granted(5)))
 	if c.removing || s.claims.byNumber[1] != c {
 		t.Error("a report from before the release causes another release")

@@ -103,38 +103,33 @@ func TestThousandGoroutinesExcludeEachOther(t *testing.T) {
 }
 
 // The Acquire arrives between the Cancel and its response, so only the stream shows that the Cancel must be repeated.
-func TestAcquireThatArrivesAfterItsCancelIsReleased(t *testing.T) {
+func TestAcquireThatArrivesAfterItsCallerGaveUpIsReleased(t *testing.T) {
 	ctx, giveUp := context.WithCancel(t.Context())
-	var client *oarlock.Client
-	var lateAcquire atomic.Pointer[func()]
+	var sendLateAcquire func()
+	var releases atomic.Int32
 	delay := func(callCtx context.Context, method string, request, response any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 		if method == oarlockpb.Locks_Acquire_FullMethodName && ctx.Err() == nil {
-			send := func() {
+			sendLateAcquire = func() {
 				if err := invoke(t.Context(), method, request, new(oarlockpb.ObjectResponse), conn); err != nil {
 					t.Error(err)
 				}
 			}
-			lateAcquire.Store(&send)
 			// Another call reaches the member in its place, so the client must take the Acquire for sent.
 			invoke(callCtx, oarlockpb.Cluster_ListMembers_FullMethodName, new(oarlockpb.ListMembersRequest), new(oarlockpb.ListMembersResponse), conn, opts...)
 			giveUp()
 			return context.Canceled
 		}
 		err := invoke(callCtx, method, request, response, conn, opts...)
-		if method == oarlockpb.Locks_Cancel_FullMethodName {
-			if send := lateAcquire.Swap(nil); send != nil {
-				(*send)()
-				for !client.KnowsOfGrant() && t.Context().Err() == nil {
-					time.Sleep(time.Millisecond)
-				}
-			}
+		if method == oarlockpb.Locks_Release_FullMethodName && err == nil {
+			releases.Add(1)
 		}
 		return err
 	}
-	client = start(t, grpc.WithUnaryInterceptor(delay))
+	client := start(t, grpc.WithUnaryInterceptor(delay))
 	_, err := client.Lock(ctx, "lock")
 	wantError(t, err, context.Canceled)
-	testcluster.WaitFor(t, "the removal", func() bool { return lateAcquire.Load() == nil && client.ClaimCount() == 0 })
+	sendLateAcquire()
+	testcluster.WaitFor(t, "the removal", func() bool { return releases.Load() > 0 && client.ClaimCount() == 0 })
 	must(client.Lock(t.Context(), "lock", oarlock.WithWait(0)))
 }
 

@@ -215,11 +215,8 @@ func (c *Client) claimOnce(ctx context.Context, request *lockRequest, waitEnd ti
 	switch {
 	case s.endIfGone(response.GetHeader(), err):
 		return nil, nil
-	case err != nil && err.Kind == ErrUnknown:
-		s.abandon(claim)
-		return nil, err
 	case err != nil:
-		s.forget(claim)
+		s.abandon(claim)
 		return nil, err
 	}
 	s.noteResponse(claim, response.GetResult())
