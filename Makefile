@@ -108,7 +108,7 @@ test-optimized: test-programs #t the quick tests, with the optimized server
 	$(DEV_BIN)/run-tests quick $(TARGET)/dev-tests.json
 
 GO_CLIENT_TESTS := ./client/go/internal/test.sh
-PYTHON_CLIENT_TESTS := cd client/python && python3 -B -m unittest
+PYTHON_CLIENT_TESTS := python3 -B -m unittest discover -s client/python/tests -t client/python
 test-rest: setup-tests test-programs
 	-./tests/conformance/run.sh --prepare --quick $(TEST_PROGRAMS)
 	$(DEV_BIN)/run-tests rest $(TARGET)/dev-tests.json $(TARGET)/optimized-tests.json \

@@ -1,19 +1,30 @@
 """Clients work on the recommended installation, with the least permissions that the manual gives an application."""
 
+from collections.abc import Callable
 from pathlib import Path
 
-from suite.actor import LOCK, Actor
+from suite.actor import LOCK, Actor, Call
 from suite.catalog import Sharing, scenario
 from suite.clusters import Installation
 from suite.drivers import ALL_DRIVERS
 from suite.play import Play
-from suite.trace import Json, expect
+from suite.trace import Json, eventually, expect
 
 from .pools import SHARD, found_pool
 from .registry import register
 
 # The kinds of errors for a missing permission, which depend on whether the member or the log has refused it.
 DENIED = ("Invalid", "Rejected")
+
+
+async def expect_denial(send: Callable[[], Call]) -> Json:
+    """Repeats a call whose outcome is unknown. That is the right error if an attempt before the refused one was slow."""
+
+    async def certain_error() -> Json | None:
+        error = await send().fails((*DENIED, "Unknown"))
+        return None if error["error"] == "Unknown" else error
+
+    return await eventually(certain_error, "a refusal")
 
 
 def certificate(play: Play, name: str) -> Json:
@@ -88,7 +99,7 @@ async def agent_registers_and_an_application_resolves(play: Play) -> None:
     await register(play, agent, "one", 81)
     await app.call("resolve", "instances", service=play.service).returns()
     await app.sees("instances", instances=["192.0.2.1:81"])
-    await app.call("register", "two", service=play.service, instance="two", address="192.0.2.1", port=82).fails(DENIED)
+    await expect_denial(lambda: app.call("register", "two", service=play.service, instance="two", address="192.0.2.1", port=82))
     await agent.call("leave", handle="one").returns()
     await app.sees("instances", instances=[])
 
@@ -97,7 +108,7 @@ async def agent_registers_and_an_application_resolves(play: Play) -> None:
 async def missing_permission_is_an_error_and_no_wait(play: Play) -> None:
     # The timeout is longer than a step, so a client that repeats these calls fails the scenario.
     app = await play.actor("app", timeout=100)
-    error = await app.put("foreign/key", "1").fails(DENIED)
+    error = await expect_denial(lambda: app.put("foreign/key", "1"))
     expect("foreign/key" in error["message"], "the message names the key")
     await app.get("foreign/key").fails(DENIED)
     await app.lock("foreign", name="foreign/lock").fails(DENIED)
@@ -108,7 +119,7 @@ async def missing_permission_is_an_error_and_no_wait(play: Play) -> None:
 @scenario(Installation)
 async def wrong_password_fails_at_once(play: Play) -> None:
     anna = await play.actor("anna", user="anna", password="wrong", timeout=100, **certificate(play, "gateway"))
-    error = await anna.put("/state", "1").fails(DENIED)
+    error = await expect_denial(lambda: anna.put("/state", "1"))
     expect("password" in error["message"], "the message names the password")
     await anna.lock("first").fails(DENIED)
 
