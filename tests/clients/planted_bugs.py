@@ -89,7 +89,7 @@ BUGS = [
     PlantedBug(
         "a claim with an unknown outcome is not abandoned",
         "waiting::claim_with_an_unknown_outcome",
-        go=Edit("lock.go", "ErrUnknown:\n\t\ts.abandon(claim)", "ErrUnknown:"),
+        go=Edit("lock.go", "case err != nil:\n\t\ts.abandon(claim)", "case err != nil:"),
         python=Edit(
             "_claims.py",
             "self._last_failure = error\n",
