@@ -135,6 +135,18 @@ class MembersTest(unittest.TestCase):
             hosts.append(members.current.endpoint.host)
         self.assertEqual(hosts, ["b", "far", "b"])
 
+    def test_member_that_is_cut_off_comes_after_slow_ones(self) -> None:
+        members = self.members("cut:1", cut="", b="", c="")
+        hosts = []
+        with mock.patch("oarlock._members.now", itertools.count().__next__):
+            for _ in range(5):
+                members.succeeded(members.current.endpoint)
+                members.failed(members.current)
+                hosts.append(members.current.endpoint.host)
+        self.assertEqual(hosts, ["b", "c", "b", "c", "b"])
+        members.failed(members.current)
+        self.assertEqual(members.current.endpoint.host, "cut")
+
     def test_client_with_tls_learns_no_plain_endpoint(self) -> None:
         self.assertEqual([endpoint.url for endpoint in self.members("https://a:1", b="").known], ["https://a:1"])
 

@@ -1,11 +1,12 @@
 """The members that a client knows, and the one that it uses."""
 
 import contextlib
+import math
 import threading
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from ._concurrency import Signal, logger
+from ._concurrency import Signal, logger, now
 from ._errors import Invalid
 from ._settings import Endpoint, parse_endpoint
 from ._wire import Json
@@ -29,9 +30,12 @@ class Members:
         self._far: set[Endpoint] = set()
         # Endpoints that have failed since the last successful call.
         self._failed: set[Endpoint] = set()
+        # The time of each endpoint's last successful call. An endpoint that was never tried is missing.
+        self._succeeded_at: dict[Endpoint, float] = {}
         self.current = Choice(self.known[0])
 
-    def succeeded(self) -> None:
+    def succeeded(self, endpoint: Endpoint) -> None:
+        self._succeeded_at[endpoint] = now()
         self._failed = set()
 
     def failed(self, choice: Choice) -> bool:
@@ -40,12 +44,18 @@ class Members:
             if choice is not self.current or len(self.known) == 1:
                 return False
             self._failed.add(choice.endpoint)
+            self._succeeded_at.setdefault(choice.endpoint, -math.inf)
             position = self.known.index(choice.endpoint)
             others = self.known[position + 1 :] + self.known[:position]
             if self._failed.issuperset(others):
                 self._failed = set()
-            self.move_to(min(others, key=lambda endpoint: (endpoint in self._failed, endpoint in self._far)))
+            self.move_to(min(others, key=self._rank))
             return True
+
+    def _rank(self, endpoint: Endpoint) -> tuple[bool, bool, float]:
+        # The latest success wins. In plain rotation, a busy cluster would send the client back to a member that is cut
+        # off at every other slow response.
+        return endpoint in self._failed, endpoint in self._far, -self._succeeded_at.get(endpoint, math.inf)
 
     def move_to(self, endpoint: Endpoint) -> None:
         with self._mutex:

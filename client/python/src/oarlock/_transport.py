@@ -249,6 +249,8 @@ class Call:
         self.timeout = timeout
         self.deadline = now() + timeout
         self._cancelled = cancelled
+        # The endpoint of the latest attempt.
+        self._endpoint = transport.members.current.endpoint
 
     def renewed(self) -> "Call":
         """Returns the same call with its whole timeout."""
@@ -349,7 +351,7 @@ class Call:
                 raise
 
     def _succeeded(self, response: Json) -> Json:
-        self.transport.members.succeeded()
+        self.transport.members.succeeded(self._endpoint)
         self.transport.discover_if_due()
         return response
 
@@ -368,6 +370,7 @@ class Call:
         shortest_attempt = 0.0
         while self._has_time_for(shortest_attempt):
             choice = transport.members.current
+            self._endpoint = choice.endpoint
             started = now()
             attempt = Attempt(choice.endpoint, transport.login.token, min(started + limit, self.deadline))
             try:
