@@ -1,16 +1,20 @@
 """The blocking client with a real member."""
 
 import gc
+import math
 import pickle
 import queue
+import socket
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 from members import wait_until
 
 import oarlock
 from oarlock import Add, Delete, Get, Put, Value, Version
+from oarlock._claims import LockRequest, mutex
 
 from .support import TIMEOUT, ClientTest, endpoint
 
@@ -41,7 +45,10 @@ class KeysTest(ClientTest):
         self.assertEqual([record.value[-1] for record in self.client.range(self.name)], [0, 1, 2, 3])
 
     def test_bad_arguments(self) -> None:
-        self.assertRaises(TypeError, self.client.put, self.name, 7)
+        self.assertRaisesRegex(TypeError, "^value must", self.client.put, self.name, 7)
+        self.assertRaisesRegex(TypeError, "prefix", self.client.delete, self.name, prefix="false")
+        self.assertRaisesRegex(TypeError, "when", self.client.txn, Version(self.name) > 0)
+        self.assertRaisesRegex(TypeError, "seconds", self.client.lock, self.name, wait=True)
         self.assertRaises(TypeError, self.client.put, self.name, "", guard=7)
         self.assertRaises(oarlock.Invalid, self.client.add, self.name, 2**63)
         self.assertRaises(oarlock.Invalid, self.client.lock, self.name, wait=-1)
@@ -68,6 +75,16 @@ class LockTest(ClientTest):
             self.client.put(self.name, "held", guard=guard)
             self.assertTrue(lock.release())
         self.assertRaises(oarlock.Fenced, self.client.put, self.name, "late", guard=guard)
+
+    def test_wait_that_ends_before_the_call_names_the_failed_connection(self) -> None:
+        with socket.socket() as unused:
+            unused.bind(("127.0.0.1", 0))
+            client = self.enterContext(oarlock.Client(f"127.0.0.1:{unused.getsockname()[1]}", timeout=TIMEOUT))
+            request = LockRequest(client._core.runtime(), mutex(self.name, "", 0), 0)
+            request.start()
+            wait_until(lambda: client._core.transport().last_failure, "a failed attempt")
+            with mock.patch("oarlock._claims.now", lambda: math.inf):
+                self.assertRaisesRegex(oarlock.NotProposed, "cannot connect", request.poll)
 
     def test_event_cancels_the_wait(self) -> None:
         cancel = threading.Event()

@@ -12,7 +12,7 @@ from unittest import mock
 
 import oarlock
 import oarlock.aio
-from oarlock import _errors, _registry
+from oarlock import _errors, _registry, _transport
 from oarlock._attempts import WriteAttempts
 from oarlock._members import Members
 from oarlock._settings import LoginSettings, Settings, parse_endpoint
@@ -40,9 +40,11 @@ class SettingsTest(unittest.TestCase):
             ({"endpoints": "ftp://a:1"}, "ftp"),
             ({"endpoints": "http://a:1/v3"}, "v3"),
             ({"endpoints": "http://app:hunter2@a:1"}, "login"),
+            ({"endpoints": "app:hunter2,x@a:1"}, "login"),
+            ({"user": "app:hunter2"}, "only a name"),
             ({"timeout": 0}, "timeout"),
             ({"session_timeout": float("nan")}, "session_timeout"),
-            ({"cert_file": "a.pem"}, "key_file"),
+            ({"cert_file": "a.pem"}, "key_file.*OARLOCK_CERT_KEY"),
             ({"ca_file": "/missing/ca.pem"}, "/missing/ca.pem"),
             ({"user": "app"}, "password"),
             ({"password": "hunter2"}, "user"),
@@ -53,6 +55,24 @@ class SettingsTest(unittest.TestCase):
             with self.subTest(keywords), self.assertRaisesRegex(oarlock.Invalid, cause) as raised:
                 settings({}, **keywords)
             self.assertNotIn("hunter2", str(raised.exception))
+
+    def test_settings_of_another_type_are_refused(self) -> None:
+        cases: list[dict[str, Any]] = [
+            {"insecure_skip_tls_verify": "false"},
+            {"discover": "no"},
+            {"timeout": True},
+            {"endpoints": [("a", 1)]},
+            {"password": b"hunter2"},
+        ]
+        for keywords in cases:
+            with self.subTest(keywords), self.assertRaisesRegex(TypeError, f"{next(iter(keywords))}?\\b.* must be"):
+                settings({}, **keywords)
+
+    def test_settings_file_is_not_ignored_silently(self) -> None:
+        self.assertRaisesRegex(oarlock.Invalid, "OARLOCK_ENDPOINTS", settings, {"CONFIG": "app.toml"})
+        self.assertEqual(settings({"CONFIG": "app.toml", "ENDPOINTS": "a:1"}).endpoints[0].host, "a")
+        self.assertEqual(settings({"CONFIG": "app.toml"}, "b:1").endpoints[0].host, "b")
+        self.assertEqual(settings({"CONFIG": os.devnull}).endpoints[0].host, "127.0.0.1")
 
     def test_variables_apply_only_to_their_own_endpoints(self) -> None:
         variables = {"ENDPOINTS": "a:1", "USER": "app:hunter2:x", "TOKEN": "17"}
@@ -86,6 +106,12 @@ class ErrorTest(unittest.TestCase):
         ):
             self.assertIs(type(server_error(code, certainty)), expected)
 
+    def test_plain_http_to_a_member_with_tls_names_tls(self) -> None:
+        self.assertIn("TLS", _transport._response_error("http://a:1", 400, {}).message)
+
+    def test_attempt_does_not_show_its_token(self) -> None:
+        self.assertNotIn("hunter2", repr(_transport.Attempt(parse_endpoint("a", "http"), "hunter2", 0)))
+
     def test_errors_and_guards_survive_pickling(self) -> None:
         compacted = server_error("COMPACTED", "REJECTED", oldest_revision="7")
         for error in (compacted, oarlock.NotHeld("report", "expired"), oarlock.Closed("closed")):
@@ -105,6 +131,13 @@ class AttemptsTest(unittest.TestCase):
         attempts.copy_failed(oarlock.Unknown(""))
         self.assertEqual(attempts.begin_copy(300, 1), 6200)
         self.assertEqual(WriteAttempts().begin_copy(0, 1), 0)
+
+    def test_unknown_outcome_names_both_causes(self) -> None:
+        attempts = WriteAttempts()
+        for error in (oarlock.Unknown("a is silent"), oarlock.NotProposed("b has no leader")):
+            attempts.begin_copy(1, 1)
+            attempts.copy_failed(error)
+        self.assertRegex(attempts.final_error(error).message, "may have happened.*a is silent.*b has no leader")
 
     def test_nothing_happened_only_if_every_copy_was_refused_or_the_outcome_is_stored(self) -> None:
         unknown = server_error("TIMED_OUT", "UNKNOWN")

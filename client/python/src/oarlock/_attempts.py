@@ -43,6 +43,8 @@ class WriteAttempts:
     def __init__(self) -> None:
         self._undecided = 0
         self._not_after_ms = 0
+        # The reason why the first copy without an outcome has none.
+        self._doubt = ""
 
     @property
     def may_have_effect(self) -> bool:
@@ -57,7 +59,9 @@ class WriteAttempts:
 
     def copy_failed(self, error: Error) -> None:
         assert self._undecided > 0, "only a copy that was sent can fail"
-        if not isinstance(error, Unknown):
+        if isinstance(error, Unknown):
+            self._doubt = self._doubt or error.message
+        else:
             self._undecided -= 1
 
     def final_error(self, error: Error) -> Error:
@@ -69,9 +73,8 @@ class WriteAttempts:
             return error
         if isinstance(error, Unknown):
             return error if error.code else Unknown(f"{error}; the write may have happened")
-        later = error.code or type(error).__name__
         unknown = Unknown(
-            f"an attempt got no outcome, and a later one failed with {later}; the write may have happened"
+            f"the write may have happened: an attempt got no outcome ({self._doubt}), and a later one failed ({error})"
         )
         unknown.__cause__ = error
         return unknown

@@ -4,6 +4,7 @@ from collections.abc import Iterable
 
 from ._runtime import Core
 from ._settings import FilePath, LoginSettings, TlsSettings, make_settings
+from ._wire import flag
 
 
 class BaseClient:
@@ -29,7 +30,7 @@ class BaseClient:
         Args:
             endpoints: Members, such as ``"10.0.0.1:2379,10.0.0.2:2379"`` or a list. Without a scheme they use TLS if
                 there are TLS settings. If None, the client reads ``OARLOCK_ENDPOINTS`` and the command line's variables
-                for TLS and login, and falls back to ``127.0.0.1:2379``.
+                for TLS and login, and falls back to ``127.0.0.1:2379``. It reads no settings file.
             timeout: The limit for one call, with all its retries.
             session_timeout: The time after which a client that is dead or cut off loses its locks, shards and
                 ephemeral keys.
@@ -45,7 +46,7 @@ class BaseClient:
         Raises:
             Invalid: A setting is invalid, or a file for TLS cannot be used.
         """
-        tls = TlsSettings(ca_file, cert_file, key_file, insecure_skip_tls_verify)
+        tls = TlsSettings(ca_file, cert_file, key_file, flag("insecure_skip_tls_verify", insecure_skip_tls_verify))
         login = LoginSettings(user, password, password_file, login_token, token_file)
         self._core = Core(make_settings(endpoints, tls, login, timeout, session_timeout, discover=discover))
 

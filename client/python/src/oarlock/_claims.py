@@ -22,7 +22,7 @@ from ._session import ERROR_PAUSE, SESSION_NOT_FOUND, HoldState, Session
 from ._stream import MessageStream
 from ._transport import Call
 from ._types import Guard
-from ._wire import Data, Json, encode, get_int, get_name, integer, milliseconds, revision_of, seconds, to_name
+from ._wire import Data, Json, encode, flag, get_int, get_name, integer, milliseconds, revision_of, seconds, to_name
 
 
 class LockSpec(NamedTuple):
@@ -53,7 +53,7 @@ def semaphore(name: Data, capacity: int, weight: int, metadata: Data, lock_delay
 
 def election(name: Data, value: Data, priority: int, lock_delay: float, *, preempt: bool) -> LockSpec:
     request = _request(name, {"kind": "ELECTION"}, {}, value, lock_delay)
-    request.update(priority=int(integer("priority", priority, 0, 2**32 - 1)), preempt=bool(preempt))
+    request.update(priority=int(integer("priority", priority, 0, 2**32 - 1)), preempt=flag("preempt", preempt))
     return LockSpec(to_name(name), "election", request)
 
 
@@ -294,7 +294,9 @@ class LockRequest:
             if claim and is_answered and claim.state is _State.WAITING and now() >= self._queue_deadline:
                 raise Taken(f"{self.spec.name!r} is still taken after {self._wait:g} s", "OBJECT", "TAKEN")
             if now() >= self._answer_deadline:
-                reason = self._last_failure or "the cluster did not answer in time"
+                reason = (
+                    self._last_failure or self._runtime.transport.last_failure or "the cluster did not answer in time"
+                )
                 raise NotProposed(f"{self.spec.name!r} was not acquired: {reason}", "TIMED_OUT")
             return None
 

@@ -23,6 +23,7 @@ from ._wire import (
     Data,
     Json,
     encode,
+    flag,
     get_bytes,
     get_int,
     integer,
@@ -45,11 +46,12 @@ class WriteOptions(NamedTuple):
 
 
 def _write(call: Call, method: str, request: Json, options: WriteOptions) -> Json:
-    key = None if options.idempotency_key is None else to_bytes(options.idempotency_key)
+    key = None if options.idempotency_key is None else to_bytes(options.idempotency_key, "idempotency_key")
     if key == b"":
         raise Invalid("idempotency_key is empty")
+    is_covered = flag("covered", options.covered)
     response = call.write(method, request, key, [] if options.guard is None else [encode_guard(options.guard)])
-    if options.covered and response.get("header", {}).get("several_sites"):
+    if is_covered and response.get("header", {}).get("several_sites"):
         try:
             wait_until_covered(call.renewed(), revision_of(response))
         except Closed:
@@ -82,11 +84,12 @@ def read_prefix(call: Call, prefix: Data) -> Records:
 
 
 def put(call: Call, key: Data, value: Data, options: WriteOptions) -> int:
-    return revision_of(_write(call, "Kv/Put", {"key": encode(key), "value": encode(value)}, options))
+    request = {"key": encode(to_bytes(key, "key")), "value": encode(to_bytes(value, "value"))}
+    return revision_of(_write(call, "Kv/Put", request, options))
 
 
 def delete(call: Call, key: Data, options: WriteOptions, *, prefix: bool) -> int:
-    keys = prefix_range(key) if prefix else key_range(key)
+    keys = prefix_range(key) if flag("prefix", prefix) else key_range(key)
     return get_int(_write(call, "Kv/Delete", {"range": keys}, options), "deleted")
 
 
@@ -97,6 +100,9 @@ def txn(
     otherwise: Iterable[Operation],
     options: WriteOptions,
 ) -> TxnResult:
+    for name, items in (("when", when), ("then", then), ("otherwise", otherwise)):
+        if not isinstance(items, Iterable):
+            raise TypeError(f"{name} must be a list, not {type(items).__name__}")
     body = {
         "compare": [encode_compare(compare) for compare in when],
         "then": [encode_operation(operation) for operation in then],

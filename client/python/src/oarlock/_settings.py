@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 from ._errors import Invalid
-from ._wire import milliseconds
+from ._wire import flag, milliseconds
 
 if TYPE_CHECKING:
     import ssl
@@ -34,8 +34,6 @@ class Endpoint(NamedTuple):
 
 def parse_endpoint(text: str, default_scheme: str) -> Endpoint:
     invalid = Invalid(f"endpoint {text!r} is not an address such as 10.0.0.1:2379, [::1]:2379 or https://host:2379")
-    if "@" in text:
-        raise Invalid("an endpoint cannot contain a login; use the settings user and password")
     match = re.fullmatch(_ENDPOINT, text, re.IGNORECASE)
     if not match:
         raise invalid
@@ -97,11 +95,21 @@ class LoginSettings:
     token_file: FilePath | None = None
 
     def check(self) -> None:
+        for name, text in (("user", self.user), ("password", self.password), ("login_token", self.token)):
+            if not isinstance(text, str | None):
+                raise TypeError(f"{name} must be str, not {type(text).__name__}")
         if sum(map(bool, (self.user, self.token, self.token_file))) > 1:
-            raise Invalid("give only one of user, login_token and token_file")
+            raise Invalid(
+                "give only one of user, login_token and token_file "
+                "(OARLOCK_USER, OARLOCK_AUTH_JWT_TOKEN and OARLOCK_TOKEN_FILE)"
+            )
         passwords = sum(map(bool, (self.password, self.password_file)))
         if self.user and passwords != 1:
-            raise Invalid(f"the user {self.user!r} needs either password or password_file")
+            # The name is left out, because people write NAME:PASSWORD as on the command line.
+            raise Invalid(
+                "user takes only a name, and needs either password or password_file "
+                "(OARLOCK_PASSWORD or OARLOCK_PASSWORD_FILE)"
+            )
         if passwords and not self.user:
             raise Invalid("a password needs a user")
         if self.token:
@@ -154,23 +162,45 @@ def make_settings(
 ) -> Settings:
     if endpoints is None:
         # The variables belong to the cluster in OARLOCK_ENDPOINTS, so no password goes to other endpoints.
-        endpoints = _variable("ENDPOINTS") or _DEFAULT_ENDPOINT
+        endpoints = _endpoints_from_variables()
         tls = _complete_tls(tls)
         login = _complete_login(login)
     for name, value in (("timeout", timeout), ("session_timeout", session_timeout)):
         if milliseconds(name, value) == "0":
             raise Invalid(f"{name} must be above 0")
     if bool(tls.cert_file) != bool(tls.key_file):
-        raise Invalid("a client certificate needs both cert_file and key_file")
+        raise Invalid("a client certificate needs both cert_file and key_file (OARLOCK_CERT and OARLOCK_CERT_KEY)")
     login.check()
     scheme = "https" if tls.files or tls.skips_verification else "http"
-    words = " ".join([endpoints] if isinstance(endpoints, str) else endpoints).replace(",", " ").split()
-    parsed = tuple(dict.fromkeys(parse_endpoint(word, scheme) for word in words))
+    parsed = tuple(dict.fromkeys(parse_endpoint(word, scheme) for word in _split_endpoints(endpoints)))
     if not parsed:
         raise Invalid("endpoints is empty; leave it out to use OARLOCK_ENDPOINTS")
     if any(endpoint.is_secure for endpoint in parsed):
         tls.load()
-    return Settings(parsed, tls, login, timeout, session_timeout, discover)
+    return Settings(parsed, tls, login, timeout, session_timeout, flag("discover", discover))
+
+
+def _split_endpoints(endpoints: str | Iterable[str]) -> list[str]:
+    texts = [endpoints] if isinstance(endpoints, str | bytes) else list(endpoints)
+    for text in texts:
+        if not isinstance(text, str):
+            raise TypeError(f'an endpoint must be a str such as "10.0.0.1:2379", not {type(text).__name__}')
+        # This comes before the split: a password may contain a comma, and a later error would show its first part.
+        if "@" in text:
+            raise Invalid("an endpoint cannot contain a login; use the settings user and password")
+    return " ".join(texts).replace(",", " ").split()
+
+
+def _endpoints_from_variables() -> str:
+    if endpoints := _variable("ENDPOINTS"):
+        return endpoints
+    # For the command line, /dev/null means that there is no settings file.
+    if _variable("CONFIG") not in (None, os.devnull):
+        raise Invalid(
+            "OARLOCK_CONFIG is set, but this client reads no settings file; set OARLOCK_ENDPOINTS, for TLS also "
+            "OARLOCK_CACERT, OARLOCK_CERT and OARLOCK_CERT_KEY, or pass them as arguments"
+        )
+    return _DEFAULT_ENDPOINT
 
 
 def _variable(name: str) -> str | None:

@@ -5,7 +5,8 @@ import math
 import os
 import threading
 from collections.abc import Callable, Sequence
-from typing import NamedTuple, TypeVar
+from dataclasses import dataclass, field
+from typing import TypeVar
 
 from ._attempts import LogClock, WriteAttempts
 from ._concurrency import Signal, Workers, logger, now, retry_pause
@@ -32,9 +33,11 @@ _LOCAL_READ = {"options": {"consistency": "SERIALIZABLE"}}
 _NO_API = "UNIMPLEMENTED"
 
 
-class Attempt(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Attempt:
     endpoint: Endpoint
-    token: str
+    # Error trackers record the repr of local variables.
+    token: str = field(repr=False)
     deadline: float
 
     @property
@@ -42,10 +45,10 @@ class Attempt(NamedTuple):
         return max(int(min(self.deadline - now(), 60) * _SERVER_SHARE * 1000), 1)
 
 
-class OpenStream(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class OpenStream:
     connection: Connection
     choice: Choice
-    token: str
     first_message: Json
 
 
@@ -57,6 +60,8 @@ class Transport:
         self.login = Login(settings.login, lambda request: self.call().log_in(request))
         self.log_clock = LogClock()
         self.closed = Signal()
+        # The message of the latest failed attempt, if no call has succeeded since.
+        self.last_failure = ""
         self._pid = os.getpid()
         self._logins = Workers("login", 1)
         self._discovery = Workers("discovery", 1)
@@ -91,6 +96,7 @@ class Transport:
         return successor
 
     def failed(self, choice: Choice, error: Error) -> None:
+        self.last_failure = error.message
         if not self.closed.is_set and self.members.failed(choice):
             self.connections.discard_idle()
             self._next_discovery = min(self._next_discovery, now() + 1)
@@ -211,6 +217,8 @@ def _response_error(url: str, status: int, body: Json) -> Error:
         if "code" not in body:
             # A proxy has answered, or a member that expects TLS.
             message = f"{url} answered with HTTP status {status}: {body.get('message', '')!r}"
+            if status == 400 and url.startswith("http://"):
+                message += "; if the member expects TLS, use https:// and ca_file"
             return Unknown(message) if status >= 500 else NotProposed(message, "UNAVAILABLE")
     return from_status(body)
 
@@ -319,7 +327,7 @@ class Call:
     def open_stream(self, method: str, request: Json) -> OpenStream:
         def send(attempt: Attempt, choice: Choice) -> OpenStream:
             connection, first_message = self.transport.begin_stream(attempt, method, request)
-            return OpenStream(connection, choice, attempt.token, first_message)
+            return OpenStream(connection, choice, first_message)
 
         stream = self._without_effect(send)
         self.transport.discover_if_due()
@@ -352,6 +360,7 @@ class Call:
 
     def _succeeded(self, response: Json) -> Json:
         self.transport.members.succeeded(self._endpoint)
+        self.transport.last_failure = ""
         self.transport.discover_if_due()
         return response
 

@@ -5,7 +5,7 @@ from dataclasses import KW_ONLY, dataclass
 from typing import ClassVar, Generic, TypeAlias, TypeVar
 
 from ._types import Record, parse_record
-from ._wire import Data, Json, encode, get_bytes, get_int, integer, key_range, prefix_range, revision_of
+from ._wire import Data, Json, encode, flag, get_bytes, get_int, integer, key_range, prefix_range, revision_of
 
 _Operand = TypeVar("_Operand", bound=int | Data)
 _OPERATORS = {"==": "EQUAL", "!=": "NOT_EQUAL", ">": "GREATER", "<": "LESS"}
@@ -142,7 +142,8 @@ def encode_operation(operation: Operation) -> Json:
         case Put():
             return {"put": {"key": encode(operation.key), "value": encode(operation.value)}}
         case Delete():
-            return {"delete": {"range": (prefix_range if operation.prefix else key_range)(operation.key)}}
+            keys = prefix_range(operation.key) if flag("prefix", operation.prefix) else key_range(operation.key)
+            return {"delete": {"range": keys}}
         case Add():
             delta = integer("delta", operation.delta, -(2**63), 2**63 - 1)
             return {"update": {"key": encode(operation.key), "add": delta}}

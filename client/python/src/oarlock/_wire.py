@@ -13,7 +13,7 @@ Json: TypeAlias = dict[str, Any]
 Data: TypeAlias = str | bytes
 
 
-def to_bytes(data: Data) -> bytes:
+def to_bytes(data: Data, name: str = "a key, name or value") -> bytes:
     if isinstance(data, str):
         try:
             return data.encode("utf-8", "surrogateescape")
@@ -21,7 +21,7 @@ def to_bytes(data: Data) -> bytes:
             raise Invalid(f"the text cannot be encoded as UTF-8: {error}") from None
     if isinstance(data, bytes | bytearray | memoryview):
         return bytes(data)
-    raise TypeError(f"expected str or bytes, not {type(data).__name__}")
+    raise TypeError(f"{name} must be str or bytes, not {type(data).__name__}")
 
 
 def to_name(data: Data) -> str:
@@ -62,9 +62,16 @@ def integer(name: str, value: int, lowest: int = 0, highest: int = 2**64 - 1) ->
     return f"{value:d}"
 
 
+def flag(name: str, value: bool) -> bool:
+    """Checks an argument that is a switch. The text "false", as from a settings file, would count as true."""
+    if not isinstance(value, int | None):
+        raise TypeError(f"{name} must be True or False, not {type(value).__name__}")
+    return bool(value)
+
+
 def seconds(name: str, value: float) -> float:
     """Checks an argument that is a time. Infinity is allowed."""
-    if not isinstance(value, int | float):
+    if isinstance(value, bool) or not isinstance(value, int | float):
         raise TypeError(f"{name} must be a number of seconds, not {type(value).__name__}")
     if not value >= 0:
         raise Invalid(f"{name} is {value}; it must be 0 or more seconds")
