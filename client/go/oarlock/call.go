@@ -41,7 +41,7 @@ type call struct {
 	control   bool          // use the control connection
 	anonymous bool          // send no login token
 	closing   bool          // continue while the client closes
-	extraTime time.Duration // the member may wait this long on purpose
+	extraTime time.Duration // added to each attempt, for a member that waits on purpose or for a large request
 
 	// undecided is true once an attempt of a write has got no answer, or the answer "unknown".
 	undecided bool
@@ -168,9 +168,15 @@ func (c *Client) callInterruption(ctx context.Context, call *call, last *Error) 
 // prepareRetry logs in or fails over after an error on the link l, which is nil if there was none. It returns nil after
 // a login, and otherwise the error that counts. The caller may try again if that is temporary.
 func (c *Client) prepareRetry(ctx context.Context, retries *retryState, l *link, token *loginToken, err *Error, deadline time.Time) *Error {
-	if err.details.GetNeedsLogin() && token != nil && retries.logins < maxLogins {
+	if err.details.GetNeedsLogin() && retries.logins < maxLogins {
+		// Without a token, the repetition is the login: the member takes the user from the client certificate again.
+		if token != nil {
+			if failed := c.login.renew(ctx, token, deadline); failed != nil {
+				return failed
+			}
+		}
 		retries.logins++
-		return c.login.renew(ctx, token, deadline)
+		return nil
 	}
 	if err.oldRelease {
 		if retries.oldReleases == nil {

@@ -264,11 +264,16 @@ func (s *session) release(c *claim) *Error {
 }
 
 func (s *session) removeInBackground(c *claim) {
+	hasWarned := false
 	for err := s.remove(c); err != nil; err = s.remove(c) {
-		if !err.temporary() {
-			s.client.log().Warn("oarlock: cannot release a lock; trying again", "name", string(c.name), "error", err.Message)
-			s.client.sleep(s.ctx, retryPause)
+		if err.temporary() {
+			continue
 		}
+		if !hasWarned {
+			hasWarned = true
+			s.client.log().Warn("oarlock: cannot release a lock; trying again", "name", string(c.name), "error", err.Message)
+		}
+		s.client.sleep(s.ctx, retryPause)
 	}
 }
 

@@ -3,6 +3,7 @@ package oarlock
 import (
 	"context"
 	"log/slog"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -121,7 +122,9 @@ func contextError(ctx context.Context, last *Error) *Error {
 	if cause == nil {
 		return nil
 	}
-	err := &Error{Kind: ErrNotProposed, Message: context.Cause(ctx).Error(), interrupted: cause}
+	// The context of a hold ends with an error of this package.
+	message := strings.TrimPrefix(context.Cause(ctx).Error(), "oarlock: ")
+	err := &Error{Kind: ErrNotProposed, Message: message, interrupted: cause, previous: last}
 	if last != nil {
 		err.Message += " (last error: " + last.Message + ")"
 	}

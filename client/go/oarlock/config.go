@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"os"
 	"slices"
@@ -39,10 +40,10 @@ type Config struct {
 	CAFile string
 	// CertFile and KeyFile have the client certificate and its key, as PEM (OARLOCK_CERT, OARLOCK_CERT_KEY).
 	CertFile, KeyFile string
-	// TLS has further TLS settings. The files above replace its RootCAs and Certificates.
+	// TLS has further TLS settings. The files above replace its CAs and its client certificate.
 	TLS *tls.Config
 
-	// User is the name with which the client logs in (OARLOCK_USER, which may be NAME:PASSWORD).
+	// User is the name with which the client logs in, or NAME:PASSWORD (OARLOCK_USER).
 	User string
 	// Password or PasswordFile has the user's password (OARLOCK_PASSWORD, OARLOCK_PASSWORD_FILE).
 	Password, PasswordFile string
@@ -64,10 +65,35 @@ type Config struct {
 	DialOptions []grpc.DialOption
 }
 
+// String describes the settings without passwords, tokens and keys, so that they can be logged.
+func (c Config) String() string {
+	user, _, _ := strings.Cut(c.User, ":")
+	// Only valid endpoints are certain to contain no password.
+	scheme := "http"
+	if c.hasTLS() {
+		scheme = "https"
+	}
+	endpoints, _ := parseEndpoints(c.Endpoints, scheme)
+	return fmt.Sprintf("{Endpoints:%v User:%s SessionTimeout:%v Timeout:%v}", endpoints, user, c.SessionTimeout, c.Timeout)
+}
+
+// GoString is like String, for the verb %#v.
+func (c Config) GoString() string { return "oarlock.Config" + c.String() }
+
+// LogValue is like String, for [slog].
+func (c Config) LogValue() slog.Value { return slog.StringValue(c.String()) }
+
 // complete fills in the environment and the defaults, and checks the result.
 func (c *Config) complete() error {
 	if len(c.Endpoints) == 0 {
+		if os.Getenv("OARLOCK_CONFIG") != "" && strings.TrimSpace(os.Getenv("OARLOCK_ENDPOINTS")) == "" {
+			return errors.New("OARLOCK_CONFIG is set, but this client reads no settings file; " +
+				"set OARLOCK_ENDPOINTS, and for TLS OARLOCK_CACERT, OARLOCK_CERT and OARLOCK_CERT_KEY")
+		}
 		c.readEnvironment()
+	}
+	if c.Password == "" && c.PasswordFile == "" {
+		c.User, c.Password, _ = strings.Cut(c.User, ":")
 	}
 	c.SessionTimeout = cmp.Or(c.SessionTimeout, defaultTimeout)
 	c.Timeout = min(cmp.Or(c.Timeout, defaultTimeout), maxTimeout)
@@ -82,9 +108,9 @@ func (c *Config) complete() error {
 	case c.Timeout < time.Millisecond:
 		return fmt.Errorf("the Timeout is %v; it needs a unit, as in 10*time.Second", c.Timeout)
 	case (c.CertFile == "") != (c.KeyFile == ""):
-		return errors.New("a client certificate needs both CertFile and KeyFile")
+		return errors.New("a client certificate needs both CertFile and KeyFile (OARLOCK_CERT and OARLOCK_CERT_KEY)")
 	case c.User != "" && !hasPassword:
-		return fmt.Errorf("the user %q needs a Password or a PasswordFile", c.User)
+		return errors.New("a User needs a Password or a PasswordFile (OARLOCK_PASSWORD or OARLOCK_PASSWORD_FILE)")
 	case c.User == "" && hasPassword:
 		return errors.New("a password needs a User")
 	case c.Password != "" && c.PasswordFile != "":
@@ -140,15 +166,16 @@ func (c *Config) loadTLS() (*tls.Config, error) {
 		if err != nil {
 			return nil, err
 		}
-		key, err := readFile(c.KeyFile, "the key of the client certificate")
+		key, err := readSecret(c.KeyFile, "KeyFile (OARLOCK_CERT_KEY)")
 		if err != nil {
 			return nil, err
 		}
-		pair, err := tls.X509KeyPair(certificate, key)
+		pair, err := tls.X509KeyPair(certificate, []byte(key))
 		if err != nil {
 			return nil, fmt.Errorf("cannot use %s with the key %s: %w", c.CertFile, c.KeyFile, err)
 		}
-		config.Certificates = []tls.Certificate{pair}
+		// With Certificates, Go would hold back a certificate of another CA, and the member would report that there is none.
+		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }
 	}
 	return config, nil
 }
@@ -162,15 +189,18 @@ func readFile(path, subject string) ([]byte, error) {
 	return bytes.TrimPrefix(content, []byte("\ufeff")), nil
 }
 
-// readSecret returns the content of a file without the line breaks at its end.
-func readSecret(path, subject string) (string, error) {
-	content, err := readFile(path, subject)
-	if err != nil {
+// readSecret returns the content of a file without the line breaks at its end. An error names the setting instead of a path
+// that cannot be read, because that may be the secret itself.
+func readSecret(path, setting string) (string, error) {
+	content, err := readFile(path, setting)
+	if failure := new(fs.PathError); errors.As(err, &failure) {
+		return "", fmt.Errorf("cannot read the file that %s names: %w", setting, failure.Err)
+	} else if err != nil {
 		return "", err
 	}
 	secret := strings.TrimRight(string(content), "\r\n")
 	if secret == "" {
-		return "", fmt.Errorf("cannot read %s: %s is empty", subject, path)
+		return "", fmt.Errorf("the file %s, which %s names, is empty", path, setting)
 	}
 	return secret, nil
 }

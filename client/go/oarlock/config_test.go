@@ -3,6 +3,7 @@ package oarlock
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -29,6 +30,10 @@ func TestInvalidConfigNamesTheCause(t *testing.T) {
 		"http:// or":         {Endpoints: []string{"tcp://a:1"}},
 		"path":               {Endpoints: []string{"a:1/v1"}},
 		"contains a user":    {Endpoints: []string{"http://app:secret@a:1"}},
+		"user or a query":    {Endpoints: []string{"http://app:secret,1@a:1"}},
+		"2379 by default":    {Endpoints: []string{"10.0.0.1"}},
+		"that KeyFile":       {CertFile: "config.go", KeyFile: "-----BEGIN secret"},
+		"user or a login":    {User: "app:secret", LoginToken: "secret"},
 		"needs a unit":       {SessionTimeout: 10},
 		"CertFile and":       {CertFile: "a"},
 		missing:              {CAFile: missing},
@@ -44,6 +49,23 @@ func TestInvalidConfigNamesTheCause(t *testing.T) {
 		if !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("got %v, want an error with %q", err, want)
 		}
+		var printed strings.Builder
+		fmt.Fprintf(&printed, "%v %+v %#v", config, &config, config)
+		slog.New(slog.NewJSONHandler(&printed, nil)).Info("start", "config", config)
+		if strings.Contains(printed.String(), "secret") || strings.Contains(printed.String(), "ERROR") {
+			t.Errorf("the settings are printed as %s", &printed)
+		}
+	}
+}
+
+func TestSettingsFileIsNotIgnoredSilently(t *testing.T) {
+	t.Setenv("OARLOCK_CONFIG", "user-app.toml")
+	t.Setenv("OARLOCK_ENDPOINTS", "")
+	if _, err := NewClient(Config{}); !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), "set OARLOCK_ENDPOINTS") {
+		t.Errorf("got %v", err)
+	}
+	if err := (&Config{Endpoints: []string{"a:1"}}).complete(); err != nil {
+		t.Error(err)
 	}
 }
 

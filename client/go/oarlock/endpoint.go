@@ -1,6 +1,7 @@
 package oarlock
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"net/url"
@@ -34,8 +35,13 @@ type endpoint struct {
 // parseEndpoints returns the addresses in the texts, without duplicates. A text may be a whole list.
 func parseEndpoints(texts []string, defaultScheme string) ([]endpointAddress, error) {
 	isSeparator := func(r rune) bool { return r == ',' || unicode.IsSpace(r) }
+	list := strings.Join(texts, ",")
+	// This comes before the list is split, because other messages quote their endpoint, and a password may have a comma.
+	if strings.ContainsAny(list, "@?") {
+		return nil, errors.New("an endpoint contains a user or a query; use User and Password, or LoginToken, to log in")
+	}
 	var addresses []endpointAddress
-	for _, text := range strings.FieldsFunc(strings.Join(texts, ","), isSeparator) {
+	for _, text := range strings.FieldsFunc(list, isSeparator) {
 		address, err := parseEndpoint(text, defaultScheme)
 		if err != nil {
 			return nil, err
@@ -54,9 +60,6 @@ func parseEndpoint(text, defaultScheme string) (endpointAddress, error) {
 	invalid := func(reason string) (endpointAddress, error) {
 		return endpointAddress{}, fmt.Errorf("the endpoint %q %s", text, reason)
 	}
-	if strings.Contains(text, "@") {
-		return endpointAddress{}, fmt.Errorf("an endpoint contains a user; set User and Password instead")
-	}
 	withScheme := text
 	if !strings.Contains(text, "://") {
 		withScheme = defaultScheme + "://" + text
@@ -73,6 +76,9 @@ func parseEndpoint(text, defaultScheme string) (endpointAddress, error) {
 		return invalid("needs brackets around an IPv6 address, as in [::1]:2379")
 	}
 	port := parsed.Port()
+	if port == "" && withScheme != text {
+		return invalid("needs a port; the client port of a member is 2379 by default")
+	}
 	if port == "" {
 		// As in every URL, and as the command line reads it.
 		port = map[string]string{"http": "80", "https": "443"}[parsed.Scheme]

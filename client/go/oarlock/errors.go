@@ -3,6 +3,7 @@ package oarlock
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -77,6 +78,7 @@ type Error struct {
 
 	details     *pb.Error // nil unless a member has sent the error
 	interrupted error     // the error of a context, or ErrClosed
+	previous    *Error    // the call's latest failure before it was interrupted
 	loginFailed bool      // the client could not get a login token
 	oldRelease  bool      // the member does not know the call
 }
@@ -136,8 +138,15 @@ func rejection(code, format string, args ...any) *Error {
 	return &Error{Kind: ErrRejected, Code: code, Message: fmt.Sprintf(format, args...)}
 }
 
+// causeExplanations has the words for the causes whose names do not explain them.
+var causeExplanations = map[string]string{
+	CauseExpired:     " (the session has ended)",
+	CauseUnconfirmed: " (the cluster has not confirmed the session in time)",
+	CauseUnobserved:  " (it ended while the client could not follow it)",
+}
+
 func notHeld(subject, cause string) *Error {
-	return &Error{Kind: ErrNotHeld, Cause: cause, Message: subject + " is not held: " + cause}
+	return &Error{Kind: ErrNotHeld, Cause: cause, Message: subject + " is not held: " + cause + causeExplanations[cause]}
 }
 
 func closedError(subject string) *Error {
@@ -149,7 +158,8 @@ func (e *Error) asUnknown() *Error {
 	if e.Kind == ErrUnknown {
 		return e
 	}
-	return &Error{Kind: ErrUnknown, Message: "the write may have happened: " + e.Message, interrupted: e.interrupted}
+	message := "the write may have happened, because an attempt got no outcome; after that: " + e.Message
+	return &Error{Kind: ErrUnknown, Message: message, interrupted: e.interrupted, previous: e.previous}
 }
 
 // errorFromDetails converts an error that a member has sent.
@@ -195,8 +205,10 @@ func errorFromStatus(err error, trailer metadata.MD, member *endpoint) *Error {
 	switch state.Code() {
 	case codes.PermissionDenied, codes.Unauthenticated:
 		return rejection(pb.ErrorCode_PERMISSION_DENIED.String(), "%s", state.Message())
-	case codes.InvalidArgument, codes.OutOfRange:
+	case codes.InvalidArgument:
 		return newError(ErrInvalid, "%s", state.Message())
+	case codes.OutOfRange:
+		return newError(ErrInvalid, "the request is too large for the member's --max-request-bytes (%s)", state.Message())
 	case codes.Unimplemented:
 		message := member.String() + " does not know this call; this client needs Oarlock 0.4 or later"
 		return &Error{Kind: ErrNotProposed, Message: message, oldRelease: true}
@@ -205,5 +217,14 @@ func errorFromStatus(err error, trailer metadata.MD, member *endpoint) *Error {
 }
 
 func connectError(err error, member *endpoint) *Error {
-	return newError(ErrNotProposed, "cannot connect to %s: %s", member, status.Convert(err).Message())
+	reason := status.Convert(err).Message()
+	// gRPC has only words for a port that accepts the connection, and then does not speak its protocol.
+	isOtherProtocol := strings.Contains(reason, "server preface") || strings.Contains(reason, "waiting for connections")
+	switch {
+	case strings.HasSuffix(member.hostPort, ":80"), strings.HasSuffix(member.hostPort, ":443"), strings.Contains(reason, "ALPN"):
+		reason += "; is that the client port, which is 2379 by default?"
+	case !member.secure && isOtherProtocol:
+		reason += "; if the member uses TLS, set CAFile and leave out http://"
+	}
+	return newError(ErrNotProposed, "cannot connect to %s: %s", member, reason)
 }

@@ -7,3 +7,17 @@ func (c *Client) ClaimCount() int {
 	defer s.mu.Unlock()
 	return len(s.claims.byNumber)
 }
+
+// WaitingCount returns the number of claims that wait in a queue.
+func (c *Client) WaitingCount() int {
+	s := c.session.Load()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	count := 0
+	for _, claim := range s.claims.byNumber {
+		if claim.state == claimWaiting {
+			count++
+		}
+	}
+	return count
+}

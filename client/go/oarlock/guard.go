@@ -2,6 +2,7 @@ package oarlock
 
 import (
 	"context"
+	"reflect"
 	"strconv"
 
 	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
@@ -38,6 +39,14 @@ type Guarder interface {
 // Guard returns g.
 func (g Guard) Guard() Guard { return g }
 
+// guardOf returns the zero Guard, which encode refuses, for nil and for a nil pointer.
+func guardOf(guarder Guarder) Guard {
+	if value := reflect.ValueOf(guarder); !value.IsValid() || value.Kind() == reflect.Pointer && value.IsNil() {
+		return Guard{}
+	}
+	return guarder.Guard()
+}
+
 // subject names the guard's scope in messages.
 func (g Guard) subject() string {
 	switch g.Kind {
@@ -61,6 +70,8 @@ func (g Guard) encode() (*pb.Guard, *Error) {
 		encoded.Scope = &pb.Guard_Shard{Shard: &pb.ShardName{Pool: name, Shard: []byte(g.Shard)}}
 	case GuardKey:
 		encoded.Scope = &pb.Guard_Key{Key: name}
+	case "":
+		return nil, newError(ErrInvalid, "the guard is nil or has no kind")
 	default:
 		return nil, newError(ErrInvalid, "the guard has the kind %q, which is not lock, election, shard or key", g.Kind)
 	}
@@ -69,7 +80,7 @@ func (g Guard) encode() (*pb.Guard, *Error) {
 
 // CheckToken asks the cluster whether a fencing token is current.
 func (c *Client) CheckToken(ctx context.Context, guard Guarder) (current bool, err error) {
-	encoded, invalid := guard.Guard().encode()
+	encoded, invalid := guardOf(guard).encode()
 	if invalid != nil {
 		return false, invalid
 	}

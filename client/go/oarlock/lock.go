@@ -2,6 +2,8 @@ package oarlock
 
 import (
 	"context"
+	"fmt"
+	"os"
 	"sync"
 	"time"
 
@@ -65,7 +67,8 @@ func WithWait(limit time.Duration) LockOption {
 	}
 }
 
-// WithMetadata describes the holder to others, for example in the output of "oarlock lock". At most 4096 bytes.
+// WithMetadata describes the holder to others, for example in the output of "oarlock lock". At most 4096 bytes. The default
+// for a lock is the host name and the process id.
 func WithMetadata(metadata string) LockOption {
 	return func(r *lockRequest) { r.metadata = metadata }
 }
@@ -151,9 +154,21 @@ func (r *lockRequest) encode(s *session, c *claim) *pb.AcquireRequest {
 	}
 }
 
+// processDescription names this process as the command line names its own.
+var processDescription = sync.OnceValue(func() string {
+	host, _ := os.Hostname()
+	return fmt.Sprintf("%s pid %d", host, os.Getpid())
+})
+
 func (c *Client) acquire(ctx context.Context, request *lockRequest, opts []LockOption) (*Lock, error) {
+	if request.kind != pb.ObjectKind_ELECTION {
+		request.metadata = processDescription()
+	}
 	for _, apply := range opts {
 		apply(request)
+	}
+	if request.lockDelay > 0 && request.lockDelay < time.Millisecond {
+		return nil, newError(ErrInvalid, "the lock delay is %v; it needs a unit, as in 15*time.Second", request.lockDelay)
 	}
 	limited := ctx
 	var waitEnd time.Time
@@ -174,10 +189,11 @@ func (c *Client) acquire(ctx context.Context, request *lockRequest, opts []LockO
 		case err != nil && (last == nil || err.interrupted == nil):
 			last = err
 		}
-		if interrupted := c.interruption(ctx, nil); interrupted != nil {
-			if last != nil && last.interrupted == nil {
-				interrupted = c.interruption(ctx, last)
-			}
+		failure := last
+		if last != nil && last.interrupted != nil {
+			failure = last.previous
+		}
+		if interrupted := c.interruption(ctx, failure); interrupted != nil {
 			return nil, interrupted
 		}
 		if limited.Err() != nil {

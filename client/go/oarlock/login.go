@@ -166,7 +166,7 @@ func (l *login) givenToken() (*loginToken, error) {
 	if config.TokenFile == "" {
 		return parseLoginToken(config.LoginToken)
 	}
-	text, err := readSecret(config.TokenFile, "the login token")
+	text, err := readSecret(config.TokenFile, "TokenFile (OARLOCK_TOKEN_FILE)")
 	if err != nil {
 		return nil, err
 	}
@@ -179,7 +179,7 @@ func (l *login) logIn() (*loginToken, *Error) {
 	request := &pb.LoginRequest{Name: c.config.User, Password: c.config.Password}
 	if c.config.PasswordFile != "" {
 		var err error
-		if request.Password, err = readSecret(c.config.PasswordFile, "the password"); err != nil {
+		if request.Password, err = readSecret(c.config.PasswordFile, "PasswordFile (OARLOCK_PASSWORD_FILE)"); err != nil {
 			return nil, newError(ErrInvalid, "%v", err)
 		}
 	}

@@ -42,7 +42,7 @@ type membership struct {
 	stopFollow context.CancelFunc
 	failed     chan struct{} // closed when run cannot continue
 	left       chan struct{} // closed when run has returned
-	err        *Error        // may be read when left is closed
+	err        *Error        // may be read when failed or left is closed
 
 	mu      sync.Mutex // taken before the session's
 	session *session   // under which the instance is a member, or nil
@@ -99,9 +99,7 @@ func (m *membership) run() {
 	}
 	<-m.followCtx.Done()
 	if joined != nil {
-		if err := m.leave(joined); m.err == nil {
-			m.err = err
-		}
+		m.leave(joined)
 	}
 	c.mu.Lock()
 	delete(c.memberships, m.membershipName)
@@ -133,14 +131,20 @@ func (m *membership) join(s *session) *Error {
 	return err
 }
 
-func (m *membership) leave(s *session) *Error {
+// leave tries until the instance has left or its session has ended. Until then, the pool gives it shards that nobody serves.
+func (m *membership) leave(s *session) {
 	request := &pb.LeavePoolRequest{Pool: []byte(m.pool), Instance: []byte(m.instance), Session: s.id, Options: new(pb.WriteOptions)}
-	err := m.client.writeUntilSettled(s.ctx, pb.Pools_Leave_FullMethodName, request, request.Options, new(pb.PoolResponse))
-	if err == nil || s.ctx.Err() != nil || s.endIfGone(nil, err) || err.details.GetPool() != nil {
-		// The pool refuses only an instance that is no longer its member.
-		return nil
+	for isFirst := true; ; isFirst = false {
+		err := m.client.writeUntilSettled(s.ctx, pb.Pools_Leave_FullMethodName, request, request.Options, new(pb.PoolResponse))
+		if err == nil || s.ctx.Err() != nil || s.endIfGone(nil, err) || err.details.GetPool() != nil {
+			// The pool refuses only an instance that is no longer its member.
+			return
+		}
+		if isFirst {
+			m.log().Warn("oarlock: cannot leave the pool; trying again", "error", err.Message)
+		}
+		m.client.sleep(s.ctx, retryPause)
 	}
-	return err
 }
 
 // follow passes the states of the shards to their runners, until the instance is no longer a member under the session.

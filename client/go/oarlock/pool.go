@@ -77,7 +77,7 @@ func (c *Client) CreatePool(ctx context.Context, name string, slots int) error {
 // JoinPool continues through outages, and joins again after its session has expired. When ctx ends, it hands the shards
 // over to other instances for up to 30 seconds, stops the remaining work, leaves the pool, and returns nil. It returns an
 // error if the cluster refuses the instance, if it cannot leave in time, or if the client is closed. In every case, all calls
-// of work have returned.
+// of work have returned, and the client keeps trying to leave.
 func (c *Client) JoinPool(ctx context.Context, pool, instance string, work func(ctx context.Context, shard *Shard) error, opts ...PoolOption) error {
 	if work == nil {
 		return newError(ErrInvalid, "JoinPool needs a function for the work")
@@ -107,6 +107,11 @@ func (c *Client) JoinPool(ctx context.Context, pool, instance string, work func(
 	case <-m.left:
 		return m.err.orNil()
 	case <-time.After(c.config.Timeout):
+	}
+	select {
+	case <-m.failed:
+		return m.err
+	default:
 		return newError(ErrUnknown, "the instance %q has stopped its work, but has not left the pool %q yet", instance, pool)
 	}
 }

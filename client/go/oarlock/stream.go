@@ -35,9 +35,20 @@ type stream[T any] struct {
 }
 
 // follow runs the stream until an error that no other member would cure. It never returns nil.
+//
+// A stream that has worked also outlasts a refused login if the credentials are in a file, because an operator cannot change
+// the password and the file at the same moment.
 func (s stream[T]) follow(ctx context.Context, c *Client) *Error {
 	var retries retryState
 	var last *Error
+	hasWorked := false
+	hasWarned := false
+	handle := s.handle
+	s.handle = func(message *T) *Error {
+		hasWorked = true
+		hasWarned = false
+		return handle(message)
+	}
 	for {
 		if err := c.interruption(ctx, last); err != nil {
 			return err
@@ -65,9 +76,17 @@ func (s stream[T]) follow(ctx context.Context, c *Client) *Error {
 			// The client has moved already.
 			continue
 		}
-		if last = c.prepareRetry(ctx, &retries, l, token, err, time.Time{}); last != nil && !last.temporary() {
+		if last = c.prepareRetry(ctx, &retries, l, token, err, time.Time{}); last == nil || last.temporary() {
+			continue
+		}
+		if !hasWorked || !last.loginFailed || c.config.PasswordFile == "" && c.config.TokenFile == "" {
 			return last
 		}
+		if !hasWarned {
+			hasWarned = true
+			c.log().Warn("oarlock: a stream is paused until the login works again", "method", s.method, "error", last.Message)
+		}
+		c.sleep(ctx, retryPause)
 	}
 }
 

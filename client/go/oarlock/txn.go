@@ -161,7 +161,10 @@ func (c *Client) Txn(ctx context.Context, txn Txn, opts ...WriteOption) (TxnResu
 		result.ResultsMissing = true
 		return result, nil
 	}
-	for _, op := range response.GetResult().GetResults() {
+	for i, op := range response.GetResult().GetResults() {
+		if branch[i].encoded.GetUpdate() != nil && op.GetUpdatedValue() == nil {
+			return TxnResult{}, newError(ErrInvalid, "the idempotency key belongs to another write, of revision %d", result.Revision)
+		}
 		decoded := OpResult{Records: appendKeyValues(nil, op.GetRange().GetRecords()), Deleted: op.GetDelete().GetDeleted()}
 		if sum := op.GetUpdatedValue(); sum != nil {
 			// The cluster has just formatted this number.

@@ -31,6 +31,8 @@ func (v *view) start(c *Client, subject string, follow func(context.Context) *Er
 		err := follow(ctx)
 		if ctx.Err() != nil {
 			err = closedError(subject)
+		} else if v.Revision() != 0 {
+			c.log().Warn("oarlock: "+subject+" no longer follows the cluster", "error", err.Message)
 		}
 		v.mu.Lock()
 		defer v.mu.Unlock()

@@ -18,6 +18,8 @@ const (
 	// maxRepeatTime limits the time for which a write stays repeatable.
 	maxRepeatTime = time.Hour
 	minRetention  = time.Minute
+	// maxRequestBytes is the size above which every member refuses a request, whatever its settings.
+	maxRequestBytes = 11 << 20
 )
 
 // WriteOption is an option of [Client.Put] and the other writes.
@@ -33,7 +35,7 @@ type writeSettings struct {
 // [Guard] is current. The cluster decides this, so the write is sent even if the client has reported a loss. With several
 // guards, all must be current.
 func WithGuard(guard Guarder) WriteOption {
-	return func(s *writeSettings) { s.guards = append(s.guards, guard.Guard()) }
+	return func(s *writeSettings) { s.guards = append(s.guards, guardOf(guard)) }
 }
 
 // WithCovered makes the call wait until the write survives the loss of a site. See [Client.WaitUntilCovered]. It costs
@@ -45,6 +47,9 @@ func WithCovered() WriteOption {
 // WithIdempotencyKey names the write, so that the program can repeat it after [ErrUnknown]. A write with the same key
 // gets the outcome of the first, for a minute or twice the client's timeout, whichever is longer. Without this option,
 // each call has a random key for its own retries.
+//
+// Use a new key for each write. The cluster does not compare the requests, so a different write with a used key is not executed,
+// and may report success.
 func WithIdempotencyKey(key string) WriteOption {
 	return func(s *writeSettings) { s.idempotencyKey = key }
 }
@@ -101,6 +106,12 @@ func (c *Client) writeUntilSettled(ctx context.Context, method string, request p
 
 func (c *Client) invokeWrite(ctx context.Context, call *call, response responseWithHeader) *Error {
 	call.response = response
+	size := proto.Size(call.request)
+	if size > maxRequestBytes {
+		return newError(ErrInvalid, "the request is too large: it has %d bytes, and members accept 1.5 MiB by default", size)
+	}
+	// A large request that is cut off on its way would have an unknown outcome.
+	call.extraTime = time.Duration(size>>20) * time.Second
 	if !c.logTime.known() {
 		// After other errors, the write itself tells best why this caller is refused.
 		if _, err := c.listMembers(ctx, call.deadline); err != nil && (err.Kind == ErrNotProposed || err.loginFailed) {

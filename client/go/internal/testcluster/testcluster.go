@@ -51,6 +51,16 @@ func Start(t testing.TB) string {
 	return endpoint
 }
 
+// Run runs the program oarlock with a member's endpoint.
+func Run(t testing.TB, endpoint string, args ...string) {
+	t.Helper()
+	command := exec.Command(filepath.Join(os.Getenv("TEST_PROGRAMS"), "oarlock"), args...)
+	command.Env = []string{"OARLOCK_ENDPOINTS=" + endpoint}
+	if output, err := command.CombinedOutput(); err != nil {
+		t.Fatalf("oarlock %v: %v: %s", args, err, output)
+	}
+}
+
 // Connect returns a client with long timeouts, which is closed when the test ends.
 func Connect(t testing.TB, config oarlock.Config) *oarlock.Client {
 	t.Helper()

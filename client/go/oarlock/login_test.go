@@ -1,0 +1,122 @@
+package oarlock_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"oarlock.test/oarlock.git/client/go/internal/testcluster"
+	"oarlock.test/oarlock.git/client/go/oarlock"
+	"oarlock.test/oarlock.git/client/go/oarlockpb"
+)
+
+// logBuffer collects the lines of a logger.
+type logBuffer struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (b *logBuffer) Write(line []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.Write(line)
+}
+
+func (b *logBuffer) count(text string) int {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return strings.Count(b.text.String(), text)
+}
+
+// endedStream is a stream that a member has ended because the users or roles have changed.
+type endedStream struct{ grpc.ClientStream }
+
+func (endedStream) RecvMsg(any) error { return status.Error(codes.Unauthenticated, "log in first") }
+
+func (endedStream) Trailer() metadata.MD {
+	details := &oarlockpb.Error{Code: oarlockpb.ErrorCode_PERMISSION_DENIED, Certainty: oarlockpb.Certainty_REJECTED, NeedsLogin: true}
+	return metadata.Pairs("oarlock-error-bin", string(must(proto.Marshal(details))))
+}
+
+// A client that logs in with its certificate has no token to renew.
+func TestClientWithoutTokenRepeatsAStreamThatNeedsALogin(t *testing.T) {
+	var streams atomic.Int32
+	endFirst := func(ctx context.Context, description *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+		stream, err := open(ctx, description, conn, method, opts...)
+		if err == nil && streams.Add(1) == 1 {
+			return endedStream{stream}, nil
+		}
+		return stream, err
+	}
+	if _, err := start(t, grpc.WithStreamInterceptor(endFirst)).Lock(t.Context(), "lock"); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestStreamsOutlastAnOutdatedPasswordFile(t *testing.T) {
+	endpoint := testcluster.Start(t)
+	folder := t.TempDir()
+	oldFile := filepath.Join(folder, "old")
+	newFile := filepath.Join(folder, "new")
+	if err := errors.Join(os.WriteFile(oldFile, []byte("first"), 0o600), os.WriteFile(newFile, []byte("second"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	testcluster.Run(t, endpoint, "auth", "add", "root", "--role=root", "--new-password-file", oldFile)
+	testcluster.Run(t, endpoint, "auth", "enable")
+	log := new(logBuffer)
+	logger := slog.New(slog.NewTextHandler(log, nil))
+	client := testcluster.Connect(t, oarlock.Config{Endpoints: []string{endpoint}, User: "root", PasswordFile: oldFile, Logger: logger})
+	ctx := t.Context()
+
+	cache := must(client.Cache(ctx, "/"))
+	must(client.Put(ctx, "/before", nil))
+	lock := must(client.Lock(ctx, "lock"))
+	var calls sync.WaitGroup
+	calls.Go(func() {
+		if _, err := client.Lock(ctx, "lock"); err != nil {
+			t.Errorf("the waiter has failed: %v", err)
+		}
+	})
+	if err := client.CreatePool(ctx, "pool", 1); err != nil {
+		t.Fatal(err)
+	}
+	routes := must(client.Routes(ctx, "pool"))
+	hasOwner := func() bool { _, ok := routes.Owner("0"); return ok }
+	var isWorking atomic.Bool
+	poolCtx, leave := context.WithCancel(ctx)
+	defer leave()
+	calls.Go(func() {
+		// The error may be a timeout. The instance must leave in any case.
+		_ = client.JoinPool(poolCtx, "pool", "one", func(ctx context.Context, _ *oarlock.Shard) error {
+			isWorking.Store(true)
+			<-ctx.Done()
+			return nil
+		})
+	})
+	testcluster.WaitFor(t, "all streams", func() bool { return cache.Len() == 1 && hasOwner() && isWorking.Load() && client.WaitingCount() == 1 })
+
+	testcluster.Run(t, endpoint, "--user=root:first", "auth", "password", "root", "--new-password-file", newFile)
+	testcluster.WaitFor(t, "four paused streams", func() bool { return log.count("paused until the login works") >= 4 })
+	leave()
+	testcluster.WaitFor(t, "a refused leave", func() bool { return log.count("cannot leave the pool") > 0 })
+	if err := os.Rename(newFile, oldFile); err != nil {
+		t.Fatal(err)
+	}
+
+	testcluster.WaitFor(t, "a write", func() bool { _, err := client.Put(ctx, "/after", nil); return err == nil })
+	testcluster.WaitFor(t, "the cache and the leave", func() bool { return cache.Len() == 2 && !hasOwner() })
+	lock.Release()
+	calls.Wait()
+}

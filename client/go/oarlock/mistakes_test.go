@@ -1,0 +1,79 @@
+package oarlock_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"oarlock.test/oarlock.git/client/go/internal/testcluster"
+	"oarlock.test/oarlock.git/client/go/oarlock"
+)
+
+func wantMessage(t *testing.T, err error, text string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), text) {
+		t.Errorf("got the error %v, want one with %q", err, text)
+	}
+}
+
+func TestInterruptedLockSaysWhyItCouldNotConnect(t *testing.T) {
+	for _, test := range []struct{ endpoint, failure, hint string }{
+		{"127.0.0.1:1", "error reading server preface", "uses TLS"},
+		{"https://127.0.0.1", "connection refused", "2379"},
+	} {
+		ctx, giveUp := context.WithCancel(t.Context())
+		var attempts atomic.Int32
+		// No request leaves the process.
+		refuse := func(_ context.Context, _ string, _, _ any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, _ ...grpc.CallOption) error {
+			if attempts.Add(1) == 2 {
+				giveUp()
+			}
+			return status.Error(codes.Unavailable, test.failure)
+		}
+		options := []grpc.DialOption{grpc.WithUnaryInterceptor(refuse)}
+		client := testcluster.Connect(t, oarlock.Config{Endpoints: []string{test.endpoint}, DisableDiscovery: true, DialOptions: options})
+		_, err := client.Lock(ctx, "lock")
+		giveUp()
+		wantError(t, err, context.Canceled)
+		wantMessage(t, err, test.failure)
+		wantMessage(t, err, test.hint)
+	}
+}
+
+func TestMistakesInCallsAreNamed(t *testing.T) {
+	client := start(t)
+	ctx := t.Context()
+	wantInvalid := func(err error, text string) {
+		t.Helper()
+		wantError(t, err, oarlock.ErrInvalid)
+		wantMessage(t, err, text)
+	}
+	_, err := client.Put(ctx, "/large", make([]byte, 20<<20))
+	wantInvalid(err, "too large")
+	_, err = client.Put(ctx, "/key", nil, oarlock.WithGuard(nil))
+	wantInvalid(err, "guard is nil")
+	_, err = client.CheckToken(ctx, (*oarlock.Lock)(nil))
+	wantInvalid(err, "guard is nil")
+	_, err = client.Lock(ctx, "lock", oarlock.WithLockDelay(15))
+	wantInvalid(err, "needs a unit")
+	must(client.Put(ctx, "/key", nil, oarlock.WithIdempotencyKey("used")))
+	_, err = client.Add(ctx, "/sum", 1, oarlock.WithIdempotencyKey("used"))
+	wantInvalid(err, "another write")
+
+	lock := must(client.Lock(ctx, "lock"))
+	if holder := must(client.Leader(ctx, "lock")).Value; !strings.HasSuffix(holder, fmt.Sprint(" pid ", os.Getpid())) {
+		t.Errorf("others see the holder as %q", holder)
+	}
+	lock.Release()
+	_, err = client.Get(lock.Context(ctx), "/key")
+	if want := `oarlock: lock "lock" is not held: released`; err == nil || err.Error() != want {
+		t.Errorf("got %v, want %s", err, want)
+	}
+}
