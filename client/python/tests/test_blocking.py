@@ -148,6 +148,17 @@ class LifetimeTest(ClientTest):
 
         wait_until(have_ended, "the end of all threads")
 
+    def test_dropped_cache_and_resolver_stop(self) -> None:
+        before = set(threading.enumerate())
+        self.assertEqual(len(self.client.cache(self.name)), 0)
+        self.assertEqual(self.client.resolve("web").instances(), [])
+
+        def have_ended() -> bool:
+            gc.collect()
+            return all(thread.name != "oarlock-view" for thread in set(threading.enumerate()) - before)
+
+        wait_until(have_ended, "the end of their threads")
+
     def test_newer_ephemeral_key_survives_the_older_one(self) -> None:
         older = self.client.ephemeral(self.name, "older")
         with self.client.ephemeral(self.name, "newer"):

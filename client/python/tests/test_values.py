@@ -14,6 +14,8 @@ import oarlock
 import oarlock.aio
 from oarlock import _errors, _registry, _transport
 from oarlock._attempts import WriteAttempts
+from oarlock._concurrency import RetryLog
+from oarlock._login import Login
 from oarlock._members import Members
 from oarlock._settings import LoginSettings, Settings, parse_endpoint
 from oarlock._wire import get_bytes, prefix_range
@@ -111,6 +113,20 @@ class ErrorTest(unittest.TestCase):
 
     def test_attempt_does_not_show_its_token(self) -> None:
         self.assertNotIn("hunter2", repr(_transport.Attempt(parse_endpoint("a", "http"), "hunter2", 0)))
+
+    def test_repeated_warning_is_logged_once_a_minute(self) -> None:
+        log = RetryLog()
+        with self.assertLogs("oarlock") as logs:
+            for time, name in ((0, "a"), (1, "a"), (2, "b"), (61, "a")):
+                with mock.patch("oarlock._concurrency.now", return_value=time):
+                    log.write("cannot release %s", name)
+        self.assertEqual([line[-1] for line in logs.output], ["a", "b", "a"])
+
+    def test_refused_certificate_is_sent_again_but_no_refused_token(self) -> None:
+        refusal = server_error("PERMISSION_DENIED", "REJECTED", needs_login=True)
+        Login(LoginSettings(), dict).renew("", refusal, lambda job: job()).result()
+        renewal = Login(LoginSettings(token="a.b"), dict).renew("a.b", refusal, lambda job: job())
+        self.assertRaises(oarlock.Rejected, renewal.result)
 
     def test_errors_and_guards_survive_pickling(self) -> None:
         compacted = server_error("COMPACTED", "REJECTED", oldest_revision="7")

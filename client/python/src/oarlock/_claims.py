@@ -12,6 +12,7 @@ task takes the grant with `LockRequest.poll`.
 import collections
 import enum
 import itertools
+import logging
 import math
 from typing import Literal, NamedTuple
 
@@ -191,7 +192,8 @@ class ClaimTable:
                     session.ended.wait(ERROR_PAUSE)
 
     def _stream_failed(self, error: Error) -> None:
-        logger.error("cannot follow the locks of session %d: %s", self.session.id, error)
+        log = self._runtime.transport.retry_log
+        log.write("cannot follow the locks of session %d: %s", self.session.id, error, level=logging.ERROR)
         with self._runtime.mutex:
             # Without the stream, no waiter would learn of its grant.
             for claim in self._claims.copy().values():
@@ -229,7 +231,7 @@ class ClaimTable:
             removed_at = self._release_or_cancel(claim, token)
         except Error as error:
             if not self.session.ended.is_set:
-                logger.warning("cannot release %r, and will try again: %s", claim.name, error)
+                self._runtime.transport.retry_log.write("cannot release %r, and will try again: %s", claim.name, error)
                 self.session.ended.wait(ERROR_PAUSE)
             removed_at = None
         with self._runtime.mutex:

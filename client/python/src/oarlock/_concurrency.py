@@ -36,6 +36,23 @@ def retry_pause() -> float:
     return _random.uniform(0.025, 0.075)
 
 
+class RetryLog:
+    """A log for work that is repeated until it succeeds. It writes the same message about once a minute."""
+
+    def __init__(self) -> None:
+        self._written: set[str] = set()
+        self._forget_at = 0.0
+
+    def write(self, message: str, *arguments: object, level: int = logging.WARNING) -> None:
+        if now() >= self._forget_at:
+            self._written = set()
+            self._forget_at = now() + 60
+        text = message % arguments
+        if text not in self._written:
+            self._written.add(text)
+            logger.log(level, message, *arguments)
+
+
 class Signal:
     """An event with callbacks, for which both threads and tasks can wait.
 

@@ -138,7 +138,7 @@ class EphemeralKey:
             if not self._has_started:
                 self.close()
         if self._has_started and not self._runtime.closed.is_set:
-            logger.warning("cannot write %r, and will try again: %s", self.key, error)
+            self._runtime.transport.retry_log.write("cannot write %r, and will try again: %s", self.key, error)
 
     def _write(self) -> None:
         runtime = self._runtime

@@ -19,6 +19,8 @@ class Error(Exception):
         self.reason = reason
         # The server's `oarlock.v1.Error`, if it sent one.
         self._details: dict[str, Any] = {}
+        # Whether a login has failed that can succeed once its password file or token file is replaced.
+        self._awaits_new_file = False
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _restore, (type(self), self.args), self.__dict__

@@ -42,9 +42,19 @@ class Login:
         return renewal
 
     def _replace_token(self, refusal: Error) -> None:
+        try:
+            self._fetch_token(refusal)
+        except Error as error:
+            has_file = bool(self._settings.password_file or self._settings.token_file)
+            error._awaits_new_file = has_file and not is_temporary(error)
+            raise
+
+    def _fetch_token(self, refusal: Error) -> None:
         if not self._settings.user:
             token = self._settings.read_token() if self._settings.token_file else self.token
-            if token == self.token:
+            # Without a token, the call is just repeated. A member checks a certificate anew for each request, and
+            # refuses one that coincides with a change of users or roles.
+            if token and token == self.token:
                 raise refusal._copy()
             self.token = token
             return

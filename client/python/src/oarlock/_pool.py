@@ -339,7 +339,8 @@ class PoolMember:
                 send()
             except Error as error:
                 if not self._stopped.wait(ERROR_PAUSE) and self.is_member:
-                    logger.warning("%s cannot report on shard %r, and will try again: %s", self, slot.name, error)
+                    log = self.runtime.transport.retry_log
+                    log.write("%s cannot report on shard %r, and will try again: %s", self, slot.name, error)
             with self.runtime.mutex:
                 slot.has_request = False
                 self.advance(slot)

@@ -1,7 +1,7 @@
 """Reads of caches, routes and resolvers. They never wait, so the blocking client and the asyncio client share them."""
 
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
-from typing import Generic, TypeVar
+from typing import Generic, NoReturn, TypeVar
 
 from ._registry import Instance
 from ._types import Owner, Record
@@ -14,6 +14,13 @@ _View = TypeVar("_View", bound=View)
 class Reader(Generic[_View]):
     def __init__(self, view: _View) -> None:
         self._view = view
+
+    def __del__(self) -> None:
+        self._view.drop()
+
+    def __reduce__(self) -> NoReturn:
+        # The end of a copy would stop the original, too.
+        raise TypeError(f"a {type(self).__name__} cannot be copied or pickled")
 
     def __repr__(self) -> str:
         view = self._view

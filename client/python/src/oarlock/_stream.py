@@ -12,6 +12,8 @@ from ._wire import Json
 
 _Item = TypeVar("_Item")
 
+_LOGIN_PAUSE = 1.0
+
 
 class Stream(Generic[_Item]):
     """An iterator that reads from its connection only when it has no item left. It has no thread of its own.
@@ -76,13 +78,18 @@ class Stream(Generic[_Item]):
             self.disconnect()
 
     def resume(self, call: Call | None = None) -> None:
-        """Connects, or returns without a connection after a temporary error."""
+        """Connects, or returns without a connection after an error that may pass."""
         self.pause = retry_pause()
         try:
             self.start(call)
         except Error as error:
-            if not self.closed.is_set and not self.can_resume(error):
+            if self.closed.is_set or self.can_resume(error):
+                return
+            if not error._awaits_new_file:
                 raise
+            # A password or token changes in the cluster first, and in its file a little later.
+            self.current_transport().retry_log.write("cannot log in, and will try again: %s", error)
+            self.pause = _LOGIN_PAUSE
 
     def receive(self, deadline: float, silent_at: float) -> bool:
         """Handles the next message or failure. Returns false if there was none by the deadline."""

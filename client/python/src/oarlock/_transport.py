@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from ._attempts import LogClock, WriteAttempts
-from ._concurrency import Signal, Workers, logger, now, retry_pause
+from ._concurrency import RetryLog, Signal, Workers, logger, now, retry_pause
 from ._connections import ConnectionPool
 from ._errors import Error, Invalid, NotProposed, Unknown, closed_error, from_status, is_temporary, needs_login
 from ._http import Connection, ProtocolError
@@ -60,6 +60,7 @@ class Transport:
         self.login = Login(settings.login, lambda request: self.call().log_in(request))
         self.log_clock = LogClock()
         self.closed = Signal()
+        self.retry_log = RetryLog()
         # The message of the latest failed attempt, if no call has succeeded since.
         self.last_failure = ""
         self._pid = os.getpid()

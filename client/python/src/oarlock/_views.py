@@ -43,6 +43,11 @@ class View:
         with self._runtime.locked():
             self._fail(closed_error("cache, resolver or routing table"))
 
+    def drop(self) -> None:
+        """Stops a view that has no reader left. It takes no mutex, because a finalizer can run in any thread."""
+        self._runtime.check_process()
+        self._fail(closed_error())
+
     def client_closed(self) -> None:
         if self._runtime.is_abandoned:
             self._stopped.set()
