@@ -41,6 +41,15 @@ def run_python(program: str, *arguments: str) -> subprocess.CompletedProcess[str
     return subprocess.run(command, env=environment(), capture_output=True, text=True, timeout=2 * TIMEOUT, check=False)
 
 
+def run_oarlock(url: str, *arguments: str, user: str = "", stdin: str = "") -> None:
+    variables = {"OARLOCK_ENDPOINTS": url, "OARLOCK_CONFIG": os.devnull} | ({"OARLOCK_USER": user} if user else {})
+    command = [str(PROGRAMS / "oarlock"), f"--timeout={TIMEOUT}s", *arguments]
+    done = subprocess.run(
+        command, env=environment() | variables, input=stdin, capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 0, done.stderr
+
+
 class ClientTest(unittest.TestCase):
     """A test with a client, and a name of its own for keys and locks."""
 

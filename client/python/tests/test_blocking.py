@@ -1,6 +1,7 @@
 """The blocking client with a real member."""
 
 import gc
+import json
 import math
 import pickle
 import queue
@@ -16,7 +17,7 @@ import oarlock
 from oarlock import Add, Delete, Get, Put, Value, Version
 from oarlock._claims import LockRequest, mutex
 
-from .support import TIMEOUT, ClientTest, endpoint
+from .support import TIMEOUT, ClientTest, endpoint, run_oarlock
 
 
 class KeysTest(ClientTest):
@@ -107,6 +108,30 @@ class LockTest(ClientTest):
         runtime = self.client._core.runtime()
         wait_until(lambda: runtime.claims and not runtime.claims._claims, "an empty table of claims")
         self.assertEqual(runtime._resources, {})
+
+
+class RegistryTest(ClientTest):
+    def health(self, service: str) -> list[str]:
+        return [json.loads(record.value)["health"] for record in self.client.range(f"/oarlock/services/{service}/")]
+
+    def test_own_health_does_not_undo_an_operator(self) -> None:
+        registration = self.client.register("overridden", "one", "192.0.2.1", 80)
+        run_oarlock(endpoint(), "service", "health", "overridden", "one", "draining")
+        for own, expected in (("passing", "draining"), ("critical", "critical"), ("passing", "draining")):
+            registration.set_health(own)
+            self.assertEqual(self.health("overridden"), [expected])
+        run_oarlock(endpoint(), "service", "health", "overridden", "one", "passing")
+        registration.set_health("warning")
+        self.assertEqual(self.health("overridden"), ["warning"])
+        run_oarlock(endpoint(), "service", "deregister", "overridden", "one")
+        self.assertRaisesRegex(oarlock.Rejected, "deregistered", registration.set_health, "passing")
+        self.assertEqual(self.health("overridden"), [])
+
+    def test_unnoticed_end_of_the_session_is_no_deregistration(self) -> None:
+        registration = self.client.register("expired", "one", "192.0.2.1", 80)
+        self.client._core.runtime().session().close(self.client._core.call())
+        registration.set_health("warning")
+        self.assertEqual(self.health("expired"), ["warning"])
 
 
 class LifetimeTest(ClientTest):

@@ -1,7 +1,6 @@
 """A password that changes while the program runs, with a member of its own."""
 
-import os
-import subprocess
+import functools
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
@@ -9,33 +8,28 @@ from members import LocalCluster, wait_until
 
 import oarlock
 
-from .support import PROGRAMS, TIMEOUT, environment
+from .support import PROGRAMS, TIMEOUT, run_oarlock
 
 
 class PasswordTest(unittest.TestCase):
-    def command(self, *arguments: str, password: str = "") -> None:
-        variables = {"OARLOCK_ENDPOINTS": self.url, "OARLOCK_CONFIG": os.devnull, **self.login}
-        command = [str(PROGRAMS / "oarlock"), f"--timeout={TIMEOUT}s", *arguments]
-        done = subprocess.run(
-            command, env=environment() | variables, input=password, capture_output=True, text=True, check=False
-        )
-        self.assertEqual(done.returncode, 0, done.stderr)
-
-    def test_streams_wait_for_the_new_password_file(self) -> None:
+    def test_streams_and_departures_wait_for_the_new_password_file(self) -> None:
         cluster = self.enterContext(LocalCluster(PROGRAMS, 1))
-        self.url = cluster.members["n1"].url
-        self.login: dict[str, str] = {}
-        self.command("auth", "add", "root", "--role=root", "--new-password-file=-", password="the old password")
-        self.command("auth", "enable")
-        self.login = {"OARLOCK_USER": "root:the old password"}
+        url = cluster.members["n1"].url
+        run_oarlock(url, "auth", "add", "root", "--role=root", "--new-password-file=-", stdin="the old password")
+        run_oarlock(url, "auth", "enable")
         file = cluster.folder / "password"
         file.write_text("the old password")
-        executor = self.enterContext(ThreadPoolExecutor(2))
+        executor = self.enterContext(ThreadPoolExecutor(4))
         client = self.enterContext(
-            oarlock.Client(self.url, user="root", password_file=file, timeout=TIMEOUT, session_timeout=TIMEOUT)
+            oarlock.Client(url, user="root", password_file=file, timeout=TIMEOUT, session_timeout=TIMEOUT)
         )
         cache = client.cache("/a")
         events = executor.submit(next, client.watch("/a"))
+        client.create_pool("pool", 1)
+        member = client.join_pool("pool", "one", lambda shard: shard.stop.wait())
+        routes = client.routes("pool")
+        wait_until(lambda: routes.owner(0), "an owner")
+        key = client.ephemeral("/key", "")
         holder = client.lock("lock")
         waiter = executor.submit(client.lock, "lock")
         claims = client._core.runtime().claims
@@ -43,13 +37,25 @@ class PasswordTest(unittest.TestCase):
         wait_until(lambda: sum(claim.is_answered for claim in list(claims._claims.values())) == 2, "the queue")
 
         with self.assertLogs("oarlock") as logs:
-            self.command("auth", "password", "root", "--new-password-file=-", password="the new password")
-            wait_until(lambda: any("password" in line for line in logs.output), "a refused login")
+
+            def is_logged(text: str) -> bool:
+                return any(text in line for line in logs.output)
+
+            change = ("auth", "password", "root", "--new-password-file=-")
+            run_oarlock(url, *change, user="root:the old password", stdin="the new password")
+            wait_until(lambda: is_logged("password"), "a refused login")
             self.assertRaisesRegex(oarlock.Rejected, "password", client.get, "/a")
+            departures = [executor.submit(member.leave, 0), executor.submit(key.close)]
+            for attempt in ("cannot leave", "delete"):
+                wait_until(functools.partial(is_logged, attempt), attempt)
         file.write_text("the new password")
 
         revision = wait_until(lambda: client.put("/a", "1"), "a login", retry_on=(oarlock.Error,))
         self.assertTrue(cache.wait_for_change(revision - 1, TIMEOUT))
         self.assertEqual(events.result(TIMEOUT)[0].key, b"/a")
+        for departure in departures:
+            departure.result(TIMEOUT)
+        self.assertIsNone(client.get("/key"))
+        wait_until(lambda: routes.owner(0) is None, "a shard without an owner")
         holder.release()
         waiter.result(TIMEOUT).check()

@@ -7,7 +7,7 @@ from typing import Self
 from . import _claims, _kv
 from ._base import BaseClient
 from ._claims import LockRequest, LockSpec
-from ._ephemeral import EphemeralKey
+from ._ephemeral import EphemeralKey, InstanceKey
 from ._errors import Cancelled
 from ._handles import Cache, Ephemeral, Membership, Observation, Registration, Resolver, Routes, Watch
 from ._holds import Lock, Shard, ThreadRunner
@@ -305,7 +305,7 @@ class Client(BaseClient):
         record = Instance(
             instance, address, port, zone, weight, names, dict(metadata or {}), dict(ports or {}), parse_health(health)
         )
-        key = EphemeralKey(self._core.runtime(), instance_key(service, instance), encode_instance(record))
+        key = InstanceKey(self._core.runtime(), instance_key(service, instance), encode_instance(record))
         return Registration(key, record)
 
     def resolve(self, service: str) -> Resolver:

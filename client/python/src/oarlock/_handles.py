@@ -166,6 +166,10 @@ class Registration(_OwnedKey):
         self._instance = instance
 
     def set_health(self, health: Health | str, reason: str = "") -> None:
-        """Changes the health, for example to ``"draining"`` before a shutdown. Raises like `Ephemeral.set`."""
+        """Changes the health, for example to ``"draining"`` before a shutdown.
+
+        An operator's override stays in force if it is worse. Raises like `Ephemeral.set`, and `Rejected` if an operator
+        has deregistered the instance.
+        """
         instance = dataclasses.replace(self._instance, health=parse_health(health), health_reason=reason)
         self._write(encode_instance(instance))

@@ -391,11 +391,14 @@ class PoolMember:
         self._follower_may_end.set()
         # A `Join` without an outcome could otherwise arrive after `Leave`.
         self._follower_ended.wait()
-        try:
-            if self._session and not self._session.ended.is_set:
+        while self._session and not self._session.ended.is_set:
+            try:
                 self._send(self._session, "Pools/Leave", {})
-        except Error as error:
-            logger.warning("%s cannot leave, and stays until the session ends: %s", self, error)
+                break
+            except Error as error:
+                # Giving up would leave the instance with shards on which nobody works, for as long as the client lives.
+                runtime.transport.retry_log.write("%s cannot leave, and will try again: %s", self, error)
+                self._session.ended.wait(ERROR_PAUSE)
         with runtime.mutex:
             if runtime.pool_members.get((self.pool, self._instance)) is self:
                 del runtime.pool_members[self.pool, self._instance]

@@ -7,7 +7,7 @@ from .. import _claims, _kv
 from .._base import BaseClient
 from .._claims import LockRequest, LockSpec
 from .._concurrency import Outcome, start_thread
-from .._ephemeral import EphemeralKey
+from .._ephemeral import EphemeralKey, InstanceKey
 from .._kv import WriteOptions
 from .._pool import PoolMember, create_pool
 from .._registry import Health, Instance, encode_instance, instance_key, parse_health
@@ -229,7 +229,7 @@ class Client(BaseClient):
         """Writes a key that exists until you close it, or until this process dies or is cut off."""
 
         async def write() -> Ephemeral:
-            return Ephemeral(await self._write_ephemeral(key, value))
+            return Ephemeral(await _start_key(EphemeralKey(self._core.runtime(), key, value)))
 
         return Opening(write())
 
@@ -254,9 +254,8 @@ class Client(BaseClient):
         )
 
         async def write() -> Registration:
-            return Registration(
-                await self._write_ephemeral(instance_key(service, instance), encode_instance(record)), record
-            )
+            key = InstanceKey(self._core.runtime(), instance_key(service, instance), encode_instance(record))
+            return Registration(await _start_key(key), record)
 
         return Opening(write())
 
@@ -267,11 +266,6 @@ class Client(BaseClient):
 
     async def _call(self, function: Callable[[Call], _Result]) -> _Result:
         return await run_call(self._core.runtime(), function)
-
-    async def _write_ephemeral(self, key: Data, value: Data) -> EphemeralKey:
-        ephemeral = EphemeralKey(self._core.runtime(), key, value)
-        await wait_for_start(ephemeral.start(), ephemeral.close)
-        return ephemeral
 
     async def _acquire(self, spec: LockSpec, queue_time: float | None) -> Lock:
         request = LockRequest(self._core.runtime(), spec, queue_time)
@@ -284,6 +278,11 @@ class Client(BaseClient):
         except BaseException:
             request.abandon()
             raise
+
+
+async def _start_key(key: EphemeralKey) -> EphemeralKey:
+    await wait_for_start(key.start(), key.close)
+    return key
 
 
 async def _follow(view: View, follower: _Follower) -> _Follower:

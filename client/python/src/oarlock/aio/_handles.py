@@ -229,6 +229,6 @@ class Registration(_OwnedKey):
         self._instance = instance
 
     async def set_health(self, health: Health | str, reason: str = "") -> None:
-        """Changes the health, for example to ``"draining"`` before a shutdown. Raises like `Ephemeral.set`."""
+        """Changes the health, for example to ``"draining"`` before a shutdown. See `oarlock.Registration`."""
         instance = dataclasses.replace(self._instance, health=parse_health(health), health_reason=reason)
         await self._write(encode_instance(instance))
