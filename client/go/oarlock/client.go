@@ -32,6 +32,7 @@ type Client struct {
 	stopped     bool // no further goroutine may start
 	goroutines  sync.WaitGroup
 	memberships map[membershipName]*membership
+	ephemerals  map[string]*Ephemeral // the latest for each key
 }
 
 // NewClient checks the settings and returns a client. It connects at the first call. Call [Client.Close] to release
@@ -46,6 +47,7 @@ func NewClient(config Config) (*Client, error) {
 		retrying:    make(chan struct{}, maxRetryingCalls),
 		acquiring:   make(chan struct{}, maxAcquiringCalls),
 		memberships: map[membershipName]*membership{},
+		ephemerals:  map[string]*Ephemeral{},
 	}
 	var err error
 	if c.members, err = newMemberSet(&c.config); err != nil {

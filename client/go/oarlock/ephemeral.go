@@ -20,7 +20,10 @@ type Ephemeral struct {
 	ctx  context.Context
 	stop context.CancelFunc
 	wake chan struct{}
-	done chan struct{} // closed when the key is deleted, or its session has ended
+	done chan struct{} // closed when the key is deleted or has a successor, or its session has ended
+	// owners has the sessions to which the key may belong: the last that wrote it, and later ones that tried. The successor
+	// reads it when done is closed.
+	owners []*session
 
 	mu      sync.Mutex
 	value   []byte
@@ -31,7 +34,8 @@ type Ephemeral struct {
 }
 
 // Ephemeral writes a key that lasts until Close, or until the client has gone silent for its session timeout. It replaces a key
-// that exists, such as that of the program's previous run. The context limits only the first write.
+// that exists, such as that of the program's previous run. An earlier Ephemeral of this client for the same key is closed, without
+// a moment in which the key is missing. The context limits only the first write.
 func (c *Client) Ephemeral(ctx context.Context, key string, value []byte) (*Ephemeral, error) {
 	// An unreachable cluster gives a better error here than a write that is never answered.
 	limited, cancel := context.WithTimeout(ctx, 2*c.config.Timeout)
@@ -41,8 +45,14 @@ func (c *Client) Ephemeral(ctx context.Context, key string, value []byte) (*Ephe
 	}
 	e := &Ephemeral{client: c, key: key, wake: make(chan struct{}, 1), done: make(chan struct{}), value: bytes.Clone(value), version: 1}
 	e.ctx, e.stop = context.WithCancel(c.ctx)
-	if !c.spawn(e.run) {
+	// The cluster cannot tell two of them apart, because they have the same session.
+	c.mu.Lock()
+	predecessor := c.ephemerals[key]
+	c.ephemerals[key] = e
+	c.mu.Unlock()
+	if !c.spawn(func() { e.run(predecessor) }) {
 		e.stop()
+		close(e.done)
 		return nil, closedError("the client")
 	}
 	if err := e.await(ctx, 1); err != nil {
@@ -53,19 +63,22 @@ func (c *Client) Ephemeral(ctx context.Context, key string, value []byte) (*Ephe
 }
 
 // Set replaces the value. After an error, the client keeps trying to write the latest value in the background.
+// Setting the same value again writes nothing.
 func (e *Ephemeral) Set(ctx context.Context, value []byte) error {
 	if e.ctx.Err() != nil {
 		return closedError("the ephemeral key")
 	}
 	e.mu.Lock()
-	e.value = bytes.Clone(value)
-	e.version++
+	if !bytes.Equal(value, e.value) {
+		e.value = bytes.Clone(value)
+		e.version++
+		select {
+		case e.wake <- struct{}{}:
+		default:
+		}
+	}
 	version := e.version
 	e.mu.Unlock()
-	select {
-	case e.wake <- struct{}{}:
-	default:
-	}
 	return e.await(ctx, version).orNil()
 }
 
@@ -108,11 +121,15 @@ func (e *Ephemeral) await(ctx context.Context, version uint64) *Error {
 }
 
 // run makes all writes of the key, one after another, so that none can overtake a later one.
-func (e *Ephemeral) run() {
+func (e *Ephemeral) run(predecessor *Ephemeral) {
 	defer close(e.done)
 	c := e.client
-	// owners has the sessions to which the key may belong: the last that wrote it, and later ones that tried.
 	var owners []*session
+	if predecessor != nil {
+		predecessor.stop()
+		<-predecessor.done
+		owners = predecessor.owners
+	}
 	isWritten := false
 	for e.ctx.Err() == nil {
 		s, err := c.awaitSession(e.ctx)
@@ -133,7 +150,8 @@ func (e *Ephemeral) run() {
 				continue
 			}
 		}
-		if e.ctx.Err() != nil {
+		// The client's context ends a moment before those that derive from it.
+		if e.ctx.Err() != nil || c.ctx.Err() != nil {
 			break
 		}
 		e.report(version, err)
@@ -151,7 +169,27 @@ func (e *Ephemeral) run() {
 		case <-e.ctx.Done():
 		}
 	}
-	err := e.delete(owners)
+	e.finish(owners)
+}
+
+// finish deletes the key, unless a successor takes it over.
+func (e *Ephemeral) finish(owners []*session) {
+	c := e.client
+	e.owners = owners
+	c.mu.Lock()
+	hasSuccessor := c.ephemerals[e.key] != e
+	c.mu.Unlock()
+	var err *Error
+	if !hasSuccessor {
+		err = e.delete(owners)
+	}
+	// The entry stays during the deletion, so that a new successor waits for it.
+	c.mu.Lock()
+	if c.ephemerals[e.key] == e {
+		delete(c.ephemerals, e.key)
+	}
+	c.mu.Unlock()
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.failure = err

@@ -225,6 +225,9 @@ func connectError(err error, member *endpoint) *Error {
 		reason += "; is that the client port, which is 2379 by default?"
 	case !member.secure && isOtherProtocol:
 		reason += "; if the member uses TLS, set CAFile and leave out http://"
+	case member.secure && (strings.Contains(reason, "broken pipe") || strings.Contains(reason, "connection reset")):
+		// With TLS 1.3, the member judges the certificate after the client has finished its handshake.
+		reason += "; the member may have refused the client certificate, or require one"
 	}
 	return newError(ErrNotProposed, "cannot connect to %s: %s", member, reason)
 }

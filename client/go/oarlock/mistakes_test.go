@@ -26,6 +26,7 @@ func wantMessage(t *testing.T, err error, text string) {
 func TestInterruptedLockSaysWhyItCouldNotConnect(t *testing.T) {
 	for _, test := range []struct{ endpoint, failure, hint string }{
 		{"127.0.0.1:1", "error reading server preface", "uses TLS"},
+		{"https://127.0.0.1:1", "write: broken pipe", "client certificate"},
 		{"https://127.0.0.1", "connection refused", "2379"},
 	} {
 		ctx, giveUp := context.WithCancel(t.Context())
@@ -47,6 +48,26 @@ func TestInterruptedLockSaysWhyItCouldNotConnect(t *testing.T) {
 	}
 }
 
+func TestCancelledWatchDoesNotReportAnEarlierOutage(t *testing.T) {
+	var streams atomic.Int32
+	failFirst := func(ctx context.Context, description *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+		if streams.Add(1) == 1 {
+			return nil, status.Error(codes.Unavailable, "outage")
+		}
+		return open(ctx, description, conn, method, opts...)
+	}
+	client := start(t, grpc.WithStreamInterceptor(failFirst))
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	revision := must(client.Put(ctx, "/key", nil))
+	for _, err := range client.Watch(ctx, "/key", oarlock.WithAfter(revision-1)) {
+		cancel()
+		if err != nil && strings.Contains(err.Error(), "outage") {
+			t.Error(err)
+		}
+	}
+}
+
 func TestMistakesInCallsAreNamed(t *testing.T) {
 	client := start(t)
 	ctx := t.Context()
@@ -63,6 +84,8 @@ func TestMistakesInCallsAreNamed(t *testing.T) {
 	wantInvalid(err, "guard is nil")
 	_, err = client.Lock(ctx, "lock", oarlock.WithLockDelay(15))
 	wantInvalid(err, "needs a unit")
+	_, err = client.Register(ctx, "web", "one", "0.0.0.0", 80)
+	wantInvalid(err, "only for listening")
 	must(client.Put(ctx, "/key", nil, oarlock.WithIdempotencyKey("used")))
 	_, err = client.Add(ctx, "/sum", 1, oarlock.WithIdempotencyKey("used"))
 	wantInvalid(err, "another write")

@@ -81,6 +81,8 @@ func (i Instance) problem() string {
 	switch {
 	case !isIP && !isHost:
 		return fmt.Sprintf("the address %q must be an IP address or a host name, without a port", i.Address)
+	case ip.IsUnspecified():
+		return fmt.Sprintf("the address %q is only for listening; give one at which others reach the instance", i.Address)
 	case i.Port < 0 || i.Port > 65535:
 		return fmt.Sprintf("the port %d must be from 0 to 65535", i.Port)
 	case !i.Health.Usable() && i.Health != HealthDraining && i.Health != HealthCritical:
@@ -177,6 +179,9 @@ func (c *Client) Register(ctx context.Context, service, instance, address string
 }
 
 // SetHealth changes the health of the instance, like [Ephemeral.Set]. The reason is for people, and may be empty.
+//
+// Repeating the same health and reason writes nothing, so a periodic check leaves an operator's "oarlock service health" or
+// "oarlock service deregister" in effect. A change replaces what the operator has set.
 func (r *Registration) SetHealth(ctx context.Context, health Health, reason string) error {
 	record := r.instance
 	record.Health = health

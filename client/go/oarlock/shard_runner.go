@@ -8,7 +8,7 @@ import (
 )
 
 // errShardMoves is the cause with which the context of work ends while the shard is still owned.
-var errShardMoves = errors.New("oarlock: the shard moves to another instance")
+var errShardMoves = errors.New("oarlock: the shard moves, or the instance leaves the pool")
 
 // shardRunner does everything for one shard in one goroutine, so that work and preparations never overlap, not even
 // across sessions. The mutex of the membership protects its state.

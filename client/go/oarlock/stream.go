@@ -47,6 +47,7 @@ func (s stream[T]) follow(ctx context.Context, c *Client) *Error {
 	s.handle = func(message *T) *Error {
 		hasWorked = true
 		hasWarned = false
+		last = nil
 		return handle(message)
 	}
 	for {

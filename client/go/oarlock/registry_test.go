@@ -1,0 +1,44 @@
+package oarlock_test
+
+import (
+	"testing"
+
+	"oarlock.test/oarlock.git/client/go/internal/testcluster"
+	"oarlock.test/oarlock.git/client/go/oarlock"
+)
+
+const instanceKey = "/oarlock/services/web/one"
+
+func TestClosingAReplacedRegistrationKeepsTheNewOne(t *testing.T) {
+	client := start(t)
+	ctx := t.Context()
+	first := must(client.Register(ctx, "web", "one", "192.0.2.1", 1))
+	created := must(client.Get(ctx, instanceKey)).CreateRevision
+	second := must(client.Register(ctx, "web", "one", "192.0.2.1", 2))
+	wantError(t, first.SetHealth(ctx, oarlock.HealthCritical, ""), oarlock.ErrClosed)
+	if err := first.Close(); err != nil {
+		t.Error(err)
+	}
+	if record, err := client.Get(ctx, instanceKey); err != nil || record.CreateRevision != created {
+		t.Errorf("the instance was deregistered: %+v, %v", record, err)
+	}
+	if err := second.Close(); err != nil {
+		t.Error(err)
+	}
+	_, err := client.Get(ctx, instanceKey)
+	wantError(t, err, oarlock.ErrNotFound)
+}
+
+func TestRepeatedHealthKeepsTheOperatorsOverride(t *testing.T) {
+	endpoint := testcluster.Start(t)
+	client := testcluster.Connect(t, oarlock.Config{Endpoints: []string{endpoint}})
+	ctx := t.Context()
+	registration := must(client.Register(ctx, "web", "one", "192.0.2.1", 1))
+	testcluster.Run(t, endpoint, "service", "health", "web", "one", "draining")
+	if err := registration.SetHealth(ctx, oarlock.HealthPassing, ""); err != nil {
+		t.Error(err)
+	}
+	if all := must(client.Resolve(ctx, "web")).All(); len(all) != 1 || all[0].Health != oarlock.HealthDraining {
+		t.Errorf("the instances are %+v", all)
+	}
+}
