@@ -7,9 +7,11 @@ import threading
 import unittest
 from collections.abc import Coroutine
 from typing import Any
+from unittest import mock
 
 import oarlock
 import oarlock.aio
+from oarlock._concurrency import Signal
 from oarlock._wire import encode
 
 from .support import TIMEOUT, endpoint
@@ -98,6 +100,14 @@ class AsyncioTest(unittest.IsolatedAsyncioTestCase):
         await self.client.close()
         with self.assertRaises(asyncio.CancelledError):
             await task
+
+    async def test_cancelled_block_does_not_wait_for_a_stuck_release(self) -> None:
+        lock = await self.client.lock(self.name)
+        started = asyncio.get_running_loop().time()
+        with mock.patch.object(lock._grant, "release", Signal), self.assertRaises(TimeoutError):
+            async with asyncio.timeout(0), lock:
+                await asyncio.sleep(TIMEOUT)
+        self.assertLess(asyncio.get_running_loop().time() - started, TIMEOUT)
 
     async def test_own_release_does_not_cancel_the_block(self) -> None:
         async with self.client.lock(self.name) as lock:

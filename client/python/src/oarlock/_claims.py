@@ -422,6 +422,8 @@ class Grant:
         self._claim = claim
         self.state = state
         self.timeout = state.runtime.settings.timeout
+        # The wait for the release after a cancellation or Ctrl-C. The release continues in the background.
+        self.interrupted_timeout = min(self.timeout, 1.0)
         # Whether the program released the lock while it still held it.
         self.was_released = False
 

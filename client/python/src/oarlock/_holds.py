@@ -112,7 +112,7 @@ class Lock(Hold):
         released = self._grant.release()
         loss = self._grant.loss()
         if loss is None:
-            released.wait(self._grant.timeout)
+            released.wait(self._grant.interrupted_timeout if exc_type is KeyboardInterrupt else self._grant.timeout)
         elif exc_type is None:
             raise loss
 

@@ -75,7 +75,9 @@ class Lock(Hold):
         # As in `asyncio.timeout`, a cancellation by somebody else stays a cancellation.
         is_own_cancellation = self._has_cancelled and task is not None and task.uncancel() <= self._cancelling
         if loss is None:
-            if exc_type is not GeneratorExit:
+            if exc_type in (asyncio.CancelledError, KeyboardInterrupt):
+                await wait(released, self._grant.interrupted_timeout)
+            elif exc_type is not GeneratorExit:
                 await wait(released, self._grant.timeout)
         elif exc_type is None or (is_own_cancellation and issubclass(exc_type, asyncio.CancelledError)):
             raise loss
