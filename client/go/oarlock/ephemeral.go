@@ -16,6 +16,8 @@ import (
 type Ephemeral struct {
 	client *Client
 	key    string
+	// instance is nil unless the key is the record of a [Registration].
+	instance *instanceWriter
 	// ctx ends with Close.
 	ctx  context.Context
 	stop context.CancelFunc
@@ -37,6 +39,10 @@ type Ephemeral struct {
 // that exists, such as that of the program's previous run. An earlier Ephemeral of this client for the same key is closed, without
 // a moment in which the key is missing. The context limits only the first write.
 func (c *Client) Ephemeral(ctx context.Context, key string, value []byte) (*Ephemeral, error) {
+	return c.startEphemeral(ctx, key, value, nil)
+}
+
+func (c *Client) startEphemeral(ctx context.Context, key string, value []byte, instance *instanceWriter) (*Ephemeral, error) {
 	// An unreachable cluster gives a better error here than a write that is never answered.
 	limited, cancel := context.WithTimeout(ctx, 2*c.config.Timeout)
 	defer cancel()
@@ -44,6 +50,7 @@ func (c *Client) Ephemeral(ctx context.Context, key string, value []byte) (*Ephe
 		return nil, err
 	}
 	e := &Ephemeral{client: c, key: key, wake: make(chan struct{}, 1), done: make(chan struct{}), value: bytes.Clone(value), version: 1}
+	e.instance = instance
 	e.ctx, e.stop = context.WithCancel(c.ctx)
 	// The cluster cannot tell two of them apart, because they have the same session.
 	c.mu.Lock()
@@ -63,22 +70,19 @@ func (c *Client) Ephemeral(ctx context.Context, key string, value []byte) (*Ephe
 }
 
 // Set replaces the value. After an error, the client keeps trying to write the latest value in the background.
-// Setting the same value again writes nothing.
 func (e *Ephemeral) Set(ctx context.Context, value []byte) error {
 	if e.ctx.Err() != nil {
 		return closedError("the ephemeral key")
 	}
 	e.mu.Lock()
-	if !bytes.Equal(value, e.value) {
-		e.value = bytes.Clone(value)
-		e.version++
-		select {
-		case e.wake <- struct{}{}:
-		default:
-		}
-	}
+	e.value = bytes.Clone(value)
+	e.version++
 	version := e.version
 	e.mu.Unlock()
+	select {
+	case e.wake <- struct{}{}:
+	default:
+	}
 	return e.await(ctx, version).orNil()
 }
 
@@ -141,11 +145,17 @@ func (e *Ephemeral) run(predecessor *Ephemeral) {
 			if len(owners) == 0 || owners[len(owners)-1] != s {
 				owners = append(owners, s)
 			}
-			txn := Txn{Then: []Op{opPutOwned(e.key, value, s.id)}}
-			if isWritten {
-				txn = e.unlessTaken(txn.Then, owners)
+			put := []Op{opPutOwned(e.key, value, s.id)}
+			switch {
+			case !isWritten:
+				if err = e.put(s, Txn{Then: put}); err == nil && e.instance != nil {
+					e.instance.noteWritten(s, value)
+				}
+			case e.instance != nil:
+				err = e.instance.rewrite(e, s, owners, value)
+			default:
+				err = e.put(s, e.unlessTaken(put, owners))
 			}
-			err = e.put(s, txn)
 			if s.ctx.Err() != nil {
 				continue
 			}

@@ -21,3 +21,10 @@ func (c *Client) WaitingCount() int {
 	}
 	return count
 }
+
+// ExpireSession ends the session, first at the cluster.
+func (c *Client) ExpireSession() {
+	s := c.session.Load()
+	s.closeAtCluster()
+	s.end(CauseExpired)
+}

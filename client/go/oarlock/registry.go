@@ -171,7 +171,7 @@ func (c *Client) Register(ctx context.Context, service, instance, address string
 	if err != nil {
 		return nil, err
 	}
-	key, err := c.Ephemeral(ctx, registryPrefix+service+"/"+instance, value)
+	key, err := c.startEphemeral(ctx, registryPrefix+service+"/"+instance, value, new(instanceWriter))
 	if err != nil {
 		return nil, err
 	}
@@ -180,8 +180,8 @@ func (c *Client) Register(ctx context.Context, service, instance, address string
 
 // SetHealth changes the health of the instance, like [Ephemeral.Set]. The reason is for people, and may be empty.
 //
-// Repeating the same health and reason writes nothing, so a periodic check leaves an operator's "oarlock service health" or
-// "oarlock service deregister" in effect. A change replaces what the operator has set.
+// An operator's "oarlock service health" stays in effect if it is worse. After "oarlock service deregister", SetHealth fails with
+// [ErrNotFound], until the program registers again or the client has a new session.
 func (r *Registration) SetHealth(ctx context.Context, health Health, reason string) error {
 	record := r.instance
 	record.Health = health

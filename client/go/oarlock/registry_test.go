@@ -29,16 +29,42 @@ func TestClosingAReplacedRegistrationKeepsTheNewOne(t *testing.T) {
 	wantError(t, err, oarlock.ErrNotFound)
 }
 
-func TestRepeatedHealthKeepsTheOperatorsOverride(t *testing.T) {
+func TestSetHealthRespectsTheOperator(t *testing.T) {
 	endpoint := testcluster.Start(t)
 	client := testcluster.Connect(t, oarlock.Config{Endpoints: []string{endpoint}})
 	ctx := t.Context()
 	registration := must(client.Register(ctx, "web", "one", "192.0.2.1", 1))
-	testcluster.Run(t, endpoint, "service", "health", "web", "one", "draining")
-	if err := registration.SetHealth(ctx, oarlock.HealthPassing, ""); err != nil {
-		t.Error(err)
+	for _, step := range []struct{ operator, own, want oarlock.Health }{
+		{"draining", "passing", "draining"},
+		{"", "critical", "critical"},
+		{"", "warning", "draining"},
+		{"passing", "warning", "warning"},
+		{"", "passing", "passing"},
+	} {
+		if step.operator != "" {
+			testcluster.Run(t, endpoint, "service", "health", "web", "one", string(step.operator))
+		}
+		if err := registration.SetHealth(ctx, step.own, ""); err != nil {
+			t.Error(err)
+		}
+		if all := must(client.Resolve(ctx, "web")).All(); len(all) != 1 || all[0].Health != step.want {
+			t.Errorf("after %+v, the instances are %+v", step, all)
+		}
 	}
-	if all := must(client.Resolve(ctx, "web")).All(); len(all) != 1 || all[0].Health != oarlock.HealthDraining {
-		t.Errorf("the instances are %+v", all)
-	}
+	testcluster.Run(t, endpoint, "service", "deregister", "web", "one")
+	wantError(t, registration.SetHealth(ctx, oarlock.HealthWarning, ""), oarlock.ErrNotFound)
+	_, err := client.Get(ctx, instanceKey)
+	wantError(t, err, oarlock.ErrNotFound)
+}
+
+func TestInstanceIsRegisteredAgainUnderANewSession(t *testing.T) {
+	client := start(t)
+	ctx := t.Context()
+	must(client.Register(ctx, "web", "one", "192.0.2.1", 1))
+	first := must(client.Get(ctx, instanceKey)).Owner
+	client.ExpireSession()
+	testcluster.WaitFor(t, "the new record", func() bool {
+		record, err := client.Get(ctx, instanceKey)
+		return err == nil && record.Owner != first
+	})
 }
