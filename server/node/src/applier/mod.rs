@@ -94,7 +94,7 @@ pub struct Applier {
     were_deadlines_suspended: bool,
     /// Time of the last tick, if a heavy entry was being applied then.
     heavy_entry_tick_us: Option<u64>,
-    /// Users of the connections that have watches, by connection. Connections without an entry are anonymous.
+    /// Callers of the connections that have watches, by connection. Connections without an entry are anonymous.
     watch_callers: BTreeMap<u64, Caller>,
     timed_work: timed_work::TimedWork,
     observer: Option<ApplyObserver>,

@@ -286,7 +286,7 @@ impl Applier {
         let source = MachineReader { machine: &self.machine, view: &self.store };
         let need = RequiredAccess::Watch(spec.keyspace, &spec.range);
         let permitted = self.machine.permits(&self.store, &caller, need);
-        if let Caller::User(_) = caller {
+        if caller != Caller::Anonymous {
             self.watch_callers.insert(origin.conn, caller);
         }
         if let Err(rejection) = permitted

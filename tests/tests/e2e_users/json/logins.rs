@@ -74,6 +74,29 @@ async fn streams_and_keep_alives_ask_for_a_login_when_all_tokens_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_of_other_users_does_not_end_the_stream_of_claims() {
+    let cluster = start_member().await;
+    let member = &cluster.members[0];
+    Operator::of(member).await;
+    let mut app = JsonConnection::logged_in(member, "app").await;
+    let session = open_session(&mut app).await;
+    let mut claims = app.stream("Locks/FollowSession", session.clone()).await;
+    claims.next_with("/result/whole").await;
+
+    Oarlock::new(&cluster.endpoints()).text(&[
+        "--user=root:root",
+        "auth",
+        "add",
+        "colleague",
+        "--no-password",
+    ]);
+    let claim = json!({ "session": session["session"], "request": 1 });
+    let acquire = json!({ "parts": [{ "name": base64("/app/lock"), "kind": {} }], "claim": claim });
+    let acquired = JsonConnection::logged_in(member, "app").await.call("Locks/Acquire", acquire).await;
+    assert_eq!(claims.next_with("/result/claims/0/token").await, acquired["result"]["granted"]["token"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn following_a_session_needs_its_secret_and_its_user() {
     let cluster = start_member().await;
     let member = &cluster.members[0];
