@@ -42,7 +42,12 @@ async def instance_is_registered_again_after_its_session_expired(play: Play) -> 
     await b.sees("instances", instances=["192.0.2.1:81"])
     a.pause()
     await b.sees("instances", instances=[])
-    await b.get("/alive").returns(value=None)
+
+    # In Rust, the key has another session than the registrations, which may expire a moment later.
+    async def has_expired() -> bool:
+        return await play.record("/alive") is None
+
+    await eventually(has_expired, "the end of the ephemeral key")
     a.resume()
     await eventually(lambda: play.record("/alive"), "the ephemeral key")
     await b.sees("instances", instances=["192.0.2.1:81"])

@@ -18,7 +18,7 @@ pub struct DriverConnection {
 }
 
 impl DriverConnection {
-    /// Creates the client, without using the network.
+    /// Creates the client, without waiting for the network.
     pub fn new(call: &DriverCall) -> CallOutcome<Self> {
         let timeout = call.seconds("timeout")?.unwrap_or(TIMEOUT);
         let mut builder = Client::builder().deadline(timeout).discover(call.flag("discover"));
@@ -34,8 +34,14 @@ impl DriverConnection {
         } else if call.has("token_file") {
             builder = builder.credentials(Credentials::token_file(call.text("token_file")?));
         }
+        let client = builder.connect_lazy(call.field::<Vec<String>>("endpoints")?)?;
+        if call.flag("discover") {
+            // Unlike `connect`, `connect_lazy` leaves this to the program.
+            let client = client.clone();
+            tokio::spawn(async move { client.discover().await });
+        }
         Ok(Self {
-            client: builder.connect_lazy(call.field::<Vec<String>>("endpoints")?)?,
+            client,
             session_timeout: call.seconds("session_timeout")?.unwrap_or(TIMEOUT),
             session: Mutex::default(),
             is_closed: watch::Sender::new(false),
