@@ -15,9 +15,6 @@ import (
 	"time"
 )
 
-// goal is the least ratio of Oarlock's operations per second to those of etcd.
-const goal = 2
-
 // A cluster is one side of the comparison.
 type cluster struct {
 	name      string
@@ -55,7 +52,7 @@ func main() {
 		defer pprof.StopCPUProfile()
 	}
 	printTable(measureAll([]*cluster{oarlock, etcd}, *rounds, *length))
-	fmt.Printf("\nMedians of %d rounds of %v, with the least and the greatest. The goal is a ratio of %d.\n", *rounds, *length, goal)
+	fmt.Printf("\nMedians of %d rounds of %v, with the least and the greatest.\n", *rounds, *length)
 	fmt.Println("CPU is processor time per operation, in µs, of the clients and of all three members.")
 }
 
