@@ -17,5 +17,6 @@ USER 65532:65532
 # variables would override a settings file.
 WORKDIR /var/lib/oarlock
 VOLUME /var/lib/oarlock
-EXPOSE 2379 2380
+# Port 2181 is for ZooKeeper clients, and closed without --zookeeper-listen.
+EXPOSE 2181 2379 2380
 ENTRYPOINT ["/usr/local/bin/oarlockd"]

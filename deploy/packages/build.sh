@@ -123,6 +123,7 @@ pack_tarball
 fill $source/Dockerfile >"$new/Dockerfile"
 mkdir "$new/kubernetes"
 for manifest in "$source"/kubernetes/*.yaml; do fill "$manifest" >"$new/kubernetes/${manifest##*/}"; done
+cp -r "$source/kubernetes/zookeeper" "$new/kubernetes/"
 (cd "$new" && find . -type f -printf '%P\n' | sort | xargs sha256sum >"$work/sums" && mv "$work/sums" SHA256SUMS)
 
 # Patterns such as oarlock*.deb must find one version only.

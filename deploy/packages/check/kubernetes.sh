@@ -137,10 +137,20 @@ forgotten_first_start() {
   ok "with first-start.yaml left in place, they wait for the third, and then ask for invitations"
 }
 
+zookeeper_component() {
+  cp -rL dist/kubernetes with-zookeeper
+  sed -i 's/^# components:/components:/' with-zookeeper/kustomization.yaml
+  succeeds kubectl apply --dry-run=server -k with-zookeeper --output yaml
+  says 'zookeeper-listen=0.0.0.0:2181'
+  says 'oarlock-zookeeper: allowed'
+  ok "the API server takes the manifests with ZooKeeper's port"
+}
+
 build_image
 PATH=$servers/kubernetes-1.34/bin:$work/bundle/rootfs/usr/local/bin:$PATH
 start_control_plane
 first_start
+zookeeper_component
 rolling_restart
 lost_volume
 no_second_cluster

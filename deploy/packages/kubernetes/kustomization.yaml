@@ -7,6 +7,8 @@ resources:
   - services.yaml
   - statefulset.yaml
   - policies.yaml
+# Serves ZooKeeper clients, too:
+# components: [zookeeper]
 images:
   # Set newName to the image in your registry.
   - name: oarlock
