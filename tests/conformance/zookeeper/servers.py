@@ -45,6 +45,10 @@ class ServerError(Exception):
     """An ensemble cannot be started or controlled."""
 
 
+# The exceptions of an `Ensemble` whose members do not start or serve.
+ENSEMBLE_ERRORS = (ServerError, WaitTimeout)
+
+
 @dataclass(frozen=True)
 class Settings:
     """Settings of both kinds of server. Containers, TTL znodes and all four-letter words are always enabled."""
@@ -289,8 +293,8 @@ class Ensemble:
         assert self.programs
         settings = self.settings
         founders = {
-            peer.number: Member(self._processes, self.programs, peer.name, self.folder / peer.name, peer.other_port, peer.peer_port)
-            for peer in self.members.values()
+            number: Member(self._processes, self.programs, peer.name, self.folder / peer.name, peer.other_port, peer.peer_port)
+            for number, peer in self.members.items()
         }
         oarlockd = founders[member.number]
         oarlockd.founders = list(founders.values())
@@ -331,7 +335,7 @@ def execute(ensemble: Ensemble, command: str) -> str:
                 actions[action](int(number))
             case _:
                 return f"error unknown command or member: {command.strip()}"
-    except (ServerError, WaitTimeout) as error:
+    except ENSEMBLE_ERRORS as error:
         return f"error {' '.join(str(error).split())}"
     return "ok"
 
@@ -364,7 +368,7 @@ def main() -> None:
             print(json.dumps(ensemble.describe()), flush=True)
             for line in sys.stdin:
                 print(execute(ensemble, line), flush=True)
-    except (ServerError, WaitTimeout) as error:
+    except ENSEMBLE_ERRORS as error:
         sys.exit(f"servers.py: {error}")
 
 
