@@ -1,4 +1,4 @@
-"""The suites of run.py: how each client is built and started.
+"""The suites of run_suites.py: how each client is built and started.
 
 A suite yields `ok NAME` or `FAIL NAME: why` for each check, and finally `1..N` with their number.
 """
