@@ -132,10 +132,11 @@ def run_zkcli(job: Job) -> Iterator[str]:
 
 
 def prepare_java() -> None:
-    """Checks the tools. java/suites.py downloads and compiles at its first run."""
     for tool in ("java", "javac", "mvn"):
         if not shutil.which(tool):
             raise Unavailable(f"{tool} is not installed")
+    # All Java suites and both servers share the same jars and classes.
+    build(sys.executable, "java/suites.py", "curator", "oarlock", "--prepare")
 
 
 def run_java(name: str) -> Callable[[Job], Iterator[str]]:
@@ -147,7 +148,7 @@ def run_java(name: str) -> Callable[[Job], Iterator[str]]:
 
 
 def prepare_differential() -> None:
-    """Fills Go's cache, from which differential/run.py links its programs."""
+    """Fills Go's cache, from which differential/compare.py links its programs."""
     build("go", "build", "-buildvcs=false", "./...", cwd=HERE / "differential")
 
 
@@ -155,7 +156,7 @@ def run_differential(part: str) -> Callable[[Job], Iterator[str]]:
     def run(job: Job) -> Iterator[str]:
         is_quick = job.quick and part == "cases" and job.kind == "oarlock"
         selection = ["--quick"] if is_quick else [part, "--server", job.kind]
-        return output_of([sys.executable, HERE / "differential/run.py", job.programs, *selection], job)
+        return output_of([sys.executable, HERE / "differential/compare.py", job.programs, *selection], job)
 
     return run
 

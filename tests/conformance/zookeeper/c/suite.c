@@ -1,6 +1,6 @@
 /* Checks ZooKeeper's multi-threaded C client against an ensemble, whose addresses are the only argument.
  *
- * Prints `ok NAME` or `FAIL NAME: why` for each check. A line `ensemble COMMAND` asks run.py to control a member; the reply
+ * Prints `ok NAME` or `FAIL NAME: why` for each check. A line `ensemble COMMAND` asks clients.py to control a member; the reply
  * arrives on standard input.
  */
 #define THREADED

@@ -1,6 +1,6 @@
 // Command go checks go-zookeeper against an ensemble, whose addresses are its only argument, joined by commas.
 //
-// It prints `ok NAME` or `FAIL NAME: why` for each check. A line `ensemble COMMAND` asks run.py to control a member; the
+// It prints `ok NAME` or `FAIL NAME: why` for each check. A line `ensemble COMMAND` asks clients.py to control a member; the
 // reply arrives on standard input.
 package main
 
