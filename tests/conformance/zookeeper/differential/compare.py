@@ -3,10 +3,15 @@
 
   cases    requests with known answers, bad frames and faults, on three members of each server
   random   the same random pipelines on both servers; nine tenths go to a single Oarlock member, the rest to three
-  memory   resident memory of an Oarlock member for each connection and each watch
-  control  the random pipelines on two ZooKeeper servers, which tests the comparison itself; runs only if named
+  replay   a few random pipelines on Oarlock, whose answers must have the digests in recorded.txt
+  memory   memory of a single member for each connection and each watch
 
-Needs Go and, except for --quick and memory, Java.
+These parts run only if named:
+
+  record   writes recorded.txt from ZooKeeper's answers
+  control  the random pipelines on two ZooKeeper servers, which tests the comparison itself
+
+Needs Go, and Java for ZooKeeper. Without Go, the run is skipped; with OARLOCK_REQUIRE=all, as in CI, that is a failure.
 """
 
 import argparse
@@ -15,7 +20,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -26,9 +31,18 @@ from servers import ENSEMBLE_ERRORS, KINDS, Ensemble, Settings, execute, exit_on
 
 # deploy/setup.sh installs Go there if the machine has no Go, or an old version.
 GO_FOLDER = Path(os.environ.get("OARLOCK_SERVERS", Path.home() / ".cache/oarlock/servers")) / "go-1.26/bin"
+RECORDING = HERE / "recorded.txt"
 SUPER_LOGIN = f"super:{Settings.super_password}"
 # Seeds of the run on three members begin this far above those of the run on one.
 SEED_DISTANCE = 1_000_000
+
+
+def find_go() -> str | None:
+    """Returns the path of a `go` that is new enough for this module."""
+    go = shutil.which("go", path=f"{GO_FOLDER}{os.pathsep}{os.environ['PATH']}")
+    if go and subprocess.run([go, "list", "-m"], cwd=HERE, capture_output=True, check=False).returncode == 0:
+        return go
+    return None
 
 
 def process_ids(ensemble: Ensemble) -> str:
@@ -84,44 +98,62 @@ class Run:
             if member.process and not member.is_running:
                 self.report(f"FAIL {name}: {member.name} has exited; its log ends with {ensemble.log(number)[-1500:]!r}")
 
+    @property
+    def kinds(self) -> Sequence[str]:
+        return [self.options.server] if self.options.server else KINDS
+
     def cases(self) -> None:
-        for kind in [self.options.server] if self.options.server else KINDS:
+        for kind in self.kinds:
             with Ensemble(kind, self.options.programs, size=3) as ensemble:
                 members = ["-members", ensemble.connect_string, "-pids", process_ids(ensemble)]
                 self.tool("cases", ensemble, "-kind", kind, *members, "-super", SUPER_LOGIN, "-only", self.options.only)
 
-    def compare(self, name: str, kind: str) -> None:
+    def compare(self, name: str, reference: Ensemble, candidate: Ensemble, requests: int, seed: int) -> None:
+        arguments = ["-name", name, "-super", SUPER_LOGIN, "-requests", str(requests), "-seed", str(seed)]
+        self.tool("random", candidate, *arguments, "-reference", reference.connect_string, "-candidate", candidate.connect_string)
+
+    def random(self) -> None:
         on_three = self.options.requests // 10
         with Ensemble("zookeeper") as reference:
             for size, requests, offset in ((1, self.options.requests - on_three, 0), (3, on_three, SEED_DISTANCE)):
-                with Ensemble(kind, self.options.programs, size) as candidate:
-                    arguments = ["-name", f"{name}/ensemble-of-{size}", "-super", SUPER_LOGIN]
-                    arguments += ["-reference", reference.connect_string, "-candidate", candidate.connect_string]
-                    arguments += ["-requests", str(requests), "-seed", str(self.options.seed + offset)]
-                    self.tool("random", candidate, *arguments)
-
-    def random(self) -> None:
-        self.compare("random", "oarlock")
+                with Ensemble("oarlock", self.options.programs, size) as candidate:
+                    self.compare(f"random/ensemble-of-{size}", reference, candidate, requests, self.options.seed + offset)
 
     def control(self) -> None:
-        self.compare("control", "zookeeper")
+        # Single servers, because a ZooKeeper follower that lags turns away a client that reconnects.
+        with Ensemble("zookeeper") as reference, Ensemble("zookeeper") as candidate:
+            self.compare("control", reference, candidate, self.options.requests, self.options.seed)
+
+    def record(self) -> None:
+        with Ensemble("zookeeper") as reference:
+            arguments = ["-name", "record", "-super", SUPER_LOGIN, "-recording", str(RECORDING)]
+            arguments += ["-requests", str(self.options.requests), "-seed", str(self.options.seed)]
+            self.tool("random", reference, *arguments, "-reference", reference.connect_string)
+
+    def replay(self) -> None:
+        with Ensemble("oarlock", self.options.programs) as candidate:
+            arguments = ["-name", "replay", "-super", SUPER_LOGIN, "-recording", str(RECORDING)]
+            self.tool("random", candidate, *arguments, "-candidate", candidate.connect_string)
 
     def memory(self) -> None:
         # Each measurement gets a new member, because a process reuses the memory that an earlier one has freed.
-        for subject in ("connections", "watches"):
-            with Ensemble("oarlock", self.options.programs) as ensemble:
-                self.tool("memory", ensemble, "-member", ensemble.connect_string, "-pid", process_ids(ensemble), subject)
+        for kind in self.kinds:
+            for subject in ("connections", "watches"):
+                with Ensemble(kind, self.options.programs) as ensemble:
+                    member = ["-member", ensemble.connect_string, "-pid", process_ids(ensemble)]
+                    self.tool("memory", ensemble, "-kind", kind, *member, subject)
 
 
-PARTS: dict[str, Callable[[Run], None]] = {"cases": Run.cases, "random": Run.random, "memory": Run.memory, "control": Run.control}
+DEFAULT_PARTS = (Run.cases, Run.replay, Run.random, Run.memory)
+PARTS: dict[str, Callable[[Run], None]] = {part.__name__: part for part in (*DEFAULT_PARTS, Run.record, Run.control)}
 
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("programs", type=Path, metavar="BIN", help="the folder of oarlockd and oarlock")
-    parser.add_argument("parts", nargs="*", metavar="PART", help="default: cases random memory")
-    parser.add_argument("--quick", action="store_true", help="only the cases, on Oarlock")
-    parser.add_argument("--server", choices=KINDS, help="run the cases only on this server")
+    parser.add_argument("parts", nargs="*", metavar="PART", help="default: cases replay random memory")
+    parser.add_argument("--quick", action="store_true", help="only cases and replay, on Oarlock")
+    parser.add_argument("--server", choices=KINDS, help="run cases and memory only on this server")
     parser.add_argument("--only", default="", metavar="TEXT", help="run only the cases whose names contain this text")
     parser.add_argument("--requests", type=int, default=1_000_000, help="number of random requests (default: %(default)s)")
     parser.add_argument("--seed", type=int, default=1, help="seed of the first round of random requests")
@@ -133,8 +165,8 @@ def parse_arguments() -> argparse.Namespace:
         parser.error("--requests must be at least 10")
     if options.quick:
         if options.parts or options.server == "zookeeper":
-            parser.error("--quick runs only the cases, on Oarlock")
-        options.parts = ["cases"]
+            parser.error("--quick runs only cases and replay, on Oarlock")
+        options.parts = ["cases", "replay"]
         options.server = "oarlock"
     options.programs = options.programs.resolve()
     return options
@@ -143,14 +175,15 @@ def parse_arguments() -> argparse.Namespace:
 def main() -> int:
     options = parse_arguments()
     exit_on_signals()
-    go = shutil.which("go", path=f"{GO_FOLDER}{os.pathsep}{os.environ['PATH']}")
+    go = find_go()
     if not go:
-        sys.exit("compare.py: Go is missing; deploy/setup.sh installs it")
+        print("skipped: conformance: the comparison with ZooKeeper: Go is missing; deploy/setup.sh installs it")
+        return int(bool({"all", "conformance"} & set(os.environ.get("OARLOCK_REQUIRE", "").split(","))))
     with tempfile.TemporaryDirectory(prefix="oarlock-differential-") as tools:
         if subprocess.run([go, "build", "-buildvcs=false", "-o", tools, "./..."], cwd=HERE, check=False).returncode != 0:
             return 1
         run = Run(options, Path(tools))
-        for part in options.parts or ["cases", "random", "memory"]:
+        for part in options.parts or [part.__name__ for part in DEFAULT_PARTS]:
             try:
                 PARTS[part](run)
             except ENSEMBLE_ERRORS as error:

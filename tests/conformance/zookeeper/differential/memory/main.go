@@ -1,4 +1,7 @@
-// Command memory measures how much resident memory a new member needs for each idle connection, or for each watch.
+// Command memory measures how much memory a new member needs for each idle connection, or for each watch.
+//
+// For Oarlock, that is resident memory. For ZooKeeper, it is the live objects of the heap: a lower bound, because a
+// JVM's resident memory follows its settings more than its data. Neither includes the kernel's memory for sockets.
 package main
 
 import (
@@ -6,6 +9,9 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"os/exec"
+	"regexp"
+	"strconv"
 	"sync"
 	"time"
 
@@ -18,7 +24,8 @@ const (
 	watchConnections = 100
 	watchesPerFrame  = 1000
 	fewWatches       = 100_000
-	manyWatches      = 1_000_000
+	// The limit of an Oarlock member.
+	manyWatches = 1_000_000
 	// Hash tables double their size, so the cost of an entry varies by up to this factor without growing faster.
 	growthTolerance = 2
 	// The interval of a client with a session timeout of 40 s.
@@ -45,9 +52,26 @@ func (c *client) call(request wire.Request) error {
 type member struct {
 	address string
 	pid     int
+	kind    string
 }
 
-// connect opens sessions. One that is lost later is noticed by the count in residentWith.
+func (m member) usedBytes() (int, error) {
+	if m.kind == "oarlock" {
+		return wire.ResidentBytes(m.pid)
+	}
+	// The histogram is made after a full garbage collection.
+	histogram, err := exec.Command("jcmd", strconv.Itoa(m.pid), "GC.class_histogram").Output()
+	if err != nil {
+		return 0, fmt.Errorf("jcmd: %w", err)
+	}
+	total := regexp.MustCompile(`(?m)^Total +\d+ +(\d+)$`).FindSubmatch(histogram)
+	if total == nil {
+		return 0, fmt.Errorf("jcmd has printed no total: %.200q", histogram)
+	}
+	return strconv.Atoi(string(total[1]))
+}
+
+// connect opens sessions. One that is lost later is noticed by the count in usedWith.
 func (m member) connect(count int) ([]*client, error) {
 	const concurrency = 50
 	clients := make([]*client, count)
@@ -79,10 +103,10 @@ func (m member) connect(count int) ([]*client, error) {
 	return clients, nil
 }
 
-// residentWith waits, and returns the resident memory if the metric of mntr has at least the expected value.
-func (m member) residentWith(metric string, expected int, wait time.Duration) (int, error) {
+// usedWith waits, and returns the used memory if the metric of mntr has at least the expected value.
+func (m member) usedWith(metric string, expected int, wait time.Duration) (int, error) {
 	time.Sleep(wait)
-	size, err := wire.ResidentBytes(m.pid)
+	size, err := m.usedBytes()
 	if err != nil {
 		return 0, err
 	}
@@ -97,14 +121,14 @@ func (m member) measureConnections() error {
 	if _, err := m.connect(1); err != nil {
 		return err
 	}
-	before, err := m.residentWith("zk_num_alive_connections", 1, 2*time.Second)
+	before, err := m.usedWith("zk_num_alive_connections", 1, 2*time.Second)
 	if err != nil {
 		return err
 	}
 	if _, err := m.connect(idleConnections); err != nil {
 		return err
 	}
-	after, err := m.residentWith("zk_num_alive_connections", idleConnections+1, 2*pingInterval)
+	after, err := m.usedWith("zk_num_alive_connections", idleConnections+1, 2*pingInterval)
 	if err != nil {
 		return err
 	}
@@ -117,7 +141,7 @@ func (m member) measureWatches() error {
 	if err != nil {
 		return err
 	}
-	before, err := m.residentWith("zk_num_alive_connections", watchConnections, 2*time.Second)
+	before, err := m.usedWith("zk_num_alive_connections", watchConnections, 2*time.Second)
 	if err != nil {
 		return err
 	}
@@ -134,7 +158,7 @@ func (m member) measureWatches() error {
 				return fmt.Errorf("at %d watches: %w", watches, err)
 			}
 		}
-		after, err := m.residentWith("zk_watch_count", watches, 5*time.Second)
+		after, err := m.usedWith("zk_watch_count", watches, 5*time.Second)
 		if err != nil {
 			return err
 		}
@@ -143,7 +167,28 @@ func (m member) measureWatches() error {
 	if bytesEach[1] > growthTolerance*bytesEach[0] {
 		return errors.New("memory grows faster than the number of watches")
 	}
+	if m.kind == "oarlock" {
+		return m.checkWatchLimit(clients[0], clients[1])
+	}
 	return nil
+}
+
+// checkWatchLimit requires that a watch above the limit ends only its own connection, which makes room for other ones.
+func (m member) checkWatchLimit(greedy, other *client) error {
+	oneMore := wire.Watch(wire.OpGetData, "/")
+	if err := greedy.call(oneMore); !wire.IsClosed(err) {
+		return fmt.Errorf("a watch above the limit has not closed its connection: %v", err)
+	}
+	expected := manyWatches - manyWatches/watchConnections
+	for deadline := time.Now().Add(wire.Timeout); ; time.Sleep(100 * time.Millisecond) {
+		actual, err := wire.Metric(m.address, "zk_watch_count")
+		if err == nil && actual == expected {
+			return other.call(oneMore)
+		}
+		if time.Now().After(deadline) {
+			return fmt.Errorf("%d watches are left instead of %d: %v", actual, expected, err)
+		}
+	}
 }
 
 // printGrowth prints a result, and returns the bytes for each item.
@@ -157,15 +202,16 @@ func main() {
 	var m member
 	flag.StringVar(&m.address, "member", "", "address of the member")
 	flag.IntVar(&m.pid, "pid", 0, "its process id")
+	flag.StringVar(&m.kind, "kind", "oarlock", "oarlock or zookeeper")
 	flag.Parse()
 	measure := map[string]func() error{"connections": m.measureConnections, "watches": m.measureWatches}[flag.Arg(0)]
 	if measure == nil || m.address == "" || m.pid == 0 {
-		fmt.Fprintln(os.Stderr, "usage: memory -member HOST:PORT -pid PID connections|watches")
+		fmt.Fprintln(os.Stderr, "usage: memory [-kind KIND] -member HOST:PORT -pid PID connections|watches")
 		os.Exit(2)
 	}
 	if err := measure(); err != nil {
-		fmt.Printf("FAIL memory/%s: %v\n", flag.Arg(0), err)
+		fmt.Printf("FAIL %s/memory/%s: %v\n", m.kind, flag.Arg(0), err)
 		os.Exit(1)
 	}
-	fmt.Printf("ok memory/%s\n", flag.Arg(0))
+	fmt.Printf("ok %s/memory/%s\n", m.kind, flag.Arg(0))
 }

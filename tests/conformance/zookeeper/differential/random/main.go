@@ -4,6 +4,7 @@
 package main
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"maps"
@@ -16,6 +17,9 @@ import (
 const (
 	stepsPerRound = 500
 	shrinkTime    = 20 * time.Second
+	// Number of differing rounds after which a run ends.
+	maxDifferences   = 20
+	progressRequests = 50_000
 )
 
 // superLogin is "user:password" of the super user on both ensembles.
@@ -117,24 +121,24 @@ func (c comparison) printCounts() (events int) {
 	return events
 }
 
-func main() {
-	reference := flag.String("reference", "", "addresses of the reference ensemble, joined by commas")
-	candidate := flag.String("candidate", "", "addresses of the ensemble under test; it loses all its znodes, as does the reference")
-	flag.StringVar(&superLogin, "super", "", "user:password of the super user")
-	firstSeed := flag.Uint64("seed", 1, "seed of the first round")
-	requests := flag.Int("requests", 1_000_000, "number of requests")
-	maxDifferences := flag.Int("max-differences", 20, "number of differing rounds after which the run ends")
-	name := flag.String("name", "random", "name of the check")
-	flag.Parse()
-	if *reference == "" || *candidate == "" || superLogin == "" {
-		flag.Usage()
-		os.Exit(2)
+// countRequests returns the number of steps that are not reconnects.
+func countRequests(steps []step) (count int) {
+	for _, step := range steps {
+		if step.request.Op != opReconnect && step.request.Op != opReplaceConnection {
+			count++
+		}
 	}
-	c := comparison{strings.Split(*reference, ","), strings.Split(*candidate, ","), map[string]int{}}
+	return count
+}
+
+// runRounds compares rounds until they have this many requests together, or too many of them differ.
+func (c comparison) runRounds(firstSeed uint64, requests int) error {
+	fmt.Printf("# %d requests from seed %d on\n", requests, firstSeed)
 	reported := map[string]bool{}
 	sent := 0
 	differing := 0
-	for seed := *firstSeed; sent < *requests && differing < *maxDifferences; seed++ {
+	seed := firstSeed
+	for ; sent < requests && differing < maxDifferences; seed++ {
 		steps := generate(seed, stepsPerRound)
 		lines, found := c.run(steps)
 		if found == nil {
@@ -149,19 +153,45 @@ func main() {
 			}
 		}
 		before := sent
-		for _, step := range steps {
-			if step.request.Op != opReconnect && step.request.Op != opReplaceConnection {
-				sent++
-			}
-		}
-		if sent/100_000 > before/100_000 {
-			fmt.Printf("# %d requests up to seed %d, %d rounds differ\n", sent, seed, differing)
+		sent += countRequests(steps)
+		if sent/progressRequests > before/progressRequests {
+			fmt.Printf("# %d requests so far, %d rounds differ\n", sent, differing)
 		}
 	}
 	events := c.printCounts()
 	if differing > 0 {
-		fmt.Printf("FAIL %s: %d rounds differ within %d requests\n", *name, differing, sent)
+		return fmt.Errorf("%d rounds differ within %d requests", differing, sent)
+	}
+	fmt.Printf("# %d requests and %d events are equal, with the seeds %d to %d\n", sent, events, firstSeed, seed-1)
+	return nil
+}
+
+func main() {
+	reference := flag.String("reference", "", "addresses of the reference ensemble, joined by commas")
+	candidate := flag.String("candidate", "", "addresses of the ensemble under test; it loses all its znodes, as does the reference")
+	recording := flag.String("recording", "", "file of digests; written from -reference alone, or checked on -candidate alone")
+	flag.StringVar(&superLogin, "super", "", "user:password of the super user")
+	firstSeed := flag.Uint64("seed", 1, "seed of the first round")
+	requests := flag.Int("requests", 1_000_000, "number of requests")
+	name := flag.String("name", "random", "name of the check")
+	flag.Parse()
+	c := comparison{strings.Split(*reference, ","), strings.Split(*candidate, ","), map[string]int{}}
+	var err error
+	switch {
+	case superLogin == "":
+		err = errors.New("-super is missing")
+	case *reference != "" && *candidate != "" && *recording == "":
+		err = c.runRounds(*firstSeed, *requests)
+	case *reference != "" && *candidate == "" && *recording != "":
+		err = record(*recording, c.reference, *firstSeed, *requests)
+	case *reference == "" && *candidate != "" && *recording != "":
+		err = replay(*recording, c.candidate)
+	default:
+		err = errors.New("give two of -reference, -candidate and -recording")
+	}
+	if err != nil {
+		fmt.Printf("FAIL %s: %v\n", *name, err)
 		os.Exit(1)
 	}
-	fmt.Printf("# %d requests and %d events are equal\nok %s\n", sent, events, *name)
+	fmt.Println("ok", *name)
 }
