@@ -5,7 +5,7 @@
 #   --quick-tests  make test          --lint      make lint, licenses    --packages        make packages
 #   --tests        make test-all      --findings  make findings          --check-packages  make check-packages
 #   --pgo          make fast          --console   make console           --old-glibc       make release
-#   --fuzz         make fuzz          --clients   make test-clients
+#   --fuzz         make fuzz          --clients   make test-clients      --conformance     make conformance
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -60,6 +60,13 @@ if [ "${1:-}" = --check-packages ]; then
 fi
 if [ "${1:-}" = --clients ]; then
   need "python3 -c 'import ensurepip'" python3-venv # for gevent
+fi
+if [ "${1:-}" = --tests ] || [ "${1:-}" = --conformance ]; then
+  need "ls /usr/include/zookeeper/zookeeper.h && ls /usr/lib/*/libzookeeper_mt.so" libzookeeper-mt-dev # ZooKeeper's C client
+fi
+if [ "${1:-}" = --conformance ]; then
+  need "command -v openssl" openssl # certificates for ZooKeeper's clients
+  need "python3 -c 'import ensurepip'" python3-venv # for the clients in Python
 fi
 if [ "${1:-}" = --findings ]; then
   need "python3 -c 'import ensurepip'" python3-venv # for Grafana's library of types
@@ -159,8 +166,8 @@ if [ "${1:-}" = --tests ]; then
   newer mysql-server 8.4 bin/mysqld
   newer rabbitmq-server 4.2 bin/rabbitmq-server
 fi
-if [ "${1:-}" = --tests ] || [ "${1:-}" = --clients ] || [ "${1:-}" = --lint ]; then
-  # For etcd's clients and Oarlock's. A Go that is installed is used if it is new enough.
+if [ "${1:-}" = --tests ] || [ "${1:-}" = --clients ] || [ "${1:-}" = --lint ] || [ "${1:-}" = --conformance ]; then
+  # For the clients of etcd, ZooKeeper and Oarlock. A Go that is installed is used if it is new enough.
   (cd tests/conformance/go && GOTOOLCHAIN=local go list -m >/dev/null 2>&1) || newer go 1.26 bin/go
 fi
 if [ "${1:-}" = --tests ] || [ "${1:-}" = --clients ]; then
