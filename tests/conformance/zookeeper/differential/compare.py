@@ -56,8 +56,8 @@ def answer(ensemble: Ensemble, command: str) -> str:
             text = ensemble.log(int(number))
         case ["doctor"]:
             assert ensemble.programs
-            server = f"127.0.0.1:{ensemble.members[1].other_port}"
-            doctor: list[str | Path] = [ensemble.programs / "oarlock", "--server", server, "doctor", "--output", "json"]
+            endpoint = f"http://127.0.0.1:{ensemble.members[1].other_port}"
+            doctor: list[str | Path] = [ensemble.programs / "oarlock", "--endpoints", endpoint, "doctor", "--output", "json"]
             text = subprocess.run(doctor, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False).stdout
         case _:
             return execute(ensemble, command)

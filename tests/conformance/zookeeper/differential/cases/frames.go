@@ -205,14 +205,15 @@ func neverReadsReplies(t *T) {
 	t.require(t.exists(t.attach(1, conn.Session), path), "the session is lost")
 }
 
-// The writer causes 200 MiB of events for 20 clients, which either get them all or lose their connections.
+// The writer causes 600 MiB of events for 60 clients, which either get them all or lose their connections. A member
+// keeps up to 256 MiB of unread output.
 func neverReadsEvents(t *T) {
 	const batches, batchSize = 10, 256
 	writer := t.open(0, longTimeout)
 	path := t.root + "/" + strings.Repeat("x", 4000)
 	t.must(writer, wire.Create(path, "", wire.Ephemeral))
 	var watcher *wire.Conn
-	for range 20 {
+	for range 60 {
 		watcher = t.open(0, longTimeout)
 		t.must(watcher, wire.Request{Op: wire.OpAddWatch, Path: path, Mode: wire.PersistentWatch})
 	}
@@ -220,7 +221,7 @@ func neverReadsEvents(t *T) {
 	for range batches {
 		t.must(writer, wire.Multi(slices.Repeat([]wire.Request{wire.SetData(path, "")}, batchSize)...))
 	}
-	t.expectLimitedMemory(writer, before, 160)
+	t.expectLimitedMemory(writer, before, 400)
 	reply, err := watcher.Call(wire.Read(wire.OpExists, path))
 	if !wire.IsClosed(err) {
 		t.noError(err)

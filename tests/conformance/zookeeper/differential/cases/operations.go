@@ -44,6 +44,7 @@ func builtInZnodes(t *T) {
 	t.equal("aversion of the config", config.Stat.Aversion, int32(-1))
 	t.equal("descendants of the root", t.must(conn, wire.Read(wire.OpCountChildren, "/")).Number, int32(3))
 	t.expectError(conn, wire.SetData("/zookeeper/config", "a"), wire.ErrNoAuth)
+	t.expectError(conn, wire.Create("/zookeeper/config/a", "", wire.Persistent), wire.ErrNoAuth)
 	t.must(conn, closeSession)
 }
 
@@ -52,6 +53,7 @@ func configIsEmptyAndReadOnly(t *T) {
 	conn := t.attach(0, wire.Session{TimeoutMs: 10_000})
 	t.must(conn, wire.Login(t.superLogin))
 	t.expectError(conn, wire.SetData("/zookeeper/config", "server.1=a"), wire.ErrNoAuth)
+	t.expectError(conn, wire.Create("/zookeeper/config/a", "", wire.Persistent), wire.ErrNoAuth)
 	t.equal("data", t.must(conn, wire.Read(wire.OpGetData, "/zookeeper/config")).Data, []byte{})
 	t.must(conn, closeSession)
 }
@@ -206,10 +208,13 @@ func longChildList(t *T) {
 	slices.Sort(reply.Names)
 	t.require(slices.Equal(reply.Names, names), "the list has %d names, and differs from the %d children", len(reply.Names), len(names))
 	if t.isOarlock {
-		t.eventually("doctor reports znode-reply-large with the path", func() bool {
+		var report string
+		for range 10 {
+			if report = t.control("doctor"); strings.Contains(report, "znode-reply-large") && strings.Contains(report, t.root) {
+				return
+			}
 			time.Sleep(time.Second)
-			report := t.control("doctor")
-			return strings.Contains(report, "znode-reply-large") && strings.Contains(report, t.root)
-		})
+		}
+		t.fail("doctor does not report znode-reply-large with the path: %s", report)
 	}
 }

@@ -127,7 +127,12 @@ func watchesAreFreed(t *T) {
 		conn = t.attach(0, conn.Session)
 		recursive := wire.Request{Op: wire.OpAddWatch, Path: t.root + "/a", Mode: wire.RecursiveWatch}
 		t.must(conn, wire.Watch(wire.OpGetData, t.root), wire.Watch(wire.OpGetChildren, t.root), recursive, recursive)
-		t.expectMetric("zk_watch_count", 3)
+		if t.isOarlock {
+			// Oarlock counts all watches of a connection on one path as one.
+			t.expectMetric("zk_watch_count", 2)
+		} else {
+			t.expectMetric("zk_watch_count", 3)
+		}
 		end()
 		t.expectMetric("zk_watch_count", 0)
 	}

@@ -136,7 +136,8 @@ func (g *generator) parent() string {
 		}
 	}
 	if g.percent(g.oddPercent) {
-		return pick(g, builtIn[1:]...)
+		// Unlike ZooKeeper, Oarlock does not let the super user write below /zookeeper/config.
+		return pick(g, "/zookeeper", "/zookeeper/quota")
 	}
 	return pick(g, "", "", "", "/a")
 }
