@@ -235,7 +235,7 @@ func (call *call) attempt(ctx context.Context, l *link, token *loginToken, timeo
 	}
 	failure := conn.Invoke(token.attach(ctx), call.method, call.request, call.response, grpc.Trailer(&result.trailer), grpc.Peer(&result.peer))
 	if failure == nil {
-		l.noteAnswer()
+		l.noteSuccess()
 		return nil
 	}
 	if deadline, _ := ctx.Deadline(); !time.Now().Before(deadline) {

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
 )
@@ -115,11 +114,41 @@ func TestOwnSiteIsTriedFirst(t *testing.T) {
 		var tried []string
 		for range members.count() {
 			next := members.bestLocked()
-			next.failedAt = time.Now()
+			members.noteFailureLocked(next, false)
 			tried = append(tried, next.hostPort)
 		}
 		if !slices.Equal(tried, want) {
 			t.Errorf("with %s, the order is %v, want %v", given, tried, want)
 		}
+	}
+}
+
+func TestLastMemberThatAnsweredIsPreferred(t *testing.T) {
+	members, err := newMemberSet(&Config{Endpoints: []string{"cut-off:1", "a:1", "b:1"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer members.close()
+	for i, step := range []struct {
+		member  string
+		answers bool
+	}{
+		// In a busy cluster, each member answers for a while, and then too slowly.
+		{"cut-off:1", false}, {"a:1", true}, {"b:1", true}, {"a:1", true}, {"b:1", true},
+		// During an outage, all get their turn.
+		{"a:1", false}, {"cut-off:1", false}, {"b:1", false}, {"a:1", false}, {"cut-off:1", false},
+	} {
+		l, failure := members.use()
+		if failure != nil {
+			t.Fatal(failure)
+		}
+		if l.member.hostPort != step.member {
+			t.Fatalf("choice %d is %s, want %s", i, l.member.hostPort, step.member)
+		}
+		if step.answers {
+			l.noteSuccess()
+		}
+		members.fail(l)
+		members.done(l)
 	}
 }

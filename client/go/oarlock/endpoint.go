@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 	"unicode"
 )
 
@@ -28,8 +27,11 @@ func (a endpointAddress) String() string {
 // endpoint is an address with the client's knowledge of it. The mutex of the memberSet protects all but the address.
 type endpoint struct {
 	endpointAddress
-	failedAt time.Time
-	remote   bool // the member belongs to another site
+	// failure is the number of the client's latest failure at this member, and zero if there was none. failureAfterSuccess is
+	// that of the latest one before which the member had answered well.
+	failure             uint64
+	failureAfterSuccess uint64
+	remote              bool // the member belongs to another site
 }
 
 // parseEndpoints returns the addresses in the texts, without duplicates. A text may be a whole list.

@@ -32,6 +32,8 @@ type link struct {
 	// silentSince is the start, in Unix nanoseconds, of the first attempt that its caller gave up since the member last
 	// answered; otherwise zero.
 	silentSince atomic.Int64
+	// hasSucceeded is true once a call on this link has succeeded.
+	hasSucceeded atomic.Bool
 }
 
 func newLink(config *Config, member *endpoint) (*link, error) {
@@ -86,6 +88,13 @@ func (l *link) close() {
 	l.retire()
 	l.calls.Close()
 	l.control.Close()
+}
+
+func (l *link) noteSuccess() {
+	l.noteAnswer()
+	if !l.hasSucceeded.Load() {
+		l.hasSucceeded.Store(true)
+	}
 }
 
 func (l *link) noteAnswer() {

@@ -1,16 +1,13 @@
 package oarlock
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
 )
-
-// avoidFailedFor is the time for which a member that has failed is used only if all others have failed, too.
-const avoidFailedFor = 5 * time.Second
 
 // memberSet has the known members, and the link to the one in use. Calls take its mutex only during a failover.
 type memberSet struct {
@@ -25,6 +22,9 @@ type memberSet struct {
 	links       map[*link]struct{} // the current link, and earlier ones that still carry calls
 	callsClosed bool
 	closed      bool
+	// failures counts the failures at all members; failuresBeforeSuccess those before the last successful call.
+	failures              uint64
+	failuresBeforeSuccess uint64
 }
 
 func newMemberSet(config *Config) (*memberSet, error) {
@@ -85,7 +85,7 @@ func (m *memberSet) openLocked(member *endpoint) (*link, *Error) {
 	l, err := newLink(m.config, member)
 	if err != nil {
 		// The TLS files may be half replaced.
-		member.failedAt = time.Now()
+		m.noteFailureLocked(member, false)
 		return nil, newError(ErrNotProposed, "%v", err)
 	}
 	if m.callsClosed {
@@ -95,24 +95,32 @@ func (m *memberSet) openLocked(member *endpoint) (*link, *Error) {
 	return l, nil
 }
 
-// bestLocked returns the member to use next: one of the own site that has not failed recently, or else such a member of
-// another site. Among equals it is the one whose failure is longest ago.
+// bestLocked returns the member to use next. Those that have failed since the last successful call come last, in rotation. Of
+// the others it takes one of the own site: one that has never failed, or else the last that has answered well. In plain
+// rotation, a busy cluster would send the client back to a member that is cut off at every other slow response.
 func (m *memberSet) bestLocked() *endpoint {
-	rank := func(member *endpoint) int {
-		switch {
-		case time.Since(member.failedAt) < avoidFailedFor:
-			return 2
-		case member.remote:
-			return 1
-		}
-		return 0
-	}
 	return slices.MinFunc(m.endpoints, func(a, b *endpoint) int {
-		if order := rank(a) - rank(b); order != 0 {
-			return order
+		switch {
+		case max(a.failure, b.failure) > m.failuresBeforeSuccess:
+			return cmp.Compare(a.failure, b.failure)
+		case a.remote && !b.remote:
+			return 1
+		case b.remote && !a.remote:
+			return -1
+		case a.failure == 0 || b.failure == 0:
+			return cmp.Compare(a.failure, b.failure)
 		}
-		return a.failedAt.Compare(b.failedAt)
+		return cmp.Compare(b.failureAfterSuccess, a.failureAfterSuccess)
 	})
+}
+
+func (m *memberSet) noteFailureLocked(member *endpoint, hadSucceeded bool) {
+	m.failures++
+	member.failure = m.failures
+	if hadSucceeded {
+		member.failureAfterSuccess = m.failures
+		m.failuresBeforeSuccess = m.failures - 1
+	}
 }
 
 // fail stops using a link, and reports whether it was still in use. So many calls that fail together cause one failover.
@@ -120,7 +128,7 @@ func (m *memberSet) fail(l *link) bool {
 	m.mu.Lock()
 	wasInUse := m.current.CompareAndSwap(l, nil)
 	if wasInUse {
-		l.member.failedAt = time.Now()
+		m.noteFailureLocked(l.member, l.hasSucceeded.Load())
 	}
 	m.mu.Unlock()
 	if wasInUse {
