@@ -88,13 +88,10 @@ func (s *session) followClaims() {
 			return
 		}
 		s.mu.Lock()
-		isFirst := s.claims.failure == nil
 		s.claims.failure = err
 		s.wakeClaimsLocked()
 		s.mu.Unlock()
-		if isFirst {
-			s.client.log().Warn("oarlock: cannot follow the session's locks", "session", s.id, "error", err.Message)
-		}
+		s.client.warnOfRetry("oarlock: cannot follow the session's locks", "session", s.id, "error", err.Message)
 		s.client.sleep(s.ctx, retryPause)
 	}
 }
@@ -264,15 +261,11 @@ func (s *session) release(c *claim) *Error {
 }
 
 func (s *session) removeInBackground(c *claim) {
-	hasWarned := false
 	for err := s.remove(c); err != nil; err = s.remove(c) {
 		if err.temporary() {
 			continue
 		}
-		if !hasWarned {
-			hasWarned = true
-			s.client.log().Warn("oarlock: cannot release a lock; trying again", "name", string(c.name), "error", err.Message)
-		}
+		s.client.warnOfRetry("oarlock: cannot release a lock; trying again", "name", string(c.name), "error", err.Message)
 		s.client.sleep(s.ctx, retryPause)
 	}
 }

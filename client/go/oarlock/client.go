@@ -16,6 +16,8 @@ type Client struct {
 	login   *login // nil without credentials
 	logTime logClock
 
+	retryLog retryLog
+
 	// ctx ends when Close begins. transportCtx ends when Close has ended the session, which may need a login.
 	ctx             context.Context
 	cancel          context.CancelFunc

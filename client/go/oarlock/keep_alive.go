@@ -20,7 +20,6 @@ type keepAliveResult struct {
 func (s *session) keepAlive() {
 	results := make(chan keepAliveResult)
 	var roundTrip time.Duration // of the last success
-	isRefused := false
 	for s.ctx.Err() == nil {
 		sent := bootTime()
 		l, err := s.client.members.use()
@@ -34,7 +33,6 @@ func (s *session) keepAlive() {
 			return
 		}
 		if result.err == nil {
-			isRefused = false
 			roundTrip = result.took
 			s.sleepUntil(result.sent + s.timeout/3)
 			continue
@@ -43,9 +41,8 @@ func (s *session) keepAlive() {
 		case result.err == errKeepAliveAgain:
 		case result.err.temporary() && l != nil:
 			s.client.failOver(l, result.err)
-		case !isRefused:
-			isRefused = true
-			s.client.log().Warn("oarlock: cannot keep the session alive", "session", s.id, "error", result.err.Message)
+		default:
+			s.client.warnOfRetry("oarlock: cannot keep the session alive", "session", s.id, "error", result.err.Message)
 		}
 		s.sleepUntil(bootTime() + s.timeout/20)
 	}

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -111,6 +112,11 @@ func TestStreamsOutlastAnOutdatedPasswordFile(t *testing.T) {
 	testcluster.WaitFor(t, "four paused streams", func() bool { return log.count("paused until the login works") >= 4 })
 	leave()
 	testcluster.WaitFor(t, "a refused leave", func() bool { return log.count("cannot leave the pool") > 0 })
+	// Each stream tries again after a second.
+	time.Sleep(3 * time.Second)
+	if count := log.count("paused until the login works"); count != 4 {
+		t.Errorf("four paused streams have logged %d warnings", count)
+	}
 	if err := os.Rename(newFile, oldFile); err != nil {
 		t.Fatal(err)
 	}

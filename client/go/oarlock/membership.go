@@ -134,15 +134,13 @@ func (m *membership) join(s *session) *Error {
 // leave tries until the instance has left or its session has ended. Until then, the pool gives it shards that nobody serves.
 func (m *membership) leave(s *session) {
 	request := &pb.LeavePoolRequest{Pool: []byte(m.pool), Instance: []byte(m.instance), Session: s.id, Options: new(pb.WriteOptions)}
-	for isFirst := true; ; isFirst = false {
+	for {
 		err := m.client.writeUntilSettled(s.ctx, pb.Pools_Leave_FullMethodName, request, request.Options, new(pb.PoolResponse))
 		if err == nil || s.ctx.Err() != nil || s.endIfGone(nil, err) || err.details.GetPool() != nil {
 			// The pool refuses only an instance that is no longer its member.
 			return
 		}
-		if isFirst {
-			m.log().Warn("oarlock: cannot leave the pool; trying again", "error", err.Message)
-		}
+		m.client.warnOfRetry("oarlock: cannot leave the pool; trying again", "pool", m.pool, "instance", m.instance, "error", err.Message)
 		m.client.sleep(s.ctx, retryPause)
 	}
 }

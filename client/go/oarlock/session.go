@@ -88,7 +88,7 @@ func (c *Client) awaitSession(ctx context.Context) (*session, *Error) {
 		case !err.temporary():
 			return nil, err
 		}
-		c.log().Warn("oarlock: cannot open a session; trying again", "error", err.Message)
+		c.warnOfRetry("oarlock: cannot open a session; trying again", "error", err.Message)
 		last = err
 	}
 }

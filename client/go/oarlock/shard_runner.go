@@ -207,7 +207,7 @@ func (r *shardRunner) mustRepeat(ctx context.Context, s *session, err *Error) bo
 
 func (r *shardRunner) pauseAfter(ctx context.Context, message string, err error) {
 	if ctx.Err() == nil {
-		r.log().Warn(message, "shard", r.name, "error", err)
+		r.client.warnOfRetry(message, "pool", r.pool, "instance", r.instance, "shard", r.name, "error", err)
 		r.client.sleep(ctx, retryPause)
 	}
 }

@@ -42,13 +42,15 @@ func (s stream[T]) follow(ctx context.Context, c *Client) *Error {
 	var retries retryState
 	var last *Error
 	hasWorked := false
-	hasWarned := false
 	handle := s.handle
 	s.handle = func(message *T) *Error {
+		// The refusal of a watch is a message, too.
+		if err := handle(message); err != nil {
+			return err
+		}
 		hasWorked = true
-		hasWarned = false
 		last = nil
-		return handle(message)
+		return nil
 	}
 	for {
 		if err := c.interruption(ctx, last); err != nil {
@@ -83,10 +85,7 @@ func (s stream[T]) follow(ctx context.Context, c *Client) *Error {
 		if !hasWorked || !last.loginFailed || c.config.PasswordFile == "" && c.config.TokenFile == "" {
 			return last
 		}
-		if !hasWarned {
-			hasWarned = true
-			c.log().Warn("oarlock: a stream is paused until the login works again", "method", s.method, "error", last.Message)
-		}
+		c.warnOfRetry("oarlock: a stream is paused until the login works again", "method", s.method, "error", last.Message)
 		c.sleep(ctx, retryPause)
 	}
 }

@@ -99,7 +99,7 @@ func (c *Client) writeUntilSettled(ctx context.Context, method string, request p
 		if err == nil || !err.temporary() {
 			return err
 		}
-		c.log().Warn("oarlock: repeating a write", "method", method, "error", err.Message)
+		c.warnOfRetry("oarlock: repeating a write", "method", method, "error", err.Message)
 		c.sleep(ctx, retryPause)
 	}
 }
