@@ -2,6 +2,7 @@ package oarlock
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -32,6 +33,7 @@ type Ephemeral struct {
 	version uint64 // counts the values
 	tried   uint64 // the latest version whose write has an outcome
 	failure *Error // that outcome, and in the end that of the deletion
+	endedBy *Error // the reason, if somebody else has ended the registration
 	changed signal
 }
 
@@ -72,7 +74,7 @@ func (c *Client) startEphemeral(ctx context.Context, key string, value []byte, i
 // Set replaces the value. After an error, the client keeps trying to write the latest value in the background.
 func (e *Ephemeral) Set(ctx context.Context, value []byte) error {
 	if e.ctx.Err() != nil {
-		return closedError("the ephemeral key")
+		return e.endError(closedError("the ephemeral key"))
 	}
 	e.mu.Lock()
 	e.value = bytes.Clone(value)
@@ -119,9 +121,25 @@ func (e *Ephemeral) await(ctx context.Context, version uint64) *Error {
 		case <-ctx.Done():
 			return e.client.interruption(ctx, nil).asUnknown()
 		case <-e.ctx.Done():
-			return closedError("the ephemeral key").asUnknown()
+			return e.endError(closedError("the ephemeral key").asUnknown())
 		}
 	}
+}
+
+// end stops all writes for good, because of what somebody else has done to the key.
+func (e *Ephemeral) end(reason *Error) {
+	e.mu.Lock()
+	e.endedBy = reason
+	e.mu.Unlock()
+	e.stop()
+	e.client.log().Warn("oarlock: a registration has ended", "reason", reason.Message)
+}
+
+// endError returns the reason that was given to end, or else closed.
+func (e *Ephemeral) endError(closed *Error) *Error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return cmp.Or(e.endedBy, closed)
 }
 
 // run makes all writes of the key, one after another, so that none can overtake a later one.
@@ -148,11 +166,13 @@ func (e *Ephemeral) run(predecessor *Ephemeral) {
 			put := []Op{opPutOwned(e.key, value, s.id)}
 			switch {
 			case !isWritten:
-				if err = e.put(s, Txn{Then: put}); err == nil && e.instance != nil {
-					e.instance.noteWritten(s, value)
+				var response *pb.TxnResponse
+				if response, err = e.execute(s, Txn{Then: put}); err == nil && e.instance != nil {
+					e.instance.noteWritten(e, s, value, response.GetHeader().GetRevision())
 				}
+				isWritten = err == nil
 			case e.instance != nil:
-				err = e.instance.rewrite(e, s, owners, value)
+				err = e.instance.rewrite(e, s, value)
 			default:
 				err = e.put(s, e.unlessTaken(put, owners))
 			}
@@ -171,15 +191,30 @@ func (e *Ephemeral) run(predecessor *Ephemeral) {
 			c.sleep(e.ctx, retryPause)
 			continue
 		}
-		isWritten = true
 		owners = []*session{s}
+		e.awaitWork(s)
+	}
+	e.finish(owners)
+}
+
+// awaitWork waits until the key may need another write, or the Ephemeral ends.
+func (e *Ephemeral) awaitWork(s *session) {
+	var changes <-chan recordChange
+	if e.instance != nil {
+		changes = e.instance.changes
+	}
+	for {
 		select {
+		case change := <-changes:
+			if !e.instance.apply(e, change) {
+				continue
+			}
 		case <-e.wake:
 		case <-s.ctx.Done():
 		case <-e.ctx.Done():
 		}
+		return
 	}
-	e.finish(owners)
 }
 
 // finish deletes the key, unless a successor takes it over.
@@ -208,13 +243,13 @@ func (e *Ephemeral) finish(owners []*session) {
 
 func (e *Ephemeral) report(version uint64, err *Error) {
 	e.mu.Lock()
-	isNewFailure := err != nil && e.failure == nil && e.tried == version
+	isBackgroundFailure := err != nil && e.tried == version
 	e.tried = version
 	e.failure = err
 	e.changed.notify()
 	e.mu.Unlock()
-	if isNewFailure {
-		e.client.log().Warn("oarlock: cannot write an ephemeral key again", "key", e.key, "error", err.Message)
+	if isBackgroundFailure {
+		e.client.warnOfRetry("oarlock: cannot write an ephemeral key again", "key", e.key, "error", err.Message)
 	}
 }
 
@@ -228,10 +263,11 @@ func (e *Ephemeral) unlessTaken(put []Op, owners []*session) Txn {
 }
 
 func (e *Ephemeral) put(s *session, txn Txn) *Error {
-	result, err := e.execute(s, txn)
+	response, err := e.execute(s, txn)
 	if err != nil {
 		return err
 	}
+	result := response.GetResult()
 	for !result.GetSucceeded() {
 		if len(result.GetResults()) == 0 {
 			return rejection(pb.ErrorCode_KEY_EXISTS.String(), "somebody else has written the key %q", e.key)
@@ -254,10 +290,10 @@ func (e *Ephemeral) delete(owners []*session) *Error {
 	return err
 }
 
-func (e *Ephemeral) execute(s *session, txn Txn) (*pb.TxnResult, *Error) {
+func (e *Ephemeral) execute(s *session, txn Txn) (*pb.TxnResponse, *Error) {
 	request := &pb.TxnRequest{Txn: txn.encode(), Options: new(pb.WriteOptions)}
 	response := new(pb.TxnResponse)
 	err := e.client.writeUntilSettled(s.ctx, pb.Kv_Txn_FullMethodName, request, request.Options, response)
 	s.endIfGone(response.GetHeader(), err)
-	return response.GetResult(), err
+	return response, err
 }

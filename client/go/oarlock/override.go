@@ -2,67 +2,222 @@ package oarlock
 
 import (
 	"bytes"
+	"cmp"
+	"context"
 	"encoding/json"
-	"errors"
 	"slices"
+	"time"
 
 	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
 )
 
+// catchUpTimeout is the time for which a write waits for the watch to report a change. It outlasts a silent member.
+const catchUpTimeout = 2 * heartbeatSilence
+
 var healthsBestFirst = []Health{HealthPassing, HealthWarning, HealthDraining, HealthCritical}
 
-// instanceWriter writes the record of a registered instance without undoing what an operator has done to it. Only the goroutine
-// of its Ephemeral uses it.
+// recordChange is a new state of an instance's key. The record is empty if the key is absent.
+type recordChange struct {
+	revision uint64
+	record   KeyValue
+	// deletion is the event that has removed the key. It is nil if the key was only found missing, as after a compaction.
+	deletion *pb.WatchEvent
+}
+
+// ownedValue is the content of a write.
+type ownedValue struct {
+	owner uint64
+	value string
+}
+
+// instanceWriter writes the record of a registered instance without undoing what an operator has done to it. It watches the
+// key, and writes only on the condition that it has seen the latest change. Only the goroutine of its Ephemeral uses it.
 type instanceWriter struct {
-	// writtenUnder is the session of the last successful write.
-	writtenUnder *session
-	// sent has the value of that write, and those of later attempts. Any other value comes from an operator.
-	sent map[string]bool
+	changes   chan recordChange
+	stopWatch context.CancelFunc
+	// known is the state of the key at the revision seen.
+	known KeyValue
+	seen  uint64
+	// unconfirmed has the writes since then that may have succeeded without a response.
+	unconfirmed map[ownedValue]bool
+	// missingOwner is the session that owned the key before it was found missing for an unknown reason; otherwise zero.
+	missingOwner uint64
 	// override is the operator's latest record. Only its health and reason count.
 	override Instance
 }
 
-// noteWritten records that the key has the value, and belongs to the session.
-func (w *instanceWriter) noteWritten(s *session, value []byte) {
-	w.writtenUnder = s
-	w.sent = map[string]bool{string(value): true}
+// startWatch watches the key after the revision seen, and ends an earlier watch.
+func (w *instanceWriter) startWatch(e *Ephemeral) {
+	if w.stopWatch != nil {
+		w.stopWatch()
+	}
+	var ctx context.Context
+	ctx, w.stopWatch = context.WithCancel(e.ctx)
+	changes := make(chan recordChange)
+	w.changes = changes
+	after := w.seen
+	e.client.spawn(func() { e.client.watchRecord(ctx, e.key, after, changes) })
 }
 
-// rewrite makes every write but the first. owners has the client's sessions to which the key may belong.
-func (w *instanceWriter) rewrite(e *Ephemeral, s *session, owners []*session, own []byte) *Error {
-	for {
-		current, err := e.client.Get(e.ctx, e.key)
-		var failure *Error
-		isMissing := errors.Is(err, ErrNotFound)
-		switch {
-		case isMissing && s == w.writtenUnder:
-			return rejection(codeNotFound, "%q is gone: an operator has deregistered it, or the session has just expired", e.key)
-		case isMissing:
-			// The instance registers again, which ends an override.
-			w.override = Instance{}
-		case errors.As(err, &failure):
-			return failure
-		case !slices.ContainsFunc(owners, func(owner *session) bool { return owner.id == current.Owner }):
-			return rejection(pb.ErrorCode_KEY_EXISTS.String(), "somebody else has written the key %q", e.key)
-		case !w.sent[string(current.Value)]:
-			w.override, _ = decodeInstance("", current.Value)
-		}
-		value := w.lower(own)
-		if current.Owner == s.id && bytes.Equal(current.Value, value) {
-			w.noteWritten(s, value)
-			return nil
-		}
-		w.sent[string(value)] = true
-		unchanged := ModRevisionIs(e.key, Equal, current.ModRevision)
-		result, failure := e.execute(s, Txn{If: []Condition{unchanged}, Then: []Op{opPutOwned(e.key, value, s.id)}})
-		if failure != nil {
-			return failure
-		}
-		if result.GetSucceeded() {
-			w.noteWritten(s, value)
-			return nil
+// noteWritten records a successful write.
+func (w *instanceWriter) noteWritten(e *Ephemeral, s *session, value []byte, revision uint64) {
+	// A cluster that was founded anew has lower revisions.
+	needsWatch := w.seen == 0 || revision <= w.seen
+	w.known = KeyValue{Value: value, Owner: s.id, ModRevision: revision}
+	w.seen = revision
+	w.unconfirmed = map[ownedValue]bool{}
+	if needsWatch {
+		w.startWatch(e)
+	}
+}
+
+// watchRecord sends the changes of a key after a revision to the channel, until the context ends.
+func (c *Client) watchRecord(ctx context.Context, key string, after uint64, changes chan<- recordChange) {
+	send := func(change recordChange) {
+		after = change.revision
+		select {
+		case changes <- change:
+		case <-ctx.Done():
 		}
 	}
+	var resync KeyValue
+	handle := func(frame *pb.WatchFrame) bool {
+		if frame.GetCreated() != nil {
+			resync = KeyValue{}
+		}
+		for _, event := range frame.GetEvents().GetEvents() {
+			change := recordChange{revision: event.GetRecord().GetModRevision()}
+			if event.GetKind() == pb.WatchEvent_DELETE {
+				change.deletion = event
+			} else {
+				change.record = decodeKeyValue(event.GetRecord())
+			}
+			send(change)
+		}
+		for _, record := range frame.GetResync().GetRecords() {
+			resync = decodeKeyValue(record)
+		}
+		if frame.GetResync().GetLast() {
+			send(recordChange{revision: frame.GetResync().GetRevision(), record: resync})
+			resync = KeyValue{}
+		}
+		return true
+	}
+	for {
+		create := &pb.WatchCreate{Range: singleKey(key), StartRevision: after + 1, Resync: true}
+		err := c.watchFrames(ctx, create, handle)
+		if c.interruption(ctx, nil) != nil {
+			return
+		}
+		c.warnOfRetry("oarlock: cannot watch the record of an instance; trying again", "key", key, "error", err.Message)
+		c.sleep(ctx, retryPause)
+	}
+}
+
+// apply takes a change in, and reports whether it is new. It ends the Ephemeral if the instance is deregistered or replaced.
+func (w *instanceWriter) apply(e *Ephemeral, change recordChange) bool {
+	if change.revision <= w.seen {
+		return false
+	}
+	record := change.record
+	switch {
+	case change.deletion != nil && change.deletion.GetCause() == pb.WatchEvent_REQUEST:
+		e.end(deregisteredError(e.key))
+	case change.deletion == nil && record.ModRevision == 0:
+		// The history has a gap, so the next write must find out why the key is missing.
+		w.missingOwner = cmp.Or(w.known.Owner, w.missingOwner)
+	case record.ModRevision <= w.seen:
+		// The key has ended with its session, or a resync shows an old record: a failover may have lost later writes.
+	case w.unconfirmed[ownedValue{record.Owner, string(record.Value)}]:
+		// The client's own write has succeeded after all.
+	case record.Owner == w.known.Owner && record.Owner != 0:
+		// An operator's change keeps the owner.
+		w.override, _ = decodeInstance("", record.Value)
+	default:
+		e.end(rejection(pb.ErrorCode_KEY_EXISTS.String(), "somebody else has registered %q", e.key))
+	}
+	if record.ModRevision != w.known.ModRevision {
+		clear(w.unconfirmed)
+	}
+	w.known = record
+	w.seen = change.revision
+	return true
+}
+
+// rewrite makes every write but the first.
+func (w *instanceWriter) rewrite(e *Ephemeral, s *session, own []byte) *Error {
+	for {
+		if w.missingOwner == s.id {
+			return w.endIfSessionLives(e, s)
+		}
+		value := w.lower(own)
+		txn := Txn{If: []Condition{ModRevisionIs(e.key, Equal, w.known.ModRevision)}}
+		// An unchanged record causes no event; the transaction then only confirms what is known.
+		isChange := w.known.Owner != s.id || !sameInstance(w.known.Value, value)
+		if isChange {
+			txn.Then = []Op{opPutOwned(e.key, value, s.id)}
+		}
+		response, err := e.execute(s, txn)
+		switch {
+		case err != nil:
+			if isChange {
+				w.unconfirmed[ownedValue{s.id, string(value)}] = true
+			}
+			return err
+		case response.GetResult().GetSucceeded():
+			if isChange {
+				w.noteWritten(e, s, value, response.GetHeader().GetRevision())
+			}
+			return nil
+		}
+		if err := w.catchUp(e); err != nil {
+			return err
+		}
+	}
+}
+
+// endIfSessionLives ends the Ephemeral if the session has outlived its key, which only a deregistration explains. It never
+// returns nil.
+func (w *instanceWriter) endIfSessionLives(e *Ephemeral, s *session) *Error {
+	response := new(pb.KeepAliveResponse)
+	err := e.client.read(s.ctx, pb.Sessions_KeepAlive_FullMethodName, &pb.KeepAliveRequest{Session: s.id}, nil, response)
+	if s.endIfGone(response.GetHeader(), err) || response.GetValidForMs() == 0 {
+		return cmp.Or(err, newError(ErrNotProposed, "the cluster has not confirmed the session"))
+	}
+	reason := deregisteredError(e.key)
+	e.end(reason)
+	return reason
+}
+
+func deregisteredError(key string) *Error {
+	return rejection(codeNotFound, "an operator has deregistered %q", key)
+}
+
+// catchUp takes in a change that has made a write fail.
+func (w *instanceWriter) catchUp(e *Ephemeral) *Error {
+	select {
+	case change := <-w.changes:
+		w.apply(e, change)
+	case <-time.After(catchUpTimeout):
+		// The change is not in the history that the watch follows, for example because the cluster was founded anew.
+		request := &pb.RangeRequest{Range: singleKey(e.key), Options: new(pb.ReadOptions)}
+		response := new(pb.RangeResponse)
+		if err := e.client.read(e.ctx, pb.Kv_Range_FullMethodName, request, request.Options, response); err != nil {
+			return err
+		}
+		change := recordChange{revision: response.GetHeader().GetRevision()}
+		for _, record := range response.GetRecords() {
+			change.record = decodeKeyValue(record)
+		}
+		if change.revision <= w.seen {
+			w.known = KeyValue{}
+			w.seen = 0
+		}
+		w.apply(e, change)
+		w.startWatch(e)
+	case <-e.ctx.Done():
+	}
+	return e.client.interruption(e.ctx, nil)
 }
 
 // lower returns the instance's own record, with the operator's health if that is worse.
@@ -76,4 +231,11 @@ func (w *instanceWriter) lower(own []byte) []byte {
 	// Encoding cannot fail for a record that was just decoded.
 	lowered, _ := json.Marshal(record)
 	return lowered
+}
+
+// sameInstance reports whether a stored record, which another program may have encoded, equals one that this client has.
+func sameInstance(stored, own []byte) bool {
+	record, _ := decodeInstance("", stored)
+	encoded, _ := json.Marshal(record)
+	return bytes.Equal(encoded, own)
 }

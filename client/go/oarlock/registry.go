@@ -148,7 +148,8 @@ func WithHealth(health Health) RegisterOption {
 	return registerOption(func(i *Instance) { i.Health = health })
 }
 
-// Registration is an instance in the service registry. Its record is an [Ephemeral] key. It is safe for concurrent use.
+// Registration is an instance in the service registry. Its record is an [Ephemeral] key, which the client also watches for an
+// operator's changes. It is safe for concurrent use.
 type Registration struct {
 	key      *Ephemeral
 	instance Instance
@@ -180,8 +181,9 @@ func (c *Client) Register(ctx context.Context, service, instance, address string
 
 // SetHealth changes the health of the instance, like [Ephemeral.Set]. The reason is for people, and may be empty.
 //
-// An operator's "oarlock service health" stays in effect if it is worse. After "oarlock service deregister", SetHealth fails with
-// [ErrNotFound], until the program registers again or the client has a new session.
+// An operator's "oarlock service health" stays in effect if it is worse, also under a new session. After "oarlock service
+// deregister", the registration has ended, and SetHealth fails with [ErrNotFound]. It fails with [ErrRejected] once another process
+// has registered the same instance.
 func (r *Registration) SetHealth(ctx context.Context, health Health, reason string) error {
 	record := r.instance
 	record.Health = health
