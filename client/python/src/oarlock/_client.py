@@ -7,10 +7,11 @@ from typing import Self
 from . import _claims, _kv
 from ._base import BaseClient
 from ._claims import LockRequest, LockSpec
-from ._ephemeral import EphemeralKey, InstanceKey
+from ._ephemeral import EphemeralKey
 from ._errors import Cancelled
 from ._handles import Cache, Ephemeral, Membership, Observation, Registration, Resolver, Routes, Watch
 from ._holds import Lock, Shard, ThreadRunner
+from ._instance_key import InstanceKey
 from ._kv import WriteOptions
 from ._pool import PoolMember, create_pool
 from ._registry import Health, Instance, encode_instance, instance_key, parse_health

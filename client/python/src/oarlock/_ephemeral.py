@@ -1,15 +1,12 @@
 """Keys that belong to the client's session, and are written again under the next one."""
 
-import dataclasses
 import os
 
 from . import _kv
 from ._concurrency import Outcome, Signal, logger, retry_pause
-from ._errors import Error, NotProposed, Rejected, Unknown, closed_error, is_temporary
-from ._registry import Health, Instance, encode_instance, parse_instance
+from ._errors import Error, Rejected, Unknown, closed_error, is_temporary
 from ._runtime import Runtime
 from ._session import ERROR_PAUSE, SESSION_NOT_FOUND, Session
-from ._types import Record
 from ._wire import Data, Json, encode, get_int, key_range, to_bytes
 
 
@@ -29,9 +26,6 @@ class EphemeralKey:
         # The session of the last attempt, and all sessions that may own the key because of this object.
         self._session: Session | None = None
         self._owners: set[int] = set()
-        # The session of the last successful write, and the values that the key may have because of this object.
-        self._written_under: Session | None = None
-        self._sent_values: set[bytes] = set()
         # The reason why no more values are written.
         self._end: Error | None = None
         self._must_delete = False
@@ -160,40 +154,45 @@ class EphemeralKey:
             self._session = session
             self._owners.add(session.id)
             session.ended.subscribe(self._schedule)
-        txn: Json = {}
         if self._has_started:
+            if not self._rewrite(session, value):
+                return
+        else:
             # The first write replaces an earlier run of the program. Later ones never replace a successor.
-            current = _kv.get(runtime.transport.call(), self.key)
-            if current and current.owner not in self._owners:
-                logger.warning("somebody else has taken over %r", self.key)
-                with runtime.mutex:
-                    self._stop(self._taken_over())
-                return
-            merged = self._merge(session, current, value)
-            if isinstance(merged, Error):
-                with runtime.mutex:
-                    self._stop(merged)
-                return
-            value = merged
-            txn["compare"] = [
-                {"range": key_range(self.key), "mod_revision": str(current.mod_revision if current else 0)}
-            ]
-        txn["then"] = [{"put": {"key": encode(self.key), "value": encode(value), "owner": str(session.id)}}]
-        self._sent_values.add(value)
-        response = session.write_until_decided("Kv/Txn", {"txn": txn}, self._failed)
+            response = session.write_until_decided("Kv/Txn", {"txn": {"then": self._put(session, value)}}, self._failed)
+            self._note_written(session, value, get_int(response["header"], "revision"))
         with runtime.mutex:
-            if not response.get("result", {}).get("succeeded"):
-                self._is_due = True
-                return
             self._has_started = True
             self._owners = {session.id}
-            self._sent_values = {value}
-            self._written_under = session
             self._answer(waiters, None)
 
-    def _merge(self, session: Session, current: Record | None, value: bytes) -> bytes | Error:
-        """Returns the value that replaces the current record, or the reason why no more values are written."""
-        return value
+    def _note_written(self, session: Session, value: bytes, revision: int) -> None:
+        """Tells a subclass of a successful write."""
+
+    def _rewrite(self, session: Session, value: bytes) -> bool:
+        """Makes every write but the first. Returns false if the key has changed meanwhile, or is lost."""
+        current = _kv.get(self._runtime.transport.call(), self.key)
+        if current and current.owner not in self._owners:
+            self._give_up(self._taken_over())
+            return False
+        if self._if_unchanged(session, current.mod_revision if current else 0, self._put(session, value)) is None:
+            self._is_due = True
+            return False
+        return True
+
+    def _put(self, session: Session, value: bytes) -> list[Json]:
+        return [{"put": {"key": encode(self.key), "value": encode(value), "owner": str(session.id)}}]
+
+    def _if_unchanged(self, session: Session, mod_revision: int, operations: list[Json]) -> int | None:
+        """Executes the operations if the key still has that revision. Returns the new revision, or else None."""
+        txn = {"compare": [{"range": key_range(self.key), "mod_revision": str(mod_revision)}], "then": operations}
+        response = session.write_until_decided("Kv/Txn", {"txn": txn}, self._failed)
+        return get_int(response["header"], "revision") if response.get("result", {}).get("succeeded") else None
+
+    def _give_up(self, reason: Error) -> None:
+        logger.warning("%s", reason)
+        with self._runtime.mutex:
+            self._stop(reason)
 
     def _delete(self) -> None:
         if not self._must_delete:
@@ -215,39 +214,3 @@ class EphemeralKey:
                             raise
                         return
                     self._runtime.closed.wait(retry_pause())
-
-
-class InstanceKey(EphemeralKey):
-    """The key of a registered instance. Its writes respect an operator's override of the health, or deregistration."""
-
-    # The record as an operator has written it. Only its health counts.
-    _override: Instance | None = None
-
-    def _merge(self, session: Session, current: Record | None, value: bytes) -> bytes | Error:
-        if current is None:
-            if session is self._written_under:
-                self._confirm(session)
-                return Rejected(f"an operator has deregistered {self.key!r}", "KEY_NOT_FOUND")
-            # The instance registers again, which ends an override.
-            self._override = None
-        elif current.value not in self._sent_values:
-            self._override = parse_instance(current)
-        own = parse_instance(Record(self.key, value))
-        assert own, "a registration writes only valid instances"
-        override = self._override
-        best_first = list(Health)
-        if override is None or best_first.index(override.health) <= best_first.index(own.health):
-            return value
-        lowered = dataclasses.replace(own, health=override.health, health_reason=override.health_reason)
-        return encode_instance(lowered)
-
-    def _confirm(self, session: Session) -> None:
-        """Raises if the key may be missing because its session has expired, or because of a failover."""
-        try:
-            response = self._runtime.transport.call().repeatable("Sessions/KeepAlive", {"session": str(session.id)})
-        except Error as error:
-            session.check_error(error)
-            raise
-        session.check_cluster(response)
-        if session.ended.is_set or not get_int(response, "valid_for_ms"):
-            raise NotProposed("the cluster has not confirmed the session", "UNAVAILABLE")

@@ -168,8 +168,8 @@ class Registration(_OwnedKey):
     def set_health(self, health: Health | str, reason: str = "") -> None:
         """Changes the health, for example to ``"draining"`` before a shutdown.
 
-        An operator's override stays in force if it is worse. Raises like `Ephemeral.set`, and `Rejected` if an operator
-        has deregistered the instance.
+        An operator's override stays in force if it is worse, also under a new session. Raises like `Ephemeral.set`, and
+        `Rejected` once an operator has deregistered the instance, which ends the registration.
         """
         instance = dataclasses.replace(self._instance, health=parse_health(health), health_reason=reason)
         self._write(encode_instance(instance))

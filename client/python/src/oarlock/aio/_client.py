@@ -7,7 +7,8 @@ from .. import _claims, _kv
 from .._base import BaseClient
 from .._claims import LockRequest, LockSpec
 from .._concurrency import Outcome, start_thread
-from .._ephemeral import EphemeralKey, InstanceKey
+from .._ephemeral import EphemeralKey
+from .._instance_key import InstanceKey
 from .._kv import WriteOptions
 from .._pool import PoolMember, create_pool
 from .._registry import Health, Instance, encode_instance, instance_key, parse_health
