@@ -63,7 +63,7 @@ func (v *view) Changed() <-chan struct{} {
 }
 
 // Err returns nil while the copy follows the cluster, also during an outage. Otherwise it returns the reason why the copy has
-// stopped: [ErrClosed], or a refusal by the cluster. The last content stays readable.
+// stopped for good: [ErrClosed], or a refusal by the cluster, such as a revoked permission. The last content stays readable.
 func (v *view) Err() error {
 	v.mu.RLock()
 	defer v.mu.RUnlock()

@@ -149,3 +149,34 @@ async def locks_and_watches_survive_rotated_tokens(play: Play) -> None:
         await actor.check("first").returns()
         await actor.release("first").returns()
         await waiter.returns()
+
+
+@scenario(Installation, Sharing.OWN_CLUSTER, is_slow=True)
+async def revoked_permission_ends_watches_and_views_with_an_error(play: Play) -> None:
+    app = await play.actor("app")
+    start = await play.put("/start", "")
+    await app.call("cache", "cache", prefix="/state").returns()
+    await app.call("watch", "changes", prefix="/state", after=start).returns()
+    await app.call("resolve", "resolver", service=play.service).returns()
+    await app.call("create_pool", name="/pool", slots=1).returns()
+    await app.call("routes", "routes", pool="/pool").returns()
+    await play.put("/state", "1")
+    await app.next("changes").returns(events=[["/state", "1"]])
+    await app.sees("cache", records=[["/state", "1"]])
+    await play.together("revokes a role", lambda: play.cluster.oarlock("auth", "revoke-role", "app", "application"))
+    await app.next("changes").fails(DENIED)
+
+    async def until_stopped(view: str) -> None:
+        async def has_stopped() -> bool:
+            return (await app.call("read", view=view, shard="0").answer()).get("error") in DENIED
+
+        await eventually(has_stopped, f"the error of the {view}")
+
+    # Rust's views keep trying instead.
+    if play.driver != "rust":
+        for view in ("cache", "resolver", "routes"):
+            await until_stopped(view)
+    await play.together("grants the role", lambda: play.cluster.oarlock("auth", "grant-role", "app", "application"))
+    await play.put("/state", "2")
+    await app.call("cache", "new", prefix="/state").returns()
+    await app.sees("new", records=[["/state", "2"]])
