@@ -109,11 +109,14 @@ test-optimized: test-programs #t the quick tests, with the optimized server
 
 GO_CLIENT_TESTS := ./client/go/internal/test.sh
 PYTHON_CLIENT_TESTS := python3 -B -m unittest discover -s client/python/tests -t client/python
+ZOOKEEPER_SUITES := ./tests/conformance/zookeeper/run_suites.py
 test-rest: setup-tests test-programs
 	-./tests/conformance/run.sh --prepare --quick $(TEST_PROGRAMS)
+	-$(ZOOKEEPER_SUITES) --prepare --quick $(TEST_PROGRAMS)
 	$(DEV_BIN)/run-tests rest $(TARGET)/dev-tests.json $(TARGET)/optimized-tests.json \
 	  --also "cargo test $(DEV_FLAGS) --workspace --doc" \
 	  --also "./tests/conformance/run.sh --quick $(TEST_PROGRAMS)" \
+	  --also "$(ZOOKEEPER_SUITES) --quick $(TEST_PROGRAMS)" \
 	  --also "./tests/clients/run.py $(TEST_PROGRAMS)" \
 	  --also "$(GO_CLIENT_TESTS)" \
 	  --also "$(PYTHON_CLIENT_TESTS)" \
@@ -187,7 +190,7 @@ release: #r the same as `make packages`, but compiled for speed and for glibc 2.
 # Each part runs even if an earlier one fails.
 nightly: export OARLOCK_REQUIRE = all
 nightly: #t what CI has no time for, in twelve hours: docs/internals/testing.md says what runs when
-	@failed=; for part in check-clone check-packages test-all test-optimized conformance console findings offline recovery fuzz "soak MINUTES=270" "long-faults MINUTES=30" "atomic MINUTES=60" "services MINUTES=60" soak-clients soak-workers "controls MINUTES=30"; do \
+	@failed=; for part in check-clone check-packages test-all test-optimized conformance console findings offline recovery fuzz "soak MINUTES=270" "long-faults MINUTES=30" zookeeper-faults "atomic MINUTES=60" "services MINUTES=60" soak-clients soak-workers "controls MINUTES=30"; do \
 	  $(MAKE) $$part || failed+=" make $$part;"; \
 	done; [ -z "$$failed" ] || { echo "failed:$$failed"; exit 1; }
 
@@ -201,9 +204,15 @@ keep: setup-optimized #r store what this release stores, for the tests of all la
 	$(BUILD) --bins
 	./tests/kept/keep.sh $(BIN) tests/kept/$$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 
-conformance: setup #t other people's etcd clients, on real etcd and on Oarlock
+conformance: setup #t other people's clients of etcd and ZooKeeper, on these servers and on Oarlock
+	@./deploy/setup.sh --conformance
 	$(BUILD) $(SERVED) --bin conformance-etcd-client
-	./tests/conformance/run.sh $(BIN)
+	failed=0; ./tests/conformance/run.sh $(BIN) || failed=1; $(ZOOKEEPER_SUITES) $(BIN) && exit $$failed
+
+conformance-zookeeper: setup #t only ZooKeeper's clients; or some: make conformance-zookeeper ONLY="leader-kills --server oarlock"
+	@./deploy/setup.sh --conformance
+	$(BUILD) $(SERVED)
+	$(ZOOKEEPER_SUITES) $(BIN) $(ONLY)
 
 previous: #r build the previous release's oarlockd, for tests beside its members, and print its path
 	@$(MAKE) -s setup-optimized >&2
@@ -225,10 +234,11 @@ crates: #r the client library and the schemas as crates, for programs that have 
 doc: setup #o the API documentation
 	cargo doc $(CARGO_FLAGS) --workspace --no-deps
 
-sim: setup #t two thousand fresh seeds of the simulator, and a thousand with several sites
+sim: setup #t two thousand fresh seeds of the simulator, and a thousand each with several sites and ZooKeeper's clients
 	$(BUILD) --bin sim
 	base=$$(date +%s); $(BIN)/sim --seeds $$base..$$((base + 2000)) --jobs 2 --keep-going
 	base=$$(date +%s); $(BIN)/sim --only sites --seeds $$base..$$((base + 1000)) --jobs 2 --keep-going
+	base=$$(date +%s); $(BIN)/sim --only zookeeper --seeds $$base..$$((base + 1000)) --jobs 2 --keep-going
 
 # Compiles the crates that have planted bugs, and what depends on them, once more. Hardly optimised, that takes a third of
 # the time, and the simulator is fast enough.
@@ -267,6 +277,14 @@ long-faults: setup-tests #t partitions and pauses that last longer than writes a
 	$(BIN)/oarlock-jepsen tour --total $(or $(MINUTES),10)m --time 100s --clients 30 --pace 200ms --store $(STORE) \
 	  --workloads library-counter,library-register,once,lock,pool \
 	  --nemesis isolate-follower-20s,isolate-leader-20s,pause-follower-20s,kill-and-pause-20s
+
+# The second tour has only faults that outlast every session timeout.
+zookeeper-faults: setup-tests #t ZooKeeper's clients on Oarlock under faults: make zookeeper-faults MINUTES=30
+	$(BUILD) $(SERVED) --bin oarlock-jepsen
+	tour="$(BIN)/oarlock-jepsen tour --server oarlock --api zookeeper --store $(STORE)"; \
+	$$tour --total $$((40 * $(or $(MINUTES),30)))s --nemesis swarm; worst=$$?; \
+	$$tour --total $$((20 * $(or $(MINUTES),30)))s --time 100s \
+	  --nemesis isolate-follower-20s,isolate-leader-20s,pause-follower-20s,kill-and-pause-20s && exit $$worst
 
 # Without databases nothing would be tested.
 atomic: export OARLOCK_REQUIRE_DATABASES = 1

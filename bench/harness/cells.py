@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 
 ETCD = "Through etcd's API"
 ZOOKEEPER = "ZooKeeper's protocol, and Oarlock's own"
+ZOOKEEPER_PORT = "Through ZooKeeper's protocol"
 NATIVE = "Oarlock's session streams, many operations in flight"
 LOCKS = "Locks"
 
@@ -14,6 +15,8 @@ class Side:
 
     api: str
     arguments: tuple
+    # Parent of the keys that `fill` creates. Two cells with the same server, API and clients need different ones.
+    parent: str = "made"
 
     def run(self, bench, cluster, args, number):
         return bench.run(cluster, [*self.arguments, "--api", self.api, *self.times(args, number)])
@@ -23,7 +26,7 @@ class Side:
         if self.arguments[0] == "fill":
             clients = self.arguments[self.arguments.index("--clients") + 1]
             keys = int(args.seconds * (500 if clients == 1 else 6000))
-            return ["--keys", keys, "--prefix", f"/made/{clients}/{number}/"]
+            return ["--keys", keys, "--prefix", f"/{self.parent}/{clients}/{number}/"]
         if self.arguments[0] == "watchers":
             return ["--seconds", args.seconds, "--prefix", f"/watched/{number}/"]
         return ["--seconds", args.seconds, "--warm-up", args.warm_up]
@@ -60,11 +63,17 @@ def through_etcd(name, title, arguments, clients, quick=True):
 
 
 def beside_zookeeper(name, title, arguments, clients, quick=True):
-    """Compares ZooKeeper with Oarlock's own API, one operation at a time, as Oarlock does not speak ZooKeeper's
-    protocol."""
+    """Compares ZooKeeper with Oarlock's own API, one operation at a time."""
     words = (*arguments, "--clients", clients)
     sides = {"zookeeper": Side("zookeeper", words), "oarlock": Side("native", words)}
     return Cell(f"{name}/{clients}", ZOOKEEPER, title, clients, sides, quick)
+
+
+def through_zookeeper(name: str, title: str, arguments: tuple[str, ...], clients: int) -> Cell:
+    """Compares ZooKeeper with Oarlock's port for ZooKeeper's clients. Both get the same requests."""
+    side = Side("zookeeper", (*arguments, "--clients", clients), parent=name)
+    sides = {"zookeeper": side, "oarlock": side}
+    return Cell(f"{name}/{clients}", ZOOKEEPER_PORT, title, clients, sides, quick=False)
 
 
 def streams(name, title, kind, clients, in_flight):
@@ -106,6 +115,9 @@ ALL = [
     *(beside_zookeeper("create", "create; put of a new key", ("fill",), count, count == 64) for count in (1, 64, 256)),
     *(beside_zookeeper("get-data", "getData; serializable get", ("get", *LOCAL), count) for count in (1, 64, 256)),
     beside_zookeeper("sync-get", "sync and getData; linearizable get", ("get",), 64, False),
+    *(through_zookeeper("znode-set", "setData", ("put",), count) for count in (64, 256)),
+    *(through_zookeeper("znode-create", "create", ("fill",), count) for count in (64, 256)),
+    *(through_zookeeper("znode-get", "getData", ("get", *LOCAL), count) for count in (64, 256)),
     *(streams("stream-put", "put", "put", *size) for size in STREAMS),
     *(streams("stream-get", "get, linearizable", "get", *size) for size in STREAMS),
     *(locking(count, locks, False) for count, locks in ((1, 1), (64, 64), (4, 1), (64, 1))),

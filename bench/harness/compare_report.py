@@ -65,7 +65,7 @@ def goals_part(figures):
             "## The goals",
             f"{reached} of {measured} measured goals are reached.",
             rows,
-            "Oarlock does not speak ZooKeeper's protocol. Beside ZooKeeper it is asked one by one through its own API,"
+            "For the goals beside ZooKeeper, Oarlock is asked one by one through its own API,"
             " by the same number of clients. CPU and memory are sums over the three servers. How cost grows with keys,"
             " watchers and sessions is in [scale.md](scale.md).",
         ]

@@ -32,7 +32,8 @@ class Bench:
         """Starts a run in the background; `finish` returns its report. The usage of the servers is measured, unless one
         of them is to end meanwhile."""
         accounts = ["--pids", cluster.pids()] if accounted else []
-        endpoints = ["--endpoints", cluster.endpoints(), "--output", "json"]
+        api = arguments[arguments.index("--api") + 1] if "--api" in arguments else "native"
+        endpoints = ["--endpoints", cluster.endpoints(api), "--output", "json"]
         if shown := cluster.certificates:
             endpoints += ["--cacert", f"{shown}/ca.crt", "--cert", f"{shown}/user-root.crt",
                           "--cert-key", f"{shown}/user-root.key"]

@@ -1,12 +1,15 @@
 """Starts clusters on loopback, and stops them in any case, so that no server is left behind."""
 
 import os
+import re
 import shlex
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
+import time
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -25,6 +28,9 @@ FLAGS = {
     "oarlock": [],
     "zookeeper": ["maxClientCnxns=0"],
 }
+# Oarlock's flag for ZooKeeper's clients. Each node chooses a free port, and logs it.
+ZOOKEEPER_LISTEN = "--zookeeper-listen=127.0.0.1:0"
+ZOOKEEPER_PORT_LOGGED = re.compile(r"serving ZooKeeper clients.*?127\.0\.0\.1:(\d+)")
 
 
 class Trouble(Exception):
@@ -77,6 +83,16 @@ def control(action, directory, *arguments, nodes=3, certificates=""):
     return out.strip()
 
 
+def serves_zookeeper(port: int) -> bool:
+    """Returns whether a port on loopback accepts ZooKeeper's sessions."""
+    try:
+        with socket.create_connection(("127.0.0.1", port), timeout=2) as connection, connection.makefile("rb") as answer:
+            connection.sendall(b"srvr")
+            return b"Mode:" in answer.read()
+    except OSError:
+        return False
+
+
 class Cluster:
     """A new cluster of one kind of server."""
 
@@ -95,6 +111,23 @@ class Cluster:
     def start(self):
         control("start", self.directory, self.kind, self.directory, *self.flags, nodes=self.nodes,
                 certificates=self.certificates)
+        if ZOOKEEPER_LISTEN in self.flags:
+            self.wait_for_zookeeper_ports()
+
+    def zookeeper_ports(self) -> list[int]:
+        """Returns the ports at which the asked nodes of Oarlock listen for ZooKeeper's clients since their last start."""
+        logged = [ZOOKEEPER_PORT_LOGGED.findall((self.directory / f"n{node}.log").read_text()) for node in self.asked]
+        if not all(logged):
+            raise Trouble(f"a node in {self.directory} has logged no port for ZooKeeper's clients")
+        return [int(ports[-1]) for ports in logged]
+
+    def wait_for_zookeeper_ports(self) -> None:
+        """Waits until the release level of a new cluster allows ZooKeeper's sessions."""
+        deadline = time.monotonic() + 60
+        while not all(map(serves_zookeeper, self.zookeeper_ports())):
+            if time.monotonic() > deadline:
+                raise Trouble(f"the nodes in {self.directory} do not serve ZooKeeper's clients")
+            time.sleep(0.2)
 
     def stop(self):
         # Without this file, no server was started.
@@ -102,7 +135,10 @@ class Cluster:
             control("stop", self.directory, self.directory)
         shutil.rmtree(self.directory, ignore_errors=True)
 
-    def endpoints(self):
+    def endpoints(self, api: str = "native") -> str:
+        """Returns the URLs at which the asked nodes serve an API, joined by commas."""
+        if (self.kind, api) == ("oarlock", "zookeeper"):
+            return ",".join(f"http://127.0.0.1:{port}" for port in self.zookeeper_ports())
         every = control("endpoints", self.directory, self.directory).split(",")
         return ",".join(every[node - 1] for node in self.asked)
 

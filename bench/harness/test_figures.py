@@ -1,5 +1,6 @@
 """Tests of figures, goals and the page: python3 -m unittest discover -s bench"""
 
+import argparse
 import tempfile
 import unittest
 from pathlib import Path
@@ -64,6 +65,14 @@ class OfGoals(unittest.TestCase):
         rows, reached, measured = goals.goals_table(Figures([run("put/64", "etcd", 100)]), cells.ALL)
         self.assertEqual((reached, measured), (0, 0))
         self.assertIn("not measured", rows)
+
+
+class OfTheCells(unittest.TestCase):
+    def test_no_cell_creates_the_keys_of_another(self) -> None:
+        args = argparse.Namespace(seconds=1)
+        sides = [(server, side) for cell in cells.ALL for server, side in cell.sides.items() if isinstance(side, cells.Side)]
+        targets = [(server, side.api, side.times(args, 0)[-1]) for server, side in sides if side.arguments[0] == "fill"]
+        self.assertEqual(sorted(targets), sorted(set(targets)))
 
 
 class OfThePage(unittest.TestCase):

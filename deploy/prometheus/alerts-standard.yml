@@ -298,6 +298,14 @@ groups:
           description: Run `oarlock doctor` for the cause and the remedy.
           runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#archive-old
 
+      - alert: OarlockZnodeReplyLarge
+        expr: oarlock_standard:findings{code="znode-reply-large"} > 0
+        labels: {severity: warning, finding: znode-reply-large}
+        annotations:
+          summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: Replies to ZooKeeper clients are larger than they accept by default"
+          description: Run `oarlock doctor` for the cause and the remedy.
+          runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#znode-reply-large
+
       - alert: OarlockUpgradeWaits
         expr: oarlock_standard:findings{code="upgrade-waits"} > 0
         labels: {severity: info, finding: upgrade-waits}
@@ -334,7 +342,7 @@ groups:
         expr: oarlock_standard:findings{code="open-access"} > 0
         labels: {severity: info, finding: open-access}
         annotations:
-          summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: Authentication is off"
+          summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: Clients can connect without authentication"
           description: Run `oarlock doctor` for the cause and the remedy.
           runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#open-access
 
@@ -345,3 +353,11 @@ groups:
           summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: A port accepts connections without TLS"
           description: Run `oarlock doctor` for the cause and the remedy.
           runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#clear-text
+
+      - alert: OarlockHistoryUnlimited
+        expr: oarlock_standard:findings{code="history-unlimited"} > 0
+        labels: {severity: info, finding: history-unlimited}
+        annotations:
+          summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: The history of znodes grows without a limit"
+          description: Run `oarlock doctor` for the cause and the remedy.
+          runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#history-unlimited

@@ -346,6 +346,17 @@ tests:
       - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="archive-old", severity="at-risk"}', value: 1}]}
       - *silent
 
+  - name: znode-reply-large
+    interval: 1m
+    input_series:
+      - *n1
+      - *n2
+      - {series: 'oarlock_findings{instance="n1", code="znode-reply-large"}', values: 0 0 0 1 0}
+      - {series: 'oarlock_findings{instance="n2", code="znode-reply-large"}', values: 0 0 0 1 0}
+    promql_expr_test:
+      - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="znode-reply-large", severity="at-risk"}', value: 1}]}
+      - *silent
+
   - name: upgrade-waits
     interval: 1m
     input_series:
@@ -410,4 +421,15 @@ tests:
       - {series: 'oarlock_findings{instance="n2", code="clear-text"}', values: 0 0 0 1 0}
     promql_expr_test:
       - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="clear-text", severity="advice"}', value: 1}]}
+      - *silent
+
+  - name: history-unlimited
+    interval: 1m
+    input_series:
+      - *n1
+      - *n2
+      - {series: 'oarlock_findings{instance="n1", code="history-unlimited"}', values: 0 0 0 1 0}
+      - {series: 'oarlock_findings{instance="n2", code="history-unlimited"}', values: 0 0 0 1 0}
+    promql_expr_test:
+      - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="history-unlimited", severity="advice"}', value: 1}]}
       - *silent

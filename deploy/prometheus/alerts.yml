@@ -269,6 +269,13 @@ groups:
           summary: An archive does not advance
           manual: docs/findings.md#archive-old
 
+      - alert: znode-reply-large
+        expr: oarlock:findings{code="znode-reply-large"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: Replies to ZooKeeper clients are larger than they accept by default
+          manual: docs/findings.md#znode-reply-large
+
       - alert: upgrade-waits
         expr: oarlock:findings{code="upgrade-waits"} > 0
         labels: {severity: advice}
@@ -301,7 +308,7 @@ groups:
         expr: oarlock:findings{code="open-access"} > 0
         labels: {severity: advice}
         annotations:
-          summary: Authentication is off
+          summary: Clients can connect without authentication
           manual: docs/findings.md#open-access
 
       - alert: clear-text
@@ -310,3 +317,10 @@ groups:
         annotations:
           summary: A port accepts connections without TLS
           manual: docs/findings.md#clear-text
+
+      - alert: history-unlimited
+        expr: oarlock:findings{code="history-unlimited"} > 0
+        labels: {severity: advice}
+        annotations:
+          summary: The history of znodes grows without a limit
+          manual: docs/findings.md#history-unlimited

@@ -102,12 +102,14 @@ codes! {
     SetAside = "set-aside", AtRisk, "Requests of a replicated service are set aside";
     SiteBehind = "site-behind", AtRisk, "A following site is behind";
     ArchiveOld = "archive-old", AtRisk, "An archive does not advance";
+    ZnodeReplyLarge = "znode-reply-large", AtRisk, "Replies to ZooKeeper clients are larger than they accept by default";
     UpgradeWaits = "upgrade-waits", Advice, "The release level cannot rise";
     VersionsDiffer = "versions-differ", Advice, "The members run different versions";
     OneMachine = "one-machine", Advice, "The cluster stops if one machine fails";
     EvenMembers = "even-members", Advice, "The number of voting members is even";
-    OpenAccess = "open-access", Advice, "Authentication is off";
+    OpenAccess = "open-access", Advice, "Clients can connect without authentication";
     ClearText = "clear-text", Advice, "A port accepts connections without TLS";
+    HistoryUnlimited = "history-unlimited", Advice, "The history of znodes grows without a limit";
 }
 
 impl FindingCode {

@@ -148,6 +148,16 @@ pub struct MemberFacts {
     pub certificates: Vec<CertificateFacts>,
     /// URLs without TLS at which other machines can reach the member.
     pub clear_text_urls: Vec<String>,
+    /// True if the member listens for ZooKeeper's clients.
+    pub has_zookeeper_port: bool,
+    /// Addresses without TLS at which ZooKeeper's clients on other machines can reach the member.
+    pub clear_text_zookeeper: Vec<String>,
+    /// Value of `--zookeeper-user`, if a port accepts ZooKeeper's clients without a certificate.
+    pub anonymous_zookeeper_user: Option<String>,
+    /// Paths for which ZooKeeper's clients got replies above 1 MiB in the last minutes, with the size in bytes.
+    pub large_znode_replies: Vec<(String, u64)>,
+    /// True if automatic compaction is off.
+    pub lacks_retention: bool,
     /// Latest reports of archivers, including those that other members have received.
     pub archives: Vec<ArchiveFacts>,
 }

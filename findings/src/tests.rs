@@ -212,6 +212,27 @@ rules! {
     a_learner_does_not_make_the_number_even: 4, |c| c.members[3].is_voter = false => [];
     authentication_is_off: 3, |c| c.is_auth_enabled = false => ["open-access cluster"];
     a_port_has_no_tls: 3, |c| member(c, 2).clear_text_urls = vec!["http://h:1".into()] => ["clear-text cluster"];
+    zookeepers_port_has_no_tls: 3, |c| member(c, 2).clear_text_zookeeper = vec!["h:1".into()] => ["clear-text cluster"];
+    zookeeper_clients_need_no_certificate: 3, |c| member(c, 2).anonymous_zookeeper_user = Some("app".into())
+        => ["open-access cluster"];
+    a_znode_reply_is_large: 3, |c| member(c, 2).large_znode_replies = vec![("/a".into(), 2 << 20)]
+        => ["znode-reply-large znodes"];
+    clients_of_other_apis_can_compact: 3, |c| member(c, 2).lacks_retention = true => [];
+    znodes_have_a_retention: 3, |c| member(c, 2).has_zookeeper_port = true => [];
+    a_member_without_the_port_needs_the_retention_too: 3, |c| {
+        member(c, 2).has_zookeeper_port = true;
+        member(c, 3).lacks_retention = true;
+    } => ["history-unlimited cluster"];
+}
+
+#[test]
+fn large_znode_replies_are_named_once_and_the_largest_first() {
+    let diagnosis = after(3, |c| {
+        member(c, 1).large_znode_replies = vec![("/a".into(), 3 << 20), ("/b".into(), 5 << 20)];
+        member(c, 2).large_znode_replies = vec![("/b".into(), 2 << 20)];
+    });
+    let says = &diagnosis.findings[0].says;
+    assert!(says.ends_with("for /b (5 MiB) and /a (3 MiB)."), "{says}");
 }
 
 #[test]

@@ -94,7 +94,7 @@ pub struct Common {
     /// What clients speak.
     #[arg(long, value_enum, default_value = "native")]
     pub api: ClientApi,
-    /// Which servers. Default: Oarlock, or ZooKeeper if its protocol is asked for.
+    /// Which servers. Default: Oarlock, or ZooKeeper if its protocol is asked for. Oarlock speaks all three protocols.
     #[arg(long, value_enum)]
     pub server: Option<Kind>,
     /// What all chance comes from. Default: the time.

@@ -9,7 +9,7 @@ use oarlock_faults::history::{History, OperationOutcome};
 use oarlock_faults::net::{self, FaultyNetwork, Layout, PrivateNamespaces};
 use oarlock_faults::report::{self, JudgedRun};
 use oarlock_faults::{clock, disk};
-use oarlock_jepsen::cluster::{CLIENT_PORT, Kind, PEER_PORT};
+use oarlock_jepsen::cluster::{CLIENT_PORT, Kind, PEER_PORT, ZOOKEEPER_PORT};
 use oarlock_jepsen::door::ClientApi;
 use oarlock_jepsen::nemesis::{self, Requirement};
 use oarlock_jepsen::run::{Options, RunError, judge, run};
@@ -81,6 +81,7 @@ fn connect(common: &Common) -> Result<Option<PrivateNamespaces>, RunError> {
 /// Returns a function that explains why this machine does not meet a fault's requirement.
 fn lacking(private: Option<PrivateNamespaces>, options: &Options) -> impl Fn(Requirement) -> Option<String> {
     let old = old_program(options.programs.old_oarlockd.as_deref());
+    let api = options.api;
     move |need| match need {
         Requirement::Nothing | Requirement::Links => None,
         Requirement::Packets if private.is_some() => None,
@@ -88,6 +89,9 @@ fn lacking(private: Option<PrivateNamespaces>, options: &Options) -> impl Fn(Req
         Requirement::Disks if private.is_none() => Some("disks are mounted in namespaces only".into()),
         Requirement::Disks => disk::probe().err().map(|lacking| lacking.to_string()),
         Requirement::Clocks => clock::probe().err().map(|lacking| lacking.to_string()),
+        Requirement::OldProgram if api == ClientApi::Zookeeper => {
+            Some("ZooKeeper's clients are not served while a member has release 0.3".into())
+        }
         Requirement::OldProgram => old.as_ref().err().cloned(),
     }
 }
@@ -114,7 +118,7 @@ fn network(private: Option<PrivateNamespaces>, options: &Options) -> Result<Faul
                 "ZooKeeper's servers do not listen behind proxies; they need namespaces".into(),
             ));
         }
-        None => FaultyNetwork::proxies(&layout, &[CLIENT_PORT, PEER_PORT]),
+        None => FaultyNetwork::proxies(&layout, &[CLIENT_PORT, PEER_PORT, ZOOKEEPER_PORT]),
     };
     made.map_err(|error| RunError(error.to_string()))
 }

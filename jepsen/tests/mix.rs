@@ -13,9 +13,14 @@ fn keeps_its_promises(workload: &str, nemesis: &str) {
     keeps_its_promises_for("12s", workload, nemesis);
 }
 
+/// Runs a workload with these faults over Oarlock's own protocol.
+fn keeps_its_promises_for(time: &str, workload: &str, nemesis: &str) {
+    keeps_its_promises_over("native", time, workload, nemesis);
+}
+
 /// Runs a workload with these faults, and fails unless every check finds the history valid. Keeps the directory of a
 /// failed run.
-fn keeps_its_promises_for(time: &str, workload: &str, nemesis: &str) {
+fn keeps_its_promises_over(api: &str, time: &str, workload: &str, nemesis: &str) {
     let faults: Vec<String> = nemesis.split(',').map(str::to_owned).collect();
     if any_needs(&faults, Requirement::Disks)
         && let Err(lacking) = disk::probe()
@@ -30,6 +35,7 @@ fn keeps_its_promises_for(time: &str, workload: &str, nemesis: &str) {
     let store = tempfile::Builder::new().prefix("oarlock-jepsen-").tempdir().expect("a temporary directory");
     let ran = Command::new(oarlock_test_cluster::binary("oarlock-jepsen"))
         .args(["run", "--workload", workload, "--nemesis", nemesis, "--time", time])
+        .args(["--server", "oarlock", "--api", api])
         .args(["--fault-lasts", "2s", "--fault-pause", "2s", "--seed", &seed.to_string(), "--store"])
         .arg(store.path())
         .output()
@@ -44,6 +50,11 @@ fn keeps_its_promises_for(time: &str, workload: &str, nemesis: &str) {
 #[test]
 fn registers_under_kills_and_partitions() {
     keeps_its_promises("register", "kill-leader,partition-leader");
+}
+
+#[test]
+fn znodes_under_kills_and_partitions() {
+    keeps_its_promises_over("zookeeper", "12s", "register", "kill-leader,partition-leader");
 }
 
 #[test]

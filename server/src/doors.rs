@@ -6,6 +6,7 @@ use crate::start::RunningServer;
 use axum::Router;
 use axum::middleware::from_fn_with_state;
 use oarlock_base::config::{Config, Url};
+use oarlock_base::net::listen::TransportSecurity;
 use oarlock_base::observe::calls::Calls;
 use oarlock_base::observe::log_rate_limit::LogRateLimit;
 use oarlock_base::open_files::OpenFileLimits;
@@ -31,11 +32,13 @@ use oarlock_doors::{etcd, json, native};
 use oarlock_node::handle::Handle;
 use oarlock_node::lifecycle::MemberStartError;
 use oarlock_node::storage::data_dir::MEMBER;
+use oarlock_zookeeper::{ZooKeeperPort, ZooKeeperPortSetup};
 use slog::{Logger, info};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
@@ -127,7 +130,7 @@ impl RunningServer {
         Ok(())
     }
 
-    /// Accepts connections: on the ports for all APIs, and on those for metrics and health checks only.
+    /// Accepts connections: on the ports for all APIs, on ZooKeeper's, and on those for metrics and health checks only.
     fn serve(
         &self,
         listeners: Listeners,
@@ -157,10 +160,43 @@ impl RunningServer {
         let plain = Services { calls: CallTable::default(), router: plain, node: all.node.clone() };
         let (all, plain) = (port(all, connections), port(plain, MONITORING_CONNECTIONS));
         doctor.count_connections(all.places.clone());
+        self.serve_zookeeper(listeners.zookeeper, all.places.clone(), config, logger);
         for (sockets, port) in [(listeners.client, all), (listeners.metrics, plain)] {
             for (socket, opening) in sockets {
                 tasks.spawn(listener::run(socket, opening, port.clone()));
             }
+        }
+    }
+
+    /// Accepts ZooKeeper's clients. They share the limit on connections, `places`, with all other clients.
+    fn serve_zookeeper(
+        &self,
+        sockets: Vec<(TcpListener, TransportSecurity)>,
+        places: Arc<Semaphore>,
+        config: &Config,
+        logger: &Logger,
+    ) {
+        if sockets.is_empty() {
+            return;
+        }
+        let tasks = self.node.tasks();
+        let port = ZooKeeperPort::new(ZooKeeperPortSetup {
+            handle: self.node.handle().clone(),
+            settings: config.zookeeper.clone(),
+            data_dir: config.data_dir.clone(),
+            counts: self.node.metrics().zookeeper.clone(),
+            places,
+            closing: self.closing.clone(),
+            tasks: tasks.clone(),
+            proxies: config.web.proxies.clone(),
+            logger: logger.clone(),
+        });
+        for (socket, security) in sockets {
+            if let Ok(address) = socket.local_addr() {
+                let has_tls = !matches!(security, TransportSecurity::Clear);
+                info!(logger, "serving ZooKeeper clients"; "at" => %address, "tls" => has_tls);
+            }
+            tasks.spawn(port.clone().run(socket, security));
         }
     }
 

@@ -1,7 +1,7 @@
 //! Sockets for clients, and the certificates of those that speak TLS.
 
-use oarlock_base::config::{Config, Url};
-use oarlock_base::net::listen::TransportSecurity;
+use oarlock_base::config::{Config, ServedCertificate, Url};
+use oarlock_base::net::listen::{self as sockets, TransportSecurity};
 use oarlock_base::tls::CertificateStore;
 use oarlock_doors::discovery::dns::Sockets;
 use oarlock_node::lifecycle::MemberStartError;
@@ -16,6 +16,8 @@ pub(crate) struct Listeners {
     pub(crate) client: Vec<(TcpListener, TransportSecurity)>,
     /// Ports that serve only metrics and health checks.
     pub(crate) metrics: Vec<(TcpListener, TransportSecurity)>,
+    /// Ports that speak ZooKeeper's protocol.
+    pub(crate) zookeeper: Vec<(TcpListener, TransportSecurity)>,
 }
 
 impl Listeners {
@@ -32,9 +34,26 @@ impl Listeners {
         let reuse_port = addresses.reuse_port;
         let (client, _) = listen(&addresses.listen_client, "--listen-client-urls", reuse_port).await?;
         let (metrics, _) = listen(&addresses.listen_metrics, "--listen-metrics-urls", reuse_port).await?;
+        let zookeeper = listen_for_zookeeper(config).await?;
         let secured = |sockets: Vec<_>| sockets.into_iter().map(secure).collect();
-        Ok(Self { client: secured(client), metrics: secured(metrics) })
+        Ok(Self { client: secured(client), metrics: secured(metrics), zookeeper: secured(zookeeper) })
     }
+}
+
+/// Binds the sockets for ZooKeeper's clients. Returns each with whether it speaks TLS.
+async fn listen_for_zookeeper(config: &Config) -> Result<Vec<(TcpListener, bool)>, MemberStartError> {
+    let mut all = Vec::new();
+    for (authorities, setting, is_secure) in [
+        (&config.zookeeper.listen, "--zookeeper-listen", false),
+        (&config.zookeeper.secure_listen, "--zookeeper-secure-listen", true),
+    ] {
+        for authority in authorities {
+            let refused = |source| MemberStartError::Listen { url: authority.clone(), setting, source };
+            let bound = sockets::listen(authority, config.addresses.reuse_port).await.map_err(refused)?;
+            all.extend(bound.into_iter().map(|socket| (socket, is_secure)));
+        }
+    }
+    Ok(all)
 }
 
 /// Binds the sockets for DNS.
@@ -49,14 +68,23 @@ pub(crate) async fn listen_for_dns(config: &Config) -> Result<Vec<Sockets>, Memb
     Ok(all)
 }
 
+/// Returns whether a port for clients or for metrics has an `https` URL.
+pub(crate) fn serves_https(config: &Config) -> bool {
+    let addresses = &config.addresses;
+    addresses.listen_client.iter().chain(&addresses.listen_metrics).any(Url::is_secure)
+}
+
 /// Opens the certificates for clients' connections, if one of the ports speaks TLS.
 pub(crate) fn open_certificates(
     config: &Config,
     logger: &Logger,
 ) -> Result<Option<Arc<CertificateStore>>, MemberStartError> {
-    let addresses = &config.addresses;
-    let is_used = addresses.listen_client.iter().chain(&addresses.listen_metrics).any(Url::is_secure);
-    let hosts = || addresses.advertise_client.iter().map(|url| url.host().to_owned()).collect();
+    let is_used = serves_https(config) || !config.zookeeper.secure_listen.is_empty();
+    // ZooKeeper's clients are not told the advertised URLs, so a certificate for them alone may have other names.
+    let needs_hosts =
+        serves_https(config) || matches!(config.tls.client.certificate, ServedCertificate::SelfSigned(_));
+    let advertised = if needs_hosts { config.addresses.advertise_client.as_slice() } else { &[] };
+    let hosts = || advertised.iter().map(|url| url.host().to_owned()).collect();
     let logger = logger.new(o!("for" => "clients"));
     let open = || CertificateStore::open(&config.tls.client, hosts(), &["h2", "http/1.1"], &logger);
     Ok(is_used.then(open).transpose()?)

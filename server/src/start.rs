@@ -1,11 +1,11 @@
 //! A running server: the order in which its parts start and stop.
 
-use crate::listeners::{Listeners, listen_for_dns, open_certificates};
+use crate::listeners::{Listeners, listen_for_dns, open_certificates, serves_https};
 use futures::future::BoxFuture;
 use oarlock_base::config::Config;
+use oarlock_base::net::shutdown::ConnectionShutdown;
 use oarlock_base::open_files;
 use oarlock_base::tls::Authorities;
-use oarlock_doors::port::shutdown::ConnectionShutdown;
 use oarlock_node::audit::Audit;
 use oarlock_node::lifecycle::MemberStartError;
 use oarlock_node::runtime::{ExitReason, MemberRuntime};
@@ -48,6 +48,9 @@ impl RunningServer {
         if let Some(remark) = config.tls.clear_text_warning(&config.addresses) {
             warn!(logger, "{}", remark);
         }
+        for address in config.zookeeper.clear_text_addresses() {
+            warn!(logger, "ZooKeeper clients connect without TLS; see --zookeeper-secure-listen"; "at" => address);
+        }
         open_files::raise(logger);
         let shelf = open_certificates(config, logger)?;
         let audit = open_audit(config, logger)?;
@@ -61,7 +64,9 @@ impl RunningServer {
             member.node.handle().set_audit_log(audit.clone());
             member.node.tasks().spawn(reopen_at_hangup(audit));
         }
-        let authorities = shelf.as_ref().map(|shelf| Authorities::new(shelf.clone(), &config.tls));
+        // Invitations name the authority of the client port, which a certificate for ZooKeeper's port alone is not.
+        let https_store = shelf.as_ref().filter(|_| serves_https(config));
+        let authorities = https_store.map(|store| Authorities::new(store.clone(), &config.tls));
         member.open_doors((listeners, dns), authorities, config, logger)?;
         if let Some(shelf) = shelf {
             member.node.metrics().certificates.note("clients", &shelf);

@@ -31,7 +31,7 @@ impl Log {
         let directory = tempfile::tempdir().expect("temporary directory");
         let path = directory.path().join("audit.log");
         let keys = keys.iter().map(ToString::to_string).collect();
-        let options = Auditing { file: Some(path.clone()), keys };
+        let options = Auditing { file: Some(path.clone()), keys, znodes: Vec::new() };
         let audit = Audit::open(&options, &Logger::root(slog::Discard, slog::o!())).expect("opened");
         Self { audit, path, _directory: directory }
     }
@@ -221,7 +221,7 @@ fn what_cannot_be_written_is_said_at_the_start() {
     let logger = Logger::root(slog::Discard, slog::o!());
     let directory = tempfile::tempdir().expect("temporary directory");
     for path in [directory.path().to_owned(), directory.path().join("none").join("audit.log")] {
-        let options = Auditing { file: Some(path), keys: Vec::new() };
+        let options = Auditing { file: Some(path), keys: Vec::new(), znodes: Vec::new() };
         assert!(Audit::open(&options, &logger).is_err());
     }
 }
@@ -232,7 +232,7 @@ fn what_a_full_disk_takes_away_is_counted_and_told() {
     let directory = tempfile::tempdir().expect("temporary directory");
     let path = directory.path().join("audit.log");
     symlink("/dev/full", &path).expect("linked");
-    let options = Auditing { file: Some(path.clone()), keys: Vec::new() };
+    let options = Auditing { file: Some(path.clone()), keys: Vec::new(), znodes: Vec::new() };
     let audit = Audit::open(&options, &Logger::root(slog::Discard, slog::o!())).expect("opened");
     for _ in 0..3 {
         audit.login(None, None, Ok(()));

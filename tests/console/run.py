@@ -145,6 +145,7 @@ def pages(cluster, browser, arguments):
         ("key", f"keys?key={LIMITS}"), ("compare", f"keys?key={LIMITS}", "changed"),
         ("restore", f"keys?key={LIMITS}", "Put back"), ("hostile", f"keys?key={quote(HOSTILE_KEY)}"),
         ("locks", "locks"), ("lock", "locks?name=deploy"), ("revoke", "locks?name=deploy", "Take away"),
+        ("znodes", "znodes?path=/zookeeper"),
         ("sessions", "sessions"), ("session", "locks?name=deploy", "ci-runner-3"),
         ("end", "locks?name=deploy", "ci-runner-3", "End session"), ("pools", "pools"), ("pool", "pools?pool=carts"),
         ("instance", "pools?pool=carts&instance=cart-1"), ("shard", "pools?pool=carts&shard=3"),

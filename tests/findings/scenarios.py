@@ -14,6 +14,7 @@ import subprocess
 import time
 from pathlib import Path
 
+import zookeeper_client
 from helpers import MESSAGES, Bank, PeerNetwork, service
 from stage import OTHER_ADDRESS, ROOT, Member, free_port, http, wait_for
 
@@ -419,6 +420,24 @@ def security(stage):
     stage.oarlock("auth", "enable")
     stage.log_in("root", "password")
     stage.silent("open-access")
+
+
+@causes("znode-reply-large", "history-unlimited")
+def zookeeper(stage):
+    (member,) = stage.start(1)
+    port = free_port()
+
+    def restart_with(flags):
+        member.flags |= flags
+        member.restart()
+
+    port_flags = {"zookeeper-listen": f"127.0.0.1:{port}", "zookeeper-max-request-bytes": "4MiB"}
+    retention = {"auto-compaction-retention": "1h"}
+    check(stage, "history-unlimited", lambda: restart_with(port_flags), lambda: restart_with(retention))
+    wait_for_release_level(stage)
+    zookeeper_client.create(port, b"/large", bytes(2 << 20))
+    # A member remembers a large reply for ten minutes, or until it restarts.
+    check(stage, "znode-reply-large", lambda: zookeeper_client.read(port, b"/large"), member.restart, "znodes")
 
 
 @causes("dashboard")

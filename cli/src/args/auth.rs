@@ -173,8 +173,7 @@ pub enum KindArg {
     Pool,
     /// Services, by their names.
     Service,
-    /// Znodes, by their paths. Hidden, because no API offers them yet.
-    #[value(hide = true)]
+    /// Znodes, by their paths, for ZooKeeper's clients.
     Znode,
 }
 

@@ -200,4 +200,8 @@ pub struct DevArgs {
     /// Client port of the first member; the others follow in steps of 10.
     #[arg(long, default_value_t = 2379)]
     pub port: u16,
+    /// Serve ZooKeeper clients, too, and keep one hour of history. The first member listens on port 2181 unless you
+    /// give another; the others follow in steps of 10.
+    #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "2181")]
+    pub zookeeper: Option<u16>,
 }

@@ -360,6 +360,7 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
         "quota set",
         &[
             "oarlock quota set prefix /app/ --keys 10000 --bytes 64MiB",
+            "oarlock quota set znodes /solr --keys 100000 --bytes 256MiB",
             "oarlock quota set user app --sessions 100",
         ],
     ),

@@ -229,12 +229,16 @@ pub enum Verb {
     /// never changed. The writes are not one transaction: if the command stops, repeat it.
     Import(ImportArgs),
     /// Show how keys changed, when, and who changed them.
+    ///
+    /// This works only for keys, and not for znodes.
     History(HistoryArgs),
     /// Undo changes: put the keys below a prefix back to an earlier time.
     ///
     /// Shows what would change, and asks. Other clients can write meanwhile; a key that changes after it was shown
     /// is listed and left alone. Keys of sessions are never restored. To restore a whole cluster from a backup, use
     /// `oarlock snapshot restore`.
+    ///
+    /// This works only for keys. To get znodes back, restore the whole cluster to an earlier time.
     Restore(PrefixRestoreArgs),
     /// Open, list, inspect and close sessions (leases).
     #[command(subcommand)]
@@ -303,7 +307,7 @@ pub enum Verb {
     /// Manage users, roles and permissions.
     #[command(subcommand)]
     Auth(AuthVerb),
-    /// Limit the keys below a prefix, or the sessions of a user.
+    /// Limit the keys below a prefix, a subtree of znodes, or the sessions of a user.
     #[command(subcommand)]
     Quota(QuotaVerb),
     /// Create, inspect and revoke TLS certificates. Needs no cluster.

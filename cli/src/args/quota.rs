@@ -8,7 +8,7 @@ const UNLIMITED: &str = "unlimited";
 /// Verbs of `quota`.
 #[derive(Debug, Subcommand)]
 pub enum QuotaVerb {
-    /// Limit the keys below a prefix, or the sessions of a user.
+    /// Limit the keys below a prefix, a subtree of znodes, or the sessions of a user.
     ///
     /// The cluster first counts the current usage, and refuses nothing until then. Limits that you do not give
     /// stay unchanged.
@@ -21,13 +21,13 @@ pub enum QuotaVerb {
     Remove(QuotaOfArgs),
 }
 
-/// The prefix or user that a quota is for.
+/// The prefix, znode or user that a quota is for.
 #[derive(Debug, Args)]
 pub struct QuotaOfArgs {
     /// The kind of quota.
     #[arg(value_enum)]
     pub kind: QuotaKind,
-    /// The prefix, such as /app/, or the user's name.
+    /// The prefix, such as /app/, the znode's path, or the user's name.
     pub name: String,
 }
 
@@ -38,18 +38,20 @@ pub enum QuotaKind {
     Prefix,
     /// Limits the sessions that the user has opened.
     User,
+    /// Limits the znode with the path, together with its descendants.
+    Znodes,
 }
 
 /// Arguments of `quota set`.
 #[derive(Debug, Args)]
 pub struct SetQuotaArgs {
-    /// The prefix or user.
+    /// The prefix, znode or user.
     #[command(flatten)]
     pub of: QuotaOfArgs,
-    /// Maximum number of keys below the prefix; `unlimited` removes the limit.
+    /// Maximum number of keys below the prefix, or of znodes; `unlimited` removes the limit.
     #[arg(long, value_name = "NUMBER", value_parser = number)]
     pub keys: Option<u64>,
-    /// Maximum size of these keys and their values, such as 500000 or 64MiB.
+    /// Maximum size of these keys and their values, or of the znodes, such as 500000 or 64MiB.
     #[arg(long, value_name = "SIZE", value_parser = size)]
     pub bytes: Option<u64>,
     /// Maximum number of the user's sessions.

@@ -12,7 +12,7 @@ pub enum SessionVerb {
         #[arg(long, default_value = "10s", value_parser = crate::text::time)]
         ttl: Duration,
     },
-    /// Show a session and the keys that it owns.
+    /// Show a session and the keys and znodes that it owns.
     Get {
         /// The session's id.
         #[arg(value_parser = crate::text::id)]

@@ -46,13 +46,15 @@ pub async fn run(_common: &CommonArgs, args: DevArgs) -> Result<ExitCode, Comman
     fatal::abort_on_panic(logger.clone(), lines);
     let endpoints: Vec<String> =
         settings.iter().filter_map(|settings| settings.listen_client_urls.clone()).collect();
+    let zookeeper: Vec<String> =
+        settings.iter().filter_map(|settings| settings.zookeeper_listen.clone()).collect();
     let (stop, stopped) = watch::channel(());
     let mut nodes = Vec::new();
     for settings in settings {
         nodes.push(start(settings, logger.clone(), stopped.clone())?);
     }
     drop(stopped);
-    let served = serve(&mut nodes, &endpoints, &stop_signal).await;
+    let served = serve(&mut nodes, &endpoints, &zookeeper, &stop_signal).await;
     drop(stop); // tells every member to end
     for node in nodes {
         // A member's thread that panicked has ended the process.
@@ -72,13 +74,20 @@ struct DevMember {
 async fn serve(
     nodes: &mut [DevMember],
     endpoints: &[String],
+    zookeeper: &[String],
     stop_signal: &StopSignal,
 ) -> Result<(), CommandError> {
     let ended = futures::future::select_all(nodes.iter_mut().map(|node| &mut node.ended));
     let work = async {
         wait_until_ready(endpoints).await?;
+        if !zookeeper.is_empty() {
+            wait_for_release_level(endpoints).await?;
+        }
         say!("export OARLOCK_ENDPOINTS={}", endpoints.join(","));
         eprintln!("web console: {}/console/", endpoints[0]);
+        if !zookeeper.is_empty() {
+            eprintln!("ZooKeeper connection string: {}", zookeeper.join(","));
+        }
         if cfg!(debug_assertions) {
             eprintln!("this build is not optimized, and several times slower than a release");
         }
@@ -104,6 +113,26 @@ async fn wait_until_ready(endpoints: &[String]) -> Result<(), CommandError> {
                 Err(error) if tokio::time::Instant::now() > deadline => return Err(error.into()),
                 Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
             }
+        }
+    }
+    Ok(())
+}
+
+/// Waits until every member has reached the release level of this program. Until then, ZooKeeper's port closes all
+/// connections.
+async fn wait_for_release_level(endpoints: &[String]) -> Result<(), CommandError> {
+    let client = Client::builder().discover(false).connect(endpoints.to_vec()).await?;
+    let deadline = tokio::time::Instant::now() + START_TIME;
+    for endpoint in endpoints {
+        loop {
+            let status = client.status_of(endpoint, START_TIME).await?;
+            if status.upgrade.is_some_and(|upgrade| upgrade.level == upgrade.program_level) {
+                break;
+            }
+            if tokio::time::Instant::now() > deadline {
+                return Err(CommandError::Local(format!("the release level of {endpoint} does not rise")));
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
     Ok(())
@@ -150,22 +179,18 @@ fn run_member(config: &Config, logger: &Logger, mut stopped: watch::Receiver<()>
 /// Settings of each member.
 fn settings(args: &DevArgs, directory: &Path) -> Result<Vec<Settings>, CommandError> {
     let count = usize::from(args.nodes);
-    let client_ports = match args.port {
-        0 => ports::free(count),
-        first => (0..args.nodes)
-            .map(|node| node.checked_mul(PORT_DISTANCE).and_then(|distance| first.checked_add(distance)))
-            .collect::<Option<_>>()
-            .ok_or_else(|| {
-                CommandError::Usage(format!(
-                    "--port {first} leaves no room for {} nodes below 65536",
-                    args.nodes
-                ))
-            })?,
+    let client_ports = member_ports("--port", args.port, args.nodes)?;
+    let zookeeper_ports = match args.zookeeper {
+        Some(first) => member_ports("--zookeeper", first, args.nodes)?,
+        None => Vec::new(),
     };
-    let mut peer_ports = ports::free(2 * count);
-    peer_ports.retain(|port| !client_ports.contains(port));
-    if client_ports.len().min(peer_ports.len()) < count {
-        return Err(CommandError::Local("loopback has no free ports".into()));
+    if let Some(port) = zookeeper_ports.iter().find(|port| client_ports.contains(port)) {
+        return Err(CommandError::Usage(format!("--port and --zookeeper both need port {port}; change one")));
+    }
+    let mut peer_ports = ports::free(3 * count);
+    peer_ports.retain(|port| !client_ports.contains(port) && !zookeeper_ports.contains(port));
+    if peer_ports.len() < count {
+        return Err(no_free_ports());
     }
     let url = |port: u16| format!("http://127.0.0.1:{port}");
     let name = |node: usize| format!("n{}", node + 1);
@@ -178,9 +203,28 @@ fn settings(args: &DevArgs, directory: &Path) -> Result<Vec<Settings>, CommandEr
         listen_peer_urls: Some(url(peer_ports[node])),
         initial_cluster: Some(members.join(",")),
         initial_cluster_token: Some(format!("dev-{}", std::process::id())),
+        zookeeper_listen: zookeeper_ports.get(node).map(|port| format!("127.0.0.1:{port}")),
+        // ZooKeeper's clients never compact.
+        auto_compaction_retention: args.zookeeper.map(|_| "1h".to_owned()),
         ..Settings::default()
     };
     Ok((0..count).map(settings).collect())
+}
+
+/// Returns a port for each member, beginning with the value of a flag; free ones if that is 0.
+fn member_ports(flag: &str, first: u16, nodes: u16) -> Result<Vec<u16>, CommandError> {
+    if first == 0 {
+        let free = ports::free(nodes.into());
+        return if free.len() < usize::from(nodes) { Err(no_free_ports()) } else { Ok(free) };
+    }
+    let ports: Option<Vec<u16>> = (0..nodes).map(|node| first.checked_add(node * PORT_DISTANCE)).collect();
+    ports.ok_or_else(|| {
+        CommandError::Usage(format!("{flag} {first} leaves no room for {nodes} nodes below 65536"))
+    })
+}
+
+fn no_free_ports() -> CommandError {
+    CommandError::Local("loopback has no free ports".into())
 }
 
 #[cfg(test)]
@@ -189,13 +233,23 @@ mod tests {
 
     #[test]
     fn ports_follow_the_first_one_and_peers_have_their_own() {
-        let args = DevArgs { nodes: 3, port: 4000 };
+        let args = DevArgs { nodes: 3, port: 4000, zookeeper: None };
         let settings = settings(&args, Path::new("/tmp/x")).expect("there is room");
         let clients: Vec<_> = settings.iter().filter_map(|node| node.listen_client_urls.as_deref()).collect();
         assert_eq!(clients, ["http://127.0.0.1:4000", "http://127.0.0.1:4010", "http://127.0.0.1:4020"]);
         for settings in settings {
             Config::from_settings(settings, DataDir::has_member).expect("a node can be started with it");
         }
-        assert!(super::settings(&DevArgs { nodes: 3, port: 65_530 }, Path::new("/tmp/x")).is_err());
+        assert!(super::settings(&DevArgs { port: 65_530, ..args }, Path::new("/tmp/x")).is_err());
+    }
+
+    #[test]
+    fn zookeepers_ports_come_with_a_retention() {
+        let with = |zookeeper| settings(&DevArgs { nodes: 2, port: 4000, zookeeper }, Path::new("/tmp/x"));
+        let second = |zookeeper| with(zookeeper).expect("there is room").remove(1);
+        assert_eq!(second(Some(2181)).zookeeper_listen.as_deref(), Some("127.0.0.1:2191"));
+        assert_eq!(second(Some(2181)).auto_compaction_retention.as_deref(), Some("1h"));
+        assert_eq!((second(None).zookeeper_listen, second(None).auto_compaction_retention), (None, None));
+        assert!(with(Some(3990)).is_err(), "the second member would need port 4000");
     }
 }

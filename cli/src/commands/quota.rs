@@ -1,4 +1,4 @@
-//! quota: limits the keys below a prefix, and the sessions of a user.
+//! quota: limits the keys below a prefix, subtrees of znodes, and the sessions of a user.
 
 use crate::args::{CommonArgs, QuotaKind, QuotaOfArgs, QuotaVerb, SetQuotaArgs};
 use crate::error::CommandError;
@@ -28,7 +28,7 @@ pub async fn run(common: &CommonArgs, verb: QuotaVerb) -> Result<ExitCode, Comma
     }
 }
 
-/// The prefix or user that the arguments name.
+/// The prefix, znode or user that the arguments name.
 fn quota_target(args: &QuotaOfArgs) -> Result<QuotaOf, CommandError> {
     let QuotaOfArgs { kind, name } = args;
     let of = match kind {
@@ -44,6 +44,11 @@ fn quota_target(args: &QuotaOfArgs) -> Result<QuotaOf, CommandError> {
         }
         QuotaKind::Prefix => Of::Prefix(name.clone().into()),
         QuotaKind::User => Of::User(name.clone()),
+        QuotaKind::Znodes if !name.starts_with('/') || name.len() > 1 && name.ends_with('/') => {
+            let why = "the path of a znode begins with a slash, and does not end in one, such as /solr";
+            return Err(CommandError::Usage(why.into()));
+        }
+        QuotaKind::Znodes => Of::Znodes(name.clone()),
     };
     Ok(QuotaOf { of: Some(of) })
 }
@@ -53,12 +58,15 @@ async fn set(common: &CommonArgs, args: SetQuotaArgs) -> Result<ExitCode, Comman
     let SetQuotaArgs { keys, bytes, sessions, .. } = args;
     let wrong = match args.of.kind {
         QuotaKind::Prefix if sessions.is_some() => "a prefix has no sessions; give --keys or --bytes",
-        QuotaKind::Prefix if keys.or(bytes).is_none() => "give a limit: --keys, --bytes or both",
+        QuotaKind::Znodes if sessions.is_some() => "sessions are limited for a user; give --keys or --bytes",
+        QuotaKind::Prefix | QuotaKind::Znodes if keys.or(bytes).is_none() => {
+            "give a limit: --keys, --bytes or both"
+        }
         QuotaKind::User if keys.or(bytes).is_some() => {
             "a user's quota is for sessions; keys are limited below a prefix: `oarlock quota set prefix /app/`"
         }
         QuotaKind::User if sessions.is_none() => "give a limit: --sessions",
-        QuotaKind::Prefix | QuotaKind::User => "",
+        QuotaKind::Prefix | QuotaKind::User | QuotaKind::Znodes => "",
     };
     if !wrong.is_empty() {
         return Err(CommandError::Usage(wrong.into()));
@@ -96,7 +104,7 @@ fn show(quotas: &[Quota]) {
     let mut table = table::with_header(&["of", "name", "keys", "bytes", "sessions", "state"]);
     for quota in quotas {
         let of = quota.of.as_ref().and_then(|of| of.of.as_ref());
-        let is_prefix = matches!(of, Some(Of::Prefix(_)));
+        let limits_data = matches!(of, Some(Of::Prefix(_) | Of::Znodes(_)));
         let used = |used: u64, max: Option<u64>, shown: fn(u64) -> String| match max {
             Some(max) => format!("{} of {}", shown(used), shown(max)),
             None => shown(used),
@@ -104,16 +112,17 @@ fn show(quotas: &[Quota]) {
         let (kind, name) = match of {
             Some(Of::Prefix(prefix)) => ("prefix", output::escaped(prefix)),
             Some(Of::User(user)) => ("user", output::escaped(user.as_bytes())),
+            Some(Of::Znodes(path)) => ("znodes", output::escaped(path.as_bytes())),
             None => ("", String::new()),
         };
-        let of_prefix = |text: String| if is_prefix { text } else { String::new() };
+        let of_data = |text: String| if limits_data { text } else { String::new() };
         let sessions = used(quota.sessions_used, quota.sessions_max, |count| count.to_string());
         table.add_row([
             kind.to_owned(),
             name,
-            of_prefix(used(quota.keys_used, quota.keys_max, |count| count.to_string())),
-            of_prefix(used(quota.bytes_used, quota.bytes_max, output::human_bytes)),
-            if is_prefix { String::new() } else { sessions },
+            of_data(used(quota.keys_used, quota.keys_max, |count| count.to_string())),
+            of_data(used(quota.bytes_used, quota.bytes_max, output::human_bytes)),
+            if limits_data { String::new() } else { sessions },
             state(quota).to_owned(),
         ]);
     }
@@ -132,12 +141,13 @@ fn state(quota: &Quota) -> &'static str {
     }
 }
 
-/// The prefix or user of a quota as JSON.
+/// The prefix, znode or user of a quota as JSON.
 fn target_json(of: &QuotaOf) -> Map<String, Value> {
     let mut object = Map::new();
     match &of.of {
         Some(Of::Prefix(prefix)) => output::insert_bytes(&mut object, "prefix", prefix),
         Some(Of::User(user)) => drop(object.insert("user".into(), json!(user))),
+        Some(Of::Znodes(path)) => drop(object.insert("znodes".into(), json!(path))),
         None => {}
     }
     object

@@ -66,9 +66,15 @@ async fn get(common: &CommonArgs, id: u64) -> Result<ExitCode, CommandError> {
         return Ok(ExitCode::SUCCESS);
     }
     say!("session {}\ntimeout {:?}", record.session, Duration::from_millis(record.timeout_ms));
-    say!("last touch {}\nlast write {}", record.last_touch, record.last_sequence);
-    for owned in record.attached_keys.iter().chain(&record.attached_nodes) {
-        say!("owns {}", output::escaped(owned));
+    if record.is_zookeeper {
+        say!("ZooKeeper session {:#x}", record.session);
+    }
+    say!("last touch {}\nlast write {}", record.last_touch, last_write(&record));
+    for key in &record.attached_keys {
+        say!("owns {}", output::escaped(key));
+    }
+    for path in &record.attached_nodes {
+        say!("owns znode {}", output::escaped(path));
     }
     say!("opened {}", opened(&record));
     eprintln!("{LEGEND}");
@@ -81,11 +87,15 @@ async fn ls(common: &CommonArgs, limit: u64) -> Result<ExitCode, CommandError> {
         sessions.iter().map(as_json).for_each(|record| output::print_json(&record));
         return Ok(ExitCode::SUCCESS);
     }
-    let mut table = table::with_header(&["session", "timeout", "last touch", "last write", "opened"]);
+    let mut table = table::with_header(&["session", "timeout", "last touch", "last write", "opened", "kind"]);
     for record in &sessions {
         let timeout = format!("{:?}", Duration::from_millis(record.timeout_ms));
         let numbers = [record.session.to_string(), timeout, record.last_touch.to_string()];
-        table.add_row(numbers.into_iter().chain([record.last_sequence.to_string(), opened(record)]));
+        table.add_row(numbers.into_iter().chain([
+            last_write(record),
+            opened(record),
+            kind(record).to_owned(),
+        ]));
     }
     table::print(table, &["last write", "last touch"]);
     if !sessions.is_empty() {
@@ -97,6 +107,21 @@ async fn ls(common: &CommonArgs, limit: u64) -> Result<ExitCode, CommandError> {
     Ok(ExitCode::SUCCESS)
 }
 
+fn kind(record: &SessionRecord) -> &'static str {
+    if record.is_zookeeper {
+        "zookeeper"
+    } else if record.is_lease {
+        "lease"
+    } else {
+        "session"
+    }
+}
+
+/// Number of the session's last write. ZooKeeper's sessions skip numbers whenever they connect, so theirs says nothing.
+fn last_write(record: &SessionRecord) -> String {
+    if record.is_zookeeper { "-".to_owned() } else { record.last_sequence.to_string() }
+}
+
 fn opened(record: &SessionRecord) -> String {
     let time = SystemTime::UNIX_EPOCH + Duration::from_millis(record.opened_unix_ms);
     humantime::format_rfc3339_seconds(time).to_string()
@@ -105,6 +130,7 @@ fn opened(record: &SessionRecord) -> String {
 fn as_json(record: &SessionRecord) -> Value {
     json!({
         "session": output::session_id(record.session),
+        "kind": kind(record),
         "timeout_ms": record.timeout_ms,
         "opened_unix_ms": record.opened_unix_ms,
         "last_touch": record.last_touch,

@@ -2185,13 +2185,14 @@ func (x *RotateTokenKeyResponse) GetHeader() *Header {
 	return nil
 }
 
-// The prefix or the user that a quota is for.
+// The prefix, the user or the znode that a quota is for.
 type QuotaOf struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Of:
 	//
 	//	*QuotaOf_Prefix
 	//	*QuotaOf_User
+	//	*QuotaOf_Znodes
 	Of            isQuotaOf_Of `protobuf_oneof:"of"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2252,6 +2253,15 @@ func (x *QuotaOf) GetUser() string {
 	return ""
 }
 
+func (x *QuotaOf) GetZnodes() string {
+	if x != nil {
+		if x, ok := x.Of.(*QuotaOf_Znodes); ok {
+			return x.Znodes
+		}
+	}
+	return ""
+}
+
 type isQuotaOf_Of interface {
 	isQuotaOf_Of()
 }
@@ -2264,9 +2274,17 @@ type QuotaOf_User struct {
 	User string `protobuf:"bytes,2,opt,name=user,proto3,oneof"` // the sessions that it opened
 }
 
+type QuotaOf_Znodes struct {
+	// The znode with this path and its descendants. They count as keys, and their paths, data and ACLs as bytes. Since
+	// release 0.4; older clients see such a quota without its name.
+	Znodes string `protobuf:"bytes,3,opt,name=znodes,proto3,oneof"`
+}
+
 func (*QuotaOf_Prefix) isQuotaOf_Of() {}
 
 func (*QuotaOf_User) isQuotaOf_Of() {}
+
+func (*QuotaOf_Znodes) isQuotaOf_Of() {}
 
 // Unset limits stay as they are. The highest number, 2^64 - 1, means no limit.
 type SetQuotaRequest struct {
@@ -3012,10 +3030,11 @@ const file_oarlock_v1_cluster_proto_rawDesc = "" +
 	"\x06header\x18\x01 \x01(\v2\x12.oarlock.v1.HeaderR\x06header\"\x17\n" +
 	"\x15RotateTokenKeyRequest\"D\n" +
 	"\x16RotateTokenKeyResponse\x12*\n" +
-	"\x06header\x18\x01 \x01(\v2\x12.oarlock.v1.HeaderR\x06header\"?\n" +
+	"\x06header\x18\x01 \x01(\v2\x12.oarlock.v1.HeaderR\x06header\"Y\n" +
 	"\aQuotaOf\x12\x18\n" +
 	"\x06prefix\x18\x01 \x01(\fH\x00R\x06prefix\x12\x14\n" +
-	"\x04user\x18\x02 \x01(\tH\x00R\x04userB\x04\n" +
+	"\x04user\x18\x02 \x01(\tH\x00R\x04user\x12\x18\n" +
+	"\x06znodes\x18\x03 \x01(\tH\x00R\x06znodesB\x04\n" +
 	"\x02of\"\xcc\x01\n" +
 	"\x0fSetQuotaRequest\x12#\n" +
 	"\x02of\x18\x01 \x01(\v2\x13.oarlock.v1.QuotaOfR\x02of\x12\x1e\n" +
@@ -3252,6 +3271,7 @@ func file_oarlock_v1_cluster_proto_init() {
 	file_oarlock_v1_cluster_proto_msgTypes[36].OneofWrappers = []any{
 		(*QuotaOf_Prefix)(nil),
 		(*QuotaOf_User)(nil),
+		(*QuotaOf_Znodes)(nil),
 	}
 	file_oarlock_v1_cluster_proto_msgTypes[37].OneofWrappers = []any{}
 	file_oarlock_v1_cluster_proto_msgTypes[43].OneofWrappers = []any{}

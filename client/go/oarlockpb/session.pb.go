@@ -443,7 +443,9 @@ type SessionRecord struct {
 	// Names of the pools in which an instance depends on the session.
 	AttachedPools [][]byte `protobuf:"bytes,12,rep,name=attached_pools,json=attachedPools,proto3" json:"attached_pools,omitempty"`
 	// The session is only the time to live of its keys; see `OpenSessionRequest`.
-	IsLease       bool `protobuf:"varint,13,opt,name=is_lease,json=isLease,proto3" json:"is_lease,omitempty"`
+	IsLease bool `protobuf:"varint,13,opt,name=is_lease,json=isLease,proto3" json:"is_lease,omitempty"`
+	// A ZooKeeper client has opened the session.
+	IsZookeeper   bool `protobuf:"varint,14,opt,name=is_zookeeper,json=isZookeeper,proto3" json:"is_zookeeper,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -565,6 +567,13 @@ func (x *SessionRecord) GetAttachedPools() [][]byte {
 func (x *SessionRecord) GetIsLease() bool {
 	if x != nil {
 		return x.IsLease
+	}
+	return false
+}
+
+func (x *SessionRecord) GetIsZookeeper() bool {
+	if x != nil {
+		return x.IsZookeeper
 	}
 	return false
 }
@@ -1740,7 +1749,7 @@ const file_oarlock_v1_session_proto_rawDesc = "" +
 	"\x11GetSessionRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12#\n" +
 	"\rwant_attached\x18\x02 \x01(\bR\fwantAttached\x121\n" +
-	"\aoptions\x18\x03 \x01(\v2\x17.oarlock.v1.ReadOptionsR\aoptions\"\xcc\x03\n" +
+	"\aoptions\x18\x03 \x01(\v2\x17.oarlock.v1.ReadOptionsR\aoptions\"\xef\x03\n" +
 	"\rSessionRecord\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x1d\n" +
 	"\n" +
@@ -1757,7 +1766,8 @@ const file_oarlock_v1_session_proto_rawDesc = "" +
 	" \x01(\x04R\vremainingMs\x12)\n" +
 	"\x10attached_objects\x18\v \x03(\fR\x0fattachedObjects\x12%\n" +
 	"\x0eattached_pools\x18\f \x03(\fR\rattachedPools\x12\x19\n" +
-	"\bis_lease\x18\r \x01(\bR\aisLease\"u\n" +
+	"\bis_lease\x18\r \x01(\bR\aisLease\x12!\n" +
+	"\fis_zookeeper\x18\x0e \x01(\bR\visZookeeper\"u\n" +
 	"\x12GetSessionResponse\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.oarlock.v1.HeaderR\x06header\x123\n" +
 	"\asession\x18\x02 \x01(\v2\x19.oarlock.v1.SessionRecordR\asession\"t\n" +

@@ -27,7 +27,7 @@ type WaitUntilCoveredResponse_Coverage int32
 const (
 	WaitUntilCoveredResponse_NOT_YET     WaitUntilCoveredResponse_Coverage = 0 // the timeout has passed
 	WaitUntilCoveredResponse_COVERED     WaitUntilCoveredResponse_Coverage = 1
-	WaitUntilCoveredResponse_SITE_SILENT WaitUntilCoveredResponse_Coverage = 2 // only with `give_up_if_silent`
+	WaitUntilCoveredResponse_SITE_SILENT WaitUntilCoveredResponse_Coverage = 2 // the other site is silent: at the timeout, or earlier with `give_up_if_silent`
 	WaitUntilCoveredResponse_LOST        WaitUntilCoveredResponse_Coverage = 3 // a failover has lost the revision
 )
 

@@ -5,6 +5,7 @@ mod member;
 mod recurring;
 mod setup;
 mod work;
+mod zookeeper;
 
 use crate::code::FindingCode;
 use crate::diagnosis::Finding;
@@ -15,9 +16,15 @@ const CLUSTER: &str = "cluster";
 
 /// Returns the findings of all rules, the worst first.
 pub(crate) fn findings(facts: &ClusterFacts) -> Vec<Finding> {
-    let mut all = [cluster::findings, member::findings, recurring::findings, work::findings, setup::findings]
-        .map(|rules| rules(facts))
-        .concat();
+    let groups = [
+        cluster::findings,
+        member::findings,
+        recurring::findings,
+        work::findings,
+        setup::findings,
+        zookeeper::findings,
+    ];
+    let mut all = groups.map(|rules| rules(facts)).concat();
     all.sort_by(|a, b| (a.code, &a.subject).cmp(&(b.code, &b.subject)));
     all
 }

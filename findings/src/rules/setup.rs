@@ -72,28 +72,52 @@ fn even_members(facts: &ClusterFacts) -> Option<Finding> {
 }
 
 fn open_access(facts: &ClusterFacts) -> Option<Finding> {
-    (!facts.is_auth_enabled).then(|| {
+    if facts.is_auth_enabled {
+        return anonymous_zookeeper_clients(facts);
+    }
+    let follows = if facts.reporting().any(|(_, facts)| facts.has_zookeeper_port) {
+        "Whoever can connect may read and change everything. A snapshot shows all znodes, whatever their ACLs."
+    } else {
+        "Whoever can connect may read and change everything."
+    };
+    let remedy = "Add users, and run `oarlock auth enable`.";
+    Some(finding(Code::OpenAccess, CLUSTER, "Authentication is off.", follows, remedy))
+}
+
+fn anonymous_zookeeper_clients(facts: &ClusterFacts) -> Option<Finding> {
+    let open = facts.reporting().filter_map(|(member, facts)| {
+        Some((facts.anonymous_zookeeper_user.as_deref()?, member.name.as_str()))
+    });
+    let users: Vec<String> =
+        grouped(open).iter().map(|(user, names)| format!("user {user:?} at {}", listed(names))).collect();
+    (!users.is_empty()).then(|| {
         finding(
             Code::OpenAccess,
             CLUSTER,
-            "Authentication is off.",
-            "Whoever can connect may read and change everything.",
-            "Add users, and run `oarlock auth enable`.",
+            format!("ZooKeeper clients need no certificate, and act as {}.", users.join("; ")),
+            "Whoever can connect may use that user's znodes, as far as their ACLs allow.",
+            "Use --zookeeper-secure-listen with --client-cert-auth, and remove --zookeeper-user.",
         )
     })
 }
 
 fn clear_text(facts: &ClusterFacts) -> Option<Finding> {
-    let open = facts.reporting().filter(|(_, facts)| !facts.clear_text_urls.is_empty());
-    let open =
-        listed(open.map(|(member, facts)| format!("{} ({})", member.name, facts.clear_text_urls.join(", "))));
+    let open = listed(facts.reporting().filter_map(|(member, facts)| {
+        let addresses = [facts.clear_text_urls.as_slice(), facts.clear_text_zookeeper.as_slice()].concat();
+        (!addresses.is_empty()).then(|| format!("{} ({})", member.name, addresses.join(", ")))
+    }));
+    let remedy = if facts.reporting().any(|(_, facts)| !facts.clear_text_zookeeper.is_empty()) {
+        "Create certificates with `oarlock certs make`, and use https URLs and --zookeeper-secure-listen."
+    } else {
+        "Create certificates with `oarlock certs make`, and use https URLs."
+    };
     (!open.is_empty()).then(|| {
         finding(
             Code::ClearText,
             CLUSTER,
             format!("Other machines can connect without TLS to {open}."),
             "Whoever is on the network path can read and change the traffic.",
-            "Create certificates with `oarlock certs make`, and use https URLs.",
+            remedy,
         )
     })
 }

@@ -1,7 +1,7 @@
 //! Programs and command lines of each kind of servers.
 
 use super::node::Node;
-use super::{CLIENT_PORT, ELECTION_PORT, Plan};
+use super::{CLIENT_PORT, ELECTION_PORT, Plan, ZOOKEEPER_PORT};
 use crate::door::ClientApi;
 use oarlock_faults::host;
 use std::fmt::Write as _;
@@ -48,7 +48,7 @@ impl Kind {
     /// Returns whether the servers understand this protocol.
     pub fn speaks(self, api: ClientApi) -> bool {
         match self {
-            Self::Oarlock => matches!(api, ClientApi::Native | ClientApi::Etcd),
+            Self::Oarlock => true,
             Self::Etcd => api == ClientApi::Etcd,
             Self::Zookeeper => api == ClientApi::Zookeeper,
         }
@@ -67,7 +67,11 @@ impl Kind {
             Self::Oarlock => {
                 let program = node.program.as_ref().unwrap_or(&plan.programs.oarlockd);
                 let mut command = host::command(program);
-                command.args(founders_flags(node, plan)).args(&plan.flags).args(&node.flags);
+                command.args(founders_flags(node, plan));
+                if plan.uses_zookeeper_port() {
+                    command.args(zookeeper_port_flags(node));
+                }
+                command.args(&plan.flags).args(&node.flags);
                 Ok(command)
             }
             Self::Etcd => {
@@ -99,6 +103,15 @@ fn founders_flags(node: &Node, plan: &Plan) -> Vec<String> {
     ];
     let pairs = pairs.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]);
     pairs.chain(node.peer_flags(&plan.directory)).collect()
+}
+
+/// Returns the flags that open Oarlock's port for ZooKeeper's clients, with the same session timeouts as [`zookeeper`].
+fn zookeeper_port_flags(node: &Node) -> [String; 3] {
+    [
+        format!("--zookeeper-listen={}:{ZOOKEEPER_PORT}", node.address),
+        "--zookeeper-min-session-timeout=1s".to_owned(),
+        "--zookeeper-max-session-timeout=60s".to_owned(),
+    ]
 }
 
 /// Returns the command for ZooKeeper. Further flags are Java's.

@@ -23,6 +23,7 @@ pub use operator::ListedMember;
 pub use status::{Role, Status, counter_at, term_at};
 pub use tls::TlsStage;
 
+use crate::door::ClientApi;
 use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -36,6 +37,8 @@ pub const CLIENT_PORT: u16 = 2379;
 pub const PEER_PORT: u16 = 2380;
 /// Port for ZooKeeper's elections.
 pub const ELECTION_PORT: u16 = 2381;
+/// Port at which Oarlock serves ZooKeeper's clients.
+pub const ZOOKEEPER_PORT: u16 = 2181;
 
 /// The network in which nodes run.
 pub trait Site: Send + Sync {
@@ -56,6 +59,8 @@ pub trait Site: Send + Sync {
 pub struct Plan {
     /// Kind of the servers.
     pub kind: Kind,
+    /// Protocol of the workload's clients.
+    pub api: ClientApi,
     /// Paths of the servers' programs.
     pub programs: Programs,
     /// Number of members at the start.
@@ -66,6 +71,22 @@ pub struct Plan {
     pub directory: PathBuf,
     /// Data directory of each node. Missing directories are made.
     pub data: Vec<PathBuf>,
+}
+
+impl Plan {
+    /// Returns whether the workload's clients connect to [`ZOOKEEPER_PORT`].
+    fn uses_zookeeper_port(&self) -> bool {
+        self.kind == Kind::Oarlock && self.api == ClientApi::Zookeeper
+    }
+
+    /// Returns the URL at which a node speaks the workload's protocol.
+    pub fn api_endpoint(&self, node: &Node) -> String {
+        if self.uses_zookeeper_port() {
+            format!("http://{}:{ZOOKEEPER_PORT}", node.reached_at)
+        } else {
+            node.endpoint()
+        }
+    }
 }
 
 /// The nodes of a cluster, running or not.

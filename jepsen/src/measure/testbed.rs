@@ -2,6 +2,7 @@
 
 use super::cannot;
 use crate::cluster::{ClusterUnderTest, Kind, Node, Plan, Programs, Site};
+use crate::door::ClientApi;
 use crate::run::RunError;
 use clap::Args;
 use oarlock_bench::UsageSnapshot;
@@ -148,7 +149,15 @@ impl Testbed {
         let oarlock = oarlockd.with_file_name("oarlock");
         let programs = Programs { oarlockd, oarlock, old_oarlockd: None, etcd: None, zookeeper_jars: None };
         let flags = servers.flags.clone();
-        let plan = Plan { kind: Kind::Oarlock, programs, founders: MEMBERS, flags, directory: logs, data };
+        let plan = Plan {
+            kind: Kind::Oarlock,
+            api: ClientApi::Native,
+            programs,
+            founders: MEMBERS,
+            flags,
+            directory: logs,
+            data,
+        };
         let site: Arc<dyn Site> = match &network {
             Some(network) => network.clone(),
             None => Arc::new(Loopback),

@@ -41,7 +41,8 @@ impl FaultEnvironment {
     pub fn announce(&self) {
         let address = |number: usize| {
             let node = &self.cluster.nodes[number];
-            Address { node: node.name.clone(), endpoint: node.endpoint() }
+            let api_endpoint = self.cluster.plan.api_endpoint(node);
+            Address { node: node.name.clone(), endpoint: node.endpoint(), api_endpoint }
         };
         let all: Vec<Address> = self.cluster.members().into_iter().map(address).collect();
         self.addresses.send_replace(Arc::new(all));

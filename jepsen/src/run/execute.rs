@@ -269,6 +269,7 @@ fn cluster_for(
     flags.extend(options.flags.iter().cloned());
     let plan = Plan {
         kind: options.kind,
+        api: options.api,
         programs: options.programs.clone(),
         founders: options.nodes,
         flags,

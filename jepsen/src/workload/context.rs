@@ -22,8 +22,10 @@ const NEW_LIBRARY_CLIENT: f64 = 0.02;
 pub struct Address {
     /// The member's name.
     pub node: String,
-    /// URL for clients.
+    /// URL of the member's client port.
     pub endpoint: String,
+    /// URL for the run's protocol. It differs from `endpoint` if that protocol has a port of its own.
+    pub api_endpoint: String,
 }
 
 /// Settings and channels that all clients of a run share.
@@ -159,7 +161,8 @@ impl WorkloadContext {
         }
         let members = self.common.addresses.borrow();
         let endpoints: Vec<&str> = members.iter().map(|member| member.endpoint.as_str()).collect();
-        Address { node: ANY_MEMBER.to_owned(), endpoint: endpoints.join(",") }
+        let endpoint = endpoints.join(",");
+        Address { node: ANY_MEMBER.to_owned(), api_endpoint: endpoint.clone(), endpoint }
     }
 
     fn take_door(&mut self, address: &Address) -> Door {
@@ -171,7 +174,7 @@ impl WorkloadContext {
                 let client = self.library_builder().connect_lazy(address.endpoint.split(','));
                 Door::library(client.expect("the members have valid URLs"))
             }
-            _ => Door::new(self.common.api, &address.endpoint, self.own_address(), self.common.patience),
+            _ => Door::new(self.common.api, &address.api_endpoint, self.own_address(), self.common.patience),
         }
     }
 

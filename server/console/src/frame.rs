@@ -12,9 +12,10 @@ use oarlock_base::wall_clock::now_ms;
 use oarlock_types::{Caller, MemberId};
 
 /// Paths and titles of the main pages.
-const NAVIGATION: [(&str, &str); 9] = [
+const NAVIGATION: [(&str, &str); 10] = [
     ("", "Cluster"),
     ("keys", "Keys"),
+    ("znodes", "Znodes"),
     ("locks", "Locks"),
     ("sessions", "Sessions"),
     ("pools", "Pools"),
@@ -25,8 +26,8 @@ const NAVIGATION: [(&str, &str); 9] = [
 ];
 
 /// Fields of an address that name the subject of its page, the most specific first.
-const SUBJECT_FIELDS: [&str; 10] =
-    ["key", "name", "id", "call", "shard", "instance", "pool", "service", "prefix", "q"];
+const SUBJECT_FIELDS: [&str; 11] =
+    ["key", "path", "name", "id", "call", "shard", "instance", "pool", "service", "prefix", "q"];
 
 fn document(console: &Console, status: StatusCode, title: &str, body: Markup) -> Response {
     let markup = html! {

@@ -1,6 +1,6 @@
 //! The time at which this member last knew a leader, which is the age of its state while it has no majority.
 
-use oarlock_doors::port::shutdown::ConnectionShutdown;
+use oarlock_base::net::shutdown::ConnectionShutdown;
 use oarlock_node::handle::Handle;
 use oarlock_types::MemberId;
 use std::time::{Duration, Instant};

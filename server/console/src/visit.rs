@@ -52,6 +52,8 @@ pub struct Visit {
     pub revision: Revision,
     /// Roles of the user; `None` for a caller that may do everything.
     roles: Option<Vec<String>>,
+    /// True if authentication is on, and the user has the role `root`.
+    is_root: bool,
     /// Message about the action that has led to the page.
     pub confirmation: Option<&'static str>,
     /// Queries of the visit that the audit log has recorded.
@@ -85,6 +87,7 @@ impl Visit {
             is_current,
             revision,
             roles: None,
+            is_root: false,
             login: login.clone(),
             confirmation: None,
             audit: Arc::default(),
@@ -95,7 +98,8 @@ impl Visit {
             let own =
                 Query::Auth(AuthQuery::User { name: visit.caller.name().unwrap_or_default().to_owned() });
             match ask!(visit, own, QueryReply::Auth(AuthReply::Names(roles)) => roles) {
-                Ok(roles) => visit.roles = (!roles.iter().any(|role| role == ROOT_ROLE)).then_some(roles),
+                Ok(roles) if roles.iter().any(|role| role == ROOT_ROLE) => visit.is_root = true,
+                Ok(roles) => visit.roles = Some(roles),
                 Err(error)
                     if matches!(error.rejection(), Some(Rejection::Auth(_) | Rejection::Denied(_))) =>
                 {
@@ -169,6 +173,11 @@ impl Visit {
     /// Returns whether the caller may do everything.
     pub fn is_unrestricted(&self) -> bool {
         self.roles.is_none()
+    }
+
+    /// Returns whether the caller has proved that it has the role `root`. Nobody has while authentication is off.
+    pub fn is_root(&self) -> bool {
+        self.is_root
     }
 
     /// Returns the state's refusal for an access that the caller lacks, for checks that the console makes beforehand.

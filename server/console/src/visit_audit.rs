@@ -1,12 +1,13 @@
 //! Chooses the queries of a visit that the audit log gets.
 //!
-//! A page sends many queries, and an open page repeats them. The log gets each range of keys once, and the first
+//! A page sends many queries, and an open page repeats them. The log gets each range of keys or znode once, and the first
 //! refusal of something that the user has asked for.
 
 use oarlock_node::audit::PendingRecord;
 use oarlock_node::request::{MemberRequest, Refusal, RequestResult};
 use oarlock_types::Query;
 use oarlock_types::command::KeyRange;
+use oarlock_types::tree::TreeQuery;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -63,11 +64,18 @@ impl VisitAudit {
     }
 }
 
-/// Returns the keys that a request reads; `None` if it reads something else.
+/// Returns the keys that a request reads, or the path of its znode; `None` if it reads something else. No page reads
+/// both keys and znodes.
 pub fn keys_of(request: &MemberRequest) -> Option<KeyRange> {
     match request {
         MemberRequest::Read { query: Query::Range(query), .. } => Some(query.range.clone()),
         MemberRequest::Read { query: Query::KeyHistory(query), .. } => Some(query.range.clone()),
+        MemberRequest::Read { query: Query::Tree(TreeQuery::MultiRead(queries)), .. } => {
+            match queries.first() {
+                Some(TreeQuery::GetAcl { path }) => Some(KeyRange::Key(path.clone())),
+                _ => None,
+            }
+        }
         _ => None,
     }
 }

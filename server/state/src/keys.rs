@@ -446,6 +446,7 @@ pub fn quota(of: &QuotaScope) -> Bytes {
     match of {
         QuotaScope::Prefix(prefix) => Space::Meta.key(&[b"lp", prefix]),
         QuotaScope::User(user) => Space::Meta.key(&[b"lu", user.as_bytes()]),
+        QuotaScope::Znodes(path) => Space::Meta.key(&[b"lz", path]),
     }
 }
 
@@ -457,6 +458,7 @@ pub fn parse_quota(key: &[u8]) -> Option<QuotaScope> {
     match key.strip_prefix(QUOTA_SPAN.0)?.split_first()? {
         (b'p', prefix) => Some(QuotaScope::Prefix(Bytes::copy_from_slice(prefix))),
         (b'u', user) => Some(QuotaScope::User(String::from_utf8(user.to_vec()).ok()?)),
+        (b'z', path) => Some(QuotaScope::Znodes(Bytes::copy_from_slice(path))),
         _ => None,
     }
 }
@@ -504,7 +506,9 @@ mod tests {
             (QuotaScope::Prefix(Bytes::from_static(b"a/")), QuotaScope::User("n".to_owned()));
         assert_eq!(quota(&prefix), b"mlpa/".as_slice());
         assert_eq!(quota(&of_user), b"mlun".as_slice());
-        assert!([prefix, of_user].into_iter().all(|of| parse_quota(&quota(&of)) == Some(of)));
+        let znodes = QuotaScope::Znodes(Bytes::from_static(b"/a"));
+        assert_eq!(quota(&znodes), b"mlz/a".as_slice());
+        assert!([prefix, of_user, znodes].into_iter().all(|of| parse_quota(&quota(&of)) == Some(of)));
         assert_eq!(invitation("n"), b"mjn".as_slice());
         assert_eq!(user("n"), b"uun".as_slice());
         assert_eq!(role("n"), b"urn".as_slice());

@@ -70,6 +70,14 @@ pub(crate) fn attached(mut keys: Vec<Bytes>) -> Vec<Bytes> {
     keys
 }
 
+/// Applies the bug `ephemeral_znode_left_behind`: the last of several znodes of a session stays when the session ends.
+pub(crate) fn ephemeral_znodes(mut paths: Vec<Bytes>) -> Vec<Bytes> {
+    if planted("ephemeral_znode_left_behind") && paths.len() > 1 {
+        paths.pop();
+    }
+    paths
+}
+
 /// Returns false for the bug `repeat_executes`: a write that was executed under its number is executed again.
 pub(crate) fn is_remembered() -> bool {
     !planted("repeat_executes")

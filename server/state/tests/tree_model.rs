@@ -108,7 +108,7 @@ impl Pair {
             let path = path.clone();
             assert_eq!(self.read(TreeQuery::Exists { path: path.clone() }), TreeReply::Exists(stat));
             let data = self.read(TreeQuery::GetData { path: path.clone() });
-            assert_eq!(data, TreeReply::Data { data: znode.data.clone(), stat });
+            assert_eq!(data, TreeReply::Data { data: znode.data.clone(), is_null: false, stat });
             let acl = self.read(TreeQuery::GetAcl { path: path.clone() });
             assert_eq!(acl, TreeReply::Acl { acl: znode.acl.clone(), stat });
             assert_eq!(self.paged_children(&path), self.tree.children(&path));
@@ -193,7 +193,7 @@ fn create() -> impl Strategy<Value = TreeOp> {
     let sequential = prop::bool::weighted(0.2);
     (path(), text(&["", "x", "long data"]), acl, kind(), sequential, any::<bool>()).prop_map(
         |(path, data, acl, kind, sequential, want_stat)| {
-            TreeOp::Create(CreateZnode { path, data, acl, kind, sequential, want_stat })
+            TreeOp::Create(CreateZnode { path, data, is_null: false, acl, kind, sequential, want_stat })
         },
     )
 }
@@ -208,7 +208,7 @@ fn single() -> impl Strategy<Value = TreeOp> {
         8 => create(),
         4 => (path(), version()).prop_map(|(path, version)| TreeOp::Delete { path, version }),
         3 => (path(), text(&["", "y"]), version())
-            .prop_map(|(path, data, version)| TreeOp::SetData { path, data, version }),
+            .prop_map(|(path, data, version)| TreeOp::SetData { path, data, is_null: false, version }),
         1 => (path(), text(&["", "me"]), version())
             .prop_map(|(path, acl, version)| TreeOp::SetAcl { path, acl, version }),
         1 => (path(), version()).prop_map(|(path, version)| TreeOp::Check { path, version }),

@@ -162,7 +162,11 @@ fn body(outcome: &oarlock_types::CommandResult) -> String {
                 ReplyBody::SessionOpened { session, .. } => format!("session {session}"),
                 ReplyBody::Expired { ended } => format!("ended {ended:?}"),
                 ReplyBody::Done => "done".into(),
-                ReplyBody::Txn(_) | ReplyBody::Lock(_) | ReplyBody::Pool(_) | ReplyBody::Members(_) => {
+                ReplyBody::Txn(_)
+                | ReplyBody::Lock(_)
+                | ReplyBody::Pool(_)
+                | ReplyBody::SessionConnected { .. }
+                | ReplyBody::Members(_) => {
                     format!("{:?}", reply.body)
                 }
             };

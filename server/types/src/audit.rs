@@ -4,6 +4,7 @@
 
 use crate::command::KeyRange;
 use crate::ids::{MemberId, SessionId};
+use crate::tree::path;
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ pub struct AuditedOperation {
     pub name: &'static str,
     /// True for operations that administer the cluster, or that take a lock or another object away from its user. They
     /// are always recorded. Other operations are recorded only if the caller has no permission, or if they use a key
-    /// that the configuration lists.
+    /// or a znode that the configuration lists.
     pub is_administration: bool,
 }
 
@@ -53,22 +54,31 @@ impl AuditedName {
     pub const BYTES_MAX: usize = 256;
 }
 
+/// Prefixes of the keys and znodes whose use is always recorded.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct AuditedPrefixes {
+    /// Prefixes of keys.
+    pub keys: Vec<Bytes>,
+    /// Prefixes of the paths of znodes.
+    pub znodes: Vec<Bytes>,
+}
+
 /// Names of the objects that a request refers to.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AuditedNames {
     all: Vec<AuditedName>,
     /// Number of further names that were left out. A name that is left out several times counts each time.
     more: usize,
-    /// Prefixes of the keys that the configuration lists.
-    listed: Arc<[Bytes]>,
-    /// True if the request uses a key with one of these prefixes, even if the name of that key was left out.
-    has_listed_key: bool,
+    /// Prefixes that the configuration lists.
+    listed: Option<Arc<AuditedPrefixes>>,
+    /// True if the request uses a key or znode with one of these prefixes, even if its name was left out.
+    has_listed_name: bool,
 }
 
 impl AuditedNames {
-    /// Begins to collect the names of a request. `listed` are the prefixes of the keys whose use is always recorded.
-    pub fn new(listed: Arc<[Bytes]>) -> Self {
-        Self { listed, ..Self::default() }
+    /// Begins to collect the names of a request.
+    pub fn new(listed: Arc<AuditedPrefixes>) -> Self {
+        Self { listed: Some(listed), ..Self::default() }
     }
 
     /// Names that are recorded.
@@ -81,9 +91,9 @@ impl AuditedNames {
         self.more
     }
 
-    /// Returns whether the request uses a key whose use is always recorded.
-    pub const fn has_listed_key(&self) -> bool {
-        self.has_listed_key
+    /// Returns whether the request uses a key or znode whose use is always recorded.
+    pub const fn has_listed_name(&self) -> bool {
+        self.has_listed_name
     }
 
     /// Copies the names, so that they do not keep the memory of a large request.
@@ -116,6 +126,23 @@ impl AuditedNames {
     /// Adds the name of a key.
     pub fn key(&mut self, key: &Bytes) {
         self.add(AuditedName::Keys(KeyRange::Key(key.clone())));
+    }
+
+    /// Adds the path of a znode.
+    pub fn znode(&mut self, path: &Bytes) {
+        if let Some(listed) = &self.listed {
+            self.has_listed_name |= listed.znodes.iter().any(|prefix| path.starts_with(prefix));
+        }
+        self.text("znode", path);
+    }
+
+    /// Adds the path of a znode that stands for its descendants, too.
+    pub fn znode_subtree(&mut self, top: &Bytes) {
+        if let Some(listed) = &self.listed {
+            let overlaps = |prefix: &Bytes| top.starts_with(prefix) || path::is_within(prefix, top);
+            self.has_listed_name |= listed.znodes.iter().any(overlaps);
+        }
+        self.text("znodes", top);
     }
 
     /// Adds a range of objects that are not keys, with their kind.
@@ -159,8 +186,8 @@ impl AuditedNames {
         if self.all.contains(&name) {
             return;
         }
-        if let AuditedName::Keys(range) = &name {
-            self.has_listed_key |= self.listed.iter().any(|prefix| has_keys_of(range, prefix));
+        if let (AuditedName::Keys(range), Some(listed)) = (&name, &self.listed) {
+            self.has_listed_name |= listed.keys.iter().any(|prefix| has_keys_of(range, prefix));
         }
         if self.all.len() < AUDITED_NAMES_MAX {
             self.all.push(name);

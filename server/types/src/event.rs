@@ -252,6 +252,15 @@ pub enum SessionChange {
         /// Index of the log entry.
         last_touch: Index,
     },
+    /// A ZooKeeper client has reattached to its session, which counts as a touch.
+    Reattached {
+        /// The session.
+        session: SessionId,
+        /// New timeout in milliseconds.
+        timeout_ms: u64,
+        /// Index of the entry.
+        last_touch: Index,
+    },
     /// The session ended.
     Ended {
         /// The session.

@@ -101,6 +101,8 @@ pub enum Gate {
     TimelineOffset,
     /// Lock delays that an operator can end.
     RevokedDelay,
+    /// Sessions and writes of ZooKeeper's clients, and the totals of the tree.
+    ZooKeeper,
 }
 
 impl Gate {
@@ -124,7 +126,8 @@ impl Gate {
             | Self::Leases
             | Self::MemberChecks
             | Self::TimelineOffset
-            | Self::RevokedDelay => ReleaseLevel(4),
+            | Self::RevokedDelay
+            | Self::ZooKeeper => ReleaseLevel(4),
         }
     }
 
@@ -150,6 +153,7 @@ impl Gate {
             Self::MemberChecks => "a comparison of all members",
             Self::TimelineOffset => "a failover whose revisions depend on its members",
             Self::RevokedDelay => "an early end of a lock delay",
+            Self::ZooKeeper => "ZooKeeper's protocol",
         }
     }
 }

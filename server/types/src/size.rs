@@ -85,6 +85,7 @@ mod tests {
         let create = |path, data, acl| {
             let (kind, sequential, want_stat) = (ZnodeKind::Persistent, false, false);
             Command::Tree(TreeOp::Multi(vec![TreeOp::Create(CreateZnode {
+                is_null: false,
                 path,
                 data,
                 acl,
@@ -110,7 +111,7 @@ mod tests {
             create(long(), none(), none()),
             create(none(), long(), none()),
             create(none(), none(), long()),
-            Command::Tree(TreeOp::SetData { path: none(), data: long(), version: 0 }),
+            Command::Tree(TreeOp::SetData { path: none(), data: long(), is_null: false, version: 0 }),
             acquire(long(), none()),
             acquire(none(), long()),
             Command::Lock(LockOp::Proclaim { held: held(), metadata: long() }),

@@ -74,6 +74,7 @@ impl ClientOperation {
             | MemberRequest::CancelWatch
             | MemberRequest::WatchProgress
             | MemberRequest::ConnProgress
+            | MemberRequest::Znodes(_)
             | MemberRequest::Admin(_)
             | MemberRequest::Status => None,
         }

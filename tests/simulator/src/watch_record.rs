@@ -25,6 +25,7 @@ impl WatchRecord {
             WatchFrame::Created { .. }
             | WatchFrame::Progress { .. }
             | WatchFrame::Resync { .. }
+            | WatchFrame::Znode(_)
             | WatchFrame::Cancelled(_) => &[],
         })
     }
@@ -42,7 +43,10 @@ impl WatchRecord {
         self.frames.iter().filter_map(|frame| match frame {
             WatchFrame::Events { through, .. } | WatchFrame::Progress { through } => Some(through.get()),
             WatchFrame::Resync { revision, last: true, .. } => Some(revision.get()),
-            WatchFrame::Created { .. } | WatchFrame::Resync { .. } | WatchFrame::Cancelled(_) => None,
+            WatchFrame::Created { .. }
+            | WatchFrame::Resync { .. }
+            | WatchFrame::Znode(_)
+            | WatchFrame::Cancelled(_) => None,
         })
     }
 

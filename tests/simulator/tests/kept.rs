@@ -13,7 +13,16 @@ use std::path::{Path, PathBuf};
 
 /// Kinds of entries that are newer than the last recorded log. When the next release has recorded its log, remove them
 /// from this list.
-const NOT_KEPT_YET: [&str; 0] = [];
+const NOT_KEPT_YET: [&str; 8] = [
+    "zookeeper",
+    "zookeeper: open",
+    "zookeeper: reattach",
+    "zookeeper: write",
+    "zookeeper: close",
+    "tree: create with null",
+    "tree: set null",
+    "quota: set for znodes",
+];
 
 /// Returns the recorded logs of all releases.
 fn logs() -> Vec<(PathBuf, Log)> {

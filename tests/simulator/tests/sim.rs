@@ -87,6 +87,32 @@ fn sites_keep_every_promise() {
     assert_eq!(run(1, Profile::Sites, false).trace_hash, run(1, Profile::Sites, false).trace_hash);
 }
 
+#[test]
+fn zookeeper_clients_get_every_guarantee() {
+    let seeds: Vec<u64> = (0..40).collect();
+    let (stats, _) = check_all(Profile::ZooKeeper, &seeds);
+    let things = [
+        "zookeeper: events",
+        "zookeeper: missed events",
+        "zookeeper: pings",
+        "zookeeper: reads",
+        "zookeeper: reattached",
+        "zookeeper: requests refused",
+        "zookeeper: sessions closed",
+        "zookeeper: silent members left",
+        "zookeeper: told of an expiry",
+        "zookeeper: writes",
+        "zookeeper: writes without space",
+        "zookeeper end: BadFrame",
+        "zookeeper end: Refused",
+        "zookeeper end: Silent",
+    ];
+    for thing in things {
+        assert!(stats.get(thing) > 0, "never happened: {thing}");
+    }
+    assert_eq!(run(1, Profile::ZooKeeper, false).trace_hash, run(1, Profile::ZooKeeper, false).trace_hash);
+}
+
 /// Fails if a rare event never happened in many runs, because the simulator would then test less than it seems to.
 fn sometimes(stats: &Stats) {
     let things = [

@@ -24,3 +24,4 @@ mod snapshots;
 mod system;
 mod time;
 mod upgrade;
+mod zookeeper;

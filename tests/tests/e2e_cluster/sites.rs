@@ -10,10 +10,10 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Exit code of the command line for a refused order.
 const REFUSED: i32 = 5;
 /// First revision of timeline 1.
-const TIMELINE_ONE: u64 = 1 << 40;
+pub const TIMELINE_ONE: u64 = 1 << 40;
 
 /// Repeats a command until it succeeds, and returns its output.
-async fn eventually(oarlock: &Oarlock, arguments: &[&str]) -> String {
+pub async fn eventually(oarlock: &Oarlock, arguments: &[&str]) -> String {
     let deadline = Instant::now() + PATIENCE;
     loop {
         let output = oarlock.run(arguments);
@@ -32,7 +32,8 @@ fn old_data(member: &MemberProcess) -> String {
     paths.find(|path| path.contains("member-of-")).expect("it is kept")
 }
 
-fn has_begun(timeline: u64) -> impl Fn(&Value) -> bool {
+/// Returns the condition that a status of the sites has this timeline and a leader.
+pub fn has_begun(timeline: u64) -> impl Fn(&Value) -> bool {
     move |status| status["timeline"] == timeline && status["has_leader"] == true
 }
 

@@ -14,3 +14,5 @@ mod scene;
 mod sites;
 mod tenants;
 mod tls;
+mod znodes;
+mod zookeeper_setup;

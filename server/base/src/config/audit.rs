@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 const LOG: &str = "audit-log";
 const KEYS: &str = "audit-keys";
+const ZNODES: &str = "audit-znodes";
 /// Value of `--audit-log` that stands for standard error.
 const STANDARD_ERROR: &str = "-";
 
@@ -16,14 +17,19 @@ pub struct Auditing {
     pub file: Option<PathBuf>,
     /// Key prefixes. Reads and writes of matching keys are recorded, too.
     pub keys: Vec<String>,
+    /// Prefixes of paths. Reads and writes of matching znodes are recorded, too.
+    pub znodes: Vec<String>,
 }
 
 impl Auditing {
     pub(super) fn from_settings(settings: &Settings) -> Result<Option<Self>, ConfigError> {
         let Some(log) = settings.audit_log.as_deref() else {
+            let what = "needs an audit log; say where it goes, by --audit-log FILE";
             if settings.audit_keys.is_some() {
-                let what = "needs an audit log; say where it goes, by --audit-log FILE";
                 return Err(ConfigError::bad(KEYS, what.into()));
+            }
+            if settings.audit_znodes.is_some() {
+                return Err(ConfigError::bad(ZNODES, what.into()));
             }
             return Ok(None);
         };
@@ -32,12 +38,17 @@ impl Auditing {
             return Err(ConfigError::bad(LOG, what));
         }
         let file = if log == STANDARD_ERROR { None } else { Some(expand_home(log)?) };
-        Ok(Some(Self { file, keys: prefixes(settings.audit_keys.as_deref()) }))
+        let znodes = prefixes(settings.audit_znodes.as_deref());
+        if let Some(prefix) = znodes.iter().find(|prefix| !prefix.is_empty() && !prefix.starts_with('/')) {
+            let what = format!("has {prefix:?}, which matches no znode; paths begin with /");
+            return Err(ConfigError::bad(ZNODES, what));
+        }
+        Ok(Some(Self { file, keys: prefixes(settings.audit_keys.as_deref()), znodes }))
     }
 }
 
-/// Splits a list of key prefixes at its commas, without empty ones. An entirely empty text means one empty prefix,
-/// which matches every key.
+/// Splits a list of prefixes at its commas, without empty ones. An entirely empty text means one empty prefix,
+/// which matches everything.
 fn prefixes(text: Option<&str>) -> Vec<String> {
     match text {
         None => Vec::new(),

@@ -27,6 +27,8 @@ mod tuning;
 mod units;
 mod url;
 mod web;
+mod zookeeper;
+mod zookeeper_logins;
 
 pub use self::addresses::Addresses;
 pub use self::audit::Auditing;
@@ -43,6 +45,7 @@ pub use self::tls::{CertificatePair, ConnectionTls, ServedCertificate, TlsRestri
 pub use self::tuning::{LogFormat, Logging, ResourceLimits, ThreadLayout, Timing};
 pub use self::url::{Url, texts};
 pub use self::web::{ConsoleMode, IpNetwork, Names, Web};
+pub use self::zookeeper::ZooKeeperSettings;
 
 use self::setting_sources::expand_home;
 use clap::{CommandFactory, Parser};
@@ -156,6 +159,8 @@ pub struct Config {
     pub emulation: Emulation,
     /// DNS server for service discovery.
     pub dns: Dns,
+    /// Ports for ZooKeeper's clients.
+    pub zookeeper: ZooKeeperSettings,
     /// Rules for web pages and proxies that connect to the member.
     pub web: Web,
     /// TLS for connections with clients and between members.
@@ -264,6 +269,7 @@ impl Config {
             Ok(start) => start,
         };
         let bounds = ResourceLimits::from_settings(&settings, &mut remarks)?;
+        let zookeeper = ZooKeeperSettings::from_settings(&settings, &addresses, &mut remarks)?;
         let tls = TlsSettings::from_settings(&settings, &addresses, &mut remarks)?;
         Ok(Self {
             data_dir,
@@ -277,6 +283,7 @@ impl Config {
             authentication: Authentication::from_settings(&settings)?,
             emulation: Emulation::from_settings(&settings)?,
             dns: Dns::from_settings(&settings)?,
+            zookeeper,
             web: Web::from_settings(&settings)?,
             tls,
             arrangement: ThreadLayout::from_settings(&settings)?,

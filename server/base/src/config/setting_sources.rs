@@ -45,7 +45,7 @@ const CLIENT_VARIABLES: &[&str] = &[
 ];
 
 /// Settings whose values are joined if one source gives them several times.
-const REPEATED: [&str; 1] = ["audit-keys"];
+const REPEATED: [&str; 2] = ["audit-keys", "audit-znodes"];
 
 /// Variable with which a widespread container image of etcd turns authentication on.
 const PASSWORD: &str = "ETCD_ROOT_PASSWORD";

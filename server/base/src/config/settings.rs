@@ -142,6 +142,8 @@ settings! {
     audit_log: String, "FILE";
     /// Record reads and writes of keys that begin so, too; may be repeated, and empty means all [default: none]
     audit_keys: String, "PREFIX";
+    /// Record reads and writes of znodes whose paths begin with this; may be repeated, and / means all [default: none]
+    audit_znodes: String, "PREFIX";
     /// Metrics to serve: basic or extensive; taken for etcd's sake, all are served [default: extensive]
     metrics: String, "KIND";
     /// The release of etcd that clients of its API are told they speak to [default: 3.6.14]
@@ -220,6 +222,29 @@ settings! {
     dns_panic_threshold: u32, "PERCENT";
     /// Answer DNS, whose clients show no token, although authentication is on [default: false]
     dns_anonymous: bool, "true|false";
+    /// Where to listen for ZooKeeper's clients, such as 0.0.0.0:2181 [default: nowhere]
+    zookeeper_listen: String, "HOST:PORT,...";
+    /// Where to listen for ZooKeeper's clients with TLS; the certificates are those of --cert-file and
+    /// --trusted-ca-file [default: nowhere]
+    zookeeper_secure_listen: String, "HOST:PORT,...";
+    /// Shortest session timeout that a ZooKeeper client gets; a bare number is milliseconds [default: 4s]
+    #[arg(value_parser = units::milliseconds)]
+    zookeeper_min_session_timeout: u64, "TIME";
+    /// Longest session timeout that a ZooKeeper client gets [default: 40s]
+    #[arg(value_parser = units::milliseconds)]
+    zookeeper_max_session_timeout: u64, "TIME";
+    /// Bytes of the largest ZooKeeper request, like jute.maxbuffer; at most 10MiB [default: 1048575]
+    #[arg(value_parser = units::bytes)]
+    zookeeper_max_request_bytes: u64, "BYTES";
+    /// Four-letter words to answer besides srvr; * for all, which adds cons, wchs and wchc [default:
+    /// ruok,isro,stat,mntr,conf,envi]
+    zookeeper_4lw_whitelist: String, "WORDS";
+    /// The user of ZooKeeper clients without a certificate, once authentication is on [default: they are refused]
+    zookeeper_user: String, "NAME";
+    /// A file with the line super:DIGEST, like ZooKeeper's superDigest: this login passes every ACL
+    zookeeper_super_digest_file: String, "FILE";
+    /// A file with a line NAME:PASSWORD for each ZooKeeper client that logs in with SASL DIGEST-MD5
+    zookeeper_sasl_users_file: String, "FILE";
     /// Taken for etcd's sake and without effect: there is one logger
     logger: String, "NAME";
     /// Taken for etcd's sake and without effect: lines go to standard error

@@ -94,7 +94,11 @@ impl TlsSettings {
         if client.certificate == ServedCertificate::Nothing && are_clients_secure {
             return needs("listen-client-urls", "--cert-file and --key-file, or --auto-tls, for https://");
         }
-        if client.certificate != ServedCertificate::Nothing && !are_clients_secure {
+        let is_zookeeper_secure = !split_list(&settings.zookeeper_secure_listen).is_empty();
+        if client.certificate == ServedCertificate::Nothing && is_zookeeper_secure {
+            return needs("zookeeper-secure-listen", "--cert-file and --key-file, or --auto-tls");
+        }
+        if client.certificate != ServedCertificate::Nothing && !are_clients_secure && !is_zookeeper_secure {
             remarks.push(
                 "clients are served in clear text, although there is a certificate for them: write https:// in \
                  --listen-client-urls"

@@ -10,6 +10,7 @@ pub mod listen;
 pub mod ports;
 mod proxy;
 pub mod remote;
+pub mod shutdown;
 mod stream;
 
 pub use stream::{NetStream, ReadHalf, WriteHalf};

@@ -6,6 +6,7 @@ use super::certificates::CertificateMetrics;
 use super::counted::ClientBytes;
 use super::discovery::DiscoveryCounts;
 use super::sync_times::SyncTimes;
+use super::zookeeper::ZooKeeperCounts;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeCounterValue, EncodeMetric};
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::gauge::ConstGauge;
@@ -58,6 +59,8 @@ pub struct Metrics {
     pub has_damaged_log: Arc<AtomicBool>,
     /// Counters of service discovery.
     pub discovery: DiscoveryCounts,
+    /// Counters of ZooKeeper's connections.
+    pub zookeeper: Arc<ZooKeeperCounts>,
     /// Expiry of the certificates that are in use.
     pub certificates: CertificateMetrics,
 }
@@ -86,6 +89,7 @@ impl Default for Metrics {
             disk_left: Arc::default(),
             has_damaged_log: Arc::default(),
             discovery: DiscoveryCounts::default(),
+            zookeeper: Arc::default(),
             certificates: CertificateMetrics::default(),
         }
     }

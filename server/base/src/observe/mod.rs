@@ -10,5 +10,6 @@ pub mod log;
 pub mod log_rate_limit;
 pub mod process;
 pub mod sync_times;
+pub mod zookeeper;
 
 pub use counters::{Metrics, counter, gauge, metric_type};

@@ -43,6 +43,11 @@ impl Certificate {
         self.facts.common_name.as_deref().filter(|_| self.shelf.names_users())
     }
 
+    /// Returns the certificate's subject in the form of RFC 2253, which ZooKeeper's `x509` ACLs contain.
+    pub fn subject(&self) -> &str {
+        &self.facts.subject
+    }
+
     /// Records that the client logs in with a token.
     pub(crate) fn note_token(&self) {
         self.is_overridden.store(true, Relaxed);

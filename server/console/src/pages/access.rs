@@ -168,6 +168,7 @@ async fn quota_table(visit: &Visit) -> PageResult<Markup> {
             td { @match &quota.of {
                 QuotaScope::Prefix(prefix) => { (name(prefix)) }
                 QuotaScope::User(user) => { "user " (name(user)) }
+                QuotaScope::Znodes(path) => { "znodes " (name(path)) }
             } }
             td { @match fill_percent(quota) {
                 _ if !quota.is_counted => { (state(Tone::Plain, "counting")) }

@@ -139,14 +139,35 @@ pub async fn detail(visit: &Visit) -> PageResult<PageContent> {
 }
 
 fn value(visit: &Visit, record: &KeyValue, revision: Option<u64>) -> Markup {
-    let formatted = formatted(&record.value);
+    let address =
+        revision.iter().fold(key_address(&record.key), |address, at| address.with_number("revision", *at));
+    let download =
+        page("keys/download").with("key", &record.key).with_number("revision", record.mod_revision.0);
+    html! {
+        (facts(&[
+            ("Size", html! { (size(record.value.len() as u64)) }),
+            ("Version", html! { (record.version) }),
+            ("Created in revision", html! { (record.create_revision.0) }),
+            ("Ends with session", session_link(record.owner)),
+        ]))
+        h2 { "Value" }
+        (value_views(visit, &record.value, &address, Some(download)))
+    }
+}
+
+/// Shows a value in the form that the field `as` names, with tabs for the other forms of the page at `address`.
+pub fn value_views(
+    visit: &Visit,
+    value: &[u8],
+    address: &PageAddress,
+    download: Option<PageAddress>,
+) -> Markup {
+    let formatted = formatted(value);
     let view = match (visit.query.text("as").as_str(), &formatted) {
         ("bytes", _) => "bytes",
         ("" | "json" | "decoded", Some(formatted)) => formatted.view,
         _ => "text",
     };
-    let address =
-        revision.iter().fold(key_address(&record.key), |address, at| address.with_number("revision", *at));
     let views = [
         Some(("Text", "text")),
         formatted.as_ref().map(|formatted| (formatted.label, formatted.view)),
@@ -157,26 +178,17 @@ fn value(visit: &Visit, record: &KeyValue, revision: Option<u64>) -> Markup {
         .flatten()
         .map(|(text, own)| (text, address.clone().with("as", own), own == view))
         .collect();
-    let download =
-        page("keys/download").with("key", &record.key).with_number("revision", record.mod_revision.0);
-    views.push(("Download", download, false));
+    views.extend(download.map(|download| ("Download", download, false)));
     html! {
-        (facts(&[
-            ("Size", html! { (size(record.value.len() as u64)) }),
-            ("Version", html! { (record.version) }),
-            ("Created in revision", html! { (record.create_revision.0) }),
-            ("Ends with session", session_link(record.owner)),
-        ]))
-        h2 { "Value" }
         (tabs("Value", &views))
         pre.value tabindex="0" role="group" aria-label="Content" {
             // A browser drops a line break at the start of `pre`, but not one inside of another element.
             span {
                 @match (view, &formatted) {
-                    _ if record.value.is_empty() => { span.cut { "empty" } }
-                    ("bytes", _) => { (hexadecimal(&record.value)) }
+                    _ if value.is_empty() => { span.cut { "empty" } }
+                    ("bytes", _) => { (hexadecimal(value)) }
                     ("json" | "decoded", Some(formatted)) => { (visible(&formatted.text, true, PART_BUDGET)) }
-                    _ => { (visible(&record.value, true, PART_BUDGET)) }
+                    _ => { (visible(value, true, PART_BUDGET)) }
                 }
             }
         }

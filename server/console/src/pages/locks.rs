@@ -78,7 +78,8 @@ pub async fn list(visit: &Visit) -> PageResult<PageContent> {
             (listed)
             p.muted {
                 "This list lacks the locks and elections of etcd's clients, which are keys. Search for the name of one, or look at the "
-                a href=(page("sessions")) { "sessions" } ". The locks of ZooKeeper's clients are znodes, which no page shows."
+                a href=(page("sessions")) { "sessions" } ". The locks of ZooKeeper's clients are "
+                a href=(page("znodes")) { "znodes" } "."
             }
         },
         command: if prefix.is_empty() { command("lock ls", &[]) } else { command("lock ls", &[&prefix]) },

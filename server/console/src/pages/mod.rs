@@ -14,6 +14,7 @@ mod search;
 mod services;
 pub mod sessions;
 mod work;
+mod znodes;
 
 use crate::address::page;
 use crate::error::{PageError, PageResult};
@@ -49,6 +50,7 @@ pub async fn render(visit: &Visit, path: &str) -> (StatusCode, PageContent) {
         "pools" if has("instance") => pools::member(visit).await,
         "pools" if has("pool") => pools::detail(visit).await,
         "pools" => pools::list(visit).await,
+        "znodes" => znodes::detail(visit).await,
         "work" => work::list(visit).await,
         "recovery" => recovery::overview(visit).await,
         "access" => access::overview(visit).await,

@@ -74,7 +74,7 @@ fn attached_link((keyspace, attached): &(Keyspace, Bytes)) -> Markup {
         Keyspace::Kv => link("keys", "key", attached),
         Keyspace::Lock => link("locks", "name", attached),
         Keyspace::Pool => link("pools", "pool", attached),
-        Keyspace::Tree => optional(attached),
+        Keyspace::Tree => link("znodes", "path", attached),
     }
 }
 
@@ -187,7 +187,7 @@ async fn list_row(visit: &Visit, info: &SessionInfo, whole: Option<&SessionInfo>
         }
     };
     html! {
-        td { (client.map_or_else(none, name)) }
+        td { @if info.is_zookeeper { "ZooKeeper client" } @else { (client.map_or_else(none, name)) } }
         td {
             @if whole.is_none() { span.muted { "not read" } } @else if attached.is_empty() { (none()) }
             (commas(attached.iter().take(NAMES_IN_ROW).map(item)))
@@ -211,13 +211,18 @@ pub async fn detail(visit: &Visit) -> PageResult<PageContent> {
         }
         Err(error) => (false, Err(error)),
     };
+    let (other_label, other_id) = if info.is_zookeeper {
+        ("Session in ZooKeeper's tools", format!("{:#x}", id.0))
+    } else {
+        ("Lease in etcd's tools", format!("{:x}", id.0))
+    };
     let body = html! {
         (facts(&[
             ("User", optional(&info.principal)),
             ("Opened", relative(info.opened_ms)),
             ("Timeout", html! { (duration(info.timeout_ms)) }),
             ("Without keep-alives, ends in", time_left(&visit.probe(), id).await),
-            ("Lease in etcd's tools", html! { span.id { (format!("{:x}", id.0)) } }),
+            (other_label, html! { span.id { (other_id) } }),
         ]))
         (section("When it ends", freed))
         @if may_end { p { a.button href=(page("sessions/end").with_number("id", id.0)) { "End session" } } }
@@ -274,6 +279,9 @@ pub async fn effects_of_end(visit: &Visit, info: &SessionInfo) -> PageResult<Mar
         };
         html! { td.muted { (kind) } td { (attached_link(attached)) } td { (effect) } }
     }));
+    if rows.is_empty() && info.is_zookeeper {
+        return Ok(empty("Nothing else ends with this session: it has no ephemeral znodes.", ""));
+    }
     if rows.is_empty() {
         return Ok(empty("Nothing else ends with this session: it has no locks, keys or pool members.", ""));
     }

@@ -110,7 +110,7 @@ fn feed_message(item: OutboxItem<Infallible>) -> Result<Option<FeedMessage>, Ref
             ) => Ok(Some(FeedMessage::EventsLost)),
             WatchFrame::Cancelled(refusal) => Err(refusal),
             // A frame for watches that asked for a resync. Readers of a feed read the state again themselves.
-            WatchFrame::Resync { .. } => Ok(None),
+            WatchFrame::Resync { .. } | WatchFrame::Znode(_) => Ok(None),
         },
         OutboxItem::Reply { result, .. } => result.map(|_| None),
         OutboxItem::Door(never) => match never {},

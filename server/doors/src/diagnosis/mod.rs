@@ -24,8 +24,8 @@ mod visibility;
 pub use crashes::{CrashHistory, note_graceful_shutdown};
 
 use crate::auth::{AdminAction, Authenticator};
-use crate::port::shutdown::ConnectionShutdown;
 use oarlock_base::config::Config;
+use oarlock_base::net::shutdown::ConnectionShutdown;
 use oarlock_findings::{ArchiveFacts, ClusterFacts, Diagnosis, FindingTimer, RecordFacts};
 use oarlock_node::handle::Handle;
 use oarlock_node::peer::facts::FactsSource;

@@ -4,10 +4,10 @@ use super::archives::ArchiveReports;
 use super::crashes::CrashHistory;
 use super::recurring::RecentFaults;
 use super::{lock, millis};
-use crate::port::shutdown::ConnectionShutdown;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use oarlock_base::config::{Config, Url};
+use oarlock_base::config::{AutoCompaction, Config, Url};
+use oarlock_base::net::shutdown::ConnectionShutdown;
 use oarlock_base::observe::Metrics;
 use oarlock_base::observe::log::lost_lines;
 use oarlock_base::observe::sync_times::SyncTotals;
@@ -36,6 +36,8 @@ const STUCK_AFTER: Duration = Duration::from_secs(3);
 const RECENT_SAMPLES: usize = 5;
 /// Number of samples over which lost lines are counted. A single loss must last long enough for an alert.
 const KEPT_SAMPLES: usize = 60;
+/// Length to which the path of a znode is cut, so that the facts stay small.
+const PATH_CHARS_MAX: usize = 200;
 /// File with an id that the kernel draws at its start. Containers on one machine share it.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
@@ -92,6 +94,10 @@ impl OwnFacts {
                 .filter(is_open)
                 .map(Url::to_string)
                 .collect(),
+            has_zookeeper_port: config.zookeeper.is_on(),
+            clear_text_zookeeper: config.zookeeper.clear_text_addresses(),
+            anonymous_zookeeper_user: anonymous_zookeeper_user(config),
+            lacks_retention: config.compaction == AutoCompaction::Off,
             ..MemberFacts::default()
         };
         Self {
@@ -191,6 +197,7 @@ impl OwnFacts {
             lost_audit_lines: now.lost_audit_lines.saturating_sub(kept.lost_audit_lines),
             certificates: self.certificates(),
             archives: self.archives.aged(),
+            large_znode_replies: self.large_znode_replies(),
             ..self.fixed.clone()
         }
     }
@@ -202,6 +209,16 @@ impl OwnFacts {
             *published = (now, Instant::now());
         }
         published.1.elapsed() > STUCK_AFTER
+    }
+
+    fn large_znode_replies(&self) -> Vec<(String, u64)> {
+        let mut replies = self.metrics.zookeeper.large_replies();
+        for (path, _) in &mut replies {
+            if let Some((end, _)) = path.char_indices().nth(PATH_CHARS_MAX) {
+                path.replace_range(end.., "…");
+            }
+        }
+        replies
     }
 
     fn certificates(&self) -> Vec<CertificateFacts> {
@@ -224,6 +241,13 @@ impl FactsSource for OwnFacts {
             serde_json::to_vec(&self.facts(&status)).expect("facts have only text for keys").into()
         })
     }
+}
+
+/// Returns `--zookeeper-user` if a port accepts ZooKeeper's clients without a certificate.
+fn anonymous_zookeeper_user(config: &Config) -> Option<String> {
+    let zookeeper = &config.zookeeper;
+    let requires_certificate = zookeeper.listen.is_empty() && config.tls.client.authorities.is_some();
+    if zookeeper.is_on() && !requires_certificate { zookeeper.user.clone() } else { None }
 }
 
 /// Returns the mean time of the syncs between two totals, or the time of a running sync if that is longer.

@@ -4,12 +4,14 @@
 mod etcd_names;
 mod findings;
 mod sites;
+mod zookeeper;
 
 use crate::diagnosis::ClusterDoctor;
 use oarlock_base::config::Emulation;
 use oarlock_base::observe::calls::Calls;
 use oarlock_base::observe::log::lost_lines;
 use oarlock_base::observe::process::ProcessUsage;
+use oarlock_base::observe::zookeeper::ZooKeeperCounts;
 use oarlock_base::observe::{Metrics, counter, gauge, metric_type};
 use oarlock_node::handle::Handle;
 use oarlock_node::peer::traffic::{PeerTraffic, Traffic};
@@ -66,7 +68,12 @@ impl Exposition {
         let seconds = metrics.flush_seconds.clone();
         registry.register("flush_duration_seconds", "Seconds per flush of the state", seconds);
         metrics.discovery.register(&mut registry);
-        let observed = MemberMetrics { handle, traffic, disk_left: metrics.disk_left.clone() };
+        let observed = MemberMetrics {
+            handle,
+            traffic,
+            disk_left: metrics.disk_left.clone(),
+            zookeeper: metrics.zookeeper.clone(),
+        };
         registry.register_collector(Box::new(observed.clone()));
         registry.register_collector(Box::new(metrics.certificates.clone()));
         Self { registry, etcd: etcd_names::registry(metrics, calls, observed, emulation) }
@@ -97,6 +104,7 @@ pub(super) struct MemberMetrics {
     pub(super) handle: Handle,
     pub(super) traffic: Arc<Traffic>,
     pub(super) disk_left: Arc<AtomicU64>,
+    zookeeper: Arc<ZooKeeperCounts>,
 }
 
 impl fmt::Debug for MemberMetrics {
@@ -110,6 +118,7 @@ impl Collector for MemberMetrics {
         self.encode_status(&mut encoder)?;
         self.encode_upgrade(&mut encoder)?;
         sites::encode(&self.handle.aged_site_status(), &mut encoder)?;
+        zookeeper::encode(&self.handle.status_now().znodes, &self.zookeeper, &mut encoder)?;
         self.encode_traffic(&mut encoder)?;
         self.encode_process(&mut encoder)
     }
@@ -142,7 +151,7 @@ impl MemberMetrics {
                 "What all members have agreed to understand",
                 status.upgrade.level.get().into(),
             ),
-            ("quotas", "Quotas for keys and sessions", status.quotas.count),
+            ("quotas", "Quotas for keys, znodes and sessions", status.quotas.count),
             ("quotas_full", "Quotas that have reached a limit", status.quotas.full),
             (
                 "quota_used_percent",

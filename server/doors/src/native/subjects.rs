@@ -49,6 +49,7 @@ pub fn remembered(reply: ReplyBody) -> Option<v1::outcome::Result> {
         | ReplyBody::Tree(_)
         | ReplyBody::Done
         | ReplyBody::SessionOpened { .. }
+        | ReplyBody::SessionConnected { .. }
         | ReplyBody::Expired { .. }
         | ReplyBody::Members(_) => None,
     }

@@ -3,7 +3,6 @@
 use super::h2::{self, Services};
 use super::memory_budget::MemoryBudget;
 use super::meter::Metered;
-use super::shutdown::ConnectionShutdown;
 use super::socket::{HttpVersion, Socket};
 use http::Request;
 use hyper::body::Incoming;
@@ -14,6 +13,7 @@ use oarlock_base::config::IpNetwork;
 use oarlock_base::net::NetStream;
 use oarlock_base::net::listen::{Protocol, TransportSecurity, accept};
 use oarlock_base::net::remote::Remote;
+use oarlock_base::net::shutdown::ConnectionShutdown;
 use oarlock_base::observe::counted::{ClientBytes, CountedStream};
 use oarlock_base::observe::log_rate_limit::LogRateLimit;
 use oarlock_base::tasks::Tasks;

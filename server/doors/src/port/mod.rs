@@ -1,5 +1,4 @@
-//! Client connections, from the listener to the call: HTTP/1, HTTP/2 and gRPC, memory limits, graceful shutdown and
-//! health checks.
+//! Client connections, from the listener to the call: HTTP/1, HTTP/2 and gRPC, memory limits and health checks.
 
 pub mod call_counter;
 pub mod grpc;
@@ -10,7 +9,6 @@ pub mod listener;
 pub mod memory_budget;
 pub mod meter;
 pub mod origin;
-pub mod shutdown;
 pub mod snapshots;
 pub mod socket;
 pub mod unary;

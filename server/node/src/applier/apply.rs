@@ -73,7 +73,10 @@ impl Applier {
         self.update_session_tracker(now, entry, applied);
         let source = MachineReader { machine: &self.machine, view: &self.store };
         self.hub.publish(self.store.latest_events(), applied.revision, &source, &mut self.frames);
-        self.flush_frames();
+        self.znode_clients.publish(source, self.store.latest_events(), applied, &mut self.frames);
+        if !oarlock_state::planted("event_behind_reply") {
+            self.flush_frames();
+        }
         let has_new_members = applied.members.is_some();
         // Publish this before the reply: a client that has changed users or members must find the change on this
         // member.
@@ -189,6 +192,7 @@ impl Applier {
         self.tracker.reload(sessions(&self.machine, &self.store).into_iter());
         let source = MachineReader { machine: &self.machine, view: &self.store };
         self.hub.state_replaced(&source);
+        self.znode_clients.state_replaced(&mut self.frames);
         self.load_cluster_view();
         Ok(())
     }

@@ -16,6 +16,7 @@ mod range_counts;
 mod requests;
 mod timed_work;
 mod waiting;
+mod znodes;
 
 use super::cluster_view::ClusterView;
 use super::io::{CoreOutput, Now};
@@ -38,6 +39,7 @@ use oarlock_types::{Caller, LogEntry, Query, Revision, SessionId};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use waiting::PendingReads;
+use znodes::ZnodeClients;
 
 /// Microseconds between two steps of reclaiming history. No client waits for the freed space, and all members reclaim
 /// at the same time. So the steps are spread, and writes go first, including those of other processes on a busy
@@ -63,6 +65,7 @@ pub struct Applier {
     /// Writes whose keys are being counted, oldest first. The driver limits their number when it admits them.
     range_delete_checks: VecDeque<(RangeDeleteCheck, Box<IncomingWrite>)>,
     hub: Hub,
+    znode_clients: ZnodeClients,
     /// Committed entries that are not applied yet.
     backlog: VecDeque<LogEntry>,
     heavy_entry: HeavyEntry,
@@ -118,6 +121,7 @@ impl Applier {
             comparison: StateComparison::new(&machine, options.memory.is_copy),
             tracker,
             hub,
+            znode_clients: ZnodeClients::new(options.watches_max, options.round_records),
             reads: PendingReads::default(),
             long_reads: LongReads::default(),
             range_delete_checks: VecDeque::new(),
@@ -176,7 +180,7 @@ impl Applier {
         }
         self.apply_backlog(now, writes);
         self.compare_state(now);
-        let reads_left = self.serve_reads();
+        let reads_left = self.serve_reads() | self.serve_znode_reads();
         let removals_left = self.continue_counting();
         let sessions_left = self.serve_sessions(now);
         let watches_left = self.serve_watches();

@@ -94,6 +94,7 @@ impl Applier {
                 self.watch_callers.remove(&conn);
                 self.long_reads.disconnected(conn);
                 self.hub.close_connection(conn);
+                self.znode_clients.disconnected(conn);
             }
             CoreInput::WatchCredit { conn, bytes } => self.hub.credit(conn, bytes),
             CoreInput::Scrubbed { sum_error } => self.comparison.scrubbed(sum_error),
@@ -124,6 +125,14 @@ impl Applier {
         match request {
             MemberRequest::Watch(spec) => self.watch(origin, caller, spec),
             MemberRequest::CancelWatch => self.cancel_watch(origin),
+            MemberRequest::Znodes(request) => {
+                let state = MachineReader { machine: &self.machine, view: &self.store };
+                if let Some(result) =
+                    self.znode_clients.request(state, (origin, caller), request, &mut self.frames)
+                {
+                    self.answer(origin, result);
+                }
+            }
             MemberRequest::WatchProgress => {
                 self.hub.request_progress(origin.conn, &mut self.frames);
                 self.answer(origin, Ok(MemberReply::Done));
@@ -238,6 +247,23 @@ impl Applier {
         !self.long_reads.is_empty()
     }
 
+    /// Continues the long reads of ZooKeeper's clients. Returns true if there is more to do at once.
+    pub(super) fn serve_znode_reads(&mut self) -> bool {
+        if self.installing {
+            return false;
+        }
+        // Reads of earlier rounds get records of their own, so that new requests cannot starve them.
+        self.znode_clients.renew_budget();
+        loop {
+            let state = MachineReader { machine: &self.machine, view: &self.store };
+            let Some((origin, result)) = self.znode_clients.continue_read(state, &mut self.frames) else {
+                break;
+            };
+            self.answer(origin, result);
+        }
+        self.znode_clients.end_round()
+    }
+
     /// Refuses reads whose index was not applied in time, for example because this member is cut off from the leader.
     fn refuse_late_reads(&mut self, now: Now) {
         for (origin, refusal) in self.reads.expire(now.mono_us) {
@@ -332,6 +358,7 @@ impl Applier {
         status.quotas = self.machine.quota_use();
         status.sessions = self.tracker.len() as u64;
         status.watches = self.hub.len() as u64;
+        status.znodes = self.znode_clients.status(&self.machine);
         status.reclaimed = self.machine.is_reclaimed();
         status.state_bytes = self.store.base().size_bytes();
         status.overlay_bytes = self.store.overlay_bytes() as u64;

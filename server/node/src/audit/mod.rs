@@ -22,8 +22,10 @@ use self::record::{AuditEvent, AuditOutcome, AuditRecord, LoginMethod};
 use crate::request::{InvitedMember, MemberReply, MemberRequest, Refusal, RequestResult};
 use bytes::Bytes;
 use oarlock_base::config::Auditing;
-use oarlock_types::audit::{AuditedNames, AuditedOperation};
-use oarlock_types::{Caller, Revision};
+use oarlock_types::audit::{AuditedNames, AuditedOperation, AuditedPrefixes};
+use oarlock_types::command::QueryReply;
+use oarlock_types::tree::{TreeRejection, TreeReply};
+use oarlock_types::{Caller, Rejection, Revision};
 use slog::Logger;
 use std::io;
 use std::net::IpAddr;
@@ -42,8 +44,8 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The audit log of a member.
 pub struct Audit {
-    /// Prefixes of keys. Every use of a matching key is recorded.
-    keys: Arc<[Bytes]>,
+    /// Prefixes of keys and znodes. Every use of a matching one is recorded.
+    listed: Arc<AuditedPrefixes>,
     queue: SyncSender<WriterCommand>,
     /// Number of lines in the queue.
     waiting: Arc<AtomicUsize>,
@@ -85,8 +87,10 @@ impl Audit {
         let out = AuditOutput::open(target, (reopens.clone(), lost.clone()), logger.clone())?;
         let left = waiting.clone();
         std::thread::Builder::new().name("audit".into()).spawn(move || write_all(&orders, &left, out))?;
-        let keys = options.keys.iter().map(|prefix| Bytes::from(prefix.clone())).collect();
-        Ok(Arc::new(Self { keys, queue, waiting, lost, reopens }))
+        let prefixes = |texts: &[String]| texts.iter().map(|prefix| Bytes::from(prefix.clone())).collect();
+        let listed =
+            Arc::new(AuditedPrefixes { keys: prefixes(&options.keys), znodes: prefixes(&options.znodes) });
+        Ok(Arc::new(Self { listed, queue, waiting, lost, reopens }))
     }
 
     /// Begins the record of a request. Returns `None` if no outcome of the request needs to be recorded. `has_login` is
@@ -102,12 +106,14 @@ impl Audit {
             return None;
         }
         let AuditedOperation { name: operation, is_administration } = operation::of(ask)?;
-        if !is_administration && !has_login && self.keys.is_empty() {
+        let may_be_denied = has_login || operation::is_subject_to_acls(ask);
+        let has_prefixes = !self.listed.keys.is_empty() || !self.listed.znodes.is_empty();
+        if !is_administration && !may_be_denied && !has_prefixes {
             return None;
         }
-        let names = names::of(ask, &self.keys);
-        let is_recorded = is_administration || names.has_listed_key();
-        let is_worth_it = is_recorded || has_login;
+        let names = names::of(ask, &self.listed);
+        let is_recorded = is_administration || names.has_listed_name();
+        let is_worth_it = is_recorded || may_be_denied;
         let (log, who) = (self.clone(), who.clone());
         is_worth_it.then_some(PendingRecord {
             log,
@@ -180,6 +186,21 @@ impl Audit {
         );
     }
 
+    /// Records a failed login of a ZooKeeper client. `who` is the user of its connection, which such logins never change.
+    pub fn failed_zookeeper_login(&self, who: &Caller, address: Option<IpAddr>, scheme: &str) {
+        let mut names = AuditedNames::default();
+        names.text_if_any("scheme", scheme);
+        let event = AuditEvent {
+            who: who.clone(),
+            proof: LoginMethod::of(who),
+            address,
+            operation: "zookeeper_login",
+            names: names.copied(),
+            outcome: AuditOutcome::Refused("authentication failed".to_owned()),
+        };
+        self.record(event, USE_LINES_WAITING);
+    }
+
     /// Records an invitation that is invalid for the joining member.
     pub fn bad_invitation(&self, address: Option<IpAddr>, joining: &InvitedMember, reason: String) {
         let (who, proof, names) = (Caller::Anonymous, None, names::of_joining_member(joining).copied());
@@ -218,6 +239,9 @@ impl Audit {
 impl PendingRecord {
     /// Records the result of the request.
     pub fn finish(self, result: &RequestResult) {
+        if let Some(denial) = denied_part(result) {
+            return self.record(AuditOutcome::Refused(denial));
+        }
         let is_recorded = match result {
             Ok(_) => self.is_recorded,
             Err(refusal) => self.is_recorded || lacks_right(refusal),
@@ -278,7 +302,28 @@ fn write_all(orders: &Receiver<WriterCommand>, waiting: &AtomicUsize, mut out: A
 
 /// Returns true if a request was refused because its caller has no valid login or no permission.
 fn lacks_right(refusal: &Refusal) -> bool {
-    matches!(refusal, Refusal::Rejected(rejection) if rejection.lacks_access())
+    match refusal {
+        Refusal::Rejected(Rejection::Tree(rejection)) => is_denied_by_acl(rejection),
+        Refusal::Rejected(rejection) => rejection.lacks_access(),
+        _ => false,
+    }
+}
+
+fn is_denied_by_acl(rejection: &TreeRejection) -> bool {
+    match rejection {
+        TreeRejection::Multi { error, .. } => is_denied_by_acl(error),
+        other => matches!(other, TreeRejection::NoAuth { .. }),
+    }
+}
+
+/// Returns the reason for the first read of a multi-read that an access list forbade. The request itself succeeds.
+fn denied_part(result: &RequestResult) -> Option<String> {
+    let Ok(MemberReply::Answer { answer: QueryReply::Tree(TreeReply::MultiRead(reads)), .. }) = result else {
+        return None;
+    };
+    let mut rejections = reads.iter().filter_map(|read| read.as_ref().err());
+    let denial = rejections.find(|rejection| is_denied_by_acl(rejection))?;
+    Some(format!("in part: {denial}"))
 }
 
 #[cfg(test)]

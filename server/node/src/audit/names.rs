@@ -1,17 +1,17 @@
 //! Names for the audit log: the keys, users, members and locks in a request. Commands and queries collect their names
 //! themselves, in `oarlock-types`.
 
-use crate::request::{AdminRequest, InvitedMember, MemberRequest};
+use crate::request::{AdminRequest, InvitedMember, MemberRequest, ZnodeRequest, ZnodeWatch};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use oarlock_types::audit::{AuditedName, AuditedNames};
+use oarlock_types::audit::{AuditedName, AuditedNames, AuditedPrefixes};
 use oarlock_types::command::KeyRange;
 use serde_json::{Map, Value};
 use std::sync::Arc;
 
-/// Collects the names in a request. `listed` are the prefixes of the keys whose use is always recorded.
-pub(super) fn of(ask: &MemberRequest, listed: &Arc<[Bytes]>) -> AuditedNames {
+/// Collects the names in a request.
+pub(super) fn of(ask: &MemberRequest, listed: &Arc<AuditedPrefixes>) -> AuditedNames {
     let mut names = AuditedNames::new(listed.clone());
     match ask {
         MemberRequest::Write(write) => write.command.add_audited_names(&mut names),
@@ -26,6 +26,7 @@ pub(super) fn of(ask: &MemberRequest, listed: &Arc<[Bytes]>) -> AuditedNames {
             (Some(kind), range) => names.objects(kind, range),
             (None, range) => names.keys(range),
         },
+        MemberRequest::Znodes(request) => add_paths(request, &mut names),
         MemberRequest::Admin(AdminRequest::AddMember { peer_urls, name, .. }) => {
             names.new_member(name, peer_urls);
         }
@@ -50,6 +51,25 @@ pub(super) fn of(ask: &MemberRequest, listed: &Arc<[Bytes]>) -> AuditedNames {
         | MemberRequest::Status => {}
     }
     names
+}
+
+/// Adds the paths that a ZooKeeper client reads or watches.
+fn add_paths(request: &ZnodeRequest, names: &mut AuditedNames) {
+    let mut add_watch = |kind: &ZnodeWatch, path: &Bytes| match kind {
+        ZnodeWatch::Recursive => names.znode_subtree(path),
+        ZnodeWatch::Data | ZnodeWatch::Creation | ZnodeWatch::Children | ZnodeWatch::Persistent => {
+            names.znode(path);
+        }
+    };
+    match request {
+        ZnodeRequest::AddWatch(kind, path) => add_watch(kind, path),
+        ZnodeRequest::SetWatches { watches, .. } => {
+            for (kind, path) in watches {
+                add_watch(kind, path);
+            }
+        }
+        other => other.paths().into_iter().for_each(|path| names.znode(path)),
+    }
 }
 
 /// Name and addresses of a joining member.
@@ -123,8 +143,8 @@ mod tests {
     use oarlock_types::{Command, Revision};
     use serde_json::json;
 
-    fn listed() -> Arc<[Bytes]> {
-        Arc::from([Bytes::from("/pay/")])
+    fn listed() -> Arc<AuditedPrefixes> {
+        Arc::new(AuditedPrefixes { keys: vec!["/pay/".into()], znodes: vec!["/solr/secret".into()] })
     }
 
     #[test]
@@ -137,8 +157,20 @@ mod tests {
         };
         let names = names_with("/pay/1");
         assert_eq!(as_json(&names).last(), Some(&json!({"more": 13})));
-        assert!(names.has_listed_key());
-        assert!(!names_with("/paper").has_listed_key());
+        assert!(names.has_listed_name());
+        assert!(!names_with("/paper").has_listed_name());
+    }
+
+    #[test]
+    fn only_a_recursive_watch_covers_listed_descendants() {
+        let is_listed = |kind, path: &'static str| {
+            of(&MemberRequest::Znodes(ZnodeRequest::AddWatch(kind, path.into())), &listed()).has_listed_name()
+        };
+        let paths = ["/", "/solr", "/solr/secrets/a", "/sol", "/solr/other", "/pay/1"];
+        let recursive = paths.map(|path| is_listed(ZnodeWatch::Recursive, path));
+        assert_eq!(recursive, [true, true, true, false, false, false]);
+        let persistent = paths.map(|path| is_listed(ZnodeWatch::Persistent, path));
+        assert_eq!(persistent, [false, false, true, false, false, false]);
     }
 
     #[test]
@@ -146,7 +178,7 @@ mod tests {
         let watched = |keyspace| {
             let watch = WatchSpec::of(keyspace, KeyRange::prefix(b"/pay/"), Revision(0));
             let names = of(&MemberRequest::Watch(watch), &listed());
-            (as_json(&names), names.has_listed_key())
+            (as_json(&names), names.has_listed_name())
         };
         let prefix = json!({"prefix": "/pay/"});
         assert_eq!(watched(Keyspace::Kv), (vec![prefix.clone()], true));

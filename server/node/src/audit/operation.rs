@@ -1,6 +1,7 @@
 //! Name and category of each request in the audit log. Commands and queries define their own, in `oarlock-types`.
 
 use crate::request::{AdminRequest, MemberRequest};
+use oarlock_types::Command;
 use oarlock_types::audit::AuditedOperation;
 
 /// Name of the operation in which an invited member joins the cluster.
@@ -16,6 +17,7 @@ pub(super) fn of(ask: &MemberRequest) -> Option<AuditedOperation> {
         }
         MemberRequest::SessionTimeLeft { .. } => AuditedOperation::usage("read_session"),
         MemberRequest::Watch(_) => AuditedOperation::usage("watch"),
+        MemberRequest::Znodes(request) => AuditedOperation::usage(request.audited_name()?),
         MemberRequest::Admin(admin) => AuditedOperation::administration(match admin {
             AdminRequest::AddMember { .. } => "add_member",
             AdminRequest::Join(_) => JOIN,
@@ -30,4 +32,12 @@ pub(super) fn of(ask: &MemberRequest) -> Option<AuditedOperation> {
         | MemberRequest::ConnProgress
         | MemberRequest::Status => return None,
     })
+}
+
+/// Returns true if the access list of a znode can forbid the request, which happens without authentication, too.
+pub(super) fn is_subject_to_acls(ask: &MemberRequest) -> bool {
+    match ask {
+        MemberRequest::Write(write) => matches!(write.command, Command::ZooKeeper(_)),
+        other => matches!(other, MemberRequest::Znodes(_)),
+    }
 }

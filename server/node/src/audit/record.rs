@@ -31,6 +31,8 @@ pub(super) enum LoginMethod {
     Password,
     Token,
     Certificate,
+    /// The client proved nothing: a setting of the server names the user.
+    Setting,
 }
 
 impl LoginMethod {
@@ -39,6 +41,9 @@ impl LoginMethod {
         match who {
             // The `Authenticator` uses this value for certificates, which are valid until their connection ends.
             Caller::User(principal) if principal.proven_at == u64::MAX => Some(Self::Certificate),
+            Caller::User(principal) if principal.proven_at == Caller::PROVEN_BY_SETTING => {
+                Some(Self::Setting)
+            }
             Caller::User(_) => Some(Self::Token),
             Caller::Anonymous | Caller::Server => None,
         }

@@ -9,7 +9,7 @@ fn lines_lost_by_a_full_queue_are_counted_and_reported() {
     let (queue, orders) = sync_channel(LINES_WAITING);
     let (waiting, lost, reopens) = <(Arc<AtomicUsize>, Arc<AtomicU64>, Arc<AtomicBool>)>::default();
     let audit = Audit {
-        keys: Arc::default(),
+        listed: Arc::default(),
         queue,
         waiting: waiting.clone(),
         lost: lost.clone(),

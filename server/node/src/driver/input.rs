@@ -243,7 +243,8 @@ impl RaftDriver {
             MemberRequest::Watch(_)
             | MemberRequest::CancelWatch
             | MemberRequest::WatchProgress
-            | MemberRequest::ConnProgress => {
+            | MemberRequest::ConnProgress
+            | MemberRequest::Znodes(_) => {
                 let input = CoreInput::Request { origin, caller, from, request, bytes };
                 self.to_applier.push(ToApplier::Input(input));
                 Ok(())
@@ -433,5 +434,6 @@ fn is_about_open_watch(request: &MemberRequest) -> bool {
 }
 
 fn is_watch_of(input: &CoreInput, conn: u64) -> bool {
-    matches!(input, CoreInput::Request { origin, request: MemberRequest::Watch(_), .. } if origin.conn == conn)
+    matches!(input, CoreInput::Request { origin, request: MemberRequest::Watch(_) | MemberRequest::Znodes(_), .. }
+        if origin.conn == conn)
 }

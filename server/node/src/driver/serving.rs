@@ -22,7 +22,7 @@ impl RaftDriver {
         self.check_timeline(request)?;
         let uses_data = match request {
             MemberRequest::Read { query, .. } => query.reads_data(),
-            MemberRequest::Write(_) | MemberRequest::Watch(_) => true,
+            MemberRequest::Write(_) | MemberRequest::Watch(_) | MemberRequest::Znodes(_) => true,
             // Sessions must outlast the dispute, and an operator must be able to end it.
             MemberRequest::KeepAlive { .. }
             | MemberRequest::RenewLease { .. }

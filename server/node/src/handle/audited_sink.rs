@@ -51,7 +51,10 @@ impl ReplySink for AuditedSink {
         match &frame {
             WatchFrame::Created { .. } => self.finish(tag, &Ok(MemberReply::Done)),
             WatchFrame::Cancelled(refusal) => self.finish(tag, &Err(refusal.clone())),
-            WatchFrame::Events { .. } | WatchFrame::Progress { .. } | WatchFrame::Resync { .. } => {}
+            WatchFrame::Events { .. }
+            | WatchFrame::Progress { .. }
+            | WatchFrame::Resync { .. }
+            | WatchFrame::Znode(_) => {}
         }
         self.sink.watch(tag, frame);
     }
@@ -90,7 +93,7 @@ mod tests {
     fn a_request_is_recorded_though_its_client_hung_up() {
         let directory = tempfile::tempdir().expect("temporary directory");
         let file = directory.path().join("audit.log");
-        let options = Auditing { file: Some(file.clone()), keys: Vec::new() };
+        let options = Auditing { file: Some(file.clone()), keys: Vec::new(), znodes: Vec::new() };
         let audit = Audit::open(&options, &Logger::root(slog::Discard, slog::o!())).expect("opened");
         let audited = AuditedSink::new(Arc::new(Nowhere));
         for revision in [1, 2] {

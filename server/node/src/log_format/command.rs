@@ -14,6 +14,7 @@ pub(super) fn to_proto(command: &Command) -> Proto {
             None => Proto::Txn(kv::txn_to_proto(txn)),
         },
         Command::Tree(op) => Proto::Tree(tree::to_proto(op)),
+        Command::ZooKeeper(op) => Proto::Zookeeper(tree::zookeeper_to_proto(op)),
         Command::Lock(op) => Proto::Object(lock::to_proto(op)),
         Command::Pool(op) => Proto::Pool(pool::to_proto(op)),
         Command::Compact { revision } => Proto::Compact(pb::Compact { revision: revision.get() }),
@@ -60,6 +61,7 @@ pub(super) fn from_proto(command: Proto) -> FormatResult<Command> {
             Command::Txn(KvTxn { then: vec![KvOp::Put(kv::put_from_proto(put))], ..KvTxn::default() })
         }
         Proto::Tree(op) => Command::Tree(tree::from_proto(op)?),
+        Proto::Zookeeper(op) => Command::ZooKeeper(tree::zookeeper_from_proto(op)?),
         Proto::Object(op) => Command::Lock(lock::from_proto(op)?),
         Proto::Pool(op) => Command::Pool(pool::from_proto(op)?),
         Proto::Compact(compact) => Command::Compact { revision: Revision(compact.revision) },
@@ -145,7 +147,7 @@ fn expire_from_proto(expire: pb::ExpireSessions) -> FormatResult<Command> {
     Ok(Command::ExpireSessions { sessions })
 }
 
-fn sixteen_bytes(what: &'static str, bytes: &Bytes) -> FormatResult<[u8; 16]> {
+pub(super) fn sixteen_bytes(what: &'static str, bytes: &Bytes) -> FormatResult<[u8; 16]> {
     bytes.as_ref().try_into().map_err(|_| FormatError::WrongLength {
         what,
         length: bytes.len(),

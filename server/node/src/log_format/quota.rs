@@ -40,6 +40,7 @@ fn of_to_proto(of: &QuotaScope) -> Of {
     match of {
         QuotaScope::Prefix(prefix) => Of::Prefix(prefix.clone()),
         QuotaScope::User(user) => Of::User(user.clone()),
+        QuotaScope::Znodes(path) => Of::Znodes(path.clone()),
     }
 }
 
@@ -47,5 +48,6 @@ fn of_from_proto(of: Of) -> QuotaScope {
     match of {
         Of::Prefix(prefix) => QuotaScope::Prefix(prefix),
         Of::User(user) => QuotaScope::User(user),
+        Of::Znodes(path) => QuotaScope::Znodes(path),
     }
 }

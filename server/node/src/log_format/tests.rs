@@ -2,7 +2,7 @@
 
 use super::samples::{
     additions, commands, guarded_by_a_shard, guarded_put, invitation_effects, proposal, site_samples,
-    whole_read,
+    whole_read, zookeeper_ops,
 };
 use super::*;
 use bytes::Bytes;
@@ -70,6 +70,9 @@ fn page() -> String {
     let mut remote = membership();
     remote.put[0].site = SiteId(1);
     lines.push(("membership at a site", encode_membership(&remote)));
+    for (name, op) in zookeeper_ops() {
+        lines.push((name, encode_batch(EntryStamp::single(1000), &[proposal(Command::ZooKeeper(op))])));
+    }
     lines.iter().map(|(name, bytes)| format!("{name}: {}\n", hex(bytes))).collect()
 }
 
@@ -85,6 +88,7 @@ fn every_command_is_read_back() {
     let mut proposals: Vec<_> = commands().into_iter().map(|(_, command)| proposal(command)).collect();
     proposals.push(guarded_put());
     proposals.extend(additions().into_iter().chain(site_samples()).map(|(_, proposal)| proposal));
+    proposals.extend(zookeeper_ops().map(|(_, op)| proposal(Command::ZooKeeper(op))));
     proposals.push(Proposal { caller: Caller::user("u", 300), ..guarded_put() });
     proposals.push(Proposal { caller: Caller::Server, ..guarded_put() });
     let payload = encode_batch(EntryStamp::single(1000), &proposals);
@@ -321,7 +325,15 @@ fn any_tree_op() -> impl Strategy<Value = TreeOp> {
     ];
     let create = (any_bytes(), any_bytes(), any_bytes(), kind, any::<[bool; 2]>()).prop_map(
         |(path, data, acl, kind, [sequential, want_stat])| {
-            TreeOp::Create(CreateZnode { path, data, acl, kind, sequential, want_stat })
+            TreeOp::Create(CreateZnode {
+                path,
+                is_null: data.is_empty(),
+                data,
+                acl,
+                kind,
+                sequential,
+                want_stat,
+            })
         },
     );
     let named = (any_bytes(), any::<i32>());
@@ -330,6 +342,7 @@ fn any_tree_op() -> impl Strategy<Value = TreeOp> {
         named.clone().prop_map(|(path, version)| TreeOp::Delete { path, version }),
         (any_bytes(), named.clone()).prop_map(|(data, (path, version))| TreeOp::SetData {
             path,
+            is_null: data.is_empty(),
             data,
             version
         }),

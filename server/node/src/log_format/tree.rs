@@ -3,9 +3,9 @@
 //!
 //! | kind | operation | fields beside `path` |
 //! | --- | --- | --- |
-//! | 1 | create | `data`, `acl`, `mode`, `owner` or `ttl_ms`, `want_stat` |
+//! | 1 | create | `data`, `is_null`, `acl`, `mode`, `owner` or `ttl_ms`, `want_stat` |
 //! | 2 | delete | `version` |
-//! | 3 | set data | `data`, `version` |
+//! | 3 | set data | `data`, `is_null`, `version` |
 //! | 4 | set access list | `acl`, `version` |
 //! | 5 | check | `version` |
 //! | 6 | multi (no path) | `ops` |
@@ -14,9 +14,12 @@
 //! The `mode` of a create is 0 for persistent, 1 for ephemeral, 2 for a container and 3 for a time to live, plus 16
 //! for sequential.
 
+use super::command::sixteen_bytes;
 use super::{FormatError, FormatResult};
+use bytes::Bytes;
 use oarlock_proto::internal::log as pb;
-use oarlock_types::tree::{CreateZnode, TreeOp, ZnodeKind};
+use oarlock_types::tree::acl::Identities;
+use oarlock_types::tree::{CreateZnode, TreeOp, ZnodeKind, ZooKeeperOp};
 use oarlock_types::{Revision, SessionId};
 
 const CREATE: u32 = 1;
@@ -40,10 +43,11 @@ pub(super) fn to_proto(op: &TreeOp) -> pb::Tree {
         TreeOp::Delete { path, version } => {
             pb::Tree { kind: DELETE, path: path.clone(), version: (*version).into(), ..none }
         }
-        TreeOp::SetData { path, data, version } => pb::Tree {
+        TreeOp::SetData { path, data, is_null, version } => pb::Tree {
             kind: SET_DATA,
             path: path.clone(),
             data: data.clone(),
+            is_null: *is_null,
             version: (*version).into(),
             ..none
         },
@@ -74,7 +78,7 @@ pub(super) fn from_proto(op: pb::Tree) -> FormatResult<TreeOp> {
     Ok(match op.kind {
         CREATE => TreeOp::Create(create_from_proto(op)?),
         DELETE => TreeOp::Delete { path: op.path, version },
-        SET_DATA => TreeOp::SetData { path: op.path, data: op.data, version },
+        SET_DATA => TreeOp::SetData { path: op.path, data: op.data, is_null: op.is_null, version },
         SET_ACL => TreeOp::SetAcl { path: op.path, acl: op.acl, version },
         CHECK => TreeOp::Check { path: op.path, version },
         MULTI => TreeOp::Multi(op.ops.into_iter().map(from_proto).collect::<FormatResult<_>>()?),
@@ -82,6 +86,43 @@ pub(super) fn from_proto(op: pb::Tree) -> FormatResult<TreeOp> {
             TreeOp::DeleteIdle { path: op.path, cversion: version, mzxid: Revision(op.guard_revision) }
         }
         0 | 8.. => return Err(FormatError::Unknown { what: "a tree operation", number: op.kind.into() }),
+    })
+}
+
+pub(super) fn zookeeper_to_proto(op: &ZooKeeperOp) -> pb::ZooKeeper {
+    use pb::zoo_keeper::Op;
+    let (op, identities) = match op {
+        ZooKeeperOp::Connect { session, secret, timeout_ms } => {
+            let connect = pb::OpenSession {
+                id: session.get(),
+                secret: Bytes::copy_from_slice(secret),
+                timeout_ms: *timeout_ms,
+                ..pb::OpenSession::default()
+            };
+            (Op::Connect(connect), Bytes::new())
+        }
+        ZooKeeperOp::Write { identities, op } => (Op::Write(to_proto(op)), identities.encoded().clone()),
+        ZooKeeperOp::Close { session } => {
+            (Op::Close(pb::CloseSession { session: session.get() }), Bytes::new())
+        }
+    };
+    pb::ZooKeeper { op: Some(op), identities }
+}
+
+pub(super) fn zookeeper_from_proto(command: pb::ZooKeeper) -> FormatResult<ZooKeeperOp> {
+    use pb::zoo_keeper::Op;
+    Ok(match command.op {
+        Some(Op::Connect(connect)) => ZooKeeperOp::Connect {
+            session: SessionId(connect.id),
+            secret: sixteen_bytes("a session's secret", &connect.secret)?,
+            timeout_ms: connect.timeout_ms,
+        },
+        Some(Op::Write(op)) => ZooKeeperOp::Write {
+            identities: Identities::from_encoded(command.identities),
+            op: from_proto(op)?,
+        },
+        Some(Op::Close(close)) => ZooKeeperOp::Close { session: SessionId(close.session) },
+        None => return Err(FormatError::Unknown { what: "a command of a ZooKeeper client", number: 0 }),
     })
 }
 
@@ -96,6 +137,7 @@ fn create_to_proto(create: &CreateZnode) -> pb::Tree {
         kind: CREATE,
         path: create.path.clone(),
         data: create.data.clone(),
+        is_null: create.is_null,
         acl: create.acl.clone(),
         mode: mode | if create.sequential { SEQUENTIAL } else { 0 },
         owner,
@@ -116,6 +158,7 @@ fn create_from_proto(op: pb::Tree) -> FormatResult<CreateZnode> {
     Ok(CreateZnode {
         path: op.path,
         data: op.data,
+        is_null: op.is_null,
         acl: op.acl,
         kind,
         sequential: op.mode & SEQUENTIAL != 0,

@@ -1,6 +1,6 @@
 //! Priority classes of requests for a member that is overloaded.
 
-use super::{MemberRequest, WriteRequest};
+use super::{MemberRequest, WriteRequest, ZnodeRequest};
 use oarlock_types::Query;
 use oarlock_types::command::{KeyHistoryQuery, KeyRange, KvOp, KvTxn, RangeQuery};
 use oarlock_types::lock::LockQuery;
@@ -26,6 +26,7 @@ pub fn class_of(request: &MemberRequest) -> RequestClass {
         MemberRequest::KeepAlive { .. } | MemberRequest::RenewLease { .. } | MemberRequest::CancelWatch => {
             RequestClass::Vital
         }
+        MemberRequest::Znodes(ZnodeRequest::Attach { .. }) => RequestClass::Vital,
         MemberRequest::Write(WriteRequest { command, .. }) if command.only_releases() => RequestClass::Vital,
         MemberRequest::Read { query: Query::Session { want_attached: false, .. }, .. } => RequestClass::Vital,
         MemberRequest::Read { query, .. } if reads_many_keys(query) => RequestClass::ManyKeys,
@@ -35,6 +36,7 @@ pub fn class_of(request: &MemberRequest) -> RequestClass {
         | MemberRequest::Watch(_)
         | MemberRequest::WatchProgress
         | MemberRequest::ConnProgress
+        | MemberRequest::Znodes(_)
         | MemberRequest::Admin(_)
         | MemberRequest::Status => RequestClass::Ordinary,
     }

@@ -18,12 +18,14 @@ pub use joining::{InvitationMatch, InvitedMember};
 pub use refusal::{Certainty, Refusal};
 pub use size::{TaggedRequest, request_bytes};
 pub use upgrade::{UpgradeBlocker, UpgradeStatus};
+pub use znodes::{ZnodeChange, ZnodeEvent, ZnodePart, ZnodeRead, ZnodeRequest, ZnodeStatus, ZnodeWatch};
 
 mod class;
 mod joining;
 mod refusal;
 mod size;
 mod upgrade;
+mod znodes;
 
 /// Id in [`Origin::conn`] that all unary calls share.
 pub const SINGLE_CALLS: u64 = 1;
@@ -81,6 +83,8 @@ pub enum MemberRequest {
     /// frame is sent as soon as all these watches have delivered everything up to the same revision, in order with
     /// their events. A later request of the same connection replaces one that still waits.
     ConnProgress,
+    /// Read or watch znodes for a ZooKeeper client.
+    Znodes(ZnodeRequest),
     /// Change the members of the cluster, or its leader.
     Admin(AdminRequest),
     /// Read the member's status. The reply is sent at once, even if there is no leader.
@@ -215,6 +219,8 @@ pub enum WatchFrame {
         /// True for the last page.
         last: bool,
     },
+    /// An event for a ZooKeeper client. It has no tag, and no `Created` precedes it.
+    Znode(ZnodeEvent),
     /// The watch has ended.
     Cancelled(Refusal),
 }
@@ -354,6 +360,8 @@ pub struct MemberStatus {
     pub sessions: u64,
     /// Number of watches on this member.
     pub watches: u64,
+    /// Znodes, and the watches on them.
+    pub znodes: ZnodeStatus,
     /// Bytes of the state on disk.
     pub state_bytes: u64,
     /// Bytes of the log on disk.

@@ -18,6 +18,7 @@ pub fn request_bytes(request: &MemberRequest) -> usize {
             MemberRequest::Write(write) => write_bytes(write),
             MemberRequest::Read { query, consistency: _, timeout_ms: _ } => query.content_bytes(),
             MemberRequest::Watch(WatchSpec { range, .. }) => range.content_bytes(),
+            MemberRequest::Znodes(request) => request.content_bytes(),
             MemberRequest::Admin(admin) => admin_bytes(admin),
             MemberRequest::KeepAlive { session: _ }
             | MemberRequest::RenewLease { session: _ }

@@ -406,7 +406,7 @@ impl OutputTargets {
             self.metrics.requests.inc();
             match request {
                 MemberRequest::Write(_) => drop(self.metrics.writes.inc()),
-                MemberRequest::Read { .. } => drop(self.metrics.reads.inc()),
+                MemberRequest::Read { .. } | MemberRequest::Znodes(_) => drop(self.metrics.reads.inc()),
                 MemberRequest::KeepAlive { .. }
                 | MemberRequest::RenewLease { .. }
                 | MemberRequest::SessionTimeLeft { .. }

@@ -132,7 +132,9 @@ impl Tracker {
     /// Reports the log time of an applied entry with these changes, after [`applied`](Self::applied).
     pub fn note_log_time(&mut self, log_ms: u64, changes: &[SessionChange]) {
         for change in changes {
-            if let SessionChange::Opened { session, .. } | SessionChange::Touched { session, .. } = change
+            if let SessionChange::Opened { session, .. }
+            | SessionChange::Touched { session, .. }
+            | SessionChange::Reattached { session, .. } = change
                 && let Some(known) = self.sessions.get_mut(session)
             {
                 known.touched_ms = Some(log_ms);
@@ -202,6 +204,17 @@ impl Tracker {
                     });
                 }
                 SessionChange::Touched { session, last_touch } => self.touched(term, *session, *last_touch),
+                SessionChange::Reattached { session, timeout_ms, last_touch } => {
+                    // Promises with the old timeout were made to a connection that the client has left.
+                    let Some(known) = self.sessions.remove(session) else { continue };
+                    self.opened(TrackedSessionInfo {
+                        session: *session,
+                        timeout_ms: *timeout_ms,
+                        last_touch: *last_touch,
+                        touched_ms: None,
+                        owner: known.owner.into(),
+                    });
+                }
                 SessionChange::Ended { .. } if oarlock_state::planted("alive_after_close") => {}
                 SessionChange::Ended { session, cause: _ } => {
                     self.sessions.remove(session);

@@ -11,6 +11,7 @@ fn revisions(frames: &[WatchFrame]) -> Vec<u64> {
         WatchFrame::Created { .. }
         | WatchFrame::Progress { .. }
         | WatchFrame::Resync { .. }
+        | WatchFrame::Znode(_)
         | WatchFrame::Cancelled(_) => Vec::new(),
     });
     events.collect()

@@ -58,6 +58,7 @@
 //! | [`matcher`], [`intervals`] | search for the watches that an event concerns |
 //! | `participants` | the same for watches of only some events of a lock or pool |
 //! | [`recent`] | the latest events, in memory |
+//! | [`znodes`] | the watches of ZooKeeper's clients, which are apart from all this |
 
 pub mod catchup;
 pub mod connections;
@@ -72,6 +73,7 @@ mod planted_bugs;
 pub mod progress;
 pub mod recent;
 pub mod subscription;
+pub mod znodes;
 
 #[cfg(test)]
 mod tests;

@@ -80,6 +80,7 @@ pub fn frame_bytes(frame: &WatchFrame) -> usize {
                 + previous.iter().flatten().map(record_bytes).sum::<usize>()
         }
         WatchFrame::Resync { records, .. } => OVERHEAD + records.iter().map(record_bytes).sum::<usize>(),
+        WatchFrame::Znode(event) => OVERHEAD + event.path.len(),
         WatchFrame::Created { .. } | WatchFrame::Progress { .. } | WatchFrame::Cancelled(_) => OVERHEAD,
     }
 }

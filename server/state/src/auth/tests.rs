@@ -39,14 +39,22 @@ fn only_a_permission_for_znodes_opens_them() {
     let path = |path: &'static str| Bytes::from_static(path.as_bytes());
     let create = |at, sequential| {
         let (data, kind, acl) = (Bytes::new(), ZnodeKind::Persistent, path("acl"));
-        TreeOp::Create(CreateZnode { path: path(at), data, acl, kind, sequential, want_stat: false })
+        TreeOp::Create(CreateZnode {
+            path: path(at),
+            data,
+            is_null: false,
+            acl,
+            kind,
+            sequential,
+            want_stat: false,
+        })
     };
     for (op, expected) in [
         (create("/a", false), true),
         (create("/b", false), false),
         (create("/", true), false),
         (create("/a/x", true), true),
-        (TreeOp::SetData { path: path("/a"), data: Bytes::new(), version: -1 }, true),
+        (TreeOp::SetData { path: path("/a"), data: Bytes::new(), is_null: false, version: -1 }, true),
         (TreeOp::Multi(vec![create("/a/y", false), create("/b", false)]), false),
         (TreeOp::Multi(Vec::new()), false),
     ] {

@@ -87,7 +87,11 @@ pub(crate) fn admit(sites: &SiteRecord, command: &Command) -> Result<(), Rejecti
     }
     let may_pass_a_hold_on = matches!(
         command,
-        Command::CloseSession { .. } | Command::ExpireSessions { .. } | Command::Lock(_) | Command::Pool(_)
+        Command::CloseSession { .. }
+            | Command::ExpireSessions { .. }
+            | Command::Lock(_)
+            | Command::Pool(_)
+            | Command::ZooKeeper(_)
     );
     if sites.is_paused() && may_pass_a_hold_on { Err(Rejection::Paused) } else { Ok(()) }
 }

@@ -6,6 +6,7 @@ use crate::keys;
 use bytes::Bytes;
 use oarlock_types::ids::{Index, Revision, Term};
 use oarlock_types::level::{Gate, ReleaseLevel};
+use oarlock_types::tree::TreeTotals;
 use thiserror::Error;
 
 /// Format of the counters' record at release level zero.
@@ -14,7 +15,9 @@ const FORMAT_WITHOUT_LEVEL: u8 = 2;
 /// refuse to load it. The digest covers the format, too.
 const FORMAT_WITH_LEVEL: u8 = 3;
 /// Format of the counters' record from [`Gate::LogTime`] on.
-const FORMAT: u8 = 4;
+const FORMAT_WITH_TIMES: u8 = 4;
+/// Format of the counters' record while the tree has znodes that were counted.
+const FORMAT: u8 = 5;
 
 /// The counters that change with nearly every entry: one small record, written once per entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +44,8 @@ pub(crate) struct Counters {
     pub(crate) next_forget_ms: u64,
     /// The release level.
     pub(crate) level: ReleaseLevel,
+    /// Size of the tree, counted from [`Gate::ZooKeeper`] on.
+    pub(crate) tree: TreeTotals,
     /// Digest of all other records that count in it.
     pub(crate) sum: DigestSum,
 }
@@ -59,13 +64,15 @@ impl Counters {
         next_session: 1,
         next_forget_ms: u64::MAX,
         level: ReleaseLevel(0),
+        tree: TreeTotals { znodes: 0, ephemerals: 0, bytes: 0 },
         sum: DigestSum(0),
     };
 
     fn write(&self) -> RecordWriter {
         let format = match self.level {
             ReleaseLevel::FIRST => FORMAT_WITHOUT_LEVEL,
-            level if level.allows(Gate::LogTime) => FORMAT,
+            _ if self.tree != TreeTotals::default() => FORMAT,
+            level if level.allows(Gate::LogTime) => FORMAT_WITH_TIMES,
             _ => FORMAT_WITH_LEVEL,
         };
         let mut writer = RecordWriter::new(format, 80);
@@ -79,10 +86,15 @@ impl Counters {
         if format >= FORMAT_WITH_LEVEL {
             writer.number(self.level.get().into());
         }
-        if format >= FORMAT {
+        if format >= FORMAT_WITH_TIMES {
             writer.number(self.separate_wall_ms.unwrap_or(0));
             writer.number(self.recovered_ms);
             writer.flag(self.is_recovering);
+        }
+        if format >= FORMAT {
+            writer.number(self.tree.znodes);
+            writer.number(self.tree.ephemerals);
+            writer.number(self.tree.bytes);
         }
         writer
     }
@@ -113,9 +125,16 @@ impl Counters {
             next_session: reader.number(),
             next_forget_ms: reader.number(),
             level: ReleaseLevel(if found >= FORMAT_WITH_LEVEL { reader.number32() } else { 0 }),
-            separate_wall_ms: (found >= FORMAT).then(|| reader.number()).filter(|wall_ms| *wall_ms != 0),
-            recovered_ms: if found >= FORMAT { reader.number() } else { 0 },
-            is_recovering: found >= FORMAT && reader.flag(),
+            separate_wall_ms: (found >= FORMAT_WITH_TIMES)
+                .then(|| reader.number())
+                .filter(|wall_ms| *wall_ms != 0),
+            recovered_ms: if found >= FORMAT_WITH_TIMES { reader.number() } else { 0 },
+            is_recovering: found >= FORMAT_WITH_TIMES && reader.flag(),
+            tree: if found >= FORMAT {
+                TreeTotals { znodes: reader.number(), ephemerals: reader.number(), bytes: reader.number() }
+            } else {
+                TreeTotals::default()
+            },
             sum: DigestSum(reader.wide()),
         };
         reader.end();
@@ -186,6 +205,9 @@ mod tests {
         let with_times = Counters { level: Gate::LogTime.level(), ..times };
         assert_eq!(with_times.encode()[..13], *b"\x04\x00\x00\x02\x00\x00\x01\x04\x04\x06\x07\x01\x05");
         assert_eq!(Counters::decode(&with_times.encode()), Ok(with_times));
+        let with_tree = Counters { tree: TreeTotals { znodes: 8, ephemerals: 9, bytes: 10 }, ..with_times };
+        assert_eq!(with_tree.encode()[..16], *b"\x05\0\0\x02\0\0\x01\x04\x04\x06\x07\x01\x08\x09\x0a\x05");
+        assert_eq!(Counters::decode(&with_tree.encode()), Ok(with_tree));
     }
 
     #[test]

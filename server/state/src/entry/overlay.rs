@@ -19,6 +19,7 @@ use oarlock_types::event::SessionChange;
 use oarlock_types::event::{Cause, Event, EventKind, EventUsers, Keyspace, UserName};
 use oarlock_types::ids::{Revision, SessionId};
 use oarlock_types::level::Gate;
+use oarlock_types::tree::acl;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -38,6 +39,7 @@ pub(crate) struct EntryOverlay<'v> {
     notes_users: bool,
     users: EventUsers,
     events: Vec<Event>,
+    acls: Vec<(usize, Bytes)>,
     sessions: Vec<SessionChange>,
 }
 
@@ -66,6 +68,7 @@ struct UndoPoint {
 pub(crate) struct EntryChanges {
     pub(crate) counters: Counters,
     pub(crate) events: Vec<Event>,
+    pub(crate) acls: Vec<(usize, Bytes)>,
     pub(crate) sessions: Vec<SessionChange>,
     pub(crate) mutations: Vec<Mutation>,
 }
@@ -94,6 +97,7 @@ impl<'v> EntryOverlay<'v> {
             notes_users: false,
             users: EventUsers::default(),
             events: Vec::new(),
+            acls: Vec::new(),
             sessions: Vec::new(),
         }
     }
@@ -144,6 +148,7 @@ impl<'v> EntryOverlay<'v> {
         records.history_events = records.history_events.min(self.before.events);
         self.counters = self.before.counters;
         self.events.truncate(self.before.events);
+        while self.acls.pop_if(|(event, _)| *event >= self.before.events).is_some() {}
         self.sessions.truncate(self.before.sessions);
         self.sub = None;
     }
@@ -218,6 +223,13 @@ impl<'v> EntryOverlay<'v> {
             users,
             stamp_ms,
         });
+    }
+
+    /// Notes the access list of the znode in the last event, unless the list is open to all.
+    pub(crate) fn note_acl(&mut self, acl: &Bytes) {
+        if !acl::is_open(acl) {
+            self.acls.push((self.events.len() - 1, acl.clone()));
+        }
     }
 
     /// Adds a session change, for the deadlines that the leader keeps.
@@ -334,7 +346,7 @@ impl<'v> EntryOverlay<'v> {
             }
             mutations.push(Mutation { key, value: new, creates: old.is_none() });
         }
-        EntryChanges { counters, events: self.events, sessions: self.sessions, mutations }
+        EntryChanges { counters, events: self.events, acls: self.acls, sessions: self.sessions, mutations }
     }
 }
 

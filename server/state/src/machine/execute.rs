@@ -31,7 +31,10 @@ pub(super) fn execute(execution: &mut EntryExecution<'_>, proposal: &Proposal) -
     // 1. A repeated request has no second effect, whatever the state is by now.
     // 2. The session of a write must still exist.
     let is_next = execution.window_cache.admit(&mut execution.overlay, proposal, execution.auth.enabled);
-    if !is_next {
+    let is_zookeeper = matches!(proposal.command, Command::ZooKeeper(_));
+    if is_zookeeper {
+        session::zookeeper::take_turn(&mut execution.overlay, proposal)?;
+    } else if !is_next {
         match exactly_once::admit(&mut execution.overlay, proposal, owner) {
             ProposalAdmission::Repeated(outcome) => return outcome,
             ProposalAdmission::Rejected(rejection) => return Err(rejection),
@@ -50,6 +53,8 @@ pub(super) fn execute(execution: &mut EntryExecution<'_>, proposal: &Proposal) -
     }
     // 5. The outcome is stored together with the effects, even if it is a rejection.
     match &proposal.request {
+        // ZooKeeper's clients never repeat a write.
+        _ if is_zookeeper => {}
         Some(request) if is_next => {
             execution.window_cache.remember(&mut execution.overlay, request, &outcome)
         }
@@ -85,7 +90,7 @@ fn execute_command(
     owner: Option<&str>,
 ) -> Result<ReplyBody, Rejection> {
     let overlay = &mut execution.overlay;
-    match_command!(command, op => op.execute(execution), {
+    match_command!(command, op => op.execute(execution, owner), {
         Command::Txn(txn) => Ok(ReplyBody::Txn(txn::execute(overlay, txn)?)),
         Command::Compact { revision } => {
             compaction::compact(&mut overlay.counters, *revision)?;

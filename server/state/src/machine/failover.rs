@@ -8,12 +8,13 @@
 //!   database that has seen that token would refuse the old one for ever;
 //! * a pause keeps them from passing on while a holder in the lost entries may still trust its session.
 //!
-//! Sessions stay, unlike in `refound`: their clients come to this site.
+//! Sessions stay, unlike in `refound`: their clients come to this site. Only ZooKeeper's sessions end, because
+//! nothing else tells their clients that writes were lost.
 
 use crate::cluster::{conditions, invitations, membership, sites};
 use crate::entry::overlay::EntryOverlay;
 use crate::machine::EntryExecution;
-use crate::{lock, planted, pool};
+use crate::{lock, planted, pool, session};
 use bytes::Bytes;
 use oarlock_types::command::Rejection;
 use oarlock_types::event::Cause;
@@ -113,4 +114,5 @@ fn begin_revisions(overlay: &mut EntryOverlay<'_>, first: Revision) {
         lock::grant_again(overlay);
         pool::grant_again(overlay);
     }
+    session::zookeeper::end_all(overlay);
 }

@@ -40,6 +40,7 @@ use oarlock_types::level::ReleaseLevel;
 use oarlock_types::quota::QuotaUsage;
 use oarlock_types::site::SiteRecord;
 use oarlock_types::time::EntryStamp;
+use oarlock_types::tree::TreeTotals;
 use std::sync::Arc;
 pub use subjects::DEADLINES;
 
@@ -83,6 +84,8 @@ pub struct AppliedEntry {
     /// Changes for watches, in order. The history records follow from them: see [`crate::codec::event::history_record`]
     /// and [`crate::codec::event::version_record`].
     pub events: Vec<Event>,
+    /// Access lists of the znodes in `events`, each with the position of its event, in order. Open lists are left out.
+    pub acls: Vec<(usize, Bytes)>,
     /// Session changes for the deadlines that the leader keeps, in order.
     pub sessions: Vec<SessionChange>,
     /// Mutations that, together with the history records, turn the state before the entry into the state after it. Each
@@ -235,6 +238,7 @@ impl Machine {
             index,
             outcomes,
             events: finished.events,
+            acls: finished.acls,
             sessions: finished.sessions,
             mutations: finished.mutations,
             members,
@@ -369,6 +373,11 @@ impl Machine {
     /// Returns true from a restore or `--force-new-cluster` until the first entry with a time, which raises the revision.
     pub fn is_recovering(&self) -> bool {
         self.counters.is_recovering
+    }
+
+    /// Size of the tree.
+    pub fn tree_totals(&self) -> TreeTotals {
+        self.counters.tree
     }
 
     /// The release level.

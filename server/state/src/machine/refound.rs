@@ -20,7 +20,7 @@
 //!
 //! A member that continues alone after the others are lost does the same with its latest state, but keeps the sessions:
 //! their owners know no other cluster and return to this one. The member may have missed the last entries of the old
-//! cluster, so the revision rises and history is removed here, too.
+//! cluster, so the revision rises and history is removed here, too, and ZooKeeper's sessions end.
 
 use crate::auth;
 use crate::cluster::{conditions, invitations, membership, sites};
@@ -53,7 +53,7 @@ pub(super) enum RefoundKind {
         /// Highest timeline that the old cluster is known to have begun since the save.
         above: Timeline,
     },
-    /// A member continues alone, and all sessions stay.
+    /// A member continues alone, and all sessions stay but ZooKeeper's.
     KeepSessions,
 }
 
@@ -84,7 +84,11 @@ pub(super) fn refound(
             }
             quota::restart_counting(&mut overlay);
         }
-        RefoundKind::KeepSessions => {}
+        RefoundKind::KeepSessions => {
+            if session::zookeeper::end_all(&mut overlay) {
+                quota::restart_counting(&mut overlay);
+            }
+        }
     }
     if counters.level.allows(Gate::TokenKey) {
         auth::forget_key(&mut overlay);

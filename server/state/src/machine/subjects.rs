@@ -8,6 +8,7 @@ use crate::machine::failover::{self, NewTimeline};
 use crate::machine::{EntryExecution, Machine};
 use crate::pool;
 use crate::quota::{self, Quotas};
+use crate::session;
 use crate::tree;
 use crate::view::View;
 use oarlock_types::auth::{AuthOp, AuthQuery};
@@ -17,12 +18,17 @@ use oarlock_types::lock::{LockOp, LockQuery};
 use oarlock_types::pool::{PoolOp, PoolQuery};
 use oarlock_types::quota::{QuotaOp, QuotaQuery};
 use oarlock_types::site::{SiteOp, SiteRecord};
-use oarlock_types::tree::{TreeOp, TreeQuery};
+use oarlock_types::tree::{TreeOp, TreeQuery, ZooKeeperOp};
 
 /// An operation of a subject. [`match_command`](oarlock_types::match_command) finds it in a command.
 pub(super) trait SubjectOp {
     /// Executes the operation. The caller has checked the rights, and undoes all changes after a rejection.
-    fn execute(&self, execution: &mut EntryExecution<'_>) -> Result<ReplyBody, Rejection>;
+    /// `owner` is the user behind the operation, while authentication is on.
+    fn execute(
+        &self,
+        execution: &mut EntryExecution<'_>,
+        owner: Option<&str>,
+    ) -> Result<ReplyBody, Rejection>;
 
     /// Number of records that the operation works on. Zero if its limits keep it small.
     fn weight(&self) -> usize {
@@ -31,25 +37,44 @@ pub(super) trait SubjectOp {
 }
 
 impl SubjectOp for TreeOp {
-    fn execute(&self, execution: &mut EntryExecution<'_>) -> Result<ReplyBody, Rejection> {
+    fn execute(&self, execution: &mut EntryExecution<'_>, _: Option<&str>) -> Result<ReplyBody, Rejection> {
         Ok(ReplyBody::Tree(tree::execute(&mut execution.overlay, self)?))
     }
 }
 
+impl SubjectOp for ZooKeeperOp {
+    fn execute(
+        &self,
+        execution: &mut EntryExecution<'_>,
+        owner: Option<&str>,
+    ) -> Result<ReplyBody, Rejection> {
+        let EntryExecution { overlay, sites, .. } = execution;
+        match self {
+            Self::Connect { session, secret, timeout_ms } => {
+                session::zookeeper::connect(overlay, sites, *session, secret, *timeout_ms, owner)
+            }
+            Self::Write { identities, op } => {
+                Ok(ReplyBody::Tree(tree::execute_for_client(overlay, identities, op)?))
+            }
+            Self::Close { session } => session::close(overlay, *session),
+        }
+    }
+}
+
 impl SubjectOp for LockOp {
-    fn execute(&self, execution: &mut EntryExecution<'_>) -> Result<ReplyBody, Rejection> {
+    fn execute(&self, execution: &mut EntryExecution<'_>, _: Option<&str>) -> Result<ReplyBody, Rejection> {
         Ok(ReplyBody::Lock(lock::execute(&mut execution.overlay, self)?))
     }
 }
 
 impl SubjectOp for PoolOp {
-    fn execute(&self, execution: &mut EntryExecution<'_>) -> Result<ReplyBody, Rejection> {
+    fn execute(&self, execution: &mut EntryExecution<'_>, _: Option<&str>) -> Result<ReplyBody, Rejection> {
         Ok(ReplyBody::Pool(pool::execute(&mut execution.overlay, self)?))
     }
 }
 
 impl SubjectOp for AuthOp {
-    fn execute(&self, execution: &mut EntryExecution<'_>) -> Result<ReplyBody, Rejection> {
+    fn execute(&self, execution: &mut EntryExecution<'_>, _: Option<&str>) -> Result<ReplyBody, Rejection> {
         let body = auth::execute(&mut execution.overlay, self)?;
         execution.auth = auth::AuthSettings::load(&execution.overlay);
         Ok(body)
@@ -57,7 +82,7 @@ impl SubjectOp for AuthOp {
 }
 
 impl SubjectOp for QuotaOp {
-    fn execute(&self, execution: &mut EntryExecution<'_>) -> Result<ReplyBody, Rejection> {
+    fn execute(&self, execution: &mut EntryExecution<'_>, _: Option<&str>) -> Result<ReplyBody, Rejection> {
         execution.quotas.execute(&mut execution.overlay, self)
     }
 
@@ -70,14 +95,14 @@ impl SubjectOp for QuotaOp {
 }
 
 impl SubjectOp for InvitationOp {
-    fn execute(&self, execution: &mut EntryExecution<'_>) -> Result<ReplyBody, Rejection> {
+    fn execute(&self, execution: &mut EntryExecution<'_>, _: Option<&str>) -> Result<ReplyBody, Rejection> {
         execution.invitations = Some(invitations::execute(&mut execution.overlay, self)?);
         Ok(ReplyBody::Done)
     }
 }
 
 impl SubjectOp for SiteOp {
-    fn execute(&self, execution: &mut EntryExecution<'_>) -> Result<ReplyBody, Rejection> {
+    fn execute(&self, execution: &mut EntryExecution<'_>, _: Option<&str>) -> Result<ReplyBody, Rejection> {
         let mut record = SiteRecord::clone(&execution.sites);
         match *self {
             Self::Add { ref name } => sites::add(&execution.overlay, &mut record, name)?,

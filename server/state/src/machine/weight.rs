@@ -3,7 +3,7 @@
 //! Most entries cost as much as they have proposals. Some remove a range of keys, compare or count one, or end sessions
 //! with many keys: these are a few bytes in the log, and up to a million records in the state.
 
-use crate::keys;
+use crate::keys::{self, Space};
 use crate::lock::HOLDER_SPAN;
 use crate::machine::Machine;
 use crate::machine::subjects::SubjectOp;
@@ -16,6 +16,7 @@ use oarlock_types::command::{
 use oarlock_types::ids::SessionId;
 use oarlock_types::match_command;
 use oarlock_types::site::SiteOp;
+use oarlock_types::tree::{TreeOp, ZooKeeperOp};
 use std::ops::ControlFlow;
 
 /// Estimated cost of an entry. The sum of both numbers is an upper bound for the number of keys that the entry changes.
@@ -51,11 +52,19 @@ struct EntryWeighing<'v> {
 impl EntryWeighing<'_> {
     fn command(&mut self, command: &Command) {
         self.weight.plain += 1;
-        if let Command::Site(SiteOp::Failover { .. }) = command {
-            // A failover grants all holds again.
-            for (from, to) in [HOLDER_SPAN, SHARD_SPAN] {
-                self.span(from, to, usize::MAX, &mut |_| {});
+        match command {
+            // A failover grants all holds again, and ends ZooKeeper's sessions.
+            Command::Site(SiteOp::Failover { .. }) => {
+                let attached = (&Space::Attached.start()[..], &Space::Attached.end()[..]);
+                for (from, to) in [HOLDER_SPAN, SHARD_SPAN, attached] {
+                    self.span(from, to, usize::MAX, &mut |_| {});
+                }
             }
+            Command::ZooKeeper(ZooKeeperOp::Close { session }) => self.session(*session),
+            Command::ZooKeeper(ZooKeeperOp::Write { op: TreeOp::Multi(ops), .. }) => {
+                self.weight.walked += ops.len()
+            }
+            _ => {}
         }
         match_command!(command, op => self.weight.plain += op.weight(), {
             Command::Txn(txn) => self.txn(txn),

@@ -11,6 +11,10 @@ impl_codec! { enum QuotaRejection: "refusal of a quota" {
     3 => Nameless,
 } }
 
-impl_codec! { enum QuotaScope: "quota" { 0 => Prefix(prefix as TruncatedName), 1 => User(user) } }
+impl_codec! { enum QuotaScope: "quota" {
+    0 => Prefix(prefix as TruncatedName),
+    1 => User(user),
+    2 => Znodes(path as TruncatedName),
+} }
 
 impl_codec! { number QuotaResource: "what a quota counts" => QuotaResource::from_number }

@@ -5,6 +5,7 @@ use crate::entry::overlay::EntryOverlay;
 use crate::keys::{self, Space};
 use crate::kv;
 use crate::session;
+use crate::tree;
 use crate::view::View;
 use bytes::Bytes;
 use oarlock_types::command::{KeyRange, Rejection, ReplyBody};
@@ -15,6 +16,7 @@ use oarlock_types::quota::{
     QuotaAmounts, QuotaInfo, QuotaLimits, QuotaOp, QuotaRejection, QuotaResource, QuotaScope, QuotaUsage,
     UNLIMITED,
 };
+use oarlock_types::tree::path;
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 
@@ -102,6 +104,7 @@ fn difference(one: QuotaAmounts, other: QuotaAmounts) -> QuotaAmounts {
 pub(crate) struct Quotas {
     prefixes: BTreeMap<Bytes, QuotaRecord>,
     users: BTreeMap<String, QuotaRecord>,
+    znodes: BTreeMap<Bytes, QuotaRecord>,
 }
 
 impl Quotas {
@@ -114,6 +117,7 @@ impl Quotas {
             match keys::parse_quota(full) {
                 Some(QuotaScope::Prefix(prefix)) => drop(quotas.prefixes.insert(prefix, quota)),
                 Some(QuotaScope::User(user)) => drop(quotas.users.insert(user, quota)),
+                Some(QuotaScope::Znodes(top)) => drop(quotas.znodes.insert(top, quota)),
                 None => damaged("quota", "its key names nobody"),
             }
             ControlFlow::Continue(())
@@ -122,7 +126,20 @@ impl Quotas {
     }
 
     fn is_empty(&self) -> bool {
-        self.prefixes.is_empty() && self.users.is_empty()
+        self.prefixes.is_empty() && self.users.is_empty() && self.znodes.is_empty()
+    }
+
+    fn records(&self) -> impl Iterator<Item = &QuotaRecord> {
+        self.prefixes.values().chain(self.users.values()).chain(self.znodes.values())
+    }
+
+    /// All quotas with their scopes: prefixes, then users, then znodes.
+    fn scopes(&self) -> impl Iterator<Item = (QuotaScope, &QuotaRecord)> {
+        let prefixes =
+            self.prefixes.iter().map(|(prefix, quota)| (QuotaScope::Prefix(prefix.clone()), quota));
+        let users = self.users.iter().map(|(user, quota)| (QuotaScope::User(user.clone()), quota));
+        let znodes = self.znodes.iter().map(|(top, quota)| (QuotaScope::Znodes(top.clone()), quota));
+        prefixes.chain(users).chain(znodes)
     }
 
     /// Executes a change of quotas.
@@ -137,6 +154,7 @@ impl Quotas {
                 let removed = match of {
                     QuotaScope::Prefix(prefix) => self.prefixes.remove(prefix),
                     QuotaScope::User(user) => self.users.remove(user),
+                    QuotaScope::Znodes(top) => self.znodes.remove(top),
                 };
                 removed.ok_or_else(|| QuotaRejection::NotFound { of: of.clone() })?;
                 overlay.delete(keys::quota(of));
@@ -156,7 +174,10 @@ impl Quotas {
             return Err(QuotaRejection::Nameless.into());
         }
         limits::check_limit("bytes of the quota's name", of.len(), AUTH_NAME_BYTES_MAX)?;
-        let count = self.prefixes.len() + self.users.len();
+        if let QuotaScope::Znodes(top) = of {
+            path::validate(top)?;
+        }
+        let count = self.prefixes.len() + self.users.len() + self.znodes.len();
         let quota = self.get(of);
         if quota.is_none() && count >= QUOTAS_MAX {
             return Err(QuotaRejection::TooMany.into());
@@ -165,7 +186,7 @@ impl Quotas {
         let mut changed = quota.cloned().unwrap_or_else(|| QuotaRecord::new(none));
         let limits = &mut changed.limits;
         match of {
-            QuotaScope::Prefix(_) => {
+            QuotaScope::Prefix(_) | QuotaScope::Znodes(_) => {
                 limits.keys = new.keys.unwrap_or(limits.keys);
                 limits.bytes = new.bytes.unwrap_or(limits.bytes);
             }
@@ -179,6 +200,7 @@ impl Quotas {
         match of {
             QuotaScope::Prefix(prefix) => self.prefixes.get(prefix),
             QuotaScope::User(user) => self.users.get(user),
+            QuotaScope::Znodes(top) => self.znodes.get(top),
         }
     }
 
@@ -187,6 +209,7 @@ impl Quotas {
         match of {
             QuotaScope::Prefix(prefix) => drop(self.prefixes.insert(prefix.clone(), quota)),
             QuotaScope::User(user) => drop(self.users.insert(user.clone(), quota)),
+            QuotaScope::Znodes(top) => drop(self.znodes.insert(top.clone(), quota)),
         }
     }
 
@@ -208,6 +231,13 @@ impl Quotas {
                 for prefix in self.quotas_of_key(key, full) {
                     let change = changes.entry(QuotaScope::Prefix(prefix)).or_default();
                     change.note(amounts(before), amounts(after));
+                }
+            } else if full[0] == Space::Tree.byte() {
+                let amounts = |record: Option<&Bytes>| {
+                    record.map_or_else(QuotaAmounts::default, |r| tree::quota_amounts(&full[1..], r))
+                };
+                for top in self.quotas_of_znode(full) {
+                    changes.entry(QuotaScope::Znodes(top)).or_default().note(amounts(before), amounts(after));
                 }
             } else if full[0] == Space::Sessions.byte() && before.is_some() != after.is_some() {
                 let principal =
@@ -258,19 +288,31 @@ impl Quotas {
         found
     }
 
+    /// Returns the paths of the quotas in which the znode under this full key is counted.
+    fn quotas_of_znode(&self, full: &[u8]) -> Vec<Bytes> {
+        let mut found = Vec::new();
+        let mut next = Some(&full[1..]);
+        while let Some(ancestor) = next {
+            if let Some((top, quota)) = self.znodes.get_key_value(ancestor)
+                && quota.has_counted(full)
+            {
+                found.push(top.clone());
+            }
+            next = path::split(ancestor).map(|(parent, _)| parent);
+        }
+        found
+    }
+
     /// Returns true if a quota has not counted all records yet.
     pub(crate) fn is_counting(&self) -> bool {
-        self.prefixes.values().chain(self.users.values()).any(|quota| quota.counted_to.is_some())
+        self.records().any(|quota| quota.counted_to.is_some())
     }
 
     /// Counts a bounded number of records.
     fn count(&mut self, overlay: &mut EntryOverlay<'_>) {
         let mut left =
             CountingBudget { records: QUOTA_RECORDS_PER_ENTRY_MAX, bytes: QUOTA_BYTES_PER_ENTRY_MAX };
-        let prefixes =
-            self.prefixes.iter().map(|(prefix, quota)| (QuotaScope::Prefix(prefix.clone()), quota));
-        let users = self.users.iter().map(|(user, quota)| (QuotaScope::User(user.clone()), quota));
-        let unknown = prefixes.chain(users).filter(|(_, quota)| quota.counted_to.is_some());
+        let unknown = self.scopes().filter(|(_, quota)| quota.counted_to.is_some());
         let mut counted = Vec::new();
         for (of, quota) in unknown {
             let mut quota = quota.clone();
@@ -291,17 +333,13 @@ impl Quotas {
             used: quota.used,
             is_counted: quota.counted_to.is_none(),
         };
-        let prefixes =
-            self.prefixes.iter().map(|(prefix, quota)| info(QuotaScope::Prefix(prefix.clone()), quota));
-        prefixes
-            .chain(self.users.iter().map(|(user, quota)| info(QuotaScope::User(user.clone()), quota)))
-            .collect()
+        self.scopes().map(|(of, quota)| info(of, quota)).collect()
     }
 
     /// Returns a summary of the usage: number of quotas, number of full ones, and the highest usage in percent.
     pub(crate) fn usage(&self) -> QuotaUsage {
         let mut all = QuotaUsage::default();
-        for quota in self.prefixes.values().chain(self.users.values()) {
+        for quota in self.records() {
             let percent = |(_, limit, used): (QuotaResource, u64, u64)| match limit {
                 UNLIMITED => 0,
                 0 => 100,
@@ -372,6 +410,11 @@ fn span(of: &QuotaScope) -> (Bytes, Bytes) {
     match of {
         QuotaScope::Prefix(prefix) => keys::kv_span(&KeyRange::prefix(prefix)),
         QuotaScope::User(_) => (Space::Sessions.key(&[]), Bytes::copy_from_slice(&Space::Sessions.end())),
+        // The span can contain siblings, such as `/app-2` between `/app` and `/app/x`. They count as nothing.
+        QuotaScope::Znodes(top) => {
+            let top = top.strip_suffix(b"/").unwrap_or(&top[..]);
+            (Space::Tree.key(&[top]), Space::Tree.key(&[top, &[b'/' + 1]]))
+        }
     }
 }
 
@@ -383,6 +426,10 @@ fn counted_amounts(of: &QuotaScope, full: &[u8], record: &Bytes) -> QuotaAmounts
             let is_theirs = session::SessionRecord::decode(record).principal == *user;
             QuotaAmounts { sessions: u64::from(is_theirs), ..QuotaAmounts::default() }
         }
+        QuotaScope::Znodes(top) if path::is_within(&full[1..], top) => {
+            tree::quota_amounts(&full[1..], record)
+        }
+        QuotaScope::Znodes(_) => QuotaAmounts::default(),
     }
 }
 

@@ -31,10 +31,13 @@ pub(crate) mod outcome_page;
 #[cfg(test)]
 mod pinned;
 pub(crate) mod window_cache;
+pub(crate) mod zookeeper;
 
 const FORMAT: u8 = 1;
 /// Format of a session that was opened or touched at a log time. That time and `is_lease` follow the other fields.
 const FORMAT_WITH_LOG_TIME: u8 = 2;
+/// Format of a ZooKeeper session. The number of its last write follows the fields of the format before.
+const FORMAT_OF_ZOOKEEPER: u8 = 3;
 /// Ids fit into a signed 64-bit number, the type that clients of etcd and ZooKeeper use.
 const ID_MAX: u64 = i64::MAX as u64;
 /// An assigned id is the stamp, followed by this many bits of a counter.
@@ -54,26 +57,38 @@ pub(crate) struct SessionRecord {
     /// Log time of the last touch, or of the opening.
     pub(crate) touched_ms: Option<u64>,
     pub(crate) is_lease: bool,
+    /// Number of the last write of a ZooKeeper session; `None` for other sessions.
+    pub(crate) zookeeper_sequence: Option<u64>,
 }
 
 impl SessionRecord {
     pub(crate) fn encode(&self) -> Bytes {
         let capacity = self.principal.len() + 48;
         let Some(touched_ms) = self.touched_ms else { return self.to_record(FORMAT, capacity) };
-        let mut writer = RecordWriter::new(FORMAT_WITH_LOG_TIME, capacity);
+        let format =
+            if self.zookeeper_sequence.is_some() { FORMAT_OF_ZOOKEEPER } else { FORMAT_WITH_LOG_TIME };
+        let mut writer = RecordWriter::new(format, capacity);
         self.write(&mut writer);
         writer.number(touched_ms);
         writer.flag(self.is_lease);
+        if let Some(sequence) = self.zookeeper_sequence {
+            writer.number(sequence);
+        }
         writer.finish()
     }
 
     pub(crate) fn decode(record: &Bytes) -> Self {
-        if record.first() != Some(&FORMAT_WITH_LOG_TIME) {
+        let Some(&format @ (FORMAT_WITH_LOG_TIME | FORMAT_OF_ZOOKEEPER)) = record.first() else {
             return Self::of_record("session", FORMAT, record);
-        }
-        let mut reader = RecordReader::new("session", FORMAT_WITH_LOG_TIME, record);
+        };
+        let mut reader = RecordReader::new("session", format, record);
         let older_fields = Self::read(&mut reader);
-        let session = Self { touched_ms: Some(reader.number()), is_lease: reader.flag(), ..older_fields };
+        let session = Self {
+            touched_ms: Some(reader.number()),
+            is_lease: reader.flag(),
+            zookeeper_sequence: (format == FORMAT_OF_ZOOKEEPER).then(|| reader.number()),
+            ..older_fields
+        };
         reader.end();
         session
     }
@@ -81,6 +96,7 @@ impl SessionRecord {
 
 impl_codec! { struct SessionRecord {
     secret, timeout_ms, last_touch, opened_ms, principal, touched_ms as NotStored, is_lease as NotStored,
+    zookeeper_sequence as NotStored,
 } }
 
 fn get(view: &dyn View, session: SessionId) -> Option<SessionRecord> {
@@ -112,6 +128,7 @@ pub(crate) fn open(
         principal: principal.to_owned(),
         touched_ms: touch_time(overlay),
         is_lease: open.is_lease && overlay.counters.level.allows(Gate::Leases),
+        zookeeper_sequence: None,
     };
     overlay.put(keys::session(session), record.encode());
     let SessionRecord { last_touch, principal, .. } = record;
@@ -201,10 +218,12 @@ pub(crate) fn expire(
 }
 
 /// Returns the longest timeout of a session that holds a lock, waits for one, or is in a pool; zero if there is none.
-/// Waiters count because they may have been granted their lock in entries that a failover loses.
+/// Waiters count because they may have been granted their lock in entries that a failover loses. All of ZooKeeper's
+/// sessions count, because any znode may be a lock.
 pub(crate) fn longest_hold_ms(view: &dyn View) -> u64 {
     let mut sessions = lock::sessions_with_claims(view);
     sessions.extend(pool::sessions_of_members(view));
+    sessions.extend(zookeeper::ids(view));
     let records = sessions.into_iter().filter_map(|session| get(view, session));
     records.map(|record| record.timeout_ms).max().unwrap_or(0)
 }
@@ -245,7 +264,7 @@ pub(crate) fn end(overlay: &mut EntryOverlay<'_>, session: SessionId, cause: Cau
     for key in keys {
         kv::remove_attached(overlay, session, &key);
     }
-    for path in paths {
+    for path in crate::planted_bugs::ephemeral_znodes(paths) {
         tree::remove_ephemeral(overlay, &path);
     }
     lock::end_session(overlay, session, &objects, cause);
@@ -263,11 +282,12 @@ fn info(view: &dyn View, session: SessionId, record: SessionRecord) -> SessionIn
         last_touch: record.last_touch,
         touched_ms: record.touched_ms,
         is_lease: record.is_lease,
+        is_zookeeper: record.zookeeper_sequence.is_some(),
         principal: record.principal,
         secret: record.secret,
         opened_ms: record.opened_ms,
         acked_up_to,
-        last_sequence,
+        last_sequence: record.zookeeper_sequence.unwrap_or(last_sequence),
         attached: Vec::new(),
     }
 }
@@ -337,11 +357,15 @@ mod tests {
             principal: "p".to_owned(),
             touched_ms: None,
             is_lease: false,
+            zookeeper_sequence: None,
         };
         assert_eq!(record.encode(), b"\x010123456789abcdef\x01\x02\x03\x01p".as_slice());
         assert_eq!(SessionRecord::decode(&record.encode()), record);
         let lease = SessionRecord { touched_ms: Some(4), is_lease: true, ..record };
         assert_eq!(lease.encode(), b"\x020123456789abcdef\x01\x02\x03\x01p\x04\x01".as_slice());
         assert_eq!(SessionRecord::decode(&lease.encode()), lease);
+        let zookeeper = SessionRecord { is_lease: false, zookeeper_sequence: Some(5), ..lease };
+        assert_eq!(zookeeper.encode(), b"\x030123456789abcdef\x01\x02\x03\x01p\x04\0\x05".as_slice());
+        assert_eq!(SessionRecord::decode(&zookeeper.encode()), zookeeper);
     }
 }

@@ -44,6 +44,7 @@ impl_codec! { enum ReplyBody: "reply" {
     4 => Expired { ended as EmptyIfLarge },
     16 => Lock(reply),
     17 => Pool(reply),
+    never SessionConnected
 } }
 
 impl_codec! { struct TxnReply { succeeded, results as EmptyIfLarge } }

@@ -1,7 +1,7 @@
 //! Creation of znodes.
 
 use crate::entry::overlay::EntryOverlay;
-use crate::tree::execute::{check_acl, check_length, record_children, record_put};
+use crate::tree::execute::{check_acl, check_length, count, record_children, record_put};
 use crate::tree::records::{ChildrenRecord, ZnodeRecord};
 use crate::tree::{layout, store};
 use bytes::Bytes;
@@ -18,12 +18,23 @@ pub(super) fn create(overlay: &mut EntryOverlay, create: &CreateZnode) -> Result
     {
         return Err(TreeRejection::SessionExpired { session });
     }
-    let path = path_to_create(overlay, create)?;
+    let parent = create.parent();
+    let above = store::znode(overlay, &parent).ok_or(TreeRejection::NoNode { path: parent })?;
+    create_below(overlay, &above, create)
+}
+
+/// Adds a znode below a parent that exists.
+pub(super) fn create_below(
+    overlay: &mut EntryOverlay,
+    above: &ZnodeRecord,
+    create: &CreateZnode,
+) -> Result<TreeReply, TreeRejection> {
+    let path = path_to_create(overlay, above, create)?;
     let (parent, name) =
         path::split(&path).ok_or_else(|| TreeRejection::NodeExists { path: create.path.clone() })?;
     let znode = insert(overlay, create, &path);
     store::add_child(overlay, parent, name, znode.czxid);
-    record_children(overlay, parent);
+    record_children(overlay, parent, &above.acl);
     let stat = create.want_stat.then(|| znode.stat(&ChildrenRecord::default()));
     Ok(TreeReply::Created { path, stat })
 }
@@ -36,30 +47,34 @@ fn validate(create: &CreateZnode) -> Result<(), TreeRejection> {
     } else {
         path::validate(path)?;
     }
+    check_kind(create)?;
+    check_length(path, &create.data, VALUE_BYTES_MAX, BadTreeRequest::DataTooLong)?;
+    check_acl(path, &create.acl)
+}
+
+/// Rejects an impossible time to live, and an ephemeral znode without an owner.
+pub(super) fn check_kind(create: &CreateZnode) -> Result<(), TreeRejection> {
     let reason = match create.kind {
         ZnodeKind::Ttl(ttl_ms) if !(1..=TTL_MS_MAX).contains(&ttl_ms) => Some(BadTreeRequest::BadTtl),
         ZnodeKind::Ephemeral(SessionId(0)) => Some(BadTreeRequest::NoOwner),
         ZnodeKind::Persistent | ZnodeKind::Ephemeral(_) | ZnodeKind::Container | ZnodeKind::Ttl(_) => None,
     };
-    if let Some(reason) = reason {
-        return Err(TreeRejection::BadArguments { path: path.clone(), reason });
-    }
-    check_length(path, &create.data, VALUE_BYTES_MAX, BadTreeRequest::DataTooLong)?;
-    check_acl(path, &create.acl)
+    reason.map_or(Ok(()), |reason| Err(TreeRejection::BadArguments { path: create.path.clone(), reason }))
 }
 
 /// The whole path of the new znode, if it may be added.
-fn path_to_create(overlay: &EntryOverlay, create: &CreateZnode) -> Result<Bytes, TreeRejection> {
+fn path_to_create(
+    overlay: &EntryOverlay,
+    above: &ZnodeRecord,
+    create: &CreateZnode,
+) -> Result<Bytes, TreeRejection> {
     let parent = create.parent();
-    let above =
-        store::znode(overlay, &parent).ok_or_else(|| TreeRejection::NoNode { path: parent.clone() })?;
     let path = if create.sequential {
-        let path = numbered(&create.path, store::counts(overlay, &parent).creates);
-        path::validate(&path)?; // the number may have made the path too long
-        path
+        numbered(&create.path, store::counts(overlay, &parent).creates)
     } else {
         create.path.clone()
     };
+    path::validate(&path)?;
     if store::znode(overlay, &path).is_some() {
         return Err(TreeRejection::NodeExists { path });
     }
@@ -92,12 +107,14 @@ fn insert(overlay: &mut EntryOverlay, create: &CreateZnode, path: &Bytes) -> Zno
         kind: create.kind,
         acl: create.acl.clone(),
         data: create.data.clone(),
+        is_null: create.is_null,
     };
     overlay.replace(layout::znode(path), None, Some(znode.encode()));
     overlay.attach(znode.owner(), Keyspace::Tree, path);
     if znode.may_idle() {
         overlay.put(layout::idle(path), Bytes::new());
     }
+    count(overlay, path, &znode, 1);
     record_put(overlay, path, &znode, None);
     znode
 }

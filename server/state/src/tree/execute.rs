@@ -11,19 +11,35 @@ use crate::view::View;
 use bytes::Bytes;
 use oarlock_types::event::{Cause, EventKind, Keyspace};
 use oarlock_types::ids::Revision;
+use oarlock_types::level::Gate;
 use oarlock_types::limits::{ACL_BYTES_MAX, TXN_OPS_MAX, VALUE_BYTES_MAX};
 use oarlock_types::tree::op::ANY_VERSION;
-use oarlock_types::tree::{BadTreeRequest, TreeOp, TreeRejection, TreeReply, path};
+use oarlock_types::tree::{BadTreeRequest, TreeOp, TreeRejection, TreeReply, ZnodeKind, path};
 
 /// Executes one operation in the open transaction.
 pub(crate) fn execute(overlay: &mut EntryOverlay, op: &TreeOp) -> Result<TreeReply, TreeRejection> {
     match op {
         TreeOp::Create(create) => create::create(overlay, create),
-        TreeOp::Delete { path, version } => delete(overlay, path, *version),
-        TreeOp::SetData { path, data, version } => set_data(overlay, path, data, *version),
-        TreeOp::SetAcl { path, acl, version } => set_acl(overlay, path, acl, *version),
-        TreeOp::Check { path, version } => check(overlay, path, *version),
-        TreeOp::Multi(ops) => multi(overlay, ops),
+        TreeOp::Delete { path, version } => {
+            let znode = removable(overlay, path)?;
+            delete(overlay, path, &znode, *version)
+        }
+        TreeOp::SetData { path, data, is_null, version } => {
+            let znode = store::existing(overlay, path)?;
+            check_length(path, data, VALUE_BYTES_MAX, BadTreeRequest::DataTooLong)?;
+            set_data(overlay, path, znode, (!is_null).then_some(data), *version)
+        }
+        TreeOp::SetAcl { path, acl, version } => {
+            path::validate(path)?;
+            check_acl(path, acl)?;
+            let znode = store::existing(overlay, path)?;
+            set_acl(overlay, path, znode, acl, *version)
+        }
+        TreeOp::Check { path, version } => check(path, &store::existing(overlay, path)?, *version),
+        TreeOp::Multi(ops) if ops.len() > TXN_OPS_MAX => {
+            Err(TreeRejection::BadArguments { path: Bytes::new(), reason: BadTreeRequest::TooManyOperations })
+        }
+        TreeOp::Multi(ops) => multi(ops, |op| execute(overlay, op)),
         TreeOp::DeleteIdle { path, cversion, mzxid } => delete_idle(overlay, path, *cversion, *mzxid),
     }
 }
@@ -40,11 +56,15 @@ pub(crate) fn token(view: &dyn View, path: &[u8]) -> Option<Revision> {
     store::znode(view, path).map(|znode| znode.czxid)
 }
 
-fn delete(overlay: &mut EntryOverlay, path: &Bytes, version: i32) -> Result<TreeReply, TreeRejection> {
-    let znode = removable(overlay, path)?;
+pub(super) fn delete(
+    overlay: &mut EntryOverlay,
+    path: &Bytes,
+    znode: &ZnodeRecord,
+    version: i32,
+) -> Result<TreeReply, TreeRejection> {
     check_version(path, version, shown_version(znode.data_changes))?;
     check_no_children(overlay, path)?;
-    remove(overlay, path, &znode);
+    remove(overlay, path, znode);
     Ok(TreeReply::Deleted)
 }
 
@@ -67,36 +87,37 @@ fn delete_idle(
     Ok(TreeReply::Deleted)
 }
 
-fn set_data(
+/// Replaces the data of a znode; `None` is null.
+pub(super) fn set_data(
     overlay: &mut EntryOverlay,
     path: &Bytes,
-    data: &Bytes,
+    mut znode: ZnodeRecord,
+    data: Option<&Bytes>,
     version: i32,
 ) -> Result<TreeReply, TreeRejection> {
-    let mut znode = store::existing(overlay, path)?;
-    check_length(path, data, VALUE_BYTES_MAX, BadTreeRequest::DataTooLong)?;
     check_version(path, version, shown_version(znode.data_changes))?;
+    count(overlay, path, &znode, -1);
     let previous = znode.changed;
     znode.changed = overlay.change();
     znode.mtime_ms = overlay.wall_ms();
     znode.mtime_log_ms = overlay.log_ms();
     znode.data_changes += 1;
-    znode.data = data.clone();
+    znode.data = data.cloned().unwrap_or_default();
+    znode.is_null = data.is_none();
+    count(overlay, path, &znode, 1);
     overlay.put(layout::znode(path), znode.encode());
     // The initial state of a permanent znode has no event.
     record_put(overlay, path, &znode, (previous.0 != Revision(0)).then_some(previous));
     Ok(TreeReply::DataSet(znode.stat(&store::counts(overlay, path))))
 }
 
-fn set_acl(
+pub(super) fn set_acl(
     overlay: &mut EntryOverlay,
     path: &Bytes,
+    mut znode: ZnodeRecord,
     acl: &Bytes,
     version: i32,
 ) -> Result<TreeReply, TreeRejection> {
-    path::validate(path)?;
-    check_acl(path, acl)?;
-    let mut znode = store::existing(overlay, path)?;
     check_version(path, version, shown_version(znode.acl_changes))?;
     znode.acl_changes += 1;
     znode.acl = acl.clone();
@@ -105,17 +126,16 @@ fn set_acl(
     Ok(TreeReply::AclSet(znode.stat(&store::counts(overlay, path))))
 }
 
-fn check(overlay: &EntryOverlay, path: &Bytes, version: i32) -> Result<TreeReply, TreeRejection> {
-    let znode = store::existing(overlay, path)?;
+pub(super) fn check(path: &Bytes, znode: &ZnodeRecord, version: i32) -> Result<TreeReply, TreeRejection> {
     check_version(path, version, shown_version(znode.data_changes))?;
     Ok(TreeReply::Checked)
 }
 
-fn multi(overlay: &mut EntryOverlay, ops: &[TreeOp]) -> Result<TreeReply, TreeRejection> {
-    if ops.len() > TXN_OPS_MAX {
-        let reason = BadTreeRequest::TooManyOperations;
-        return Err(TreeRejection::BadArguments { path: Bytes::new(), reason });
-    }
+/// Executes the operations of a multi with `execute`, up to the first one that is rejected.
+pub(super) fn multi(
+    ops: &[TreeOp],
+    mut execute: impl FnMut(&TreeOp) -> Result<TreeReply, TreeRejection>,
+) -> Result<TreeReply, TreeRejection> {
     let mut replies = Vec::with_capacity(ops.len());
     for (index, op) in ops.iter().enumerate() {
         let result = match op {
@@ -128,10 +148,10 @@ fn multi(overlay: &mut EntryOverlay, ops: &[TreeOp]) -> Result<TreeReply, TreeRe
             | TreeOp::SetData { .. }
             | TreeOp::SetAcl { .. }
             | TreeOp::Check { .. }
-            | TreeOp::DeleteIdle { .. } => execute(overlay, op),
+            | TreeOp::DeleteIdle { .. } => execute(op),
         };
         let fail = |error| TreeRejection::Multi {
-            index: index as u32, // TXN_OPS_MAX fits
+            index: index as u32, // no log entry holds more
             count: ops.len() as u32,
             error: Box::new(error),
         };
@@ -154,13 +174,29 @@ pub(super) fn record_put(
         owner: znode.owner(),
     };
     overlay.record(znode.changed, Keyspace::Tree, Bytes::copy_from_slice(path), kind, previous);
+    overlay.note_acl(&znode.acl);
 }
 
 /// Makes the event of a change of a znode's children.
-pub(super) fn record_children(overlay: &mut EntryOverlay, path: &[u8]) {
+pub(super) fn record_children(overlay: &mut EntryOverlay, path: &[u8], acl: &Bytes) {
     let at = overlay.change();
     let path = Bytes::copy_from_slice(path);
     overlay.record(at, Keyspace::Tree, path, EventKind::Children, None);
+    overlay.note_acl(acl);
+}
+
+/// Adds a znode to the totals if `sign` is 1, and subtracts it if `sign` is -1. Znodes from before the totals were never
+/// added, so a total stops at zero.
+pub(super) fn count(overlay: &mut EntryOverlay, path: &[u8], znode: &ZnodeRecord, sign: i64) {
+    if !overlay.counters.level.allows(Gate::ZooKeeper) || permanent::is(path) {
+        return;
+    }
+    let totals = &mut overlay.counters.tree;
+    totals.znodes = totals.znodes.saturating_add_signed(sign);
+    totals.bytes = totals.bytes.saturating_add_signed(sign * (path.len() + znode.data.len()) as i64);
+    if let ZnodeKind::Ephemeral(_) = znode.kind {
+        totals.ephemerals = totals.ephemerals.saturating_add_signed(sign);
+    }
 }
 
 fn remove(overlay: &mut EntryOverlay, path: &Bytes, znode: &ZnodeRecord) {
@@ -175,8 +211,11 @@ fn remove(overlay: &mut EntryOverlay, path: &Bytes, znode: &ZnodeRecord) {
         overlay.delete(layout::idle(path));
     }
     overlay.record(at, Keyspace::Tree, Bytes::copy_from_slice(path), EventKind::Delete, Some(znode.changed));
+    overlay.note_acl(&znode.acl);
+    count(overlay, path, znode, -1);
     store::remove_child(overlay, parent, name, at.0);
-    record_children(overlay, parent);
+    let parent_acl = store::znode(overlay, parent).map(|above| above.acl).unwrap_or_default();
+    record_children(overlay, parent, &parent_acl);
 }
 
 fn removable(view: &dyn View, path: &Bytes) -> Result<ZnodeRecord, TreeRejection> {

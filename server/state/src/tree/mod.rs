@@ -11,9 +11,12 @@
 //! access lists have no event.
 //!
 //! Requests, replies and paths are in `oarlock_types::tree`. Modules in reading order: `layout` and `records` (what is
-//! stored), `permanent`, `store`, `execute`, `create`, `read`, `outcome`, `check`.
+//! stored), `permanent`, `store`, `execute`, `create`, `read`, `outcome`, `check`. `client_write` and
+//! `client_read` add the access lists and the order of checks that ZooKeeper's clients expect.
 
 mod check;
+mod client_read;
+mod client_write;
 mod create;
 mod execute;
 mod layout;
@@ -24,5 +27,20 @@ mod records;
 mod store;
 
 pub(crate) use check::check;
+pub use client_read::{ClientTree, DescendantCount};
+pub(crate) use client_write::execute_for_client;
 pub(crate) use execute::{execute, remove_ephemeral, token};
 pub(crate) use read::read;
+
+use bytes::Bytes;
+use oarlock_types::quota::QuotaAmounts;
+use oarlock_types::tree::acl;
+
+/// The amounts that the record of a znode takes of a quota. Built-in znodes and the open access list are free.
+pub(crate) fn quota_amounts(path: &[u8], record: &Bytes) -> QuotaAmounts {
+    let znode = records::ZnodeRecord::decode(record);
+    let acl_bytes = if acl::is_open(&znode.acl) { 0 } else { znode.acl.len() };
+    let (keys, path_bytes) = if permanent::is(path) { (0, 0) } else { (1, path.len()) };
+    let bytes = (path_bytes + znode.data.len() + acl_bytes) as u64;
+    QuotaAmounts { keys, bytes, sessions: 0 }
+}

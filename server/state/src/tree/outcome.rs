@@ -12,7 +12,7 @@ impl_codec! { enum TreeReply: "reply of the tree" {
     b'k' => Checked,
     b'm' => Multi(replies as EmptyIfLarge),
     // Replies of reads, which `execute` never returns.
-    never Exists | Data | Acl | Children | Count | Ephemerals | Idle | MultiRead
+    never Exists | Data | Acl | Children | Count | Ephemerals | Idle | MultiRead | Watches
 } }
 
 impl_codec! { struct ZnodeStat {
@@ -42,6 +42,8 @@ impl_codec! { enum TreeRejection: "refusal of the tree" {
     b's' => SessionExpired { session },
     b'l' => ReplyTooLarge,
     b'm' => Multi { index, count, error },
+    // ZooKeeper's clients get these, and their outcomes are not stored.
+    never NoAuth | NoWatcher
 } }
 
 impl_codec! { number BadTreeRequest: "fault of a tree operation" => BadTreeRequest::from_number }

@@ -6,11 +6,14 @@ use bytes::Bytes;
 use oarlock_types::ids::Revision;
 use oarlock_types::tree::ZnodeKind;
 
+/// Path of the znode in which ZooKeeper lists its servers. It stays empty, or clients would replace their addresses.
+pub(crate) const CONFIG: &[u8] = b"/zookeeper/config";
+
 /// Paths of the permanent znodes, each with the names of its permanent children, in byte order.
 const PERMANENT: [(&[u8], &[&[u8]]); 4] = [
     (b"/", &[b"zookeeper"]),
     (b"/zookeeper", &[b"config", b"quota"]),
-    (b"/zookeeper/config", &[]),
+    (CONFIG, &[]),
     (b"/zookeeper/quota", &[]),
 ];
 
@@ -42,6 +45,7 @@ pub(crate) fn znode(path: &[u8]) -> Option<ZnodeRecord> {
         kind: ZnodeKind::Persistent,
         acl: Bytes::new(),
         data: Bytes::new(),
+        is_null: false,
     })
 }
 

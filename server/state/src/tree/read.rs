@@ -1,7 +1,7 @@
 //! Queries of the tree.
 
 use crate::keys;
-use crate::tree::{layout, permanent, store};
+use crate::tree::{DescendantCount, layout, permanent, store};
 use crate::view::View;
 use bytes::Bytes;
 use oarlock_types::event::Keyspace;
@@ -20,7 +20,7 @@ pub(crate) fn read(view: &dyn View, query: &TreeQuery) -> Result<TreeReply, Tree
         TreeQuery::GetData { path } => {
             let znode = store::existing(view, path)?;
             let stat = znode.stat(&store::counts(view, path));
-            Ok(TreeReply::Data { data: znode.data, stat })
+            Ok(TreeReply::Data { data: znode.data, is_null: znode.is_null, stat })
         }
         TreeQuery::GetAcl { path } => {
             let znode = store::existing(view, path)?;
@@ -46,7 +46,7 @@ pub(crate) fn read(view: &dyn View, query: &TreeQuery) -> Result<TreeReply, Tree
 }
 
 /// Collects names or paths up to a limit and a byte budget.
-struct NameCollector {
+pub(super) struct NameCollector {
     limit: u64,
     byte_budget: u64,
     bytes: u64,
@@ -56,7 +56,7 @@ struct NameCollector {
 
 impl NameCollector {
     /// Creates a collector. A limit of zero means no limit, and a budget of zero means the greatest one.
-    fn new(limit: u64, byte_budget: u64) -> Self {
+    pub(super) fn new(limit: u64, byte_budget: u64) -> Self {
         let limit = if limit == 0 { u64::MAX } else { limit };
         let byte_budget = if byte_budget == 0 { RANGE_BYTES_MAX } else { byte_budget };
         Self { limit, byte_budget, bytes: 0, found: Vec::new(), more: false }
@@ -73,7 +73,12 @@ impl NameCollector {
     }
 }
 
-fn children(view: &dyn View, path: &[u8], after: &[u8], mut gather: NameCollector) -> (Vec<Bytes>, bool) {
+pub(super) fn children(
+    view: &dyn View,
+    path: &[u8],
+    after: &[u8],
+    mut gather: NameCollector,
+) -> (Vec<Bytes>, bool) {
     if store::is_untouched(view, path) {
         let names = permanent::children(path).iter().filter(|name| **name > after);
         let _ = names.copied().try_for_each(|name| gather.add(name));
@@ -86,16 +91,8 @@ fn children(view: &dyn View, path: &[u8], after: &[u8], mut gather: NameCollecto
 }
 
 fn count_below(view: &dyn View, path: &[u8]) -> u64 {
-    let (from, to) = layout::below(path);
-    let mut count = 0;
-    view.scan(&from, &to, false, &mut |_, _| {
-        count += 1;
-        ControlFlow::Continue(())
-    });
-    let unstored = permanent::paths()
-        .map(layout::znode)
-        .filter(|key| *key >= from && *key < to && view.get(key).is_none());
-    count + unstored.count() as u64
+    let mut count = DescendantCount::new(path);
+    count.advance(view, &mut { usize::MAX }).expect("no tree has that many znodes")
 }
 
 fn ephemerals(
@@ -166,6 +163,7 @@ fn size(reply: &TreeReply) -> u64 {
         | TreeReply::Multi(_)
         | TreeReply::Exists(_)
         | TreeReply::Count(_)
+        | TreeReply::Watches(_)
         | TreeReply::MultiRead(_) => 0,
     };
     bytes as u64

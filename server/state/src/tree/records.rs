@@ -33,6 +33,8 @@ pub(crate) struct ZnodeRecord {
     pub(crate) acl: Bytes,
     /// Data.
     pub(crate) data: Bytes,
+    /// The data is null, and not merely empty.
+    pub(crate) is_null: bool,
 }
 
 /// Counts of a znode's children.
@@ -103,16 +105,22 @@ impl ChildrenRecord {
 const ZNODE_FORMAT: u8 = 1;
 /// Format of a znode with a time to live whose two times differ. The log time precedes the other fields.
 const ZNODE_FORMAT_WITH_LOG_TIME: u8 = 2;
+/// Format of a znode whose data is null. The log time precedes the other fields.
+const ZNODE_FORMAT_OF_NULL: u8 = 3;
 const CHILDREN_FORMAT: u8 = 1;
 
 impl ZnodeRecord {
     /// Encodes the record.
     pub(crate) fn encode(&self) -> Bytes {
         let capacity = self.acl.len() + self.data.len() + 48;
-        if !matches!(self.kind, ZnodeKind::Ttl(_)) || self.mtime_log_ms == self.mtime_ms {
+        let format = if self.is_null {
+            ZNODE_FORMAT_OF_NULL
+        } else if matches!(self.kind, ZnodeKind::Ttl(_)) && self.mtime_log_ms != self.mtime_ms {
+            ZNODE_FORMAT_WITH_LOG_TIME
+        } else {
             return self.to_record(ZNODE_FORMAT, capacity);
-        }
-        let mut writer = RecordWriter::new(ZNODE_FORMAT_WITH_LOG_TIME, capacity);
+        };
+        let mut writer = RecordWriter::new(format, capacity);
         writer.number(self.mtime_log_ms);
         self.write(&mut writer);
         writer.finish()
@@ -120,18 +128,19 @@ impl ZnodeRecord {
 
     /// Decodes a record; access list and data share its memory.
     pub(crate) fn decode(record: &Bytes) -> Self {
-        if record.first() != Some(&ZNODE_FORMAT_WITH_LOG_TIME) {
+        let Some(&format @ (ZNODE_FORMAT_WITH_LOG_TIME | ZNODE_FORMAT_OF_NULL)) = record.first() else {
             let znode = Self::of_record("znode", ZNODE_FORMAT, record);
             return Self { mtime_log_ms: znode.mtime_ms, ..znode };
-        }
-        let mut reader = RecordReader::new("znode", ZNODE_FORMAT_WITH_LOG_TIME, record);
+        };
+        let mut reader = RecordReader::new("znode", format, record);
         let mtime_log_ms = reader.number();
-        Self { mtime_log_ms, ..Self::read(&mut reader) }
+        Self { mtime_log_ms, is_null: format == ZNODE_FORMAT_OF_NULL, ..Self::read(&mut reader) }
     }
 }
 
 impl_codec! { struct ZnodeRecord {
-    czxid, changed, ctime_ms, mtime_ms, mtime_log_ms as NotStored, data_changes, acl_changes, kind, acl, data as RestOfRecord,
+    czxid, changed, ctime_ms, mtime_ms, mtime_log_ms as NotStored, data_changes, acl_changes, kind, acl,
+    is_null as NotStored, data as RestOfRecord,
 } }
 
 /// Encodes a kind as one byte and a number, which is 0 for kinds without one.
@@ -208,6 +217,7 @@ mod tests {
             kind: ZnodeKind::Ephemeral(SessionId(8)),
             acl: Bytes::from_static(b"all"),
             data: Bytes::from_static(b"x"),
+            is_null: false,
         };
         let record = znode.encode();
         assert_eq!(record, b"\x01\x02\xac\x02\x01\x04\x05\x06\x07e\x08\x03allx".as_slice());
@@ -216,6 +226,9 @@ mod tests {
             let other = ZnodeRecord { kind, ..znode.clone() };
             assert_eq!(ZnodeRecord::decode(&other.encode()), other);
         }
+        let null = ZnodeRecord { data: Bytes::new(), is_null: true, ..znode };
+        assert_eq!(null.encode(), b"\x03\x05\x02\xac\x02\x01\x04\x05\x06\x07e\x08\x03all".as_slice());
+        assert_eq!(ZnodeRecord::decode(&null.encode()), null);
         let counts = ChildrenRecord { creates: 3, children: 2, pzxid: Revision(1) };
         assert_eq!(counts.encode(), b"\x01\x03\x02\x01".as_slice());
         assert_eq!(ChildrenRecord::decode(&counts.encode()), counts);

@@ -75,6 +75,7 @@ fn body(body: &ReplyBody) -> String {
         ReplyBody::SessionOpened { session, timeout_ms } => {
             format!(" session {session} timeout={timeout_ms}ms")
         }
+        ReplyBody::SessionConnected { .. } => unreachable!("no script has a ZooKeeper client"),
         ReplyBody::Expired { ended } => {
             let ended: Vec<_> = ended.iter().map(ToString::to_string).collect();
             format!(" ended [{}]", ended.join(" "))
@@ -165,6 +166,7 @@ fn session_change(change: &SessionChange) -> String {
         SessionChange::Touched { session, last_touch } => {
             format!("session {session} touched at {last_touch}")
         }
+        SessionChange::Reattached { .. } => unreachable!("no script has a ZooKeeper client"),
         SessionChange::Ended { session, cause } => format!("session {session} ended {cause:?}"),
     }
 }

@@ -115,7 +115,7 @@ impl Tree {
                 self.remove(path, moment.zxid);
                 Ok(TreeReply::Deleted)
             }
-            TreeOp::SetData { path, data, version } => {
+            TreeOp::SetData { path, data, version, .. } => {
                 let znode = self.existing(path)?;
                 if *version != -1 && znode.version != *version {
                     return Err(-103);

@@ -103,7 +103,7 @@ pub fn change(words: &mut Words) -> Result<Option<TreeOp>, Box<dyn Error>> {
         }
         "set" => {
             let (path, data) = (words.bytes()?, words.bytes()?);
-            TreeOp::SetData { path, data, version: words.key_number("version", -1)? }
+            TreeOp::SetData { path, data, is_null: false, version: words.key_number("version", -1)? }
         }
         "setacl" => {
             let (path, acl) = (words.bytes()?, words.bytes()?);
@@ -145,7 +145,7 @@ fn create(words: &mut Words) -> Result<CreateZnode, Box<dyn Error>> {
     };
     let acl = if words.flag("no-acl") { Bytes::new() } else { Bytes::from_static(b"anyone") };
     let data = words.key_bytes("data");
-    Ok(CreateZnode { path: words.bytes()?, data, acl, kind, sequential, want_stat })
+    Ok(CreateZnode { path: words.bytes()?, data, is_null: false, acl, kind, sequential, want_stat })
 }
 
 /// Parses a query; `None` if the command is no query.
@@ -201,13 +201,14 @@ pub fn reply(reply: &TreeReply) -> String {
             format!("all of [{}]", lines.join("; "))
         }
         TreeReply::Exists(numbers) => format!("exists {}", stat(numbers)),
-        TreeReply::Data { data, stat: numbers } => format!("{:?} {}", text(data), stat(numbers)),
+        TreeReply::Data { data, stat: numbers, .. } => format!("{:?} {}", text(data), stat(numbers)),
         TreeReply::Acl { acl, stat: numbers } => {
             format!("{:?} aversion={}", text(acl), numbers.aversion)
         }
         TreeReply::Children { names, more, stat: numbers } => {
             format!("{} of {}", list(names, *more), numbers.num_children)
         }
+        TreeReply::Watches(_) => unreachable!("the state knows no watches"),
         TreeReply::Count(count) => format!("{count} below"),
         TreeReply::Ephemerals { paths, more } => list(paths, *more),
         TreeReply::Idle { nodes, resume_after } => {

@@ -27,6 +27,10 @@ pub struct Principal {
 }
 
 impl Caller {
+    /// Value of [`Principal::proven_at`] for a user that a setting of the server assigns to a connection. Like the
+    /// proof of a certificate, it never becomes stale.
+    pub const PROVEN_BY_SETTING: u64 = u64::MAX - 1;
+
     /// A caller that logged in as this user at this auth revision.
     pub fn user(name: impl Into<String>, proven_at: u64) -> Self {
         Self::User(Arc::new(Principal { name: name.into(), proven_at }))

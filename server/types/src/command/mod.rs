@@ -32,7 +32,7 @@ use crate::pool::PoolOp;
 use crate::quota::QuotaOp;
 use crate::site::SiteOp;
 use crate::time::EntryStamp;
-use crate::tree::TreeOp;
+use crate::tree::{TreeOp, ZooKeeperOp};
 use bytes::Bytes;
 
 /// A committed log entry. The state machine changes only by applying these.
@@ -99,6 +99,8 @@ pub enum Command {
     Txn(KvTxn),
     /// Execute an operation on znodes.
     Tree(TreeOp),
+    /// Execute a command of a ZooKeeper client.
+    ZooKeeper(ZooKeeperOp),
     /// Execute an operation on locks or elections.
     Lock(LockOp),
     /// Execute an operation on shard pools.
@@ -199,6 +201,7 @@ macro_rules! match_command {
     ($command:expr, $op:pat => $answer:expr, { $($others:tt)* }) => {
         match $command {
             $crate::Command::Tree($op) => $answer,
+            $crate::Command::ZooKeeper($op) => $answer,
             $crate::Command::Lock($op) => $answer,
             $crate::Command::Pool($op) => $answer,
             $crate::Command::Auth($op) => $answer,

@@ -57,7 +57,7 @@ pub enum Query {
     Invitations,
     /// Read the site record.
     Sites,
-    /// Find the longest timeout of a session that holds a lock, waits for one, or is in a pool.
+    /// Find the longest timeout of a session that holds a lock, waits for one, is in a pool, or is ZooKeeper's.
     LongestHold,
     /// Read the events of the revisions `[from, to]`, for watches that are behind. A reply contains whole revisions up
     /// to a byte budget; a revision with very many events is split.
@@ -222,7 +222,7 @@ pub enum QueryReply {
     Invitations(Vec<Invitation>),
     /// The site record.
     Sites(SiteRecord),
-    /// Longest timeout of a session that holds a lock, waits for one, or is in a pool.
+    /// Longest timeout of a session that holds a lock, waits for one, is in a pool, or is ZooKeeper's.
     LongestHold {
         /// Timeout in milliseconds; zero if there is no such session.
         timeout_ms: u64,
@@ -306,6 +306,8 @@ pub struct SessionInfo {
     pub touched_ms: Option<u64>,
     /// The session is only the time to live of its keys.
     pub is_lease: bool,
+    /// The session is of a ZooKeeper client.
+    pub is_zookeeper: bool,
     /// Name of the user that opened the session.
     pub principal: String,
     /// Secret that permits a client to attach to the session. API servers must not show it.

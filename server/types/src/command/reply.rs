@@ -44,6 +44,15 @@ pub enum ReplyBody {
         /// Timeout in milliseconds, after the limits were applied.
         timeout_ms: u64,
     },
+    /// A ZooKeeper client has opened a session, or reattached to one.
+    SessionConnected {
+        /// Id of the session.
+        session: SessionId,
+        /// Timeout in milliseconds.
+        timeout_ms: u64,
+        /// The number that precedes the connection's first write.
+        last_sequence: u64,
+    },
     /// Sessions expired.
     Expired {
         /// Sessions that ended. Sessions that were touched after the leader's decision did not end.
@@ -63,7 +72,9 @@ impl ReplyBody {
             Self::Pool(reply) => reply.content_bytes(),
             Self::Expired { ended } => size_of_val(ended.as_slice()),
             Self::Members(members) => records_bytes(members, ClusterMember::content_bytes),
-            Self::Done | Self::SessionOpened { session: _, timeout_ms: _ } => 0,
+            Self::Done
+            | Self::SessionOpened { session: _, timeout_ms: _ }
+            | Self::SessionConnected { session: _, timeout_ms: _, last_sequence: _ } => 0,
         }
     }
 }

@@ -20,6 +20,7 @@ impl QuotaOp {
             Self::Set { of, .. } | Self::Remove { of } => match of {
                 QuotaScope::Prefix(prefix) => names.keys(&KeyRange::prefix(prefix)),
                 QuotaScope::User(user) => names.text_if_any("user", user),
+                QuotaScope::Znodes(path) => names.znode_subtree(path),
             },
             Self::Count => {}
         }

@@ -21,13 +21,15 @@ pub enum QuotaScope {
     Prefix(Bytes),
     /// A user.
     User(String),
+    /// The znode with this path, and its descendants.
+    Znodes(Bytes),
 }
 
 impl QuotaScope {
-    /// Length of the prefix or of the user's name, in bytes.
+    /// Length of the prefix, the path or the user's name, in bytes.
     pub fn len(&self) -> usize {
         match self {
-            Self::Prefix(prefix) => prefix.len(),
+            Self::Prefix(name) | Self::Znodes(name) => name.len(),
             Self::User(user) => user.len(),
         }
     }
@@ -43,6 +45,7 @@ impl fmt::Display for QuotaScope {
         match self {
             Self::Prefix(prefix) => write!(f, "prefix {}", shown(prefix)),
             Self::User(user) => write!(f, "user {}", shown(user.as_bytes())),
+            Self::Znodes(path) => write!(f, "znodes {}", shown(path)),
         }
     }
 }
@@ -50,9 +53,9 @@ impl fmt::Display for QuotaScope {
 /// Amounts of all limited resources: the limits of a quota, or its usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QuotaAmounts {
-    /// Keys.
+    /// Keys or znodes.
     pub keys: u64,
-    /// Bytes of keys and values.
+    /// Bytes of keys and values, or of the paths, data and access lists of znodes.
     pub bytes: u64,
     /// Sessions.
     pub sessions: u64,
@@ -61,9 +64,9 @@ pub struct QuotaAmounts {
 /// New limits of a quota. `None` keeps a limit, and [`UNLIMITED`] removes it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QuotaLimits {
-    /// Keys with the prefix.
+    /// Keys with the prefix, or znodes.
     pub keys: Option<u64>,
-    /// Bytes of these keys and their values.
+    /// Bytes of these keys and their values, or of these znodes.
     pub bytes: Option<u64>,
     /// Sessions of a user.
     pub sessions: Option<u64>,
@@ -91,7 +94,12 @@ pub enum QuotaOp {
 impl QuotaOp {
     /// Gate that must be open before this operation may be proposed.
     pub fn gate(&self) -> Option<Gate> {
-        Some(Gate::Quota)
+        match self {
+            Self::Set { of: QuotaScope::Znodes(_), .. } | Self::Remove { of: QuotaScope::Znodes(_) } => {
+                Some(Gate::ZooKeeper)
+            }
+            Self::Set { .. } | Self::Remove { .. } | Self::Count => Some(Gate::Quota),
+        }
     }
 
     /// Returns whether the operation does nothing but release what its caller holds.

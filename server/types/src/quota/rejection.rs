@@ -8,7 +8,7 @@ use thiserror::Error;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum QuotaResource {
-    /// Keys.
+    /// Keys or znodes.
     Keys = 1,
     /// Bytes of keys and values.
     Bytes = 2,
@@ -30,8 +30,9 @@ impl QuotaResource {
 
 impl QuotaResource {
     /// The number with the name of the resource, for error messages.
-    fn many(self, number: u64) -> String {
+    fn many(self, number: u64, scope: &QuotaScope) -> String {
         let one = match self {
+            Self::Keys if matches!(scope, QuotaScope::Znodes(_)) => "znode",
             Self::Keys => "key",
             Self::Bytes => "byte",
             Self::Sessions => "session",
@@ -46,7 +47,7 @@ pub enum QuotaRejection {
     /// The request needs more than the quota allows.
     #[error(
         "the quota of {of} allows {}; {used} are used, and this needs {more} more. Remove some, or have the quota raised",
-        counted.many(*limit)
+        counted.many(*limit, of)
     )]
     Exceeded {
         /// Scope of the quota.

@@ -1,7 +1,10 @@
 //! ZooKeeper's znode tree: requests, replies and rejections. The state machine behind them is `oarlock_state::tree`.
 
 mod access;
+pub mod acl;
 mod audit;
+pub mod client;
+pub mod jute;
 pub mod op;
 pub mod path;
 pub mod query;
@@ -9,7 +12,8 @@ pub mod rejection;
 pub mod reply;
 mod size;
 
+pub use client::ZooKeeperOp;
 pub use op::{CreateZnode, TreeOp, ZnodeKind};
 pub use query::TreeQuery;
 pub use rejection::{BadTreeRequest, TreeRejection};
-pub use reply::{TreeReply, ZnodeStat};
+pub use reply::{TreeReply, TreeTotals, ZnodeStat};

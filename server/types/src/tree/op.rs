@@ -29,6 +29,8 @@ pub enum TreeOp {
         path: Bytes,
         /// The new data; may be empty.
         data: Bytes,
+        /// The data is null, which ZooKeeper's clients tell from empty data.
+        is_null: bool,
         /// Expected data version.
         version: i32,
     },
@@ -36,7 +38,7 @@ pub enum TreeOp {
     SetAcl {
         /// Path of the znode.
         path: Bytes,
-        /// The new list, which the server does not interpret; must not be empty.
+        /// The new [list](crate::tree::acl); must not be empty.
         acl: Bytes,
         /// Expected access list version.
         version: i32,
@@ -64,9 +66,15 @@ pub enum TreeOp {
 }
 
 impl TreeOp {
-    /// Gate that must be open before this operation may be proposed. There is none so far.
+    /// Gate that must be open before this operation may be proposed.
     pub fn gate(&self) -> Option<Gate> {
-        None
+        match self {
+            Self::Create(CreateZnode { is_null, .. }) | Self::SetData { is_null, .. } => {
+                is_null.then_some(Gate::ZooKeeper)
+            }
+            Self::Multi(ops) => ops.iter().find_map(Self::gate),
+            Self::Delete { .. } | Self::SetAcl { .. } | Self::Check { .. } | Self::DeleteIdle { .. } => None,
+        }
     }
 
     /// Returns whether the operation does nothing but release what its caller holds.
@@ -91,7 +99,9 @@ pub struct CreateZnode {
     pub path: Bytes,
     /// Data; may be empty.
     pub data: Bytes,
-    /// Access list, which the server does not interpret; must not be empty.
+    /// The data is null, which ZooKeeper's clients tell from empty data.
+    pub is_null: bool,
+    /// [Access list](crate::tree::acl); must not be empty.
     pub acl: Bytes,
     /// Kind of the znode, which decides when it is deleted.
     pub kind: ZnodeKind,

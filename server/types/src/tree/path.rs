@@ -76,6 +76,11 @@ pub fn split(path: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((parent, &path[slash + 1..]))
 }
 
+/// Returns whether a valid path is `top` or one of its descendants.
+pub fn is_within(path: &[u8], top: &[u8]) -> bool {
+    top == ROOT || path.strip_prefix(top).is_some_and(|rest| rest.is_empty() || rest.starts_with(b"/"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

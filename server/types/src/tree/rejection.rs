@@ -55,7 +55,16 @@ pub enum TreeRejection {
         /// Reason.
         reason: BadTreeRequest,
     },
-    /// The access list is missing.
+    /// The access list of the znode, or of the parent of one to create or delete, forbids the request.
+    #[error("the access list of znode {shown} does not permit this", shown = shown(path))]
+    NoAuth {
+        /// Path of the znode with that list.
+        path: Bytes,
+    },
+    /// The connection has no such watch.
+    #[error("there is no such watch")]
+    NoWatcher,
+    /// The access list is missing or invalid.
     #[error("znode {shown} needs an access list with at least one entry", shown = shown(path))]
     InvalidAcl {
         /// The path from the request.
@@ -95,12 +104,14 @@ impl TreeRejection {
             Self::ReplyTooLarge => -5,
             Self::BadArguments { .. } => -8,
             Self::NoNode { .. } => -101,
+            Self::NoAuth { .. } => -102,
             Self::BadVersion { .. } | Self::NotIdle { .. } => -103,
             Self::NoChildrenForEphemerals { .. } => -108,
             Self::NodeExists { .. } => -110,
             Self::NotEmpty { .. } => -111,
             Self::SessionExpired { .. } => -112,
             Self::InvalidAcl { .. } => -114,
+            Self::NoWatcher => -121,
             Self::Multi { error, .. } => error.code(),
         }
     }
@@ -117,6 +128,8 @@ impl TreeRejection {
                 })
                 .collect(),
             Self::NoNode { .. }
+            | Self::NoAuth { .. }
+            | Self::NoWatcher
             | Self::NodeExists { .. }
             | Self::NotEmpty { .. }
             | Self::BadVersion { .. }

@@ -30,6 +30,8 @@ pub enum TreeReply {
     Data {
         /// The data.
         data: Bytes,
+        /// The data is null, and not merely empty.
+        is_null: bool,
         /// Stat of the znode.
         stat: ZnodeStat,
     },
@@ -68,6 +70,19 @@ pub enum TreeReply {
     },
     /// Results of the reads, in order.
     MultiRead(Vec<Result<TreeReply, TreeRejection>>),
+    /// The paths that each ZooKeeper session watches on one member.
+    Watches(Vec<(SessionId, Vec<Bytes>)>),
+}
+
+/// Size of the whole tree, without the built-in znodes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TreeTotals {
+    /// Number of znodes.
+    pub znodes: u64,
+    /// Number of ephemeral znodes among them.
+    pub ephemerals: u64,
+    /// Bytes of their paths and data.
+    pub bytes: u64,
 }
 
 /// Stat of a znode: its revisions, times, versions and sizes, as ZooKeeper's clients know them.

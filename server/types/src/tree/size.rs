@@ -8,10 +8,16 @@ impl TreeOp {
     /// Estimated heap memory in bytes; see [`size`](crate::size).
     pub fn content_bytes(&self) -> usize {
         match self {
-            Self::Create(CreateZnode { path, data, acl, kind: _, sequential: _, want_stat: _ }) => {
-                path.len() + data.len() + acl.len()
-            }
-            Self::SetData { path, data, version: _ } => path.len() + data.len(),
+            Self::Create(CreateZnode {
+                path,
+                data,
+                is_null: _,
+                acl,
+                kind: _,
+                sequential: _,
+                want_stat: _,
+            }) => path.len() + data.len() + acl.len(),
+            Self::SetData { path, data, is_null: _, version: _ } => path.len() + data.len(),
             Self::SetAcl { path, acl, version: _ } => path.len() + acl.len(),
             Self::Delete { path, version: _ }
             | Self::Check { path, version: _ }
@@ -42,13 +48,14 @@ impl TreeReply {
     pub fn content_bytes(&self) -> usize {
         match self {
             Self::Created { path, stat: _ } => path.len(),
-            Self::Data { data, stat: _ } => data.len(),
+            Self::Data { data, is_null: _, stat: _ } => data.len(),
             Self::Acl { acl, stat: _ } => acl.len(),
             Self::Children { names, more: _, stat: _ } => records_bytes(names, Bytes::len),
             Self::Ephemerals { paths, more: _ } => records_bytes(paths, Bytes::len),
             Self::Idle { nodes, resume_after } => {
                 records_bytes(nodes, |(path, _, _)| path.len()) + resume_after.as_ref().map_or(0, Bytes::len)
             }
+            Self::Watches(sessions) => records_bytes(sessions, |(_, paths)| records_bytes(paths, Bytes::len)),
             Self::Multi(replies) => records_bytes(replies, Self::content_bytes),
             Self::MultiRead(replies) => {
                 records_bytes(replies, |reply| reply.as_ref().map_or(0, Self::content_bytes))

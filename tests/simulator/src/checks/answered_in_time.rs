@@ -55,7 +55,7 @@ impl AnsweredInTime {
     pub fn gone(&mut self, node: u64, conn: u64) {
         let running = self.members.entry(node).or_default();
         let open = running.open.range_mut((conn, 0)..=(conn, u64::MAX));
-        open.filter(|(_, open)| matches!(open.what, MemberRequest::Read { .. }))
+        open.filter(|(_, open)| matches!(open.what, MemberRequest::Read { .. } | MemberRequest::Znodes(_)))
             .for_each(|(_, read)| read.due = AwakeTime::MAX);
     }
 

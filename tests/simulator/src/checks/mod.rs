@@ -15,6 +15,7 @@
 //! | watches | [`watch_ordered`], [`watch_no_gap`], [`watch_no_duplicate`], [`watch_atomic`], [`watch_resumable`],
 //!   [`watch_bookmarkable`] |
 //! | several sites | the modules of [`sites`] |
+//! | ZooKeeper's clients | the modules of [`zookeeper`] |
 //!
 //! The checks do not depend on the simulator. They judge plain data, which real processes can produce, too.
 
@@ -55,6 +56,7 @@ pub mod watch_no_duplicate;
 pub mod watch_no_gap;
 pub mod watch_ordered;
 pub mod watch_resumable;
+pub mod zookeeper;
 
 /// A violated property, with evidence.
 #[derive(Clone, Debug, PartialEq, Eq)]

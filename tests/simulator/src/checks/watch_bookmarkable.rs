@@ -21,7 +21,7 @@ pub fn check(watch: &WatchRecord) -> Checked {
             }
             WatchFrame::Progress { through } => through.get(),
             WatchFrame::Resync { revision, .. } => revision.get(),
-            WatchFrame::Created { .. } | WatchFrame::Cancelled(_) => continue,
+            WatchFrame::Created { .. } | WatchFrame::Znode(_) | WatchFrame::Cancelled(_) => continue,
         };
         if through < mark {
             return wrong(format!("mark {through} came after mark {mark}"));

@@ -25,6 +25,8 @@ pub fn number(applied: &AppliedEntry) -> u64 {
         index,
         outcomes,
         events,
+        // The access lists are copies of those in the records of the znodes.
+        acls: _,
         sessions,
         mutations,
         members,
@@ -126,6 +128,10 @@ impl EffectHasher {
                 self.word("touched");
                 self.numbers([session.get(), last_touch.get()]);
             }
+            SessionChange::Reattached { session, timeout_ms, last_touch } => {
+                self.word("reattached");
+                self.numbers([session.get(), *timeout_ms, last_touch.get()]);
+            }
             SessionChange::Ended { session, cause } => {
                 self.word("ended");
                 // These numbers of causes are also those of the stored history.
@@ -221,6 +227,10 @@ impl EffectHasher {
                 self.word("session");
                 self.numbers([session.get(), *timeout_ms]);
             }
+            ReplyBody::SessionConnected { session, timeout_ms, last_sequence } => {
+                self.word("connected");
+                self.numbers([session.get(), *timeout_ms, *last_sequence]);
+            }
             ReplyBody::Expired { ended } => {
                 self.word("expired");
                 ended.iter().for_each(|session| self.numbers([session.get()]));
@@ -299,6 +309,7 @@ impl EffectHasher {
             | TreeReply::Count(_)
             | TreeReply::Ephemerals { .. }
             | TreeReply::Idle { .. }
+            | TreeReply::Watches(_)
             | TreeReply::MultiRead(_) => unreachable!("reads do not go through the log: {reply:?}"),
         }
     }
@@ -375,6 +386,7 @@ mod tests {
             index: Index(7),
             outcomes: vec![(ProposalId::default(), Ok(reply))],
             events: Vec::new(),
+            acls: Vec::new(),
             sessions: Vec::new(),
             mutations: ["a", "b"].map(|key| Mutation::new(key.into(), Some("v".into()))).to_vec(),
             members: None,

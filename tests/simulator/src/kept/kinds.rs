@@ -9,10 +9,10 @@ use oarlock_types::command::{
 };
 use oarlock_types::lock::LockOp;
 use oarlock_types::pool::{PlanStep, PoolOp};
-use oarlock_types::quota::QuotaOp;
+use oarlock_types::quota::{QuotaOp, QuotaScope};
 use oarlock_types::site::SiteOp;
-use oarlock_types::tree::{TreeOp, ZnodeKind};
-use oarlock_types::{Caller, Command, EntryBody, Proposal};
+use oarlock_types::tree::{CreateZnode, TreeOp, ZnodeKind, ZooKeeperOp};
+use oarlock_types::{Caller, Command, EntryBody, Proposal, SessionId};
 use std::collections::BTreeSet;
 
 names! {
@@ -29,6 +29,7 @@ names! {
     COMMANDS, command(Command) {
         Command::Txn(_) => "txn",
         Command::Tree(_) => "tree",
+        Command::ZooKeeper(_) => "zookeeper",
         Command::Lock(_) => "object",
         Command::Pool(_) => "pool",
         Command::Compact { .. } => "compact",
@@ -116,13 +117,25 @@ names! {
 names! {
     /// Returns the name of an operation of the tree.
     TREE_OPS, tree_op(TreeOp) {
+        TreeOp::Create(CreateZnode { is_null: true, .. }) => "tree: create with null",
         TreeOp::Create(_) => "tree: create",
         TreeOp::Delete { .. } => "tree: delete",
+        TreeOp::SetData { is_null: true, .. } => "tree: set null",
         TreeOp::SetData { .. } => "tree: set data",
         TreeOp::SetAcl { .. } => "tree: set acl",
         TreeOp::Check { .. } => "tree: check",
         TreeOp::Multi(_) => "tree: multi",
         TreeOp::DeleteIdle { .. } => "tree: delete idle",
+    }
+}
+
+names! {
+    /// Returns the name of a command of a ZooKeeper client.
+    ZOOKEEPER_OPS, zookeeper_op(ZooKeeperOp) {
+        ZooKeeperOp::Connect { session: SessionId(0), .. } => "zookeeper: open",
+        ZooKeeperOp::Connect { .. } => "zookeeper: reattach",
+        ZooKeeperOp::Write { .. } => "zookeeper: write",
+        ZooKeeperOp::Close { .. } => "zookeeper: close",
     }
 }
 
@@ -212,6 +225,7 @@ names! {
 names! {
     /// Returns the name of a change of quotas.
     QUOTA_OPS, quota_op(QuotaOp) {
+        QuotaOp::Set { of: QuotaScope::Znodes(_), .. } => "quota: set for znodes",
         QuotaOp::Set { .. } => "quota: set",
         QuotaOp::Remove { .. } => "quota: remove",
         QuotaOp::Count => "quota: count",
@@ -250,6 +264,7 @@ pub fn all() -> BTreeSet<&'static str> {
         UPDATES,
         TARGETS,
         TREE_OPS,
+        ZOOKEEPER_OPS,
         NODE_KINDS,
         OBJECT_OPS,
         POOL_OPS,
@@ -276,6 +291,12 @@ pub fn note(proposal: &Proposal, found: &mut BTreeSet<&'static str>) {
     match command {
         Command::Txn(txn) => note_txn(txn, found),
         Command::Tree(op) => note_tree(op, found),
+        Command::ZooKeeper(op) => {
+            found.extend([zookeeper_op(op)]);
+            if let ZooKeeperOp::Write { op, .. } = op {
+                note_tree(op, found);
+            }
+        }
         Command::Lock(op) => found.extend([object_op(op)]),
         Command::Pool(op) => {
             found.extend([pool_op(op)]);

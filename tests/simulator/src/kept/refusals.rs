@@ -50,6 +50,8 @@ names! {
         TreeRejection::BadVersion { .. } => "tree: bad version",
         TreeRejection::NoChildrenForEphemerals { .. } => "tree: no children for ephemerals",
         TreeRejection::BadArguments { .. } => "tree: bad arguments",
+        TreeRejection::NoAuth { .. } => "tree: no auth",
+        TreeRejection::NoWatcher => "tree: no watcher",
         TreeRejection::InvalidAcl { .. } => "tree: invalid acl",
         TreeRejection::SessionExpired { .. } => "tree: session expired",
         TreeRejection::NotIdle { .. } => "tree: not idle",
@@ -208,6 +210,7 @@ fn write_tree(form: &mut EffectHasher, error: &TreeRejection) {
         | TreeRejection::NodeExists { path }
         | TreeRejection::NotEmpty { path }
         | TreeRejection::NoChildrenForEphemerals { path }
+        | TreeRejection::NoAuth { path }
         | TreeRejection::InvalidAcl { path }
         | TreeRejection::NotIdle { path } => form.bytes(path),
         TreeRejection::BadVersion { path, expected, actual } => {
@@ -219,7 +222,7 @@ fn write_tree(form: &mut EffectHasher, error: &TreeRejection) {
             form.numbers([*reason as u64]);
         }
         TreeRejection::SessionExpired { session } => form.numbers([session.get()]),
-        TreeRejection::ReplyTooLarge => {}
+        TreeRejection::ReplyTooLarge | TreeRejection::NoWatcher => {}
         TreeRejection::Multi { index, count, error } => {
             form.numbers([u64::from(*index), u64::from(*count)]);
             form.word(tree_error(error));
@@ -276,6 +279,10 @@ fn write_quota(form: &mut EffectHasher, error: &QuotaRejection) {
     let mut whose = |of: &QuotaScope| match of {
         QuotaScope::Prefix(prefix) => form.bytes(prefix),
         QuotaScope::User(user) => form.word(user),
+        QuotaScope::Znodes(path) => {
+            form.word("znodes");
+            form.bytes(path);
+        }
     };
     match error {
         QuotaRejection::Exceeded { of, counted, limit, used, more } => {

@@ -3,6 +3,7 @@
 use super::accidents::DirectoryCopy;
 use super::node::Checkpoint;
 use super::queue::Time;
+use super::zookeeper::ZooKeeperEvent;
 use bytes::Bytes;
 use oarlock_node::applier::heavy_entry::ApplyJob;
 use oarlock_node::consensus::SyncJob;
@@ -84,6 +85,8 @@ pub enum SimEvent {
     Lost(u64),
     /// A client runs.
     Wake(usize),
+    /// A ZooKeeper client or its socket acts.
+    ZooKeeper(ZooKeeperEvent),
     /// A member starts.
     Start(u64),
     /// The next fault begins.

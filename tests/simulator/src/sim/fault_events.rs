@@ -148,6 +148,7 @@ impl World {
     fn strike_client(&mut self, fault: Fault) {
         let position = self.chance.below(self.clients.len() as u64) as usize;
         let until = self.queue.now() + silence(&mut self.chance);
+        self.zookeeper.strike(position, fault, until);
         match fault {
             Fault::ClientFreeze => self.clients[position].frozen_until = until,
             Fault::ClientDeath => self.with_client(position, super::client::SimulatedClient::die),

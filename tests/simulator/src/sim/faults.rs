@@ -154,6 +154,9 @@ pub enum Profile {
     Locks,
     /// Several sites, with switchovers, failovers and returns.
     Sites,
+    /// Clients that speak ZooKeeper's protocol, beside a few others.
+    #[value(name = "zookeeper")]
+    ZooKeeper,
 }
 
 impl Profile {
@@ -170,7 +173,13 @@ impl Profile {
             }
             Self::Locks => vec![(ClientKind::Claimant, 5)],
             Self::Sites => Vec::new(),
+            Self::ZooKeeper => vec![(ClientKind::Session, 1), (ClientKind::Raw, 2)],
         }
+    }
+
+    /// Returns whether some members begin with the first release, which knows neither sites nor ZooKeeper's protocol.
+    pub(super) fn has_upgrades(self) -> bool {
+        matches!(self, Self::Everything | Self::Locks)
     }
 }
 
@@ -211,7 +220,7 @@ impl RunSettings {
             enabled.clear(); // some runs have no faults, and must succeed, too
         }
         let (members, length, think) = match profile {
-            Profile::Everything => {
+            Profile::Everything | Profile::ZooKeeper => {
                 (*chance.pick(&[1, 2, 3, 3, 3, 3, 3, 3, 4, 5, 5]), chance.between(10, 30) * SECOND, 200)
             }
             Profile::Locks => (*chance.pick(&[1, 1, 3]), chance.between(3, 8) * SECOND, 60),

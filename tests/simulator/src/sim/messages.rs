@@ -22,6 +22,7 @@ impl World {
         if self.take_site_output(id, &output)? {
             return Ok(());
         }
+        let Some(output) = self.take_socket_output(output) else { return Ok(()) };
         match output {
             CoreOutput::Send { to, envelope } => self.send_to_peer(id, to.get(), envelope),
             CoreOutput::Reply { origin, result } => {

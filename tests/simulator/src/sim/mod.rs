@@ -17,7 +17,8 @@
 //! [`observed_log`], [`thresholds`], [`node`], [`workload`], [`objects`], [`client_context`], [`client`], [`watcher`],
 //! [`limits`], [`faults`], [`ledger`], [`coverage`], [`event`], [`world`], `connections`, `round_checks`, `messages`,
 //! `fault_events`, `compound_faults`, `process_end`, `pools`, [`run`], [`report`], [`shrink`]; then [`scenario_client`]
-//! and [`scenarios`]: directed schedules instead of random ones; and [`sites`]: clusters with several sites.
+//! and [`scenarios`]: directed schedules instead of random ones; [`sites`]: clusters with several sites; and
+//! [`zookeeper`]: clients that speak ZooKeeper's protocol.
 
 pub mod accidents;
 pub mod base;
@@ -57,3 +58,4 @@ pub mod trace;
 pub mod watcher;
 pub mod workload;
 pub mod world;
+pub mod zookeeper;

@@ -22,7 +22,7 @@ use oarlock_state::keys;
 use oarlock_state::{AppliedEntry, Machine};
 use oarlock_types::command::ClusterMember;
 use oarlock_types::site::SiteId;
-use oarlock_types::{LogEntry, MemberId, ReleaseLevel};
+use oarlock_types::{LogEntry, MemberId, ReleaseLevel, Revision};
 use raft::eraftpb::HardState;
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
@@ -327,6 +327,11 @@ impl Node {
     /// Reads the log clock of the running process, if it has one.
     pub fn log_time_ms(&self) -> Option<u64> {
         self.process.as_ref()?.core.log_time_ms()
+    }
+
+    /// Returns the revision of the running process.
+    pub fn revision(&self) -> Option<Revision> {
+        Some(self.process.as_ref()?.core.revision())
     }
 
     /// Runs one round with all inputs. Returns whether there is work for another one.

@@ -104,6 +104,7 @@ fn answered_within(request: &MemberRequest, thresholds: &Thresholds) -> u64 {
         | MemberRequest::CancelWatch
         | MemberRequest::WatchProgress
         | MemberRequest::ConnProgress
+        | MemberRequest::Znodes(_)
         | MemberRequest::Status => of(0),
     };
     timeout_ms * MS + ANSWER_BOUND

@@ -70,6 +70,7 @@ impl SimulationResult {
             Profile::Everything => "",
             Profile::Locks => "--only locks ",
             Profile::Sites => "--only sites ",
+            Profile::ZooKeeper => "--only zookeeper ",
         };
         let (seed, limits) = (self.seed, &self.limits);
         format!("cargo run --release --bin sim -- {only}--seed {seed} {limits}--trace")
@@ -256,6 +257,9 @@ impl World {
         if let Some(open) = self.clients.iter().find_map(|client| client.open_claim(&self.ledger.holders)) {
             return Some(open);
         }
+        if let Some(waiting) = self.zookeeper.unsettled() {
+            return Some(waiting);
+        }
         let last = self.ledger.last_applied();
         let behind = |id: &&u64| self.applied.get(id).copied().unwrap_or(0) < last;
         if let Some(id) = members.iter().find(behind) {
@@ -400,6 +404,7 @@ impl World {
         checks::ephemeral_with_session::check(&ledger.events, &ledger.ends)?;
         checks::token_exclusive::check(&ledger.executions, &ledger.events)?;
         self.judge_locks()?;
+        self.judge_zookeeper()?;
         for watched in &self.watches {
             checks::watch_ordered::check(watched)?;
             checks::watch_no_duplicate::check(watched)?;

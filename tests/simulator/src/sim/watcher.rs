@@ -119,6 +119,7 @@ impl Watcher {
                     self.through = revision.get();
                 }
             }
+            WatchFrame::Znode(_) => unreachable!("the watch is on keys"),
             WatchFrame::Cancelled(refusal) => {
                 context.stats.count("watch: cancelled");
                 if let Refusal::Rejected(Rejection::Compacted { oldest, .. }) = refusal {

@@ -129,13 +129,14 @@ fn tree(chance: &mut Chance, number: u64, session: SessionId) -> TreeOp {
             TreeOp::Create(CreateZnode {
                 path,
                 data: value_of(number),
+                is_null: false,
                 acl,
                 kind,
                 sequential: chance.one_in(3),
                 want_stat: false,
             })
         }
-        3 | 4 => TreeOp::SetData { path, data: value_of(number), version: -1 },
+        3 | 4 => TreeOp::SetData { path, data: value_of(number), is_null: false, version: -1 },
         _ => TreeOp::Delete { path, version: -1 },
     }
 }

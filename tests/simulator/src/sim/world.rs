@@ -16,6 +16,7 @@ use super::report::Stats;
 use super::scenario_client::ScenarioClient;
 use super::sites::SiteLedger;
 use super::trace::Trace;
+use super::zookeeper::ZooKeeperWorld;
 use crate::checks::lock_exclusive::ObservedHold;
 use crate::checks::session_not_early::Promise;
 use crate::checks::{Checked, Violation};
@@ -44,6 +45,8 @@ pub struct World {
     pub members_at: u64,
     /// Clients.
     pub clients: Vec<SimulatedClient>,
+    /// Clients that speak ZooKeeper's protocol.
+    pub zookeeper: ZooKeeperWorld,
     /// Connections that were ever opened, including closed ones.
     pub conns: BTreeMap<u64, ClientConnection>,
     pub(super) next_conn: u64,
@@ -118,6 +121,7 @@ impl World {
             members: Vec::new(),
             members_at: 0,
             clients: Vec::new(),
+            zookeeper: ZooKeeperWorld::default(),
             conns: BTreeMap::new(),
             next_conn: 1,
             history: Vec::new(),
@@ -158,7 +162,7 @@ impl World {
         for id in &ids {
             let mut node = Node::new(*id, self.draw_clock());
             node.found(&ids, &self.settings.thresholds);
-            if self.chance.one_in(3) && self.sites.is_none() {
+            if self.chance.one_in(3) && self.settings.profile.has_upgrades() {
                 node.program = ReleaseLevel::FIRST;
             }
             self.nodes.insert(*id, node);
@@ -175,6 +179,7 @@ impl World {
                 self.queue.after(delay, SimEvent::Wake(position));
             }
         }
+        self.found_zookeeper_clients();
         self.degrade_links();
         self.queue.after(self.settings.pause, SimEvent::Strike);
     }
@@ -259,6 +264,7 @@ impl World {
                 let pause = self.chance.exponential(self.settings.think) + MS;
                 self.queue.after(pause, SimEvent::Wake(position));
             }
+            SimEvent::ZooKeeper(event) => return self.zookeeper_event(event),
             SimEvent::Start(id) => return self.start(id),
             SimEvent::Strike => return self.strike_next(),
             SimEvent::FaultEnd(undo) => self.undo(undo),

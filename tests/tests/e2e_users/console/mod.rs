@@ -8,6 +8,7 @@ mod pages;
 mod permissions;
 mod proxy;
 mod visitor;
+mod znodes;
 
 use oarlock_client::{Client, Credentials};
 use oarlock_test_cluster::{Cluster, Oarlock};
@@ -15,7 +16,8 @@ use std::process::Child;
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(60);
-const MAIN_PAGES: [&str; 8] = ["", "keys", "locks", "sessions", "pools", "services", "work", "access"];
+const MAIN_PAGES: [&str; 9] =
+    ["", "keys", "znodes", "locks", "sessions", "pools", "services", "work", "access"];
 /// Record of a call with an unknown outcome, and the record that lists it as open.
 const UNKNOWN_CALL: &str = "{\"state\":\"unknown\",\"why\":\"timeout\"}\n";
 const OPEN_CALL: &str = r#"{"method":"POST","path":"/pay","at":1,"why":"timeout"}"#;

@@ -1,6 +1,7 @@
 //! Tests of the settings as operators write them.
 
 mod invitations;
+mod zookeeper;
 
 use super::*;
 
@@ -390,7 +391,7 @@ fn the_audit_log_is_set_in_every_way() {
     };
     let expected = |file: Option<&str>, keys: &[&str]| {
         let keys = keys.iter().map(ToString::to_string).collect();
-        Ok(Some(Auditing { file: file.map(PathBuf::from), keys }))
+        Ok(Some(Auditing { file: file.map(PathBuf::from), keys, znodes: Vec::new() }))
     };
     assert_eq!(auditing(&[], &[]), Ok(None));
     assert_eq!(auditing(&[], &["--audit-log", "-"]), expected(None, &[]));
@@ -402,8 +403,12 @@ fn the_audit_log_is_set_in_every_way() {
     assert_eq!(auditing(&variables, &["--audit-keys=/a/"]), expected(Some("v.log"), &["/a/"]));
     let (_directory, path) = file("etcd.yml", "audit-log: f.log\naudit-keys: [/f/, /g/]\n");
     assert_eq!(auditing(&[], &["--config-file", &path]), expected(Some("f.log"), &["/f/", "/g/"]));
+    let znodes = auditing(&[], &["--audit-log=-", "--audit-znodes=/a", "--audit-znodes=/b"]);
+    assert_eq!(znodes.expect("valid").expect("a log").znodes, ["/a", "/b"]);
     for (args, told) in [
         (&["--audit-keys=/a/"][..], "--audit-log FILE"),
+        (&["--audit-znodes=/a"], "--audit-log FILE"),
+        (&["--audit-log=-", "--audit-znodes=solr"], "paths begin with /"),
         (&["--audit-log="], "name a file, or - for standard error"),
         (&["--audit-log"], "a value is required"),
     ] {

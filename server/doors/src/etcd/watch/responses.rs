@@ -104,7 +104,9 @@ impl EtcdWatchResponses {
                 }
             }
             WatchFrame::Cancelled(refusal) => self.cancelled(tag, &refusal),
-            WatchFrame::Resync { .. } => debug_assert!(false, "no watch of this door asks for it"),
+            WatchFrame::Resync { .. } | WatchFrame::Znode(_) => {
+                debug_assert!(false, "no watch of this door asks for it")
+            }
         }
     }
 

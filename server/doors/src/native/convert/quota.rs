@@ -1,8 +1,10 @@
 //! Conversion of quotas.
 
 use super::{Form, invalid};
+use bytes::Bytes;
 use oarlock_proto::v1::{self, quota_of::Of};
 use oarlock_types::quota::{QuotaAmounts, QuotaInfo, QuotaLimits, QuotaOp, QuotaScope, UNLIMITED};
+use oarlock_types::tree::path;
 
 /// Converts a request to create or change a quota.
 pub fn set(request: v1::SetQuotaRequest) -> Form<QuotaOp> {
@@ -11,6 +13,9 @@ pub fn set(request: v1::SetQuotaRequest) -> Form<QuotaOp> {
     let (fits, has_any, what) = match &of {
         QuotaScope::Prefix(_) => {
             (sessions.is_none(), keys.or(bytes).is_some(), "of a prefix limits `keys_max` and `bytes_max`")
+        }
+        QuotaScope::Znodes(_) => {
+            (sessions.is_none(), keys.or(bytes).is_some(), "of znodes limits `keys_max` and `bytes_max`")
         }
         QuotaScope::User(_) => {
             (keys.or(bytes).is_none(), sessions.is_some(), "of a user limits `sessions_max`")
@@ -23,12 +28,17 @@ pub fn set(request: v1::SetQuotaRequest) -> Form<QuotaOp> {
     Ok(QuotaOp::Set { of, limits: QuotaLimits { keys, bytes, sessions } })
 }
 
-/// Converts the user or the key prefix to which a quota applies.
+/// Converts the user, the key prefix or the znode to which a quota applies.
 pub fn quota_scope(of: Option<v1::QuotaOf>) -> Form<QuotaScope> {
     let of = match of.and_then(|of| of.of) {
         Some(Of::Prefix(prefix)) => QuotaScope::Prefix(prefix),
         Some(Of::User(user)) => QuotaScope::User(user),
-        None => return Err(invalid("`of` must have a `prefix` or a `user`")),
+        Some(Of::Znodes(top)) => {
+            let top = Bytes::from(top);
+            path::validate(&top).map_err(|rejection| invalid(rejection.to_string()))?;
+            QuotaScope::Znodes(top)
+        }
+        None => return Err(invalid("`of` must have a `prefix`, a `user` or `znodes`")),
     };
     if of.is_empty() {
         return Err(invalid("the name in `of` is empty; give a user, or a prefix of at least one byte"));
@@ -44,6 +54,7 @@ pub fn quota_to_proto(info: QuotaInfo) -> v1::Quota {
     let of = match of {
         QuotaScope::Prefix(prefix) => Of::Prefix(prefix),
         QuotaScope::User(user) => Of::User(user),
+        QuotaScope::Znodes(top) => Of::Znodes(String::from_utf8_lossy(&top).into_owned()),
     };
     v1::Quota {
         of: Some(v1::QuotaOf { of: Some(of) }),

@@ -104,6 +104,7 @@ pub fn record(info: SessionInfo) -> v1::SessionRecord {
         acked_up_to: info.acked_up_to,
         last_sequence: info.last_sequence,
         is_lease: info.is_lease,
+        is_zookeeper: info.is_zookeeper,
         ..v1::SessionRecord::default()
     };
     for (keyspace, key) in info.attached {

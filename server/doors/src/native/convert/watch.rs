@@ -73,6 +73,7 @@ pub fn frame(
         WatchFrame::Resync { revision, records, last } => {
             Kind::Resync(ResyncFrame { revision: revision.get(), records: key::records(records), last })
         }
+        WatchFrame::Znode(_) => unreachable!("only ZooKeeper's connections get these"),
         WatchFrame::Cancelled(reason) => Kind::Cancelled(Cancelled { error: Some(refused(reason)) }),
     };
     v1::WatchFrame { watch_id, kind: Some(kind) }

@@ -3,7 +3,6 @@
 use super::frame::encode;
 use super::{CallTable, Limit, Services, serve};
 use crate::port::memory_budget::{MemoryBudget, MemoryLimits, STREAM_WINDOW, WINDOW_MOST};
-use crate::port::shutdown::ConnectionShutdown;
 use crate::port::unary::{CallStep, Unary, UnaryRequest};
 use axum::Router;
 use axum::body::Body;
@@ -14,6 +13,7 @@ use futures::{FutureExt, StreamExt};
 use h2::RecvStream;
 use h2::client::{Builder, SendRequest};
 use http::{HeaderMap, Request, header};
+use oarlock_base::net::shutdown::ConnectionShutdown;
 use oarlock_base::observe::calls::Calls;
 use oarlock_node::handle::{Handle, LocalMember};
 use oarlock_node::mailbox::MailboxLimits;

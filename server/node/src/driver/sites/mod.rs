@@ -105,6 +105,7 @@ impl RaftDriver {
             | MemberRequest::CancelWatch
             | MemberRequest::WatchProgress
             | MemberRequest::ConnProgress
+            | MemberRequest::Znodes(_)
             | MemberRequest::Status => false,
         };
         if needs_quorum { self.check_successor() } else { Ok(()) }

@@ -21,6 +21,7 @@ use oarlock_types::{
 pub(crate) use invitation::effects as invitation_effects;
 pub(crate) use pool::guarded_by_a_shard;
 pub(crate) use site::samples as site_samples;
+pub(crate) use tree::zookeeper_ops;
 
 fn bytes(text: &'static str) -> Bytes {
     Bytes::from_static(text.as_bytes())

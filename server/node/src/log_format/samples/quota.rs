@@ -24,5 +24,6 @@ fn ops() -> Vec<(&'static str, QuotaOp)> {
         ),
         ("quota remove", QuotaOp::Remove { of: user }),
         ("quota count", QuotaOp::Count),
+        ("quota set of znodes", QuotaOp::Set { of: QuotaScope::Znodes(bytes("/a")), limits }),
     ]
 }

@@ -179,6 +179,7 @@ fn frame_text(frame: WatchFrame) -> String {
             format!("{} through {through}", all.join(" "))
         }
         WatchFrame::Progress { through } => format!("progress {through}"),
+        WatchFrame::Znode(_) => unreachable!("the hub has no watches on znodes"),
         WatchFrame::Resync { revision, records, last } => {
             let keys: Vec<_> = records.iter().map(|record| String::from_utf8_lossy(&record.key)).collect();
             format!("resync {revision} {} last={last}", keys.join(","))
@@ -370,6 +371,7 @@ fn superseded_records_come_when_asked_for() {
         WatchFrame::Created { .. }
         | WatchFrame::Progress { .. }
         | WatchFrame::Resync { .. }
+        | WatchFrame::Znode(_)
         | WatchFrame::Cancelled(_) => None,
     });
     let values: Vec<Option<Bytes>> =

@@ -16,6 +16,7 @@ mod sites;
 mod state_view;
 mod tree;
 mod users;
+mod zookeeper;
 
 use super::kinds;
 use super::log::{Log, Story};

@@ -2,11 +2,17 @@
 
 use super::state_view::StateView;
 use bytes::Bytes;
+use oarlock_types::level::Gate;
 use oarlock_types::quota::{QuotaLimits, QuotaOp, QuotaScope, UNLIMITED};
 
 /// Returns a random change. Most limits are high, so that few operations are rejected.
 pub(super) fn op(state_view: &mut StateView<'_>) -> QuotaOp {
     let of = match state_view.chance.below(5) {
+        0 | 2
+            if state_view.replica.machine.level().allows(Gate::ZooKeeper) && state_view.chance.one_in(2) =>
+        {
+            QuotaScope::Znodes(state_view.name(&["/a", "/c"]))
+        }
         0 | 1 => QuotaScope::Prefix(Bytes::from_static(b"a/")),
         2 => QuotaScope::Prefix(Bytes::from_static(b"b")),
         3 => QuotaScope::User("somebody".to_owned()),

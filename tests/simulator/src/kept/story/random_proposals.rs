@@ -1,7 +1,7 @@
 //! Generates a story of random proposals of every kind.
 
 use super::state_view::{SESSIONS, StateView};
-use super::{keys, objects, pools, quotas, sites, tree, users};
+use super::{keys, objects, pools, quotas, sites, tree, users, zookeeper};
 use crate::kept::log::{Recorder, Story};
 use crate::sim::chance::Chance;
 use bytes::Bytes;
@@ -126,6 +126,10 @@ impl StoryWriter {
         if !self.named.is_empty() && self.chance.one_in(15) {
             let again = self.chance.pick(&self.named).clone();
             return Proposal { id: self.plain(again.command.clone()).id, ..again };
+        }
+        if let Some((op, request)) = zookeeper::op(&mut self.state_view()) {
+            let caller = users::caller(&mut self.state_view());
+            return Proposal { request, caller, ..self.plain(Command::ZooKeeper(op)) };
         }
         let command = command(&mut self.state_view());
         let mut proposal = self.plain(command);

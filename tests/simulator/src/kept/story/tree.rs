@@ -27,7 +27,7 @@ fn create(state_view: &mut StateView<'_>) -> TreeOp {
     let (path, data) = (path(state_view), state_view.name(&["data", ""]));
     let acl = if state_view.chance.one_in(25) { Bytes::new() } else { Bytes::from_static(b"anyone") };
     let (sequential, want_stat) = (state_view.chance.one_in(4), state_view.chance.one_in(2));
-    TreeOp::Create(CreateZnode { path, data, acl, kind, sequential, want_stat })
+    TreeOp::Create(CreateZnode { path, data, is_null: false, acl, kind, sequential, want_stat })
 }
 
 /// Removes a container or a znode with a time to live. Prefers one that is idle.
@@ -52,6 +52,7 @@ pub(super) fn op(state_view: &mut StateView<'_>, may_nest: bool) -> TreeOp {
         7 => TreeOp::SetData {
             path: path(state_view),
             data: state_view.name(&["new", "newer"]),
+            is_null: false,
             version: version(state_view),
         },
         8 => TreeOp::SetAcl {

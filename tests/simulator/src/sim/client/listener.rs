@@ -75,6 +75,7 @@ impl LockWatcher {
             }
             WatchFrame::Progress { through } => self.through = self.through.max(through.get()),
             WatchFrame::Created { .. } | WatchFrame::Resync { .. } => {}
+            WatchFrame::Znode(_) => unreachable!("the watch is on locks or pools"),
             WatchFrame::Cancelled(refusal) => {
                 heard.missed = matches!(refusal, Refusal::Rejected(Rejection::Compacted { .. }));
                 self.pause_until = context.now + 50 * MS;

@@ -404,6 +404,7 @@ impl SimulatedClient {
             | MemberRequest::CancelWatch
             | MemberRequest::WatchProgress
             | MemberRequest::ConnProgress
+            | MemberRequest::Znodes(_)
             | MemberRequest::Admin(_)
             | MemberRequest::Status => false,
         }

@@ -8,11 +8,12 @@ pub(super) const HEADERS: u8 = 1;
 pub(super) const RST_STREAM: u8 = 3;
 pub(super) const SETTINGS: u8 = 4;
 pub(super) const PUSH_PROMISE: u8 = 5;
+pub(super) const PING: u8 = 6;
 pub(super) const GOAWAY: u8 = 7;
 pub(super) const WINDOW_UPDATE: u8 = 8;
 pub(super) const CONTINUATION: u8 = 9;
 
-/// Flag of SETTINGS frames that confirm those of the other side.
+/// Flag of SETTINGS and PING frames that confirm those of the other side.
 pub(super) const ACK: u8 = 1;
 /// Flag of the last DATA or HEADERS frame that a side sends on a stream.
 pub(super) const END_STREAM: u8 = 1;

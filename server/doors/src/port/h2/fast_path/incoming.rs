@@ -4,8 +4,8 @@
 //! which sees only its own streams, in order. Any request that is unusual is left to `h2`.
 
 use super::frame::{
-    ACK, CONTINUATION, DATA, END_HEADERS, FrameHeader, HEAD_BYTES, HEADERS, PADDED, PRIORITY, RST_STREAM,
-    SETTINGS, WINDOW_UPDATE, put, put_headers, put_window,
+    ACK, CONTINUATION, DATA, END_HEADERS, FrameHeader, HEAD_BYTES, HEADERS, PADDED, PING, PRIORITY,
+    RST_STREAM, SETTINGS, WINDOW_UPDATE, put, put_headers, put_window,
 };
 use super::head::RequestHead;
 use super::hpack::{Decoder, Malformed, TABLE_BYTES};
@@ -28,6 +28,8 @@ const BLOCK_FRAMES: usize = 32;
 const BEGUN: usize = 64;
 /// Number of header blocks that are kept with their decoded form, because clients repeat them.
 const KNOWN: usize = 4;
+/// Maximum number of answers to pings that are held back. A server that stops waits for two.
+const HELD_PONGS: usize = 2;
 
 /// Short call that has arrived completely.
 pub(in crate::port::h2) struct ShortCall<'s> {
@@ -62,6 +64,8 @@ pub(super) struct FastPathReader<'s> {
     newest: u32,
     /// Set if all further requests are left to `h2`.
     is_off: bool,
+    /// Answers to pings that `h2` gets after the frames that came with them. `None` until the server stops.
+    held_pongs: Option<Vec<[u8; 8]>>,
     /// Set if the client has violated the protocol and `h2` has got a frame that shows it.
     is_broken: bool,
     /// Data for `h2`.
@@ -120,6 +124,7 @@ impl<'s> FastPathReader<'s> {
             others: HashMap::default(),
             newest: 0,
             is_off: false,
+            held_pongs: None,
             is_broken: false,
             passed: Vec::new(),
             arrived: Vec::new(),
@@ -131,14 +136,19 @@ impl<'s> FastPathReader<'s> {
         if self.rest.is_empty() {
             let taken = self.take_frames(bytes, out);
             self.rest.extend_from_slice(&bytes[taken..]);
-            return;
+        } else {
+            let mut all = std::mem::take(&mut self.rest);
+            all.extend_from_slice(bytes);
+            let taken = self.take_frames(&all, out);
+            if taken < all.len() {
+                all.drain(..taken);
+                self.rest = all;
+            }
         }
-        let mut all = std::mem::take(&mut self.rest);
-        all.extend_from_slice(bytes);
-        let taken = self.take_frames(&all, out);
-        if taken < all.len() {
-            all.drain(..taken);
-            self.rest = all;
+        if self.left == 0 && self.rest.is_empty() && self.block.is_none() {
+            for pong in self.held_pongs.iter_mut().flat_map(|pongs| pongs.drain(..)) {
+                put(&mut self.passed, PING, ACK, 0, &pong);
+            }
         }
     }
 
@@ -195,6 +205,9 @@ impl<'s> FastPathReader<'s> {
             // If the length is wrong, `h2` reports the error.
             SETTINGS if length <= BLOCK_BYTES && length.is_multiple_of(6) => FrameHandling::Whole,
             RST_STREAM | WINDOW_UPDATE if length == 4 => FrameHandling::Whole,
+            PING if length == 8 && stream == 0 && frame.has(ACK) && self.held_pongs.is_some() => {
+                FrameHandling::Whole
+            }
             DATA => self.way_of_data(frame, out),
             _ => FrameHandling::Pass,
         }
@@ -226,6 +239,10 @@ impl<'s> FastPathReader<'s> {
             CONTINUATION => self.go_on_with_headers(frame, payload, out),
             SETTINGS => self.take_settings(frame, payload, out),
             DATA => self.take_data(frame, payload, out),
+            PING => match (&mut self.held_pongs, payload.try_into()) {
+                (Some(pongs), Ok(pong)) if pongs.len() < HELD_PONGS => pongs.push(pong),
+                _ => put(&mut self.passed, PING, ACK, 0, payload),
+            },
             _ => self.take_control_frame(frame, payload, out),
         }
     }
@@ -375,8 +392,15 @@ impl<'s> FastPathReader<'s> {
         }
     }
 
+    /// Prepares for a graceful shutdown. `h2` refuses all streams that follow the answer to its ping, and clients send
+    /// this answer ahead of the requests that they have queued. So it is held back behind them.
+    pub(super) fn begin_shutdown(&mut self) {
+        self.stop();
+        self.held_pongs = Some(Vec::new());
+    }
+
     /// Leaves all further requests to `h2`.
-    pub(super) fn stop(&mut self) {
+    fn stop(&mut self) {
         self.leave_begun();
         self.is_off = true;
     }

@@ -91,9 +91,9 @@ impl<'s, S: AsyncRead + AsyncWrite + Unpin> FastPath<'s, S> {
         self.core().is_greeting = false;
     }
 
-    /// Leaves all further calls to `h2`.
+    /// Leaves all further calls to `h2`, which is about to shut the connection down.
     pub(super) fn stop(&self) {
-        self.core().incoming.stop();
+        self.core().incoming.begin_shutdown();
     }
 
     /// Moves the calls that have arrived to the end of `calls`.

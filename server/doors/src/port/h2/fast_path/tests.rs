@@ -1,8 +1,8 @@
 //! Tests of the fast path with frames that clients can send, but no HTTP/2 library does.
 
 use super::frame::{
-    CONTINUATION, DATA, END_HEADERS, END_STREAM, FrameHeader, GOAWAY, HEADERS, PRIORITY, RST_STREAM,
-    SETTINGS, WINDOW_UPDATE, put, put_headers, put_window,
+    ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, FrameHeader, GOAWAY, HEADERS, PING, PRIORITY,
+    RST_STREAM, SETTINGS, WINDOW_UPDATE, put, put_headers, put_window,
 };
 use super::hpack;
 use super::incoming::FastPathReader;
@@ -191,6 +191,22 @@ fn the_last_stream_that_a_client_is_told_is_a_calls() {
     assert_eq!(outgoing.last, Some(5));
     incoming.take(&[begun(7, &call), ended(7, &[0; 5])].concat(), &mut outgoing);
     assert_eq!((incoming.arrived.len(), passed(&mut incoming).len()), (1, 0), "it is repeated elsewhere");
+}
+
+#[test]
+fn a_shutdown_serves_the_calls_that_come_with_the_answer_to_its_ping() {
+    let calls = calls();
+    let mut bytes = Vec::new();
+    put(&mut bytes, PING, ACK, 0, &[7; 8]);
+    let pong_bytes = bytes.len();
+    bytes.extend([begun(1, &block(Measure::PATH, &[])), ended(1, &[0; 5])].concat());
+    for cut in [0, pong_bytes - 1, pong_bytes + 1, bytes.len() - 1] {
+        let (mut incoming, mut outgoing) = connection(&calls);
+        incoming.begin_shutdown();
+        incoming.take(&bytes[..cut], &mut outgoing);
+        incoming.take(&bytes[cut..], &mut outgoing);
+        assert_eq!(passed(&mut incoming), [(HEADERS, 1), (DATA, 1), (PING, 0)], "cut at {cut}");
+    }
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Tests of quotas through the whole machine.
 
+mod znodes;
+
 use crate::{Machine, MemoryView};
 use bytes::Bytes;
 use oarlock_types::command::{

@@ -1,0 +1,285 @@
+//! One request of a ZooKeeper client, which may take several rounds.
+//!
+//! Znodes cannot be read at an earlier revision. So a long list of children is collected in pages, and the changes in
+//! between are applied to it. It is then the list of the revision at which the last page was read.
+
+use super::ZnodeClient;
+use crate::request::{
+    Origin, Refusal, WatchFrame, ZnodeChange, ZnodeEvent, ZnodePart, ZnodeRead, ZnodeRequest, ZnodeWatch,
+};
+use crate::watch::MachineReader;
+use crate::watch::hub::AddressedFrame;
+use crate::watch::znodes::ZnodeWatchTable;
+use bytes::Bytes;
+use oarlock_state::tree::{ClientTree, DescendantCount};
+use oarlock_types::command::{KeyRange, QueryReply};
+use oarlock_types::limits::KEY_BYTES_MAX;
+use oarlock_types::tree::{TreeQuery, TreeRejection, TreeReply, path};
+use oarlock_types::{Query, Rejection, Revision};
+use std::collections::BTreeSet;
+
+/// Limit on the bytes of a reply.
+const REPLY_BYTES_MAX: usize = 64 << 20;
+/// Bytes of data that count as one record of a round.
+const BYTES_PER_RECORD: usize = 4_096;
+
+/// A reply, or `None` if the request needs another turn.
+type Step<E> = Result<Option<TreeReply>, E>;
+
+/// Everything that a request needs for one turn.
+pub(super) struct ReadContext<'a> {
+    pub(super) state: MachineReader<'a>,
+    pub(super) conn: u64,
+    pub(super) client: &'a ZnodeClient,
+    pub(super) table: &'a mut ZnodeWatchTable,
+    pub(super) watches_max: usize,
+    /// Records that a long request may still examine in this turn.
+    pub(super) budget: usize,
+    pub(super) out: &'a mut Vec<AddressedFrame>,
+}
+
+impl<'a> ReadContext<'a> {
+    fn tree(&self) -> ClientTree<'a> {
+        ClientTree::new(self.state.view, &self.client.identities)
+    }
+
+    fn spend(&mut self, records: usize) {
+        self.budget = self.budget.saturating_sub(records);
+    }
+
+    fn check_user(&self, path: &Bytes) -> Result<(), Rejection> {
+        self.client.check_user(self.state, &KeyRange::Key(path.clone()))
+    }
+
+    fn check_user_for(&self, watch: ZnodeWatch, path: &Bytes) -> Result<(), Rejection> {
+        self.check_user(path)?;
+        if watch != ZnodeWatch::Recursive {
+            return Ok(());
+        }
+        let descendants = [path.strip_suffix(b"/").unwrap_or(path), b"/"].concat();
+        self.client.check_user(self.state, &KeyRange::prefix(&descendants))
+    }
+
+    fn watch(&mut self, watch: ZnodeWatch, path: &Bytes) -> Result<(), Refusal> {
+        // No znode has a longer path, so the watch could only take memory.
+        if path.len() > KEY_BYTES_MAX {
+            return Ok(());
+        }
+        if self.table.len() >= self.watches_max && !self.table.has(self.conn, path, None) {
+            let what = format!("this member has {} watches on znodes, which is its limit", self.watches_max);
+            return Err(Refusal::Invalid { what });
+        }
+        self.table.add(self.conn, path, watch);
+        Ok(())
+    }
+
+    /// Sets a watch from an earlier connection, or fires it if its change came after the revision `seen`.
+    fn renew(&mut self, watch: ZnodeWatch, path: &Bytes, seen: Revision) -> Result<(), Refusal> {
+        // Clients ignore an error here. So the other watches are set, as if the access list hid this one's events.
+        if self.check_user_for(watch, path).is_err() {
+            return Ok(());
+        }
+        let change = match (watch, self.tree().unchecked_stat(path)) {
+            (ZnodeWatch::Data | ZnodeWatch::Children, None) => ZnodeChange::Deleted,
+            (ZnodeWatch::Data, Some(stat)) if stat.mzxid > seen => ZnodeChange::DataChanged,
+            (ZnodeWatch::Children, Some(stat)) if stat.pzxid > seen => ZnodeChange::ChildrenChanged,
+            (ZnodeWatch::Creation, Some(_)) => ZnodeChange::Created,
+            _ => return self.watch(watch, path),
+        };
+        let event = ZnodeEvent { change, path: path.clone(), revision: None };
+        self.out.push((Origin { conn: self.conn, tag: 0 }, WatchFrame::Znode(event)));
+        Ok(())
+    }
+}
+
+/// A request with the data that it has collected so far.
+#[derive(Debug)]
+pub(super) struct ZnodeReading {
+    request: ZnodeRequest,
+    progress: ReadProgress,
+}
+
+#[derive(Debug, Default)]
+struct ReadProgress {
+    /// Number of watches that were renewed.
+    renewed: usize,
+    /// Results of the reads of a multi-read.
+    results: Vec<Result<TreeReply, TreeRejection>>,
+    /// Bytes of `results`, or of `ephemerals`.
+    bytes: usize,
+    children: Option<PartialChildren>,
+    count: Option<DescendantCount>,
+    ephemerals: Vec<Bytes>,
+}
+
+/// The children of a znode up to a name.
+#[derive(Debug, Default)]
+struct PartialChildren {
+    parent: Bytes,
+    last_read: Bytes,
+    names: BTreeSet<Bytes>,
+    bytes: usize,
+}
+
+impl ZnodeReading {
+    pub(super) fn new(request: ZnodeRequest) -> Self {
+        Self { request, progress: ReadProgress::default() }
+    }
+
+    /// Drops the collected data, which is read again later. Watches that were renewed stay so.
+    pub(super) fn drop_data(&mut self) {
+        self.progress = ReadProgress { renewed: self.progress.renewed, ..ReadProgress::default() };
+    }
+
+    /// Applies a change of the tree to a list of children that is being collected.
+    pub(super) fn note_change(&mut self, path: &Bytes, change: ZnodeChange) {
+        let Some(children) = &mut self.progress.children else { return };
+        let Some((parent, name)) = path::split(path) else { return };
+        if parent != children.parent || name > &children.last_read[..] {
+            return;
+        }
+        match change {
+            ZnodeChange::Created => drop(children.names.insert(path.slice_ref(name))),
+            ZnodeChange::Deleted => drop(children.names.remove(name)),
+            ZnodeChange::DataChanged | ZnodeChange::ChildrenChanged => {}
+        }
+    }
+
+    /// Takes a turn. A request that is not long needs only one, whatever the budget is.
+    pub(super) fn advance(&mut self, context: &mut ReadContext<'_>) -> Step<Refusal> {
+        if context.budget == 0 && self.request.may_be_long() {
+            return Ok(None);
+        }
+        let progress = &mut self.progress;
+        match &self.request {
+            ZnodeRequest::Read(read) => return progress.read_and_watch(context, read),
+            ZnodeRequest::MultiRead(reads) => return Ok(progress.multi_read(context, reads)?),
+            ZnodeRequest::Ephemerals { prefix } => return Ok(progress.ephemerals(context, prefix)?),
+            ZnodeRequest::SetWatches { seen, watches } => {
+                for (watch, path) in &watches[progress.renewed..] {
+                    if context.budget == 0 {
+                        return Ok(None);
+                    }
+                    context.spend(1);
+                    context.renew(*watch, path, *seen)?;
+                    progress.renewed += 1;
+                }
+            }
+            ZnodeRequest::AddWatch(watch, path) => {
+                context.check_user_for(*watch, path)?;
+                context.watch(*watch, path)?;
+            }
+            ZnodeRequest::CheckWatch(watch, path) | ZnodeRequest::RemoveWatch(watch, path)
+                if !context.table.has(context.conn, path, *watch) =>
+            {
+                return Err(Rejection::from(TreeRejection::NoWatcher).into());
+            }
+            ZnodeRequest::CheckWatch(..) => {}
+            ZnodeRequest::RemoveWatch(watch, path) => context.table.remove(context.conn, path, *watch),
+            ZnodeRequest::Attach { .. } | ZnodeRequest::Identify(_) | ZnodeRequest::ListWatches => {
+                return Err(Refusal::Invalid { what: "a client cannot make this request".to_owned() });
+            }
+        }
+        Ok(Some(TreeReply::Checked))
+    }
+}
+
+impl ReadProgress {
+    fn read_and_watch(&mut self, context: &mut ReadContext<'_>, read: &ZnodeRead) -> Step<Refusal> {
+        context.check_user(&read.path)?;
+        let step = self.read(context, read);
+        let watch = match (read.part, &step) {
+            _ if !read.watch => None,
+            (ZnodePart::Stat | ZnodePart::Data, Ok(Some(_))) => Some(ZnodeWatch::Data),
+            (ZnodePart::Stat, Err(TreeRejection::NoNode { .. })) => Some(ZnodeWatch::Creation),
+            (ZnodePart::Children, Ok(Some(_))) => Some(ZnodeWatch::Children),
+            _ => None,
+        };
+        if let Some(watch) = watch {
+            context.watch(watch, &read.path)?;
+        }
+        Ok(step.map_err(Rejection::from)?)
+    }
+
+    fn read(&mut self, context: &mut ReadContext<'_>, read: &ZnodeRead) -> Step<TreeRejection> {
+        let tree = context.tree();
+        Ok(match read.part {
+            ZnodePart::Stat => Some(TreeReply::Exists(tree.stat(&read.path)?)),
+            ZnodePart::Data => Some(tree.data(&read.path)?),
+            ZnodePart::Acl => Some(tree.acl(&read.path)?),
+            ZnodePart::Children => self.children(context, &read.path)?,
+            ZnodePart::DescendantCount => {
+                tree.stat(&read.path)?;
+                let count = self.count.get_or_insert_with(|| DescendantCount::new(&read.path));
+                count.advance(context.state.view, &mut context.budget).map(TreeReply::Count)
+            }
+        })
+    }
+
+    fn children(&mut self, context: &mut ReadContext<'_>, parent: &Bytes) -> Step<TreeRejection> {
+        let earlier = self.children.take();
+        let after = earlier.as_ref().map_or(&[][..], |earlier| &earlier.last_read);
+        let (page, stat, more) = context.tree().children(parent, after, context.budget)?;
+        context.spend(page.len().max(1));
+        if earlier.is_none() && !more {
+            return Ok(Some(TreeReply::Children { names: page, more, stat }));
+        }
+        let mut all =
+            earlier.unwrap_or_else(|| PartialChildren { parent: parent.clone(), ..Default::default() });
+        all.bytes += encoded_bytes(&page);
+        if all.bytes > REPLY_BYTES_MAX {
+            return Err(TreeRejection::ReplyTooLarge);
+        }
+        all.last_read = page.last().cloned().unwrap_or_default();
+        all.names.extend(page);
+        if more {
+            self.children = Some(all);
+            return Ok(None);
+        }
+        debug_assert_eq!(all.names.len(), stat.num_children as usize, "the list has followed every change");
+        Ok(Some(TreeReply::Children { names: all.names.into_iter().collect(), more, stat }))
+    }
+
+    fn multi_read(&mut self, context: &mut ReadContext<'_>, reads: &[ZnodeRead]) -> Step<Rejection> {
+        for read in &reads[self.results.len()..] {
+            if context.budget == 0 {
+                return Ok(None);
+            }
+            context.check_user(&read.path)?;
+            let Some(result) = self.read(context, read).transpose() else { return Ok(None) };
+            let bytes = result.as_ref().map_or(0, TreeReply::content_bytes);
+            context.spend(1 + bytes / BYTES_PER_RECORD);
+            self.add_bytes(bytes)?;
+            self.results.push(result);
+        }
+        Ok(Some(TreeReply::MultiRead(std::mem::take(&mut self.results))))
+    }
+
+    fn ephemerals(&mut self, context: &mut ReadContext<'_>, prefix: &Bytes) -> Step<Rejection> {
+        let query = Query::Tree(TreeQuery::GetEphemerals {
+            session: context.client.session,
+            prefix: prefix.clone(),
+            after: self.ephemerals.last().cloned().unwrap_or_default(),
+            limit: context.budget as u64,
+        });
+        let QueryReply::Tree(TreeReply::Ephemerals { paths, more }) =
+            context.state.machine.read(context.state.view, &query)?
+        else {
+            unreachable!("the state answers a query for ephemeral znodes with their paths");
+        };
+        context.spend(paths.len().max(1));
+        self.add_bytes(encoded_bytes(&paths))?;
+        self.ephemerals.extend(paths);
+        Ok((!more).then(|| TreeReply::Ephemerals { paths: std::mem::take(&mut self.ephemerals), more }))
+    }
+
+    fn add_bytes(&mut self, bytes: usize) -> Result<(), TreeRejection> {
+        self.bytes += bytes;
+        if self.bytes > REPLY_BYTES_MAX { Err(TreeRejection::ReplyTooLarge) } else { Ok(()) }
+    }
+}
+
+/// Bytes of these names in a reply, each with its length.
+fn encoded_bytes(names: &[Bytes]) -> usize {
+    names.iter().map(|name| size_of::<i32>() + name.len()).sum()
+}

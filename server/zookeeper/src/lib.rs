@@ -1,0 +1,30 @@
+//! ZooKeeper's protocol, so that its clients run on Oarlock unmodified.
+//!
+//! A *frame* is a length of four bytes and a body in [jute](oarlock_types::tree::jute). The first frame of a connection
+//! opens a session or reattaches to one. Each later one is a request, and the replies come in the same order.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `handshake`, `request`, `response` | frames as bytes |
+//! | `login`, `sasl` | identities that a connection proves |
+//! | `liveness` | keep-alives, and the time for which a client may be told that its session lives |
+//! | [`connection`] | the order of requests, and what happens after a refusal |
+//! | `port`, `socket` | listeners, and the task of a connection |
+//! | `four_letter` | `ruok`, `mntr` and the other words for monitoring |
+//!
+//! Only the last two rows use sockets, clocks or random numbers. The simulator runs the rest.
+
+pub mod connection;
+mod four_letter;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
+mod handshake;
+mod liveness;
+mod login;
+mod port;
+mod request;
+mod response;
+mod sasl;
+mod socket;
+
+pub use port::{ZooKeeperPort, ZooKeeperPortSetup};
