@@ -106,7 +106,9 @@ pub fn seeds() -> Vec<Vec<u8>> {
     const ONE: &[u8] = b"\0\0\0\x01";
     const END: &[u8] = b"\xff\xff\xff\xff\x01\xff\xff\xff\xff";
     let response = b"\0\0\0\x28username=\"bob\",nonce=\"02\",nc=00000001,a=";
-    let requests: [&[(i32, &[&[u8]])]; 7] = [
+    /// Opcode and fields of a request.
+    type SampleRequest<'a> = (i32, &'a [&'a [u8]]);
+    let requests: [&[SampleRequest<'_>]; 7] = [
         &[(1, &[PATH, NULL, acl::OPEN, ONE]), (4, &[PATH, b"\x01"]), (11, &[])],
         &[(14, &[b"\0\0\0\x0d\0", NULL, PATH, NULL, b"\0\0\0\x05\0", NULL, PATH, PATH, ONE, END])],
         &[(22, &[b"\0\0\0\x08\0", NULL, PATH, b"\0", END]), (106, &[PATH, ONE])],

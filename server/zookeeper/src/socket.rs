@@ -31,7 +31,7 @@ const WORD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Free bytes in the input buffer of a quiet connection, and of a busy one. Frames above the second need a permit.
 const SMALL_READ_BYTES: usize = 512;
 const LARGE_READ_BYTES: usize = 64 << 10;
-/// Bytes of unread output that all connections may have together. Above it, those that have stalled are closed.
+/// Bytes of unread output that all connections may have together. Above it, those that are behind are closed.
 const UNREAD_BYTES_MAX: usize = 256 << 20;
 /// Time after which a connection with unread output counts as stalled, in microseconds.
 const STALL_US: u64 = 1_000_000;
@@ -116,8 +116,11 @@ impl<'p> ConnectionTask<'p> {
     fn new(port: &'p ZooKeeperPort, stream: &NetStream, from: SocketAddr) -> Self {
         let handle = &port.setup.handle;
         // The user stays the same for the whole connection, whenever its password changes: hence the highest revision.
-        let user = remote::user(str::to_owned).or_else(|| port.settings.user.clone());
-        let caller = user.map_or(Caller::Anonymous, |name| Caller::user(name, u64::MAX));
+        let caller = match (remote::user(str::to_owned), &port.settings.user) {
+            (Some(name), _) => Caller::user(name, u64::MAX),
+            (None, Some(name)) => Caller::user(name.clone(), Caller::PROVEN_BY_SETTING),
+            (None, None) => Caller::Anonymous,
+        };
         let start = ConnectionStart {
             address: from.ip(),
             subject: stream.certificate().map(|certificate| certificate.subject().to_owned()),
@@ -154,8 +157,10 @@ impl<'p> ConnectionTask<'p> {
         loop {
             let now_us = port.now_us();
             let incomplete = self.exchange(&mut input, now_us).filter(|length| *length > LARGE_READ_BYTES);
-            if self.connection.end().is_some() {
-                return Ok([output, self.connection.take_output(now_us)].concat().into());
+            match self.connection.end() {
+                None => {}
+                Some(ConnectionEnd::SlowReader) => return Ok(Bytes::new()),
+                Some(_) => return Ok([output, self.connection.take_output(now_us)].concat().into()),
             }
             if sending_us.is_none() {
                 output = self.connection.take_output(now_us);
@@ -240,7 +245,8 @@ impl<'p> ConnectionTask<'p> {
         }
     }
 
-    /// Counts the output that the client has not read, and ends a stalled connection if all have too much together.
+    /// Counts the output that the client has not read. If all connections have too much together, ends this one if it
+    /// has stalled, or if its output grows faster than it is sent.
     fn limit_unread(&mut self, sending_bytes: usize, is_stalled: bool) {
         let all_output = sending_bytes + self.connection.output_bytes();
         let own = if all_output > LARGE_READ_BYTES { all_output } else { 0 };
@@ -249,7 +255,8 @@ impl<'p> ConnectionTask<'p> {
             self.port.unread_bytes.fetch_sub(self.unread_bytes, Relaxed);
             self.unread_bytes = own;
         }
-        if is_stalled && own > 0 && self.port.unread_bytes.load(Relaxed) > UNREAD_BYTES_MAX {
+        let is_behind = is_stalled || self.connection.output_bytes() > LARGE_READ_BYTES;
+        if is_behind && own > 0 && self.port.unread_bytes.load(Relaxed) > UNREAD_BYTES_MAX {
             self.connection.close(ConnectionEnd::SlowReader);
             self.inbox.arrived.notify_one();
         }

@@ -183,15 +183,14 @@ async fn metrics_follow_the_tree_and_its_clients() {
     let address = free_address();
     let cluster = start(&["--zookeeper-listen", &address]).await;
     let look = async || metrics(&cluster.members[0]).await;
-    let [znodes, _, bytes, ..] = until(look, |seen| seen[0] > 0.0).await;
 
     let client = connect(&address).await;
     create(&client, "/a", &[0; 100], CreateMode::Persistent).await;
     create(&client, "/a/b", &[0; 10], CreateMode::Ephemeral).await;
     let watch = client.get_and_watch_data("/a").await.expect("it exists");
-    until(look, |seen| seen[..5] == [znodes + 2.0, 1.0, bytes + 116.0, 1.0, 1.0] && seen[5] > 0.0).await;
+    until(look, |seen| seen[..5] == [2.0, 1.0, 116.0, 1.0, 1.0] && seen[5] > 0.0).await;
     drop((watch, client));
-    until(look, |seen| seen[..5] == [znodes + 1.0, 0.0, bytes + 102.0, 0.0, 0.0]).await;
+    until(look, |seen| seen[..5] == [1.0, 0.0, 102.0, 0.0, 0.0]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

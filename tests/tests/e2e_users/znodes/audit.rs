@@ -99,7 +99,7 @@ async fn forbidden_requests_and_failed_logins_are_recorded_without_authenticatio
         json!(["write_node", [{"znode": "/private"}], "refused"]),
         json!(["node_transaction", [{"znode": "/open"}, {"znode": "/private/child"}], "refused"]),
         json!(["read_node", [{"znode": "/"}, {"znode": "/private"}], "refused"]),
-        json!(["zookeeper_login", [{"scheme": "nonsense"}], "refused"]),
+        json!(["zookeeper_login", [{"scheme": "unknown"}], "refused"]),
     ];
     assert_eq!(summaries(&lines), expected);
     assert!(lines.iter().all(|line| !line.to_string().contains("hunter2")));

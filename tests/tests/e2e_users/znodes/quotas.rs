@@ -52,8 +52,12 @@ async fn a_quota_limits_a_subtree_at_every_member() {
     assert_eq!(client.check_stat("/outside").await, Ok(None));
     let table = oarlock.text(&["quota", "ls"]);
     assert!(["znodes", "/solr", "3 of 3", "full"].iter().all(|word| table.contains(word)), "{table}");
-    let metrics = member.http_get("/metrics").await.expect("the member answers");
-    assert!(metrics.contains("\noarlock_quotas_full 1\n"), "{metrics}");
+    let deadline = Instant::now() + TIMEOUT;
+    let metrics = async || member.http_get("/metrics").await.expect("the member answers");
+    while !metrics().await.contains("\noarlock_quotas_full 1\n") {
+        assert!(Instant::now() < deadline, "the metrics show no full quota");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
 
     oarlock.text(&["session", "close", &other.session_id().to_string()]);
     client.create("/solr/b", b"", &OPEN).await.expect("the ephemeral znode is gone");
