@@ -518,7 +518,7 @@ fn a_later_format_is_not_loaded() {
     use oarlock_state::LoadError;
     let mut view = oarlock_state::MemoryView::default();
     view.records.insert(Bytes::from_static(oarlock_state::keys::COUNTERS), Bytes::from_static(&[9]));
-    assert_eq!(Machine::load(&view).err(), Some(LoadError::Format { found: 9, known: 4 }));
+    assert_eq!(Machine::load(&view).err(), Some(LoadError::Format { found: 9, known: 5 }));
     view.records.clear();
     view.records.insert(Bytes::from_static(b"kkey"), Bytes::new());
     assert_eq!(Machine::load(&view).err(), Some(LoadError::Missing { record: "counters" }));

@@ -32,7 +32,8 @@ const WORD_TIMEOUT: Duration = Duration::from_secs(10);
 const SMALL_READ_BYTES: usize = 512;
 const LARGE_READ_BYTES: usize = 64 << 10;
 /// Bytes of unread output that all connections may have together. Above it, those that are behind are closed.
-const UNREAD_BYTES_MAX: usize = 256 << 20;
+/// Growing buffers take up to twice as much memory.
+const UNREAD_BYTES_MAX: usize = 128 << 20;
 /// Time after which a connection with unread output counts as stalled, in microseconds.
 const STALL_US: u64 = 1_000_000;
 
