@@ -1,6 +1,6 @@
 //! Fuzz target `zookeeper_frames`: everything that a ZooKeeper client sends after its handshake.
 
-use crate::connection::{ClientConnection, ConnectionStart};
+use crate::connection::{ConnectionStart, ZooKeeperClientConnection};
 use bytes::{BufMut, BytesMut};
 use oarlock_base::config::ZooKeeperSettings;
 use oarlock_node::request::{MemberReply, MemberRequest, WriteRequest};
@@ -55,13 +55,13 @@ fn check_acl(sent: &bytes::Bytes, identities: &Identities) {
 }
 
 /// Returns a connection that has received the first frame of a client with a timeout of 6 s.
-pub(crate) fn connecting(seen: u64, session: u64) -> ClientConnection {
+pub(crate) fn connecting(seen: u64, session: u64) -> ZooKeeperClientConnection {
     let sasl_users = [("bob".to_owned(), "secret".to_owned())].into();
     let settings = Arc::new(ZooKeeperSettings { sasl_users, ..ZooKeeperSettings::default() });
     let address = Ipv4Addr::LOCALHOST.into();
     let start =
         ConnectionStart { address, subject: None, secret: [1; 16], nonce: [2; 16], revision: Revision(5) };
-    let mut connection = ClientConnection::new(settings, &start, 0);
+    let mut connection = ZooKeeperClientConnection::new(settings, &start, 0);
     let mut first = BytesMut::new();
     crate::response::put_frame(&mut first, |out| {
         out.put_i32(0);
@@ -75,7 +75,7 @@ pub(crate) fn connecting(seen: u64, session: u64) -> ClientConnection {
 }
 
 /// Returns a connection whose handshake is complete, with session 7. Its first write gets the number 101.
-pub(crate) fn attached() -> ClientConnection {
+pub(crate) fn attached() -> ZooKeeperClientConnection {
     let mut connection = connecting(0, 0);
     let body = ReplyBody::SessionConnected { session: SessionId(7), timeout_ms: 6_000, last_sequence: 100 };
     let connected =

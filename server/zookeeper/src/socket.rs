@@ -1,7 +1,7 @@
-//! The task of a connection: moves bytes between the socket and its [`ClientConnection`], and requests and results
+//! The task of a connection: moves bytes between the socket and its [`ZooKeeperClientConnection`], and requests and results
 //! between that and the member.
 
-use crate::connection::{ClientConnection, ConnectionEnd, ConnectionStart};
+use crate::connection::{ConnectionEnd, ConnectionStart, ZooKeeperClientConnection};
 use crate::four_letter;
 use crate::port::{ListedConnection, ZooKeeperPort, lock};
 use crate::response::LENGTH_BYTES;
@@ -105,11 +105,11 @@ struct ConnectionTask<'p> {
     port: &'p ZooKeeperPort,
     from: SocketAddr,
     caller: Caller,
-    connection: ClientConnection,
+    connection: ZooKeeperClientConnection,
     member: Conn,
     inbox: Arc<ConnectionInbox>,
     listed: Arc<Mutex<ListedConnection>>,
-    /// This connection's part of the port's unread bytes.
+    /// Unread bytes that this connection has added to the port's total.
     unread_bytes: usize,
 }
 
@@ -129,7 +129,7 @@ impl<'p> ConnectionTask<'p> {
             nonce: rand::random(),
             revision: handle.revision_now(),
         };
-        let connection = ClientConnection::new(port.settings.clone(), &start, port.now_us());
+        let connection = ZooKeeperClientConnection::new(port.settings.clone(), &start, port.now_us());
         let inbox = Arc::new(ConnectionInbox::default());
         let member = handle.open_conn_as(caller.clone(), inbox.clone());
         let listed = port.list(member.id(), from);

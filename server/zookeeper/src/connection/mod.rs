@@ -1,4 +1,4 @@
-//! One connection of a ZooKeeper client, without its socket: bytes and results go in, requests and bytes come out.
+//! State of a ZooKeeper client's connection, without its socket. It turns bytes into requests, and results into bytes.
 //!
 //! ```text
 //! bytes ──receive──► waiting ──next_requests──► submitted ──reply──► output ──take_output──► bytes
@@ -146,7 +146,7 @@ pub struct ConnectionReport {
 /// After each call that passes something in, call [`receive`](Self::receive), then [`next_requests`](Self::next_requests)
 /// until it returns none, then [`take_output`](Self::take_output). Do the same at [`wake_us`](Self::wake_us).
 #[derive(Debug)]
-pub struct ClientConnection {
+pub struct ZooKeeperClientConnection {
     settings: Arc<ZooKeeperSettings>,
     phase: HandshakePhase,
     /// The client's first frame, with the values that the response has.
@@ -179,7 +179,7 @@ pub struct ClientConnection {
     large_reply: Option<(Bytes, usize)>,
 }
 
-impl ClientConnection {
+impl ZooKeeperClientConnection {
     /// Begins a connection whose client has sent nothing yet.
     pub fn new(settings: Arc<ZooKeeperSettings>, start: &ConnectionStart, now_us: u64) -> Self {
         Self {

@@ -10,7 +10,7 @@
 //! The member may have accepted the writes behind one that it has refused. The state rejects them for their numbers.
 //! Once that is certain for all of them, they are submitted again.
 
-use super::{ClientConnection, ConnectionEnd, HandshakePhase, KEEP_ALIVE_TAG, OpenRequest};
+use super::{ConnectionEnd, HandshakePhase, KEEP_ALIVE_TAG, OpenRequest, ZooKeeperClientConnection};
 use crate::request::{RequestWork, opcode};
 use crate::response::{self, code};
 use bytes::BytesMut;
@@ -28,7 +28,7 @@ const UNREAD_BYTES_MAX: usize = 96 << 20;
 /// Bytes of a frame that clients accept by default.
 const CLIENT_FRAME_BYTES_MAX: usize = 1 << 20;
 
-impl ClientConnection {
+impl ZooKeeperClientConnection {
     /// Takes the member's result of the request with this tag.
     pub fn reply(&mut self, tag: u64, result: RequestResult, now_us: u64) {
         if self.end.is_some() {

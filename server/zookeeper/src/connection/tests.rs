@@ -11,14 +11,14 @@ use oarlock_types::{CommandReply, Index, Rejection};
 const SECOND: u64 = 1_000_000;
 const PATH: &[u8] = b"\0\0\0\x02/a";
 
-fn send(connection: &mut ClientConnection, opcodes: &[i32], now_us: u64) {
+fn send(connection: &mut ZooKeeperClientConnection, opcodes: &[i32], now_us: u64) {
     for (xid, opcode) in (1..).zip(opcodes) {
         connection.receive(&mut frame(xid, *opcode, &[PATH, &[0; 4]]), now_us);
     }
 }
 
 /// Returns the tags of the next requests, each with its number if it is a write.
-fn next(connection: &mut ClientConnection, now_us: u64) -> Vec<(u64, Option<u64>)> {
+fn next(connection: &mut ZooKeeperClientConnection, now_us: u64) -> Vec<(u64, Option<u64>)> {
     let number = |request: &MemberRequest| match request {
         MemberRequest::Write(write) => write.request.map(|id| id.sequence),
         _ => None,
@@ -27,7 +27,7 @@ fn next(connection: &mut ClientConnection, now_us: u64) -> Vec<(u64, Option<u64>
 }
 
 /// Returns the xid and the error code of each frame of the output.
-fn output(connection: &mut ClientConnection, now_us: u64) -> Vec<(i32, i32)> {
+fn output(connection: &mut ZooKeeperClientConnection, now_us: u64) -> Vec<(i32, i32)> {
     let mut frames = JuteReader::new(connection.take_output(now_us));
     let header = |frame| {
         let mut reader = JuteReader::new(frame);

@@ -28,7 +28,7 @@ pub struct ZnodeVersion {
     pub znode: Option<ModelZnode>,
 }
 
-/// All changes of the znodes below the root.
+/// History of the znodes below the root.
 #[derive(Debug, Default)]
 pub struct TreeHistory {
     versions: BTreeMap<Bytes, Vec<ZnodeVersion>>,

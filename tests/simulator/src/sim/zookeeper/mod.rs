@@ -1,13 +1,13 @@
-//! ZooKeeper's clients, which exchange bytes with the server's own [`ClientConnection`] on the simulated members.
+//! ZooKeeper's clients, which exchange bytes with the server's own [`ZooKeeperClientConnection`] on the simulated members.
 //!
 //! ```text
-//!   client ◄── bytes ──► network ◄── bytes ──► socket with ClientConnection ◄── requests, results ──► member's core
+//!   client ◄── bytes ──► network ◄── bytes ──► socket with ZooKeeperClientConnection ◄── requests, results ──► member's core
 //! ```
 //!
 //! Only runs of [`Profile::ZooKeeper`] have such clients. Each shares its machine, and so its faults, with one of the
 //! run's other clients. Modules: `wire` (frames), `client` (requests), `replies` (their checks), `socket`.
 //!
-//! [`ClientConnection`]: oarlock_zookeeper::connection::ClientConnection
+//! [`ZooKeeperClientConnection`]: oarlock_zookeeper::connection::ZooKeeperClientConnection
 
 mod client;
 mod replies;

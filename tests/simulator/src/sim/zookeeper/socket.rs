@@ -1,4 +1,4 @@
-//! The member's end of a ZooKeeper connection. It drives a [`ClientConnection`] as the server's task does.
+//! The member's end of a ZooKeeper connection. It drives a [`ZooKeeperClientConnection`] as the server's task does.
 //!
 //! The task is a part of the member's process: it uses that clock, and pauses and ends with the process. Once bytes meet
 //! a link that is cut, no more pass in either direction, and both ends notice only the silence.
@@ -14,7 +14,7 @@ use oarlock_node::io::{CoreInput, CoreOutput};
 use oarlock_node::request::{MemberReply, MemberRequest, Origin, Refusal, TaggedRequest};
 use oarlock_types::command::ReplyBody;
 use oarlock_types::{Caller, CommandReply};
-use oarlock_zookeeper::connection::{ClientConnection, ConnectionStart};
+use oarlock_zookeeper::connection::{ConnectionStart, ZooKeeperClientConnection};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,7 @@ const BUSY: Refusal = Refusal::Busy { queue: "a simulated queue" };
 pub(super) struct MemberSocket {
     client: usize,
     process: ProcessId,
-    connection: ClientConnection,
+    connection: ZooKeeperClientConnection,
     input: BytesMut,
     /// Results and events that the task has not taken yet.
     inbox: Vec<CoreOutput>,
@@ -60,7 +60,7 @@ impl World {
         let socket = MemberSocket {
             client,
             process,
-            connection: ClientConnection::new(Arc::new(settings), &start, now_us),
+            connection: ZooKeeperClientConnection::new(Arc::new(settings), &start, now_us),
             input: BytesMut::new(),
             inbox: Vec::new(),
             last_arrival: 0,
