@@ -65,7 +65,7 @@ impl RunningServer {
             member.node.tasks().spawn(reopen_at_hangup(audit));
         }
         // Invitations name the authority of the client port, which a certificate for ZooKeeper's port alone is not.
-        let https_store = shelf.as_ref().filter(|_| serves_https(config));
+        let https_store = if serves_https(config) { shelf.as_ref() } else { None };
         let authorities = https_store.map(|store| Authorities::new(store.clone(), &config.tls));
         member.open_doors((listeners, dns), authorities, config, logger)?;
         if let Some(shelf) = shelf {

@@ -102,7 +102,8 @@ impl ZooKeeperSettings {
             sasl_users: zookeeper_logins::sasl_users(settings, remarks)?,
         };
         if read.min_session_timeout > read.max_session_timeout {
-            let (min, max) = (read.min_session_timeout, read.max_session_timeout);
+            let min = read.min_session_timeout;
+            let max = read.max_session_timeout;
             let what = format!("is {min:?}, and must not be above --{MAX_TIMEOUT}, which is {max:?}");
             return Err(ConfigError::bad(MIN_TIMEOUT, what));
         }

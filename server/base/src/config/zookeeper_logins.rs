@@ -70,7 +70,8 @@ pub(super) fn sasl_users(
 /// that shows another format, such as a Java property or a JAAS entry.
 fn name_and_secret(line: &str) -> Option<(&str, &str)> {
     let (name, secret) = line.split_once(':')?;
-    let (name, secret) = (name.trim(), secret.trim());
+    let name = name.trim();
+    let secret = secret.trim();
     let is_name = !name.is_empty() && !name.contains(|c: char| c.is_whitespace() || matches!(c, '=' | '"'));
     (is_name && !secret.is_empty()).then_some((name, secret))
 }

@@ -1,4 +1,4 @@
-//! One request of a ZooKeeper client, which may take several rounds.
+//! Executes a read or watch request of a ZooKeeper client, in several rounds if it is long.
 //!
 //! Znodes cannot be read at an earlier revision. So a long list of children is collected in pages, and the changes in
 //! between are applied to it. It is then the list of the revision at which the last page was read.
