@@ -285,6 +285,7 @@ zookeeper-faults: setup-tests #t ZooKeeper's clients on Oarlock under faults: ma
 	$$tour --total $$((40 * $(or $(MINUTES),30)))s --nemesis swarm; worst=$$?; \
 	$$tour --total $$((20 * $(or $(MINUTES),30)))s --time 100s \
 	  --nemesis isolate-follower-20s,isolate-leader-20s,pause-follower-20s,kill-and-pause-20s && exit $$worst
+	tests/conformance/zookeeper/differential/compare.py $(BIN) soak --server oarlock --minutes $(or $(MINUTES),30) --seed $$(date +%s)
 
 # Without databases nothing would be tested.
 atomic: export OARLOCK_REQUIRE_DATABASES = 1

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks the Go client and the modules that use it with gofmt, go vet and staticcheck, and that its generated code is current.
+# Checks the Go client and the tests in Go with gofmt, go vet and staticcheck, and that the generated code is current.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # deploy/setup.sh installs Go there if the machine has no Go, or an old version.
@@ -12,7 +12,8 @@ fi
 
 failed=0
 staticcheck=$(go -C client/go/internal/tools tool -n staticcheck)
-for manifest in $(git ls-files --cached --others --exclude-standard 'client/go/go.mod' 'tests/clients/*/go.mod' 'bench/go_client/go.mod'); do
+manifests=('client/go/go.mod' 'tests/clients/*/go.mod' 'tests/conformance/zookeeper/*/go.mod' 'bench/go_client/go.mod')
+for manifest in $(git ls-files --cached --others --exclude-standard "${manifests[@]}"); do
   module=$(dirname "$manifest")
   unformatted=$(gofmt -l "$module")
   [ -z "$unformatted" ] || { echo "needs gofmt: $unformatted"; failed=1; }

@@ -8,6 +8,7 @@
 
 These parts run only if named:
 
+  soak     pipelines, watches and bad clients on three members that are killed and paused
   record   writes recorded.txt from ZooKeeper's answers
   control  the random pipelines on two ZooKeeper servers, which tests the comparison itself
 
@@ -50,10 +51,13 @@ def process_ids(ensemble: Ensemble) -> str:
 
 
 def answer(ensemble: Ensemble, command: str) -> str:
-    """Runs a command of servers.py, `log N` or `doctor`, and returns one line."""
+    """Runs a command of servers.py, `log N`, `pid N` or `doctor`, and returns one line."""
     match command.split():
         case ["log", number]:
             text = ensemble.log(int(number))
+        case ["pid", number]:
+            process = ensemble.members[int(number)].process
+            text = str(process and process.pid)
         case ["doctor"]:
             assert ensemble.programs
             endpoint = f"http://127.0.0.1:{ensemble.members[1].other_port}"
@@ -135,6 +139,12 @@ class Run:
             arguments = ["-name", "replay", "-super", SUPER_LOGIN, "-recording", str(RECORDING)]
             self.tool("random", candidate, *arguments, "-candidate", candidate.connect_string)
 
+    def soak(self) -> None:
+        for kind in self.kinds:
+            with Ensemble(kind, self.options.programs, size=3) as ensemble:
+                arguments = ["-duration", f"{self.options.minutes}m", "-seed", str(self.options.seed)]
+                self.tool("soak", ensemble, "-members", ensemble.connect_string, *arguments)
+
     def memory(self) -> None:
         # Each measurement gets a new member, because a process reuses the memory that an earlier one has freed.
         for kind in self.kinds:
@@ -145,7 +155,7 @@ class Run:
 
 
 DEFAULT_PARTS = (Run.cases, Run.replay, Run.random, Run.memory)
-PARTS: dict[str, Callable[[Run], None]] = {part.__name__: part for part in (*DEFAULT_PARTS, Run.record, Run.control)}
+PARTS: dict[str, Callable[[Run], None]] = {part.__name__: part for part in (*DEFAULT_PARTS, Run.soak, Run.record, Run.control)}
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -153,10 +163,11 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("programs", type=Path, metavar="BIN", help="the folder of oarlockd and oarlock")
     parser.add_argument("parts", nargs="*", metavar="PART", help="default: cases replay random memory")
     parser.add_argument("--quick", action="store_true", help="only cases and replay, on Oarlock")
-    parser.add_argument("--server", choices=KINDS, help="run cases and memory only on this server")
+    parser.add_argument("--server", choices=KINDS, help="run cases, memory and soak only on this server")
     parser.add_argument("--only", default="", metavar="TEXT", help="run only the cases whose names contain this text")
     parser.add_argument("--requests", type=int, default=1_000_000, help="number of random requests (default: %(default)s)")
-    parser.add_argument("--seed", type=int, default=1, help="seed of the first round of random requests")
+    parser.add_argument("--minutes", type=int, default=30, help="duration of the soak (default: %(default)s)")
+    parser.add_argument("--seed", type=int, default=1, help="seed of the soak, and of the first round of random requests")
     options = parser.parse_intermixed_args()
     for part in options.parts:
         if part not in PARTS:

@@ -113,7 +113,7 @@ func (g *generator) choices() []choice {
 		{80, g.create}, {30, g.delete}, {40, g.setData}, {12, g.setACL}, {35, g.multi},
 		{120, g.read}, {12, g.multiRead}, {10, g.addWatch}, {20, g.findWatch}, {8, g.setWatches},
 		{8, g.getEphemerals}, {8, g.auth}, {8, bare(wire.OpPing, wire.OpWhoAmI)},
-		{3, func() wire.Request { return wire.Read(wire.OpSync, strings.ToValidUTF8(g.path(), "?")) }},
+		{3, func() wire.Request { return wire.Read(wire.OpSync, repeatable(g.path())) }},
 		{3, bare(wire.OpClose, opReconnect, opReplaceConnection)},
 		{1, bare(wire.OpReconfig, wire.OpReconfig, wire.OpCheck, opUnknown)},
 	}
@@ -364,11 +364,22 @@ func (g *generator) setWatches() wire.Request {
 	request := wire.Request{Op: pick(g, wire.OpSetWatches, wire.OpSetWatches2)}
 	for kind := range request.Watches {
 		for range pick(g, 0, 0, 1, 3) {
-			// An event repeats the path, and Java replaces broken UTF-8.
-			request.Watches[kind] = append(request.Watches[kind], strings.ToValidUTF8(g.watchPath(), "?"))
+			request.Watches[kind] = append(request.Watches[kind], repeatable(g.watchPath()))
 		}
 	}
 	return request
+}
+
+// repeatable changes a path so that ZooKeeper repeats it unchanged in a reply or event. ZooKeeper replaces broken UTF-8, and
+// writes a character above U+FFFF as two surrogates, which is not UTF-8.
+func repeatable(path string) string {
+	replaceLarge := func(character rune) rune {
+		if character > 0xFFFF {
+			return '?'
+		}
+		return character
+	}
+	return strings.Map(replaceLarge, strings.ToValidUTF8(path, "?"))
 }
 
 func (g *generator) getEphemerals() wire.Request {

@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// Timeout is the longest wait for a frame.
+// Timeout is the default for the longest wait for a frame.
 const Timeout = 30 * time.Second
 
 const maxReplyBytes = 64 << 20
@@ -45,6 +45,7 @@ func (s Session) ConnectRequest() []byte {
 type Conn struct {
 	*net.TCPConn
 	Session Session
+	Timeout time.Duration
 	reader  *bufio.Reader
 	lastXid int32
 }
@@ -55,7 +56,7 @@ func Dial(address string) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Conn{TCPConn: socket.(*net.TCPConn), reader: bufio.NewReader(socket)}, nil
+	return &Conn{TCPConn: socket.(*net.TCPConn), Timeout: Timeout, reader: bufio.NewReader(socket)}, nil
 }
 
 // Connect opens a session, or reattaches to one.
@@ -104,7 +105,7 @@ func (c *Conn) ReadConnectResponse() error {
 
 // Send writes raw bytes.
 func (c *Conn) Send(data []byte) error {
-	if err := c.SetWriteDeadline(time.Now().Add(Timeout)); err != nil {
+	if err := c.SetWriteDeadline(time.Now().Add(c.Timeout)); err != nil {
 		return err
 	}
 	_, err := c.Write(data)
@@ -113,7 +114,7 @@ func (c *Conn) Send(data []byte) error {
 
 // ReadFrame returns the next frame without its length.
 func (c *Conn) ReadFrame() ([]byte, error) {
-	if err := c.SetReadDeadline(time.Now().Add(Timeout)); err != nil {
+	if err := c.SetReadDeadline(time.Now().Add(c.Timeout)); err != nil {
 		return nil, err
 	}
 	var prefix [4]byte
