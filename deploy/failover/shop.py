@@ -16,7 +16,8 @@ address, other_address = sys.argv[1:]
 
 def connect(port):
     hosts = f"{address},{other_address}"
-    return closing(psycopg2.connect(host=hosts, port=port, user="postgres", target_session_attrs="read-write"))
+    connection = psycopg2.connect(host=hosts, port=port, user="shop", dbname="postgres", target_session_attrs="read-write")
+    return closing(connection)
 
 
 def take_order(item):

@@ -1,17 +1,16 @@
 //! Whole recoveries with the example in `deploy/failover`: two sites, and two PostgreSQL databases with a streaming
 //! replica each. These tests take minutes; `make recovery` runs them.
 
-use oarlock_tests::documentation::terminal::Terminal;
-use oarlock_tests::root;
-use serde_json::Value;
+mod disasters;
+mod game_day;
+mod postgres;
+
+use game_day::{GameDay, SITE_A, SITE_B};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 /// Time from the loss of a site to the first order at the other one.
 const RECOVERY_TIME_MAX: Duration = Duration::from_secs(60);
-const PATIENCE: Duration = Duration::from_secs(300);
-const SITE_A: &str = "127.0.1.1:2379";
-const SITE_B: &str = "127.0.1.2:2379";
 
 /// Shell function that runs a runbook, and kills the runner whenever it reports the start or the end of a step for the
 /// first time. Each new runner uses the next endpoint, and has a state file of its own, as on another machine.
@@ -29,54 +28,7 @@ const RUN_WITH_KILLS: &str = r#"run_with_kills() {
   done
 }"#;
 
-/// A shell with a network of its own, in a copy of the example. All its servers end with it.
-struct GameDay {
-    terminal: Terminal,
-    _scratch: tempfile::TempDir,
-}
-
 impl GameDay {
-    /// Starts both sites. Site `a` serves.
-    fn start() -> Option<Self> {
-        let scratch = tempfile::tempdir().expect("a temporary directory");
-        let terminal = Terminal::open(&root(), scratch.path(), PATIENCE);
-        let terminal = terminal.inspect_err(|lacking| oarlock_skip::skip("namespaces", lacking)).ok()?;
-        let mut day = Self { terminal, _scratch: scratch };
-        day.run("PATH=~/.cache/oarlock/target/bin:$PATH; cp -r deploy/failover ~/east; cd ~/east");
-        day.run("./game-day start");
-        Some(day)
-    }
-
-    /// Runs a command that must succeed, and returns its output.
-    fn run(&mut self, command: &str) -> String {
-        let result = self.terminal.run("recovery", command);
-        if result.code != Some(0) {
-            let logs = self.terminal.run("logs", "tail -n 8 data/*/*.log").printed;
-            panic!("{command} ended with {:?}:\n{}\n{logs}", result.code, result.printed);
-        }
-        result.printed
-    }
-
-    /// Places an order as soon as it is taken, and returns the address that has taken it.
-    fn order(&mut self, item: &str) -> String {
-        let printed = self.run(&format!("until ./game-day order {item}; do sleep 0.1; done | tail -n 1"));
-        printed.split(':').next().unwrap_or_default().to_owned()
-    }
-
-    /// Waits until both databases of a site have exactly these items.
-    fn expect_items(&mut self, site: &str, items: &str) {
-        let (expected, deadline) =
-            (format!("orders: {items}\nreservations: {items}\n"), Instant::now() + PATIENCE / 5);
-        loop {
-            let shown = self.run(&format!("./game-day show {site}"));
-            if shown == expected {
-                return;
-            }
-            assert!(Instant::now() < deadline, "at site {site}, not {items}:\n{shown}");
-            std::thread::sleep(Duration::from_millis(100));
-        }
-    }
-
     /// Places two orders, and lets the replica of `storage` miss the second one and at least two seconds.
     fn let_replicas_diverge(&mut self) {
         self.order("apples");
@@ -86,11 +38,6 @@ impl GameDay {
         self.expect_items("a", "apples bread");
         self.run("sleep 4");
         assert_eq!(self.run("./game-day show b"), "orders: apples bread\nreservations: apples\n");
-    }
-
-    fn record(&mut self, name: &str) -> Value {
-        let printed = self.run(&format!("oarlock -e {SITE_B} -o json runbook status {name}"));
-        serde_json::from_str(&printed).expect("the status is JSON")
     }
 
     /// Runs a runbook with a kill at each step boundary, and checks that no step was begun after its end.
@@ -128,14 +75,15 @@ fn one_command_recovers_within_a_minute() {
     let recovery_time = killed.elapsed();
     println!("from the kill to the first order at the other site: {recovery_time:.1?}");
 
+    // Customers are never sent to the dead site's maintenance page.
     let answers =
-        "127.0.1.1:8080 does not answer\n127.0.1.2:8503 answers 503\n127.0.1.2:8080 has taken the order\n";
-    // The dead site's responder is listed until its session ends.
-    assert_eq!(day.run("grep -v 127.0.1.1:8503 customer | grep -v 'the name' | uniq"), answers);
+        "127.0.1.1:8080 does not answer\n127.0.1.12:8080 answers 503\n127.0.1.2:8080 has taken the order\n";
+    assert_eq!(day.run("grep -v 'the name' customer | uniq"), answers);
     day.expect_items("b", "apples bread cheese");
     let record = day.record("failover");
-    let figure =
-        |figure: &Value| figure.as_f64().unwrap_or_else(|| panic!("a figure is missing in {record}"));
+    let figure = |figure: &serde_json::Value| {
+        figure.as_f64().unwrap_or_else(|| panic!("a figure is missing in {record}"))
+    };
     let (orders, storage) =
         (figure(&record["seconds_lost"]["orders"]), figure(&record["seconds_lost"]["storage"]));
     assert!(storage >= 2.0 && orders < storage, "{record}");
@@ -144,10 +92,7 @@ fn one_command_recovers_within_a_minute() {
         "{record}"
     );
     // The old primary comes back read-only.
-    assert_eq!(
-        day.run("(. ./sites.sh; start_postgres a orders; sql a orders 'SELECT pg_is_in_recovery()')"),
-        "t\n"
-    );
+    assert_eq!(day.postgres("start_and_wait a orders; role a orders"), "standby\n");
     assert!(recovery_time < RECOVERY_TIME_MAX);
 }
 
@@ -164,6 +109,7 @@ fn a_recovery_and_the_way_back_survive_a_kill_at_each_step() {
     assert_eq!(day.order("dates"), "127.0.1.1");
     day.expect_items("a", "apples bread cheese dates");
     day.expect_items("b", "apples bread cheese dates");
+    assert!(!day.has_had_two_primaries());
 }
 
 #[test]
@@ -177,13 +123,13 @@ fn one_site_of_a_pair_serves_both_halves_and_hands_back() {
     assert_eq!(day.order("e1"), "127.0.1.1");
     day.expect_items("b", "e1");
 
-    day.run("./game-day kill a; cd ~/west; ./game-day kill a");
+    day.run("./game-day kill a; cd ~/west; ./game-day cut orders; ./game-day cut storage; ./game-day kill a");
     day.run("./game-day order w2; cd ~/east");
     day.run(&format!("oarlock -e {SITE_B} runbook run failover.toml"));
     assert_eq!(day.order("e2"), "127.0.1.2");
     day.run("cd ~/west; ./game-day order w3");
 
-    day.run("./game-day restart a; (. ./sites.sh; start_postgres a orders; start_postgres a storage); cd ~/east; ./game-day restart a");
+    day.run("./game-day restart a; ./rewind-postgres a; cd ~/east; ./game-day restart a");
     println!("{}", day.run(&format!("oarlock -e {SITE_B} runbook run hand-back.toml")));
     assert_eq!(day.order("e3"), "127.0.1.1");
     let lost = &day.record("hand-back")["seconds_lost"];

@@ -1,0 +1,138 @@
+# shellcheck shell=bash
+# Functions that the scripts in this directory share. Unless a comment says otherwise, they take SITE DATABASE.
+# A function `is_…` succeeds only with proof. Its failure means "no, or not known", so never negate it to allow a change.
+
+. ./sites.sh
+
+# Runs a client program without Debian's wrapper, which takes longer than a query.
+client() { PATH=$PROGRAMS:$PATH "$@"; } # COMMAND...
+
+fail() { echo "$*" >&2 && exit 1; }
+
+# Prints the comment at the top of the script, and exits.
+usage() { sed -n '2,/^set/s/^# \?//p' "${0##*/}" >&2 && exit 2; }
+
+# Runs statements, each in its own transaction. A server that hangs gets SQL_TIMEOUT seconds.
+sql() { # SITE DATABASE STATEMENT...
+  local statement commands=() code=0 seconds=${SQL_TIMEOUT:-10}
+  for statement in "${@:3}"; do commands+=(--command "$statement"); done
+  client timeout --foreground "$seconds" psql --no-psqlrc --no-password --quiet --no-align --tuples-only \
+    --set ON_ERROR_STOP=1 --host "$(host "$1")" --port "$(port "$2")" postgres "${commands[@]}" || code=$?
+  if [ $code = 124 ]; then echo "$2 at site $1 has not answered within $seconds s" >&2; fi
+  return $code
+}
+
+# Prints `primary`, `standby`, `silent` if nothing responds, or `unknown` if a server responds but the query fails.
+# In the last case, the reason goes to standard error.
+role() {
+  local answer code=0
+  if answer=$(sql "$1" "$2" 'SELECT pg_is_in_recovery()' 2>&1); then
+    # Warnings of the server come before the result.
+    case ${answer##*$'\n'} in f) echo primary && return ;; t) echo standby && return ;; esac
+  fi
+  client pg_isready --quiet --host "$(host "$1")" --port "$(port "$2")" || code=$?
+  if [ $code = 2 ]; then echo silent; else echo "$answer" >&2 && echo unknown; fi
+}
+
+describe() { # SITE DATABASE ROLE
+  case $3 in
+    primary) echo "$2 at site $1 accepts writes" ;;
+    standby) echo "$2 at site $1 is a standby" ;;
+    silent) echo "$2 at site $1 does not respond" ;;
+    unknown) echo "$2 at site $1 responds, but cannot be queried" ;;
+  esac
+}
+
+is_primary() { [ "$(role "$1" "$2")" = primary ]; }
+is_standby() { [ "$(role "$1" "$2")" = standby ]; }
+
+# A WAL receiver calls itself `streaming` before its primary has accepted it, so it must also have got a message.
+is_streaming() {
+  [ "$(sql "$1" "$2" "SELECT latest_end_lsn IS NOT NULL FROM pg_stat_wal_receiver WHERE status = 'streaming'" \
+    2>/dev/null)" = t ]
+}
+
+has_replayed() { # SITE DATABASE LSN
+  [ "$(sql "$1" "$2" "SELECT pg_last_wal_replay_lsn() >= '$3'" 2>/dev/null)" = t ]
+}
+
+# Exit codes 3 and 4 mean no server and no data. Any other failure, such as that of ssh, proves nothing.
+is_stopped() {
+  local code=0
+  on "$1" pg_ctl status --pgdata "$(data_dir "$1" "$2")" >/dev/null 2>&1 || code=$?
+  [ $code = 3 ] || [ $code = 4 ]
+}
+
+ensure_stopped() { # SITE DATABASE MODE SECONDS
+  is_stopped "$1" "$2" || stop_postgres "$@" || is_stopped "$1" "$2"
+}
+
+# A primary that is still shutting down is not fenced yet: its replica may lack the last changes.
+is_fenced() {
+  on "$1" test -e "$(data_dir "$1" "$2")/standby.signal" && { is_stopped "$1" "$2" || is_standby "$1" "$2"; }
+}
+
+# Statement that changes nothing, but whose commit is in the WAL, and waits for synchronous standbys like any other.
+EMPTY_WRITE='CREATE TEMPORARY TABLE failover_probe () ON COMMIT DROP'
+
+commit_returns() { SQL_TIMEOUT=5 sql "$1" "$2" "$EMPTY_WRITE"; }
+
+set_synchronous_standbys() { # SITE DATABASE NAMES
+  sql "$1" "$2" "ALTER SYSTEM SET synchronous_standby_names = \$\$$3\$\$" 'SELECT pg_reload_conf()' >/dev/null
+}
+
+# Query for synchronous_standby_names, whose result is empty if a standby is connected.
+MISSING_STANDBYS="SELECT current_setting('synchronous_standby_names') WHERE NOT EXISTS (SELECT FROM pg_stat_replication)"
+
+# Succeeds if a server is the primary, or would accept writes after a promotion. Otherwise, says why not.
+is_promotable() {
+  local answer superuser read_only in_recovery standbys
+  answer=$(sql "$1" "$2" "SELECT current_setting('is_superuser'), current_setting('default_transaction_read_only'),
+    pg_is_in_recovery(), ($MISSING_STANDBYS)") || { echo "$2 at site $1 cannot be queried" >&2 && return 1; }
+  IFS='|' read -r superuser read_only in_recovery standbys <<<"$answer"
+  if [ "$superuser" != on ]; then
+    echo "$PGUSER is not a superuser of $2 at site $1" >&2
+  elif [ "$read_only" = on ]; then
+    echo "$2 at site $1 has default_transaction_read_only, and would refuse writes" >&2
+  elif [ "$in_recovery" = t ] && [ -n "$standbys" ] && [ -z "$SYNCHRONOUS_STANDBYS" ]; then
+    echo "$2 at site $1 has synchronous_standby_names = '$standbys' and no standby, so its commits would hang." \
+      "Clear that setting, or let the promotion clear it: set SYNCHRONOUS_STANDBYS in sites.sh" >&2
+  else
+    return 0
+  fi
+  return 1
+}
+
+# Succeeds if a replica replays a new commit of the other site within LAG_MAX seconds.
+is_close_behind() {
+  local position deadline=$((SECONDS + LAG_MAX))
+  position=$(sql "$(other_site "$1")" "$2" 'SET synchronous_commit = local' "$EMPTY_WRITE" 'SELECT pg_current_wal_lsn()') ||
+    return 1
+  until has_replayed "$1" "$2" "$position"; do
+    [ $SECONDS -lt $deadline ] || return 1
+    sleep 0.2
+  done
+}
+
+# Prints a field of pg_controldata, which works while the server is stopped.
+control_field() { # SITE DATABASE FIELD
+  on "$1" env LC_ALL=C pg_controldata "$(data_dir "$1" "$2")" | sed -n "s/^$3: *//p"
+}
+
+slot_name() { echo "site_$1"; } # SITE of the replica
+
+# Prints the libpq settings with which a site's machine connects to a server.
+connection() { echo "host=$(host "$1") port=$(port "$2") user=$PGUSER dbname=postgres connect_timeout=$PGCONNECT_TIMEOUT"; }
+
+# Starts a server, and waits until it accepts connections.
+start_and_wait() {
+  local deadline=$((SECONDS + 60))
+  start_postgres "$1" "$2"
+  until client pg_isready --quiet --host "$(host "$1")" --port "$(port "$2")"; do
+    if [ $SECONDS -ge $deadline ]; then
+      on "$1" tail -n 5 "$(log_file "$1" "$2")" >&2
+      fail "$2 at site $1 has not started within 60 s"
+    fi
+    sleep 0.1
+  done
+}

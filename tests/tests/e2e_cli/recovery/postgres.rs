@@ -1,0 +1,125 @@
+//! The example's scripts with PostgreSQL's less convenient states, and its dry runs with planted mistakes.
+
+use super::game_day::{GameDay, runbook_command};
+
+/// Shell functions for `GameDay::postgres`. They change `orders` at a site, and `undo` takes that back.
+const PLANT: &str = r#"
+    reload() { pg_ctl reload --silent --pgdata data/$1/orders; sleep 0.5; }
+    edit() { cp -p $1 backup; echo $1 >edited; sed -i "$2" $1; }
+    hba() { edit data/$1/etc/orders/pg_hba.conf "1i $2"; reload $1; }
+    setting() { edit data/$1/orders/postgresql.auto.conf "\$a $2"; reload $1; }
+    sites() { edit sites.sh "\$a $1"; }
+    undo() { mv backup $(cat edited); reload a; reload b; }"#;
+
+/// Mistakes, each with a runbook whose dry run must fail, and the cause that it must name.
+const MISTAKES: [(&str, &str, &str); 16] = [
+    ("edit data/pgpass 's/postgres:/postgres:x/'", "failover", "password authentication failed"),
+    ("edit data/pgpass ''; chmod 644 data/pgpass", "failover", "has group or world access"),
+    ("edit data/shop.password 's/^/x/'", "failover", "password authentication failed"),
+    ("hba a 'host all postgres all reject'", "failover", "pg_hba.conf rejects"),
+    ("hba b 'host all postgres all reject'", "database-failover", "pg_hba.conf rejects"),
+    ("hba b 'host replication all all reject'", "switchover", "cannot replicate from site b"),
+    ("sites PGUSER=shop", "failover", "shop may not read its settings"),
+    ("sites SYNCHRONOUS_STANDBYS=", "failover", "its commits would hang"),
+    ("sites 'data_dir() { echo $PWD/data/b/$2; }'", "failover", "but data_dir in sites.sh says"),
+    ("sites 'config_file() { echo /etc/no.conf; }'", "switchover", "/etc/no.conf cannot be read"),
+    ("sites 'log_file() { echo /no/such.log; }'", "switchover", "/no/such.log cannot be written"),
+    ("sites 'on() { return 255; }'", "database-failover", "its machine cannot be reached"),
+    ("edit data/a/etc/orders/start.conf s/manual/auto/", "failover", "it starts with its machine"),
+    ("setting b 'default_transaction_read_only = on'", "failover", "would refuse writes"),
+    ("setting b 'recovery_min_apply_delay = 1h'", "switchover", "has not caught up"),
+    ("setting b 'primary_slot_name = absent'", "failover", "does not stream from site a"),
+];
+
+#[test]
+#[ignore = "takes two minutes: make recovery"]
+fn the_dry_run_names_each_planted_mistake() {
+    let Some(mut day) = GameDay::start() else { return };
+    day.run("echo LAG_MAX=3 CATCH_UP_TIMEOUT=5 >>sites.sh");
+    for (mistake, runbook, cause) in MISTAKES {
+        day.postgres(&format!("{PLANT}; {mistake}"));
+        day.fails(&format!("{} --dry-run", runbook_command(runbook)), cause);
+        day.postgres(&format!("{PLANT}; undo"));
+    }
+    day.run("until ./check-postgres b replica; do sleep 0.2; done");
+    for runbook in ["failover", "database-failover"] {
+        day.run(&format!("{} --dry-run", runbook_command(runbook)));
+    }
+    day.runbook("switchover");
+}
+
+#[test]
+#[ignore = "takes a minute: make recovery"]
+fn a_promotion_needs_proof_of_the_fence_and_of_a_commit() {
+    let Some(mut day) = GameDay::start() else { return };
+    // A primary that refuses the login is alive, whatever the operator believes.
+    day.postgres(&format!("{PLANT}; hba a 'host all postgres all reject'"));
+    day.fails("./promote-postgres b", "orders at site a responds, but cannot be queried");
+    day.fails("DATABASES_OFF=a ./promote-postgres b", "pg_hba.conf rejects");
+    day.postgres(&format!("{PLANT}; undo"));
+
+    // Without leave to clear the inherited synchronous_standby_names, site b is no successor.
+    day.postgres(&format!("{PLANT}; sites SYNCHRONOUS_STANDBYS="));
+    day.fails("./fence-postgres a", "nothing was stopped");
+    day.run("./check-postgres a primary");
+    day.postgres(&format!("{PLANT}; undo"));
+
+    // An interrupted promotion has left primaries whose commits hang.
+    day.run("./fence-postgres a");
+    day.postgres("for database in $DATABASES; do sql b $database 'SELECT pg_promote()'; done");
+    day.fails("./check-postgres b primary", "has not answered");
+    day.run("./promote-postgres b; ./check-postgres b primary");
+    day.fails("./unfence-postgres a", "orders at site b accepts writes");
+    assert!(!day.has_had_two_primaries());
+
+    // Somebody removes the fence. This also shows that the check of the logs can fail.
+    day.postgres("rm data/a/orders/standby.signal; start_and_wait a orders");
+    day.fails("./rewind-postgres a", "orders at site a accepts writes");
+    assert!(day.has_had_two_primaries());
+}
+
+#[test]
+#[ignore = "takes a minute: make recovery"]
+fn one_rewind_is_enough_after_a_long_outage_or_an_interruption() {
+    let Some(mut day) = GameDay::start() else { return };
+    day.run("./game-day cut orders");
+    day.order("caviar");
+    day.run("./game-day kill a; ./fence-postgres a; ./promote-postgres b");
+    // Site b removes the WAL of `orders` since the failover, and an earlier rewind of `storage` was interrupted.
+    day.postgres(
+        "sql b orders 'ALTER SYSTEM SET wal_keep_size = 0' 'SELECT pg_reload_conf()'
+         for table in x y z; do sql b orders \"CREATE TABLE $table ()\" 'SELECT pg_switch_wal()' CHECKPOINT; done
+         touch data/a/storage.rewinding",
+    );
+    let printed = day.run("./rewind-postgres a; ./check-postgres a replica");
+    assert!(printed.contains("has already been removed"), "{printed}");
+    assert_eq!(day.postgres("sql a orders 'SELECT count(*) FROM z, orders'"), "0\n");
+    assert_eq!(day.run("./kept-postgres a orders 'SELECT item FROM orders'"), "caviar\n");
+    assert!(day.run("./kept-postgres a").contains("/data/a/storage.replaced-"));
+}
+
+#[test]
+#[ignore = "takes a minute: make recovery"]
+fn a_planned_switch_waits_for_a_lagging_replica_and_can_be_abandoned() {
+    let Some(mut day) = GameDay::start() else { return };
+    day.runbook("switchover");
+    day.postgres("sql a storage 'SELECT pg_wal_replay_pause()'");
+    day.fails(&runbook_command("hand-back"), "its replay is paused");
+    // The fence looks again, because a run may be resumed much later.
+    day.fails("./fence-postgres b --lossless", "nothing was stopped");
+    day.run("./game-day order apples; ./check-postgres b primary");
+
+    // The replica falls behind only after the last look.
+    day.run("echo CATCH_UP_TIMEOUT=3 >>sites.sh; ./fence-postgres b");
+    day.fails("./promote-postgres a --lossless", "./unfence-postgres b");
+    day.fails("./unfence-postgres a", "does not respond");
+    day.run("./unfence-postgres b");
+    assert_eq!(day.order("bread"), "127.0.1.2");
+
+    day.run("sed -i '$d' sites.sh");
+    day.postgres("sql a storage 'SELECT pg_wal_replay_resume()'");
+    day.run("until ./check-postgres a replica; do sleep 0.2; done");
+    day.runbook("hand-back");
+    day.expect_items("a", "apples bread");
+    day.expect_handed_back(&[]);
+}
