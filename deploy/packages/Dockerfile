@@ -11,6 +11,8 @@ LABEL org.opencontainers.image.title=Oarlock org.opencontainers.image.version=@V
       org.opencontainers.image.licenses=Apache-2.0
 COPY --from=tarball /@TARBALL@/bin/ /usr/local/bin/
 COPY --from=tarball /@TARBALL@/share/doc/oarlock/ /usr/local/share/doc/oarlock/
+# For webhooks, health checks and Prometheus with public certificates. Debian's images have no CAs.
+COPY ca-certificates.crt /etc/ssl/certs/
 COPY --from=tarball --chown=65532:65532 /empty/ /var/lib/oarlock/
 USER 65532:65532
 # Without --data-dir, the data is below the working directory. The image sets nothing else, because its flags and

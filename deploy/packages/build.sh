@@ -100,6 +100,8 @@ pack_debian() {
   local debian=$work/debian-source/debian
   cp -r $source/debian "$debian"
   fill $source/debian/control >"$debian/control"
+  # debhelper knows where its release of Debian wants units: in /lib, or from Debian 13 on in /usr/lib.
+  cp $source/service/oarlock.service "$debian/oarlock-server.oarlock.service"
   printf 'oarlock (%s) stable; urgency=medium\n\n  * Release %s.\n\n -- %s  %s\n' \
     "$version" "$version" "$maintainer" "$(date -uR -d "@$SOURCE_DATE_EPOCH")" >"$debian/changelog"
   # The flags of a calling make are not meant for debian/rules.
@@ -121,6 +123,8 @@ collect_files
 pack_debian
 pack_tarball
 fill $source/Dockerfile >"$new/Dockerfile"
+# Only the public CAs: the bundle in /etc may also have private ones of this machine.
+awk 1 /usr/share/ca-certificates/mozilla/*.crt >"$new/ca-certificates.crt"
 mkdir "$new/kubernetes"
 for manifest in "$source"/kubernetes/*.yaml; do fill "$manifest" >"$new/kubernetes/${manifest##*/}"; done
 cp -r "$source/kubernetes/zookeeper" "$new/kubernetes/"

@@ -29,6 +29,8 @@ has_its_data() {
 }
 
 install_only() {
+  # Administrators create the group beforehand, to give it the certificates.
+  succeeds on one groupadd --system oarlock
   succeeds on one 'apt install -y ./oarlock*.deb'
   says 'nothing was started'
   power_off one
@@ -125,9 +127,9 @@ removal() {
   has_its_data
   ok "removal stops the member, and keeps settings and data"
 
-  on one 'echo secret >/etc/oarlock/root.password'
+  on one 'echo secret >/etc/oarlock/root.password; echo line >/var/log/oarlock/audit.log'
   succeeds on one apt purge -y oarlock-server oarlock
-  says 'data stays in /var/lib/oarlock'
+  says 'data stays in /var/lib/oarlock' 'audit log stays in /var/log/oarlock'
   equal "the files in /etc/oarlock" "$(ls -A one/root/etc/oarlock)" root.password
   succeeds on one 'apt install -y ./oarlock*.deb && cp /usr/share/oarlock/oarlockd.toml /etc/oarlock/ && oarlock-setup'
   has_its_data

@@ -23,7 +23,9 @@ succeeds cat /proc/$member/status
 says '^Uid:\s65532\s65532' '^CapEff:\s0+$'
 fails in_container oarlock "$user" touch /tmp/file
 says 'Read-only file system'
-ok "the image serves as user 65532, without capabilities, on a read-only file system"
+succeeds in_container oarlock "$user" grep -c 'BEGIN CERTIFICATE' /etc/ssl/certs/ca-certificates.crt
+says '^[0-9]{3}$'
+ok "the image has the public CAs, and serves as user 65532, without capabilities, on a read-only file system"
 
 kill $member
 wait $member

@@ -5,7 +5,8 @@ metadata:
 spec:
   replicas: 3
   serviceName: members
-  # The first pod alone never becomes ready, so all start together. Updates still replace one pod at a time.
+  # The first pod alone never becomes ready, so all start together. Updates still replace one pod at a time, but do not
+  # wait for a lower pod that is down: apply changes only while all pods are ready.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
