@@ -8,6 +8,7 @@ mod journal;
 mod program;
 mod sites;
 mod stage;
+mod webhook;
 
 use cells::{CellResult, Victim, column, table};
 use oarlock_atomic::Answer;

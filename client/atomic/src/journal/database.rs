@@ -120,11 +120,15 @@ impl JournalDatabase {
         self.within(SHORT_TIMEOUT, self.connection().change(sql, parameters)).await
     }
 
-    /// Returns the database's time in milliseconds since 1970, and whether the database is a replica.
-    pub(super) async fn clock_and_role(&self) -> Result<(i64, bool), Failure> {
-        let SqlDialect { now_ms, is_read_only, .. } = self.dialect();
-        let rows = self.select_on_any(&format!("SELECT {now_ms}, {is_read_only}")).await?;
-        Ok(rows.first().map_or((0, false), |row| (row.number(0), row.number(1) == 1)))
+    /// Returns the database's time in milliseconds since 1970.
+    pub(super) async fn clock_ms(&self) -> Result<i64, Failure> {
+        let rows = self.select_on_any(&format!("SELECT {}", self.dialect().now_ms)).await?;
+        Ok(rows.first().map_or(0, |row| row.number(0)))
+    }
+
+    /// Returns why the database counts as a replica; `None` for a primary.
+    pub(super) async fn replica_reason(&self) -> Result<Option<String>, Failure> {
+        self.within(SHORT_TIMEOUT, self.connection().replica_reason()).await
     }
 
     /// Returns the rows of the outbox that meet a condition, in the order of their numbers.

@@ -173,8 +173,7 @@ impl MessageJournal {
     }
 
     async fn mark(&self, name: &str, database: &JournalDatabase, drops_gaps: bool) -> Result<(), Error> {
-        let (_, is_replica) = database.clock_and_role().await?;
-        if is_replica {
+        if database.replica_reason().await?.is_some() {
             return Ok(());
         }
         // The cluster is read before the database and written after it. So it never has a mark that the database did

@@ -54,7 +54,8 @@ impl MessageJournal {
             return Ok(Some((JournalDatabaseState::NoMarks, reason.to_owned())));
         };
         let mut gaps = database.gaps().await?;
-        let (clock_ms, is_replica) = database.clock_and_role().await?;
+        let replica_reason = database.replica_reason().await?;
+        let clock_ms = database.clock_ms().await?;
         let now = now_ms();
         let oldest = now - millis(self.settings.keep);
         if gaps.last().is_none_or(|last| last.from_ms < mark.time_ms) {
@@ -89,8 +90,8 @@ impl MessageJournal {
                 JournalDatabaseState::TooOld,
                 format!("it stopped {age} s ago, and messages are kept for only {keep} s"),
             )
-        } else if is_replica {
-            (JournalDatabaseState::ReadOnly, "it is a read-only replica. Promote it first".to_owned())
+        } else if let Some(reason) = replica_reason {
+            (JournalDatabaseState::ReadOnly, reason)
         } else {
             return Ok(None);
         };

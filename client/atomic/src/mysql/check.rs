@@ -1,7 +1,7 @@
 //! Checks a MariaDB or MySQL database for problems that would do harm later.
 
-use super::MySql;
 use super::connections::{MySqlLease, reset};
+use super::{MySql, MySqlRole};
 use crate::resource::{Failure, Problem};
 use crate::sql::RECEIPTS;
 use mysql_async::Error;
@@ -44,9 +44,9 @@ pub(super) async fn check(database: &MySql) -> Result<Vec<Problem>, Failure> {
     }
     let variables = variables(&mut control).await.map_err(failure)?;
     let mut problems = settings(&variables, is_mariadb(&variables), control.server_version());
-    if database.check_primary(&mut control).await.is_err() {
-        let remedy = "Give the address of the primary, or set read_only = OFF when maintenance is over";
-        problems.push(problem("This server is read-only: a replica, or closed for maintenance", remedy));
+    let role = MySqlRole::read(&mut control, database.declared_role()).await.map_err(failure)?;
+    problems.extend(role.problem(&mut control).await.map_err(failure)?);
+    if role.replica_reason().is_some() {
         return Ok(problems);
     }
     problems.extend(clock(&mut control).await.map_err(failure)?);

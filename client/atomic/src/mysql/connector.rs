@@ -1,7 +1,9 @@
 //! Opens connections to a database of MariaDB or MySQL, and remembers type and version of the server.
 
+use super::CONTROL_SETTINGS;
 use super::connections::is_away;
 use super::options::MySqlOptions;
+use super::role::DeclaredRole;
 use super::tls::{MySqlTls, MySqlTlsMode, refusal};
 use crate::error::Error;
 use crate::local::mysql_server_name;
@@ -24,6 +26,7 @@ pub(super) struct MySqlConnector {
     opts: Opts,
     tls: MySqlTls,
     database: String,
+    declared_role: DeclaredRole,
     /// Host, port and database.
     place: String,
     /// Name of the server according to its address. Many users write `mysql://` for MariaDB, too, so the server's own
@@ -38,7 +41,7 @@ pub(super) struct MySqlConnector {
 impl MySqlConnector {
     /// Creates a connector for the database at this address. Does not connect yet.
     pub(super) fn new(address: &str) -> Result<Self, Error> {
-        let MySqlOptions { opts, tls, database } = MySqlOptions::read(address)?;
+        let MySqlOptions { opts, tls, database, declared_role } = MySqlOptions::read(address)?;
         let host = match opts.socket() {
             Some(path) => path.to_owned(),
             None => format!("{}:{}", opts.ip_or_hostname(), opts.tcp_port()),
@@ -49,6 +52,7 @@ impl MySqlConnector {
             opts,
             tls,
             database,
+            declared_role,
             seen: Mutex::default(),
             is_without_tls: AtomicBool::new(false),
         })
@@ -56,6 +60,10 @@ impl MySqlConnector {
 
     pub(super) fn database(&self) -> &str {
         &self.database
+    }
+
+    pub(super) fn declared_role(&self) -> DeclaredRole {
+        self.declared_role
     }
 
     /// Returns type and address of the database, without user and password.
@@ -125,7 +133,7 @@ impl MySqlConnector {
                 self.tls.secure(&self.opts)
             }
         };
-        let opts = OptsBuilder::from_opts(opts).pool_opts(PoolOpts::default().with_constraints(few));
+        let opts = with_control_settings(opts).pool_opts(PoolOpts::default().with_constraints(few));
         mysql_async::Pool::new(opts)
     }
 
@@ -143,6 +151,13 @@ impl MySqlConnector {
     fn seen(&self) -> Option<(&'static str, ServerVersion)> {
         *self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Adds the settings of Oarlock's own connections. The driver applies them again after each reset of a connection.
+pub(crate) fn with_control_settings(opts: Opts) -> OptsBuilder {
+    let mut statements = opts.setup().to_vec();
+    statements.push(CONTROL_SETTINGS.to_owned());
+    OptsBuilder::from_opts(opts).setup(statements)
 }
 
 #[cfg(test)]

@@ -25,16 +25,19 @@
 //! MySQL detaches a branch from its connection when it is prepared, so any connection can finish it at once.
 //!
 //! Files in reading order: `work` (a branch until its vote), `finish` (the decision and the evidence), `check`,
-//! `connections`, `connector`, `options` (parses addresses), `tls`.
+//! `connections`, `connector`, `options` (parses addresses), `role` (recognizes replicas), `tls`.
 
 mod check;
 mod connections;
 mod connector;
 mod finish;
 mod options;
+mod role;
 mod tls;
 mod work;
 
+pub(crate) use connector::with_control_settings;
+pub(crate) use role::{DeclaredRole, MySqlRole};
 pub use work::{Connection, Work};
 
 use crate::error::Error;
@@ -49,8 +52,8 @@ use bytes::Bytes;
 use connections::{MySqlDriver, MySqlLease, MySqlPool, PreparedConnections};
 use connector::MySqlConnector;
 use mysql_async::prelude::Queryable;
-use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// Maximum number of connections for deciding, listing and receipts. The work in branches has its own pool.
 const CONTROL_CONNECTIONS_MAX: usize = 16;
@@ -60,6 +63,8 @@ const CONTROL_CONNECTIONS_MAX: usize = 16;
 const CONTROL_SETTINGS: &str = "SET SESSION autocommit = 1, time_zone = '+00:00'";
 /// Query whether the server is read-only. Newer versions return `OFF`, others 0.
 const IS_READ_ONLY: &str = "SELECT concat(@@global.read_only) NOT IN ('0', 'OFF')";
+/// Interval between two looks at the replication status, which costs more than a look at `read_only`.
+const ROLE_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Error codes for a missing privilege on a table or a database.
 const NOT_GRANTED: [u16; 2] = [1142, 1044];
 /// Maximum number of receipts that one statement looks for or removes.
@@ -78,6 +83,8 @@ pub struct MySql {
     prepared: Arc<PreparedConnections>,
     /// Connections for decisions, lists and receipts. Applications never get them.
     control: Arc<MySqlPool>,
+    /// Last time at which the replication status showed no replica.
+    role_checked: Arc<Mutex<Option<Instant>>>,
     silence: Duration,
 }
 
@@ -99,6 +106,7 @@ impl MySql {
             prepared: Arc::default(),
             control: pool(CONTROL_SETTINGS, CONTROL_CONNECTIONS_MAX),
             connector,
+            role_checked: Arc::default(),
             silence: Duration::from_secs(5),
         })
     }
@@ -118,6 +126,10 @@ impl MySql {
         self.connector.driver_pool()
     }
 
+    pub(crate) fn declared_role(&self) -> DeclaredRole {
+        self.connector.declared_role()
+    }
+
     fn failure(&self, error: &mysql_async::Error) -> Failure {
         self.connector.failure(error)
     }
@@ -133,10 +145,25 @@ impl MySql {
 
     /// Takes a connection, and checks that it leads to the primary.
     async fn control(&self) -> Result<MySqlLease, Failure> {
-        let (control, said) = self.control.lease_for(IS_READ_ONLY).await?;
+        let (mut control, said) = self.control.lease_for(IS_READ_ONLY).await?;
         self.check_version()?;
         self.judge_primary(said)?;
+        self.check_replication(&mut control).await?;
         Ok(control)
+    }
+
+    /// Refuses a replica that accepts writes.
+    async fn check_replication(&self, control: &mut MySqlLease) -> Result<(), Failure> {
+        let checked = || self.role_checked.lock().unwrap_or_else(PoisonError::into_inner);
+        if checked().is_some_and(|at| at.elapsed() < ROLE_CHECK_EVERY) {
+            return Ok(());
+        }
+        let role = MySqlRole::read(control, self.declared_role()).await;
+        if let Some(reason) = role.map_err(|error| self.failure(&error))?.replica_reason() {
+            return Err(self.refused(reason));
+        }
+        *checked() = Some(Instant::now());
+        Ok(())
     }
 
     /// Refuses a replica, which may lack recent receipts and branches. A primary can become a replica without a

@@ -2,9 +2,10 @@
 //!
 //! ```text
 //! mysql://shop@db2/shop?ssl-mode=VERIFY_IDENTITY&ssl-ca=/etc/ssl/db2.crt
-//! mariadb://shop@db2/shop?ssl=true
+//! mariadb://shop@db2/shop?ssl=true&primary=true
 //! ```
 
+use super::role::DeclaredRole;
 use super::tls::{MySqlTls, MySqlTlsMode};
 use crate::address::Address;
 use crate::connect::invalid;
@@ -20,6 +21,7 @@ pub(super) struct MySqlOptions {
     pub(super) opts: Opts,
     pub(super) tls: MySqlTls,
     pub(super) database: String,
+    pub(super) declared_role: DeclaredRole,
 }
 
 /// TLS options as written in the address.
@@ -46,9 +48,16 @@ impl MySqlOptions {
         check_encoding(&url)?;
         let (place, query) = url.split_once('?').unwrap_or((&url, ""));
         let (mut written, mut others) = (WrittenTls::default(), Vec::new());
+        let mut declared_role = DeclaredRole::Unknown;
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            if !written.parse_tls_option(name, &percent_decode_str(value).decode_utf8_lossy())? {
+            if name == "primary" {
+                declared_role = match value {
+                    "true" => DeclaredRole::Primary,
+                    "false" => DeclaredRole::Unknown,
+                    _ => return Err(invalid(format!("primary={value} is neither true nor false"))),
+                };
+            } else if !written.parse_tls_option(name, &percent_decode_str(value).decode_utf8_lossy())? {
                 others.push(pair);
             }
         }
@@ -62,7 +71,7 @@ impl MySqlOptions {
         let password = password.or_else(|| opts.pass().map(str::to_owned));
         // Otherwise the driver would look for a Unix socket instead of using the address.
         let opts = OptsBuilder::from_opts(opts).pass(password).prefer_socket(false);
-        Ok(Self { opts: opts.into(), tls: written.into_tls_settings()?, database })
+        Ok(Self { opts: opts.into(), tls: written.into_tls_settings()?, database, declared_role })
     }
 }
 

@@ -3,6 +3,7 @@
 use crate::message::Message;
 use crate::resource::Failure;
 use async_trait::async_trait;
+use std::time::Duration;
 
 /// Broker that accepts messages and confirms that it has stored them.
 #[async_trait]
@@ -13,9 +14,15 @@ pub trait Broker: Send + Sync {
     async fn publish(&self, messages: &[&Message]) -> Vec<Result<(), Failure>>;
 
     /// Sends messages, and can postpone single ones. Otherwise like [`publish`](Self::publish), which it calls by
-    /// default. The relay calls only this method.
+    /// default.
     async fn offer(&self, messages: &[&Message]) -> Vec<Publication> {
         self.publish(messages).await.into_iter().map(Publication::from).collect()
+    }
+
+    /// Sends messages like [`offer`](Self::offer), which it calls by default. Also returns for each message how long the
+    /// relay should wait at least before it tries again. The relay calls only this method.
+    async fn offer_with_pauses(&self, messages: &[&Message]) -> Vec<(Publication, Duration)> {
+        self.offer(messages).await.into_iter().map(|publication| (publication, Duration::ZERO)).collect()
     }
 }
 

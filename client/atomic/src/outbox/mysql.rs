@@ -1,13 +1,13 @@
 //! Outbox in a MariaDB or MySQL database.
 
 use super::kept::{self, KEPT_END};
-use super::portable_sql::{PortableSql, SqlDialect, SqlParameter, SqlRow, number_list};
+use super::portable_sql::{PortableSql, SqlDialect, SqlParameter, SqlRow, number_list, refuse_replica};
 use super::table::{
     EntryFilter, IS_NEW, IS_TRIED, OutboxEntry, RIGHTS, Refusal, Row, Setback, Table, limit, message,
     no_right, no_table, page_query, without_keys,
 };
 use crate::local::{mysql_failure, mysql_server_name};
-use crate::mysql::MySql;
+use crate::mysql::{DeclaredRole, MySql, MySqlRole, with_control_settings};
 use crate::resource::{Failure, Problem, Resource};
 use async_trait::async_trait;
 use mysql_async::prelude::Queryable;
@@ -49,37 +49,49 @@ const REASON_CHARS_MAX: usize = 4096;
 #[derive(Clone)]
 pub struct MySqlOutbox {
     pool: Arc<Mutex<Option<Pool>>>,
-    /// Database from which pools are created, unless the caller has given a pool.
-    database: Option<MySql>,
+    origin: PoolOrigin,
     /// Name of the server, known after the first connection.
     server: Arc<OnceLock<&'static str>>,
+}
+
+/// Source of the options with which an outbox connects.
+#[derive(Clone)]
+enum PoolOrigin {
+    Database(MySql),
+    /// Pool of the program. The outbox needs other session settings, so it does not work with these connections.
+    Program(Pool),
 }
 
 type Columns = (i64, String, String, Option<String>, String, Vec<u8>, u32);
 type EntryColumns = (i64, String, String, Option<String>, Option<u64>, u32, Option<String>, bool);
 
 impl MySqlOutbox {
-    /// Creates an outbox for this pool's database.
+    /// Creates an outbox for this pool's database. It opens its own connections with the pool's options, and takes the
+    /// server for a primary unless it is read-only.
     pub fn new(pool: Pool) -> Self {
-        Self { pool: Arc::new(Mutex::new(Some(pool))), database: None, server: Arc::default() }
+        Self { pool: Arc::default(), origin: PoolOrigin::Program(pool), server: Arc::default() }
     }
 
     /// Creates an outbox for this database. Uses TLS if the database's address demands it.
     pub fn in_database(database: MySql) -> Self {
-        Self { pool: Arc::default(), database: Some(database), server: Arc::default() }
+        Self { pool: Arc::default(), origin: PoolOrigin::Database(database), server: Arc::default() }
     }
 
     async fn connection(&self) -> Result<Conn, Failure> {
         let mut pool = self.pool.lock().await;
-        let open = match (&*pool, &self.database) {
+        let open = match (&*pool, &self.origin) {
             (Some(open), _) => open.clone(),
-            (None, Some(database)) => pool.insert(database.driver_pool()).clone(),
-            (None, None) => unreachable!("a pool that was given stays"),
+            (None, PoolOrigin::Database(database)) => pool.insert(database.driver_pool()).clone(),
+            (None, PoolOrigin::Program(given)) => {
+                // A pool shows its options only through a connection.
+                let opts = given.get_conn().await.map_err(|error| self.failure(&error))?.opts().clone();
+                pool.insert(Pool::new(with_control_settings(opts))).clone()
+            }
         };
         let connection = open.get_conn().await;
         if let Ok(connection) = &connection {
             self.server.get_or_init(|| mysql_server_name(connection));
-        } else if self.database.is_some() {
+        } else {
             // The server may have been reconfigured to use TLS, or not to use it.
             *pool = None;
         }
@@ -88,12 +100,20 @@ impl MySqlOutbox {
 
     /// Converts an error into a failure that names the server.
     fn failure(&self, error: &Error) -> Failure {
-        let server = match (self.server.get(), &self.database) {
+        let server = match (self.server.get(), &self.origin) {
             (Some(server), _) => (*server).to_owned(),
-            (None, Some(database)) => database.describe(),
-            (None, None) => "MySQL or MariaDB".to_owned(),
+            (None, PoolOrigin::Database(database)) => database.describe(),
+            (None, PoolOrigin::Program(_)) => "MySQL or MariaDB".to_owned(),
         };
         mysql_failure(&server, error)
+    }
+
+    async fn role(&self, connection: &mut Conn) -> Result<MySqlRole, Failure> {
+        let declared = match &self.origin {
+            PoolOrigin::Database(database) => database.declared_role(),
+            PoolOrigin::Program(_) => DeclaredRole::Primary,
+        };
+        MySqlRole::read(connection, declared).await.map_err(|error| self.failure(&error))
     }
 
     /// Executes a statement and returns the number of changed rows.
@@ -247,12 +267,22 @@ impl Table for MySqlOutbox {
     async fn discard(&self, number: i64) -> Result<bool, Failure> {
         Ok(self.execute(DISCARD, (number,)).await? == 1)
     }
+
+    async fn check_primary(&self) -> Result<(), Failure> {
+        refuse_replica(self).await
+    }
+
     async fn check(&self) -> Result<Vec<Problem>, Failure> {
         if !self.exists().await? {
             return Ok(vec![no_table()]);
         }
         let mut connection = self.connection().await?;
-        let mut problems = Vec::new();
+        let role = self.role(&mut connection).await?;
+        let problem = role.problem(&mut connection).await.map_err(|error| self.failure(&error))?;
+        let mut problems = Vec::from_iter(problem);
+        if role.replica_reason().is_some() {
+            return Ok(problems);
+        }
         for (right, statement) in RIGHTS {
             match connection.query_drop(statement).await.map_err(|error| self.failure(&error)) {
                 Err(Failure::Refused { reason, .. }) => problems.push(no_right(right, &reason)),
@@ -270,10 +300,12 @@ impl PortableSql for MySqlOutbox {
             now: "now(6)",
             now_ms: "CAST(UNIX_TIMESTAMP(now(6)) * 1000 AS SIGNED)",
             at_ms: "CAST(UNIX_TIMESTAMP(at) * 1000 AS SIGNED)",
-            // MariaDB 12 has words for this setting, and other servers have numbers.
-            is_read_only: "CAST(@@global.read_only AS char) NOT IN ('0', 'OFF')",
             insert_if_absent: ("INSERT IGNORE", ""),
         }
+    }
+
+    async fn replica_reason(&self) -> Result<Option<String>, Failure> {
+        Ok(self.role(&mut self.connection().await?).await?.replica_reason())
     }
 
     async fn change(&self, sql: &str, parameters: &[SqlParameter]) -> Result<u64, Failure> {

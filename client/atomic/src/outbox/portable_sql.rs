@@ -33,8 +33,6 @@ pub(crate) struct SqlDialect {
     pub(crate) now_ms: &'static str,
     /// Column `at` in milliseconds since 1970.
     pub(crate) at_ms: &'static str,
-    /// Expression that is 1 on a replica, and 0 on a primary.
-    pub(crate) is_read_only: &'static str,
     /// Beginning and end of an `INSERT` that does nothing if the key exists.
     pub(crate) insert_if_absent: (&'static str, &'static str),
 }
@@ -43,6 +41,9 @@ pub(crate) struct SqlDialect {
 #[async_trait]
 pub(crate) trait PortableSql: Table {
     fn dialect(&self) -> &'static SqlDialect;
+
+    /// Returns why the database counts as a replica; `None` for a primary.
+    async fn replica_reason(&self) -> Result<Option<String>, Failure>;
 
     /// Executes a statement, and returns the number of changed rows.
     async fn change(&self, sql: &str, parameters: &[SqlParameter]) -> Result<u64, Failure>;
@@ -53,6 +54,15 @@ pub(crate) trait PortableSql: Table {
     /// Executes a query like [`select`](Self::select), on a replica if the address leads to no primary.
     async fn select_on_any(&self, sql: &str) -> Result<Vec<SqlRow>, Failure> {
         self.select(sql, &[]).await
+    }
+}
+
+/// Fails if the database is a replica.
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+pub(super) async fn refuse_replica(table: &dyn PortableSql) -> Result<(), Failure> {
+    match table.replica_reason().await? {
+        Some(reason) => Err(Failure::Refused { resource: "the database".to_owned(), reason }),
+        None => Ok(()),
     }
 }
 

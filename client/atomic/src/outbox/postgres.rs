@@ -1,7 +1,7 @@
 //! Outbox in a PostgreSQL database.
 
 use super::kept::{self, KEPT_END};
-use super::portable_sql::{PortableSql, SqlDialect, SqlParameter, SqlRow};
+use super::portable_sql::{PortableSql, SqlDialect, SqlParameter, SqlRow, refuse_replica};
 use super::table::{
     EntryFilter, IS_NEW, IS_TRIED, OutboxEntry, PAGE_BYTES, RIGHTS, Refusal, Row, Setback, Table, limit,
     message, no_right, no_table,
@@ -52,6 +52,15 @@ const RENEWED: &str = "CREATE OR REPLACE FUNCTION oarlock_outbox_wake() RETURNS 
     $$ BEGIN RETURN NULL; END $$";
 const COLUMNS: &str = "number, id, topic, ordering_key, headers, body, attempts";
 const KEYS: &str = "(ordering_key IS NULL OR ordering_key <> ALL ($2))";
+const IS_IN_RECOVERY: &str = "pg_is_in_recovery()::int::bigint";
+// Finds an enabled subscription that fills Oarlock's tables. A database that also publishes them may be one of two
+// primaries. Before PostgreSQL 14, only the view `pg_stat_subscription` shows every user the ids.
+const SUBSCRIPTION: &str = "SELECT min(s.subname::text) FROM pg_subscription_rel r \
+    JOIN pg_stat_subscription named ON named.subid = r.srsubid \
+    JOIN pg_subscription s ON s.subname = named.subname \
+    JOIN pg_database d ON d.oid = s.subdbid AND d.datname = current_database() \
+    WHERE s.subenabled AND r.srrelid IN (to_regclass('oarlock_outbox'), to_regclass('oarlock_receipts')) \
+    AND NOT EXISTS (SELECT FROM pg_publication_tables WHERE tablename IN ('oarlock_outbox', 'oarlock_receipts'))";
 const REMOVE: &str = "DELETE FROM oarlock_outbox WHERE number = ANY ($1)";
 const REFUSE: &str =
     "UPDATE oarlock_outbox SET attempts = attempts + 1, reason = $2, aside = $3 WHERE number = $1";
@@ -311,9 +320,22 @@ impl Table for PostgresOutbox {
         Ok(self.execute(DISCARD, &[(&number, Type::INT8)]).await? == 1)
     }
 
+    async fn check_primary(&self) -> Result<(), Failure> {
+        // An address with several hosts must lead to its primary.
+        self.client().await?;
+        refuse_replica(self).await
+    }
+
     async fn check(&self) -> Result<Vec<Problem>, Failure> {
         if !self.exists().await? {
             return Ok(vec![no_table()]);
+        }
+        if let Some(reason) = self.replica_reason().await? {
+            let remedy = "Give the address of the primary".to_owned();
+            return Ok(vec![Problem {
+                what: format!("No relay sends from this database, because {reason}"),
+                remedy,
+            }]);
         }
         let mut problems = Vec::new();
         for (right, statement) in RIGHTS {
@@ -341,9 +363,25 @@ impl PortableSql for PostgresOutbox {
             now: "now()",
             now_ms: "(extract(epoch FROM now()) * 1000)::bigint",
             at_ms: "(extract(epoch FROM at) * 1000)::bigint",
-            is_read_only: "pg_is_in_recovery()::int::bigint",
             insert_if_absent: ("INSERT", "ON CONFLICT DO NOTHING"),
         }
+    }
+
+    async fn replica_reason(&self) -> Result<Option<String>, Failure> {
+        let rows = match self.select_on_any(&format!("SELECT {IS_IN_RECOVERY}, ({SUBSCRIPTION})")).await {
+            // Some installations hide these catalogs.
+            Err(Failure::Refused { .. }) => {
+                self.select_on_any(&format!("SELECT {IS_IN_RECOVERY}, ''")).await?
+            }
+            rows => rows?,
+        };
+        Ok(match rows.first().map(|row| (row.number(0), row.text(1))) {
+            None | Some((0, "")) => None,
+            Some((0, name)) => {
+                Some(format!("it is a logical replica. To promote it, disable the subscription {name}"))
+            }
+            Some(_) => Some("it is a read-only replica. Promote it first".to_owned()),
+        })
     }
 
     async fn change(&self, sql: &str, parameters: &[SqlParameter]) -> Result<u64, Failure> {

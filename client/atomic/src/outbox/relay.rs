@@ -26,6 +26,8 @@ const IDLE: Duration = Duration::from_secs(60);
 const LEARN: Duration = Duration::from_secs(30);
 /// Interval between deletions of old kept rows.
 const DROP_EVERY: Duration = Duration::from_secs(10);
+/// Interval between checks that the database is not a replica.
+const ROLE_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Maximum length of a stored reason, in characters.
 const REASON_CHARS_MAX: usize = 4096;
 
@@ -49,6 +51,18 @@ struct RelayTerm {
     learnt: Option<Instant>,
     /// Last time at which no old kept row was left.
     dropped: Option<Instant>,
+    /// Last time at which the database was found to be a primary.
+    role_checked: Option<Instant>,
+}
+
+/// Row that the broker has not accepted.
+struct UnsentRow {
+    row: Row,
+    reason: String,
+    /// True if the message was refused. If not, it was only postponed.
+    is_counted: bool,
+    /// Minimum pause that the broker asks for.
+    pause: Duration,
 }
 
 impl Relay {
@@ -105,7 +119,7 @@ impl Relay {
 
 impl RelayTerm {
     fn new(relay: Relay) -> Self {
-        Self { relay, held: RetryQueue::default(), learnt: None, dropped: None }
+        Self { relay, held: RetryQueue::default(), learnt: None, dropped: None, role_checked: None }
     }
 
     async fn run(mut self, term: Term) -> Result<(), Failure> {
@@ -142,6 +156,10 @@ impl RelayTerm {
     /// Sends new messages, and then at most `pages_again_max` pages of those that are due again. New messages are sent
     /// first, because a thousand messages that no queue takes would otherwise delay them in each pass.
     async fn pass(&mut self, pages_again_max: usize) -> Result<u64, Failure> {
+        if self.role_checked.is_none_or(|checked| checked.elapsed() > ROLE_CHECK_EVERY) {
+            self.relay.table.check_primary().await?;
+            self.role_checked = Some(Instant::now());
+        }
         self.held.begin_pass();
         self.drop_kept().await?;
         self.learn().await?;
@@ -229,7 +247,7 @@ impl RelayTerm {
             let (now, later) = round(rows);
             rows = later;
             let publications = self.publish(&now).await;
-            for (row, publication) in now.into_iter().zip(publications) {
+            for (row, (publication, pause)) in now.into_iter().zip(publications) {
                 if publication == Publication::Confirmed {
                     sent.push(row.number);
                     continue;
@@ -238,9 +256,11 @@ impl RelayTerm {
                 rows.retain(|later| later.message.key.is_none() || later.message.key != row.message.key);
                 match publication {
                     Publication::Confirmed => {}
-                    Publication::Postponed { reason } => setbacks.push((row, reason, false)),
+                    Publication::Postponed { reason } => {
+                        setbacks.push(UnsentRow { row, reason, is_counted: false, pause });
+                    }
                     Publication::Failed(Failure::Refused { reason, .. }) => {
-                        setbacks.push((row, reason, true))
+                        setbacks.push(UnsentRow { row, reason, is_counted: true, pause });
                     }
                     Publication::Failed(failure) => away = Some(failure),
                 }
@@ -259,23 +279,23 @@ impl RelayTerm {
         away.map_or(Ok(sent.len() as u64), Err)
     }
 
-    async fn publish(&self, rows: &[Row]) -> Vec<Publication> {
+    async fn publish(&self, rows: &[Row]) -> Vec<(Publication, Duration)> {
         let good: Vec<&Message> =
             rows.iter().filter(|row| row.flaw.is_none()).map(|row| &row.message).collect();
-        let mut publications = self.relay.broker.offer(&good).await.into_iter();
+        let mut publications = self.relay.broker.offer_with_pauses(&good).await.into_iter();
         let publication = |row: &Row| match &row.flaw {
-            Some(flaw) => Publication::Failed(Failure::Refused {
-                resource: "the outbox".to_owned(),
-                reason: flaw.clone(),
-            }),
+            Some(flaw) => {
+                let failure = Failure::Refused { resource: "the outbox".to_owned(), reason: flaw.clone() };
+                (Publication::Failed(failure), Duration::ZERO)
+            }
             None => publications.next().expect("a broker says what became of each message"),
         };
         rows.iter().map(publication).collect()
     }
 
-    /// Records rows that the broker has not accepted, with the reason and whether that counts as a refusal.
-    async fn note(&mut self, rows: Vec<(Row, String, bool)>) -> Result<(), Failure> {
-        let setback = |(row, reason, is_counted): &(Row, String, bool)| Setback {
+    /// Records rows that the broker has not accepted.
+    async fn note(&mut self, rows: Vec<UnsentRow>) -> Result<(), Failure> {
+        let setback = |UnsentRow { row, reason, is_counted, .. }: &UnsentRow| Setback {
             number: row.number,
             reason: readable(reason),
             is_counted: *is_counted,
@@ -284,12 +304,13 @@ impl RelayTerm {
         let setbacks: Vec<Setback> = rows.iter().map(setback).collect();
         self.relay.table.note(&setbacks).await?;
         let now = Instant::now();
-        for ((row, ..), Setback { number, reason, is_counted, is_aside }) in rows.into_iter().zip(setbacks) {
+        for (UnsentRow { row, pause, .. }, setback) in rows.into_iter().zip(setbacks) {
+            let Setback { number, reason, is_counted, is_aside } = setback;
             let is_news = if is_aside {
                 self.held.set_aside(&row);
                 true
             } else {
-                self.held.add_failed(&row, &reason, now)
+                self.held.add_failed(&row, &reason, now, pause)
             };
             if is_counted || is_news {
                 let attempts = row.attempts + u32::from(is_counted);

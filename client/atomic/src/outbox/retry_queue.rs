@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 /// First and longest pause after a refusal.
 const PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// Longest pause that a broker can ask for. A wrong header must not hold a message for days.
+const ASKED_PAUSE_MAX: Duration = Duration::from_secs(300);
 /// Maximum number of blocked keys that a query excludes, because drivers accept only some ten thousand parameters.
 /// [`RetryQueue::is_blocked`] filters the rest.
 const KEYS_MAX: usize = 1000;
@@ -50,11 +52,13 @@ impl RetryQueue {
         }
     }
 
-    /// Adds a row that the broker has not accepted. Returns whether the reason differs from the last one.
-    pub(super) fn add_failed(&mut self, row: &Row, reason: &str, now: Instant) -> bool {
+    /// Adds a row that the broker has not accepted, and for which it asks for at least this pause. Returns whether the
+    /// reason differs from the last one.
+    pub(super) fn add_failed(&mut self, row: &Row, reason: &str, now: Instant, asked: Duration) -> bool {
         let before = self.release(row.number);
         let setbacks = before.as_ref().map_or(row.attempts, |before| before.setbacks).saturating_add(1);
         let pause = PAUSE.saturating_mul(2_u32.saturating_pow(setbacks - 1)).min(PAUSE_MAX);
+        let pause = pause.max(asked.min(ASKED_PAUSE_MAX));
         let mut hasher = DefaultHasher::new();
         reason.hash(&mut hasher);
         let reason = hasher.finish();
@@ -151,7 +155,7 @@ mod tests {
     #[test]
     fn what_was_not_taken_waits_longer_each_time_with_its_key() {
         let (mut held, now) = (RetryQueue::default(), Instant::now());
-        assert!(held.add_failed(&row(1, Some("a")), "full", now));
+        assert!(held.add_failed(&row(1, Some("a")), "full", now, Duration::ZERO));
         assert!(
             held.is_blocked(&row(1, Some("a")))
                 && held.is_blocked(&row(9, Some("a")))
@@ -159,11 +163,11 @@ mod tests {
         );
         assert_eq!((held.keys(), held.next_due(now)), (vec!["a".to_owned()], Some(now + PAUSE)));
         assert_eq!((held.due(now, 9), held.due(now + PAUSE, 9)), (vec![], vec![1]));
-        assert!(!held.add_failed(&row(1, Some("a")), "full", now), "this is no news");
-        assert!(held.add_failed(&row(1, Some("a")), "down", now));
+        assert!(!held.add_failed(&row(1, Some("a")), "full", now, Duration::ZERO), "this is no news");
+        assert!(held.add_failed(&row(1, Some("a")), "down", now, Duration::ZERO));
         assert_eq!(held.next_due(now), Some(now + 4 * PAUSE));
         for _ in 0..40 {
-            held.add_failed(&row(1, Some("a")), "down", now);
+            held.add_failed(&row(1, Some("a")), "down", now, Duration::ZERO);
         }
         assert_eq!(held.next_due(now), Some(now + PAUSE_MAX));
         held.set_aside(&row(1, Some("a")));
@@ -176,6 +180,18 @@ mod tests {
     }
 
     #[test]
+    fn a_pause_that_the_broker_asks_for_has_a_limit() {
+        let now = Instant::now();
+        for (asked, pause) in
+            [(Duration::ZERO, PAUSE), (90 * PAUSE, 90 * PAUSE), (Duration::MAX, ASKED_PAUSE_MAX)]
+        {
+            let mut held = RetryQueue::default();
+            held.add_failed(&row(1, None), "full", now, asked);
+            assert_eq!(held.next_due(now), Some(now + pause));
+        }
+    }
+
+    #[test]
     fn what_others_have_tried_is_due_at_once_and_goes_on_from_there() {
         let (mut held, now) = (RetryQueue::default(), Instant::now());
         for number in (1..=2000).rev() {
@@ -183,7 +199,7 @@ mod tests {
         }
         assert_eq!((held.keys().len(), held.due(now, 3).len()), (KEYS_MAX, 3));
         assert!(held.is_blocked(&row(9999, Some("1999"))), "also those that the database is not told of");
-        held.add_failed(&row(5, Some("5")), "", now);
+        held.add_failed(&row(5, Some("5")), "", now, Duration::ZERO);
         held.learn(5, Some("5".to_owned()), 0, now);
         assert_eq!(held.due(now, usize::MAX).len(), 1999, "it waits for its pause");
         assert_eq!(held.due(now + 4 * PAUSE, usize::MAX).len(), 2000);

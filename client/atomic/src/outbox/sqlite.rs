@@ -258,9 +258,12 @@ impl PortableSql for SqliteOutbox {
             now: "strftime('%Y-%m-%dT%H:%M:%fZ')",
             now_ms: "CAST(unixepoch('now', 'subsec') * 1000 AS integer)",
             at_ms: "CAST(unixepoch(at, 'subsec') * 1000 AS integer)",
-            is_read_only: "0",
             insert_if_absent: ("INSERT", "ON CONFLICT DO NOTHING"),
         }
+    }
+
+    async fn replica_reason(&self) -> Result<Option<String>, Failure> {
+        Ok(None)
     }
 
     async fn change(&self, sql: &str, parameters: &[SqlParameter]) -> Result<u64, Failure> {

@@ -208,6 +208,12 @@ pub trait Table: Send + Sync {
     /// Deletes a message that was set aside. Returns whether there was one with this number.
     async fn discard(&self, number: i64) -> Result<bool, Failure>;
 
+    /// Fails if the database is a replica. A relay must not send from there, because the primary's relay sends the same
+    /// rows. By default, succeeds.
+    async fn check_primary(&self) -> Result<(), Failure> {
+        Ok(())
+    }
+
     /// Checks for problems that would do harm later, for example missing privileges.
     async fn check(&self) -> Result<Vec<Problem>, Failure> {
         Ok(Vec::new())

@@ -11,7 +11,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures::StreamExt;
-use http::header::{AUTHORIZATION, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue, USER_AGENT};
+use http::header::{
+    AUTHORIZATION, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER, USER_AGENT,
+};
 use http::{Request, StatusCode, Uri};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::client::legacy::Client;
@@ -20,7 +22,7 @@ use oarlock_tls::Tls;
 use oarlock_tls::http::{Connector, refused_certificate};
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tokio::time::timeout;
 
 /// Timeout for opening a connection.
@@ -88,7 +90,8 @@ const RENAMED_HEADER_PREFIX: &str = "oarlock-header-";
 /// | 400, 406, 409 to 418, 422, 431, 451 | the message is refused. It is tried again, and set aside after some [attempts](super::Relay::attempts) |
 /// | everything else, or no response in time | the message is postponed. It is tried again until the program accepts it |
 ///
-/// Redirects are not followed. Messages with different keys are sent concurrently, and those with the same key one
+/// A message waits as long as the response's `Retry-After` says, up to 5 minutes. Redirects are not followed, and no
+/// proxy is used. Messages with different keys are sent concurrently, and those with the same key one
 /// after another.
 #[derive(Clone)]
 pub struct Webhook {
@@ -169,10 +172,11 @@ impl Webhook {
         format!("{scheme}://{authority}{}", self.url.path())
     }
 
-    async fn post(&self, message: &Message) -> Publication {
+    /// Sends a message. Returns the result, and the pause that the program asks for.
+    async fn post(&self, message: &Message) -> (Publication, Duration) {
         let resource = || self.describe();
         if let Err(reason) = message.check() {
-            return Publication::Failed(Failure::Refused { resource: resource(), reason });
+            return (Publication::Failed(Failure::Refused { resource: resource(), reason }), Duration::ZERO);
         }
         let mut request = Request::post(self.url.clone()).body(Full::new(message.body.clone()));
         let Ok(request) = &mut request else { unreachable!("the address was looked at when it was given") };
@@ -180,21 +184,24 @@ impl Webhook {
         let asked = async {
             let answer = self.client.request(request.clone()).await?;
             let status = answer.status();
+            let pause = retry_after(answer.headers(), SystemTime::now());
             let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await;
-            Ok((status, body.map(|body| body.to_bytes()).unwrap_or_default()))
+            Ok((status, pause, body.map(|body| body.to_bytes()).unwrap_or_default()))
         };
-        match timeout(self.patience, asked).await {
-            Ok(Ok((status, body))) => judge(status, &body, resource),
+        let publication = match timeout(self.patience, asked).await {
+            Ok(Ok((status, pause, body))) => return (judge(status, &body, resource), pause),
             Ok(Err(error)) => {
                 let error: hyper_util::client::legacy::Error = error;
                 let reason = refused_certificate(&error).unwrap_or_else(|| causes(&error));
                 if error.is_connect() {
-                    return Publication::Failed(Failure::Unreachable { resource: resource(), reason });
+                    Publication::Failed(Failure::Unreachable { resource: resource(), reason })
+                } else {
+                    Publication::Postponed { reason }
                 }
-                Publication::Postponed { reason }
             }
             Err(_) => Publication::Postponed { reason: format!("no answer for {:?}", self.patience) },
-        }
+        };
+        (publication, Duration::ZERO)
     }
 
     /// Posts a JSON document, and returns the body of a successful response, of at most `bytes_max` bytes.
@@ -258,17 +265,22 @@ impl Broker for Webhook {
     }
 
     async fn offer(&self, messages: &[&Message]) -> Vec<Publication> {
+        self.offer_with_pauses(messages).await.into_iter().map(|(publication, _)| publication).collect()
+    }
+
+    async fn offer_with_pauses(&self, messages: &[&Message]) -> Vec<(Publication, Duration)> {
         let is_away = AtomicBool::new(false);
         let post = async |message: &&Message| {
             if is_away.load(Relaxed) {
                 let reason = "it could not be reached a moment ago".to_owned();
-                return Publication::Failed(Failure::Unreachable { resource: self.describe(), reason });
+                let failure = Failure::Unreachable { resource: self.describe(), reason };
+                return (Publication::Failed(failure), Duration::ZERO);
             }
-            let publication = self.post(message).await;
+            let (publication, pause) = self.post(message).await;
             if matches!(publication, Publication::Failed(Failure::Unreachable { .. })) {
                 is_away.store(true, Relaxed);
             }
-            publication
+            (publication, pause)
         };
         futures::stream::iter(messages).map(post).buffered(REQUESTS_MAX).collect().await
     }
@@ -294,6 +306,13 @@ fn value_of(text: &str) -> HeaderValue {
     let set = if text.trim_matches(' ').len() == text.len() { IN_VALUE } else { AT_ENDS_OF_VALUE };
     HeaderValue::try_from(utf8_percent_encode(text, set).to_string())
         .expect("visible ASCII and spaces are valid")
+}
+
+/// Returns the pause in the header `Retry-After`, which has seconds or a date. Zero if there is no valid one.
+fn retry_after(headers: &HeaderMap, now: SystemTime) -> Duration {
+    let text = headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()).unwrap_or_default().trim();
+    let until_date = || httpdate::parse_http_date(text).ok()?.duration_since(now).ok();
+    text.parse().ok().map(Duration::from_secs).or_else(until_date).unwrap_or_default()
 }
 
 /// Converts a status to the result for a message.
@@ -353,6 +372,16 @@ mod tests {
         }
         for status in [400, 409, 410, 413, 415, 422] {
             assert!(matches!(judged(status), Publication::Failed(Failure::Refused { .. })), "{status}");
+        }
+    }
+
+    #[test]
+    fn retry_after_has_seconds_or_a_date() {
+        let now = SystemTime::UNIX_EPOCH + Duration::from_secs(60);
+        let dates = [("Thu, 01 Jan 1970 00:01:30 GMT", 30), ("Thu, 01 Jan 1970 00:00:30 GMT", 0)];
+        for (text, seconds) in [("120", 120), ("-1", 0), ("soon", 0)].into_iter().chain(dates) {
+            let headers = HeaderMap::from_iter([(RETRY_AFTER, HeaderValue::from_static(text))]);
+            assert_eq!(retry_after(&headers, now), Duration::from_secs(seconds), "{text}");
         }
     }
 

@@ -5,6 +5,7 @@ mod failures;
 mod listener;
 mod load;
 mod repairs;
+mod replicas;
 mod sql;
 mod tables;
 
