@@ -239,6 +239,12 @@ pub mod op {
             v1::PutRequest { key: key.into(), value: value.into(), owner: session, ..Default::default() };
         of(Op::Put(request))
     }
+    /// Changes the value of an existing key, which keeps its session. That session may belong to another user.
+    pub fn put_keeping_owner(key: impl Into<Bytes>, value: impl Into<Bytes>) -> v1::Op {
+        let request =
+            v1::PutRequest { key: key.into(), value: value.into(), keep_owner: true, ..Default::default() };
+        of(Op::Put(request))
+    }
     /// Reads one key.
     pub fn get(single: impl Into<Bytes>) -> v1::Op {
         range(key(single))

@@ -76,7 +76,7 @@ impl Registry {
                 .client
                 .txn()
                 .when(compare::mod_revision(key.clone()).eq(current.mod_revision))
-                .then(op::put_owned(key.clone(), value, current.owner))
+                .then(op::put_keeping_owner(key.clone(), value))
                 .await?;
             if outcome.succeeded {
                 return Ok(Some(before));

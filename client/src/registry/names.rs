@@ -200,7 +200,7 @@ impl PointName {
         for stored in &page.records {
             let Some(mut instance) = listed(&stored.key, &stored.value) else { continue };
             if let Some(record) = instance.changed_for(target) {
-                txn = txn.then(op::put_owned(stored.key.clone(), json!(record).to_string(), stored.owner));
+                txn = txn.then(op::put_keeping_owner(stored.key.clone(), json!(record).to_string()));
                 instance.record = record;
             }
             status.instances.push(instance);
@@ -252,6 +252,11 @@ impl RegistrationTarget {
 /// Returns whether the health in a record comes from a change of the name's target, and not from an operator.
 pub(super) fn is_set_by_name(record: &Instance) -> bool {
     is_standby(record) || record.health_reason == CHOSEN_REASON
+}
+
+/// Returns whether an instance was registered with a target.
+pub(super) fn has_target(record: &Instance) -> bool {
+    record.metadata.contains_key(TARGET_METADATA)
 }
 
 fn is_standby(record: &Instance) -> bool {

@@ -73,7 +73,7 @@ pub(super) enum Probe {
     Ttl(Duration),
     /// GET must return a status from 200 to 299.
     Http(String),
-    /// GET must return a health document in which everything is `UP`.
+    /// GET must return a health document whose status is `UP`.
     Actuator(String),
     /// The function must return `Ok`.
     Custom(CustomProbe),
@@ -118,8 +118,8 @@ impl Check {
     }
 
     /// Creates a check of a health endpoint of Spring Boot Actuator or MicroProfile Health, such as
-    /// `http://127.0.0.1:8080/actuator/health`. A component that is not `UP` makes the instance critical, and is the
-    /// reason.
+    /// `http://127.0.0.1:8080/actuator/health`. The instance is critical unless the document's status is `UP`.
+    /// Failing components are the reason, and under the status `UP` cause a warning, unless they are `UNKNOWN`.
     pub fn actuator(url: impl Into<String>) -> Self {
         Self::new(Probe::Actuator(url.into()))
     }

@@ -76,7 +76,7 @@ async fn actuator(url: &str, tls: &Tls) -> ProbeResult {
     let (head, body) = get(url, tls).await?.into_parts();
     let body = Limited::new(body, DOCUMENT_BYTES_MAX).collect().await;
     let body = body.map_err(|error| format!("cannot read the response of {url}: {error}"))?.to_bytes();
-    super::actuator::problem(url, head.status, &body).map_or_else(passing, Err)
+    Ok(super::actuator::judge(url, head.status, &body))
 }
 
 async fn http(url: &str, tls: &Tls) -> ProbeResult {

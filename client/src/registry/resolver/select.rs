@@ -1,6 +1,7 @@
 //! Selection of the instances for new work. Pure code without clock, network or random numbers.
 
 use super::ResolvedInstance;
+use crate::registry::names::has_target;
 use oarlock_proto::registry::Health;
 use std::sync::Arc;
 
@@ -54,7 +55,9 @@ pub(super) fn select(candidates: &[InstanceCandidate], filter: &InstanceFilter) 
         .collect();
     let usable: Vec<&InstanceCandidate> =
         known.iter().copied().filter(|candidate| candidate.is_usable()).collect();
-    let panicking = is_below(usable.len(), known.len(), filter.panic_threshold);
+    // The unusable instances of a name may belong to a site that the operator has taken the traffic from.
+    let is_name = candidates.iter().any(|candidate| has_target(&candidate.endpoint.record));
+    let panicking = !is_name && is_below(usable.len(), known.len(), filter.panic_threshold);
     let well = if panicking { known.clone() } else { usable };
     let (near, spilled) = nearest(&known, &well, filter);
     let heaviest = near.iter().map(|candidate| candidate.endpoint.record.weight).max().unwrap_or(0);

@@ -11,6 +11,8 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
 /// Number of filters for which a service keeps results. Beyond it, the oldest result is dropped.
 const ROSTERS_MAX: usize = 8;
+/// Key in the metadata of an instance that was registered with a target, such as a site.
+const TARGET_METADATA: &str = "oarlock-target";
 
 /// All instances of a service, by name.
 #[derive(Debug, Default)]
@@ -18,6 +20,8 @@ pub struct Instances {
     by_name: BTreeMap<String, Arc<InstanceEntry>>,
     /// Number of instances for each [`Health`].
     health: [usize; 4],
+    /// Number of instances that have a target.
+    with_target: usize,
     /// Results of filters since the last change, the newest last.
     rosters: Mutex<Vec<(Filter, Arc<Roster>)>>,
 }
@@ -25,7 +29,12 @@ pub struct Instances {
 impl Clone for Instances {
     /// Copies the instances without the results of filters: a copy is made only to be changed.
     fn clone(&self) -> Self {
-        Self { by_name: self.by_name.clone(), health: self.health, rosters: Mutex::default() }
+        Self {
+            by_name: self.by_name.clone(),
+            health: self.health,
+            with_target: self.with_target,
+            rosters: Mutex::default(),
+        }
     }
 }
 
@@ -58,9 +67,15 @@ impl Instances {
         self.health[health as usize]
     }
 
+    /// Returns whether the service is a name, whose traffic an operator points at one target.
+    pub fn is_name(&self) -> bool {
+        self.with_target > 0
+    }
+
     /// Adds or replaces an instance.
     pub fn put(&mut self, entry: Arc<InstanceEntry>) {
         self.health[entry.instance.health as usize] += 1;
+        self.with_target += usize::from(has_target(&entry));
         let before = self.by_name.insert(entry.name.clone(), entry);
         self.changed(before);
     }
@@ -74,6 +89,7 @@ impl Instances {
     fn changed(&mut self, before: Option<Arc<InstanceEntry>>) {
         if let Some(before) = before {
             self.health[before.instance.health as usize] -= 1;
+            self.with_target -= usize::from(has_target(&before));
         }
         self.rosters.get_mut().unwrap_or_else(PoisonError::into_inner).clear();
     }
@@ -219,6 +235,10 @@ fn item<T>(entry: &InstanceEntry, thing: T) -> WeightedItem<'_, T> {
         last_resort: instance.weight == 0,
         weight: u64::from(instance.weight.max(1)),
     }
+}
+
+fn has_target(entry: &InstanceEntry) -> bool {
+    entry.instance.metadata.contains_key(TARGET_METADATA)
 }
 
 fn ip_of(entry: &InstanceEntry) -> Option<IpAddr> {

@@ -32,7 +32,9 @@ async fn a_component_that_is_not_up_is_the_reason() {
         "components":{"bank":{"status":"DOWN","details":{"error":"no route"}}}}}}"#;
     for (status, body, reason) in [
         (503, nested, "db/bank is DOWN: no route"),
-        (200, r#"{"status":"UP","components":{"mail":{"status":"UNKNOWN"}}}"#, "mail is UNKNOWN"),
+        (503, r#"{"status":"DOWN","db":{"status":"DOWN","error":"no pool"}}"#, "db is DOWN: no pool"),
+        (200, r#"{"app":{"state":"UP"},"cache":{"status":"DOWN"}}"#, "cache is DOWN"),
+        (200, r#"{"app":{"state":"UNKNOWN"}}"#, "app is UNKNOWN"),
         (503, r#"{"status":"DOWN","checks":[{"name":"disk","status":"DOWN"}]}"#, "disk is DOWN"),
         (503, r#"{"status":"OUT_OF_SERVICE"}"#, "the status is OUT_OF_SERVICE"),
         (200, "<html>Please log in</html>", "without a JSON document"),
@@ -44,6 +46,22 @@ async fn a_component_that_is_not_up_is_the_reason() {
     }
     program.respond(200, UP);
     wait_for(&oarlock, "passing", "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_status_of_the_application_decides_whether_it_is_usable() {
+    let cluster = Cluster::start(1, &[]).await;
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    let program = ScriptedEndpoint::start(503, "").await;
+    let _agent = AgentWithFile::start(&oarlock, &file_with(&format!("actuator = '{}/health'", program.url)));
+    for (body, health, reason) in [
+        (r#"{"status":"UP","components":{"discoveryComposite":{"status":"UNKNOWN"}}}"#, "passing", ""),
+        (r#"{"status":"UP","components":{"mail":{"status":"DOWN"}}}"#, "warning", "mail is DOWN"),
+        (r#"{"app":{"state":"UP"},"db":{"status":"UP"}}"#, "passing", ""),
+    ] {
+        program.respond(200, body);
+        wait_for(&oarlock, health, reason).await;
+    }
 }
 
 /// Starts an agent that checks a server, and kills the server. Returns what must go on running.

@@ -20,8 +20,8 @@ fn site_file(site: &str, host: u8, hold_port: u16) -> String {
     format!("drain = 0\n{}{}{hold}", entrance("east"), entrance("west"))
 }
 
-/// Returns the addresses with which a DNS server answers for a service.
-async fn resolve(dns: &str, service: &str) -> Vec<[u8; 4]> {
+/// Returns the encoded records with which a DNS server answers a query for the addresses of a service.
+async fn records(dns: &str, service: &str) -> Vec<u8> {
     let head = b"\0\x01\0\0\0\x01\0\0\0\0\0\0";
     let length = [u8::try_from(service.len()).expect("a label")];
     let query = [head, &length[..], service.as_bytes(), b"\x07service\x07oarlock\0\0\x01\0\x01"].concat();
@@ -30,8 +30,14 @@ async fn resolve(dns: &str, service: &str) -> Vec<[u8; 4]> {
     let mut response = [0; 512];
     let length = tokio::time::timeout(PATIENCE, socket.recv(&mut response)).await;
     let response = &response[..length.expect("a response in time").expect("the member listens")];
+    response[query.len()..].to_vec()
+}
+
+/// Returns the addresses with which a DNS server answers for a service.
+async fn resolve(dns: &str, service: &str) -> Vec<[u8; 4]> {
+    let records = records(dns, service).await;
     // An address follows its length, which is 4.
-    let addresses = response[query.len()..].windows(6).filter(|bytes| bytes.starts_with(&[0, 4, 127]));
+    let addresses = records.windows(6).filter(|bytes| bytes.starts_with(&[0, 4, 127]));
     addresses.map(|bytes| [bytes[2], bytes[3], bytes[4], bytes[5]]).collect()
 }
 
@@ -86,6 +92,40 @@ async fn dns_answers_with_the_target_alone_and_the_responder_says_when_to_retry(
     assert!(oarlock.fails(3, &["name", "point", "web", "1"]).contains("not a name"));
     let listed = oarlock.json(&["name", "ls"]);
     assert_eq!((&listed["target"], &listed["addresses"]), (&json!("b"), &json!(["127.0.0.12:0"])));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_panic_threshold_sends_nobody_to_another_target() {
+    let dns = format!("127.0.0.1:{}", free_ports(1)[0]);
+    let cluster = Cluster::start(1, &["--dns-listen", &dns, "--dns-panic-threshold", "60"]).await;
+    let registry = Client::connect(cluster.endpoints()).await.expect("it runs").registry();
+    let mut registrations = Vec::new();
+    for (target, address) in [("a", "127.0.0.11"), ("b", "127.0.0.12"), ("hold", "127.0.0.13")] {
+        let register = registry.register("east", target, Instance::new(address, 80)).target(target);
+        registrations.push(register.start().await.expect("registered"));
+    }
+    // The entrance of a lost site is critical, and not on standby.
+    registrations[0].set_health(Health::Critical, "refused").await.expect("written");
+    registry.point("east", "b").send().await.expect("b is registered");
+    let resolver = registry.resolver("east").panic_threshold(0.6).start().await.expect("it runs");
+    let chosen: Vec<String> = resolver.usable().into_iter().map(|one| one.record.address).collect();
+    assert_eq!(chosen, ["127.0.0.12"]);
+    eventually(async || resolve(&dns, "east").await, |found| found == &[[127, 0, 0, 12]]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_name_that_points_at_a_host_name_is_an_alias() {
+    let dns = format!("127.0.0.1:{}", free_ports(1)[0]);
+    let cluster = Cluster::start(1, &["--dns-listen", &dns]).await;
+    let registry = Client::connect(cluster.endpoints()).await.expect("it runs").registry();
+    let register = registry.register("east", "b", Instance::new("lb.example.com", 80)).target("b");
+    let _registration = register.start().await.expect("registered");
+    registry.point("east", "b").send().await.expect("b is registered");
+    // The first record's type follows the two bytes that refer to the question's name. Type 5 is CNAME.
+    let is_alias = |records: &Vec<u8>| {
+        records.get(2..4) == Some(&[0, 5]) && records.ends_with(b"\x02lb\x07example\x03com\0")
+    };
+    eventually(async || records(&dns, "east").await, is_alias).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

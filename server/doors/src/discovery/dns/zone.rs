@@ -161,7 +161,8 @@ impl Zone {
     fn candidates(&self, instances: &Instances) -> Arc<Roster> {
         let usable = instances.roster(&Filter::default());
         let panics = usable.entries().len() * 100 < instances.len() * usize::from(self.options.panic_percent);
-        if panics {
+        // The unusable instances of a name may belong to a site that the operator has taken the traffic from.
+        if panics && !instances.is_name() {
             instances.roster(&Filter { health: WantedHealth::Any, tags: Vec::new() })
         } else {
             usable
@@ -183,6 +184,11 @@ impl Zone {
         let found = self.candidates(instances);
         let most = self.options.answers_max;
         let (given, all) = match asked.query_type() {
+            RecordType::A | RecordType::AAAA | RecordType::CNAME
+                if found.v4().is_empty() && found.v6().is_empty() =>
+            {
+                return Some(self.alias(asked, &found, zone, chance));
+            }
             kind @ (RecordType::A | RecordType::AAAA) => {
                 // Addresses of one family only: a client that supports only this family gets remote instances
                 // rather than none.
@@ -198,6 +204,14 @@ impl Zone {
         };
         let answers = self.matching(asked, given, self.ttl());
         Some(DnsAnswer { answers, is_choice: all > most, ..DnsAnswer::default() })
+    }
+
+    /// Answers with the host name of one instance, for services whose instances have no IP addresses.
+    fn alias(&self, asked: &Query, found: &Roster, zone: Option<&str>, chance: &mut impl Rng) -> DnsAnswer {
+        let chosen = found.sample().best(zone, 1, chance);
+        let hosts = chosen.into_iter().filter_map(|entry| records::host(&entry.instance.address));
+        let record = |host| Record::from_rdata(asked.name().clone(), self.ttl(), RData::CNAME(CNAME(host)));
+        DnsAnswer { answers: hosts.map(record).collect(), ..DnsAnswer::default() }
     }
 
     fn ports(
