@@ -7,4 +7,5 @@ mod offline;
 mod pools;
 mod recipes;
 mod registry;
+mod schedules;
 mod sites;

@@ -3,7 +3,7 @@
 use super::CronError;
 use croner::Cron;
 use croner::parser::{CronParser, Seconds};
-use jiff::tz::TimeZone;
+use jiff::tz::{AmbiguousOffset, TimeZone};
 use jiff::{Timestamp, Zoned};
 
 /// Maximum number of slots to consider after a long absence. The rest is considered in the next round.
@@ -35,7 +35,8 @@ impl Schedule {
     }
 
     /// Sets the time zone, such as `Europe/Berlin`. A time that is skipped when daylight saving time begins is due
-    /// right after the change. A time that occurs twice is due once.
+    /// right after the change. A time that occurs twice is due once. But an expression with `*` in its time of day,
+    /// such as `30 * * * *`, is an interval: it follows the clock through both changes.
     ///
     /// # Errors
     /// [`CronError::Zone`] if the operating system does not know the time zone.
@@ -47,8 +48,37 @@ impl Schedule {
 
     /// Returns the first time after `after` at which the task is due; `None` if there is none.
     pub fn next(&self, after: Timestamp) -> Option<Timestamp> {
+        if self.has_fixed_times() {
+            return self.next_fixed_time(after);
+        }
         let after = Zoned::new(after, self.zone.clone());
         self.cron.find_next_occurrence(&after, false).ok().map(|next| next.timestamp())
+    }
+
+    /// Returns whether the expression lists its times of day, such as `30 2,14 * * *`. Croner counts only a single time
+    /// as fixed, which covers words such as `@daily`.
+    fn has_fixed_times(&self) -> bool {
+        let fields: Vec<&str> = self.text.split_whitespace().collect();
+        let time_fields = if fields.len() > 5 { 3 } else { 2 };
+        fields.len() >= 5 && fields[..time_fields].iter().all(|field| !field.contains(['*', '?']))
+    }
+
+    /// Searches on a clock without daylight saving time, and gives each time that it finds exactly one moment.
+    fn next_fixed_time(&self, after: Timestamp) -> Option<Timestamp> {
+        let mut clock = self.zone.to_datetime(after).to_zoned(TimeZone::UTC).ok()?;
+        loop {
+            clock = self.cron.find_next_occurrence(&clock, false).ok()?;
+            let moments = self.zone.to_ambiguous_timestamp(clock.datetime());
+            let earlier = moments.earlier().ok()?;
+            let due = match moments.offset() {
+                AmbiguousOffset::Gap { .. } => self.zone.following(earlier).next()?.timestamp(),
+                AmbiguousOffset::Fold { .. } | AmbiguousOffset::Unambiguous { .. } => earlier,
+            };
+            // During the repeated hour, the first moment of a time has passed.
+            if due > after {
+                return Some(due);
+            }
+        }
     }
 
     /// Returns the times after `after` and up to `now`, oldest first.
