@@ -216,6 +216,7 @@ impl Client {
         let endpoints = &self.inner.endpoints;
         let outcome = tokio::select! {
             outcome = stream => outcome,
+            never = self.keep_members_current() => match never {},
             () = endpoints.silent.wait_for(generation) => Err(silent()),
             () = endpoints.wait_until_left(generation) => {
                 Err(Error::Unknown { message: "the member is slower than others".into() })

@@ -3,10 +3,12 @@
 use crate::credentials::{Credentials, Login};
 use crate::endpoints::{ConnectOptions, Endpoints};
 use crate::error::Result;
+use crate::members_file::MembersFile;
 use crate::milliseconds::{TIME_LIMIT_MAX, whole_ms};
 use oarlock_proto::v1;
 use oarlock_tls::Tls;
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -27,6 +29,7 @@ pub(crate) struct ClientInner {
     /// Client that discovers the members and the leader for this one, whose token may not permit that. `None` if this
     /// client does so itself.
     pub(crate) discovery_client: Option<Client>,
+    members_file: Option<Arc<MembersFile>>,
 }
 
 /// Options of a new client. Created by [`Client::builder`].
@@ -43,6 +46,7 @@ pub struct ClientBuilder {
     pub(crate) site: Option<String>,
     pub(crate) covered_wait: Duration,
     credentials: Option<Credentials>,
+    members_file: Option<PathBuf>,
 }
 
 impl ClientBuilder {
@@ -91,10 +95,18 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets whether the client asks the cluster for its members, at the start and after each failover, and
-    /// uses their endpoints, too. Default: yes.
+    /// Sets whether the client asks the cluster for its members, and uses their endpoints, too. It asks at its first
+    /// connection, after each failover, and every 30 s while it has calls, sessions or watches. Default: yes.
     pub fn discover(mut self, discover: bool) -> Self {
         self.discover = discover;
+        self
+    }
+
+    /// Keeps the endpoints of all members in a file. A program that restarts while the endpoints in its settings are
+    /// down then finds the others, such as those of a second [site](crate::site). The file counts only for a client
+    /// that is given at least one of the same endpoints. Default: none.
+    pub fn members_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.members_file = Some(path.into());
         self
     }
 
@@ -147,18 +159,23 @@ impl ClientBuilder {
     }
 
     /// Creates a client that connects with its first call. So a program can start while the cluster is
-    /// unreachable, and resolve services from saved tables. The client asks for the other members when it has
-    /// to use another endpoint; [`Client::discover`] does so at once.
+    /// unreachable, and resolve services from saved tables. The client asks for the other members at its first
+    /// connection; [`Client::discover`] does so at once.
     ///
     /// # Errors
-    /// [`Error::Invalid`](crate::Error::Invalid) for an invalid URL, token or certificate.
+    /// [`Error::Invalid`](crate::Error::Invalid) for an invalid URL, token, certificate or members file.
     pub fn connect_lazy<U: Into<String>>(self, endpoints: impl IntoIterator<Item = U>) -> Result<Client> {
         let urls: Vec<String> = endpoints.into_iter().map(Into::into).collect();
         let first = rand::random_range(0..urls.len().max(1));
         let endpoints = Arc::new(Endpoints::new(urls, first, self.connect.clone())?);
         let login = self.credentials.clone().map(Login::new).transpose()?.map(Arc::new);
-        let inner = ClientInner { endpoints, options: self, login, discovery_client: None };
-        Ok(Client { inner: Arc::new(inner) })
+        let members_file = self.members_file.as_deref().map(MembersFile::open).transpose()?.map(Arc::new);
+        let inner = ClientInner { endpoints, options: self, login, discovery_client: None, members_file };
+        let client = Client { inner: Arc::new(inner) };
+        if let Some(file) = &client.inner.members_file {
+            client.remember_members(file);
+        }
+        Ok(client)
     }
 
     /// Connects to the first endpoint that responds.
@@ -171,6 +188,8 @@ impl ClientBuilder {
         let client = self.connect_lazy(endpoints)?;
         let end = Instant::now() + client.inner.options.deadline / 2;
         client.connect_any(end).await?;
+        // This function asks for the members itself, so the check of the credentials must not.
+        client.inner.endpoints.is_first_discovery_due();
         client.check_credentials(end).await?;
         if client.inner.options.discover || client.inner.options.prefer_leader {
             // If this takes longer, the member may be silent. The first call finds that out, too.
@@ -202,6 +221,7 @@ impl Client {
             site: None,
             covered_wait: Duration::from_secs(1),
             credentials: None,
+            members_file: None,
         }
     }
 
@@ -214,7 +234,8 @@ impl Client {
     fn with_options(&self, options: ClientBuilder) -> Self {
         let (endpoints, login) = (self.inner.endpoints.clone(), self.inner.login.clone());
         let discovery_client = self.inner.discovery_client.clone();
-        Self { inner: Arc::new(ClientInner { endpoints, options, login, discovery_client }) }
+        let members_file = self.inner.members_file.clone();
+        Self { inner: Arc::new(ClientInner { endpoints, options, login, discovery_client, members_file }) }
     }
 
     /// Returns a copy of the client that sends this token with its calls, in place of its own credentials. Both share
@@ -238,7 +259,10 @@ impl Client {
         let options = self.inner.options.clone().credentials(credentials);
         let endpoints = self.inner.endpoints.clone();
         let discovery_client = self.inner.discovery_client.clone().or_else(|| Some(self.clone()));
-        Ok(Self { inner: Arc::new(ClientInner { endpoints, options, login, discovery_client }) })
+        let members_file = self.inner.members_file.clone();
+        Ok(Self {
+            inner: Arc::new(ClientInner { endpoints, options, login, discovery_client, members_file }),
+        })
     }
 
     /// Returns a copy of the client with another time limit for each call; see [`ClientBuilder::deadline`].

@@ -48,6 +48,7 @@ pub mod kv;
 mod liveness_probe;
 pub mod lock;
 mod member_discovery;
+mod members_file;
 // Shared with Oarlock's other crates. It is not part of the API.
 #[doc(hidden)]
 pub mod milliseconds;

@@ -5,6 +5,7 @@ use crate::endpoints::EndpointConnection;
 use crate::error::Result;
 use crate::rpc;
 use oarlock_proto::v1::{self, status_response::Role};
+use std::convert::Infallible;
 use std::time::Duration;
 
 /// Time limit for a response of the leader before calls are sent to it. It is necessary because members continue to
@@ -15,9 +16,11 @@ const LEADER_CHECK: Duration = Duration::from_secs(5);
 /// Interval at which a client that uses a member of another site tries its own site again, while it makes calls.
 const SITE_CHECK: Duration = Duration::from_secs(5);
 
-/// Interval at which a client reads the members again, while it makes calls. Otherwise it would know only removed
-/// members when its own is the last to be replaced.
+/// Interval at which a client reads the members again, while it has calls or streams. Otherwise it would know only
+/// removed members when its own is the last to be replaced.
 const MEMBER_CHECK: Duration = Duration::from_secs(30);
+/// Interval at which a stream looks whether the members must be read again.
+const STREAM_CHECK: Duration = Duration::from_secs(2);
 
 /// Request for the members as the responding member knows them. It needs no leader.
 pub(crate) const SERIALIZABLE_MEMBERS: v1::ListMembersRequest = v1::ListMembersRequest {
@@ -36,6 +39,7 @@ impl Client {
     pub async fn discover(&self) -> Result<()> {
         let members = self.serializable_members().await?;
         self.use_members(&members);
+        self.save_members().await;
         Ok(())
     }
 
@@ -58,8 +62,22 @@ impl Client {
                 endpoints.is_site_check_due(SITE_CHECK) || discover && endpoints.is_check_due(MEMBER_CHECK)
             }
         };
-        if has_moved || is_check_due() {
+        let is_first = discover && endpoints.is_first_discovery_due();
+        if is_first || has_moved || is_check_due() {
             self.inner.discovery_client.as_ref().unwrap_or(self).start_member_update();
+        }
+    }
+
+    /// Keeps the members current for ever. A stream runs this, because its program may make no calls for months.
+    pub(crate) async fn keep_members_current(&self) -> Infallible {
+        let endpoints = &self.inner.endpoints;
+        loop {
+            if self.inner.options.discover
+                && (endpoints.is_first_discovery_due() || endpoints.is_check_due(MEMBER_CHECK))
+            {
+                self.inner.discovery_client.as_ref().unwrap_or(self).start_member_update();
+            }
+            tokio::time::sleep(STREAM_CHECK).await;
         }
     }
 
@@ -71,6 +89,7 @@ impl Client {
             let Ok(members) = client.serializable_members().await else { return };
             if client.inner.options.discover {
                 client.use_members(&members);
+                client.save_members().await;
             }
             if client.inner.options.prefer_leader {
                 // Any member can serve calls, so an error changes nothing.

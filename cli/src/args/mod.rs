@@ -139,6 +139,10 @@ pub struct CommonArgs {
         value_parser = crate::text::time
     )]
     pub covered_wait: Duration,
+    /// File that remembers the members, so that an agent, relay or shim finds them when it restarts while its endpoints
+    /// are down.
+    #[arg(long, global = true, hide_short_help = true, value_name = "FILE", env = "OARLOCK_MEMBERS_FILE")]
+    pub members_file: Option<std::path::PathBuf>,
     /// The settings file and its context.
     #[command(flatten)]
     pub settings: SettingsFileArgs,
@@ -185,6 +189,10 @@ impl CommonArgs {
     /// Settings for a client of the cluster that is not connected yet.
     pub fn builder(&self) -> Result<ClientBuilder, CommandError> {
         let builder = Client::builder().deadline(self.timeout).covered_wait(self.covered_wait);
+        let builder = match &self.members_file {
+            Some(path) => builder.members_file(path),
+            None => builder,
+        };
         let builder = match self.tls.tls()? {
             Some(tls) => builder.tls(tls),
             None => builder,

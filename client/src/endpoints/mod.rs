@@ -14,6 +14,7 @@ pub(crate) use slow::{MemberInUse, SecondMember};
 
 use crate::error::{Error, Result};
 use crate::hedging::{RevisionFloor, policy::HedgePolicy};
+use crate::members_file::MembersFile;
 use crate::repeated_write::KnownLogTime;
 use crate::site::KnownCoverage;
 use connect::is_secure;
@@ -22,13 +23,15 @@ use own_site::SitePreference;
 use silence::SilentMembers;
 use slow::LeftMembers;
 use std::collections::HashMap;
-use std::sync::Mutex;
+use std::sync::{Mutex, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
 /// Time for which an endpoint is avoided after a failure.
 const AVOIDED: Duration = Duration::from_secs(60);
+/// Pause between attempts to learn the members for the first time.
+const FIRST_DISCOVERY_PAUSE: Duration = Duration::from_secs(2);
 /// Time after a response during which a member counts as alive.
 const ALIVE: Duration = Duration::from_secs(1);
 
@@ -41,8 +44,10 @@ pub(crate) struct Endpoints {
     pub(crate) floor: RevisionFloor,
     pub(crate) coverage: KnownCoverage,
     pub(crate) log_time: KnownLogTime,
+    /// Files that remember the members, as long as their owners keep them.
+    pub(crate) files: Mutex<Vec<Weak<MembersFile>>>,
     /// The URLs from the caller. They always stay in the list.
-    given: Vec<String>,
+    pub(crate) given: Vec<String>,
     /// Locked while a connection is set up, so that concurrent calls share one.
     connecting: tokio::sync::Mutex<()>,
     options: ConnectOptions,
@@ -63,6 +68,8 @@ struct EndpointList {
     failed: HashMap<String, Instant>,
     /// Time of the latest check which member leads. The first check is part of connecting.
     members_checked: Instant,
+    /// Time from which to ask for the members; `None` once the cluster has reported them.
+    first_discovery: Option<Instant>,
     hedging: HedgePolicy,
     /// The connection for hedged requests. The first one opens it.
     second: Option<SecondMember>,
@@ -129,6 +136,7 @@ impl Endpoints {
             responded: None,
             failed: HashMap::new(),
             members_checked: Instant::now(),
+            first_discovery: Some(Instant::now()),
             hedging: HedgePolicy::new(),
             second: None,
             sites: SitePreference::default(),
@@ -142,6 +150,7 @@ impl Endpoints {
             floor,
             coverage: KnownCoverage::default(),
             log_time: KnownLogTime::default(),
+            files: Mutex::default(),
             given,
             connecting,
             options,
@@ -228,6 +237,33 @@ impl Endpoints {
         is_due
     }
 
+    /// Returns whether it is time to ask for the members, because the cluster has never reported them. If so, the caller
+    /// has to ask.
+    pub(crate) fn is_first_discovery_due(&self) -> bool {
+        let mut list = self.lock();
+        let is_due = list.first_discovery.is_some_and(|due| due <= Instant::now());
+        if is_due {
+            list.first_discovery = Some(Instant::now() + FIRST_DISCOVERY_PAUSE);
+        }
+        is_due
+    }
+
+    /// Returns whether the cluster has reported its members.
+    pub(crate) fn has_discovered(&self) -> bool {
+        self.lock().first_discovery.is_none()
+    }
+
+    /// Adds the URLs that an earlier run has saved, unless the cluster has reported its members since.
+    pub(crate) fn add_remembered(&self, urls: &[String]) {
+        let acceptable = self.acceptable(urls);
+        let mut list = self.lock();
+        for url in acceptable {
+            if list.first_discovery.is_some() && !list.urls.contains(&url) {
+                list.urls.push(url);
+            }
+        }
+    }
+
     /// Returns the URLs in `texts` that are already known, in the same form as in the list.
     pub(crate) fn known(&self, texts: &[String]) -> Vec<String> {
         let mut urls = self.options.urls(texts);
@@ -299,6 +335,7 @@ impl Endpoints {
         let in_use = list.urls[list.at].clone();
         let position = valid.iter().position(|url| *url == in_use);
         list.urls = valid;
+        list.first_discovery = None;
         match position {
             Some(position) => list.at = position,
             None => {

@@ -1,12 +1,13 @@
 //! Options of an offline store, and its start.
 
 use super::cache::CachedRange;
-use super::file::LockedFolder;
+use super::file::{LockedFolder, MEMBERS};
 use super::outbox::DiskOutbox;
 use super::sender::OutboxSender;
 use super::state::OutboxKeys;
 use super::{AbortOnDrop, Offline, OfflineError, OpenOffline, blocking};
 use crate::client::Client;
+use crate::members_file::MembersFile;
 use crate::types::{KeyRange, prefix};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -26,7 +27,8 @@ pub struct OfflineBuilder {
 
 impl Client {
     /// Prepares a [cache and an outbox](crate::offline) in a folder, which is created if necessary. To start while no
-    /// member is reachable, create the client with [`connect_lazy`](crate::ClientBuilder::connect_lazy).
+    /// member is reachable, create the client with [`connect_lazy`](crate::ClientBuilder::connect_lazy). The folder
+    /// also serves as the client's [members file](crate::ClientBuilder::members_file).
     pub fn offline(&self, folder: impl Into<PathBuf>) -> OfflineBuilder {
         OfflineBuilder {
             client: self.clone(),
@@ -73,6 +75,10 @@ impl OfflineBuilder {
         let folder = Arc::new(blocking(move || LockedFolder::open(folder)).await?);
         let (locked, root) = (folder.clone(), keys.root_hash());
         let outbox = Arc::new(blocking(move || DiskOutbox::open(locked, root, max_bytes)).await?);
+        let path = folder.path.join(MEMBERS);
+        let members = Arc::new(blocking(move || MembersFile::read(path)).await);
+        client.remember_members(&members);
+        client.save_members().await;
         let opening = ranges.into_iter().map(|range| CachedRange::open(&client, &folder, range));
         let prefetched: Arc<[CachedRange]> = futures::future::join_all(opening).await.into();
         let id = outbox.state.borrow().header.id;
@@ -86,6 +92,15 @@ impl OfflineBuilder {
             conflicts: conflicts.clone(),
         };
         let _sender = AbortOnDrop(tokio::spawn(sender.run()));
-        Ok(Offline(Arc::new(OpenOffline { client, folder, keys, outbox, prefetched, conflicts, _sender })))
+        Ok(Offline(Arc::new(OpenOffline {
+            client,
+            folder,
+            keys,
+            outbox,
+            prefetched,
+            conflicts,
+            _members: members,
+            _sender,
+        })))
     }
 }

@@ -10,6 +10,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const OUTBOX: &str = "outbox";
+/// Name of the file with the members' endpoints.
+pub(super) const MEMBERS: &str = "members";
 /// Start of the names of the cache's files.
 pub(super) const CACHE: &str = "cache-";
 /// Time that the previous user of a folder gets to finish its last write.
@@ -38,7 +40,8 @@ impl LockedFolder {
         }
         for entry in fs::read_dir(&path).map_err(failed)?.flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
-            if (name.starts_with(OUTBOX) || name.starts_with(CACHE)) && name.ends_with(".new") {
+            if [OUTBOX, CACHE, MEMBERS].iter().any(|start| name.starts_with(start)) && name.ends_with(".new")
+            {
                 // A crash has left this temporary file. If it stays, it only takes space.
                 let _ = fs::remove_file(entry.path());
             }

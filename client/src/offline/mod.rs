@@ -62,6 +62,7 @@ pub use error::OfflineError;
 pub use state::{OfflineStatus, OutboxRepair};
 
 use crate::client::Client;
+use crate::members_file::MembersFile;
 use crate::types::prefix;
 use bytes::Bytes;
 use cache::CachedRange;
@@ -97,6 +98,7 @@ struct OpenOffline {
     prefetched: Arc<[CachedRange]>,
     /// Replaced when a repair gives the outbox a new id.
     conflicts: Arc<Mutex<Arc<CachedRange>>>,
+    _members: Arc<MembersFile>,
     _sender: AbortOnDrop,
 }
 

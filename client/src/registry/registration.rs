@@ -17,7 +17,8 @@ use tokio::task::JoinHandle;
 /// State of a registration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RegistrationState {
-    /// The instance is not registered yet, or not any more since the session was lost. The client continues to try.
+    /// The instance is not registered yet, or its session was lost, or not confirmed within its timeout. The client
+    /// continues to try.
     Pending {
         /// The reason why the instance is not registered.
         cause: String,

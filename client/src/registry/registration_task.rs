@@ -10,7 +10,7 @@ use super::names::{RegistrationTarget, is_set_by_name};
 use super::registration::RegistrationState;
 use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::session::Session;
+use crate::session::{Session, SessionValidity};
 use crate::site::timeline_of;
 use crate::txn::{compare, op};
 use crate::types::KeyValue;
@@ -135,6 +135,16 @@ struct KnownKey<'s> {
     unconfirmed: Vec<Option<Instance>>,
 }
 
+/// Returns whether the servers may have ended a session, without the client having heard of it.
+fn has_lapsed(validity: &SessionValidity) -> bool {
+    !validity.is_over() && validity.time_left().is_zero()
+}
+
+/// Waits until a session has lapsed, or until a lapsed one is confirmed again. Returns `false` if it has ended.
+async fn lapse_changes(validity: &mut watch::Receiver<SessionValidity>, was_lapsed: bool) -> bool {
+    validity.wait_for(|validity| !validity.is_over() && has_lapsed(validity) != was_lapsed).await.is_ok()
+}
+
 impl RegistrationTask {
     pub(super) fn new(
         source: SessionSource,
@@ -212,22 +222,31 @@ impl RegistrationTask {
         let mut changes = self.desired.subscribe();
         let mut watch: Option<Watch> = None;
         let mut lost = Box::pin(session.lost());
+        let mut validity = session.validity();
         loop {
             changes.mark_unchanged();
             let desired = self.desired.borrow().clone();
             if desired.leave {
                 return self.leave(known).await;
             }
+            let is_lapsed = has_lapsed(&validity.borrow());
+            if is_lapsed {
+                let cause = format!("no member has confirmed its session for {:?}", session.timeout());
+                self.status.send_modify(|status| status.state = RegistrationState::Pending { cause });
+            }
             let wanted = self.wanted(&desired);
             if wanted != known.record {
                 self.write(&mut known, wanted).await?;
                 continue;
             }
-            self.settled(&known, desired.number);
+            if !is_lapsed {
+                self.settled(&known, desired.number);
+            }
             let watch = watch.get_or_insert_with(|| self.follow(known.seen + 1));
             tokio::select! {
                 _ = changes.changed() => {}
                 () = self.withdrawal(&known) => {}
+                true = lapse_changes(&mut validity, is_lapsed) => {}
                 item = watch.next() => {
                     let ended = || Error::Unknown { message: "the watch ended".into() };
                     let item = item.unwrap_or_else(|| Err(ended())).map_err(RegistrationEnd::Retry)?;

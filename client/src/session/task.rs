@@ -130,7 +130,11 @@ impl SessionTask {
             let end = match self.attach(&url).await {
                 Ok((stream, probe)) => {
                     self.slow_member.begin_stream(&url, stream.channel.clone(), chosen);
-                    let end = self.run_stream(stream, probe).await;
+                    let client = self.client.clone();
+                    let end = tokio::select! {
+                        end = self.run_stream(stream, probe) => end,
+                        never = client.keep_members_current() => match never {},
+                    };
                     self.slow_member.end_stream();
                     end
                 }

@@ -1,7 +1,9 @@
 //! Tests of what agents do for disaster recovery: names, checks of dependencies, summaries of sites, and rules.
 
 mod checks;
+mod following;
 mod console;
 mod names;
+mod queries;
 mod rules;
 mod support;

@@ -3,6 +3,7 @@
 mod agent;
 mod folder;
 mod keys;
+mod members;
 mod repair;
 mod tills;
 

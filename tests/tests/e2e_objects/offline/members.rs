@@ -1,0 +1,34 @@
+//! Tests that an offline folder remembers the members of its cluster.
+
+use super::{SALES, all_covered, until};
+use oarlock_client::Client;
+use oarlock_client::recipes::Queue;
+use oarlock_test_cluster::TwoSites;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_till_that_restarts_in_the_outage_finds_the_second_site() {
+    let mut sites = TwoSites::start(1, 1, &[]).await;
+    let folder = sites.cluster.directory().join("till");
+    let at_a = sites.endpoints("a");
+    let lazy = |endpoints: &[String]| Client::builder().connect_lazy(endpoints).expect("the URLs are valid");
+    let till = lazy(&at_a).offline(&folder).open().await.expect("the folder is free");
+    till.enqueue(SALES, "before").await.expect("the disk works");
+    all_covered(&till).await;
+    until("the members are saved", async || folder.join("members").exists()).await;
+    drop(till);
+    sites.kill("a");
+
+    // A till that was pointed at another cluster must not find the old one.
+    let elsewhere = lazy(&["http://127.0.0.1:1".to_owned()]);
+    let moved = elsewhere.offline(&folder).open().await.expect("the folder is free");
+    assert_eq!(elsewhere.endpoints(), ["http://127.0.0.1:1"]);
+    drop(moved);
+
+    let client = lazy(&at_a);
+    let till = client.offline(&folder).open().await.expect("the folder is free");
+    till.enqueue(SALES, "during").await.expect("the disk works");
+    sites.wait_for_status("b", |status| status["has_leader"] == false).await;
+    sites.oarlock("b").text(&["site", "failover", "b", "--pause", "0", "--yes", "--timeout", "60s"]);
+    all_covered(&till).await;
+    assert_eq!(Queue::new(&client, SALES).peek(9).await.expect("site b serves").len(), 2);
+}
