@@ -25,10 +25,33 @@ pub fn parse<T: DeserializeOwned>(text: &str, user_tables: &[&str]) -> Result<T,
     deserialize(text, user_tables).map_err(|(span, cause)| match span {
         Some(span) => {
             let line = text.bytes().take(span.start).filter(|byte| *byte == b'\n').count() + 1;
-            format!("line {line}: {cause}")
+            let hint = hint_for(text.lines().nth(line - 1).unwrap_or_default(), &cause);
+            format!("line {line}: {cause}{}", hint.map(|hint| format!("; {hint}")).unwrap_or_default())
         }
         None => cause,
     })
+}
+
+/// Says what to type, for the mistakes that word processors and single brackets cause.
+fn hint_for(line: &str, cause: &str) -> Option<String> {
+    let line = line.trim_matches([' ', '\t']);
+    // The cause may be another one, because these characters are right inside of a string.
+    let is_syntax = !["unknown ", "invalid type", "missing field", "duplicate"]
+        .iter()
+        .any(|start| cause.starts_with(start));
+    if is_syntax && line.contains(['“', '”', '„', '‘', '’']) {
+        return Some("write straight quotes (\" or ') in place of the curly ones".to_owned());
+    }
+    if is_syntax && line.contains(['\u{a0}', '\u{202f}', '\u{200b}', '\u{3000}']) {
+        return Some(
+            "the line has a no-break or invisible space; type it again with ordinary spaces".to_owned(),
+        );
+    }
+    let (table, _) = line.strip_prefix('[')?.split_once(']')?;
+    let is_name = table.chars().all(|c| c.is_alphanumeric() || "._- ".contains(c));
+    let needs_list = cause.ends_with("expected a sequence") || cause.starts_with("duplicate key");
+    (is_name && needs_list)
+        .then(|| format!("each entry of a list begins with [[{table}]], in double brackets"))
 }
 
 fn deserialize<T: DeserializeOwned>(text: &str, user_tables: &[&str]) -> Result<T, TomlMistake> {

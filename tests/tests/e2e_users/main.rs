@@ -10,6 +10,7 @@ mod login;
 mod registrations;
 mod rights;
 mod roles;
+mod runbook;
 mod scene;
 mod sites;
 mod tenants;

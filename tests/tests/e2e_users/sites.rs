@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 const REFUSED: i32 = 5;
 
 /// Adds the users `root`, `olga` (an operator) and `app`, whose passwords are their names, and enables authentication.
-fn add_users(oarlock: &Oarlock, flags: &[&str]) {
+pub(super) fn add_users(oarlock: &Oarlock, flags: &[&str]) {
     for user in [&["root", "--role", "root"][..], &["olga", "--role", "operator"], &["app"]] {
         let arguments = [flags, &["auth", "add"], user, &["--new-password-file", "-"]].concat();
         let ran = oarlock.run_with(&arguments, user[0]);

@@ -11,7 +11,9 @@ use crate::error::{CommandError, ExitResult};
 use crate::output;
 use crate::stop::StopSignal;
 use oarlock_atomic::Failure;
-use oarlock_atomic::journal::{JournalDatabaseState, JournalReport, JournalScope, MessageJournal};
+use oarlock_atomic::journal::{
+    DatabaseReport, JournalDatabaseState, JournalReport, JournalScope, MessageJournal,
+};
 use oarlock_client::Client;
 use oarlock_client::recipes::singleton::Running;
 use serde_json::json;
@@ -48,6 +50,17 @@ pub async fn run(common: &CommonArgs, verb: JournalVerb) -> ExitResult {
 /// Checks that an agent's file describes a journal. Connects to nothing.
 pub fn check_file(path: &Path) -> Result<(), CommandError> {
     load(&Client::builder().connect_lazy(["http://unused.invalid:1"])?, path).map(drop)
+}
+
+/// Returns the prefix of the marks that a reconciliation reads, and the elections in which its relays stand.
+pub fn names_in_cluster(client: &Client, path: &Path) -> Result<(String, Vec<String>), CommandError> {
+    let (journal, relays) = load(client, path)?;
+    Ok((format!("{}/marks/", journal.settings().root.trim_end_matches('/')), relays.elections()))
+}
+
+/// Returns the state of each database in an agent's file.
+pub async fn survey_file(client: &Client, path: &Path) -> Result<Vec<DatabaseReport>, CommandError> {
+    Ok(load(client, path)?.0.survey(None).await)
 }
 
 /// Reconciles the journal of an agent's file, and prints nothing. Leaves out gaps that had ended before `since_ms`.

@@ -58,6 +58,11 @@ impl OutboxRelays {
         config.outbox.iter().map(relay).collect::<Result<_, _>>().map(Self)
     }
 
+    /// Returns the names of the relays' elections.
+    pub fn elections(&self) -> Vec<String> {
+        self.0.iter().map(|relay| relay.election.clone()).collect()
+    }
+
     /// Starts all relays, even if the cluster, the databases or the brokers are out of reach.
     pub fn start(self, is_json: bool) -> Vec<Running> {
         self.0.into_iter().map(|relay| relay.start(RelayReporter::new(is_json))).collect()

@@ -28,6 +28,8 @@ pub struct OutboxRelay {
     resource: String,
     relay: Relay,
     singleton: Singleton,
+    /// Name of the election of `singleton`.
+    pub(super) election: String,
 }
 
 /// Prints what a relay does.
@@ -100,14 +102,17 @@ impl OutboxRelay {
             Some(election) => election,
             None => format!("{ELECTION_PREFIX}{}", database_place(url).map_err(wrong)?),
         };
-        let singleton =
-            Singleton::new(client, election).value(format!("{} {}", text::host_name(), std::process::id()));
-        Ok(Self { resource: resource.to_owned(), relay, singleton })
+        let singleton = Singleton::new(client, election.clone()).value(format!(
+            "{} {}",
+            text::host_name(),
+            std::process::id()
+        ));
+        Ok(Self { resource: resource.to_owned(), relay, singleton, election })
     }
 
     /// Sends messages whenever no other relay does.
     pub fn start(self, reporter: RelayReporter) -> Running {
-        let Self { resource, relay, singleton } = self;
+        let Self { resource, relay, singleton, .. } = self;
         let (name, refusal_reporter) = (resource.clone(), reporter.clone());
         let running =
             relay.report(move |refusal| refusal_reporter.report_refusal(&name, refusal)).start(singleton);
@@ -128,7 +133,7 @@ impl OutboxRelay {
     /// Sends the messages that are there now, once no other relay does. Returns their number, or `None` if
     /// another relay has not ended in time.
     async fn once(self, reporter: RelayReporter) -> Result<Option<u64>, CommandError> {
-        let Self { resource, relay, singleton } = self;
+        let Self { resource, relay, singleton, .. } = self;
         let relay = relay.report(move |refusal| reporter.report_refusal(&resource, refusal));
         let (outcome_sender, mut outcomes) = mpsc::channel(1);
         let running = singleton.start(move |_term| {

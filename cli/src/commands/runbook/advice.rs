@@ -1,8 +1,9 @@
 //! Messages that tell the operator what to type next.
 
 use super::file::Runbook;
+use super::origin::RunbookOrigin;
 use super::record::RunbookRecord;
-use super::status;
+use super::{figures, status};
 use crate::error::CommandError;
 use crate::output::escaped_line;
 use crate::text::shell_word;
@@ -33,15 +34,17 @@ fn resume_command() -> String {
     command.join(" ")
 }
 
-pub(super) fn failed_step(runbook: &Runbook, index: usize, reason: &str) -> String {
+pub(super) fn failed_step(runbook: &Runbook, record: &RunbookRecord, index: usize) -> String {
+    let earlier: String =
+        figures::loose_ends(record).iter().map(|line| format!("Before that, {line}\n")).collect();
     let (command, number) = (resume_command(), index + 1);
     let mut message = format!(
         "{}: line {}: {} failed: {}\n\
-         To try it again and go on, type: {command}",
+         {earlier}To try it again and go on, type: {command}",
         runbook.path.display(),
         runbook.steps[index].line,
         runbook.title(index),
-        escaped_line(reason.as_bytes())
+        escaped_line(record.steps[index].detail.as_bytes())
     );
     // The runner recognizes a failover that was done by hand.
     if runbook.failover().is_none_or(|(failover, _)| failover != index) {
@@ -59,8 +62,21 @@ pub(super) fn outdated_run(runbook: &Runbook, index: usize) -> String {
 }
 
 pub(super) fn already_done(record: &RunbookRecord) -> String {
-    let (run, command) = (status::summary(record), resume_command());
-    format!("nothing to do: {run} is done. To start a new run, type: {command} --again")
+    format!("nothing to do: {} is done. {}", status::summary(record), start_again())
+}
+
+pub(super) fn start_again() -> String {
+    format!("To start a new run, type: {} --again", resume_command())
+}
+
+/// Says whose record this is, and how to keep two runbooks apart.
+pub(super) fn other_file(record: &RunbookRecord, origin: &RunbookOrigin) -> String {
+    format!(
+        "run {} of {} was made with another file, {origin}. If that is another runbook, give this one its own name: \
+         write name = \"…\" in its first line",
+        record.number,
+        escaped_line(record.name.as_bytes())
+    )
 }
 
 pub(super) fn changed_runbook(change: &str) -> String {

@@ -1,5 +1,6 @@
 //! Reads and validates the TOML file of a runbook.
 
+use super::program;
 use crate::error::CommandError;
 use crate::output::escaped_line;
 use crate::text;
@@ -14,7 +15,7 @@ const TIMEOUT_DEFAULT: Duration = Duration::from_secs(600);
 /// Limits that keep a run's record far below the largest value of a key.
 const STEPS_MAX: usize = 500;
 const NAME_BYTES_MAX: usize = 200;
-/// Number of a command's words in the default name of its step.
+/// Number of a command's words in the name that release 0.3 gave its step.
 const NAME_WORDS_MAX: usize = 4;
 const CONFIG_DEFAULT: &str = "agent.toml";
 const ACTIONS: &str = "run, names, site and journal";
@@ -23,6 +24,8 @@ const ACTIONS: &str = "run, names, site and journal";
 #[derive(Debug)]
 pub(super) struct Runbook {
     pub name: String,
+    /// The file sets `name`.
+    pub has_own_name: bool,
     /// Path of the file, as the operator typed it.
     pub path: PathBuf,
     pub steps: Vec<RunbookStep>,
@@ -38,6 +41,16 @@ pub(super) struct RunbookStep {
     pub may_fail: bool,
     /// Time limit for the action, and for each run of its check.
     pub timeout: Duration,
+    /// Checksum of the action. It is stored in the cluster, and has too few bits to reveal a password in a command.
+    pub checksum: u16,
+    /// For a command without a name: the name in records of release 0.3.
+    pub former_name: Option<String>,
+    /// Command that only a dry run executes.
+    pub dry_run: Option<ShellLine>,
+    /// Prefixes of the keys that the command reads and writes.
+    pub needs_keys: Vec<String>,
+    /// The command succeeds only if the new primaries have all writes of the old ones.
+    pub is_lossless: bool,
 }
 
 /// The change that a step makes.
@@ -71,12 +84,15 @@ pub(super) enum RunbookAction {
 pub(super) struct ShellLine {
     pub text: String,
     pub line: usize,
+    /// Whether the shell gets `-e`; `None` if the file does not say, which means no.
+    pub exit_on_error: Option<bool>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RunbookToml {
     name: Option<Spanned<String>>,
+    exit_on_error: Option<bool>,
     #[serde(default)]
     step: Vec<Spanned<RunbookStepToml>>,
 }
@@ -87,6 +103,10 @@ struct RunbookStepToml {
     name: Option<Spanned<String>>,
     run: Option<Spanned<String>>,
     check: Option<Spanned<String>>,
+    dry_run: Option<Spanned<String>>,
+    exit_on_error: Option<Spanned<bool>>,
+    needs_keys: Option<Spanned<Vec<String>>>,
+    lossless: Option<Spanned<bool>>,
     names: Option<Spanned<BTreeMap<String, String>>>,
     site: Option<Spanned<String>>,
     pause: Option<Spanned<Value>>,
@@ -111,8 +131,11 @@ impl Runbook {
         if let Some(extra) = written.step.get(STEPS_MAX) {
             return Err(source.error(extra, format!("a runbook may have {STEPS_MAX} steps")));
         }
-        let steps: Vec<RunbookStep> =
-            written.step.iter().map(|step| source.step(step)).collect::<Result<_, _>>()?;
+        let steps: Vec<RunbookStep> = written
+            .step
+            .iter()
+            .map(|step| source.step(step, written.exit_on_error))
+            .collect::<Result<_, _>>()?;
         if steps.is_empty() {
             return Err("it has no [[step]]".into());
         }
@@ -130,7 +153,7 @@ impl Runbook {
             Some(name) => source.name(name)?,
             None => path.file_stem().unwrap_or_default().to_string_lossy().into_owned(),
         };
-        Ok(Self { name, path: path.to_owned(), steps })
+        Ok(Self { name, has_own_name: written.name.is_some(), path: path.to_owned(), steps })
     }
 
     /// Returns the directory in which commands run.
@@ -141,6 +164,12 @@ impl Runbook {
     /// Returns the index of the failover step, and the site that takes over.
     pub fn failover(&self) -> Option<(usize, &str)> {
         self.steps.iter().enumerate().find_map(|(index, step)| Some((index, step.failover_site()?)))
+    }
+
+    /// Puts the file, and the line if there is one, in front of a message.
+    pub fn message(&self, line: Option<usize>, text: &str) -> String {
+        let line = line.map(|line| format!("line {line}: ")).unwrap_or_default();
+        format!("{}: {line}{text}", self.path.display())
     }
 
     /// Names a step in messages: `step 2 of 7 (stop traffic)`.
@@ -160,15 +189,12 @@ impl RunbookStep {
 }
 
 impl RunbookAction {
-    /// Returns the name for a step that has none. Names are stored in the cluster, so that of a command ends before
-    /// its first flag or variable, which may be a password.
+    /// Returns the name for a step that has none. Names are stored in the cluster, so that of a command has none of
+    /// its arguments, which may be passwords.
     fn default_name(&self) -> String {
         let name = match self {
             Self::Command { run, .. } => {
-                let is_plain = |c: char| c.is_alphanumeric() || "./_-".contains(c);
-                let words = run.text.split_whitespace().take(NAME_WORDS_MAX);
-                let words = words.take_while(|word| !word.starts_with('-') && word.chars().all(is_plain));
-                std::iter::once("run").chain(words).collect::<Vec<_>>().join(" ")
+                format!("run {} in line {}", program::first_program(&run.text).unwrap_or("sh"), run.line)
             }
             Self::Names(names) => {
                 let pairs: Vec<_> =
@@ -180,8 +206,29 @@ impl RunbookAction {
             Self::Return { site } => format!("site return {site}"),
             Self::Reconcile { .. } => "journal reconcile".to_owned(),
         };
-        name[..name.floor_char_boundary(NAME_BYTES_MAX)].to_owned()
+        shortened(&name)
     }
+
+    fn former_name(&self) -> Option<String> {
+        let Self::Command { run, .. } = self else { return None };
+        let words = run.text.split_whitespace().take(NAME_WORDS_MAX);
+        let words = words.take_while(|word| !word.starts_with('-') && program::is_plain(word));
+        Some(shortened(&std::iter::once("run").chain(words).collect::<Vec<_>>().join(" ")))
+    }
+
+    fn checksum(&self) -> u16 {
+        let text = match self {
+            Self::Command { run, .. } => run.text.trim().to_owned(),
+            Self::Reconcile { config } => config.to_string_lossy().into_owned(),
+            _ => self.default_name(),
+        };
+        let [low, high, ..] = crc32fast::hash(text.as_bytes()).to_le_bytes();
+        u16::from_le_bytes([low, high])
+    }
+}
+
+fn shortened(name: &str) -> String {
+    name[..name.floor_char_boundary(NAME_BYTES_MAX)].to_owned()
 }
 
 /// Text of a runbook, which gives errors their line numbers.
@@ -200,12 +247,19 @@ impl RunbookSource<'_> {
         format!("line {}: {reason}", self.line(value))
     }
 
-    fn step(&self, table: &Spanned<RunbookStepToml>) -> Result<RunbookStep, String> {
+    /// Validates a step. `exit_on_error` is the setting at the top of the file.
+    fn step(
+        &self,
+        table: &Spanned<RunbookStepToml>,
+        exit_on_error: Option<bool>,
+    ) -> Result<RunbookStep, String> {
         let step = table.get_ref();
+        let exit_on_error = step.exit_on_error.as_ref().map(|own| *own.get_ref()).or(exit_on_error);
+        let command = |written| self.command(written, exit_on_error);
         let (line, action) = match (&step.run, &step.names, &step.site, &step.journal) {
             (Some(run), None, None, None) => {
-                let check = step.check.as_ref().map(|check| self.command(check)).transpose()?;
-                (self.line(run), RunbookAction::Command { run: self.command(run)?, check })
+                let check = step.check.as_ref().map(command).transpose()?;
+                (self.line(run), RunbookAction::Command { run: command(run)?, check })
             }
             (None, Some(names), None, None) => (self.line(names), self.names(names)?),
             (None, None, Some(site), None) => (self.line(site), self.site(site, step.pause.as_ref())?),
@@ -222,7 +276,7 @@ impl RunbookSource<'_> {
             _ => return Err(self.error(table, format!("a step may have only one of {ACTIONS}"))),
         };
         let is_failover = matches!(action, RunbookAction::Failover { .. });
-        self.only_if(step.run.is_some(), step.check.as_ref(), "check belongs to a step with run")?;
+        self.check_settings_of_commands(step)?;
         self.only_if(is_failover, step.pause.as_ref(), "pause belongs to a failover")?;
         self.only_if(step.journal.is_some(), step.config.as_ref(), "config belongs to a step with journal")?;
         let may_fail = step.may_fail.unwrap_or(false);
@@ -236,11 +290,35 @@ impl RunbookSource<'_> {
             None => TIMEOUT_DEFAULT,
         };
         let name = step.name.as_ref().map_or_else(|| Ok(action.default_name()), |name| self.name(name))?;
-        Ok(RunbookStep { name, line, action, may_fail, timeout })
+        Ok(RunbookStep {
+            name,
+            line,
+            may_fail,
+            timeout,
+            checksum: action.checksum(),
+            former_name: if step.name.is_none() { action.former_name() } else { None },
+            dry_run: step.dry_run.as_ref().map(command).transpose()?,
+            needs_keys: step.needs_keys.clone().map(Spanned::into_inner).unwrap_or_default(),
+            is_lossless: step.lossless.as_ref().is_some_and(|written| *written.get_ref()),
+            action,
+        })
+    }
+
+    fn check_settings_of_commands(&self, step: &RunbookStepToml) -> Result<(), String> {
+        let is_command = step.run.is_some();
+        self.only_if(is_command, step.check.as_ref(), "check belongs to a step with run")?;
+        self.only_if(is_command, step.dry_run.as_ref(), "dry_run belongs to a step with run")?;
+        self.only_if(is_command, step.needs_keys.as_ref(), "needs_keys belongs to a step with run")?;
+        self.only_if(is_command, step.lossless.as_ref(), "lossless belongs to a step with run")?;
+        let rule = "exit_on_error belongs to a step with run, or above the first step";
+        self.only_if(is_command, step.exit_on_error.as_ref(), rule)
     }
 
     fn only_if<T>(&self, is_allowed: bool, value: Option<&Spanned<T>>, rule: &str) -> Result<(), String> {
-        value.filter(|_| !is_allowed).map_or(Ok(()), |value| Err(self.error(value, rule)))
+        match value {
+            Some(value) if !is_allowed => Err(self.error(value, rule)),
+            _ => Ok(()),
+        }
     }
 
     fn name(&self, written: &Spanned<String>) -> Result<String, String> {
@@ -251,11 +329,11 @@ impl RunbookSource<'_> {
         Ok(name.to_owned())
     }
 
-    fn command(&self, written: &Spanned<String>) -> Result<ShellLine, String> {
+    fn command(&self, written: &Spanned<String>, exit_on_error: Option<bool>) -> Result<ShellLine, String> {
         if written.get_ref().trim().is_empty() {
             return Err(self.error(written, "the command is missing"));
         }
-        Ok(ShellLine { text: written.get_ref().clone(), line: self.line(written) })
+        Ok(ShellLine { text: written.get_ref().clone(), line: self.line(written), exit_on_error })
     }
 
     fn names(&self, written: &Spanned<BTreeMap<String, String>>) -> Result<RunbookAction, String> {

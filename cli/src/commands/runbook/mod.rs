@@ -11,9 +11,15 @@
 
 mod advice;
 mod dry_run;
+mod effects;
+mod figures;
 mod file;
 mod journal;
+mod origin;
+mod permissions;
 mod preflight;
+mod program;
+mod readiness;
 mod record;
 mod runner;
 mod shell;
@@ -29,12 +35,13 @@ use crate::stop::StopSignal;
 use file::{Runbook, RunbookAction};
 use oarlock_client::wire::SiteStatusResponse;
 use oarlock_client::{Client, Session};
+use origin::RunbookKinship;
 use preflight::RunbookPreflight;
 use record::{RunbookRecord, RunbookState, RunbookStepState, key_of};
 use runner::{RunbookRunner, RunbookStore};
 use shell::RunbookLock;
 use state_file::RunbookStateFile;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 /// Runs a verb of `runbook`.
@@ -59,6 +66,11 @@ pub async fn run(common: &CommonArgs, verb: RunbookVerb) -> ExitResult {
         false => invocation.run().await.map_err(|error| advice::add_to(error, &runbook))?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Validates the file of a runbook, and returns whether it orders a failover.
+pub fn orders_failover(path: &Path) -> Result<bool, CommandError> {
+    Ok(Runbook::load(path)?.failover().is_some())
 }
 
 /// Invocation of `oarlock runbook run`.
@@ -185,8 +197,7 @@ impl RunbookInvocation<'_> {
         let again = self.args.again && !had_outage && !other_has_worked;
         let mut record = self.prepare_record(self.current_run(stored, &status, again))?;
         if record.state == RunbookState::Done && record.unfinished().is_empty() {
-            eprintln!("{}", advice::already_done(&record));
-            return Ok(record);
+            return self.confirm_finished_run(&lock, record, &status).await;
         }
         let failed = record.steps.iter().position(|step| step.state == RunbookStepState::Failed);
         if let Some(failed) = failed.filter(|_| other_has_worked && record.state == RunbookState::Failed) {
@@ -214,6 +225,25 @@ impl RunbookInvocation<'_> {
         runner.finish().await
     }
 
+    /// Returns the record of a run that is done, unless its effects are gone: then success would be a lie.
+    async fn confirm_finished_run(
+        &self,
+        lock: &RunbookLock,
+        record: RunbookRecord,
+        status: &SiteStatusResponse,
+    ) -> Result<RunbookRecord, CommandError> {
+        let Some(missing) = effects::first_missing(self, lock, &record).await? else {
+            eprintln!("{}", advice::already_done(&record));
+            return Ok(record);
+        };
+        let next_run = RunbookRecord::new(self.runbook, record.number, status.timeline);
+        let next = self.failover_refusal(&next_run, status).unwrap_or_else(advice::start_again);
+        let run = status::summary(&record);
+        Err(CommandError::ConditionFailed(format!(
+            "{run} is done, but {missing}. No step has run now.\n{next}"
+        )))
+    }
+
     /// Returns the run that goes on: the stored one, or the next. A runbook with a failover has a new run after each
     /// failover, so that the record of a drill cannot keep it from running in a real outage.
     fn current_run(
@@ -235,8 +265,16 @@ impl RunbookInvocation<'_> {
         }
     }
 
-    /// Adapts a record to the runbook as it is now, and to `--skip`.
+    /// Adapts a record to the runbook as it is now, and to `--skip`. Refuses the record of another runbook.
     fn prepare_record(&self, mut record: RunbookRecord) -> Result<RunbookRecord, CommandError> {
+        match RunbookKinship::of(&record, self.runbook) {
+            RunbookKinship::SameFile => {}
+            RunbookKinship::Copy(origin) => eprintln!("note: {}", advice::other_file(&record, origin)),
+            RunbookKinship::OtherRunbook(origin) => {
+                let advice = advice::other_file(&record, origin);
+                return Err(CommandError::ConditionFailed(format!("{advice}.\n{}", advice::start_again())));
+            }
+        }
         record
             .match_steps(self.runbook)
             .map_err(|change| CommandError::ConditionFailed(advice::changed_runbook(&change)))?;
@@ -276,6 +314,6 @@ impl RunbookInvocation<'_> {
     }
 
     fn step_failure(&self, record: &RunbookRecord, index: usize) -> CommandError {
-        CommandError::ConditionFailed(advice::failed_step(self.runbook, index, &record.steps[index].detail))
+        CommandError::ConditionFailed(advice::failed_step(self.runbook, record, index))
     }
 }

@@ -26,6 +26,12 @@ pub(super) struct RunbookPreflight<'a> {
 impl RunbookPreflight<'_> {
     /// Fails with all problems of the unfinished steps, each with its line.
     pub async fn check(&self, record: &RunbookRecord) -> Result<(), CommandError> {
+        let problems = self.problems(record).await?;
+        if problems.is_empty() { Ok(()) } else { Err(CommandError::ConditionFailed(problems.join("\n"))) }
+    }
+
+    /// Returns the problems of the unfinished steps, each with the file and the line.
+    pub async fn problems(&self, record: &RunbookRecord) -> Result<Vec<String>, CommandError> {
         let mut problems = Vec::new();
         let is_return = |step: &RunbookStep| matches!(step.action, RunbookAction::Return { .. });
         let agents_reconnect = record.outage_unix_ms.is_some() || self.runbook.steps.iter().any(is_return);
@@ -42,13 +48,7 @@ impl RunbookPreflight<'_> {
                 targets_by = None;
             }
         }
-        if problems.is_empty() {
-            return Ok(());
-        }
-        let path = self.runbook.path.display();
-        let lines: Vec<_> =
-            problems.iter().map(|(line, why)| format!("{path}: line {line}: {why}")).collect();
-        Err(CommandError::ConditionFailed(lines.join("\n")))
+        Ok(problems.iter().map(|(line, why)| self.runbook.message(Some(*line), why)).collect())
     }
 
     /// Finds a step that needs the cluster, but comes before the failover.
@@ -75,7 +75,7 @@ impl RunbookPreflight<'_> {
                 }
             }
             RunbookAction::Names(names) => {
-                let Some(deadline) = targets_by.filter(|_| !step.may_fail) else { return Ok(problems) };
+                let (Some(deadline), false) = (targets_by, step.may_fail) else { return Ok(problems) };
                 for (name, target) in names {
                     problems.extend(
                         self.target_problem(name, target, deadline).await?.map(|why| (step.line, why)),

@@ -1,6 +1,9 @@
 //! The record of a run: the intent before each step, the outcome after it, and the figures at the end.
+//!
+//! Other releases and the console read it, so fields are only ever added, each with a default.
 
-use super::file::{Runbook, RunbookAction};
+use super::file::{Runbook, RunbookAction, RunbookStep};
+use super::origin::RunbookOrigin;
 use crate::error::CommandError;
 use crate::output::escaped_line;
 use crate::text::shell_word;
@@ -11,6 +14,8 @@ use std::collections::BTreeMap;
 
 /// Prefix of the keys of all records. The lock of a run has the name of its key.
 pub(super) const PREFIX: &str = "/oarlock/runs/";
+/// Detail of a step that the operator has left out.
+const LEFT_OUT: &str = "left out with --skip";
 
 /// State of a whole run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,9 +73,37 @@ pub(super) struct RunbookStepRecord {
     pub ended_unix_ms: Option<u64>,
     /// Reason why the step has failed or was skipped, or a remark on its result.
     pub detail: String,
+    /// Checksum of the step's action.
+    #[serde(default)]
+    pub checksum: Option<u16>,
+    /// Result of the step's check after the last step of the run, if it had one.
+    #[serde(default)]
+    pub holds_at_end: Option<bool>,
+    /// Number of differences that a reconciliation has left to a person.
+    #[serde(default)]
+    pub open_findings: u64,
 }
 
 impl RunbookStepRecord {
+    /// Returns whether the step's effect was there when the run went on.
+    pub fn has_succeeded(&self) -> bool {
+        self.state == RunbookStepState::Done
+            || self.state == RunbookStepState::Skipped && self.detail != LEFT_OUT
+    }
+
+    /// Returns whether this is the record of a step, which the operator may have edited since.
+    fn belongs_to(&self, step: &RunbookStep) -> bool {
+        match (&step.former_name, self.checksum) {
+            (None, _) => self.name == step.name,
+            // Release 0.3 has written the record.
+            (Some(former_name), None) => self.name == *former_name,
+            // The name of a command that has none changes with its line, and says little about it.
+            (Some(_), Some(checksum)) => {
+                checksum == step.checksum || !self.state.is_finished() && self.name == step.name
+            }
+        }
+    }
+
     /// Returns the time from the first attempt to the outcome.
     pub fn seconds(&self) -> Option<f64> {
         Some(seconds_between(self.started_unix_ms?, self.ended_unix_ms?))
@@ -94,15 +127,24 @@ pub(super) struct RunbookRecord {
     pub outage_unix_ms: Option<u64>,
     pub steps: Vec<RunbookStepRecord>,
     pub seconds_without_service: Option<f64>,
-    /// Length of the history that each database has lost, by its marks. `None` if it is not known.
+    /// Lower bound of the history that each database has lost, by its marks. `None` if it is not known.
     pub seconds_lost: BTreeMap<String, Option<f64>>,
+    /// Upper bound of that history. It is 0 only if a step has proved that nothing is lost.
+    #[serde(default)]
+    pub seconds_lost_max: BTreeMap<String, Option<f64>>,
+    /// The file of the runner that has written last.
+    #[serde(default)]
+    pub file: Option<RunbookOrigin>,
 }
 
 impl RunbookRecord {
     /// Creates the record of a run that has not begun.
     pub fn new(runbook: &Runbook, number: u64, timeline: u64) -> Self {
-        let pending =
-            |name: &String| RunbookStepRecord { name: name.clone(), ..RunbookStepRecord::default() };
+        let pending = |step: &RunbookStep| RunbookStepRecord {
+            name: step.name.clone(),
+            checksum: Some(step.checksum),
+            ..RunbookStepRecord::default()
+        };
         Self {
             name: runbook.name.clone(),
             number,
@@ -112,9 +154,11 @@ impl RunbookRecord {
             started_unix_ms: now_ms(),
             updated_unix_ms: now_ms(),
             outage_unix_ms: None,
-            steps: runbook.steps.iter().map(|step| pending(&step.name)).collect(),
+            steps: runbook.steps.iter().map(pending).collect(),
             seconds_without_service: None,
             seconds_lost: BTreeMap::new(),
+            seconds_lost_max: BTreeMap::new(),
+            file: Some(RunbookOrigin::of(runbook)),
         }
     }
 
@@ -123,8 +167,14 @@ impl RunbookRecord {
     pub fn match_steps(&mut self, runbook: &Runbook) -> Result<(), String> {
         let mut steps = Self::new(runbook, self.number, self.timeline).steps;
         for (index, recorded) in self.steps.iter().enumerate() {
-            match steps.get_mut(index).filter(|step| step.name == recorded.name) {
-                Some(step) => *step = recorded.clone(),
+            match runbook.steps.get(index).filter(|step| recorded.belongs_to(step)) {
+                Some(step) => {
+                    steps[index] = RunbookStepRecord {
+                        name: step.name.clone(),
+                        checksum: Some(step.checksum),
+                        ..recorded.clone()
+                    };
+                }
                 None if recorded.state.is_finished() => {
                     return Err(format!(
                         "run {} has finished step {} ({}), which {} does not have there",
@@ -147,7 +197,7 @@ impl RunbookRecord {
             if numbers.contains(&(index + 1)) && !step.state.is_finished() {
                 step.state = RunbookStepState::Skipped;
                 step.ended_unix_ms = Some(now_ms());
-                step.detail = "left out with --skip".to_owned();
+                step.detail = LEFT_OUT.to_owned();
             }
         }
     }
@@ -155,6 +205,24 @@ impl RunbookRecord {
     /// Returns the indexes of the steps that remain.
     pub fn unfinished(&self) -> Vec<usize> {
         (0..self.steps.len()).filter(|index| !self.steps[*index].state.is_finished()).collect()
+    }
+
+    /// Returns the number of steps that have failed under `may_fail`.
+    pub fn ignored_failures(&self) -> usize {
+        self.steps.iter().filter(|step| step.state == RunbookStepState::Ignored).count()
+    }
+
+    /// Returns the upper bound of a database's loss, if it is known.
+    pub fn most_lost(&self, database: &str) -> Option<f64> {
+        self.seconds_lost_max.get(database).copied().flatten()
+    }
+
+    /// Returns whether the steps have proved that nothing is lost. Marks cannot: after the last one, a database may
+    /// have taken writes or not. A step that found nothing to do proves nothing, because somebody else has done it.
+    fn is_lossless(&self, runbook: &Runbook) -> bool {
+        let mut proofs =
+            runbook.steps.iter().zip(&self.steps).filter(|(step, _)| step.is_lossless).peekable();
+        proofs.peek().is_some() && proofs.all(|(_, recorded)| recorded.state == RunbookStepState::Done)
     }
 
     /// Marks the run as done, and computes the time without service. That time begins with the outage, or else when
@@ -171,6 +239,12 @@ impl RunbookRecord {
         let end = names_steps(false).filter_map(|step| step.ended_unix_ms).max();
         let end = end.filter(|end| Some(*end) >= begin).unwrap_or_else(now_ms);
         self.seconds_without_service = begin.map(|begin| seconds_between(begin, end));
+        if self.is_lossless(runbook) {
+            // A lost mark refutes the proof, and marks that could not be read may do so.
+            let complete =
+                self.seconds_lost.iter().filter(|(_, least)| least.is_some_and(|least| least <= 0.0));
+            self.seconds_lost_max.extend(complete.map(|(database, _)| (database.clone(), Some(0.0))));
+        }
         self.state = RunbookState::Done;
     }
 

@@ -1,10 +1,11 @@
 //! Executes the steps of a run, and records the intent before each action and the outcome after it.
 
 use super::file::{Runbook, RunbookAction, RunbookStep};
+use super::origin::RunbookOrigin;
 use super::record::{RunbookRecord, RunbookState, RunbookStepState, key_of};
-use super::shell::{RunbookLock, StepShell, must_stop};
+use super::shell::{RunbookLock, ShellPurpose, StepShell, must_stop};
 use super::state_file::RunbookStateFile;
-use super::{RunbookInvocation, journal, sites};
+use super::{RunbookInvocation, effects, journal, sites};
 use crate::commands::lock;
 use crate::error::CommandError;
 use crate::output::escaped_line;
@@ -112,6 +113,7 @@ impl<'a> RunbookRunner<'a> {
     /// Records the end of the run.
     pub async fn finish(mut self) -> Result<RunbookRecord, CommandError> {
         self.record.finish(self.runbook());
+        effects::note(self.invocation, self.lock(), &mut self.record).await?;
         self.save().await?;
         Ok(self.record)
     }
@@ -128,7 +130,12 @@ impl<'a> RunbookRunner<'a> {
     }
 
     fn shell(&self) -> StepShell<'a> {
-        StepShell { directory: self.runbook().directory(), stop: self.invocation.stop, lock: self.lock() }
+        StepShell {
+            directory: self.runbook().directory(),
+            stop: self.invocation.stop,
+            lock: self.lock(),
+            purpose: ShellPurpose::Run,
+        }
     }
 
     /// Does what is left of a step. Returns its new state, with the reason if the action was not needed.
@@ -153,11 +160,12 @@ impl<'a> RunbookRunner<'a> {
         self.save().await?;
         let again = if was_interrupted { " again, after an interrupted attempt" } else { "" };
         eprintln!("{}: started{again}", self.runbook().title(index));
-        Ok((RunbookStepState::Done, self.act(step).await?))
+        Ok((RunbookStepState::Done, self.act(index).await?))
     }
 
     /// Runs the action of a step. Returns a remark for the operator, which is usually empty.
-    async fn act(&mut self, step: &RunbookStep) -> Result<String, RunbookStepError> {
+    async fn act(&mut self, index: usize) -> Result<String, RunbookStepError> {
+        let step = &self.runbook().steps[index];
         let (client, shell) = (self.invocation.client, self.shell());
         let outcome = match &step.action {
             RunbookAction::Command { run, .. } => match shell.run(run, step.timeout).await? {
@@ -175,6 +183,8 @@ impl<'a> RunbookRunner<'a> {
                 let config = self.runbook().directory().join(config);
                 let summary = self.call(step, journal::reconcile(client, &config, since_ms)).await?;
                 self.record.seconds_lost.extend(summary.seconds_lost);
+                self.record.seconds_lost_max.extend(summary.seconds_lost_max);
+                self.record.steps[index].open_findings = summary.open_findings;
                 return summary.outcome.map_err(RunbookStepError::Failed);
             }
             RunbookAction::Names(names) => {
@@ -245,6 +255,7 @@ impl<'a> RunbookRunner<'a> {
     /// Stores the record. In the cluster, also waits until the other site has it, unless that site is silent.
     async fn save(&mut self) -> Result<(), CommandError> {
         self.record.by = lock::metadata(&self.invocation.args.acquire);
+        self.record.file = Some(RunbookOrigin::of(self.runbook()));
         self.record.updated_unix_ms = now_ms();
         let lock = match self.store {
             RunbookStore::File(file) => return file.write(&self.record),

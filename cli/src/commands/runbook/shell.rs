@@ -1,6 +1,7 @@
 //! Runs the commands of steps. A command ends at its timeout, with the runner, and when the run's lock is lost.
 
 use super::file::ShellLine;
+use super::program;
 use crate::child::CommandSpec;
 use crate::error::CommandError;
 use crate::guard::format_token;
@@ -11,8 +12,10 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-/// Script that runs its second argument as a command, in the directory that the first one names.
-const IN_DIRECTORY: &str = r#"CDPATH= cd -- "$1" && exec sh -c "$2""#;
+/// Script that changes to the directory in its first argument, and starts a shell with the other two.
+const IN_DIRECTORY: &str = r#"CDPATH= cd -- "$1" && exec sh "$2" "$3""#;
+/// Longest time for a check after the last step, so that a silent host does not hold back the result.
+const REVIEW_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time between SIGTERM and SIGKILL for a command that has exceeded its timeout.
 const TIMEOUT_GRACE: Duration = Duration::from_secs(2);
 /// Time in which a signal that the terminal has sent to the command reaches this program, too.
@@ -51,12 +54,22 @@ pub(super) async fn must_stop(stop: &StopSignal, lock: Option<&RunbookLock>) -> 
     }
 }
 
+/// Occasion on which a command runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ShellPurpose {
+    Run,
+    DryRun,
+    /// A check of a run whose steps are finished. Its output is dropped, because some checks rightly fail by then.
+    Review,
+}
+
 /// Environment in which the commands of a runbook run.
 pub(super) struct StepShell<'a> {
     pub directory: &'a Path,
     pub stop: &'a StopSignal,
     /// `None` before a failover, and in a dry run.
     pub lock: Option<&'a RunbookLock>,
+    pub purpose: ShellPurpose,
 }
 
 impl StepShell<'_> {
@@ -64,8 +77,16 @@ impl StepShell<'_> {
     /// standard error, because standard output is for the run's result.
     pub async fn run(&self, command: &ShellLine, timeout: Duration) -> Result<Option<u8>, CommandError> {
         let directory = self.directory.to_string_lossy();
-        let command = ["sh", "-c", IN_DIRECTORY, "sh", &directory, &command.text].map(str::to_owned);
+        let (script, timeout) = match self.purpose {
+            ShellPurpose::Review => (format!("{IN_DIRECTORY} >/dev/null 2>&1"), timeout.min(REVIEW_TIMEOUT)),
+            ShellPurpose::Run | ShellPurpose::DryRun => (IN_DIRECTORY.to_owned(), timeout),
+        };
+        let flags = if command.exit_on_error == Some(true) { "-ec" } else { "-c" };
+        let command = ["sh", "-c", &script, "sh", &directory, flags, &command.text].map(str::to_owned);
         let mut variables = Vec::new();
+        if self.purpose == ShellPurpose::DryRun {
+            variables.push(("OARLOCK_DRY_RUN", "1".to_owned()));
+        }
         if let Some(lock) = self.lock {
             lock.check()?;
             variables.push(("OARLOCK_TOKEN", lock.token.revision.to_string()));
@@ -104,12 +125,7 @@ impl StepShell<'_> {
 
 /// Finds the mistakes in a command that show without running it: wrong syntax, and a first word that is no program.
 pub(super) async fn validate(command: &ShellLine, directory: &Path) -> Result<(), String> {
-    let shell = async |arguments: &[&str]| {
-        let mut shell = tokio::process::Command::new("sh");
-        let output = shell.args(arguments).current_dir(directory).stdin(Stdio::null()).output().await;
-        output.map_err(|error| format!("cannot run sh: {error}"))
-    };
-    let syntax = shell(&["-n", "-c", &command.text]).await?;
+    let syntax = ask_shell(&["-n", "-c", &command.text], directory).await?;
     if !syntax.status.success() {
         return Err(format!(
             "the shell cannot read the command: {}",
@@ -117,13 +133,20 @@ pub(super) async fn validate(command: &ShellLine, directory: &Path) -> Result<()
         ));
     }
     let first = command.text.split_whitespace().next().unwrap_or_default();
-    // Only the shell can tell what a word with quotes, variables or other syntax means.
-    if !first.chars().all(|c| c.is_alphanumeric() || "./_-".contains(c)) {
-        return Ok(());
-    }
-    let is_found = match first.contains('/') {
-        true => crate::text::is_program(&directory.join(first).to_string_lossy()),
-        false => shell(&["-c", r#"command -v -- "$1""#, "sh", first]).await?.status.success(),
+    if program::is_plain(first) { find_program(first, directory).await } else { Ok(()) }
+}
+
+/// Fails unless a word is a program, or something that the shell has built in.
+pub(super) async fn find_program(word: &str, directory: &Path) -> Result<(), String> {
+    let is_found = match word.contains('/') {
+        true => crate::text::is_program(&directory.join(word).to_string_lossy()),
+        false => ask_shell(&["-c", r#"command -v -- "$1""#, "sh", word], directory).await?.status.success(),
     };
-    if is_found { Ok(()) } else { Err(format!("the program {first} is missing, or not executable")) }
+    if is_found { Ok(()) } else { Err(format!("the program {word} is missing, or not executable")) }
+}
+
+async fn ask_shell(arguments: &[&str], directory: &Path) -> Result<std::process::Output, String> {
+    let mut shell = tokio::process::Command::new("sh");
+    let output = shell.args(arguments).current_dir(directory).stdin(Stdio::null()).output().await;
+    output.map_err(|error| format!("cannot run sh: {error}"))
 }

@@ -24,12 +24,7 @@ pub(super) struct RunbookStateFile {
 impl RunbookStateFile {
     /// Opens or creates the file, and waits until no other runner uses it.
     pub async fn lock(path: &Path, stop: &StopSignal) -> Result<Self, CommandError> {
-        let failed = |error: std::io::Error| {
-            CommandError::Local(format!(
-                "cannot write {}: {error}. Name another place for the state of the run with --state-file",
-                path.display()
-            ))
-        };
+        let failed = |error: std::io::Error| CommandError::Local(cannot_write(path, &error));
         let file = File::options().create(true).append(true).open(path).map_err(failed)?;
         let wait = async {
             for attempt in 0_u64.. {
@@ -56,6 +51,13 @@ impl RunbookStateFile {
             .and_then(|()| self.file.sync_all())
             .map_err(|error| CommandError::local("write", &self.path, error))
     }
+}
+
+pub(super) fn cannot_write(path: &Path, error: &std::io::Error) -> String {
+    format!(
+        "cannot write {}: {error}. Name another place for the state of the run with --state-file",
+        path.display()
+    )
 }
 
 /// Reads the record in a state file, if it belongs to this runbook and to the outage that began in `timeline` at

@@ -1,49 +1,38 @@
 //! runbook status: shows the records of runs as tables, JSON or metrics.
 
-use super::record::{PREFIX, RunbookRecord, RunbookState, RunbookStepState, key_of, seconds_between};
+use super::figures;
+use super::record::{PREFIX, RunbookRecord, RunbookState, key_of};
 use crate::args::{CommonArgs, RunbookStatusArgs};
+use crate::commands::outage_reader::OutageReader;
 use crate::error::{CommandError, ExitResult};
 use crate::moment::Moment;
 use crate::output::{self, escaped_line, say};
 use crate::table;
-use oarlock_client::milliseconds::now_ms;
-use oarlock_client::{Client, prefix};
+use oarlock_client::{Client, key, prefix};
 use serde_json::{Value, json};
 use std::process::ExitCode;
 
 /// Prints the latest run of each runbook, or the steps of one.
 pub(super) async fn run(common: &CommonArgs, args: &RunbookStatusArgs) -> ExitResult {
-    let client = common.connect().await?;
+    // People ask most when the leading site is gone, and `connect` would wait for a leader.
+    let client = common.builder()?.connect_lazy(common.endpoints.clone())?;
+    let mut reader = OutageReader::new(&client, common.timeout);
     let records = match &args.name {
-        Some(name) => {
-            let missing = || {
-                CommandError::NotFound(format!(
-                    "{name} has never run; `oarlock runbook status` lists all runs"
-                ))
-            };
-            // Operators know a runbook by its file.
-            let record = match (RunbookRecord::read(&client, name).await?, name.strip_suffix(".toml")) {
-                (None, Some(path)) => {
-                    RunbookRecord::read(&client, path.rsplit('/').next().unwrap_or(path)).await?
-                }
-                (record, _) => record,
-            };
-            vec![record.ok_or_else(missing)?]
-        }
+        Some(name) => vec![read_one(&mut reader, name).await?],
         None => {
-            let stored = client.range(prefix(PREFIX)).all().await?.records;
+            let stored = reader.read(prefix(PREFIX)).await?;
             let parse =
                 |stored| RunbookRecord::parse(stored).inspect_err(|error| eprintln!("warning: {error}")).ok();
             stored.iter().filter_map(parse).collect()
         }
     };
     if args.prometheus {
-        output::write(format_args!("{}", metrics(&records)));
+        output::write(format_args!("{}", figures::metrics(&records)));
         return Ok(ExitCode::SUCCESS);
     }
     let mut runs = Vec::new();
     for record in records {
-        runs.push((state_word(&client, &record).await?, record));
+        runs.push((state_word(&client, &reader, &record).await?, record));
     }
     match (args.name.as_ref().and(runs.first()), common.is_json()) {
         (Some((state, record)), true) => output::print_json(&as_json(state, record)),
@@ -56,11 +45,28 @@ pub(super) async fn run(common: &CommonArgs, args: &RunbookStatusArgs) -> ExitRe
     Ok(ExitCode::SUCCESS)
 }
 
+/// Reads the record of a runbook, which operators may know only by its file.
+async fn read_one(reader: &mut OutageReader<'_>, name: &str) -> Result<RunbookRecord, CommandError> {
+    let stem = name.strip_suffix(".toml").map(|path| path.rsplit('/').next().unwrap_or(path));
+    for candidate in std::iter::once(name).chain(stem) {
+        if let Some(stored) = reader.read(key(key_of(candidate))).await?.first() {
+            return RunbookRecord::parse(stored);
+        }
+    }
+    Err(CommandError::NotFound(format!("{name} has never run; `oarlock runbook status` lists all runs")))
+}
+
 /// Returns the state of a run. An unfinished run whose lock nobody holds is `interrupted`.
-async fn state_word(client: &Client, record: &RunbookRecord) -> Result<&'static str, CommandError> {
+async fn state_word(
+    client: &Client,
+    reader: &OutageReader<'_>,
+    record: &RunbookRecord,
+) -> Result<&'static str, CommandError> {
     Ok(match record.state {
         RunbookState::Done => "done",
         RunbookState::Failed => "failed",
+        // Only a leader knows whether a runner has the lock.
+        RunbookState::Running if !reader.is_confirmed() => "unfinished",
         RunbookState::Running => {
             let lock = client.locks().describe(key_of(&record.name)).await?;
             if lock.is_some_and(|lock| !lock.holders.is_empty()) {
@@ -106,7 +112,7 @@ fn print_runs(runs: &[(&str, RunbookRecord)]) {
         table.add_row([
             text(&record.name),
             record.number.to_string(),
-            (*state).to_owned(),
+            with_failures(state, record),
             steps,
             started,
             text(&record.by),
@@ -116,7 +122,7 @@ fn print_runs(runs: &[(&str, RunbookRecord)]) {
 }
 
 fn print_steps(state: &str, record: &RunbookRecord) {
-    say!("{}: {state}", summary(record));
+    say!("{}: {}", summary(record), with_failures(state, record));
     let mut table = table::with_header(&["step", "name", "state", "attempts", "time", "detail"]);
     for (index, step) in record.steps.iter().enumerate() {
         table.add_row([
@@ -129,7 +135,7 @@ fn print_steps(state: &str, record: &RunbookRecord) {
         ]);
     }
     table::print(table, &["attempts", "time"]);
-    print_figures(record);
+    figures::last_lines(record).iter().for_each(|line| say!("{line}"));
 }
 
 /// Prints the result of a run that is done.
@@ -137,45 +143,15 @@ pub(super) fn print_result(common: &CommonArgs, record: &RunbookRecord) {
     if common.is_json() {
         return output::print_json(&json!(record));
     }
-    say!("run {} of {} is done", record.number, text(&record.name));
-    print_figures(record);
+    say!("run {} of {} is {}", record.number, text(&record.name), with_failures("done", record));
+    figures::last_lines(record).iter().for_each(|line| say!("{line}"));
 }
 
-fn print_figures(record: &RunbookRecord) {
-    if let Some(seconds) = record.seconds_without_service {
-        say!("without service: {seconds:.1} s");
+/// Adds the failures under `may_fail` to the state of a run that is done.
+fn with_failures(state: &str, record: &RunbookRecord) -> String {
+    match (record.state, record.ignored_failures()) {
+        (RunbookState::Running | RunbookState::Failed, _) | (_, 0) => state.to_owned(),
+        (RunbookState::Done, 1) => format!("{state}, but 1 step failed"),
+        (RunbookState::Done, count) => format!("{state}, but {count} steps failed"),
     }
-    for (database, seconds) in &record.seconds_lost {
-        match seconds {
-            Some(seconds) => {
-                say!("lost in {}: at least {seconds:.1} s", text(database))
-            }
-            None => say!("lost in {}: not known", text(database)),
-        }
-    }
-}
-
-/// Formats the times of the steps in Prometheus's text format. A step that has no outcome yet counts until now.
-fn metrics(records: &[RunbookRecord]) -> String {
-    let label = |value: &str| value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
-    let mut text =
-        "# HELP oarlock_run_step_seconds Time that a step has taken in the latest run of its runbook.\n\
-                    # TYPE oarlock_run_step_seconds gauge\n"
-            .to_owned();
-    for record in records {
-        for (index, step) in record.steps.iter().enumerate() {
-            let so_far = step.started_unix_ms.filter(|_| step.state == RunbookStepState::Running);
-            if let Some(seconds) = step.seconds().or(so_far.map(|started| seconds_between(started, now_ms())))
-            {
-                text += &format!(
-                    "oarlock_run_step_seconds{{runbook=\"{}\",step=\"{}\",name=\"{}\",state=\"{}\"}} {seconds}\n",
-                    label(&record.name),
-                    index + 1,
-                    label(&step.name),
-                    step.state.word()
-                );
-            }
-        }
-    }
-    text
 }

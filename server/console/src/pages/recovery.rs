@@ -127,6 +127,9 @@ async fn runs(visit: &Visit) -> PageResult<Markup> {
     let mut rows = Vec::new();
     for run in &runs {
         let status = match text(&run.json["state"]) {
+            "done" if items(&run.json["steps"]).iter().any(is_ignored) => {
+                state(Tone::Warning, "done, with failures")
+            }
             "done" => state(Tone::Good, "done"),
             "failed" => state(Tone::Bad, "failed"),
             // The runner holds the lock with the key's name.
@@ -151,11 +154,27 @@ async fn runs(visit: &Visit) -> PageResult<Markup> {
     Ok(html! { (short_table("Runs", &columns, &rows, rows.len())) (rest(more)) })
 }
 
+/// Returns whether a step has failed under `may_fail`.
+fn is_ignored(step: &Value) -> bool {
+    text(&step["state"]) == "ignored"
+}
+
+/// Describes a database's loss, the worst end first. Release 0.3 has stored only the lower bound.
+fn loss(most: &Value, least: &Value) -> String {
+    let worst = match most.as_f64() {
+        Some(most) if most <= 0.0 => return "nothing".to_owned(),
+        Some(most) => format!("up to {:.1} s", (most * 10.0).ceil() / 10.0),
+        None => "unknown".to_owned(),
+    };
+    if least.as_f64() > Some(0.0) { format!("{worst} (at least {})", seconds(least)) } else { worst }
+}
+
 fn run_row(run: &RecoveryRecord, status: Markup) -> Markup {
     let (steps, outage) = (items(&run.json["steps"]), &run.json["seconds_without_service"]);
     let is_over = |step: &&Value| matches!(text(&step["state"]), "done" | "skipped" | "ignored");
     let next = steps.iter().find(|step| !is_over(step));
     let lost = run.json["seconds_lost"].as_object().into_iter().flatten().take(RECORDS_MAX);
+    let most = &run.json["seconds_lost_max"];
     html! {
         td { (run.link()) }
         td { (status) }
@@ -165,10 +184,13 @@ fn run_row(run: &RecoveryRecord, status: Markup) -> Markup {
                 ", at " (name(text(&step["name"])))
                 @if !text(&step["detail"]).is_empty() { ": " (prose(text(&step["detail"]))) }
             }
+            @if let Some(step) = steps.iter().find(|step| is_ignored(step)) {
+                "; failed: " (name(text(&step["name"])))
+            }
         }
         td { (relative(whole(&run.json["started_unix_ms"]))) " by " (name(text(&run.json["by"]))) }
         td { @if outage.is_null() { (none()) } @else { (seconds(outage)) } }
-        td { (commas(lost.map(|(database, lost)| html! { (name(database)) " " (seconds(lost)) }))) }
+        td { (commas(lost.map(|(database, lost)| html! { (name(database)) " " (loss(&most[database], lost)) }))) }
     }
 }
 

@@ -39,6 +39,13 @@ async fn the_console_shows_summaries_proposals_and_runs() {
         &[">interrupted<", "1 of 2", "promote", "14.2 s", "0.8 s", "invalid record", ">stale<"],
     )
     .await;
+    let lossy = json!({
+        "state": "done", "steps": [{ "name": "power off", "state": "ignored" }],
+        "seconds_lost": { "bank": 3.0, "shop": 0.0 }, "seconds_lost_max": { "bank": 37.31, "shop": 0.0 },
+    });
+    oarlock.text(&["put", "/oarlock/runs/lossy", &lossy.to_string()]);
+    let figures = ["unknown (at least 0.8 s)", "up to 37.4 s (at least 3.0 s)", " nothing"];
+    page_with(&cluster, &[&figures[..], &[">done, with failures<", "power off"]].concat()).await;
     let client = Client::connect(cluster.endpoints()).await.expect("it runs");
     let session = client.session().open().await.expect("it opens");
     let _hold = session.mutex("/oarlock/runs/failover").acquire().await.expect("it is free");

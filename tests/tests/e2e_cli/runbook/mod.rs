@@ -1,5 +1,9 @@
 //! Tests `oarlock runbook` with real members: bad files, failed steps, and runners that are killed, frozen or not alone.
 
+mod databases;
+mod dry_run;
+mod results;
+
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use oarlock_client::Client;

@@ -1,0 +1,59 @@
+//! Tells the record of this runbook from that of another file with the same name.
+//!
+//! A runbook has copies at all sites, and may be edited during a run. So neither another path nor other steps alone
+//! prove that a record belongs to another runbook.
+
+use super::file::Runbook;
+use super::record::{RunbookRecord, RunbookState};
+use crate::output::escaped_line;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// Location of a runbook's file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct RunbookOrigin {
+    pub host: String,
+    pub path: String,
+}
+
+impl RunbookOrigin {
+    pub fn of(runbook: &Runbook) -> Self {
+        let path = runbook.path.canonicalize().unwrap_or_else(|_| runbook.path.clone());
+        Self { host: crate::text::host_name(), path: path.to_string_lossy().into_owned() }
+    }
+}
+
+impl fmt::Display for RunbookOrigin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&escaped_line(format!("{}:{}", self.host, self.path).as_bytes()))
+    }
+}
+
+/// Relation of a record to the file that the operator has named.
+pub(super) enum RunbookKinship<'a> {
+    /// The record was written with this file, or by release 0.3, which did not record the file.
+    SameFile,
+    /// Another file has the same finished steps. It may be a copy at another site.
+    Copy(&'a RunbookOrigin),
+    /// The record says nothing about this file's steps.
+    OtherRunbook(&'a RunbookOrigin),
+}
+
+impl<'a> RunbookKinship<'a> {
+    pub fn of(record: &'a RunbookRecord, runbook: &Runbook) -> Self {
+        let own = RunbookOrigin::of(runbook);
+        let Some(origin) = record.file.as_ref().filter(|origin| **origin != own) else {
+            return Self::SameFile;
+        };
+        let mut finished = record.steps.iter().enumerate().filter(|(_, step)| step.state.is_finished());
+        if finished.any(|(index, step)| step.checksum != runbook.steps.get(index).map(|own| own.checksum)) {
+            return Self::OtherRunbook(origin);
+        }
+        // Equal steps run other scripts in another directory. A run that is done has nothing to resume, so the doubt
+        // costs only a message, while "nothing to do" could leave a team without its failover.
+        if record.state == RunbookState::Done && origin.host == own.host && !runbook.has_own_name {
+            return Self::OtherRunbook(origin);
+        }
+        Self::Copy(origin)
+    }
+}
