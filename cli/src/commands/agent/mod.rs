@@ -54,6 +54,9 @@ pub async fn run(common: &CommonArgs, args: AgentArgs) -> Result<ExitCode, Comma
     let monitor = MonitorWorker::of(&client, &config)?;
     check_replicas(&config.replica)?;
     if args.dry_run {
+        if let Some(monitor) = &monitor {
+            monitor.dry_run().await?;
+        }
         if common.is_json() {
             output::print_json(&json!(config.in_effect));
         } else {

@@ -15,7 +15,7 @@ pub use hold::HoldSection;
 pub use journal::JournalSection;
 #[cfg(feature = "atomic")]
 pub use journal::ListenerSection;
-pub use monitor::{MonitorRuleSection, MonitorSection};
+pub use monitor::{EmptyQueryMeaning, MonitorRuleSection, MonitorSection};
 pub use offline::OfflineSection;
 pub use outbox::OutboxOf;
 pub use replica::{ReplicaOf, check_replicas};

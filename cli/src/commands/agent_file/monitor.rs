@@ -54,8 +54,18 @@ pub struct MonitorRuleSection {
     /// True if a measure without a value counts as beyond the limit.
     #[serde(default)]
     pub unknown_is_breach: bool,
+    pub if_empty: Option<EmptyQueryMeaning>,
     /// File of the runbook.
     pub propose: String,
+}
+
+/// Meaning of a query that succeeds without a number.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum EmptyQueryMeaning {
+    Ok,
+    Unknown,
+    Breach,
 }
 
 /// Shows the site only, because the URL and the headers may contain secrets.

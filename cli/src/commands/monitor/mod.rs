@@ -10,6 +10,7 @@
 //! | [`databases`] | the lag of databases, from their marks |
 //! | [`prometheus`] | queries to Prometheus |
 //! | [`rule`] | rules and their timers |
+//! | [`readiness`] | tests of the programs, files and sites that the settings name |
 //! | [`notify`] | messages to people about proposals |
 //! | [`worker`] | the agent's loop, and the election |
 //! | [`status`] | `oarlock monitor status` |
@@ -17,6 +18,7 @@
 mod databases;
 mod notify;
 mod prometheus;
+mod readiness;
 mod rule;
 mod sources;
 mod status;

@@ -13,6 +13,16 @@ use std::error::Error;
 
 /// Largest response, in bytes.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
+/// Longest warning that goes into a summary, in bytes.
+const WARNING_BYTES_MAX: usize = 300;
+
+/// Result of a query.
+pub(super) struct PrometheusResult {
+    /// Value of each series. Those that are not a number, as after a division by zero, are left out.
+    pub values: Vec<f64>,
+    /// The first warning that data may be missing, as Thanos gives when it cannot reach a store.
+    pub warning: Option<String>,
+}
 
 /// Client of one Prometheus.
 pub(super) struct PrometheusClient {
@@ -47,9 +57,8 @@ impl PrometheusClient {
         Ok(Some(Self { url: url.trim_end_matches('/').to_owned(), headers, http }))
     }
 
-    /// Returns the value of each series in the result, and at least one. Series whose value is not a number, as after a
-    /// division by zero, are left out.
-    pub(super) async fn query(&self, query: &str) -> Result<Vec<f64>, String> {
+    /// Sends an instant query.
+    pub(super) async fn query(&self, query: &str) -> Result<PrometheusResult, String> {
         let url = format!("{}/api/v1/query?query={}", self.url, utf8_percent_encode(query, NON_ALPHANUMERIC));
         let mut request = Request::get(url).body(Body::empty()).map_err(|error| error.to_string())?;
         *request.headers_mut() = self.headers.clone();
@@ -60,7 +69,9 @@ impl PrometheusClient {
         let body = body.map_err(|error| format!("cannot read the response of Prometheus: {error}"))?;
         let document: Value = serde_json::from_slice(&body).unwrap_or_default();
         match (document["status"].as_str(), document["error"].as_str()) {
-            (Some("success"), _) => values_in(&document["data"]),
+            (Some("success"), _) => {
+                Ok(PrometheusResult { values: values_in(&document["data"])?, warning: warning_in(&document) })
+            }
             (_, Some(error)) => Err(format!("Prometheus refuses the query: {error}")),
             _ => Err(format!("Prometheus answers {}, without a result", head.status)),
         }
@@ -74,8 +85,14 @@ fn values_in(data: &Value) -> Result<Vec<f64>, String> {
         _ => return Err("the query must return an instant vector or a scalar".into()),
     };
     let values = samples.iter().filter_map(|sample| sample[1].as_str()?.parse::<f64>().ok());
-    let values: Vec<f64> = values.filter(|value| !value.is_nan()).collect();
-    if values.is_empty() { Err("the query returns no value".into()) } else { Ok(values) }
+    Ok(values.filter(|value| !value.is_nan()).collect())
+}
+
+fn warning_in(document: &Value) -> Option<String> {
+    let mut warnings = document["warnings"].as_array()?.iter().filter_map(Value::as_str);
+    // Remarks on the query itself, such as "metric might not be a counter", come with every result.
+    let warning = warnings.find(|warning| !warning.starts_with("PromQL "))?;
+    Some(warning[..warning.floor_char_boundary(WARNING_BYTES_MAX)].to_owned())
 }
 
 fn root_cause<'e>(error: &'e (dyn Error + 'static)) -> &'e (dyn Error + 'static) {

@@ -1,7 +1,8 @@
 //! Rules: a measure, a limit and a duration. Pure code without a clock or a network.
 
+use super::prometheus::PrometheusResult;
 use super::summary::{RuleReading, RunProposal};
-use crate::commands::agent_file::MonitorRuleSection;
+use crate::commands::agent_file::{EmptyQueryMeaning, MonitorRuleSection};
 use crate::text;
 use std::time::{Duration, Instant};
 
@@ -22,6 +23,9 @@ impl RuleMeasure {
     fn of(rule: &MonitorRuleSection) -> Result<Self, String> {
         if rule.expected.is_some() && rule.usable.is_none() {
             return Err("expected belongs to the measure usable".into());
+        }
+        if rule.if_empty.is_some() && rule.query.is_none() {
+            return Err("if_empty belongs to the measure query".into());
         }
         let expected = rule.expected.unwrap_or(0);
         let measures = [
@@ -71,6 +75,23 @@ impl RuleMeasure {
     }
 }
 
+/// The answer of a rule's source.
+pub(super) enum RuleMeasurement {
+    Value(f64),
+    /// A value from incomplete data, with the source's warning.
+    Partial(f64, String),
+    /// A query has succeeded, and returned no number.
+    Empty,
+    /// The reason why there is no answer.
+    Unknown(String),
+}
+
+impl From<Result<f64, String>> for RuleMeasurement {
+    fn from(measured: Result<f64, String>) -> Self {
+        measured.map_or_else(Self::Unknown, Self::Value)
+    }
+}
+
 /// A rule with its timer.
 pub(super) struct MonitorRule {
     name: String,
@@ -79,9 +100,12 @@ pub(super) struct MonitorRule {
     is_upper_limit: bool,
     duration: Duration,
     unknown_is_breach: bool,
+    if_empty: EmptyQueryMeaning,
     runbook: String,
     /// Start of the present breach, by the monotonic clock and in milliseconds since 1970.
     breached_since: Option<(Instant, u64)>,
+    /// Time of the latest measurement that counted as a breach.
+    last_breach: Option<Instant>,
     is_firing: bool,
 }
 
@@ -102,58 +126,108 @@ impl MonitorRule {
             is_upper_limit: rule.above.is_some(),
             duration: rule.duration,
             unknown_is_breach: rule.unknown_is_breach,
+            if_empty: rule.if_empty.unwrap_or(EmptyQueryMeaning::Unknown),
             runbook: rule.propose.clone(),
             breached_since: None,
+            last_breach: None,
             is_firing: false,
         })
     }
 
-    /// Returns the value that is furthest in the direction of the limit.
-    pub(super) fn worst_of(&self, values: Vec<f64>) -> f64 {
-        values.into_iter().reduce(if self.is_upper_limit { f64::max } else { f64::min }).unwrap_or(self.limit)
+    /// Reduces the result of a query to the value that is furthest in the direction of the limit.
+    pub(super) fn worst_of(&self, result: PrometheusResult) -> RuleMeasurement {
+        let worst = result.values.into_iter().reduce(if self.is_upper_limit { f64::max } else { f64::min });
+        match (worst, result.warning) {
+            (Some(value), None) => RuleMeasurement::Value(value),
+            (Some(value), Some(warning)) if self.is_beyond_limit(value) => {
+                RuleMeasurement::Partial(value, warning)
+            }
+            // The series that are missing may be those of the site in trouble.
+            (_, Some(warning)) => RuleMeasurement::Unknown(format!("the result is incomplete: {warning}")),
+            (None, None) => RuleMeasurement::Empty,
+        }
     }
 
-    /// Takes a measurement, or the reason why there is none. Only a value within the limit ends a breach: a source
-    /// that fails in the middle of a disaster is no sign of recovery.
+    fn is_beyond_limit(&self, value: f64) -> bool {
+        if self.is_upper_limit { value > self.limit } else { value < self.limit }
+    }
+
+    /// Returns whether a measurement is a breach, or `None` if that is unknown.
+    fn is_breach(&self, measured: &RuleMeasurement) -> Option<bool> {
+        match (measured, self.if_empty) {
+            (RuleMeasurement::Value(value) | RuleMeasurement::Partial(value, _), _) => {
+                Some(self.is_beyond_limit(*value))
+            }
+            (RuleMeasurement::Empty, EmptyQueryMeaning::Ok) => Some(false),
+            (RuleMeasurement::Empty, EmptyQueryMeaning::Breach) => Some(true),
+            // A source that fails in the middle of a disaster is no sign of recovery.
+            _ => (self.unknown_is_breach || self.is_firing).then_some(true),
+        }
+    }
+
+    /// Takes a measurement. Only one within the limit withdraws a proposal.
     pub(super) fn evaluate(
         &mut self,
-        measured: Result<f64, String>,
+        measured: &RuleMeasurement,
         now: Instant,
         unix_ms: u64,
     ) -> (RuleReading, Option<RunProposal>) {
-        let is_breached = match measured {
-            Ok(value) if self.is_upper_limit => value > self.limit,
-            Ok(value) => value < self.limit,
-            Err(_) => self.unknown_is_breach || self.is_firing,
+        let state = match self.is_breach(measured) {
+            Some(true) => {
+                let (since, _) = *self.breached_since.get_or_insert((now, unix_ms));
+                self.last_breach = Some(now);
+                self.is_firing = now - since >= self.duration;
+                if self.is_firing { "firing" } else { "pending" }
+            }
+            Some(false) => {
+                self.breached_since = None;
+                self.is_firing = false;
+                "ok"
+            }
+            None => {
+                // A short silence does not restart the timer. After a long one, the next breach is a new one.
+                if self.last_breach.is_some_and(|last| now - last > self.duration) {
+                    self.breached_since = None;
+                }
+                "unknown"
+            }
         };
-        if is_breached || measured.is_ok() {
-            self.breached_since = is_breached.then(|| self.breached_since.unwrap_or((now, unix_ms)));
-            self.is_firing = self.breached_since.is_some_and(|(since, _)| now - since >= self.duration);
-        }
-        let state = match (self.is_firing, is_breached, &measured) {
-            (true, ..) => "firing",
-            (false, true, _) => "pending",
-            (false, false, Ok(_)) => "ok",
-            (false, false, Err(_)) => "unknown",
-        };
-        let detail = self.describe(&measured, is_breached);
-        let proposal = self.breached_since.filter(|_| self.is_firing).map(|(_, since_unix_ms)| RunProposal {
+        let detail = self.describe(measured);
+        let firing_since = if self.is_firing { self.breached_since } else { None };
+        let proposal = firing_since.map(|(_, since_unix_ms)| RunProposal {
             rule: self.name.clone(),
             runbook: self.runbook.clone(),
             command: format!("oarlock runbook run {}", text::shell_word(&self.runbook)),
             reason: detail.clone(),
             since_unix_ms,
         });
-        (RuleReading { name: self.name.clone(), state: state.into(), value: measured.ok(), detail }, proposal)
+        let value = match measured {
+            RuleMeasurement::Value(value) | RuleMeasurement::Partial(value, _) => Some(*value),
+            RuleMeasurement::Empty | RuleMeasurement::Unknown(_) => None,
+        };
+        (RuleReading { name: self.name.clone(), state: state.into(), value, detail }, proposal)
     }
 
-    fn describe(&self, measured: &Result<f64, String>, is_breached: bool) -> String {
-        let (subject, limit) = (self.measure.subject(), self.measure.with_unit(self.limit));
-        let side = if self.is_upper_limit { "above" } else { "below" };
-        let not = if is_breached { "" } else { "not " };
-        match measured {
-            Ok(value) => format!("{subject} is {}, {not}{side} {limit}", self.measure.with_unit(*value)),
-            Err(reason) => format!("{subject} is unknown: {reason}"),
+    fn describe(&self, measured: &RuleMeasurement) -> String {
+        let subject = self.measure.subject();
+        let compared = |value: f64| {
+            let side = if self.is_upper_limit { "above" } else { "below" };
+            let not = if self.is_beyond_limit(value) { "" } else { "not " };
+            let limit = self.measure.with_unit(self.limit);
+            format!("{subject} is {}, {not}{side} {limit}", self.measure.with_unit(value))
+        };
+        match (measured, self.if_empty) {
+            (RuleMeasurement::Value(value), _) => compared(*value),
+            (RuleMeasurement::Partial(value, warning), _) => {
+                format!("{} (the result is incomplete: {warning})", compared(*value))
+            }
+            (RuleMeasurement::Empty, EmptyQueryMeaning::Unknown) => {
+                format!(
+                    "{subject} is unknown: the query returns no value; if that is normal, set if_empty = \"ok\""
+                )
+            }
+            (RuleMeasurement::Empty, _) => format!("{subject} returns no value"),
+            (RuleMeasurement::Unknown(reason), _) => format!("{subject} is unknown: {reason}"),
         }
     }
 }
@@ -169,7 +243,7 @@ mod tests {
         let start = Instant::now();
         let states = values.iter().zip(0..).map(|(value, second)| {
             let now = start + Duration::from_secs(second);
-            let (reading, proposal) = rule.evaluate(value.ok_or_else(String::new), now, second);
+            let (reading, proposal) = rule.evaluate(&value.ok_or_else(String::new).into(), now, second);
             assert_eq!(proposal.is_some(), reading.state == "firing");
             reading.state
         });
@@ -181,6 +255,12 @@ mod tests {
         let (good, bad) = (Some(5.0), Some(5.1));
         assert_eq!(states("", &[bad, bad, good, bad, bad, bad]), "pending pending ok pending pending firing");
         assert_eq!(states("", &[bad, bad, None, bad]), "pending pending unknown firing");
+    }
+
+    #[test]
+    fn two_breaches_with_a_long_silence_between_them_are_not_one() {
+        let bad = Some(9.0);
+        assert_eq!(states("", &[bad, None, None, None, bad]), "pending unknown unknown unknown pending");
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use super::summary::{MonitorSummary, MonitoredDatabase, MonitoredService, SUMMARIES_PREFIX};
 use crate::args::CommonArgs;
+use crate::commands::outage_reader::read_own_copy;
 use crate::error::ExitResult;
 use crate::output::{self, escaped_line, say};
 use crate::table;
@@ -17,9 +18,9 @@ const STALE_AFTER_MS: u64 = 5_000;
 pub(super) async fn run(common: &CommonArgs) -> ExitResult {
     // People ask most when the leading site is gone, so this must not wait for a leader.
     let client = common.builder()?.connect_lazy(common.endpoints.clone())?;
-    let page = client.range(prefix(SUMMARIES_PREFIX)).serializable().all().await?;
+    let records = read_own_copy(&client, prefix(SUMMARIES_PREFIX)).await?;
     let mut summaries = Vec::<MonitorSummary>::new();
-    for stored in &page.records {
+    for stored in &records {
         match serde_json::from_slice(&stored.value) {
             Ok(summary) => summaries.push(summary),
             Err(error) => eprintln!("{} is not a summary: {error}", escaped_line(&stored.key)),

@@ -3,7 +3,8 @@
 use super::databases::MarkedDatabases;
 use super::notify::ProposalNotifier;
 use super::prometheus::PrometheusClient;
-use super::rule::{MonitorRule, RuleMeasure};
+use super::readiness::{self, MonitorReadiness};
+use super::rule::{MonitorRule, RuleMeasure, RuleMeasurement};
 use super::sources::{self, SiteInstances};
 use super::summary::{MonitorSummary, MonitoredService, SUMMARIES_PREFIX};
 use super::{SOURCE_TIMEOUT, in_time};
@@ -46,6 +47,9 @@ pub struct MonitorWorker {
     prometheus: Option<PrometheusClient>,
     rules: Vec<MonitorRule>,
     notify: Vec<String>,
+    readiness: MonitorReadiness,
+    /// The sites in the settings were compared with those of the cluster.
+    has_checked_sites: bool,
     /// Time since which the members have answered without a leader.
     leaderless_since: Option<Instant>,
 }
@@ -82,6 +86,8 @@ impl MonitorWorker {
             prometheus: PrometheusClient::of(monitor).map_err(wrong)?,
             rules: Vec::new(),
             notify: monitor.notify.clone(),
+            readiness: MonitorReadiness::of(monitor),
+            has_checked_sites: false,
             leaderless_since: None,
         };
         worker.add_rules(monitor).map_err(wrong)?;
@@ -110,8 +116,22 @@ impl MonitorWorker {
         Ok(())
     }
 
+    /// Prints warnings about the settings, for `agent --dry-run`. Fails if nobody could be paged.
+    pub async fn dry_run(&self) -> Result<(), CommandError> {
+        readiness::warn(&self.readiness.rule_warnings);
+        match in_time(self.client.with_deadline(SOURCE_TIMEOUT).site_status()).await {
+            Ok(status) => readiness::warn(self.readiness.site_warnings(&status)),
+            Err(why) => readiness::warn([format!("the names of sites were not checked: {why}")]),
+        }
+        match &self.readiness.notify_problem {
+            Some(problem) => Err(CommandError::Usage(format!("[monitor]: {problem}"))),
+            None => Ok(()),
+        }
+    }
+
     /// Starts to measure, and becomes a candidate for publishing, even if the cluster is out of reach.
     pub fn start(self, is_json: bool) -> RunningMonitor {
+        readiness::warn(self.readiness.rule_warnings.iter().chain(&self.readiness.notify_problem));
         let (summaries, latest) = watch::channel(None);
         let (key, published) = (format!("{SUMMARIES_PREFIX}{}", self.site), latest.clone());
         let election = Singleton::new(&self.client, key.clone()).value(self.name.clone());
@@ -155,6 +175,11 @@ impl MonitorWorker {
             self.databases.read(),
             join_all(self.rules.iter().map(|rule| self.query(rule))),
         );
+        if let Ok(status) = &status
+            && !std::mem::replace(&mut self.has_checked_sites, true)
+        {
+            readiness::warn(self.readiness.site_warnings(status));
+        }
         let status = status.map_err(|why| format!("cannot read the status of the sites: {why}"));
         let services = services.map_err(|why| format!("cannot read the registry: {why}"));
         let mut summary = MonitorSummary {
@@ -170,9 +195,10 @@ impl MonitorWorker {
         };
         let leaderless = self.note_leader(&summary);
         for (rule, answer) in self.rules.iter_mut().zip(answers) {
-            let measured = answer
-                .unwrap_or_else(|| look_up(&rule.measure, &summary, services.as_deref().ok(), leaderless));
-            let (reading, proposal) = rule.evaluate(measured, Instant::now(), summary.unix_ms);
+            let measured = answer.unwrap_or_else(|| {
+                look_up(&rule.measure, &summary, services.as_deref().ok(), leaderless).into()
+            });
+            let (reading, proposal) = rule.evaluate(&measured, Instant::now(), summary.unix_ms);
             summary.rules.push(reading);
             summary.proposals.extend(proposal);
         }
@@ -193,9 +219,10 @@ impl MonitorWorker {
     }
 
     /// Asks Prometheus, if the rule has a query.
-    async fn query(&self, rule: &MonitorRule) -> Option<Result<f64, String>> {
+    async fn query(&self, rule: &MonitorRule) -> Option<RuleMeasurement> {
         let RuleMeasure::Query(query) = &rule.measure else { return None };
-        Some(in_time(self.prometheus.as_ref()?.query(query)).await.map(|values| rule.worst_of(values)))
+        let result = in_time(self.prometheus.as_ref()?.query(query)).await;
+        Some(result.map_or_else(RuleMeasurement::Unknown, |result| rule.worst_of(result)))
     }
 }
 
