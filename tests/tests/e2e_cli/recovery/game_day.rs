@@ -36,7 +36,7 @@ impl GameDay {
         self.run(
             "./game-day secure; export OARLOCK_USER=on-call OARLOCK_PASSWORD_FILE=$PWD/data/on-call.password",
         );
-        self.fails("oarlock put /other x", "permission denied");
+        self.fails(&format!("oarlock -e {SITE_B} put /other x"), "permission denied");
     }
 
     /// Runs a command that must succeed, and returns its output.
