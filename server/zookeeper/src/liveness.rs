@@ -5,6 +5,9 @@
 //! only until `k + T/3`, and the client gives up before the session ends.
 //!
 //! Busy clients send no pings, so every frame counts as a sign of life. A keep-alive follows each frame within `T/6`.
+//!
+//! Silence is not enough for all clients: kazoo notices it only through pings. So the connection ends if keep-alives
+//! have had no confirmation for `T/2`. That is `k + 2T/3` for a busy client, and `k + 5T/6` for one that pings.
 
 use oarlock_state::planted;
 
@@ -18,6 +21,8 @@ pub(crate) struct SessionLiveness {
     confirmed_us: u64,
     /// Time at which the keep-alive was sent that is not answered yet.
     sent_us: Option<u64>,
+    /// Time at which the first keep-alive since the last confirmation was sent.
+    unconfirmed_since_us: Option<u64>,
     /// Earliest time of the next keep-alive.
     next_us: u64,
 }
@@ -31,6 +36,7 @@ impl SessionLiveness {
             heard_us: now_us,
             confirmed_us: now_us,
             sent_us: None,
+            unconfirmed_since_us: None,
             next_us: now_us + timeout_us / 6,
         }
     }
@@ -50,6 +56,11 @@ impl SessionLiveness {
         self.heard_us + self.timeout_us
     }
 
+    /// Time at which the connection ends unless a keep-alive is confirmed.
+    pub(crate) fn unconfirmed_us(&self) -> Option<u64> {
+        self.unconfirmed_since_us.map(|since_us| since_us + self.timeout_us / 2)
+    }
+
     /// Time of the next keep-alive; `None` if one is on its way, or the last one covers all frames. A client that waits
     /// for a reply is alive, too.
     pub(crate) fn keep_alive_due_us(&self, is_client_waiting: bool) -> Option<u64> {
@@ -58,14 +69,16 @@ impl SessionLiveness {
     }
 
     /// Notes that a keep-alive is sent.
-    pub(crate) const fn send(&mut self, now_us: u64) {
+    pub(crate) fn send(&mut self, now_us: u64) {
         self.sent_us = Some(now_us);
+        self.unconfirmed_since_us.get_or_insert(now_us);
         self.next_us = now_us + self.timeout_us / 6;
     }
 
     /// Notes that a quorum has confirmed the keep-alive.
     pub(crate) fn confirm(&mut self) {
         self.confirmed_us = self.sent_us.take().unwrap_or(self.confirmed_us);
+        self.unconfirmed_since_us = None;
     }
 
     /// Notes that the keep-alive was not accepted, and may be sent again at `retry_us`.

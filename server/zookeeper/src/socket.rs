@@ -229,6 +229,11 @@ impl<'p> ConnectionTask<'p> {
                 .counts
                 .note_large_reply(String::from_utf8_lossy(&path).into_owned(), bytes as u64);
         }
+        if let Some(denial) = self.connection.take_denial()
+            && self.port.warnings.is_time_for(self.caller.name().unwrap_or_default(), self.from.ip())
+        {
+            warn!(self.port.setup.logger, "answered a ZooKeeper client with NoAuth"; "address" => %self.from, "because" => %denial);
+        }
         incomplete
     }
 
@@ -284,6 +289,7 @@ impl<'p> ConnectionTask<'p> {
                 "it has seen zxid {:#x}, which this cluster has not reached. Import the data that it knows, or restart it",
                 seen.get()
             ),
+            ConnectionEnd::Unconfirmed => "no majority has confirmed its session in time".to_owned(),
             ConnectionEnd::SlowReader => "it does not read its replies and events".to_owned(),
             ConnectionEnd::Refused(Refusal::Rejected(Rejection::Auth(AuthRejection::NoToken))) => {
                 "authentication is on, and it has no user. Give it a client certificate, or set --zookeeper-user".to_owned()

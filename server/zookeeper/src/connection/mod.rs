@@ -76,6 +76,8 @@ pub enum ConnectionEnd {
     Finished,
     /// The client has sent no frame for its whole timeout.
     Silent,
+    /// No keep-alive was confirmed in time, so the session may soon expire.
+    Unconfirmed,
     /// A frame cannot be decoded, or names an unknown operation.
     BadFrame,
     /// A frame has this length, which is negative or above the limit.
@@ -177,6 +179,7 @@ pub struct ZooKeeperClientConnection {
     report: ConnectionReport,
     traffic: ZooKeeperTraffic,
     large_reply: Option<(Bytes, usize)>,
+    denial: Option<Refusal>,
 }
 
 impl ZooKeeperClientConnection {
@@ -204,6 +207,7 @@ impl ZooKeeperClientConnection {
             report: ConnectionReport::default(),
             traffic: ZooKeeperTraffic::default(),
             large_reply: None,
+            denial: None,
         }
     }
 
@@ -278,6 +282,9 @@ impl ZooKeeperClientConnection {
         let mut requests = Vec::new();
         if now_us >= self.liveness.silent_us() {
             self.close(ConnectionEnd::Silent);
+        }
+        if self.liveness.unconfirmed_us().is_some_and(|end_us| end_us <= now_us) {
+            self.close(ConnectionEnd::Unconfirmed);
         }
         if self.keep_alive_due_us().is_some_and(|due_us| due_us <= now_us) {
             self.liveness.send(now_us);
@@ -416,7 +423,7 @@ impl ZooKeeperClientConnection {
 
     /// Time at which there is something to do even if nothing arrives.
     pub fn wake_us(&self) -> u64 {
-        let sooner = [self.keep_alive_due_us(), self.paused_until_us];
+        let sooner = [self.keep_alive_due_us(), self.liveness.unconfirmed_us(), self.paused_until_us];
         sooner.into_iter().flatten().fold(self.liveness.silent_us(), u64::min)
     }
 
@@ -439,6 +446,11 @@ impl ZooKeeperClientConnection {
     /// Returns the path and the bytes of a reply that is larger than clients accept by default, if there was one.
     pub fn take_large_reply(&mut self) -> Option<(Bytes, usize)> {
         self.large_reply.take()
+    }
+
+    /// Returns the last refusal for a missing permission since the last call. The client gets only an error code.
+    pub fn take_denial(&mut self) -> Option<Refusal> {
+        self.denial.take()
     }
 
     fn open_requests(&self) -> usize {

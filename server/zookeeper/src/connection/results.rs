@@ -224,7 +224,10 @@ impl ZooKeeperClientConnection {
                 });
             }
             Refusal::Rejected(Rejection::Tree(rejection)) => rejection.code(),
-            Refusal::Rejected(Rejection::Denied(_)) => code::NO_AUTH,
+            Refusal::Rejected(Rejection::Denied(_)) => {
+                self.denial = Some(refusal);
+                code::NO_AUTH
+            }
             Refusal::Rejected(Rejection::Quota(_)) => code::QUOTA_EXCEEDED,
             _ => return self.close(ConnectionEnd::Refused(refusal)),
         };

@@ -116,6 +116,24 @@ fn output_waits_for_a_recent_keep_alive() {
 }
 
 #[test]
+fn a_busy_client_is_disconnected_before_its_session_can_expire() {
+    // The timeout is 6 s. The member answers the keep-alive never, or always with "busy".
+    for is_busy in [false, true] {
+        let mut connection = attached();
+        let mut now_us = 0;
+        while connection.end().is_none() && now_us < 6 * SECOND {
+            now_us = connection.wake_us().min(now_us + SECOND / 10);
+            send(&mut connection, &[opcode::PING], now_us);
+            if next(&mut connection, now_us) == [(KEEP_ALIVE_TAG, None)] && is_busy {
+                connection.reply(KEEP_ALIVE_TAG, Err(Refusal::Busy { queue: "reads" }), now_us);
+            }
+        }
+        assert_eq!(connection.end(), Some(&ConnectionEnd::Unconfirmed));
+        assert!((4 * SECOND..5 * SECOND).contains(&now_us), "{now_us}");
+    }
+}
+
+#[test]
 fn a_client_that_has_seen_more_than_the_cluster_gets_no_session() {
     for (revision, is_refused) in [(8, true), (9, false)] {
         let mut connection = connecting(9, 0);
