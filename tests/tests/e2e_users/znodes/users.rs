@@ -84,6 +84,10 @@ async fn the_user_of_a_certificate_or_of_the_setting_needs_permissions_for_znode
         json!(["guest", "setting", "read_node", {"znode": "/zookeeper"}]),
     ];
     assert_eq!(refused, expected);
+    let member_log = cluster.members[0].log();
+    let explains =
+        |line: &str| line.contains("with NoAuth") && line.contains("/kafka") && line.contains("auth grant");
+    assert!(member_log.lines().any(explains), "{member_log}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -104,4 +108,36 @@ async fn an_operator_finds_and_ends_a_session_by_its_id_in_zookeeper() {
     let expired = async { while states.changed().await != SessionState::Expired {} };
     tokio::time::timeout(TIMEOUT, expired).await.expect("the client learns of the end");
     assert_eq!(connect(&cluster.members[0]).await.check_stat("/leader").await, Ok(None));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_is_silent_without_its_permission_and_works_again_with_it() {
+    let cluster = start(1, &["--zookeeper-user=app"]).await;
+    let files = Certificates::make(&[]);
+    files.put("password", "secret");
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    oarlock.text(&["auth", "add", "root", "--role", "root", "--new-password-file", &files.path("password")]);
+    oarlock.text(&["auth", "add-role", "app"]);
+    oarlock.text(&["auth", "add", "app", "--role", "app", "--no-password"]);
+    oarlock.text(&["auth", "enable"]);
+    let grant =
+        |right| oarlock.text(&["--user=root:secret", "auth", "grant", "app", right, "/a", "--kind=znode"]);
+    grant("readwrite");
+    let writer = connect(&cluster.members[0]).await;
+    let reader = connect(&cluster.members[0]).await;
+    writer.create("/a", b"", &OPEN).await.expect("app may write");
+    let mut watcher = reader.watch("/a", AddWatchMode::Persistent).await.expect("app may read");
+    let mut next_event = async || tokio::time::timeout(TIMEOUT, watcher.changed()).await.expect("an event");
+
+    // The first forbidden event ends the connection, and the client sets its watch again.
+    grant("write");
+    writer.set_data("/a", b"", None).await.expect("app may write");
+    assert_eq!(next_event().await.session_state, SessionState::Disconnected);
+    assert_eq!(next_event().await.session_state, SessionState::SyncConnected);
+    assert_eq!(reader.get_data("/a").await, Err(Error::NoAuth));
+    writer.set_data("/a", b"", None).await.expect("app may write");
+
+    grant("readwrite");
+    let changed = writer.set_data("/a", b"", None).await.expect("app may write");
+    assert_eq!(next_event().await.zxid, changed.mzxid);
 }

@@ -39,8 +39,18 @@ struct ZnodeClient {
     session: SessionId,
     caller: Caller,
     identities: Identities,
-    /// Users or roles have changed since the connection began, so its user may have lost the right to a watch.
-    may_lack_permissions: bool,
+    watch_rights: ZnodeWatchRights,
+}
+
+/// What is known about the right of a connection's user to read what the connection watches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum ZnodeWatchRights {
+    /// Each watch was checked when it was set, so events need no check.
+    Checked,
+    /// Users or roles have changed since. A forbidden event ends the connection, so that the client notices.
+    Outdated,
+    /// The client has set a forbidden watch again after a reconnect. Forbidden events are dropped, as for an access list.
+    Incomplete,
 }
 
 impl ZnodeClient {
@@ -88,7 +98,8 @@ impl ZnodeClients {
     ) -> Option<RequestResult> {
         match request {
             ZnodeRequest::Attach { session, last_sequence, identities } => {
-                let client = ZnodeClient { session, caller, identities, may_lack_permissions: false };
+                let client =
+                    ZnodeClient { session, caller, identities, watch_rights: ZnodeWatchRights::Checked };
                 Some(self.attach(state, origin.conn, client, last_sequence))
             }
             ZnodeRequest::Identify(identities) => Some(match self.clients.get_mut(&origin.conn) {
@@ -141,7 +152,7 @@ impl ZnodeClients {
         reading: &mut ZnodeReading,
         out: &mut Vec<AddressedFrame>,
     ) -> Option<RequestResult> {
-        let Some(client) = self.clients.get(&origin.conn) else { return Some(Err(not_attached())) };
+        let Some(client) = self.clients.get_mut(&origin.conn) else { return Some(Err(not_attached())) };
         let budget = self.records_left.min(self.round_records.div_ceil(TURN_DIVISOR));
         let watches_max = self.watches_max;
         let table = &mut self.table;
@@ -193,7 +204,9 @@ impl ZnodeClients {
             return;
         }
         if applied.auth.is_some() {
-            self.clients.values_mut().for_each(|client| client.may_lack_permissions = true);
+            for client in self.clients.values_mut() {
+                client.watch_rights = client.watch_rights.max(ZnodeWatchRights::Outdated);
+            }
         }
         let mut acls = applied.acls.iter().peekable();
         for (position, event) in events.iter().enumerate() {
@@ -231,10 +244,12 @@ impl ZnodeClients {
     ) {
         for conn in self.table.fire(&event.path, event.change) {
             let Some(client) = self.clients.get(&conn) else { continue };
-            if client.may_lack_permissions
+            if client.watch_rights != ZnodeWatchRights::Checked
                 && let Err(rejection) = client.check_user(state, &KeyRange::Key(event.path.clone()))
             {
-                self.cancel(conn, rejection.into(), out);
+                if client.watch_rights == ZnodeWatchRights::Outdated {
+                    self.cancel(conn, rejection.into(), out);
+                }
             } else if acl.is_none_or(|acl| acl::permits(acl, acl::READ, &client.identities)) {
                 out.push((Origin { conn, tag: 0 }, WatchFrame::Znode(event.clone())));
             }

@@ -3,7 +3,7 @@
 //! Znodes cannot be read at an earlier revision. So a long list of children is collected in pages, and the changes in
 //! between are applied to it. It is then the list of the revision at which the last page was read.
 
-use super::ZnodeClient;
+use super::{ZnodeClient, ZnodeWatchRights};
 use crate::request::{
     Origin, Refusal, WatchFrame, ZnodeChange, ZnodeEvent, ZnodePart, ZnodeRead, ZnodeRequest, ZnodeWatch,
 };
@@ -30,7 +30,7 @@ type Step<E> = Result<Option<TreeReply>, E>;
 pub(super) struct ReadContext<'a> {
     pub(super) state: MachineReader<'a>,
     pub(super) conn: u64,
-    pub(super) client: &'a ZnodeClient,
+    pub(super) client: &'a mut ZnodeClient,
     pub(super) table: &'a mut ZnodeWatchTable,
     pub(super) watches_max: usize,
     /// Records that a long request may still examine in this turn.
@@ -38,8 +38,8 @@ pub(super) struct ReadContext<'a> {
     pub(super) out: &'a mut Vec<AddressedFrame>,
 }
 
-impl<'a> ReadContext<'a> {
-    fn tree(&self) -> ClientTree<'a> {
+impl ReadContext<'_> {
+    fn tree(&self) -> ClientTree<'_> {
         ClientTree::new(self.state.view, &self.client.identities)
     }
 
@@ -75,9 +75,10 @@ impl<'a> ReadContext<'a> {
 
     /// Sets a watch from an earlier connection, or fires it if its change came after the revision `seen`.
     fn renew(&mut self, watch: ZnodeWatch, path: &Bytes, seen: Revision) -> Result<(), Refusal> {
-        // Clients ignore an error here. So the other watches are set, as if the access list hid this one's events.
+        // Clients ignore an error here, and believe that they watch. So the watch is set, and fires once it is permitted.
         if self.check_user_for(watch, path).is_err() {
-            return Ok(());
+            self.client.watch_rights = ZnodeWatchRights::Incomplete;
+            return self.watch(watch, path);
         }
         let change = match (watch, self.tree().unchecked_stat(path)) {
             (ZnodeWatch::Data | ZnodeWatch::Children, None) => ZnodeChange::Deleted,
