@@ -60,7 +60,10 @@ impl AclEntry {
             b"ip" => network(id).is_some(),
             b"digest" => id.trim_end_matches(':').matches(':').count() == 1,
             b"x509" => id.is_empty() || id.contains('='),
-            b"sasl" => id.matches('@').count() <= 1,
+            // A name with a realm must be a Kerberos principal: `service/host@REALM`, with or without the host.
+            b"sasl" => id
+                .split_once('@')
+                .is_none_or(|(name, realm)| name.matches('/').count() <= 1 && !realm.contains(['/', '@'])),
             _ => false,
         }
     }
@@ -244,6 +247,11 @@ mod tests {
         assert_eq!(to_store(&sent, &client(&[("ip", "10.0.0.1")]), 1_000), None);
         for (scheme, id) in [("world", "me"), ("ip", "10.0.0.0/33"), ("digest", "a"), (SUPER, ""), ("", "")] {
             assert_eq!(to_store(&list(&[(1, scheme, id)]), &known, 1_000), None, "{scheme}:{id}");
+        }
+        for (id, is_valid) in
+            [("a/b/c", true), ("a/b@R", true), ("a/b/c@R", false), ("a@R/b", false), ("a@R@S", false)]
+        {
+            assert_eq!(to_store(&list(&[(1, "sasl", id)]), &known, 1_000).is_some(), is_valid, "{id}");
         }
         assert_eq!(to_store(&list(&[]), &known, 1_000), None);
     }
