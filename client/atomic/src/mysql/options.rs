@@ -54,8 +54,8 @@ impl MySqlOptions {
             if name == "primary" {
                 declared_role = match value {
                     "true" => DeclaredRole::Primary,
-                    "false" => DeclaredRole::Unknown,
-                    _ => return Err(invalid(format!("primary={value} is neither true nor false"))),
+                    "auto" => DeclaredRole::ByReplication,
+                    _ => return Err(invalid(format!("primary={value} is neither true nor auto"))),
                 };
             } else if !written.parse_tls_option(name, &percent_decode_str(value).decode_utf8_lossy())? {
                 others.push(pair);

@@ -8,8 +8,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, Row};
 
 /// Query for the settings that tell about the role. Newer versions return `OFF` for `read_only`, others 0.
-const SETTINGS: &str = "SELECT concat(@@global.read_only) NOT IN ('0', 'OFF'), \
-    @@global.auto_increment_increment > 1, coalesce(DATABASE(), '')";
+const SETTINGS: &str = "SELECT concat(@@global.read_only) NOT IN ('0', 'OFF'), coalesce(DATABASE(), '')";
 /// First version of MySQL that says `REPLICA` for `SLAVE`.
 const MYSQL_SAYS_REPLICA_FROM: (u16, u16, u16) = (8, 0, 22);
 /// Columns of the replication status that list what is replicated. If all are empty, everything is.
@@ -20,6 +19,9 @@ const FILTER_COLUMNS: [&str; 3] = ["Replicate_Do_DB", "Replicate_Do_Table", "Rep
 pub(crate) enum DeclaredRole {
     /// The server is a primary whenever it is writable, even if it replicates from another one.
     Primary,
+    /// The server is a replica whenever it replicates, even if it is writable.
+    ByReplication,
+    /// A writable server is used as a primary, because two primaries may replicate from each other. Checks warn of it.
     Unknown,
 }
 
@@ -30,16 +32,16 @@ pub(crate) enum MySqlRole {
     ReadOnly,
     /// A writable server that receives or applies the changes of this source.
     WritableReplica(String),
-    /// A writable server that replicates, and leaves gaps between its numbers as each of two primaries does.
-    OneOfTwoPrimaries,
+    /// A writable server that replicates, and whose address does not say what that means.
+    Ambiguous,
     /// A writable server whose replication status this user may not read.
     Hidden,
 }
 
 impl MySqlRole {
     pub(crate) async fn read(connection: &mut Conn, declared: DeclaredRole) -> Result<Self, Error> {
-        let settings: Option<(bool, bool, String)> = connection.query_first(SETTINGS).await?;
-        let (is_read_only, shares_numbers, database) = settings.unwrap_or_default();
+        let settings: Option<(bool, String)> = connection.query_first(SETTINGS).await?;
+        let (is_read_only, database) = settings.unwrap_or_default();
         if is_read_only {
             return Ok(Self::ReadOnly);
         }
@@ -47,7 +49,7 @@ impl MySqlRole {
             return Ok(Self::Primary);
         }
         Ok(match by_replication_status(connection, &database).await? {
-            Self::WritableReplica(_) if shares_numbers => Self::OneOfTwoPrimaries,
+            Self::WritableReplica(_) if declared == DeclaredRole::Unknown => Self::Ambiguous,
             role => role,
         })
     }
@@ -56,31 +58,29 @@ impl MySqlRole {
     pub(crate) fn replica_reason(&self) -> Option<String> {
         match self {
             Self::ReadOnly => Some("it is read-only: a replica, or closed for maintenance".to_owned()),
-            Self::WritableReplica(source) => Some(format!(
-                "it replicates from {source}. To promote it, run STOP REPLICA. If it is a primary already, add \
-                 primary=true to its address"
-            )),
+            Self::WritableReplica(source) => {
+                Some(format!("it replicates from {source}. To promote it, run STOP REPLICA"))
+            }
             // Both may be the server that the application uses, so only the checks warn of them.
-            Self::OneOfTwoPrimaries | Self::Hidden => None,
+            Self::Ambiguous | Self::Hidden => None,
             Self::Primary => None,
         }
     }
 
     /// Returns the problem that checks report for this role.
     pub(crate) async fn problem(&self, connection: &mut Conn) -> Result<Option<Problem>, Error> {
-        const REMEDY: &str =
-            "On a replica, set read_only = ON. For a primary, add primary=true to its address";
+        const REMEDY: &str = "On a replica, set read_only = ON, or add primary=auto to its address. For a primary, add primary=true";
         let (what, remedy) = match self {
             Self::ReadOnly => (
                 "This server is read-only: a replica, or closed for maintenance".to_owned(),
                 "Give the address of the primary, or set read_only = OFF when maintenance is over".to_owned(),
             ),
-            Self::WritableReplica(source) => {
-                (format!("This server replicates from {source}, and accepts writes"), REMEDY.to_owned())
-            }
-            Self::OneOfTwoPrimaries => (
-                "This server replicates from another one. Because of its auto_increment_increment, Oarlock takes it \
-                 for a primary, and writes to it"
+            Self::WritableReplica(source) => (
+                format!("This server replicates from {source}, and accepts writes"),
+                "Set read_only = ON".to_owned(),
+            ),
+            Self::Ambiguous => (
+                "This server replicates from another one, and accepts writes. Oarlock takes it for a primary"
                     .to_owned(),
                 REMEDY.to_owned(),
             ),

@@ -125,10 +125,10 @@ async fn mysql_without_autocommit_and_in_another_time_zone() {
 
 /// Checks that an agent neither writes into a replica nor sends from it, until `promote` is executed there. The replica
 /// must have one message to send, and the listener `shop` none.
-async fn waits_for_promotion(cluster: &JournalCluster, copy: &PlainSql, promote: &str) {
+async fn waits_for_promotion(cluster: &JournalCluster, copy: &PlainSql, url: &str, promote: &str) {
     let shop = PlainSql::create(&cluster.sqlite("shop.db")).await;
     let listeners = HttpListeners::start(&[("shop", &shop)], None).await;
-    let file = agent_file(cluster, "b.toml", &copy.url, &listeners);
+    let file = agent_file(cluster, "b.toml", url, &listeners);
     let before = copy.run(RECEIPTS).await;
     let mut agent = cluster.agent(&file);
     tokio::time::sleep(SEVERAL_MARKS).await;
@@ -173,8 +173,9 @@ async fn leaves_a_writable_replica_alone(flavor: MySqlFlavor) {
     copy.run("SET GLOBAL read_only = ON").await;
     assert!(refusal(&as_app).await.contains("read-only"));
     copy.run("SET GLOBAL read_only = OFF").await;
-    assert!(refusal(&copy.url).await.contains("replicates from"));
-    for url in [&copy.url, &as_app] {
+    let by_replication = format!("{}?primary=auto", copy.url);
+    assert!(refusal(&by_replication).await.contains("replicates from"));
+    for url in [&copy.url, &by_replication, &as_app] {
         let found = problems(url).await;
         assert!(found.iter().all(|found| found.contains("read_only = ON")), "{url}: {found:?}");
     }
@@ -185,15 +186,13 @@ async fn leaves_a_writable_replica_alone(flavor: MySqlFlavor) {
         assert!(found.iter().all(|found| !found.contains("read_only = ON")), "{url}: {found:?}");
     }
 
-    // Two primaries that replicate from each other have this setting. They keep working.
-    copy.run("SET GLOBAL auto_increment_increment = 2").await;
+    // Two primaries that replicate from each other look the same. They work without a word in their address.
     let listed = MySql::new(&copy.url).expect("the address is right").init().await;
     assert_eq!(listed, Ok(()));
-    copy.run("SET GLOBAL auto_increment_increment = 1").await;
-    assert!(MySql::new(&copy.url).expect("the address is right").init().await.is_err());
+    assert!(MySql::new(&by_replication).expect("the address is right").init().await.is_err());
 
     copy.run("STOP REPLICA SQL_THREAD").await;
-    waits_for_promotion(&cluster, &copy, "STOP REPLICA").await;
+    waits_for_promotion(&cluster, &copy, &by_replication, "STOP REPLICA").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -216,5 +215,5 @@ async fn a_logical_subscriber_of_postgres_is_left_alone() {
     orders.run("CREATE PUBLICATION everything FOR ALL TABLES").await;
     copy.run(&format!("CREATE SUBSCRIPTION site_a CONNECTION '{}' PUBLICATION everything", orders.url)).await;
     fill(&orders, &copy).await;
-    waits_for_promotion(&cluster, &copy, "ALTER SUBSCRIPTION site_a DISABLE").await;
+    waits_for_promotion(&cluster, &copy, &copy.url, "ALTER SUBSCRIPTION site_a DISABLE").await;
 }
