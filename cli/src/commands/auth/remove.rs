@@ -95,7 +95,7 @@ fn text(session: &UserSession) -> String {
         ("holds", &session.holds),
         ("waits for", &session.waits),
         ("takes part in the pool", &session.pools),
-        ("owns the key", &session.ephemeral),
+        ("owns the key or znode", &session.ephemeral),
     ];
     let owned = lists.into_iter().flat_map(|(what, names)| names.iter().map(move |name| (what, name)));
     let owned = owned.map(|(what, name)| format!("\n  {what} {}", escaped(name))).collect::<String>();
