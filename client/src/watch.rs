@@ -344,13 +344,8 @@ mod tests {
 
     /// Returns the revision from which a watch with this start would resume after these frames.
     fn resumes_from(start: u64, frames: Vec<Kind>) -> u64 {
-        let connect = crate::endpoints::ConnectOptions { timeout: PAUSE, from: None, tls: None };
-        let endpoints = crate::endpoints::Endpoints::new(vec!["x:1".into()], 0, connect).expect("a URL");
-        let options = Client::builder();
-        let endpoints = endpoints.into();
-        let inner = crate::client::ClientInner { endpoints, options, login: None, discovery_client: None };
+        let client = Client::builder().connect_lazy(["x:1"]).expect("a URL");
         let create = v1::WatchCreate { start_revision: start, ..Default::default() };
-        let client = Client { inner: inner.into() };
         let (items, convert) = (mpsc::channel(1).0, WatchItem::of);
         let mut follower =
             WatchTask { client, create, ask_every: None, items, convert, token: LoginToken::default() };

@@ -120,24 +120,27 @@ async fn a_watch_is_silent_without_its_permission_and_works_again_with_it() {
     oarlock.text(&["auth", "add-role", "app"]);
     oarlock.text(&["auth", "add", "app", "--role", "app", "--no-password"]);
     oarlock.text(&["auth", "enable"]);
-    let grant =
-        |right| oarlock.text(&["--user=root:secret", "auth", "grant", "app", right, "/a", "--kind=znode"]);
+    let grant = |right| {
+        oarlock.text(&["--user=root:secret", "auth", "grant", "app", right, "/", "--prefix", "--kind=znode"])
+    };
     grant("readwrite");
     let writer = connect(&cluster.members[0]).await;
     let reader = connect(&cluster.members[0]).await;
     writer.create("/a", b"", &OPEN).await.expect("app may write");
-    let mut watcher = reader.watch("/a", AddWatchMode::Persistent).await.expect("app may read");
-    let mut next_event = async || tokio::time::timeout(TIMEOUT, watcher.changed()).await.expect("an event");
+    writer.create("/b", b"", &OPEN).await.expect("app may write");
+    let hidden = reader.get_and_watch_data("/a").await.expect("app may read").2;
+    let kept = reader.get_and_watch_data("/b").await.expect("app may read").2;
 
-    // The first forbidden event ends the connection, and the client sets its watch again.
+    // The first forbidden event ends the connection, and the client sets its watches again.
     grant("write");
     writer.set_data("/a", b"", None).await.expect("app may write");
-    assert_eq!(next_event().await.session_state, SessionState::Disconnected);
-    assert_eq!(next_event().await.session_state, SessionState::SyncConnected);
-    assert_eq!(reader.get_data("/a").await, Err(Error::NoAuth));
+    while reader.get_data("/a").await == Err(Error::ConnectionLoss) {}
     writer.set_data("/a", b"", None).await.expect("app may write");
+    assert_eq!(reader.get_data("/a").await, Err(Error::NoAuth));
 
     grant("readwrite");
-    let changed = writer.set_data("/a", b"", None).await.expect("app may write");
-    assert_eq!(next_event().await.zxid, changed.mzxid);
+    let changed = writer.set_data("/b", b"", None).await.expect("app may write");
+    let event = tokio::time::timeout(TIMEOUT, kept.changed()).await.expect("an event");
+    assert_eq!(event.zxid, changed.mzxid);
+    assert!(futures::FutureExt::now_or_never(hidden.changed()).is_none());
 }
