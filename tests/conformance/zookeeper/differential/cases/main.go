@@ -92,14 +92,16 @@ func main() {
 	for _, c := range selected(newTreeCases, wordCases) {
 		results = append(results, e.run(c))
 	}
-	// Many of these cases wait for timeouts, so they run at the same time.
-	concurrent := selected(sessionCases, operationCases, orderCases, frameCases)
-	finished := make(chan bool)
-	for _, c := range concurrent {
-		go func() { finished <- e.run(c) }()
-	}
-	for range concurrent {
-		results = append(results, <-finished)
+	// Many cases wait for timeouts, so those of a group run at the same time. The sessions have a group of their own,
+	// because the other cases can keep a member busy for longer than the shortest timeout.
+	for _, concurrent := range [][]testCase{selected(sessionCases), selected(operationCases, orderCases, frameCases)} {
+		finished := make(chan bool)
+		for _, c := range concurrent {
+			go func() { finished <- e.run(c) }()
+		}
+		for range concurrent {
+			results = append(results, <-finished)
+		}
 	}
 	// These cases measure a member's memory, or kill members.
 	for _, c := range selected(slowClientCases, faultCases) {
