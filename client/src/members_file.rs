@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 struct SavedMembers {
     /// Endpoints from the program's settings. A program that has none of them now was moved to another cluster.
     given: Vec<String>,
-    /// All known endpoints.
+    /// Endpoints of all known members.
     endpoints: Vec<String>,
 }
 

@@ -16,7 +16,7 @@ const EXEMPT_MAX: usize = 3;
 /// Number of pages that are tested concurrently. Each has three members of its own.
 const READERS: usize = 2;
 /// Time within which commands must end, even on a busy machine. The longest is a runbook that rewinds four databases.
-const PATIENCE: Duration = Duration::from_secs(300);
+const PATIENCE: Duration = Duration::from_secs(180);
 
 /// Pages that do not run on the recommended installation, each with the reason.
 const ON_OPEN_CLUSTER: &[&str] = &[

@@ -14,7 +14,7 @@ const RUNBOOK: &str = "[[step]]\nsite = 'switchover b'\n\
 /// An agent's file whose database does not answer.
 const AGENT: &str = "[[resource]]\nname = 'orders'\nurl = 'postgres://nobody@127.0.0.1:1/orders'\n\
     [[outbox]]\nresource = 'orders'\nto = 'http://127.0.0.1:1/'\nelection = 'orders/outbox'\n[journal]\n";
-/// What the runbook needs, as `auth grant` takes it and as the dry run advises it.
+/// Permissions that the runbook needs, as `auth grant` takes it and as the dry run advises it.
 const GRANTS: [&str; 5] = [
     "/oarlock/runs/move",
     "/oarlock/runs/move --kind lock",

@@ -84,7 +84,7 @@ pub(super) enum RunbookAction {
 pub(super) struct ShellLine {
     pub text: String,
     pub line: usize,
-    /// Whether the shell gets `-e`; `None` if the file does not say, which means no.
+    /// Setting that gives the shell `-e`; `None` if the file does not say, which means no.
     pub exit_on_error: Option<bool>,
 }
 

@@ -14,7 +14,7 @@ const MYSQL_SAYS_REPLICA_FROM: (u16, u16, u16) = (8, 0, 22);
 /// Columns of the replication status that list what is replicated. If all are empty, everything is.
 const FILTER_COLUMNS: [&str; 3] = ["Replicate_Do_DB", "Replicate_Do_Table", "Replicate_Wild_Do_Table"];
 
-/// What the address of a database says about its role.
+/// Role that the option `primary` in the address of a database declares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DeclaredRole {
     /// The server is a primary whenever it is writable, even if it replicates from another one.

@@ -42,7 +42,7 @@ struct ZnodeClient {
     watch_rights: ZnodeWatchRights,
 }
 
-/// What is known about the right of a connection's user to read what the connection watches.
+/// State of the check that a connection's user may read the znodes that it watches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum ZnodeWatchRights {
     /// Each watch was checked when it was set, so events need no check.
