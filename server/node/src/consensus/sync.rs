@@ -70,7 +70,11 @@ impl Replica {
         if self.is_syncing() {
             return None;
         }
-        let number = self.unsynced.last()?.number;
+        let number = match self.unsynced.last() {
+            Some(round) => round.number,
+            None if self.log().has_deferred_work() => self.written,
+            None => return None,
+        };
         self.syncing = Some(number);
         self.syncing_commit = self.log().hard_state().commit;
         let work = self.raw.mut_store().log.begin_sync();

@@ -14,7 +14,7 @@ pub type BackgroundTask = Box<dyn FnOnce(&dyn Disk) + Send>;
 /// # Correctness requirements
 /// * `DiskFile::sync` returns `Ok` only if everything written to that file survives a power failure.
 /// * `create`, `remove` and `rename` survive a power failure once `sync_dir` has returned `Ok`.
-pub trait Disk: Send {
+pub trait Disk: Send + Sync {
     /// Opens an existing file for reading and writing.
     fn open(&self, path: &Path) -> io::Result<Box<dyn DiskFile>>;
     /// Creates an empty file; fails if it exists.

@@ -37,6 +37,7 @@ struct FaultDiskContents {
     /// Free space, in bytes.
     space_left: Option<u64>,
     operations: u64,
+    syncs: u64,
 }
 
 #[derive(Clone, Default)]
@@ -64,6 +65,11 @@ impl FaultDisk {
     /// Number of changing operations so far.
     pub(super) fn operations(&self) -> u64 {
         self.lock().operations
+    }
+
+    /// Number of syncs of files and directories so far, without those in the background.
+    pub(super) fn syncs(&self) -> u64 {
+        self.lock().syncs
     }
 
     /// A copy of the disk after a power failure: each unsynced sector and name change may be lost.
@@ -201,12 +207,15 @@ impl Disk for FaultDisk {
     fn sync_dir(&self, _: &Path) -> io::Result<()> {
         let mut world = self.lock();
         world.begin()?;
+        world.syncs += 1;
         world.names_history.clear();
         Ok(())
     }
 
     fn run_in_background(&self, chore: BackgroundTask) {
+        let syncs = self.syncs();
         chore(self);
+        self.lock().syncs = syncs;
     }
 }
 
@@ -242,6 +251,7 @@ impl DiskFile for FaultFile {
     fn sync(&mut self) -> io::Result<()> {
         let mut world = self.lock();
         world.begin()?;
+        world.syncs += 1;
         let inode = &mut world.inodes[self.inode];
         inode.durable = inode.current.clone();
         Ok(())

@@ -169,12 +169,16 @@ pub trait LogStore: Send {
     /// sync may run at a time. After a success, [`end_sync`](Self::end_sync) must be called; after a failure, the log
     /// must not be used any more.
     fn begin_sync(&mut self) -> SyncWork;
+    /// Returns whether the next sync has files to rename or remove, and is due even if nobody waits for it.
+    fn has_deferred_work(&self) -> bool {
+        false
+    }
     /// Reports that the work of the last [`begin_sync`](Self::begin_sync) has succeeded.
     fn end_sync(&mut self);
     /// Makes everything appended so far durable, and waits for it.
     fn sync(&mut self) -> StorageResult<()>;
     /// Removes entries up to and including `index`, as far as they fill whole segments. Keeps the term of the new
-    /// base. `index` must not exceed `last_index()`.
+    /// base. `index` must not exceed `last_index()`. Until the next sync, a crash may bring the entries back.
     fn truncate_front(&mut self, index: u64) -> StorageResult<()>;
     /// Removes all entries, and begins anew after a snapshot at `(index, term)`. Durable on return.
     fn reset(&mut self, index: u64, term: u64, hard_state: &HardState) -> StorageResult<()>;

@@ -161,6 +161,10 @@ impl LogStore for ObservedLog {
         self.log.begin_sync()
     }
 
+    fn has_deferred_work(&self) -> bool {
+        self.log.has_deferred_work()
+    }
+
     fn end_sync(&mut self) {
         self.log.end_sync();
         self.tap.note_durable(std::mem::take(&mut self.syncing));

@@ -44,6 +44,7 @@ pub fn check(input: &[u8]) {
         write(&mut log, &mut input).expect("the disk works");
         history.push(StoredLog::of(&log));
     }
+    log.sync().expect("the disk works");
     drop(log);
     let is_damaged = damage(&disk, &mut input);
     let mut log = match open(&disk, 2) {

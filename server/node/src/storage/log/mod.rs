@@ -13,10 +13,13 @@
 //!   puts that segment in place.
 //! * Records that are appended during a sync stay in memory until the next one begins. On some file systems, a write
 //!   would wait for the running sync.
+//! * Beginning a segment and giving up old ones takes several syncs. They are part of the next sync, so nobody else
+//!   waits for them. Until then, the new segment has the name of a spare file, and a crash loses its records.
 //! * The first error closes the log for good: after a failed sync, the contents of the disk are unknown.
 //!
-//! Modules in reading order: `record`, `segment`, `spares`, `entry_index`, `recovery`, `writer`, this one.
+//! Modules in reading order: `record`, `segment`, `deferred`, `spares`, `entry_index`, `recovery`, `writer`, this one.
 
+mod deferred;
 mod entry_index;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
@@ -30,6 +33,7 @@ mod writer;
 
 pub use recovery::TornTail;
 
+use self::deferred::{DeferredStep, DeferredSteps};
 use self::entry_index::{EntryIndex, EntryLocation, entry_bytes};
 use self::record::LogRecordKind;
 use self::segment::Segment;
@@ -39,6 +43,7 @@ use super::{LogStore, StorageError, StorageResult, SyncWork, damaged, io_error};
 use raft::eraftpb::{Entry, HardState};
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// Settings of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,7 +65,7 @@ impl Default for LogOptions {
 
 /// A [`LogStore`] that uses files on a [`Disk`].
 pub struct SegmentedLog {
-    disk: Box<dyn Disk>,
+    disk: Arc<dyn Disk>,
     dir: PathBuf,
     options: LogOptions,
     spares: SpareFiles,
@@ -77,6 +82,10 @@ pub struct SegmentedLog {
     syncing: Option<(u64, u64)>,
     /// Records that were not written yet.
     buffer: Vec<u8>,
+    /// Work for the next sync. It may rely on all records before it, so `buffer` must be written first.
+    deferred: DeferredSteps,
+    /// The step that gives the last segment its name.
+    naming: Option<DeferredStep>,
     /// An operation has failed.
     failed: bool,
 }
@@ -96,7 +105,7 @@ impl SegmentedLog {
         let recovered = recovery::recover(&*disk, dir, &names, options.window_bytes)?;
         let mut log = Self {
             spares: SpareFiles::open(&*disk, dir, &names, options.segment_bytes)?,
-            disk,
+            disk: Arc::from(disk),
             dir: dir.to_path_buf(),
             options,
             segments: recovered.segments,
@@ -107,11 +116,14 @@ impl SegmentedLog {
             durable: recovered.end,
             syncing: None,
             buffer: Vec::new(),
+            deferred: DeferredSteps::default(),
+            naming: None,
             failed: false,
         };
         for path in &recovered.obsolete {
-            log.spares.recycle(&*log.disk, path, 0)?;
+            log.spares.recycle(&log.disk, path.clone(), 0, &mut log.deferred);
         }
+        log.deferred.finish()?;
         if log.segments.is_empty() {
             log.spares.create_now(&*log.disk)?;
             log.begin_segment(true, 0)?;
@@ -121,7 +133,8 @@ impl SegmentedLog {
         if recovered.complete {
             log.begin_segment(false, 0)?;
         }
-        log.recycle_through(log.base.0)?;
+        log.recycle_through(log.base.0);
+        log.deferred.finish()?;
         Ok((log, recovered.torn))
     }
 
@@ -258,12 +271,21 @@ impl LogStore for SegmentedLog {
         }
         let active = active(&mut self.segments);
         self.syncing = Some((active.sequence, self.end));
-        active.sync_work()
+        let sync = active.sync_work();
+        if self.deferred.is_empty() {
+            return sync;
+        }
+        let mut deferred = self.deferred.clone();
+        Box::new(move || deferred.finish().and_then(|()| sync()))
+    }
+
+    fn has_deferred_work(&self) -> bool {
+        !self.deferred.is_empty()
     }
 
     fn end_sync(&mut self) {
+        self.deferred.forget_done();
         let Some((sequence, end)) = self.syncing.take() else { return };
-        // If another segment has begun since, this one was synced as a whole.
         if sequence == active(&mut self.segments).sequence {
             self.durable = self.durable.max(end);
         }

@@ -7,9 +7,10 @@
 //!
 //! The content of a spare file has no meaning. Old records in it have the seed of another segment.
 
+use super::deferred::{DeferredStep, DeferredSteps};
 use super::segment::ZEROS;
 use crate::storage::disk::{Disk, DiskFile};
-use crate::storage::{StorageResult, io_error};
+use crate::storage::{StorageResult, SyncWork, io_error};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -23,6 +24,8 @@ pub(super) struct SpareFiles {
     dir: PathBuf,
     segment_bytes: u64,
     ready: Vec<PathBuf>,
+    /// Obsolete segments, each with the step after which it is a spare file with this path.
+    recycled: Vec<(PathBuf, DeferredStep)>,
     pending: Option<PendingSpare>,
     last_number: u64,
 }
@@ -42,8 +45,14 @@ impl SpareFiles {
         names: &[PathBuf],
         segment_bytes: u64,
     ) -> StorageResult<Self> {
-        let mut spares =
-            Self { dir: dir.to_path_buf(), segment_bytes, ready: Vec::new(), pending: None, last_number: 0 };
+        let mut spares = Self {
+            dir: dir.to_path_buf(),
+            segment_bytes,
+            ready: Vec::new(),
+            recycled: Vec::new(),
+            pending: None,
+            last_number: 0,
+        };
         for name in names {
             let Some(number) = name.to_str().and_then(|name| name.strip_prefix(PREFIX)) else {
                 continue;
@@ -96,7 +105,7 @@ impl SpareFiles {
     /// Starts to create a spare file in the background, if there is none. Returns at once.
     pub(super) fn create_in_background(&mut self, disk: &dyn Disk) {
         self.take_finished();
-        if !self.ready.is_empty() || self.pending.is_some() {
+        if self.kept() > 0 || self.pending.is_some() {
             return;
         }
         let (path, made, bytes) = (self.next_path(), Arc::<OnceLock<bool>>::default(), self.segment_bytes);
@@ -117,31 +126,52 @@ impl SpareFiles {
         if let Some(coming) = self.pending.take_if(|coming| coming.made.get() == Some(&true)) {
             self.ready.push(coming.path);
         }
+        let renamed = self.recycled.extract_if(.., |(_, step)| step.is_done());
+        self.ready.extend(renamed.map(|(path, _)| path));
     }
 
-    /// Turns an obsolete segment into a spare file, or removes it. Durable on return.
-    pub(super) fn recycle(&mut self, disk: &dyn Disk, path: &Path, bytes: u64) -> StorageResult<()> {
+    /// Number of files that are ready or recycled.
+    fn kept(&self) -> usize {
+        self.ready.len() + self.recycled.len()
+    }
+
+    /// Adds a step that turns an obsolete segment into a spare file, or removes it.
+    pub(super) fn recycle(
+        &mut self,
+        disk: &Arc<dyn Disk>,
+        path: PathBuf,
+        bytes: u64,
+        deferred: &mut DeferredSteps,
+    ) {
         self.take_finished();
-        if bytes == self.segment_bytes && self.ready.len() < SPARES_MAX {
-            let spare = self.next_path();
-            disk.rename(path, &spare).map_err(|error| io_error("rename", path, error))?;
-            self.ready.push(spare);
-        } else {
-            disk.remove(path).map_err(|error| io_error("remove", path, error))?;
-        }
-        disk.sync_dir(&self.dir).map_err(|error| io_error("sync", &self.dir, error))
+        let spare = (bytes == self.segment_bytes && self.kept() < SPARES_MAX).then(|| self.next_path());
+        let step = deferred.push(move_work(disk, &self.dir, path, spare.clone()));
+        self.recycled.extend(spare.map(|spare| (spare, step)));
     }
 
     /// Size on disk, in bytes.
     pub(super) fn size_bytes(&self) -> u64 {
         let is_coming = self.pending.as_ref().is_some_and(|coming| coming.made.get() != Some(&false));
-        (self.ready.len() + usize::from(is_coming)) as u64 * self.segment_bytes
+        (self.kept() + usize::from(is_coming)) as u64 * self.segment_bytes
     }
 
     fn next_path(&mut self) -> PathBuf {
         self.last_number += 1;
         self.dir.join(format!("{PREFIX}{}", self.last_number))
     }
+}
+
+/// Returns work that durably renames a file in `dir`, or removes it if `to` is `None`.
+pub(super) fn move_work(disk: &Arc<dyn Disk>, dir: &Path, from: PathBuf, to: Option<PathBuf>) -> SyncWork {
+    let disk = Arc::clone(disk);
+    let dir = dir.to_path_buf();
+    Box::new(move || {
+        match to {
+            Some(to) => disk.rename(&from, &to).map_err(|error| io_error("rename", &from, error))?,
+            None => disk.remove(&from).map_err(|error| io_error("remove", &from, error))?,
+        }
+        disk.sync_dir(&dir).map_err(|error| io_error("sync", &dir, error))
+    })
 }
 
 /// Creates a file of zeros. Each part is synced on its own, so that a sync of the log waits for one part at most.

@@ -3,7 +3,7 @@
 use super::entry_index::EntryLocation;
 use super::record::{self, EMPTY_RECORD_BYTES, RecordEncoder};
 use super::segment::{SEGMENT_HEADER_BYTES, Segment, SegmentHeader};
-use super::{SegmentedLog, active};
+use super::{SegmentedLog, active, spares};
 use crate::storage::{StorageResult, io_error};
 use raft::eraftpb::{Entry, HardState};
 
@@ -31,7 +31,7 @@ impl SegmentedLog {
         self.disk.sync_dir(&self.dir).map_err(|error| io_error("sync", &self.dir, error))
     }
 
-    /// Begins a new segment; durable on return. The previous one must be complete and synced.
+    /// Begins a new segment, which the deferred steps make durable. Earlier steps must complete the previous one.
     pub(super) fn begin_segment(&mut self, reset: bool, record_bytes: usize) -> StorageResult<()> {
         let head = SegmentHeader {
             sequence: self.segments.back().map_or(0, |segment| segment.sequence) + 1,
@@ -48,11 +48,10 @@ impl SegmentedLog {
         let mut first_bytes = head.encode().to_vec();
         append_zeros(&mut first_bytes, 0, segment.capacity);
         segment.write(0, &first_bytes)?;
-        segment.sync()?;
-        let path = self.dir.join(head.file_name());
-        self.disk.rename(&segment.path, &path).map_err(|error| io_error("rename", &segment.path, error))?;
-        self.disk.sync_dir(&self.dir).map_err(|error| io_error("sync", &self.dir, error))?;
-        segment.path = path;
+        self.deferred.push(segment.sync_work());
+        let spare = std::mem::replace(&mut segment.path, self.dir.join(head.file_name()));
+        let rename = spares::move_work(&self.disk, &self.dir, spare, Some(segment.path.clone()));
+        self.naming = Some(self.deferred.push(rename));
         self.segments.push_back(segment);
         (self.end, self.durable) = (SEGMENT_HEADER_BYTES as u64, SEGMENT_HEADER_BYTES as u64);
         Ok(())
@@ -63,7 +62,11 @@ impl SegmentedLog {
         let next_index = self.entry_index.next_index();
         self.encoder().end(next_index, &mut self.buffer);
         self.write_buffer(false)?;
-        self.sync_active()?;
+        // The disk is a whole segment behind. Waiting limits the data that is not synced.
+        if self.naming.as_ref().is_some_and(|naming| !naming.is_done()) {
+            self.deferred.finish()?;
+        }
+        self.deferred.push(active(&mut self.segments).sync_work());
         self.begin_segment(false, record_bytes)
     }
 
@@ -94,6 +97,7 @@ impl SegmentedLog {
 
     pub(super) fn sync_active(&mut self) -> StorageResult<()> {
         self.write_pending()?;
+        self.deferred.finish()?;
         active(&mut self.segments).sync()?;
         self.durable = self.end;
         Ok(())
@@ -147,20 +151,24 @@ impl SegmentedLog {
         self.make_room(EMPTY_RECORD_BYTES)?;
         self.encoder().base(base, &mut self.buffer);
         self.base = base;
-        self.sync_active()?;
+        self.deferred.push(active(&mut self.segments).sync_work());
         self.entry_index.drop_to(base.0);
-        self.recycle_through(base.0)
+        self.recycle_through(base.0);
+        Ok(())
     }
 
     /// Recycles the oldest segments if all their entries are at or below `index`. Each removal is durable before the
     /// next one, so that a crash cannot leave a gap.
-    pub(super) fn recycle_through(&mut self, index: u64) -> StorageResult<()> {
+    pub(super) fn recycle_through(&mut self, index: u64) {
         while self.segments.len() > 1 && self.is_below(self.segments[0].sequence, index) {
-            if let Some(segment) = self.segments.pop_front() {
-                self.spares.recycle(&*self.disk, &segment.path, segment.capacity)?;
-            }
+            self.recycle_oldest();
         }
-        Ok(())
+    }
+
+    fn recycle_oldest(&mut self) {
+        if let Some(segment) = self.segments.pop_front() {
+            self.spares.recycle(&self.disk, segment.path, segment.capacity, &mut self.deferred);
+        }
     }
 
     pub(super) fn is_below(&self, sequence: u64, index: u64) -> bool {
@@ -168,19 +176,19 @@ impl SegmentedLog {
     }
 
     pub(super) fn restart(&mut self, index: u64, term: u64, hard_state: &HardState) -> StorageResult<()> {
+        if !self.deferred.is_empty() {
+            self.sync_active()?;
+        }
         self.buffer.clear();
         self.syncing = None;
         self.entry_index.restart(index + 1);
         self.base = (index, term);
         self.hard_state = hard_state.clone();
-        let obsolete = self.segments.len();
         self.begin_segment(true, 0)?;
-        for _ in 0..obsolete {
-            if let Some(segment) = self.segments.pop_front() {
-                self.spares.recycle(&*self.disk, &segment.path, segment.capacity)?;
-            }
+        while self.segments.len() > 1 {
+            self.recycle_oldest();
         }
-        Ok(())
+        self.deferred.finish()
     }
 }
 

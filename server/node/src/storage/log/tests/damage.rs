@@ -120,7 +120,7 @@ fn a_lost_base_is_damage_also_if_no_entry_is_left() {
         keep(&mut log, &[], Some(&state(1, 1, 0))).expect("append");
     }
     keep(&mut log, &[], Some(&state(1, 1, 3))).expect("append");
-    log.truncate_front(3).expect("truncate");
+    log.truncate_front(3).and_then(|()| log.sync()).expect("truncate");
     disk.tamper(&segment_paths(&disk)[0], |bytes| bytes[SEGMENT_HEADER_BYTES..].fill(0));
     let error = reopen(&disk).err().expect("damage").to_string();
     assert!(error.contains("do not follow on its base 0"), "{error}");
@@ -152,7 +152,7 @@ fn recycled_files_never_bring_old_records_back() {
     for round in 0..20 {
         let first = log.last_index() + 1;
         fill(&mut log, first..=first + 12 + round % 7, round + 1);
-        log.truncate_front(log.last_index()).expect("truncate");
+        log.truncate_front(log.last_index()).and_then(|()| log.sync()).expect("truncate");
         let (reopened, torn) = reopen(&disk).expect("open");
         assert_eq!(torn, None, "old bytes are no torn write");
         assert_eq!((reopened.base(), reopened.last_index()), (log.base(), log.last_index()));

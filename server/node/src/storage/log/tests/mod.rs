@@ -125,7 +125,7 @@ fn a_front_overwritten_by_a_conflict_keeps_its_true_base() {
     let mut log = open(&disk);
     fill(&mut log, 1..=40, 1);
     fill(&mut log, 20..=45, 2);
-    log.truncate_front(30).expect("truncate");
+    log.truncate_front(30).and_then(|()| log.sync()).expect("truncate");
     let base = log.base();
     assert_eq!(base.1, if base.0 < 20 { 1 } else { 2 });
     let reopened = open(&disk);
@@ -161,7 +161,7 @@ fn spare_files_are_prepared_and_kept_few() {
     let disk = FaultDisk::default();
     let mut log = open(&disk);
     fill(&mut log, 1..=200, 1);
-    log.truncate_front(200).expect("truncate");
+    log.truncate_front(200).and_then(|()| log.sync()).expect("truncate");
     let spares = |disk: &FaultDisk| {
         let names = disk.list(Path::new(DIR)).unwrap();
         names.iter().filter(|name| name.to_string_lossy().starts_with("spare-")).count()
@@ -209,4 +209,37 @@ fn entries_that_arrive_during_a_sync_are_readable_and_written_with_the_next() {
     log.end_sync();
     log.begin_sync()().expect("sync");
     assert_eq!(all(&open(&disk)), run(1..=9, 1));
+}
+
+#[test]
+fn only_the_sync_waits_for_the_disk_when_segments_begin_and_go() {
+    let disk = FaultDisk::default();
+    let mut log = open(&disk);
+    for index in 1..=300 {
+        let syncs = disk.syncs();
+        log.append(&[entry(index, 1)], None).expect("append");
+        log.truncate_front(index.saturating_sub(40)).expect("truncate");
+        let sync = log.begin_sync();
+        assert_eq!(disk.syncs(), syncs, "entry {index}");
+        sync().expect("sync");
+        log.end_sync();
+        assert!(!log.has_deferred_work());
+        assert_eq!(all(&open(&disk.after_power_cut(&mut TestRandom(index)))), all(&log));
+    }
+    assert!(log.base().0 > 200, "the test is about segments that go");
+    assert_eq!(disk.list(Path::new(DIR)).unwrap().len() as u64 * 1024, log.size_bytes());
+}
+
+#[test]
+fn at_most_one_segment_waits_for_its_name() {
+    let disk = FaultDisk::default();
+    let mut log = open(&disk);
+    let stuck = log.begin_sync();
+    log.append(&run(1..=100, 1), None).expect("append");
+    let named =
+        disk.list(Path::new(DIR)).unwrap().iter().filter_map(|name| segment::sequence_of(name)).count();
+    assert_eq!(named + 1, log.segments.len());
+    stuck().expect("sync");
+    log.end_sync();
+    assert!(log.has_deferred_work(), "that sync began before the segment");
 }
