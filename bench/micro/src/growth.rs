@@ -262,9 +262,8 @@ pub(super) fn deletion() -> Run {
     let entry = delete_all(&machine);
     Box::new(move || {
         let (mut branch, _) = store.branch().expect("no flush is in the way");
-        let applied = machine.clone().apply(&branch, &entry);
+        let (applied, cleared) = machine.clone().apply_large(&branch, &entry, None);
         assert_eq!(applied.events.len() as u64, DELETED);
-        branch.write_with_events(applied.events, applied.mutations, entry.index.get());
-        branch.sort();
+        branch.write_large(applied.events, cleared, applied.mutations, entry.index.get());
     })
 }

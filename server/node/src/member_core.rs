@@ -20,6 +20,11 @@ pub struct MemberCore {
 }
 
 impl MemberCore {
+    #[cfg(test)]
+    pub(crate) fn is_scanning_ahead(&self) -> bool {
+        self.applier.is_scanning_ahead()
+    }
+
     /// Continues from a log and a state. `replica` must have been started with the applied index and the configuration
     /// of this state.
     ///

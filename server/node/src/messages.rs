@@ -7,6 +7,7 @@ use crate::agreement::{StateReport, StateTrust};
 use crate::request::{AdminRequest, Origin, RaftRole, RequestResult, WriteRequest};
 use crate::time_limit::TimeLimit;
 use oarlock_types::auth::AuthRejection;
+use oarlock_types::command::KeyRange;
 use oarlock_types::{Caller, Command, LogEntry, MemberId, Query, Rejection, Revision, SessionId};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -67,6 +68,8 @@ pub enum ToApplier {
         /// The message.
         message: DigestMessage,
     },
+    /// Scan this range, because another member is about to propose its removal.
+    ExpectRemoval(KeyRange),
     /// Note that a connection with another member was established.
     Connected,
     /// Install the staged snapshot with this index. Apply nothing until it has replaced the state.
@@ -218,6 +221,8 @@ pub enum ToDriver {
         /// The message.
         message: DigestMessage,
     },
+    /// Tell the other members that this one is about to propose the removal of a large range.
+    AnnounceRemoval(KeyRange),
     /// Hold, refuse or serve the requests of clients from now on.
     Trust(StateTrust),
     /// Remember that the state is no longer a mere copy of another member's.

@@ -23,6 +23,11 @@ impl DigestSum {
         self.0 = self.0.wrapping_add(digest_of(key, value));
     }
 
+    /// Subtracts all records of another sum.
+    pub fn remove_all(&mut self, records: Self) {
+        self.0 = self.0.wrapping_sub(records.0);
+    }
+
     /// Subtracts a record.
     pub fn remove(&mut self, key: &[u8], value: &[u8]) {
         self.0 = self.0.wrapping_sub(digest_of(key, value));

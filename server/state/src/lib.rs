@@ -43,6 +43,7 @@ pub mod view;
 pub use cluster::sites::next_timeline;
 pub use entry::counters::LoadError;
 pub use kv::count_index::CountIndexOptions;
+pub use kv::removal_scan::RemovalScan;
 pub use machine::{AppliedEntry, DigestCheck, Machine};
 pub use planted_bugs::planted;
-pub use view::{MemoryView, Mutation, View};
+pub use view::{ClearedSpan, MemoryView, Mutation, View};

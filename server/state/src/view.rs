@@ -24,6 +24,25 @@ pub trait View {
     );
 }
 
+/// A span of clients' keys from which one transaction has removed all records. That transaction has an event for each
+/// of them, in order, and no other.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClearedSpan {
+    /// First full key.
+    pub from: Bytes,
+    /// First full key beyond the span.
+    pub to: Bytes,
+    /// Revision of the transaction.
+    pub revision: oarlock_types::Revision,
+}
+
+impl ClearedSpan {
+    /// Returns true if the full key is in the span.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        self.from[..] <= *key && *key < self.to[..]
+    }
+}
+
 /// One change of the map: the new value, or `None` to remove.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mutation {

@@ -1,6 +1,6 @@
 //! Applies committed entries, and publishes their effects: watch frames, replies, and messages for the driver.
 
-use super::{Applier, sessions};
+use super::{Applier, load_machine, sessions};
 use crate::io::{CoreOutput, Now};
 use crate::messages::{LEADER_PROPOSAL, ToDriver};
 use crate::request::{Origin, Refusal, WatchSpec};
@@ -9,7 +9,7 @@ use crate::storage::{BaseStore, StorageError, StorageResult};
 use crate::watch::MachineReader;
 use crate::writes::PendingWrites;
 use oarlock_state::auth::RequiredAccess;
-use oarlock_state::{AppliedEntry, DigestCheck, Machine};
+use oarlock_state::{AppliedEntry, DigestCheck};
 use oarlock_types::command::{Command, CommandResult};
 use oarlock_types::{Caller, EntryBody, Gate, LogEntry, ProposalId, Rejection};
 use std::sync::Arc;
@@ -47,6 +47,7 @@ impl Applier {
         let mut applied = self.machine.apply(&self.store, entry);
         self.observe_applied(entry, &applied);
         let mutations = std::mem::take(&mut applied.mutations);
+        self.check_scan_ahead(&mutations);
         let mutations = super::planted_bugs::mutations(self.options.node, entry.index, mutations);
         self.store.write_with_events(std::mem::take(&mut applied.events), mutations, entry.index.get());
         self.publish_effects(now, entry, &mut applied, writes);
@@ -178,14 +179,15 @@ impl Applier {
     /// The new store cannot be opened, or its index differs from the announced one.
     pub(super) fn installed(&mut self, index: u64, base: Arc<dyn BaseStore>) -> StorageResult<()> {
         let store = StateStore::open(base, self.options.state)?;
-        let machine = Machine::load(&store).map_err(|error| StorageError::State(error.to_string()))?;
+        let machine =
+            load_machine(&store, &self.options).map_err(|error| StorageError::State(error.to_string()))?;
         if machine.applied().get() != index {
             let found = machine.applied();
             let what = format!("an installed snapshot was said to be of index {index} and is of {found}");
             return Err(StorageError::State(what));
         }
         super::planted_bugs::installed(self.options.node, index);
-        (self.store, self.machine) = (store, machine.with_count_index(self.options.count_index));
+        (self.store, self.machine) = (store, machine);
         self.installing = false;
         self.reset_log_clock();
         self.comparison.state_replaced(&self.machine);

@@ -1,5 +1,5 @@
-//! Maintains the index that counts keys, in short steps between other work: builds it after a start or a snapshot, and
-//! splits its intervals as keys are created.
+//! Maintains the index that counts keys, in short steps between other work: builds it if none was saved with the
+//! state, and splits its intervals as keys are created.
 
 use super::Applier;
 use crate::io::Now;

@@ -14,7 +14,7 @@ use crate::io::{CoreOutput, Now};
 use crate::storage::state::StateStore;
 use crate::watch::MachineReader;
 use crate::writes::PendingWrites;
-use oarlock_state::{AppliedEntry, Machine};
+use oarlock_state::{AppliedEntry, Machine, RemovalScan};
 use oarlock_types::LogEntry;
 use std::fmt;
 
@@ -56,6 +56,8 @@ pub struct ApplyJob {
     machine: Machine,
     store: StateStore,
     entry: LogEntry,
+    /// The keys of a range that the entry may remove.
+    scanned: Option<RemovalScan>,
     /// An observer needs all events and mutations, so the result must keep them.
     is_observed: bool,
 }
@@ -71,16 +73,15 @@ pub struct ApplyDone {
 impl ApplyJob {
     /// Applies the entry. Does all work that grows with the number of changed records, to keep the next round short.
     pub fn run(self) -> Box<ApplyDone> {
-        let Self { mut machine, mut store, entry, is_observed } = self;
-        let mut applied = machine.apply(&store, &entry);
+        let Self { mut machine, mut store, entry, scanned, is_observed } = self;
+        let (mut applied, cleared) = machine.apply_large(&store, &entry, scanned);
         let AppliedEntry { events, mutations, .. } = &mut applied;
         let (events, mutations) = if is_observed {
             (events.clone(), mutations.clone())
         } else {
             (std::mem::take(events), std::mem::take(mutations))
         };
-        store.write_with_events(events, mutations, entry.index.get());
-        store.sort();
+        store.write_large(events, cleared, mutations, entry.index.get());
         Box::new(ApplyDone { machine, store, entry, applied })
     }
 }
@@ -114,7 +115,8 @@ impl Applier {
             self.queue_flush(flush);
             self.heavy_entry = HeavyEntry::Running;
             let (machine, is_observed) = (self.machine.clone(), self.observer.is_some());
-            self.outputs.push(CoreOutput::Apply(Box::new(ApplyJob { machine, store, entry, is_observed })));
+            let job = ApplyJob { machine, store, entry, scanned: self.take_scan_ahead(), is_observed };
+            self.outputs.push(CoreOutput::Apply(Box::new(job)));
         }
     }
 
@@ -144,6 +146,7 @@ impl Applier {
     pub(super) fn install(&mut self, index: u64) {
         self.installing = true;
         self.backlog.clear();
+        self.drop_scan_ahead();
         // The log will never be durable up to this flush, because it begins anew after the snapshot.
         self.outputs.extend(self.waiting_flush.take().map(|job| CoreOutput::Drop(Box::new(job))));
         match std::mem::take(&mut self.heavy_entry) {
@@ -168,6 +171,7 @@ impl Applier {
         let HeavyEntry::Done(done) = std::mem::take(&mut self.heavy_entry) else { return };
         let ApplyDone { machine, store, entry, mut applied } = *done;
         self.machine = machine;
+        self.drop_scan_ahead();
         self.outputs.push(CoreOutput::Drop(self.store.adopt(store)));
         self.observe_applied(&entry, &applied);
         self.publish_effects(now, &entry, &mut applied, writes);

@@ -20,7 +20,7 @@ mod znodes;
 
 use super::cluster_view::ClusterView;
 use super::io::{CoreOutput, Now};
-use super::messages::{IncomingWrite, LeaderTerm, ToApplier, ToDriver};
+use super::messages::{LeaderTerm, ToApplier, ToDriver};
 use super::options::CoreOptions;
 use super::writes::PendingWrites;
 use crate::request::RaftRole;
@@ -32,7 +32,6 @@ use comparison::StateComparison;
 use heavy_entry::HeavyEntry;
 use log_clock::LogClock;
 use long_reads::LongReads;
-use oarlock_state::machine::range_delete::RangeDeleteCheck;
 use oarlock_state::{LoadError, Machine};
 use oarlock_types::command::QueryReply;
 use oarlock_types::{Caller, LogEntry, Query, Revision, SessionId};
@@ -63,7 +62,8 @@ pub struct Applier {
     reads: PendingReads,
     long_reads: LongReads,
     /// Writes whose keys are being counted, oldest first. The driver limits their number when it admits them.
-    range_delete_checks: VecDeque<(RangeDeleteCheck, Box<IncomingWrite>)>,
+    counted_writes: VecDeque<range_counts::CountedWrite>,
+    scan_ahead: Option<range_counts::ScanAhead>,
     hub: Hub,
     znode_clients: ZnodeClients,
     /// Committed entries that are not applied yet.
@@ -113,7 +113,7 @@ impl Applier {
     /// # Errors
     /// The state is damaged, or has the format of another version.
     pub fn new(options: &CoreOptions, store: StateStore, logger: slog::Logger) -> Result<Self, LoadError> {
-        let machine = Machine::load(&store)?.with_count_index(options.count_index);
+        let machine = load_machine(&store, options)?;
         let tracker = Tracker::new(tracker_options(options), sessions(&machine, &store).into_iter());
         let hub = Hub::new(hub_options(options), machine.revision());
         let mut applier = Self {
@@ -124,7 +124,8 @@ impl Applier {
             znode_clients: ZnodeClients::new(options.watches_max, options.round_records),
             reads: PendingReads::default(),
             long_reads: LongReads::default(),
-            range_delete_checks: VecDeque::new(),
+            counted_writes: VecDeque::new(),
+            scan_ahead: None,
             backlog: VecDeque::new(),
             heavy_entry: HeavyEntry::None,
             installing: false,
@@ -181,7 +182,7 @@ impl Applier {
         self.apply_backlog(now, writes);
         self.compare_state(now);
         let reads_left = self.serve_reads() | self.serve_znode_reads();
-        let removals_left = self.continue_counting();
+        let removals_left = self.continue_counting(now);
         let sessions_left = self.serve_sessions(now);
         let watches_left = self.serve_watches();
         self.reclaim(now);
@@ -267,6 +268,7 @@ impl Applier {
 
     fn queue_flush(&mut self, job: Option<FlushJob>) {
         if let Some(job) = job {
+            let job = job.with_count_index(self.machine.save_count_index());
             assert!(self.waiting_flush.replace(job).is_none(), "there is one flush at a time");
         }
     }
@@ -297,6 +299,10 @@ impl Applier {
             });
         }
     }
+}
+
+fn load_machine(store: &StateStore, options: &CoreOptions) -> Result<Machine, LoadError> {
+    Ok(Machine::load(store)?.with_count_index(options.count_index, store.saved_count_index().as_ref()))
 }
 
 /// Reads all sessions from the state.

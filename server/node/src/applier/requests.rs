@@ -54,6 +54,7 @@ impl Applier {
                 self.tracker.confirmed(round, index, began_us);
             }
             ToApplier::Digest { from, message } => self.take_digest_message(now, from, message),
+            ToApplier::ExpectRemoval(range) => self.expect_removal(range),
             ToApplier::Connected => self.comparison.ask_again(),
             ToApplier::Install(index) => self.install(index),
             ToApplier::WriteBehind => self.flush_wanted = true,

@@ -221,6 +221,7 @@ impl RaftDriver {
             }
             ToDriver::KeepAlives { to, batch, reply } => self.send_keep_alive_reply(to, batch, reply),
             ToDriver::Digest { to, message } => self.send_digest_message(to, message),
+            ToDriver::AnnounceRemoval(range) => self.announce_removal(range),
             ToDriver::Trust(trust) => self.trust = trust,
             // A proof from before a snapshot says nothing about the snapshot.
             ToDriver::StateProven if self.installing.is_some() => {}

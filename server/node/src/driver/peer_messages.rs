@@ -18,7 +18,7 @@ use oarlock_proto::internal::peer::Envelope;
 use oarlock_proto::internal::peer::admin_forward::What;
 use oarlock_proto::internal::peer::envelope::Body;
 use oarlock_types::auth::AuthRejection;
-use oarlock_types::command::MembershipObstacle;
+use oarlock_types::command::{KeyRange, MembershipObstacle};
 use oarlock_types::limits::SESSIONS_PER_ENTRY_MAX;
 use oarlock_types::{Caller, MemberId, Proposal, SessionId};
 use prost::Message;
@@ -49,6 +49,9 @@ impl RaftDriver {
                 self.to_applier.push(ToApplier::Digest { from, message: DigestMessage::Wanted { index } })
             }
             Body::DigestReport(report) => self.receive_digest_report(from, report),
+            Body::RemovalAhead(pb::RemovalAhead { start, end }) => {
+                self.to_applier.push(ToApplier::ExpectRemoval(KeyRange::Span { start, end }));
+            }
             Body::Forward(forward) => self.receive_forward(from, forward),
             Body::ForwardRefused(refused) => self.forward_refused(now, refused),
             Body::ReadIndex(request) => self.read_index_asked(now, from, request.context),

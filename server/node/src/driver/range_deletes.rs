@@ -7,8 +7,10 @@ use super::RaftDriver;
 use crate::io::Now;
 use crate::messages::{IncomingWrite, RequestToCheck, ToApplier};
 use crate::request::{Refusal, SINGLE_CALLS, WriteRequest};
+use oarlock_proto::internal::peer::{RemovalAhead, envelope::Body};
 use oarlock_state::machine::range_delete::RangeDeleteCheck;
-use oarlock_types::Rejection;
+use oarlock_types::command::KeyRange;
+use oarlock_types::{Gate, Rejection};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Size of the state in bytes below which keys need not be counted: such a state has fewer keys than one write may
@@ -72,6 +74,15 @@ impl RaftDriver {
         }
         self.to_applier.push(ToApplier::Check(RequestToCheck::RangeDelete(Box::new(write))));
         Ok(())
+    }
+
+    /// Lets the other members scan a range while this one does.
+    pub(super) fn announce_removal(&mut self, range: KeyRange) {
+        let KeyRange::Span { start, end } = range else { return };
+        for member in self.connected_with(Gate::MemberChecks) {
+            let removal = RemovalAhead { start: start.clone(), end: end.clone() };
+            self.outgoing.push((member, Body::RemovalAhead(removal)));
+        }
     }
 
     /// Continues with a write whose keys were counted, and with the writes that waited behind it.

@@ -388,20 +388,19 @@ impl SimulatedCluster {
 
     /// Lets all members work until they are idle, without letting time pass.
     pub(crate) fn settle(&mut self) {
-        for _ in 0..10_000 {
-            let mut busy = false;
-            let ids: Vec<u64> = self.nodes.keys().copied().collect();
-            for id in ids {
-                busy |= self.round(id);
-            }
-            busy |= !self.mail.is_empty();
-            self.deliver_mail();
-            busy |= self.deliver_snapshots();
-            if !busy {
-                return;
-            }
+        assert!((0..10_000).any(|_| !self.step()), "the cluster does not come to rest");
+    }
+
+    /// Runs one round of each member, and delivers their messages. Returns true if there is more to do.
+    pub(crate) fn step(&mut self) -> bool {
+        let mut busy = false;
+        let ids: Vec<u64> = self.nodes.keys().copied().collect();
+        for id in ids {
+            busy |= self.round(id);
         }
-        panic!("the cluster does not come to rest");
+        busy |= !self.mail.is_empty();
+        self.deliver_mail();
+        busy | self.deliver_snapshots()
     }
 
     /// Applies a heavy entry at a member. Returns true if there was one.

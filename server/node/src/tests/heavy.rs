@@ -114,3 +114,54 @@ fn what_is_counted_before_it_is_proposed_keeps_its_place() {
     assert_eq!(deleted(&cluster, 1, delete), Some(MANY));
     assert_eq!(cluster.get(1, "k0").as_deref(), Some("later"));
 }
+
+/// Asks member 2 to delete all keys, and lets all members scan them for some rounds.
+fn begin_scans_ahead(cluster: &mut SimulatedCluster) -> Origin {
+    for first in (KEYS..10 * KEYS).step_by(100) {
+        cluster.write(1, put_all((first..first + 100).map(|key| format!("k{key}"))));
+    }
+    cluster.input(2, CoreInput::StateBytes(1 << 30));
+    let delete = delete_all(cluster, 2);
+    for _ in 0..5 {
+        cluster.step();
+    }
+    assert_eq!(members_that_scan(cluster), 3);
+    delete
+}
+
+fn members_that_scan(cluster: &SimulatedCluster) -> usize {
+    cluster.nodes.values().filter(|node| node.core.is_scanning_ahead()).count()
+}
+
+#[test]
+fn all_members_scan_a_large_range_while_other_writes_go_on() {
+    let mut cluster = cluster();
+    let delete = begin_scans_ahead(&mut cluster);
+    let other = cluster.ask(1, CLIENT, MemberRequest::Write(WriteRequest::of(put("other", "now"))));
+    while cluster.reply(1, other).is_none() {
+        cluster.step();
+    }
+    assert_eq!((deleted(&cluster, 2, delete), members_that_scan(&cluster)), (None, 3));
+    cluster.settle();
+    assert_eq!((deleted(&cluster, 2, delete), members_that_scan(&cluster)), (Some(10 * KEYS), 0));
+}
+
+#[test]
+fn a_key_that_is_written_behind_the_scan_is_deleted_too() {
+    let mut cluster = cluster();
+    let delete = begin_scans_ahead(&mut cluster);
+    cluster.write(1, put("k", "first of the range"));
+    assert_eq!(deleted(&cluster, 2, delete), Some(10 * KEYS + 1));
+    assert_eq!([1, 2, 3].map(|id| cluster.get(id, "k")), [None, None, None]);
+}
+
+#[test]
+fn a_scan_whose_write_never_comes_is_dropped() {
+    let mut cluster = cluster();
+    begin_scans_ahead(&mut cluster);
+    cluster.kill(2);
+    cluster.run_ms(1_000);
+    assert_eq!(members_that_scan(&cluster), 2);
+    cluster.run_ms(20_000);
+    assert_eq!(members_that_scan(&cluster), 0);
+}

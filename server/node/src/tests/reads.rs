@@ -1,6 +1,6 @@
 //! Tests of reads: linearizable by default on every member, never stale from a deposed leader, and with a timeout.
 
-use super::cluster::{SimulatedCluster, put, put_all, range, refusal, value_in};
+use super::cluster::{SimulatedCluster, TICK_MS, put, put_all, range, refusal, value_in};
 use crate::request::{Consistency, MemberReply, MemberRequest, Refusal, WriteRequest};
 use oarlock_types::command::{KeyRange, KvOp, KvTxn, QueryReply, RangeQuery};
 use oarlock_types::{Command, Query, Revision};
@@ -137,4 +137,33 @@ fn every_member_counts_with_its_index_after_a_heavy_entry_and_a_restart() {
     cluster.restart(3);
     cluster.run_ms(3_000);
     assert_eq!(count_in_one_round(&mut cluster, 3, Revision(0)), 600);
+}
+
+#[test]
+fn after_a_restart_many_keys_are_counted_without_visiting_them() {
+    let mut cluster = SimulatedCluster::with(1, |options| {
+        options.round_records = 100;
+        options.count_index.interval_keys = 8;
+        options.state.freeze_records = 500;
+    });
+    for first in (0..5_000).step_by(50) {
+        cluster.write(1, put_all((first..first + 50).map(|key| format!("k{key:04}"))));
+        cluster.run_ms(TICK_MS);
+    }
+    cluster.restart(1);
+    cluster.run_ms(3 * TICK_MS);
+    let query =
+        Query::Range(RangeQuery { limit: 10, want_count: true, ..RangeQuery::of(KeyRange::prefix(b"k")) });
+    let read = cluster.ask(
+        1,
+        1,
+        MemberRequest::Read { query, consistency: Consistency::Serializable, timeout_ms: 0 },
+    );
+    for _ in 0..20 {
+        cluster.step();
+    }
+    let Some(Ok(MemberReply::Answer { answer: QueryReply::Range(page), .. })) = cluster.reply(1, read) else {
+        panic!("no page within 20 rounds: {:?}", cluster.reply(1, read));
+    };
+    assert_eq!((page.records.len(), page.count), (10, 5_000));
 }

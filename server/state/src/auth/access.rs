@@ -64,6 +64,8 @@ use std::sync::Arc;
 pub enum RequiredAccess<'a> {
     /// Watching a range of a keyspace.
     Watch(Keyspace, &'a KeyRange),
+    /// Changing a range of keys.
+    WriteKeys(&'a KeyRange),
     /// Administrative work.
     Duty(Duty),
 }
@@ -212,6 +214,7 @@ impl<'v> Access<'v> {
     pub(crate) fn check(&self, need: RequiredAccess<'_>) -> AccessResult {
         match need {
             RequiredAccess::Watch(keyspace, range) => self.check_keyspace(Right::Read, keyspace, range),
+            RequiredAccess::WriteKeys(range) => self.check_write(ResourceKind::Key, range),
             RequiredAccess::Duty(duty) => self.check_duty(duty),
         }
     }

@@ -10,10 +10,11 @@
 //! 3. [`EntryOverlay::record`] makes the event of that position, from which the history records follow.
 
 use crate::digest::DigestSum;
+use crate::entry::below::{StateBelow, merge};
 use crate::entry::changed_records::{ChangedRecord, ChangedRecords};
 use crate::entry::counters::Counters;
 use crate::keys::{self, Space};
-use crate::view::{Mutation, View};
+use crate::view::{ClearedSpan, Mutation, View};
 use bytes::Bytes;
 use oarlock_types::event::SessionChange;
 use oarlock_types::event::{Cause, Event, EventKind, EventUsers, Keyspace, UserName};
@@ -26,7 +27,7 @@ use std::ops::ControlFlow;
 
 /// The state with the changes that one entry has made so far.
 pub(crate) struct EntryOverlay<'v> {
-    view: &'v dyn View,
+    below: StateBelow<'v>,
     records: RefCell<OverlayRecords>,
     /// The counters, with the changes so far.
     pub(crate) counters: Counters,
@@ -76,13 +77,13 @@ pub(crate) struct EntryChanges {
 impl<'v> EntryOverlay<'v> {
     /// Returns the state without the changes of the entry.
     pub(crate) fn before_entry(&self) -> &'v dyn View {
-        self.view
+        self.below.view
     }
 
     /// An overlay without changes.
     pub(crate) fn new(view: &'v dyn View, counters: Counters) -> Self {
         Self {
-            view,
+            below: StateBelow { view, cleared: None },
             records: RefCell::new(OverlayRecords {
                 changed: ChangedRecords::new(counters.sum.0 as u64),
                 first_new: 0,
@@ -147,6 +148,7 @@ impl<'v> EntryOverlay<'v> {
         }
         records.history_events = records.history_events.min(self.before.events);
         self.counters = self.before.counters;
+        self.below.cleared.take_if(|cleared| cleared.revision > self.counters.revision);
         self.events.truncate(self.before.events);
         while self.acls.pop_if(|(event, _)| *event >= self.before.events).is_some() {}
         self.sessions.truncate(self.before.sessions);
@@ -262,7 +264,7 @@ impl<'v> EntryOverlay<'v> {
             }
             return;
         }
-        let old = old.unwrap_or_else(|| self.view.get(&key));
+        let old = old.unwrap_or_else(|| self.below.get(&key));
         changed.add(ChangedRecord { key, old, new, is_derived: false });
     }
 
@@ -270,7 +272,31 @@ impl<'v> EntryOverlay<'v> {
     /// next events do not make the list grow, which would copy it.
     pub(crate) fn reserve(&mut self, changes: usize) {
         self.records.get_mut().changed.reserve(changes);
-        self.events.reserve(changes + changes / 8);
+        self.reserve_events(changes);
+    }
+
+    /// Like [`reserve`](Self::reserve), for events without changed records.
+    pub(crate) fn reserve_events(&mut self, events: usize) {
+        self.events.reserve(events + events / 8);
+    }
+
+    /// Returns true if the entry has changed a record in `[from, to)`, even if that was undone.
+    pub(crate) fn has_changed(&self, from: &[u8], to: &[u8]) -> bool {
+        let changed = &mut self.records.borrow_mut().changed;
+        changed.sort();
+        changed.range(from, to).next().is_some()
+    }
+
+    /// Removes all records of a span that the entry has not changed. `sum` is their part of the digest. An entry can do
+    /// this once, and the proposal must not use the span afterwards.
+    pub(crate) fn clear(&mut self, span: ClearedSpan, sum: DigestSum) {
+        assert!(self.below.cleared.replace(span).is_none(), "an entry clears one span");
+        self.counters.sum.remove_all(sum);
+    }
+
+    /// The span that the entry has cleared. Its records have no mutations.
+    pub(crate) fn cleared(&self) -> Option<&ClearedSpan> {
+        self.below.cleared.as_ref()
     }
 
     /// Visits the records that the present proposal changed: full key, value before the proposal, and present value.
@@ -367,7 +393,7 @@ impl View for EntryOverlay<'_> {
         let records = self.records.borrow();
         match records.changed.find(key) {
             Some(number) => records.changed.get(number).new.clone(),
-            None => self.view.get(key),
+            None => self.below.get(key),
         }
     }
 
@@ -392,51 +418,9 @@ impl View for EntryOverlay<'_> {
         let changed = &records.changed;
         let own = changed.range(from, to).map(|(key, number)| (key, &changed.get(*number).new));
         if reverse {
-            merge(self.view, from, to, reverse, own.rev(), visit);
+            merge(&self.below, from, to, reverse, own.rev(), visit);
         } else {
-            merge(self.view, from, to, reverse, own, visit);
-        }
-    }
-}
-
-/// Merges the view's records and the overlay's in order; where both have a key, the overlay's value counts.
-fn merge<'a>(
-    view: &dyn View,
-    from: &[u8],
-    to: &[u8],
-    reverse: bool,
-    own: impl Iterator<Item = (&'a Bytes, &'a Option<Bytes>)>,
-    visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-) {
-    let mut own = own.peekable();
-    let mut stopped = false;
-    view.scan(from, to, reverse, &mut |key, value| {
-        let mut hidden = false;
-        while let Some((own_key, new)) = own
-            .next_if(|(own_key, _)| if reverse { own_key.as_ref() >= key } else { own_key.as_ref() <= key })
-        {
-            hidden |= own_key.as_ref() == key;
-            if let Some(new) = new
-                && visit(own_key, new).is_break()
-            {
-                stopped = true;
-                return ControlFlow::Break(());
-            }
-        }
-        if !hidden && visit(key, value).is_break() {
-            stopped = true;
-            return ControlFlow::Break(());
-        }
-        ControlFlow::Continue(())
-    });
-    if stopped {
-        return;
-    }
-    for (key, new) in own {
-        if let Some(new) = new
-            && visit(key, new).is_break()
-        {
-            return;
+            merge(&self.below, from, to, reverse, own, visit);
         }
     }
 }

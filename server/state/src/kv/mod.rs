@@ -16,6 +16,7 @@ pub(crate) mod branch_choice;
 pub(crate) mod count_index;
 pub(crate) mod key_history;
 pub(crate) mod range;
+pub(crate) mod removal_scan;
 pub(crate) mod txn;
 pub(crate) mod update;
 pub(crate) mod validate;

@@ -4,6 +4,7 @@ use crate::auth;
 use crate::auth::access::Access;
 use crate::cluster::{conditions, membership, sites};
 use crate::history::compaction;
+use crate::kv::removal_scan::RemovalScan;
 use crate::kv::txn;
 use crate::machine::subjects::SubjectOp;
 use crate::machine::{EntryExecution, guard};
@@ -91,7 +92,18 @@ fn execute_command(
 ) -> Result<ReplyBody, Rejection> {
     let overlay = &mut execution.overlay;
     match_command!(command, op => op.execute(execution, owner), {
-        Command::Txn(txn) => Ok(ReplyBody::Txn(txn::execute(overlay, txn)?)),
+        Command::Txn(txn) => {
+            // Quotas need each record that is removed.
+            let fits = |scan: &mut RemovalScan| {
+                RemovalScan::range_of(command) == Some(scan.range())
+                    && scan.is_current_in(overlay)
+                    && !execution.quotas.count_keys_of(scan.range())
+            };
+            match execution.removal_scan.take_if(fits) {
+                Some(scan) => Ok(ReplyBody::Txn(scan.execute(overlay, txn)?)),
+                None => Ok(ReplyBody::Txn(txn::execute(overlay, txn)?)),
+            }
+        }
         Command::Compact { revision } => {
             compaction::compact(&mut overlay.counters, *revision)?;
             Ok(ReplyBody::Done)

@@ -2,8 +2,8 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `execute`, `guard` | the order of checks for one proposal; fencing tokens |
-//! | [`weight`], [`range_delete`] | the cost of an entry; rejection of too large deletions before they are proposed |
+//! | `execution`, `execute`, `guard` | one entry; the order of checks for one proposal; fencing tokens |
+//! | [`weight`], [`range_delete`] | the cost of an entry; large deletions, and their rejection before they are proposed |
 //! | `query`, [`stepped_read`] | reads, and those that take several steps |
 //! | `first_change` | the revision up to which a range has not changed |
 //! | `founding`, `refound` | a new cluster: empty, founded from a saved state or by a single member that is left |
@@ -17,35 +17,35 @@
 
 use crate::auth::access::Access;
 use crate::auth::{self, AccessibleSessions, RequiredAccess};
-use crate::cluster::{invitations, membership, sites};
-use crate::entry::clock;
+use crate::cluster::{membership, sites};
 use crate::entry::counters::{Counters, LoadError};
 use crate::entry::digests::RecentDigests;
 use crate::entry::overlay::EntryOverlay;
 use crate::history::compaction;
 use crate::keys;
 use crate::kv::count_index::{CountIndex, CountIndexOptions};
+use crate::kv::removal_scan::RemovalScan;
 use crate::quota::Quotas;
-use crate::session::{exactly_once, window_cache};
 use crate::view::{MemoryView, Mutation, View, history_records};
 use bytes::Bytes;
+use execution::EntryExecution;
 use oarlock_types::auth::{AuthRejection, Caller};
 use oarlock_types::command::{
-    ClusterConditions, ClusterMember, CommandResult, EntryBody, Invitation, LogEntry, MembershipChange,
-    Proposal, Query, QueryReply, Rejection,
+    ClusterConditions, ClusterMember, CommandResult, EntryBody, Invitation, LogEntry, Query, QueryReply,
+    Rejection,
 };
 use oarlock_types::event::{Event, SessionChange};
 use oarlock_types::ids::{Index, ProposalId, Revision, Term};
 use oarlock_types::level::ReleaseLevel;
 use oarlock_types::quota::QuotaUsage;
 use oarlock_types::site::SiteRecord;
-use oarlock_types::time::EntryStamp;
 use oarlock_types::tree::TreeTotals;
 use std::sync::Arc;
 pub use subjects::DEADLINES;
 
 mod check;
 mod execute;
+mod execution;
 mod failover;
 mod first_change;
 mod founding;
@@ -176,6 +176,16 @@ impl Machine {
     /// # Panics
     /// If the entry is not the next one, or the stored state is damaged.
     pub fn apply(&mut self, view: &dyn View, entry: &LogEntry) -> AppliedEntry {
+        let execution = self.execute_entry(view, entry, None);
+        self.finish(execution)
+    }
+
+    fn execute_entry<'v>(
+        &mut self,
+        view: &'v dyn View,
+        entry: &LogEntry,
+        removal_scan: Option<RemovalScan>,
+    ) -> EntryExecution<'v> {
         let expected = self.counters.applied.next();
         assert_eq!(entry.index, expected, "the log has a gap: expected {expected}");
         let counters = Counters { applied: entry.index, term: entry.term, ..self.counters };
@@ -186,6 +196,7 @@ impl Machine {
             quotas,
             self.sites.clone(),
         );
+        execution.removal_scan = removal_scan;
         match &entry.body {
             EntryBody::Empty => {}
             EntryBody::Proposals { stamp, proposals } => execution.proposals(*stamp, proposals),
@@ -194,7 +205,7 @@ impl Machine {
                 execution.membership(change);
             }
         }
-        self.finish(execution)
+        execution
     }
 
     /// Stores the counters and returns the results of the entry.
@@ -300,10 +311,19 @@ impl Machine {
         self.reclaimed.is_done(self.counters.compacted)
     }
 
-    /// Replaces the index that counts keys by an empty one with these options.
+    /// Replaces the index that counts keys. The new one is empty, unless `saved` was saved with the present records.
     #[must_use]
-    pub fn with_count_index(self, options: CountIndexOptions) -> Self {
-        Self { count_index: CountIndex::new(options, self.counters.revision), ..self }
+    pub fn with_count_index(self, options: CountIndexOptions, saved: Option<&Bytes>) -> Self {
+        let mut count_index = CountIndex::new(options, self.counters.revision);
+        if let Some(saved) = saved {
+            count_index.resume(saved, self.counters.sum);
+        }
+        Self { count_index, ..self }
+    }
+
+    /// Encodes the index that counts keys, for [`with_count_index`](Self::with_count_index).
+    pub fn save_count_index(&self) -> Bytes {
+        self.count_index.save(self.counters.sum)
     }
 
     /// Executes one step of building the index that counts keys, or of splitting its intervals; reads about `budget`
@@ -403,83 +423,5 @@ impl Machine {
     /// Returns true if a removed member had this id, which must then never be used again.
     pub fn was_removed(&self, view: &dyn View, node: oarlock_types::ids::MemberId) -> bool {
         view.get(&keys::removed_member(node)).is_some()
-    }
-}
-
-/// The execution of one entry.
-struct EntryExecution<'v> {
-    index: Index,
-    overlay: EntryOverlay<'v>,
-    window_cache: window_cache::WindowCache,
-    auth: auth::AuthSettings,
-    quotas: Quotas,
-    outcomes: Vec<(ProposalId, CommandResult)>,
-    members: Option<Vec<ClusterMember>>,
-    conditions: Option<ClusterConditions>,
-    invitations: Option<Vec<Invitation>>,
-    digest_check: Option<(Index, u128)>,
-    sites: Arc<SiteRecord>,
-    /// Cluster id and configuration of the consensus, if the entry began a timeline.
-    new_identity: Option<(u64, Bytes)>,
-    /// Wall time before this entry, in milliseconds since 1970.
-    previous_stamp_ms: u64,
-}
-
-impl<'v> EntryExecution<'v> {
-    fn new(
-        overlay: EntryOverlay<'v>,
-        auth: auth::AuthSettings,
-        quotas: Quotas,
-        sites: Arc<SiteRecord>,
-    ) -> Self {
-        Self {
-            index: overlay.counters.applied,
-            previous_stamp_ms: overlay.wall_ms(),
-            sites,
-            new_identity: None,
-            overlay,
-            window_cache: window_cache::WindowCache::default(),
-            auth,
-            quotas,
-            outcomes: Vec::new(),
-            members: None,
-            conditions: None,
-            invitations: None,
-            digest_check: None,
-        }
-    }
-
-    /// Stores the site record, if it has changed.
-    fn set_sites(&mut self, record: SiteRecord) {
-        if record != *self.sites {
-            sites::store(&mut self.overlay, &record);
-            self.sites = Arc::new(record);
-        }
-    }
-
-    fn proposals(&mut self, stamp: EntryStamp, proposals: &[Proposal]) {
-        clock::advance(&mut self.overlay, stamp);
-        if self.overlay.counters.is_recovering {
-            refound::end_recovery(self);
-        }
-        exactly_once::forget_due(&mut self.overlay);
-        self.outcomes.reserve(proposals.len());
-        for proposal in proposals {
-            let outcome = execute::execute(self, proposal);
-            self.outcomes.push((proposal.id, outcome));
-        }
-        self.window_cache.close(&mut self.overlay);
-    }
-
-    fn membership(&mut self, change: &MembershipChange) {
-        let members = membership::change(&mut self.overlay, change);
-        self.members = Some(members.clone());
-        let mut record = SiteRecord::clone(&self.sites);
-        sites::follow_members(&mut record, &members);
-        self.set_sites(record);
-        self.invitations =
-            invitations::apply_membership_change(&mut self.overlay, &change.invited, &change.put);
-        let reply = execute::reply(self, oarlock_types::command::ReplyBody::Members(members));
-        self.outcomes.push((change.id, Ok(reply)));
     }
 }

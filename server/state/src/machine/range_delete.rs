@@ -1,12 +1,39 @@
-//! A check that a command does not remove too many keys, made before the command is proposed.
+//! Removals of large ranges: a check of their size before they are proposed, and the entries that contain them.
 
 use crate::keys;
 use crate::kv;
-use crate::view::View;
+use crate::kv::removal_scan::RemovalScan;
+use crate::machine::{AppliedEntry, Machine};
+use crate::view::{ClearedSpan, View};
 use bytes::Bytes;
-use oarlock_types::command::{Command, KeyRange, KvOp, KvTxn, Rejection};
+use oarlock_types::command::{Command, EntryBody, KeyRange, KvOp, KvTxn, LogEntry, Rejection};
 use oarlock_types::limits::DELETE_RANGE_KEYS_MAX;
 use std::ops::ControlFlow;
+
+impl Machine {
+    /// Like [`apply`](Self::apply), but faster for an entry that removes a large range. If a span is returned, the caller
+    /// must clear it before it writes the mutations. `scanned` must be of the state in `view`; it may be incomplete, or
+    /// of another range.
+    pub fn apply_large(
+        &mut self,
+        view: &dyn View,
+        entry: &LogEntry,
+        scanned: Option<RemovalScan>,
+    ) -> (AppliedEntry, Option<ClearedSpan>) {
+        let proposals = match &entry.body {
+            EntryBody::Proposals { proposals, .. } => &proposals[..],
+            EntryBody::Empty | EntryBody::Membership(_) => &[],
+        };
+        let ranges: Vec<&KeyRange> =
+            proposals.iter().filter_map(|proposal| RemovalScan::range_of(&proposal.command)).collect();
+        let scan = scanned
+            .filter(|scan| ranges.contains(&scan.range()))
+            .or_else(|| ranges.first().map(|&range| RemovalScan::new(range.clone())));
+        let execution = self.execute_entry(view, entry, scan);
+        let cleared = execution.overlay.cleared().cloned();
+        (self.finish(execution), cleared)
+    }
+}
 
 /// Counts the keys in the ranges that a command removes as a whole. The number may change until the command is applied,
 /// so it is checked again then.
@@ -31,6 +58,11 @@ impl RangeDeleteCheck {
     /// Returns the ranges that are not counted yet.
     pub fn ranges(&self) -> &[KeyRange] {
         &self.ranges
+    }
+
+    /// Returns the number of keys that were found so far in the range that is being counted.
+    pub fn counted(&self) -> usize {
+        self.counted
     }
 
     /// Counts until about `left` records were read, and subtracts these from `left`. `None` if there is more to count.

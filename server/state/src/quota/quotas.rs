@@ -129,6 +129,15 @@ impl Quotas {
         self.prefixes.is_empty() && self.users.is_empty() && self.znodes.is_empty()
     }
 
+    /// Returns true if a quota counts some key of the range.
+    pub(crate) fn count_keys_of(&self, range: &KeyRange) -> bool {
+        let (from, to) = keys::kv_span(range);
+        self.prefixes.keys().any(|prefix| {
+            let (first, beyond) = keys::kv_span(&KeyRange::prefix(prefix));
+            first < to && from < beyond
+        })
+    }
+
     fn records(&self) -> impl Iterator<Item = &QuotaRecord> {
         self.prefixes.values().chain(self.users.values()).chain(self.znodes.values())
     }

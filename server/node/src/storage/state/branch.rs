@@ -2,6 +2,8 @@
 
 use super::cache::ReadCache;
 use super::{DeferredDrop, END_KEY, FIRST_KEY, FlushJob, Overlay, StateStore, current_order};
+use oarlock_state::{ClearedSpan, Mutation};
+use oarlock_types::Event;
 use std::cell::RefCell;
 use std::sync::Arc;
 
@@ -28,8 +30,22 @@ impl StateStore {
         Some((branch, job))
     }
 
-    /// Sorts the written records, so that the next scan need not do it.
-    pub fn sort(&self) {
+    /// Writes the changes of the only entry of a branch, as [`apply_large`](oarlock_state::Machine::apply_large) returns
+    /// them. Also sorts the records, so that the next scan need not do it.
+    pub fn write_large(
+        &mut self,
+        events: Vec<Event>,
+        cleared: Option<ClearedSpan>,
+        mutations: Vec<Mutation>,
+        applied: u64,
+    ) {
+        self.active.add_events(events);
+        if let Some(span) = cleared {
+            let removed = self.active.clear(span.clone());
+            self.tombstone_spans.get_mut().add(&span.from, &span.to, removed);
+            self.cache.replace(ReadCache::new(self.options.cache_bytes));
+        }
+        self.write(mutations, applied);
         drop(current_order(&self.active_order, &self.active, FIRST_KEY, END_KEY));
     }
 

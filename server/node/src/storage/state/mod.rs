@@ -39,6 +39,8 @@ use std::time::{Duration, Instant};
 
 /// Key of the applied index in the base. It comes before all keys of the state, and scans never visit it.
 pub(super) const APPLIED_KEY: &[u8] = b"\0applied";
+/// Key of the saved index that counts keys. Like [`APPLIED_KEY`], it is not part of the state.
+const COUNT_INDEX_KEY: &[u8] = b"\0counts";
 /// Lower bound of the state's keys.
 pub(super) const FIRST_KEY: &[u8] = &[1];
 /// Upper bound of the state's keys, exclusive.
@@ -107,6 +109,7 @@ pub struct FlushJob {
     base: Arc<dyn BaseStore>,
     overlay: Arc<Overlay>,
     applied: u64,
+    count_index: Option<Bytes>,
 }
 
 /// Data that is no longer used. Freeing it takes long, so drop it on a thread that may block.
@@ -148,7 +151,13 @@ impl FlushJob {
         if oarlock_state::planted("index_before_data") {
             self.base.write(&mut index.clone())?;
         }
-        self.base.write(&mut index.chain(self.overlay.changes()))
+        let counts = self.count_index.clone().map(|saved| (Bytes::from_static(COUNT_INDEX_KEY), Some(saved)));
+        self.base.write(&mut index.chain(counts).chain(self.overlay.changes()))
+    }
+
+    /// Makes the flush store the index that counts keys, too.
+    pub fn with_count_index(self, saved: Bytes) -> Self {
+        Self { count_index: Some(saved), ..self }
     }
 
     /// Applied index that the flush makes durable.
@@ -225,7 +234,7 @@ impl StateStore {
         self.frozen_order.replace(self.active_order.take());
         self.flushing = true;
         let overlay = Arc::clone(&self.frozen);
-        Some(FlushJob { base: Arc::clone(&self.base), overlay, applied: self.applied })
+        Some(FlushJob { base: Arc::clone(&self.base), overlay, applied: self.applied, count_index: None })
     }
 
     /// Reports that a flush is done. Returns the flushed data for dropping.
@@ -269,6 +278,11 @@ impl StateStore {
         let is_active_sorted = self.active_order.get_mut().update_some(&self.active, space, most);
         let is_frozen_sorted = self.frozen_order.get_mut().update_some(&self.frozen, space, most);
         is_active_sorted && is_frozen_sorted
+    }
+
+    /// The last index of key counts that a flush has stored.
+    pub fn saved_count_index(&self) -> Option<Bytes> {
+        self.value_or_stop(self.base.get(COUNT_INDEX_KEY))
     }
 
     /// The store on disk.

@@ -1,12 +1,13 @@
 //! Overlay: the latest changes of the state, in memory.
 
 use super::merge::{Layer, LayerMerge};
+use super::{END_KEY, FIRST_KEY};
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 use indexmap::IndexMap;
 use indexmap::map::Entry;
-use oarlock_state::Mutation;
 use oarlock_state::keys::{self, Space};
+use oarlock_state::{ClearedSpan, Mutation};
 use oarlock_types::{Event, Revision};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included};
@@ -33,6 +34,8 @@ pub(super) struct Overlay {
     events: Vec<Event>,
     /// Index of the first event of the last entry.
     latest: usize,
+    /// A span that was cleared before any record in it was written. The events of its revision stand for its tombstones.
+    cleared: Option<ClearedSpan>,
     /// Number of history keys in `records`, most of which are tombstones of reclaimed history. They take precedence
     /// over the events.
     history_records: usize,
@@ -111,6 +114,29 @@ impl Overlay {
         }
     }
 
+    /// Hides all records of the layers below in a span, and returns their number. The overlay must have the events of
+    /// that removal, and no records yet.
+    pub(super) fn clear(&mut self, span: ClearedSpan) -> usize {
+        assert!(self.records.is_empty() && self.cleared.is_none(), "only a new overlay can clear a span");
+        let removed = self.events_of(span.revision).len();
+        self.hidden += removed;
+        self.cleared = Some(span);
+        removed
+    }
+
+    /// The tombstones of the cleared span in `[from, to)`.
+    fn cleared_layer(&self, from: &[u8], to: &[u8], reverse: bool) -> Option<Layer<'_>> {
+        let span = self.cleared.as_ref().filter(|span| *from < span.to[..] && span.from[..] < *to)?;
+        let events = self.events_of(span.revision);
+        let index = |bound: &[u8]| events.partition_point(|event| keys::kv(&event.key) < bound);
+        let tombstones = events[index(from)..index(to)].iter().map(|event| (keys::kv(&event.key), None));
+        Some(Layer::new(tombstones, reverse))
+    }
+
+    fn events_of(&self, revision: Revision) -> &[Event] {
+        &self.events[self.first_of(revision)..self.first_of(revision.next())]
+    }
+
     /// Events of the last entry.
     pub(super) fn latest(&self) -> &[Event] {
         &self.events[self.latest..]
@@ -123,6 +149,9 @@ impl Overlay {
             && let Some(slot) = self.records.get(key)
         {
             return Some(slot.value.clone());
+        }
+        if self.cleared.as_ref().is_some_and(|span| span.contains(key)) {
+            return Some(None);
         }
         if is_past { self.history_value(key).map(Some) } else { None }
     }
@@ -175,7 +204,8 @@ impl Overlay {
             let versions = order.versions.range::<[u8], _>(span);
             Layer::new(versions.map(|(key, value)| (key.clone(), Some(value.clone()))), reverse)
         });
-        std::iter::once(Layer::new(records, reverse)).chain(events).chain(versions)
+        let cleared = self.cleared_layer(from, to, reverse);
+        std::iter::once(Layer::new(records, reverse)).chain(cleared).chain(events).chain(versions)
     }
 
     /// Returns the changes that the layers below need, in order.
@@ -197,7 +227,7 @@ impl Overlay {
         versions.sort_unstable();
         let versions = versions.into_iter().map(present);
         let layers = [Layer::new(records, false), Layer::new(events, false), Layer::new(versions, false)];
-        LayerMerge::new(layers.into_iter(), false)
+        LayerMerge::new(layers.into_iter().chain(self.cleared_layer(FIRST_KEY, END_KEY, false)), false)
     }
 
     /// Returns whether the layers below need the record. They do not if the key was created and removed in this

@@ -63,7 +63,8 @@ impl TombstoneSpans {
         }
     }
 
-    fn add(&mut self, from: &[u8], to: &[u8], mut removed: usize) {
+    /// Adds a span without visible records, which has this number of tombstones.
+    pub(super) fn add(&mut self, from: &[u8], to: &[u8], mut removed: usize) {
         let (mut begin, mut end) = (Bytes::copy_from_slice(from), Bytes::copy_from_slice(to));
         // Merge all spans that touch the new one, beginning with the last.
         while let Some((other, span)) = self.spans.range::<[u8], _>((Unbounded, Included(to))).next_back()

@@ -1,5 +1,6 @@
 //! The current number of keys in each interval of the key space.
 
+use crate::codec::{RecordReader, RecordWriter};
 use crate::keys;
 use crate::view::View;
 use bytes::Bytes;
@@ -35,6 +36,27 @@ pub(super) struct Intervals {
 impl Intervals {
     pub(super) fn new(size: u64) -> Self {
         Self { size, counts: BTreeMap::new(), uncounted: Some(Bytes::new()), to_split: BTreeSet::new() }
+    }
+
+    /// Appends the intervals to a record.
+    pub(super) fn write(&self, writer: &mut RecordWriter) {
+        writer.flag(self.uncounted.is_some());
+        if let Some(uncounted) = &self.uncounted {
+            writer.bytes(uncounted);
+        }
+        for (start, count) in &self.counts {
+            writer.bytes(start);
+            writer.number(*count);
+        }
+    }
+
+    /// Replaces the intervals by those in the rest of a record.
+    pub(super) fn read(&mut self, reader: &mut RecordReader<'_>) {
+        self.uncounted = reader.flag().then(|| reader.bytes());
+        let next = || (!reader.is_at_end()).then(|| (reader.bytes(), reader.number()));
+        self.counts = std::iter::from_fn(next).collect();
+        let too_large = self.counts.iter().filter(|(_, count)| **count > SPLIT_FACTOR * self.size);
+        self.to_split = too_large.map(|(start, _)| start.clone()).collect();
     }
 
     /// Counts a key that was created.

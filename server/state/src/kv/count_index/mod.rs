@@ -1,20 +1,29 @@
 //! The count index: finds the number of keys in a range without visiting all of them.
 //!
 //! [`intervals`] gives the number of keys now. For an earlier revision, [`changes`] gives the keys that were created
-//! and removed since. Both follow the events of each entry. They are in memory only, are part of no digest, and differ
-//! between members, so applying an entry must never read them. Where they have no answer, the read counts by scanning.
+//! and removed since. Both follow the events of each entry. They are part of no digest, and differ between members, so
+//! applying an entry must never read them. Where they have no answer, the read counts by scanning.
+//!
+//! A member saves the intervals beside its state, so that it need not visit all keys after a start. The saved form has
+//! the digest of the records that were counted. So it is ignored if any other program has changed them since.
 
 mod changes;
 mod intervals;
 #[cfg(test)]
 mod tests;
 
+use crate::codec::{RecordReader, RecordWriter};
+use crate::digest::DigestSum;
 use crate::view::View;
+use bytes::Bytes;
 use changes::ChangeLog;
 use intervals::Intervals;
 use oarlock_types::command::KeyRange;
 use oarlock_types::event::{Event, EventKind, Keyspace};
 use oarlock_types::ids::Revision;
+
+/// Format of the saved intervals.
+const FORMAT: u8 = 1;
 
 /// Sizes of the index that counts keys. They affect only speed and memory; tests use tiny ones.
 #[derive(Clone, Copy, Debug)]
@@ -47,6 +56,25 @@ impl CountIndex {
     /// keys.
     pub(crate) fn new(options: CountIndexOptions, revision: Revision) -> Self {
         Self { intervals: Intervals::new(options.interval_keys), changes: ChangeLog::new(options, revision) }
+    }
+
+    /// Encodes the intervals. `sum` is that of the present records.
+    pub(crate) fn save(&self, sum: DigestSum) -> Bytes {
+        let mut writer = RecordWriter::new(FORMAT, 0);
+        writer.wide(sum.0);
+        self.intervals.write(&mut writer);
+        writer.finish()
+    }
+
+    /// Continues with saved intervals, unless they are of other records than those with `sum`, or of a later release.
+    pub(crate) fn resume(&mut self, saved: &Bytes, sum: DigestSum) {
+        if saved.first() != Some(&FORMAT) {
+            return;
+        }
+        let mut reader = RecordReader::new("count index", FORMAT, saved);
+        if reader.wide() == sum.0 {
+            self.intervals.read(&mut reader);
+        }
     }
 
     /// Follows the events of the next entry. `compacted` is the compacted revision after it.

@@ -16,17 +16,24 @@ use std::ops::ControlFlow;
 struct TestState {
     machine: Machine,
     view: MemoryView,
+    /// The index as it was last saved, perhaps many entries ago.
+    saved: Option<Bytes>,
 }
 
 impl TestState {
     fn new(options: CountIndexOptions) -> Self {
         let view = MemoryView::default();
         let machine = Machine::load(&view).expect("an empty view is a fresh machine");
-        Self { machine: machine.with_count_index(options), view }
+        Self { machine: machine.with_count_index(options, None), view, saved: None }
     }
 
     fn restart(&mut self, options: CountIndexOptions) {
-        self.machine = Machine::load(&self.view).expect("the state is whole").with_count_index(options);
+        let machine = Machine::load(&self.view).expect("the state is whole");
+        self.machine = machine.with_count_index(options, self.saved.as_ref());
+    }
+
+    fn save(&mut self) {
+        self.saved = Some(self.machine.save_count_index());
     }
 
     /// Applies one entry with these commands.
@@ -200,7 +207,11 @@ impl RandomStory {
         let budget = 1 + self.below(20) as usize;
         match self.below(100) {
             0 => self.state.restart(self.options()),
-            1..10 => {
+            1..3 => {
+                self.state.save();
+                self.state.restart(self.options());
+            }
+            3..10 => {
                 let mutations = self.state.machine.reclaim(&self.state.view, budget);
                 self.state.view.write(&mutations);
             }
@@ -222,7 +233,7 @@ impl RandomStory {
             ..RangeQuery::of(self.range())
         };
         let Ok(expected) = self.state.read_by_scan(&query) else { return };
-        let TestState { machine, view } = &self.state;
+        let TestState { machine, view, .. } = &self.state;
         if let Some(count) = machine.count_index.count(view, &query.range, query.revision, &mut 1) {
             assert_eq!(count, expected.count, "seed {}: {query:?}", self.seed);
             *if query.revision == now { &mut self.answered.0 } else { &mut self.answered.1 } += 1;
@@ -231,7 +242,7 @@ impl RandomStory {
     }
 
     fn continue_reads(&mut self) {
-        let (TestState { machine, view }, seed) = (&self.state, self.seed);
+        let (TestState { machine, view, .. }, seed) = (&self.state, self.seed);
         self.reads.retain_mut(|(query, read, expected)| {
             match machine.continue_read(view, read, &mut RangeCounts::default(), &mut 5) {
                 Ok(None) => return true,
@@ -282,7 +293,27 @@ fn a_count_visits_only_the_ends_of_its_range() {
 }
 
 #[test]
-fn after_a_restart_the_index_is_built_in_short_steps() {
+fn a_saved_index_answers_at_once_but_only_for_its_own_records() {
+    let mut state = TestState::new(CountIndexOptions::default());
+    state.create(0..10_000);
+    state.save();
+    state.restart(CountIndexOptions::default());
+    assert!(!state.machine.count_index_needs_maintenance());
+    let (count, visited) = state.first_page(all(), Revision(0));
+    assert!(count == 10_000 && visited < 1_500, "{visited} records for a count of {count}");
+
+    // As a release does that knows no index.
+    state.apply([txn(vec![delete(span(5_000, 5_001))])]);
+    state.restart(CountIndexOptions::default());
+    assert_eq!(state.first_page(all(), Revision(0)).0, 9_999);
+
+    state.saved = Some(Bytes::from_static(b"of a later release"));
+    state.restart(CountIndexOptions::default());
+    assert_eq!(state.first_page(all(), Revision(0)).0, 9_999);
+}
+
+#[test]
+fn without_a_saved_index_it_is_built_in_short_steps() {
     const KEYS: u64 = 10_000;
     let mut state = TestState::new(CountIndexOptions::default());
     state.create(0..KEYS);

@@ -1,6 +1,7 @@
 //! Tests that compare a state store with a plain map, with flushes and crashes in between.
 
 mod random;
+mod removals;
 
 use super::*;
 use crate::storage::fault_disk::TestRandom;
