@@ -319,6 +319,12 @@ offline: setup-tests #t tills sell through losses of a site, and minutes without
 	OFFLINE_TILLS=$(or $(TILLS),50) OFFLINE_LOSSES=$(or $(LOSSES),20) OFFLINE_OUTAGE_SECONDS=$$((60 * $(or $(MINUTES),10))) \
 	OFFLINE_MEMBERS=3 cargo test $(CARGO_FLAGS) --workspace --test e2e_objects -- --nocapture tills_lose_nothing
 
+fleet: setup-optimized setup-tests #m 100 and 1,000 instances share a pool, and a tenth of them die at once
+	$(BUILD) $(SERVED) --test e2e_objects
+	for instances in 100 1000; do \
+	  FLEET_INSTANCES=$$instances cargo test $(CARGO_FLAGS) --workspace --test e2e_objects -- --nocapture fleet:: || exit; \
+	done
+
 outages: setup-optimized setup-tests #m how long nothing can be written: after 50 losses of the leader, and under each fault beside etcd
 	$(BUILD) $(SERVED) --bin oarlock-jepsen
 	$(BIN)/oarlock-jepsen failover
@@ -367,8 +373,8 @@ tail: setup-tests fast #m the slowest calls beside other work, and with a slow m
 tls: fast #m what TLS costs Oarlock and etcd, 5 minutes
 	@./bench/tls $(FAST)
 
-clients: MEASURED = --bin load-etcd-client
-clients: fast #m ordinary load, etcd-client and clientv3 on Oarlock and etcd, 4 minutes
+clients: MEASURED = --bin load-etcd-client --bin baseline-server
+clients: fast #m ordinary load, etcd-client and clientv3 on Oarlock, etcd and two baselines, 10 minutes
 	@./bench/clients $(FAST)
 
 go-client: fast #m puts and hand-overs of a lock with the Go client, beside clientv3 on etcd: make go-client ROUNDS=5

@@ -2,20 +2,19 @@
 
 from dataclasses import dataclass
 
+from .baselines import BARE, EMPTY
 from .client_libraries import GO, LEAN, RUST
 from .figures import Figures
 from .markdown import NAMES, header, number, spread, table, write_page
 
+SERVER_NAMES = {**NAMES, EMPTY: "empty server", BARE: "bare processes"}
 RATES = (100, 1000, 5000)
 OPERATIONS = {"put": "put", "get": "get, linearizable"}
-CLIENTS = (64, 256)
+CLIENTS = (1, 64, 256)
 CONNECTIONS = 8
 # Seconds of full load before the measured time.
 WARM_UP = 0.3
 SERVER_CPU, SWITCHES = "server_cpu_us_per_operation", "server_switches_per_operation"
-# The goals: processor time of a put at this rate, and throughput and processor time compared with etcd's.
-GOAL_RATE, GOAL_US = 1000, 200
-GOAL_THROUGHPUT, GOAL_CPU = 3, 0.25
 
 
 @dataclass(frozen=True)
@@ -46,9 +45,11 @@ def text(figures, about):
         f"The servers were measured in turn, in {settings['rounds']} rounds of {settings['seconds']} s, through etcd's"
         " API, with 10,000 keys and values of 256 bytes. A figure is the median of its rounds, with the least and the"
         " greatest behind it. Processor time and context switches are those of all three members."
+        " The empty server is one process that answers at once and stores nothing. The bare processes are three that"
+        " only pass a put on and sync it; all their clients use the first."
     )
     parts = ["# Ordinary load and client libraries", header(about, how), *ordinary_load(figures), *libraries(figures)]
-    failures = [f"* {cell} on {NAMES[server]}: {failure}"
+    failures = [f"* {cell} on {SERVER_NAMES[server]}: {failure}"
                 for cell, server in figures.reports for failure in figures.failures(cell, server)]
     if failures:
         parts += ["## Runs that failed", "\n".join(failures)]
@@ -63,12 +64,10 @@ def ordinary_load(figures):
     for rate in RATES:
         for server in figures.servers(f"rate/{rate}"):
             shown = [spread(figures.get(f"rate/{rate}", server, name), scale) for name, scale in columns]
-            rows.append([number(rate), NAMES[server], *shown])
+            rows.append([number(rate), SERVER_NAMES[server], *shown])
     parts = ["## Ordinary load", table(head, rows, right=(0, *range(2, 7)))]
-    if cost := figures.get(f"rate/{GOAL_RATE}", "oarlock", SERVER_CPU):
-        parts.append(f"The goal of {GOAL_US} µs at {GOAL_RATE:,} puts per second is {verdict(cost.value <= GOAL_US)}.")
     rows = [
-        [NAMES[server], spread(figures.get("idle", server, SERVER_CPU), 0.001),
+        [SERVER_NAMES[server], spread(figures.get("idle", server, SERVER_CPU), 0.001),
          spread(figures.get("idle", server, SWITCHES))]
         for server in figures.servers("idle")
     ]
@@ -80,7 +79,7 @@ def libraries(figures):
     head = ["what", "clients", "library", "server", "per second", "p99 ms", "processor µs: servers", "client"]
     columns = [("per_second", 1), ("latency_us.p99", 0.001), (SERVER_CPU, 1), ("client_cpu_us_per_operation", 1)]
     rows = [
-        [*title(cell), NAMES[server], *(spread(figures.get(cell.name, server, name), scale) for name, scale in columns)]
+        [*title(cell), SERVER_NAMES[server], *(spread(figures.get(cell.name, server, name), scale) for name, scale in columns)]
         for cell in measured
         for server in figures.servers(cell.name)
     ]
@@ -91,27 +90,21 @@ def libraries(figures):
         " etcd's library for Go.",
         table(head, rows, right=(1, *range(4, 8))),
     ]
-    if compared := [row for cell in measured if (row := comparison(figures, cell))]:
-        head = ["what", "clients", "library", "times etcd's throughput", "goal", "% of etcd's processor time", "goal"]
-        goals = f"The goals are {GOAL_THROUGHPUT} times etcd's throughput, for {GOAL_CPU:.0%} of its processor time."
-        parts += ["## Compared with etcd", goals, table(head, compared, right=(1, 3, 5))]
-    return parts
+    head = ["what", "clients", "library", "times etcd's throughput", "% of etcd's processor time",
+            "% of the empty server's throughput", "% of the bare processes' throughput"]
+    rows = [
+        [*title(cell), share(figures, cell, "etcd", "per_second"), share(figures, cell, "etcd", SERVER_CPU, 100),
+         share(figures, cell, EMPTY, "per_second", 100), share(figures, cell, BARE, "per_second", 100)]
+        for cell in measured
+    ]
+    return [*parts, "## Oarlock beside the others", table(head, rows, right=(1, *range(3, 7)))]
 
 
-def comparison(figures, cell):
-    """Returns Oarlock's figures as multiples of etcd's; None if one of them was not measured."""
-    servers = ("oarlock", "etcd")
-    found = [figures.get(cell.name, server, name) for name in ("per_second", SERVER_CPU) for server in servers]
-    if not all(figure and figure.value for figure in found):
-        return None
-    throughput, cpu = found[0].value / found[1].value, found[2].value / found[3].value
-    return [*title(cell), number(throughput), verdict(throughput >= GOAL_THROUGHPUT), number(100 * cpu),
-            verdict(cpu <= GOAL_CPU)]
+def share(figures: Figures, cell: LibraryCell, other: str, name: str, scale: float = 1) -> str:
+    """Returns Oarlock's figure as a multiple of another server's; a dash if one of them was not measured."""
+    own, theirs = (figures.get(cell.name, server, name) for server in ("oarlock", other))
+    return number(scale * own.value / theirs.value) if own and theirs and theirs.value else "–"
 
 
 def title(cell):
     return [OPERATIONS[cell.operation], cell.clients, f"`{cell.library}`"]
-
-
-def verdict(is_met):
-    return "met" if is_met else "missed"

@@ -52,15 +52,14 @@ class OfTls(unittest.TestCase):
 
 
 class OfClients(unittest.TestCase):
-    def test_goals_are_judged_and_failures_are_named(self):
-        runs = [run("rate/1000", "oarlock", cpu=201.0), run("put/64/clientv3", "oarlock"),
+    def test_oarlock_is_compared_and_failures_are_named(self):
+        runs = [run("put/64/clientv3", "empty"), run("put/64/clientv3", "oarlock"),
                 run("put/64/clientv3", "etcd", cpu=50.0), run("get/64/clientv3", "oarlock"),
                 {"cell": "get/64/clientv3", "server": "etcd", "round": 0, "report": {"failed": "refused"}}]
-        runs[1]["report"]["per_second"] = 100.0
+        runs[0]["report"]["per_second"], runs[1]["report"]["per_second"] = 400.0, 100.0
         page = clients_report.text(Figures(runs), ABOUT | {"settings": {"rounds": 1, "seconds": 3}})
-        self.assertIn("at 1,000 puts per second is missed", page)
-        self.assertIn("| put | 64 | `clientv3` | 2 | missed | 20 | met |", page)
-        self.assertNotIn("get, linearizable", page.split("## Compared with etcd")[1])
+        self.assertIn("| put | 64 | `clientv3` | 2 | 20 | 25 | – |", page)
+        self.assertIn("| get, linearizable | 64 | `clientv3` | – | – | – | – |", page)
         self.assertIn("* get/64/clientv3 on etcd: refused", page)
         self.assertNotIn("| `etcd-client` |", page)
 

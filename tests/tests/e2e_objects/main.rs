@@ -1,6 +1,7 @@
 //! Tests of locks, elections, pools, queues and services, through the client library and over HTTP.
 
 mod discovery;
+mod fleet;
 mod following;
 mod locks;
 mod offline;
