@@ -14,6 +14,9 @@ use oarlock_types::Rejection;
 use oarlock_types::command::KeyRange;
 use oarlock_types::event::Keyspace;
 
+/// Divisor of the records of a round, for a step of the scan. All members scan at the same time, so a write waits for
+/// several steps.
+const SCAN_STEP_DIVISOR: usize = 8;
 /// Number of request timeouts for which a complete scan waits for its entry.
 const SCAN_KEPT_TIMEOUTS: u64 = 2;
 
@@ -101,7 +104,9 @@ impl Applier {
             }
             return false;
         }
-        let Some(counted) = ahead.scan.step(&self.store, self.options.round_records).transpose() else {
+        let Some(counted) =
+            ahead.scan.step(&self.store, self.options.round_records.div_ceil(SCAN_STEP_DIVISOR)).transpose()
+        else {
             return true;
         };
         ahead.expires_us = Some(now.mono_us + SCAN_KEPT_TIMEOUTS * self.options.request_timeout_ms * 1_000);

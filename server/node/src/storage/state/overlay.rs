@@ -6,6 +6,7 @@ use bytes::Bytes;
 use foldhash::fast::RandomState;
 use indexmap::IndexMap;
 use indexmap::map::Entry;
+use oarlock_state::codec::event::{history_record, version_record};
 use oarlock_state::keys::{self, Space};
 use oarlock_state::{ClearedSpan, Mutation};
 use oarlock_types::{Event, Revision};
@@ -34,7 +35,8 @@ pub(super) struct Overlay {
     events: Vec<Event>,
     /// Index of the first event of the last entry.
     latest: usize,
-    /// A span that was cleared before any record in it was written. The events of its revision stand for its tombstones.
+    /// A span that was cleared before any record in it was written. The events of its revision stand for its tombstones
+    /// and versions, and need no sorting.
     cleared: Option<ClearedSpan>,
     /// Number of history keys in `records`, most of which are tombstones of reclaimed history. They take precedence
     /// over the events.
@@ -133,6 +135,27 @@ impl Overlay {
         Some(Layer::new(tombstones, reverse))
     }
 
+    /// The versions of the cleared span's keys in `[from, to)`.
+    fn cleared_versions(&self, from: &[u8], to: &[u8], reverse: bool) -> Option<Layer<'_>> {
+        let span = self.cleared.as_ref()?;
+        let events = self.events_of(span.revision);
+        let index =
+            |bound: &[u8]| events.partition_point(|event| keys::version(&event.key, event.revision) < bound);
+        Some(Layer::new(
+            events[index(from)..index(to)].iter().filter_map(version_record).map(present),
+            reverse,
+        ))
+    }
+
+    /// The versions of the events from an index on, without those of the cleared span.
+    fn unsorted_versions(&self, first: usize) -> impl Iterator<Item = (Bytes, Bytes)> {
+        let cleared = self.cleared.as_ref().map(|span| span.revision);
+        self.events[first..]
+            .iter()
+            .filter(move |event| Some(event.revision) != cleared)
+            .filter_map(version_record)
+    }
+
     fn events_of(&self, revision: Revision) -> &[Event] {
         &self.events[self.first_of(revision)..self.first_of(revision.next())]
     }
@@ -160,13 +183,12 @@ impl Overlay {
     fn history_value(&self, key: &[u8]) -> Option<Bytes> {
         if let Some(at) = keys::parse_history(key) {
             let index = self.events.binary_search_by_key(&at, |event| (event.revision, event.sub)).ok()?;
-            return Some(oarlock_state::codec::event::history_record(&self.events[index]).1);
+            return Some(history_record(&self.events[index]).1);
         }
         let (_, revision) = keys::parse_version(key)?;
         let of_revision = self.events[self.first_of(revision)..].iter();
-        let mut versions = of_revision
-            .take_while(|event| event.revision == revision)
-            .filter_map(oarlock_state::codec::event::version_record);
+        let mut versions =
+            of_revision.take_while(|event| event.revision == revision).filter_map(version_record);
         versions.find(|(version, _)| version == key).map(|(_, value)| value)
     }
 
@@ -195,17 +217,18 @@ impl Overlay {
                 self.events.partition_point(|event| keys::history(event.revision, event.sub) < bound)
             };
             let events = self.events[index(from)..index(to)].iter();
-            Layer::new(
-                events.map(|event| present(oarlock_state::codec::event::history_record(event))),
-                reverse,
-            )
+            Layer::new(events.map(|event| present(history_record(event))), reverse)
         });
         let versions = keys::overlaps_space(from, to, Space::Versions).then(|| {
             let versions = order.versions.range::<[u8], _>(span);
-            Layer::new(versions.map(|(key, value)| (key.clone(), Some(value.clone()))), reverse)
+            let sorted = Layer::new(versions.map(|(key, value)| (key.clone(), Some(value.clone()))), reverse);
+            std::iter::once(sorted).chain(self.cleared_versions(from, to, reverse))
         });
         let cleared = self.cleared_layer(from, to, reverse);
-        std::iter::once(Layer::new(records, reverse)).chain(cleared).chain(events).chain(versions)
+        std::iter::once(Layer::new(records, reverse))
+            .chain(cleared)
+            .chain(events)
+            .chain(versions.into_iter().flatten())
     }
 
     /// Returns the changes that the layers below need, in order.
@@ -216,14 +239,8 @@ impl Overlay {
         let records = records.into_iter().map(|(key, slot)| (key.clone(), slot.value.clone()));
         let is_left =
             |(key, _): &(Bytes, Bytes)| self.history_records == 0 || !self.records.contains_key(key);
-        let events =
-            self.events.iter().map(oarlock_state::codec::event::history_record).filter(is_left).map(present);
-        let mut versions: Vec<_> = self
-            .events
-            .iter()
-            .filter_map(oarlock_state::codec::event::version_record)
-            .filter(is_left)
-            .collect();
+        let events = self.events.iter().map(history_record).filter(is_left).map(present);
+        let mut versions: Vec<_> = self.events.iter().filter_map(version_record).filter(is_left).collect();
         versions.sort_unstable();
         let versions = versions.into_iter().map(present);
         let layers = [Layer::new(records, false), Layer::new(events, false), Layer::new(versions, false)];
@@ -321,10 +338,7 @@ impl KeyOrder {
     pub(super) fn update(&mut self, overlay: &Overlay, from: &[u8], to: &[u8]) {
         self.update_spaces(overlay, spaces(from, to), SortProgress::all(overlay));
         if keys::overlaps_space(from, to, Space::Versions) {
-            let events = &overlay.events[self.events..];
-            let mut new = Vec::with_capacity(events.len());
-            new.extend(events.iter().filter_map(oarlock_state::codec::event::version_record));
-            merge_into(&mut self.versions, &mut new);
+            merge_into(&mut self.versions, &mut overlay.unsorted_versions(self.events).collect());
             self.events = overlay.events.len();
         }
     }

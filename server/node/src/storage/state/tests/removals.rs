@@ -146,6 +146,8 @@ impl RemovalRun {
         let (from, to) = keys::kv_span(&self.range());
         assert_eq!(self.store.get(&from), self.map.get(&from));
         assert_eq!(records(&self.store, &from, &to, true, 9), records(&self.map, &from, &to, true, 9));
+        let (from, to) = keys::versions_span(&self.range());
+        assert_eq!(records(&self.store, &from, &to, true, 9), records(&self.map, &from, &to, true, 9));
         if self.chance.below(4) == 0 {
             // Without known tombstone spans, the scan merges all layers.
             self.store.tombstone_spans.take();
