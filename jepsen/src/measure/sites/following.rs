@@ -5,7 +5,7 @@ use super::findings::{SiteFindings, time_text};
 use super::sampler::{SiteSample, StatusSampler};
 use super::testbed::{SITE_NAMES, SiteTestbed};
 use crate::measure::cannot;
-use crate::measure::figures::{Durations, NEVER};
+use crate::measure::figures::{Durations, NEVER, longest_gap};
 use crate::measure::load::{Call, CallKind, Mix, OpenLoopLoad};
 use crate::measure::testbed::{MEMBERS, READY};
 use crate::run::RunError;
@@ -134,6 +134,7 @@ pub(super) async fn add_site(
     );
     findings.figure("put before, p99", time_text(before));
     findings.time_goal("put meanwhile, p99", during, before.saturating_mul(2));
+    findings.figure("longest time without a put", time_text(longest_gap(&calls, &(invited..caught_up))));
     findings.check("failed puts", &failed_calls(&calls, began));
     Ok(())
 }

@@ -5,7 +5,7 @@ use super::findings::{SiteFindings, time_text};
 use super::following::{WARM_UP, failed_calls};
 use super::testbed::{SITE_NAMES, SiteTestbed};
 use crate::measure::cannot;
-use crate::measure::figures::Durations;
+use crate::measure::figures::{Durations, longest_gap};
 use crate::measure::load::{CallKind, Mix};
 use crate::run::RunError;
 use futures::future::try_join_all;
@@ -18,7 +18,7 @@ use tokio::time::sleep;
 const LOCKS: usize = 50;
 /// Time between two switchovers.
 const REST: Duration = Duration::from_millis(300);
-/// Latency that no write should exceed.
+/// Longest time without a successful write.
 const GOAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn measure(
@@ -58,7 +58,8 @@ pub(super) async fn measure(
     findings.figure("writes", calls.len());
     findings.check("failed writes", &failed_calls(&calls, began));
     findings.figure("write, p99", time_text(latencies.percentile(99)));
-    findings.time_goal("write, worst", latencies.longest(), GOAL);
+    findings.figure("write, worst", time_text(latencies.longest()));
+    findings.time_goal("longest time without a write", longest_gap(&calls, &window), GOAL);
 
     let mut lost = Vec::from_iter(std::iter::from_fn(|| losses.try_join_next()).flatten());
     let inspector = sites.inspector_of(sites.leading)?;

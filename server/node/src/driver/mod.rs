@@ -105,8 +105,10 @@ pub struct RaftDriver {
     sender: ForwardSender,
     receiver: ForwardReceiver,
     forwarded_writes: ForwardedWrites,
-    /// True while this leader has writes for the next entry, which waits for the running sync.
+    /// True while this member has writes that wait for the running sync, or for the commit of the last entry.
     is_collecting: bool,
+    /// Time at which this member proposed its last entry with writes, in microseconds on the monotonic clock.
+    last_proposed_us: u64,
     /// The last entry was too large. Writes are proposed one by one until the one that is too large is found.
     proposes_one_by_one: bool,
     /// Commands that this leader proposes on its own behalf.
@@ -168,6 +170,7 @@ impl RaftDriver {
             receiver: ForwardReceiver::default(),
             forwarded_writes: ForwardedWrites::default(),
             is_collecting: false,
+            last_proposed_us: 0,
             proposes_one_by_one: false,
             own_commands: VecDeque::new(),
             read_index: ReadIndexRounds::new(options.boot, room),
@@ -253,7 +256,7 @@ impl RaftDriver {
             self.fatal = self.replica.durable_to(durable).err().or(self.fatal.take());
         }
         // Some writes may have waited until the outcome of earlier ones was known.
-        self.has_writes_to_propose() && !self.waits_for_sync(now)
+        self.has_writes_to_propose() && !self.collects_writes(now)
             || self.pending_order().is_some()
             || self.replica.has_ready()
             || self.fatal.is_some()

@@ -13,8 +13,8 @@ use oarlock_types::{Caller, Command, Proposal, ProposalId};
 const BATCHES_PER_ROUND: usize = 16;
 /// Limit on the leader's own commands in one entry.
 const OWN_PER_ENTRY: usize = 64;
-/// Microseconds after which a sync of the leader's log counts as slow, so that the next entry does not wait for it.
-const SLOW_SYNC_US: u64 = 2_000;
+/// Microseconds after which a sync or a commit counts as slow, so that the next writes do not wait for it.
+const SLOW_US: u64 = 2_000;
 
 /// The sync of the log that is running. Times are microseconds on the monotonic clock.
 #[derive(Debug)]
@@ -43,9 +43,9 @@ impl RaftDriver {
     /// Proposes the collected writes on the leader, or forwards them to the leader.
     pub(super) fn propose(&mut self, now: Now) {
         let leads = self.leads();
-        let must_wait = if leads { self.waits_for_sync(now) } else { self.leader_term.leader.get() == 0 };
-        self.is_collecting = leads && must_wait && self.has_writes_to_propose();
-        if must_wait || leads && !self.may_stamp() {
+        let must_wait = self.collects_writes(now);
+        self.is_collecting = must_wait && self.has_writes_to_propose();
+        if must_wait || self.leader_term.leader.get() == 0 || leads && !self.may_stamp() {
             return;
         }
         if leads && self.pending_order().is_some() {
@@ -77,19 +77,32 @@ impl RaftDriver {
         }
     }
 
-    /// Returns true while a leader collects writes for the next entry. With a fast disk, there is one entry for each
-    /// sync, however many writes arrive. With a slow one, the next entry follows as soon as the last is committed.
-    pub(super) fn waits_for_sync(&self, now: Now) -> bool {
-        self.running_sync.as_ref().is_some_and(|sync| {
-            now.mono_us < sync.began_us + SLOW_SYNC_US || !self.replica.is_all_committed()
-        })
+    /// Returns true while writes are collected for the next entry, or for the next message to the leader. Most of the
+    /// cost of a write is that of its entry, so all that arrive while the last entry is synced and committed share one.
+    /// A follower's writes then leave together with its acknowledgement.
+    pub(super) fn collects_writes(&self, now: Now) -> bool {
+        self.waits_for_sync_and_commit() || self.collects_until_us().is_some_and(|until| now.mono_us < until)
     }
 
-    /// Time at which the next entry stops waiting for the running sync; `None` if it waits for something else.
+    /// Returns true if neither the leader's disk nor the followers are ready for another entry.
+    fn waits_for_sync_and_commit(&self) -> bool {
+        self.running_sync.is_some() && self.waits_for_commit()
+    }
+
+    fn waits_for_commit(&self) -> bool {
+        self.leads() && !self.replica.is_all_committed()
+    }
+
+    /// Time at which the running sync and the missing commit count as slow.
+    fn collects_until_us(&self) -> Option<u64> {
+        let sync_began_us = self.running_sync.as_ref().map(|sync| sync.began_us);
+        let proposed_us = self.waits_for_commit().then_some(self.last_proposed_us);
+        sync_began_us.max(proposed_us).map(|since_us| since_us + SLOW_US)
+    }
+
+    /// Time at which the collected writes leave in any case; `None` if they wait for an input.
     pub(super) fn next_entry_us(&self) -> Option<u64> {
-        let sync = self.running_sync.as_ref()?;
-        let waits = self.is_collecting && self.replica.is_all_committed();
-        waits.then_some(sync.began_us + SLOW_SYNC_US)
+        if self.is_collecting && !self.waits_for_sync_and_commit() { self.collects_until_us() } else { None }
     }
 
     pub(super) fn has_writes_to_propose(&self) -> bool {
@@ -107,6 +120,7 @@ impl RaftDriver {
         let (may_hold, may_invite) = (self.may_hold(&batch), Self::may_invite(&batch));
         match self.replica.propose(self.stamp, batch) {
             Ok(()) => {
+                self.last_proposed_us = now.mono_us;
                 if may_hold {
                     self.hold_proposed();
                 }

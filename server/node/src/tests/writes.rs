@@ -6,6 +6,7 @@ use crate::io::CoreInput;
 use crate::log_format::proposal_to_proto;
 use crate::options::CoreOptions;
 use crate::request::{Certainty, MemberReply, MemberRequest, Origin, Refusal, WriteRequest};
+use crate::storage::LogStore;
 use bytes::Bytes;
 use oarlock_proto::internal::peer::envelope::Body;
 use oarlock_proto::internal::peer::{Envelope, Forward};
@@ -384,4 +385,34 @@ fn a_checkpoint_does_not_wait_for_a_moment_without_writes() {
         }
     }
     panic!("it waits for as long as somebody writes");
+}
+
+#[test]
+fn writes_are_collected_during_a_sync_or_a_commit_but_not_during_a_slow_one() {
+    let mut cluster = SimulatedCluster::new(3);
+    let ask = |cluster: &mut SimulatedCluster, id, key| {
+        let origin = cluster.ask(id, 1, MemberRequest::Write(WriteRequest::of(put(key, ""))));
+        cluster.settle();
+        origin
+    };
+    let wait_until_due = |cluster: &mut SimulatedCluster, id| {
+        assert_eq!(cluster.nodes[&id].core.wants_round_us(), Some(cluster.now.mono_us + 2_000));
+        cluster.sleep_us(2_000);
+        cluster.settle();
+    };
+    cluster.nodes.get_mut(&2).expect("it runs").syncs_slowly = true;
+    ask(&mut cluster, 1, "makes member 2 sync");
+    let at_follower = ask(&mut cluster, 2, "waits for that sync");
+    assert_eq!(cluster.reply(2, at_follower), None);
+    wait_until_due(&mut cluster, 2);
+    assert!(matches!(cluster.reply(2, at_follower), Some(Ok(MemberReply::Written(_)))));
+
+    cluster.nodes.get_mut(&3).expect("it runs").syncs_slowly = true;
+    ask(&mut cluster, 1, "is not committed");
+    let last_index = cluster.nodes[&1].log.last_index();
+    ask(&mut cluster, 1, "waits for that commit");
+    ask(&mut cluster, 1, "shares its entry");
+    assert_eq!(cluster.nodes[&1].log.last_index(), last_index);
+    wait_until_due(&mut cluster, 1);
+    assert_eq!(cluster.nodes[&1].log.last_index(), last_index + 1);
 }
