@@ -57,6 +57,11 @@ write_keys() {
   done
 }
 
+write_znodes() {
+  within 60 "$BIN/oarlock" --endpoints http://127.0.0.1:29621 bench fill --api zookeeper --keys 20 --value-size 16 ||
+    fail "no znodes are written"
+}
+
 write_sessions() {
   call lease/grant '{"ID":"7077","TTL":"3000000000"}' # as long as the members of a test run
   call lease/grant '{"ID":"7078","TTL":"1000"}'
@@ -161,6 +166,8 @@ $ pool ls --output json
 @ auth/role/list {}
 @ auth/role/get {"role":"app"}
 @ maintenance/alarm {}
+@ znode /bench
+@ znode /bench/000000000007
 END
 }
 
@@ -211,6 +218,7 @@ for n in 1 2 3; do member $n; done
 within 60 ready 1 || fail "the members do not serve"
 start_archiver
 write_keys
+write_znodes
 write_sessions
 hold_locks
 fill_pools

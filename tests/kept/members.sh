@@ -18,7 +18,7 @@ member() {
     --listen-client-urls "$(client "$n")" --advertise-client-urls "$(client "$n")" \
     --listen-peer-urls "$(peer "$n")" --initial-advertise-peer-urls "$(peer "$n")" \
     --initial-cluster "${2:-$three}" --initial-cluster-state "${3:-new}" --initial-cluster-token kept \
-    --log-segment-bytes 1048576 >>"$DIR/n$n.log" 2>&1 </dev/null &
+    --zookeeper-listen "127.0.0.1:2962$n" --log-segment-bytes 1048576 >>"$DIR/n$n.log" 2>&1 </dev/null &
   pids[n]=$!
 }
 
@@ -52,8 +52,21 @@ fields() {
   sed -E 's/"([0-9]+)"/\1/g; s/[][{}]+/\n/g; s/,"/\n"/g' | sed -E '/^,?$/d; /^"(revision|last_touch|moves_left)":/d'
 }
 
+# number NUMBER...: prints each in four bytes, as ZooKeeper's protocol has them
+number() { printf %b "$(printf '%08x' "$@" | sed 's/../\\x&/g')"; }
+
+# znode PATH: the error code, data and stat of a znode, in hexadecimal. It opens a session, reads, and closes it.
+znode() (
+  exec 3<>/dev/tcp/127.0.0.1/29621
+  number 44 0 0 0 10000 0 0 16 0 0 0 0 >&3
+  timeout 20 head -c 40 <&3 >/dev/null
+  { number $((13 + ${#1})) 1 4 ${#1} && printf '%s\0' "$1" && number 8 2 0xfffffff5; } >&3
+  timeout 20 cat <&3 | tail -c +17 | head -c -20 | od -An -v -tx1
+)
+
 # ask QUESTION: what the members say, without what differs from run to run.
 #   @ PATH [oarlock-NAME:VALUE...] BODY   a call of etcd's JSON gateway, with metadata
+#   @ znode PATH                          a read with ZooKeeper's protocol
 #   $ ARGUMENT...                         a call of oarlock
 ask() {
   local path rest metadata=()
@@ -63,6 +76,10 @@ ask() {
     return
   fi
   read -r _ path rest <<<"$1"
+  if [ "$path" = znode ]; then
+    znode "$rest"
+    return
+  fi
   while [[ $rest == oarlock-* ]]; do metadata+=(-H "Grpc-Metadata-${rest%% *}"); rest=${rest#* }; done
   rest=$(curl -s -m 20 "${metadata[@]}" "$(client 1)/v3/$path" -d "$rest" |
     sed -E 's/"header":\{[^}]*\},?//; s/"TTL":"[0-9]+",?//; s/"token":"[^"]*"/"token":"…"/')
