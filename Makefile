@@ -374,20 +374,11 @@ tls: fast #m what TLS costs Oarlock and etcd, 5 minutes
 	@./bench/tls $(FAST)
 
 clients: MEASURED = --bin load-etcd-client --bin baseline-server
-clients: fast #m ordinary load, etcd-client and clientv3 on Oarlock, etcd and two baselines, 10 minutes
+clients: fast #m ordinary load, etcd-client and clientv3 on Oarlock, etcd and two baselines, 13 minutes
 	@./bench/clients $(FAST)
 
 go-client: fast #m puts and hand-overs of a lock with the Go client, beside clientv3 on etcd: make go-client ROUNDS=5
 	@./bench/go-client $(FAST) -rounds $(or $(ROUNDS),5)
-
-transfers: MEASURED = --bin transfers --bin pipeline
-transfers: setup-tests fast #m what it costs to change two databases at once, beside Narayana
-	@./bench/atomic $(FAST)
-
-pace: MEASURED = --bin transfers
-pace: MEASURED_EXAMPLE = pace
-pace: setup-tests fast #m what it costs a service that calls others to be replicated, beside DBOS
-	@./bench/services $(FAST)
 
 clean: #o remove what the build made (also RocksDB)
 	cargo clean

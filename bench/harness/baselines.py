@@ -1,13 +1,11 @@
 """Starts the servers of bench/baseline, which show what the clients and the machine allow."""
 
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-
-from .runs import Running, say
-from .servers import Trouble
 
 # A server that stores nothing, and three processes that only pass a write on, sync it and answer.
 EMPTY, BARE = "empty", "bare"
@@ -34,15 +32,16 @@ def started(binaries: Path, directory: Path) -> Iterator[dict[str, Baseline]]:
     """Yields the baselines by name; none if their program is missing. Their logs are in `directory`."""
     program = binaries / "baseline-server"
     if not program.is_file():
-        say(f"the baselines are left out: there is no {program.name} in {binaries}; `make clients` builds it")
+        print(f"the baselines are left out: there is no {program}; `make clients` builds it", file=sys.stderr)
         yield {}
         return
     with ExitStack() as stack:
 
         def start(*arguments: str | Path) -> tuple[int, str]:
-            process: subprocess.Popen[str] = stack.enter_context(Running([program, *arguments]))
+            process = stack.enter_context(subprocess.Popen([program, *arguments], stdout=subprocess.PIPE, text=True))
+            stack.callback(process.kill)
             if not process.stdout or not (address := process.stdout.readline().strip()):
-                raise Trouble(f"{program.name} {arguments[0]} has ended: {process.communicate()[1].strip()}")
+                sys.exit(f"{program.name} {arguments[0]} has ended at its start")
             return process.pid, address
 
         empty_pid, empty_address = start("empty")

@@ -5,9 +5,8 @@ import shutil
 import tempfile
 from pathlib import Path
 
-from . import cells, goals
-from .figures import Figures
-from .goals import CPU, P50, P99, PEAK, RATE, RESIDENT, SILENCE
+from . import cells
+from .figures import CPU, LESS_IS_BETTER, P50, P99, PEAK, RATE, RESIDENT, SILENCE, UNITS, Figures
 from .markdown import NAMES, header, number, spread, table
 
 P999, CLIENT = "latency_us.p999", "client_cpu_us_per_operation"
@@ -52,24 +51,10 @@ def text(figures, about, drawn):
     parts = [f"# {title}", header(about, how)]
     if left_out:
         parts.append(f"**Left out, as it could not be found, installed or started: {' and '.join(left_out)}.**")
-    parts += ["" if is_alone else goals_part(figures), *matrix_parts(figures)]
+    parts += matrix_parts(figures)
     parts += [kills_part(figures), memory_part(figures, settings)]
     parts += ["" if is_alone else wins_part(figures), pictures_part(drawn)]
     return "\n\n".join(part for part in parts if part) + "\n"
-
-
-def goals_part(figures):
-    rows, reached, measured = goals.goals_table(figures, cells.ALL)
-    return "\n\n".join(
-        [
-            "## The goals",
-            f"{reached} of {measured} measured goals are reached.",
-            rows,
-            "For the goals beside ZooKeeper, Oarlock is asked one by one through its own API,"
-            " by the same number of clients. CPU and memory are sums over the three servers. How cost grows with keys,"
-            " watchers and sessions is in [scale.md](scale.md).",
-        ]
-    )
 
 
 def matrix_parts(figures):
@@ -181,9 +166,9 @@ def wins(figures, cell, words, names):
             own, other = figures.get(cell, "oarlock", name), figures.get(cell, peer, name)
             if not own or not other or not own.value or not other.value:
                 continue
-            ratio = own.value / other.value if name in goals.LESS_IS_BETTER else other.value / own.value
+            ratio = own.value / other.value if name in LESS_IS_BETTER else other.value / own.value
             if ratio > 1:
-                unit = goals.UNITS[name]
+                unit = UNITS[name]
                 both = [f"{spread(figure)} {unit}" for figure in (other, own)]
                 yield [*words, NAMES[peer], word, *both, f"{number(ratio)} times"]
 

@@ -57,10 +57,11 @@ class Call(Deed):
         return time.monotonic() - began
 
 
+FIRST_PAGE = Call("first-page", "read the first 10 keys, with the count of all", "/v3/kv/range", {"limit": 10})
 # These run in this order on one cluster. The last one lists the range whose keys the previous one has deleted.
 OF_KEYS = (
     Call("count", "count keys", "/v3/kv/range", {"count_only": True}),
-    Call("first-page", "read the first 10 keys, with the count of all", "/v3/kv/range", {"limit": 10}),
+    FIRST_PAGE,
     Call("delete", "delete keys in one request", "/v3/kv/deleterange"),
     Call("list-deleted", "list keys that were deleted", "/v3/kv/range"),
 )

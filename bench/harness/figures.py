@@ -3,6 +3,14 @@
 from dataclasses import dataclass
 from statistics import median
 
+# Names of figures in a report.
+RATE, P50, P99 = "per_second", "latency_us.p50", "latency_us.p99"
+CPU, RESIDENT, PEAK = "server_cpu_us_per_operation", "server_resident_mib", "server_peak_mib"
+SILENCE = "longest_silence_ms"
+UNITS = {RATE: "/s", P50: "µs", P99: "µs", CPU: "µs", RESIDENT: "MiB", PEAK: "MiB", SILENCE: "ms"}
+# For these figures, lower is better.
+LESS_IS_BETTER = (P50, P99, CPU, RESIDENT, PEAK, SILENCE)
+
 
 @dataclass(frozen=True)
 class Figure:

@@ -41,12 +41,12 @@ class Bench:
             endpoints += ["--user", f"{cluster.user}:{cluster.user}"]
         return Running([self.program, *endpoints, "bench", *map(str, arguments), *accounts])
 
-    def fill(self, cluster, count):
+    def fill(self, cluster, count, prefix="/bench/"):
         """Writes keys in the fastest way that the server has."""
         way = ["--mode", "stream", "--clients", 16, "--in-flight", 256]
         if cluster.kind == "etcd":
             way = ["--api", "etcd", "--clients", 256]
-        report = self.run(cluster, ["fill", "--keys", count, *way], patience=3600)
+        report = self.run(cluster, ["fill", "--keys", count, "--prefix", prefix, *way], patience=3600)
         if "failed" in report:
             raise Trouble(f"{cluster.kind} was not filled with {count} keys: {report['failed']}")
 

@@ -2,8 +2,7 @@
 
 from . import curves, deeds
 from .compare_report import emptied, plot
-from .figures import Figures, lookup
-from .goals import CPU, P50, P99, RATE, RESIDENT
+from .figures import CPU, P50, P99, RATE, RESIDENT, Figures, lookup
 from .markdown import NAMES, header, number, table
 
 

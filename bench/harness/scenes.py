@@ -5,6 +5,7 @@ import signal
 import sys
 import time
 import urllib.request
+from base64 import b64encode
 from contextlib import contextmanager
 
 from .servers import Trouble
@@ -167,6 +168,24 @@ class Flood(Neighbour):
     title = f"another user puts as fast as {clients} clients can"
 
 
+class Deletion(Scene):
+    """One request deletes as many keys as a request may."""
+
+    name = "deletion"
+    prepares = {"oarlock": 30, "etcd": 15}
+
+    def __init__(self, quick: bool = False) -> None:
+        super().__init__(quick)
+        self.counts = {"oarlock": 100_000, "etcd": 10_000} if quick else {"oarlock": 1_000_000, "etcd": 100_000}
+        self.title = f"{self.counts['oarlock']:,} keys (etcd: {self.counts['etcd']:,}) are deleted in one request"
+
+    @contextmanager
+    def happening(self, bench, cluster):
+        bench.fill(cluster, self.counts[cluster.kind], "/deleted/")
+        keys = {"key": b64encode(b"/deleted/").decode(), "range_end": b64encode(b"/deleted0").decode()}
+        yield lambda: ask(cluster, "/v3/kv/deleterange", keys)
+
+
 def every(quick=False):
     """Returns all scenes, in full or shortened."""
     return [scene(quick) for scene in ALL]
@@ -219,4 +238,4 @@ def ask(cluster, path, request, url=None):
         return json.load(answer)
 
 
-ALL = [Scene, Compaction, Snapshots, Flushes, CatchUp, Storm, SlowWatchers, Neighbour, Flood]
+ALL = [Scene, Compaction, Snapshots, Flushes, CatchUp, Storm, SlowWatchers, Neighbour, Flood, Deletion]

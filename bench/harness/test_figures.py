@@ -1,11 +1,11 @@
-"""Tests of figures, goals and the page: python3 -m unittest discover -s bench"""
+"""Tests of figures and the page: python3 -m unittest discover -s bench"""
 
 import argparse
 import tempfile
 import unittest
 from pathlib import Path
 
-from harness import cells, compare_report, goals, markdown
+from harness import cells, compare_report, markdown
 from harness.figures import Figure, Figures, lookup
 from harness.runs import Record
 from harness.servers import Trouble
@@ -38,35 +38,6 @@ class OfRounds(unittest.TestCase):
         self.assertEqual(figures.failures("put/1", "etcd"), ["x"])
 
 
-class OfGoals(unittest.TestCase):
-    def reached(self, name, ratio, own, peer):
-        goal = goals.Goal("work", "etcd", name, ratio, "words", ("c",))
-        return goal.is_reached(own / peer)
-
-    def test_more_is_better_but_for_time_and_memory(self):
-        self.assertTrue(self.reached(goals.RATE, 5, 500, 100))
-        self.assertFalse(self.reached(goals.RATE, 5, 499, 100))
-        self.assertTrue(self.reached(goals.P99, 1 / 4, 25, 100))
-        self.assertFalse(self.reached(goals.P99, 1 / 4, 26, 100))
-
-    def test_the_best_cell_of_each_side_counts(self):
-        runs = [run("stream-put/256", "oarlock", 900), run("stream-put/1024", "oarlock", 4000)]
-        runs += [run("put/64", "etcd", 100), run("put/256", "etcd", 90)]
-        goal = next(goal for goal in goals.all_of(cells.ALL) if "native" in goal.work and goal.peer == "etcd")
-        own, peer = goal.figures(Figures(runs))
-        self.assertEqual((own.value, peer.value, goal.ratio), (4000, 100, 40))
-
-    def test_every_goal_names_cells_that_exist(self):
-        known = {cell.name for cell in cells.ALL} | {"same-load", "kill-leader"}
-        for goal in goals.all_of(cells.ALL):
-            self.assertLessEqual({*goal.cells, *goal.peer_cells}, known, goal)
-
-    def test_what_was_not_measured_is_not_reached(self):
-        rows, reached, measured = goals.goals_table(Figures([run("put/64", "etcd", 100)]), cells.ALL)
-        self.assertEqual((reached, measured), (0, 0))
-        self.assertIn("not measured", rows)
-
-
 class OfTheCells(unittest.TestCase):
     def test_no_cell_creates_the_keys_of_another(self) -> None:
         args = argparse.Namespace(seconds=1)
@@ -84,7 +55,6 @@ class OfThePage(unittest.TestCase):
     def test_the_page_says_who_wins_and_who_is_missing(self):
         runs = [run("put/64", "etcd", 100, p99=900), run("put/64", "oarlock", 600, p99=1800)]
         page = compare_report.text(Figures(runs), self.ABOUT, {"etcd-put": "Puts"})
-        self.assertIn("| puts through etcd's API, 64 clients | etcd | 5 times | 100 /s | 600 /s | 6 | yes |", page)
         self.assertIn("Left out, as it could not be found, installed or started: ZooKeeper.", page)
         self.assertIn("| put | 64 | etcd | p99 | 900 µs | 1,800 µs | 2 times |", page)
         self.assertNotIn("| put | 64 | etcd | throughput |", page)
@@ -94,7 +64,7 @@ class OfThePage(unittest.TestCase):
         about = {**self.ABOUT, "settings": {**self.ABOUT["settings"], "asked": ["oarlock"]}}
         page = compare_report.text(Figures([run("put/64", "oarlock", 600)]), about, {})
         self.assertIn("| put | 64 | Oarlock | 600 |", page)
-        for words in ("goals", "Left out", "Where a peer wins"):
+        for words in ("Left out", "Where a peer wins"):
             self.assertNotIn(words, page)
 
     def test_a_failed_run_is_told(self):

@@ -1,4 +1,4 @@
-"""Tests of the pages of bench/scale, bench/tail, bench/tls, bench/clients, bench/atomic and bench/services."""
+"""Tests of the pages of bench/scale, bench/tail, bench/tls and bench/clients."""
 
 import os
 import sys
@@ -8,7 +8,6 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from types import SimpleNamespace
 
 from harness import (
-    atomic_report,
     client_libraries,
     clients_report,
     curves,
@@ -17,10 +16,8 @@ from harness import (
     polls,
     scale_report,
     scenes,
-    services_report,
     tail_report,
     tls_report,
-    transfers,
 )
 from harness.figures import Figures
 
@@ -155,93 +152,6 @@ class OfTail(unittest.TestCase):
         about = {**ABOUT, "settings": {**ABOUT["settings"], "quick": True}}
         page = tail_report.text(Figures([run("session-storm", "oarlock")]), about, [])
         self.assertIn("10,000 sessions (etcd: 1,000 leases) expire at once", page)
-
-
-def transfer(way, clients, rate, p50):
-    report = {"per_second": rate, "errors": 0, "latency_us": {"p50": p50, "p99": 2 * p50}}
-    return {"cell": f"transfer/{clients}", "server": way, "report": report}
-
-
-def doubt(server, seconds):
-    return {"cell": "doubt/prepared", "server": server, "report": {"in_doubt_ms": seconds * 1000}}
-
-
-class OfAtomic(unittest.TestCase):
-    ABOUT = {**ABOUT, "settings": {"rounds": 1, "seconds": 5, "databases": "PostgreSQL 15", "ways": ["oarlock"]}}
-    RUNS = [transfer("memory", 1, 100, 5000), transfer("oarlock", 1, 90, 6000), transfer("narayana", 1, 95, 7000),
-            transfer("memory", 64, 1000, 9000), transfer("oarlock", 64, 800, 9000), transfer("narayana", 64, 400, 9000),
-            {"cell": "put/1", "server": "oarlock", "report": {"latency_us": {"p50": 1200}}},
-            doubt("oarlock", 7), doubt("narayana", 30)]
-
-    def page(self, *further):
-        return atomic_report.text(Figures([*self.RUNS, *further]), self.ABOUT)
-
-    def test_goals_are_reached_or_not(self):
-        page = self.page()
-        self.assertIn("1 ms more; a write takes 1.2 ms | yes |", page)
-        self.assertIn("| 0.8 times | **no** |", page)
-        self.assertIn("than Narayana, its log in files | 2 times | yes |", page)
-        self.assertIn("| at most 7 s | yes |", page)
-        self.assertIn("| at most 11 s | **no** |", self.page(doubt("oarlock", 11)))
-
-    def test_a_peer_that_is_ahead_is_named(self):
-        self.assertIn("* Narayana, its log in files, 1 clients: throughput is 1.06 times better.", self.page())
-        self.assertNotIn("64 clients: throughput is", self.page())
-
-    def test_what_is_missing_or_failed_is_told(self):
-        failed = {"cell": "transfer/64", "server": "plain", "report": {"failed": "no space"}}
-        page = self.page(failed)
-        self.assertIn("| 64 | two commits (unsafe) | failed: no space |", page)
-        self.assertIn("Left out, as it could not be fetched or compiled: two commits; ", page)
-
-    def test_what_receipts_cost_is_read_and_judged(self):
-        printed = "database   | workers | without | with receipts | part\nMariaDB    |      16 |   500/s |         350/s | 0.70\n"
-        ((cell, report),) = transfers.parse_receipts(printed)
-        page = self.page({"cell": cell, "server": "oarlock", "report": report})
-        self.assertIn("| MariaDB | 16 | 500/s | 350/s | 0.7 | **no** |", page)
-
-    def test_java_gets_addresses_of_its_own_form(self):
-        found = transfers.jdbc("postgres://oarlock@127.0.0.1:7/postgres")
-        self.assertEqual(found, "jdbc:postgresql://127.0.0.1:7/postgres?user=oarlock")
-        self.assertEqual(transfers.jdbc("mariadb://a@b:1/c"), "jdbc:mariadb://b:1/c?user=a")
-
-
-def orders(cell, way, rate, p50, idle=0.3):
-    report = {"per_second": rate, "latency_us": {"p50": p50, "p99": 2 * p50}, "idle": idle}
-    return {"cell": cell, "server": way, "report": report}
-
-
-class OfServices(unittest.TestCase):
-    SETTINGS = {"rounds": 1, "seconds": 5, "rate": 800, "ways": ["parallel", "dbos"], "peer": "DBOS 3 on PostgreSQL 15"}
-    RUNS = [orders("most", "unreplicated", 4000, 9000), orders("most", "parallel", 1000, 50000),
-            orders("most", "dbos", 100, 40000), orders("paced/800", "unreplicated", 800, 6000)]
-
-    def page(self, *further, **settings):
-        about = {**ABOUT, "settings": {**self.SETTINGS, **settings}}
-        return services_report.text(Figures([*self.RUNS, *further]), about)
-
-    def test_the_goal_is_reached_or_not(self):
-        self.assertIn("| 1.2 times at 800 orders/s, with 30% left | yes |", self.page(orders("paced/800", "parallel", 800, 7200)))
-        self.assertIn("| 2 times at 800 orders/s, with 30% left | **no** |", self.page(orders("paced/800", "parallel", 800, 12000)))
-        self.assertIn("| not measured | – |", self.page())
-
-    def test_a_miss_at_a_higher_load_says_so(self):
-        reached, missed = (self.page(orders("paced/800", "parallel", 800, p50, idle=0.1)) for p50 in (7200, 12000))
-        self.assertIn("with 10% left | yes |", reached)
-        self.assertIn("with 10% left | **no**, at a higher load |", missed)
-
-    def test_rates_are_compared_with_one_process(self):
-        self.assertIn("| a key for each client | 1,000 | 0.25 | 50 | 100 |", self.page())
-
-    def test_a_peer_that_is_ahead_is_named(self):
-        page = self.page()
-        self.assertIn("* DBOS, as fast as they can: p50 is 1.25 times better.", page)
-        self.assertNotIn("throughput is", page)
-
-    def test_what_is_missing_or_failed_is_told(self):
-        page = self.page({"cell": "most", "server": "shimmed", "report": {"failed": "no space"}}, ways=["parallel"])
-        self.assertIn("a shim before the bank | failed: no space |", page)
-        self.assertIn("DBOS is left out", page)
 
 
 if __name__ == "__main__":

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Installs the servers with which Oarlock is compared: tests/conformance/peers.sh etcd|zookeeper|narayana|dbos...
+# Installs the servers with which Oarlock is compared: tests/conformance/peers.sh etcd|zookeeper...
 #
-# Builds etcd from its Go module, and downloads ZooKeeper and Narayana by Maven and DBOS by pip, each once, into
-# ~/.cache/oarlock. Prints their paths in one line that a shell can evaluate: ETCD=... ZOOKEEPER_JARS=...
-# NARAYANA_JARS=... DBOS_PYTHON=... Needs Go for etcd, and Maven and a Java runtime for the servers with jars.
+# Builds etcd from its Go module, and downloads ZooKeeper by Maven, each once, into ~/.cache/oarlock. Prints their paths in
+# one line that a shell can evaluate: ETCD=... ZOOKEEPER_JARS=...
+# Needs Go for etcd, and Maven and a Java runtime for the servers with jars.
 #
 # Also installs the programs that zookeeper/programs moves from ZooKeeper to Oarlock: solr, kafka, hbase, clickhouse and
 # patroni. For each it prints a folder: SOLR=... Solr needs micromamba, and ClickHouse needs Debian 12.
@@ -11,8 +11,6 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 etcd=${ETCD:-$HOME/.cache/oarlock/conformance/3.6/etcd}
 jars=${ZOOKEEPER_JARS:-$HOME/.cache/oarlock/bench/curator/lib}
-narayana=${NARAYANA_JARS:-$HOME/.cache/oarlock/bench/narayana/lib}
-dbos=${DBOS_PYTHON:-$HOME/.cache/oarlock/bench/dbos/bin/python}
 programs=${OARLOCK_CONFORMANCE_CACHE:-$HOME/.cache/oarlock/conformance}/programs
 
 need() {
@@ -58,7 +56,7 @@ program() { # name, version, function that installs it
   printf '%s=%q ' "${1^^}" "$folder"
 }
 
-for server in "${@:?etcd, zookeeper, narayana, dbos, solr, kafka, hbase, clickhouse or patroni}"; do
+for server in "${@:?etcd, zookeeper, solr, kafka, hbase, clickhouse or patroni}"; do
   case $server in
     etcd)
       if [ ! -x "$etcd" ]; then
@@ -75,20 +73,6 @@ for server in "${@:?etcd, zookeeper, narayana, dbos, solr, kafka, hbase, clickho
         (cd bench/curator && mvn -q -B dependency:copy-dependencies "-DoutputDirectory=$jars") >&2
       fi
       printf 'ZOOKEEPER_JARS=%q ' "$jars" ;;
-    narayana)
-      need java openjdk-17-jre-headless
-      if ! ls "$narayana"/narayana-jta-*.jar "$narayana"/postgresql-*.jar "$narayana"/mariadb-*.jar \
-        "$narayana"/jboss-logging-*.jar >/dev/null 2>&1; then
-        need mvn maven
-        (cd bench/narayana && mvn -q -B dependency:copy-dependencies "-DoutputDirectory=$narayana") >&2
-      fi
-      printf 'NARAYANA_JARS=%q ' "$narayana" ;;
-    dbos)
-      if ! "$dbos" -c 'import dbos' >/dev/null 2>&1; then
-        need python3 "python3 python3-venv"
-        (python3 -m venv "$(dirname "$dbos")/.." && "$dbos" -m pip install -q dbos==3.9.0) >&2
-      fi
-      printf 'DBOS_PYTHON=%q ' "$dbos" ;;
     solr) program solr 9.10.1 install_solr ;;
     kafka) program kafka 3.9.1 install_jars ;;
     hbase) program hbase 2.6.4-hadoop3 install_jars ;;
@@ -98,7 +82,7 @@ for server in "${@:?etcd, zookeeper, narayana, dbos, solr, kafka, hbase, clickho
         { echo "peers.sh: PostgreSQL is missing: apt-get install postgresql" >&2; exit 1; }
       program patroni 4.1.5 install_patroni ;;
     *)
-      echo "peers.sh: $server is none of etcd, zookeeper, narayana, dbos, solr, kafka, hbase, clickhouse, patroni" >&2
+      echo "peers.sh: $server is none of etcd, zookeeper, solr, kafka, hbase, clickhouse, patroni" >&2
       exit 2 ;;
   esac
 done

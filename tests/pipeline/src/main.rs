@@ -4,11 +4,10 @@
 //! Oarlock's queue → bill: PostgreSQL and its outbox → relay: RabbitMQ → ship: MariaDB
 //! ```
 //! `pipeline run` starts the servers and two processes for each stage, puts numbers into the queue, kills processes,
-//! and compares the numbers in both databases at the end. `pipeline figures` measures the cost of receipts.
+//! and compares the numbers in both databases at the end.
 //!
-//! Modules in reading order: `stages`, `planted`, `run`, `kills`, `ledgers`, `figures`.
+//! Modules in reading order: `stages`, `planted`, `run`, `kills`, `ledgers`.
 
-mod figures;
 mod kills;
 mod ledgers;
 mod planted;
@@ -35,8 +34,6 @@ struct Arguments {
 enum Verb {
     /// Starts everything, kills for a while, and compares what was sent with what arrived
     Run(run::Options),
-    /// Compares the same work with and without receipts
-    Figures(figures::Options),
     /// One process of one stage, as `run` starts it
     #[command(hide = true)]
     Stage(stages::Options),
@@ -46,7 +43,6 @@ enum Verb {
 async fn main() -> ExitCode {
     let ended = match Arguments::parse().verb {
         Verb::Run(options) => run::run(options).await,
-        Verb::Figures(options) => figures::run(options).await,
         Verb::Stage(options) => stages::run(options).await,
     };
     match ended {

@@ -103,16 +103,6 @@ impl BankAndShop {
         Ok(())
     }
 
-    /// Returns the versions of both databases as they report them.
-    ///
-    /// # Errors
-    /// If a database is unavailable.
-    pub async fn versions(&self) -> Result<String, AccountsError> {
-        let bank = self.bank().await?.query_one("SHOW server_version", &[]).await?;
-        let shop: Option<String> = self.shop.get_conn().await?.query_first("SELECT VERSION()").await?;
-        Ok(format!("PostgreSQL {}, MariaDB {}", bank.get::<_, &str>(0), shop.unwrap_or_default()))
-    }
-
     /// Returns all accounts, in order.
     ///
     /// # Errors

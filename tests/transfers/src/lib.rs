@@ -1,7 +1,7 @@
 //! Transfers between a bank in PostgreSQL and a shop in MariaDB. The coordinator can be halted at every step.
 //!
-//! Tests kill a process or a server during the halt, fault tests make transfers under faults, and benchmarks measure
-//! the duration of transfers. The program `transfers` coordinates, resolves or measures in a separate process.
+//! Tests kill a process or a server during the halt, and fault tests make transfers under faults. The program
+//! `transfers` coordinates or resolves in a separate process.
 //!
 //! | module | holds |
 //! | --- | --- |
@@ -10,13 +10,11 @@
 //! | [`gate`] | halts of a process at a chosen moment |
 //! | [`gated_database`] | a database whose requests pass a gate, and whose responses can be lost |
 //! | [`relay`] | a proxy in front of Oarlock that can lose responses |
-//! | [`methods`] | transfers with two-phase commit, and without it for comparison |
-//! | [`load`] | measurement with many concurrent clients |
+//! | [`methods`] | the two halves of a transfer |
 
 pub mod bank_and_shop;
 pub mod gate;
 pub mod gated_database;
-pub mod load;
 pub mod methods;
 pub mod point;
 pub mod relay;

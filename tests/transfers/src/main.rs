@@ -1,4 +1,4 @@
-//! `transfers`: one process that coordinates, resolves, or measures transfers between PostgreSQL and MariaDB.
+//! `transfers`: one process that coordinates or resolves transfers between PostgreSQL and MariaDB.
 //!
 //! The program reports its progress in lines, and halts where its options say; see the module `gate`. It exits when its
 //! input ends.
@@ -8,18 +8,14 @@ use oarlock_atomic::mysql::MySql;
 use oarlock_atomic::postgres::Postgres;
 use oarlock_atomic::{Answer, Coordinator, NotCommitted, Resolver, Settings, TxId};
 use oarlock_client::{Client, Session};
-use oarlock_transfers::bank_and_shop::BankAndShop;
 use oarlock_transfers::gate::{Halt, PointGate, RequestGate, RequestKind, ResolverGate, ResolverMoment};
 use oarlock_transfers::gated_database::GatedDatabase;
-use oarlock_transfers::load::{self, Load};
-use oarlock_transfers::methods::{
-    self, AnyError, DecidedByOarlock, DecidedInMemory, Memory, Plain, TransferMethod,
-};
+use oarlock_transfers::methods::{self, AnyError};
 use oarlock_transfers::point::Point;
 use oarlock_transfers::relay::{Relay, ResponseLoss};
 use oarlock_transfers::{BANK, SHOP};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Moves money between PostgreSQL and MariaDB.
 #[derive(Parser)]
@@ -30,20 +26,10 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Start a PostgreSQL and a MariaDB with accounts, say where they are, and stop them when the input ends.
-    Databases {
-        /// Accounts in each.
-        #[arg(long, default_value_t = 6_400)]
-        accounts: u32,
-    },
     /// Coordinate one transfer, and live on until the input ends.
     Coordinate(Box<Coordinate>),
     /// Finish what coordinators leave behind, until the input ends.
     Resolve(Resolve),
-    /// Measure many clients.
-    Load(Box<Measure>),
-    /// Say how many transactions are in doubt, whenever that changes, until the input ends.
-    Doubts(Databases),
 }
 
 #[derive(Args, Clone)]
@@ -119,45 +105,11 @@ struct Resolve {
     stop: Option<ResolverMoment>,
 }
 
-#[derive(Args)]
-struct Measure {
-    #[command(flatten)]
-    root: Root,
-    /// How both databases are changed.
-    #[arg(long)]
-    way: Kind,
-    /// Clients at the same time.
-    #[arg(long, default_value_t = 64)]
-    clients: usize,
-    /// Accounts in each database.
-    #[arg(long, default_value_t = 6_400)]
-    accounts: i32,
-    /// Measured time.
-    #[arg(long, default_value_t = 5.0)]
-    seconds: f64,
-    /// Time before it.
-    #[arg(long, default_value_t = 1.0)]
-    warm_up: f64,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Kind {
-    /// Two commits.
-    Plain,
-    /// Two-phase commit, remembered in memory only.
-    Memory,
-    /// Two-phase commit, decided by Oarlock.
-    Oarlock,
-}
-
 #[tokio::main]
 async fn main() -> Result<(), AnyError> {
     match Arguments::parse().verb {
-        Verb::Databases { accounts } => databases(accounts).await,
         Verb::Coordinate(arguments) => coordinate(&arguments).await,
         Verb::Resolve(arguments) => resolve(arguments).await,
-        Verb::Load(arguments) => measure(&arguments).await,
-        Verb::Doubts(databases) => doubts(&databases).await,
     }
 }
 
@@ -174,27 +126,6 @@ impl Root {
         let (young, forget_every) = (forget_after / 2, forget_after / 4);
         Some(Settings { forget_after, young, forget_every, ..Settings::default() })
     }
-}
-
-/// Starts the databases for scripts. Tests start databases of their own.
-async fn databases(accounts: u32) -> Result<(), AnyError> {
-    let start = || {
-        let bank = oarlock_test_databases::postgres(&methods::BANK_SETTINGS);
-        bank.zip(oarlock_test_databases::mariadb(&methods::SHOP_SETTINGS))
-    };
-    let (bank, shop) = tokio::task::spawn_blocking(start).await?.ok_or("a package is missing")?;
-    let books = BankAndShop::new(&bank.url(), &shop.url())?;
-    books.create(accounts).await?;
-    for resource in methods::resources(&bank.url(), &shop.url())? {
-        resource.1.init().await?;
-    }
-    println!("bank {}", bank.url());
-    println!("shop {}", shop.url());
-    println!("versions {}", books.versions().await?);
-    // `Halt` is not used here, because it would end the process before the servers are dropped.
-    tokio::task::spawn_blocking(|| std::io::copy(&mut std::io::stdin(), &mut std::io::sink())).await??;
-    tokio::task::spawn_blocking(move || drop((bank, shop))).await?;
-    Ok(())
 }
 
 async fn coordinate(arguments: &Coordinate) -> Result<(), AnyError> {
@@ -301,56 +232,4 @@ async fn resolve(arguments: Resolve) -> Result<(), AnyError> {
     let _running = resolver.start();
     println!("resolving");
     std::future::pending().await
-}
-
-async fn measure(arguments: &Measure) -> Result<(), AnyError> {
-    let Databases { bank, shop } = &arguments.root.databases;
-    let mut clients: Vec<Box<dyn TransferMethod>> = Vec::new();
-    match arguments.way {
-        Kind::Plain => {
-            for _ in 0..arguments.clients {
-                clients.push(Box::new(Plain::connect(bank, shop).await?));
-            }
-        }
-        Kind::Memory => {
-            let (bank, shop) = methods::connect(bank, shop)?;
-            let memory = Arc::new(Memory::new(bank, shop));
-            clients.extend(
-                (0..arguments.clients)
-                    .map(|_| -> Box<dyn TransferMethod> { Box::new(DecidedInMemory(memory.clone())) }),
-            );
-        }
-        Kind::Oarlock => {
-            let client = arguments.root.client(&arguments.root.endpoints).await?;
-            let session = client.session().open().await?;
-            let (bank, shop) = methods::connect(bank, shop)?;
-            let builder = Coordinator::new(&session, arguments.root.root.as_str());
-            let coordinator = builder.resource(BANK, bank).resource(SHOP, shop).start().await?;
-            clients.extend(
-                (0..arguments.clients)
-                    .map(|_| -> Box<dyn TransferMethod> { Box::new(DecidedByOarlock(coordinator.clone())) }),
-            );
-        }
-    }
-    let load = Load {
-        accounts: arguments.accounts,
-        warm_up: Duration::from_secs_f64(arguments.warm_up),
-        measured: Duration::from_secs_f64(arguments.seconds),
-    };
-    println!("{}", load::run(clients, load).await);
-    Ok(())
-}
-
-async fn doubts(databases: &Databases) -> Result<(), AnyError> {
-    let _ends_with_input = Halt::by_input();
-    let books = BankAndShop::new(&databases.bank, &databases.shop)?;
-    let (begun, mut last) = (Instant::now(), None);
-    loop {
-        let count = books.in_doubt().await?.len();
-        if last != Some(count) {
-            println!("doubts {count} after {} ms", begun.elapsed().as_millis());
-            last = Some(count);
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
 }
