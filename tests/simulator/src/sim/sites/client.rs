@@ -24,6 +24,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Time after which a client gives up a request and its connection.
 const PATIENCE: Time = SECOND;
+/// Time without service after which a client tries all members in turn.
+const IN_TURN_AFTER: Time = 30_000 * MS;
 /// Prefix of the keys that writers write.
 pub(super) const WRITTEN_KEYS: &str = "w/";
 
@@ -82,6 +84,8 @@ pub(super) struct SiteClient {
     lock: Option<(u64, u64)>,
     chance: Chance,
     connection: Option<SiteConnection>,
+    /// Number of connections so far.
+    connections: usize,
     /// The request under way, with its index in the history.
     call: Option<(ClientStep, usize)>,
     idle_until: Time,
@@ -100,6 +104,7 @@ impl SiteClient {
             lock,
             chance,
             connection: None,
+            connections: 0,
             call: None,
             idle_until: 0,
             seen: Revision(0),
@@ -126,12 +131,7 @@ impl SiteClient {
         }
         self.ask_for_coverage(world)?;
         if self.connection.is_none() && now >= self.idle_until && !members.is_empty() {
-            let near: Vec<_> = members.iter().copied().filter(|(_, site)| *site == self.site).collect();
-            let (member, _) = *if near.is_empty() || self.chance.one_in(4) {
-                self.chance.pick(members)
-            } else {
-                self.chance.pick(&near)
-            };
+            let member = self.choose_member(members, now);
             let id = world.connect(self.number, member);
             self.connection = Some(SiteConnection { id, member, timeline: None });
         }
@@ -142,6 +142,20 @@ impl SiteClient {
             self.call = Some((step, world.ask_by_hand(connection.id, request)));
         }
         Ok(())
+    }
+
+    /// Prefers the client's own site. By chance alone, a client could miss the only member that serves for a minute.
+    fn choose_member(&mut self, members: &[(u64, usize)], now: Time) -> u64 {
+        self.connections += 1;
+        let near: Vec<_> = members.iter().copied().filter(|(_, site)| *site == self.site).collect();
+        let (member, _) = *if now > self.served_at + IN_TURN_AFTER {
+            &members[self.connections % members.len()]
+        } else if near.is_empty() || self.chance.one_in(4) {
+            self.chance.pick(members)
+        } else {
+            self.chance.pick(&near)
+        };
+        member
     }
 
     fn next_step(&mut self, connection: SiteConnection, now: Time) -> Option<ClientStep> {
