@@ -374,7 +374,7 @@ tls: fast #m what TLS costs Oarlock and etcd, 5 minutes
 	@./bench/tls $(FAST)
 
 clients: MEASURED = --bin load-etcd-client --bin baseline-server
-clients: fast #m ordinary load, etcd-client and clientv3 on Oarlock, etcd and two baselines, 13 minutes
+clients: fast #m ordinary load, etcd-client and clientv3 on Oarlock, etcd and two baselines, 8 minutes
 	@./bench/clients $(FAST)
 
 go-client: fast #m puts and hand-overs of a lock with the Go client, beside clientv3 on etcd: make go-client ROUNDS=5

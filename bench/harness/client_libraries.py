@@ -14,7 +14,7 @@ from pathlib import Path
 from .runs import PATIENCE, Running, say
 from .servers import ROOT, Trouble
 
-LEAN, RUST, GO = "oarlock bench", "etcd-client", "clientv3"
+RUST, GO = "etcd-client", "clientv3"
 
 
 def find_programs(binaries, directory):

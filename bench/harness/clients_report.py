@@ -3,12 +3,12 @@
 from dataclasses import dataclass
 
 from .baselines import BARE, EMPTY
-from .client_libraries import GO, LEAN, RUST
+from .client_libraries import GO, RUST
 from .figures import Figures
 from .markdown import NAMES, header, number, spread, table, write_page
 
 SERVER_NAMES = {**NAMES, EMPTY: "empty server", BARE: "bare processes"}
-RATES = (100, 1000, 5000)
+RATES = (1000,)
 OPERATIONS = {"put": "put", "get": "get, linearizable"}
 CLIENTS = (1, 64, 256)
 CONNECTIONS = 8
@@ -30,7 +30,7 @@ class LibraryCell:
         return f"{self.operation}/{self.clients}/{self.library}"
 
 
-def cells(libraries=(LEAN, RUST, GO)):
+def cells(libraries=(RUST, GO)):
     return [LibraryCell(what, count, library) for what in OPERATIONS for count in CLIENTS for library in libraries]
 
 
@@ -86,7 +86,7 @@ def libraries(figures):
     parts = [
         "## Client libraries",
         f"The clients share {CONNECTIONS} connections to the three members. Each client sends its next request when the"
-        f" last one was answered. `{LEAN}` has a lean client of its own, `{RUST}` is the Rust crate, and `{GO}` is"
+        f" last one was answered. `{RUST}` is the Rust crate, and `{GO}` is"
         " etcd's library for Go.",
         table(head, rows, right=(1, *range(4, 8))),
     ]
