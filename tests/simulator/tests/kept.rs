@@ -13,17 +13,7 @@ use std::path::{Path, PathBuf};
 
 /// Kinds of entries that are newer than the last recorded log. When the next release has recorded its log, remove them
 /// from this list.
-const NOT_KEPT_YET: [&str; 9] = [
-    "site: forget",
-    "zookeeper",
-    "zookeeper: open",
-    "zookeeper: reattach",
-    "zookeeper: write",
-    "zookeeper: close",
-    "tree: create with null",
-    "tree: set null",
-    "quota: set for znodes",
-];
+const NOT_KEPT_YET: [&str; 0] = [];
 
 /// Returns the recorded logs of all releases.
 fn logs() -> Vec<(PathBuf, Log)> {
