@@ -21,7 +21,8 @@ fn the_readme_has_the_figures_of_the_comparison() {
     let ratios = |work: &str| {
         let ratio = |library| number(row(&page, &format!("{work} | `{library}`"))[4]);
         let [rust, go] = ["etcd-client", "clientv3"].map(ratio);
-        format!("{:.1} to {:.1}", rust.min(go), rust.max(go))
+        let [least, most] = [rust.min(go), rust.max(go)].map(|ratio| format!("{ratio:.1}"));
+        if least == most { least } else { format!("{least} to {most}") }
     };
     let faults = ["freeze", "partition", "power-cut"];
     let longest_ms = faults.map(|fault| number(row(&page, fault)[3])).into_iter().fold(0.0, f64::max);
