@@ -175,6 +175,15 @@ async fn the_first_line_says_healthy_or_the_worst_problem() {
     let full = Cluster::start(1, &["--quota-backend-bytes=1"]).await;
     // The write may come before or after the member has noticed its size.
     Oarlock::new(&full.endpoints()).run(&["put", "/k", "v"]);
-    let page = ConsoleVisitor::at(&full.members[0]).wait_for("", "n1 out of space").await;
+    // The members' last survey may be from before the first election.
+    let visitor = ConsoleVisitor::at(&full.members[0]);
+    let mut page = visitor.wait_for("", "n1 out of space").await;
+    for _ in 0..100 {
+        if !page.text().contains("has elected no leader") {
+            break;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+        page = visitor.wait_for("", "n1 out of space").await;
+    }
     assert!(page.between("<h1", "</h1>").is_some_and(|line| line.contains("quota")), "{}", page.text());
 }
