@@ -7,7 +7,7 @@ mod relay;
 
 use calls::CallReader;
 use clap::Parser;
-use relay::Relay;
+use relay::PutQueue;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -41,7 +41,7 @@ async fn main() -> io::Result<()> {
     let address = listener.local_addr()?;
     let relay = match role {
         BaselineRole::Empty => None,
-        BaselineRole::Leader { log, first, second } => Some(Relay::start(&log, [first, second]).await?),
+        BaselineRole::Leader { log, first, second } => Some(PutQueue::start(&log, [first, second]).await?),
         BaselineRole::Follower { log } => {
             let log = relay::BareLog::create(&log)?;
             println!("{address}");
@@ -57,7 +57,7 @@ async fn main() -> io::Result<()> {
 }
 
 /// Answers all calls that arrive together with one write.
-async fn serve(mut socket: TcpStream, relay: Option<Relay>) -> io::Result<()> {
+async fn serve(mut socket: TcpStream, relay: Option<PutQueue>) -> io::Result<()> {
     socket.set_nodelay(true)?;
     let mut reader = CallReader::new();
     while socket.read_buf(reader.input()).await? > 0 {

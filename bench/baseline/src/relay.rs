@@ -46,9 +46,9 @@ type WaitingPuts = (Vec<u8>, oneshot::Sender<()>);
 
 /// The leader's queue of puts.
 #[derive(Clone)]
-pub struct Relay(mpsc::Sender<WaitingPuts>);
+pub struct PutQueue(mpsc::Sender<WaitingPuts>);
 
-impl Relay {
+impl PutQueue {
     /// Connects to the followers, and starts the task that leads them.
     pub async fn start(log: &Path, [first, second]: [SocketAddr; 2]) -> io::Result<Self> {
         let log = BareLog::create(log)?;

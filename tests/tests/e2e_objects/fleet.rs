@@ -23,7 +23,7 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 const REASSIGNED_WITHIN: Duration = Duration::from_secs(5);
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// What the instances and an observer have seen. Instances are known by their numbers.
+/// Observations of the instances and an observer. Instances are known by their numbers.
 #[derive(Default)]
 struct FleetRecord {
     /// The instance that was last told that it owns each shard, and the time of that.

@@ -31,7 +31,7 @@ pub(super) struct CountedWrite {
 /// The scan for a removal that is not applied yet. A member has at most one.
 pub(super) struct ScanAhead {
     scan: RemovalScan,
-    /// This member's write, which is proposed when the scan is complete.
+    /// Write of this member that is proposed when the scan is complete.
     waiting: Option<CountedWrite>,
     /// Time at which the scan is dropped, in microseconds on the monotonic clock; `None` until it is complete.
     expires_us: Option<u64>,

@@ -34,7 +34,7 @@ pub struct RemovalScan {
     sum: DigestSum,
 }
 
-/// What the removal of a key needs of its record.
+/// A visited key, with the fields of its record that its removal needs.
 #[derive(Debug)]
 struct ScannedKey {
     key: Bytes,
