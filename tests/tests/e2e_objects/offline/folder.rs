@@ -1,7 +1,7 @@
 //! Tests what happens to an offline store when its folder is damaged, full, shared or restored from a backup.
 
 use super::{SALES, all_covered, entries, in_time, lazy_client, open, until};
-use oarlock_client::offline::OfflineError;
+use oarlock_client::offline::{Offline, OfflineError};
 use oarlock_test_cluster::Cluster;
 use std::fs;
 use std::path::Path;
@@ -12,6 +12,13 @@ pub(super) async fn sell(cluster: &Cluster, folder: &Path, bodies: &[&'static st
     for body in bodies {
         offline.enqueue(SALES, *body).await.expect("accepted");
     }
+    close(offline, folder);
+}
+
+/// Drops a store, and waits until its background work has released the folder. Only then may a test touch the files.
+pub(super) fn close(offline: Offline, folder: &Path) {
+    drop(offline);
+    fs::File::open(folder.join("lock")).and_then(|file| file.lock()).expect("it can be locked");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -43,7 +50,9 @@ async fn a_torn_write_and_a_damaged_cache_stop_nothing() {
     let mut cluster = Cluster::start(1, &[]).await;
     let (folder, file) = (cluster.directory().join("till"), cluster.directory().join("till/outbox"));
     lazy_client(&cluster).put("/menu/tea", "2").await.expect("it serves");
-    in_time("the menu is fetched", open(&cluster, &folder).await.fetched()).await;
+    let offline = open(&cluster, &folder).await;
+    in_time("the menu is fetched", offline.fetched()).await;
+    close(offline, &folder);
     cluster.members[0].kill();
     sell(&cluster, &folder, &["first"]).await;
     let before = fs::read(&file).expect("it exists");

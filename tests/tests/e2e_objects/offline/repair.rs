@@ -1,6 +1,6 @@
 //! Tests that an outbox reports exactly the writes that are lost, so that nobody misses one or enters one twice.
 
-use super::folder::sell;
+use super::folder::{close, sell};
 use super::tills::eventually;
 use super::{PATIENCE, SALES, all_covered, entries, in_time, lazy_client, open, until};
 use oarlock_client::offline::{Offline, OfflineError};
@@ -48,7 +48,9 @@ async fn an_unreadable_write_that_has_arrived_is_not_reported_as_lost() {
     sell(&cluster, &folder, &["first", "second"]).await;
     let before = fs::read(folder.join("outbox")).expect("it exists");
     cluster.members[0].start();
-    all_covered(&open(&cluster, &folder).await).await;
+    let offline = open(&cluster, &folder).await;
+    all_covered(&offline).await;
+    close(offline, &folder);
     cluster.members[0].kill();
     // The file is as after a crash between sending and forgetting.
     fs::write(folder.join("outbox"), before).expect("written");
@@ -72,7 +74,7 @@ async fn a_failover_reports_an_unreadable_write_and_an_earlier_timeline_needs_co
     let offline = open(&sites.cluster, &folder).await;
     offline.enqueue(SALES, "only at a").await.expect("accepted");
     in_time("site a takes it", offline.wait_until_sent(1)).await;
-    drop(offline);
+    close(offline, &folder);
     destroy(&folder, "only at a", |at| at..at + 1);
     let offline = open(&sites.cluster, &folder).await;
     in_time("site a has it", offline.wait_until_sent(1)).await;
