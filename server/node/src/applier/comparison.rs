@@ -32,8 +32,8 @@ pub(super) struct StateComparison {
     /// Reports of the other members, by the index of the comparison.
     reports: BTreeMap<u64, BTreeMap<MemberId, StateReport>>,
     is_copy: bool,
-    /// The state was a copy when this process loaded or installed it.
-    began_as_copy: bool,
+    /// The state was a copy when this process loaded or installed it, and no scrub has found it right since.
+    is_unchecked_copy: bool,
     /// Result of the last scrub.
     sum_error: u128,
     is_confirmed: bool,
@@ -48,7 +48,7 @@ pub(super) struct StateComparison {
 impl StateComparison {
     /// Begins with a state that was just loaded.
     pub(super) fn new(machine: &Machine, is_copy: bool) -> Self {
-        let mut comparison = Self { is_copy, began_as_copy: is_copy, ..Self::default() };
+        let mut comparison = Self { is_copy, is_unchecked_copy: is_copy, ..Self::default() };
         comparison.entry_applied(machine);
         comparison
     }
@@ -70,7 +70,14 @@ impl StateComparison {
     /// Takes the result of a scrub. A member with wrong records compares again at once.
     pub(super) fn scrubbed(&mut self, sum_error: u128) {
         self.sum_error = sum_error;
+        self.is_unchecked_copy &= sum_error != 0;
         self.asked = None;
+    }
+
+    /// Returns the amount by which this member's reports differ from its digests, so that the others outvote it.
+    fn reported_error(&self) -> u128 {
+        // Wrong records in a fresh copy may have come with it, and would come again with every further one.
+        if self.is_unchecked_copy { 0 } else { self.sum_error }
     }
 
     pub(super) fn has_wrong_records(&self) -> bool {
@@ -94,9 +101,8 @@ impl Applier {
     fn own_report(&self, index: u64) -> Option<StateReport> {
         let age = usize::try_from(self.machine.applied().get().checked_sub(index)?).ok()?;
         let (term, digest) = *self.comparison.digests.iter().nth_back(age)?;
-        // Wrong records in a fresh copy may have come with it, and would come again with every further one.
-        let sum_error = if self.comparison.began_as_copy { 0 } else { self.comparison.sum_error };
-        Some(StateReport { term, digest: digest.wrapping_add(sum_error), is_copy: self.comparison.is_copy })
+        let digest = digest.wrapping_add(self.comparison.reported_error());
+        Some(StateReport { term, digest, is_copy: self.comparison.is_copy })
     }
 
     /// Takes a question or a report of another member.
@@ -228,5 +234,20 @@ impl Applier {
         } else {
             StateTrust::Unconfirmed
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_reports_wrong_records_once_a_scrub_has_found_it_right() {
+        let mut comparison = StateComparison { is_unchecked_copy: true, ..StateComparison::default() };
+        comparison.scrubbed(7);
+        assert_eq!((comparison.has_wrong_records(), comparison.reported_error()), (true, 0));
+        comparison.scrubbed(0);
+        comparison.scrubbed(7);
+        assert_eq!(comparison.reported_error(), 7);
     }
 }

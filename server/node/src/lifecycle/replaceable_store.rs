@@ -7,6 +7,7 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard};
+use tokio::sync::Notify;
 
 /// Store of the state, in a directory that is replaced when a snapshot is installed. The database must be closed for
 /// that, although the core uses the store. Reads wait in the meantime, and then see the new database. The core neither
@@ -17,6 +18,7 @@ pub struct ReplaceableStore {
     store: RwLock<Option<RocksBase>>,
     /// Number of the times that a long scan was asked to end.
     interruptions: AtomicU64,
+    replaced: Notify,
 }
 
 impl ReplaceableStore {
@@ -27,6 +29,7 @@ impl ReplaceableStore {
             options,
             store: RwLock::new(Some(store)),
             interruptions: AtomicU64::new(0),
+            replaced: Notify::new(),
         }
     }
 
@@ -40,7 +43,13 @@ impl ReplaceableStore {
         drop(store.take());
         let result = exchange()?;
         *store = Some(RocksBase::open(&self.path, &self.options)?);
+        self.replaced.notify_one();
         Ok(result)
+    }
+
+    /// Waits until the database has been replaced since the last such wait.
+    pub async fn replaced(&self) {
+        self.replaced.notified().await;
     }
 
     /// Visits all records but the history, as they were at one moment. `visit` may pause for a short time. Returns false

@@ -1,4 +1,5 @@
 //! The scrub: a slow read of the whole state and of the log's closed segments, soon after the start and then daily.
+//! The state of a snapshot is read soon after its installation.
 //!
 //! The digest follows only the changes, so it misses a wrong record that nobody writes again. The scrub computes it anew.
 //! If the result differs, the member reports that one to the others, who outvote it like any other damaged member.
@@ -20,7 +21,7 @@ use std::time::Duration;
 
 const FIRST_AFTER: Duration = Duration::from_secs(10);
 const EVERY: Duration = Duration::from_secs(24 * 3600);
-/// Pause before the next attempt, after a snapshot or a full disk has interrupted the scrub.
+/// Pause before the next attempt, after a full disk has interrupted the scrub.
 const AGAIN_AFTER: Duration = Duration::from_secs(600);
 /// The scrub reads this many bytes and then pauses, which makes 4 MiB/s at most.
 const STEP_BYTES: usize = 40 << 10;
@@ -45,7 +46,9 @@ pub(super) async fn run(store: Arc<ReplaceableStore>, handle: Handle, logger: Lo
     let _guard = InterruptOnDrop(store.clone());
     let mut pause = FIRST_AFTER;
     loop {
-        tokio::time::sleep(pause).await;
+        while tokio::time::timeout(pause, store.replaced()).await.is_ok() {
+            pause = FIRST_AFTER;
+        }
         let store = store.clone();
         let Ok(found) = tokio::task::spawn_blocking(move || sum_error(&store)).await else { return };
         let Some(error) = found.unwrap_or_else(|error| fatal::stop(&error)) else {
