@@ -9,7 +9,8 @@ use crate::stop::StopSignal;
 use crate::text::shell_word;
 use oarlock_node::restore::{self, RestoreError, RestoreOptions, SnapshotSummary};
 use oarlock_node::storage::stream::StreamError;
-use oarlock_types::ClusterId;
+use oarlock_types::site::Timeline;
+use oarlock_types::{ClusterId, Revision};
 use serde_json::json;
 use std::fs::File;
 use std::io::{self, Read};
@@ -59,6 +60,9 @@ pub fn restore(common: &CommonArgs, args: RestoreArgs) -> Result<(), CommandErro
             restored.dropped_keys
         );
     }
+    if !restored.is_dated {
+        warn_of_second_restore(Timeline::of(Revision(restored.revision)));
+    }
     print_next_steps(&plan, at.as_ref(), restored.cluster_id);
     Ok(())
 }
@@ -74,6 +78,15 @@ fn check_peer_urls(plan: &RestoreOptions, urls: &str) -> Result<(), CommandError
         ))),
         None => Ok(()),
     }
+}
+
+/// Says how to keep a later restore from beginning where this one does.
+fn warn_of_second_restore(timeline: Timeline) {
+    let remedy = match timeline.get() {
+        0 => "Restore it only once, and save a new backup as soon as the cluster runs".to_owned(),
+        number => format!("Give it --above {number}, or the cluster's timeline by then"),
+    };
+    eprintln!("a later restore of this data would repeat this cluster's fencing tokens. {remedy}");
 }
 
 fn print_next_steps(plan: &RestoreOptions, at: Option<&Moment>, cluster_id: u64) {

@@ -8,23 +8,37 @@ use std::time::{Duration, Instant, SystemTime};
 const PATIENCE: Duration = Duration::from_secs(60);
 const YEAR_MS: i64 = 365 * 86_400_000;
 
-/// Lets a leader whose clock is a year ahead write `/wrong`. Then another member leads.
-async fn write_a_year_ahead(cluster: &mut Cluster) -> Option<()> {
+/// Returns a wall clock for members that is a year ahead; `None` if the test must be skipped.
+fn clock_a_year_ahead(cluster: &Cluster) -> Option<Clock> {
     let clock = Clock::wall(&cluster.directory().join("clock"));
     let clock = clock.inspect_err(|lacking| oarlock_skip::skip("libfaketime", lacking.to_string())).ok()?;
     clock.set_offset(YEAR_MS).expect("written");
-    cluster.members[2].kill();
-    cluster.members[2].start_with(|mut command| {
+    Some(clock)
+}
+
+fn start_with_clock(member: &mut MemberProcess, clock: &Clock) {
+    member.start_with(|mut command| {
         clock.give(&mut command);
         command
     });
+}
+
+fn kill_with_clock(member: &mut MemberProcess) {
+    let process = member.pid().expect("it runs");
+    member.kill();
+    Clock::forget(process);
+}
+
+/// Lets a leader whose clock is a year ahead write `/wrong`. Then another member leads.
+async fn write_a_year_ahead(cluster: &mut Cluster) -> Option<()> {
+    let clock = clock_a_year_ahead(cluster)?;
+    cluster.members[2].kill();
+    start_with_clock(&mut cluster.members[2], &clock);
     cluster.wait_ready(PATIENCE).await;
     cluster.lead(2).await;
     Oarlock::new(&cluster.endpoints()).text(&["put", "/wrong", "1"]);
     cluster.lead(0).await;
-    let process = cluster.members[2].pid().expect("it runs");
-    cluster.members[2].kill();
-    Clock::forget(process);
+    kill_with_clock(&mut cluster.members[2]);
     cluster.members[2].start();
     cluster.wait_ready(PATIENCE).await;
     Some(())
@@ -144,8 +158,8 @@ async fn the_pause_after_a_failover_ends_although_the_leader_changes() {
     }
 }
 
-/// Restores a snapshot in the place of the only member, and starts it.
-async fn restore(cluster: &mut Cluster, snapshot: &str, token: &str) {
+/// Makes a new directory for the only member from a snapshot, and returns the command's notices.
+fn restore(cluster: &mut Cluster, snapshot: &str, token: &str, flags: &[&str]) -> String {
     let member = &mut cluster.members[0];
     member.kill();
     member.options.data_dir.set_extension(token);
@@ -153,11 +167,17 @@ async fn restore(cluster: &mut Cluster, snapshot: &str, token: &str) {
     let dir = member.options.data_dir.to_string_lossy();
     let new =
         ["--data-dir", &dir, "--name", name, "--initial-cluster", members, "--initial-cluster-token", token];
-    let restored =
-        Oarlock::new(&[member.client_url()]).run(&[&["snapshot", "restore", snapshot][..], &new].concat());
-    assert!(restored.err.contains("keys that have ended with their sessions: 1."), "{restored:?}");
-    member.start();
+    let command = [&["snapshot", "restore", snapshot][..], &new, flags].concat();
+    let restored = Oarlock::new(&[member.client_url()]).run(&command);
+    assert_eq!(restored.code, 0, "{restored:?}");
+    restored.err
+}
+
+/// Starts the only member, and returns the revision of a write.
+async fn start_and_write(cluster: &mut Cluster) -> u64 {
+    cluster.members[0].start();
     cluster.wait_ready(PATIENCE).await;
+    Oarlock::new(&cluster.endpoints()).json(&["put", "/k", "1"])["revision"].as_u64().expect("a revision")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -173,11 +193,48 @@ async fn a_second_restore_begins_above_the_first_and_both_keep_keys_with_a_time_
     oarlock.text(&["snapshot", "save", &snapshot]);
     let mut highest = 0;
     for token in ["first", "second"] {
-        restore(&mut cluster, &snapshot, token).await;
-        let revision = || oarlock.json(&["put", "/k", "1"])["revision"].as_u64().expect("a revision");
-        assert!(revision() > highest, "the {token} restore uses revision {highest} again");
-        highest = revision();
+        let notices = restore(&mut cluster, &snapshot, token, &[]);
+        assert!(notices.contains("keys that have ended with their sessions: 1."), "{notices}");
+        assert!(!notices.contains("--above"), "{notices}");
+        let revision = start_and_write(&mut cluster).await;
+        assert!(revision > highest, "the {token} restore uses revision {highest} again");
+        highest = revision;
         assert_eq!(oarlock.text(&["get", "/licence"]).trim(), "key");
         assert_ne!(oarlock.run(&["get", "/ephemeral"]).code, 0);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_of_the_previous_releases_backup_says_how_to_restore_it_again() {
+    let mut cluster = Cluster::prepare(1, &[]);
+    let snapshot = cluster.directory().join("saved");
+    let kept = oarlock_tests::root().join("tests/kept/0.3.0/saved.oar.gz");
+    let unpacked = std::process::Command::new("gzip").arg("-dc").arg(kept).output().expect("gzip is there");
+    std::fs::write(&snapshot, unpacked.stdout).expect("written");
+    let notices = restore(&mut cluster, &snapshot.to_string_lossy(), "first", &[]);
+    assert!(notices.contains("would repeat this cluster's fencing tokens. Give it --above "), "{notices}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wrong_clock_at_a_restore_is_made_up_for_by_the_advice_of_later_ones() {
+    let mut cluster = Cluster::start(1, &[]).await;
+    cluster.wait_risen(PATIENCE).await;
+    let Some(clock) = clock_a_year_ahead(&cluster) else { return };
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    let snapshot = |name| cluster.directory().join(name).to_string_lossy().into_owned();
+    let [before, after] = ["before", "after"].map(snapshot);
+    oarlock.text(&["snapshot", "save", &before]);
+    restore(&mut cluster, &before, "ahead", &[]);
+    start_with_clock(&mut cluster.members[0], &clock);
+    cluster.wait_ready(PATIENCE).await;
+    oarlock.text(&["put", "/k", "0"]);
+    oarlock.text(&["snapshot", "save", &after]);
+    kill_with_clock(&mut cluster.members[0]);
+
+    let notices = restore(&mut cluster, &after, "first", &[]);
+    let advice = notices.split_once("--above ").unwrap_or_else(|| panic!("no advice: {notices}")).1;
+    let above = advice.split(',').next().expect("a number");
+    let first = start_and_write(&mut cluster).await;
+    restore(&mut cluster, &after, "second", &["--above", above]);
+    assert!(start_and_write(&mut cluster).await > first);
 }

@@ -65,6 +65,9 @@ pub struct SnapshotSummary {
 pub struct RestoredState {
     /// Its revision. From release level 4 on, the cluster raises it further when it starts.
     pub revision: u64,
+    /// True if the date raises that revision, so that a later restore of the same data begins higher. False below
+    /// release level 4, and if the data was last recovered at a date that lies in the future.
+    pub is_dated: bool,
     /// Number of keys that have ended with their sessions.
     pub dropped_keys: u64,
     /// Id of the new cluster. All of its members must have the same one.
@@ -235,6 +238,7 @@ fn write_initial_state(
     if let Some(job) = store.freeze_now() {
         drop(store.flushed(job.run()?));
     }
-    let revision = Machine::load(&store)?.revision().get();
-    Ok(RestoredState { revision, dropped_keys, cluster_id: *cluster_id })
+    let restored = Machine::load(&store)?;
+    let is_dated = restored.is_recovering() && restored.recovered_ms() <= oarlock_base::wall_clock::now_ms();
+    Ok(RestoredState { revision: restored.revision().get(), is_dated, dropped_keys, cluster_id: *cluster_id })
 }

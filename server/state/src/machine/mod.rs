@@ -395,6 +395,11 @@ impl Machine {
         self.counters.is_recovering
     }
 
+    /// Wall time at which this state last began as a restored or forced new cluster; zero if it never did.
+    pub fn recovered_ms(&self) -> u64 {
+        self.counters.recovered_ms
+    }
+
     /// Size of the tree.
     pub fn tree_totals(&self) -> TreeTotals {
         self.counters.tree
