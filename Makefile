@@ -187,10 +187,11 @@ release: #r the same as `make packages`, but compiled for speed and for glibc 2.
 	$(MAKE) fast TOOLCHAIN='./deploy/old-glibc.sh "$(ROCKSDB)-glibc-2.28"'
 	./deploy/packages/build.sh $(FAST) "$(DIST)"
 
-# Each part runs even if an earlier one fails.
+# Each part runs even if an earlier one fails. `console` installs the browser, which `test-all` then uses, too.
 nightly: export OARLOCK_REQUIRE = all
+nightly: export OARLOCK_RESTART_ROUNDS = 50
 nightly: #t what CI has no time for, in twelve hours: docs/internals/testing.md says what runs when
-	@failed=; for part in check-clone check-packages test-all test-optimized conformance console findings offline recovery fuzz "soak MINUTES=270" "long-faults MINUTES=30" zookeeper-faults "atomic MINUTES=60" "services MINUTES=60" soak-clients soak-workers "controls MINUTES=30"; do \
+	@failed=; for part in check-clone check-packages console test-all test-optimized conformance findings offline recovery fuzz "soak MINUTES=270" "long-faults MINUTES=30" zookeeper-faults "atomic MINUTES=60" "services MINUTES=60" soak-clients soak-workers "controls MINUTES=30"; do \
 	  $(MAKE) $$part || failed+=" make $$part;"; \
 	done; [ -z "$$failed" ] || { echo "failed:$$failed"; exit 1; }
 
@@ -241,11 +242,9 @@ sim: setup #t two thousand fresh seeds of the simulator, and a thousand each wit
 	base=$$(date +%s); $(BIN)/sim --only sites --seeds $$base..$$((base + 1000)) --jobs 2 --keep-going
 	base=$$(date +%s); $(BIN)/sim --only zookeeper --seeds $$base..$$((base + 1000)) --jobs 2 --keep-going
 
-# Compiles the crates that have planted bugs, and what depends on them, once more. Hardly optimised, that takes a third of
-# the time, and the simulator is fast enough.
-PLANTED := $(foreach crate,state node simulator,$(foreach setting,opt-level=1 codegen-units=16,--config profile.release.package.oarlock-$(crate).$(setting)))
+# Compiles the crates that have planted bugs, and what depends on them, once more.
 planted: setup #t plant each deliberate bug in the simulator's servers, which must find it
-	$(BUILD) $(PLANTED) --features oarlock-simulator/plant --bin sim
+	$(BUILD) --features oarlock-simulator/plant --bin sim
 	$(BIN)/sim --plant all --jobs $$(nproc)
 
 fuzz: setup #t coverage-guided fuzzing of the parsers, each for ten minutes: make fuzz SECONDS=30 ONLY=hpack
