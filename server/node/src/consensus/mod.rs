@@ -42,6 +42,8 @@ mod failover;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
 mod inbound;
+#[cfg(test)]
+mod inbound_tests;
 mod log_view;
 mod membership;
 pub mod options;

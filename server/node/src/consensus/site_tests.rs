@@ -13,18 +13,18 @@ use raft::eraftpb::{ConfChange, ConfChangeType, Entry, EntryType, Message, Messa
 /// Term of the first leader of timeline 1.
 const NEW_TERM: u64 = (1 << 32) + 1;
 
-fn empty(index: u64) -> Entry {
+pub(super) fn empty(index: u64) -> Entry {
     entry(index, EntryType::EntryNormal, Vec::new())
 }
 
-fn change(index: u64, kind: ConfChangeType, node_id: u64) -> Entry {
+pub(super) fn change(index: u64, kind: ConfChangeType, node_id: u64) -> Entry {
     let mut change = ConfChange { node_id, ..ConfChange::default() };
     change.set_change_type(kind);
     entry(index, EntryType::EntryConfChange, change.encode_to_vec())
 }
 
 /// An append message of member 2, whose entries follow the entry `after` of term 2.
-fn append(term: u64, after: u64, entries: Vec<Entry>, commit: u64) -> Bytes {
+pub(super) fn append(term: u64, after: u64, entries: Vec<Entry>, commit: u64) -> Bytes {
     let log_term = if after == 1 { 1 } else { 2 };
     let mut message =
         Message { from: 2, to: 1, term, index: after, log_term, entries, commit, ..Message::default() };

@@ -57,7 +57,7 @@ fn lone_leader(log: &MemoryLog) -> Replica {
 }
 
 /// A leader in a cluster of two. The test plays the other member.
-fn leader_of_two(log: &MemoryLog) -> Replica {
+pub(super) fn leader_of_two(log: &MemoryLog) -> Replica {
     let mut replica = start(&[1, 2], log);
     replica.campaign();
     settle(&mut replica);
