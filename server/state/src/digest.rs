@@ -54,6 +54,9 @@ impl SumCheck {
 
     /// Returns the difference of the two sums, which is zero if the records are those that the entries have written.
     pub fn error(&self) -> u128 {
+        if crate::planted("scrub_trusts_sum") {
+            return 0;
+        }
         self.found.0.wrapping_sub(self.stored.0)
     }
 }

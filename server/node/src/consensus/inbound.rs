@@ -138,7 +138,7 @@ impl Replica {
                 .as_ref()
                 .is_some_and(|start| start.is_old(log.term(log.committed).unwrap_or(0)))
         };
-        if message.term < self.raw.raft.term {
+        if message.term < self.raw.raft.term || oarlock_state::planted("committed_not_compared") {
             return Ok(());
         }
         for (index, leader_term) in named_entries(message).take_while(|(index, _)| *index <= log.committed) {

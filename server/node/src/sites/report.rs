@@ -124,7 +124,7 @@ pub fn reaction(own: &SiteReport, other: &SiteReport) -> Option<Reaction> {
     if begun <= own.timeline() {
         // A group that has lost against another one in its own timeline stops as it would for the next timeline.
         // The cluster ids decide, also while this member only has the order: the rest of its group may have begun.
-        let is_rival = begun == own.timeline() && other.order.is_none();
+        let is_rival = begun == own.timeline() && other.order.is_none() && !planted("equal_timeline_ignored");
         let is_higher = other.cluster_id > own.cluster_id || planted("stop_own_group") && own.order.is_some();
         let has_lost = is_rival && is_higher && own.successor.is_none();
         return has_lost.then_some(Reaction::Succeeded(begun.next()));

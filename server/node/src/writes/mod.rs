@@ -294,8 +294,9 @@ impl PendingWrites {
         self.applied = self.applied.max(Some(id.count));
         // After a snapshot, a write can be applied while it is in the queue to be repeated.
         let write = find(&mut self.handed_out, id.count).or_else(|| find(&mut self.queued, id.count))?;
+        let may_be_executed = write.may_be_in_snapshot && !oarlock_state::planted("hidden_copy_refused");
         match outcome {
-            Err(rejection) if write.may_be_in_snapshot && rejection.may_hide_outcome() => {
+            Err(rejection) if may_be_executed && rejection.may_hide_outcome() => {
                 write.refuse_as_unknown(now_us).map(|(origin, refusal)| (origin, Err(refusal)))
             }
             outcome => {

@@ -91,7 +91,7 @@ pub(crate) fn previous(
 /// Finds the revision that was current at a wall time, by a binary search: between two clock steps the stamps of events
 /// never fall, and events without a stamp are older than all others.
 pub(crate) fn revision_at(view: &dyn View, counters: &Counters, stamp_ms: u64) -> QueryReply {
-    let steps = clock::steps(view);
+    let steps = if crate::planted("at_ignores_steps") { Vec::new() } else { clock::steps(view) };
     let span = match span_at(&steps, stamp_ms) {
         Ok(span) => span,
         Err(steps) => return QueryReply::AmbiguousTime(steps),

@@ -221,7 +221,7 @@ fn admit_idempotent(
     }
     if let Some((key, found)) = scope.find(overlay, log_ms, &name.key) {
         // A new call with the caller's own key has a later deadline, until which its copies may arrive.
-        if not_after_ms > found.forget_at_ms {
+        if not_after_ms > found.forget_at_ms && !crate::planted("repeat_does_not_extend") {
             store_idempotent(overlay, key, not_after_ms, &outcome::encode(&found.outcome));
         }
         return ProposalAdmission::Repeated(repeated(found.outcome));

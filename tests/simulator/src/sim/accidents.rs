@@ -3,6 +3,7 @@
 //! | check | promise |
 //! | --- | --- |
 //! | `lost_data_stops` | a member with an old or empty directory stops, once it meets a member that knows better |
+//! | `contradiction_stops` | a member stops if its committed entries differ from those of the leader |
 //! | `repair_keeps_data` | only a member with a wrong state replaces its state |
 //!
 //! A wrong state must be gone when the cluster has recovered. Where no majority can decide, the operator removes it.
@@ -18,6 +19,7 @@ use oarlock_node::consensus::SnapshotMeta;
 use oarlock_node::io::CoreInput;
 use oarlock_node::peer_memory::{DirectoryReport, PeerMemory};
 use oarlock_node::request::AdminRequest;
+use oarlock_state::digest::SumCheck;
 use oarlock_state::keys;
 use oarlock_types::{MemberId, ReleaseLevel};
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,6 +47,8 @@ pub struct AccidentRecord {
     must_stop: BTreeSet<u64>,
     /// Members whose state was falsified, or copied from such a member.
     wrong: BTreeSet<u64>,
+    /// Members with a history that the cluster abandons. The ledgers know only one history, and ignore these members.
+    forked: BTreeSet<u64>,
     /// Members that replace their state at their next start, with the members whose state they may copy.
     rebuilds: BTreeMap<u64, Vec<MemberId>>,
 }
@@ -53,6 +57,16 @@ impl AccidentRecord {
     /// Returns whether a member's digests differ from the right ones.
     pub(super) fn is_wrong(&self, node: u64) -> bool {
         self.wrong.contains(&node)
+    }
+
+    /// Records that the cluster will abandon the entries that a member writes from now on.
+    pub(super) fn fork(&mut self, node: u64) {
+        self.forked.insert(node);
+    }
+
+    /// Returns whether a member has a history that the cluster abandons.
+    pub(super) fn is_forked(&self, node: u64) -> bool {
+        self.forked.contains(&node)
     }
 }
 
@@ -117,6 +131,18 @@ impl World {
         self.note_lost_data(id);
     }
 
+    /// Puts a copy back of whose loss no member has proof. Its member goes on, and the forked members must stop instead.
+    pub(super) fn put_back_unnoticed(&mut self, copy: DirectoryCopy) {
+        let id = copy.node;
+        self.put_back(copy);
+        self.rotten.remove(&id);
+        self.accidents.must_stop.remove(&id);
+        self.accidents.forked.remove(&id);
+        for forked in &self.accidents.forked {
+            self.rotten.insert(*forked, "an abandoned history".to_owned());
+        }
+    }
+
     /// Restarts a member with an empty directory, unless some member has not met it yet.
     pub(super) fn lose_directory(&mut self, victim: u64) -> Checked {
         if !self.may_have_accident() || !self.all_can_prove(victim, |_| true) {
@@ -162,21 +188,44 @@ impl World {
 
     /// Gives a stopped member another digest, and replaces [`RIGHT_VALUE`] in its records.
     pub(super) fn falsify_state(&mut self, id: u64) {
-        let node = self.nodes.get_mut(&id).expect("members are never forgotten");
-        let falsify = |(key, record): (Bytes, Bytes)| {
-            let mut record = BytesMut::from(record);
+        self.falsify_value(id);
+        self.edit_records(id, |key, record| {
             if key == keys::COUNTERS {
                 // The record ends with the sum of all others.
                 *record.last_mut().expect("the record is not empty") ^= 1;
-            } else if let Some(at) = record.windows(RIGHT_VALUE.len()).position(|part| part == RIGHT_VALUE) {
+            }
+        });
+    }
+
+    /// Replaces [`RIGHT_VALUE`] in the records of a stopped member. Its digest stays, so only a scrub can notice that.
+    pub(super) fn falsify_value(&mut self, id: u64) {
+        self.edit_records(id, |_, record| {
+            if let Some(at) = record.windows(RIGHT_VALUE.len()).position(|part| part == RIGHT_VALUE) {
                 record[at..][..WRONG_VALUE.len()].copy_from_slice(WRONG_VALUE);
             }
-            (key, record.freeze())
-        };
-        node.base = SimBase::holding(&node.base.records().into_iter().map(falsify).collect::<Vec<_>>());
+        });
         self.trace.note(format_args!("member {id} has a wrong state"));
         self.rotten.insert(id, "a wrong state".to_owned());
         self.accidents.wrong.insert(id);
+    }
+
+    fn edit_records(&mut self, id: u64, edit: impl Fn(&[u8], &mut [u8])) {
+        let node = self.nodes.get_mut(&id).expect("members are never forgotten");
+        let edited = |(key, record): (Bytes, Bytes)| {
+            let mut record = BytesMut::from(record);
+            edit(&key, &mut record);
+            (key, record.freeze())
+        };
+        node.base = SimBase::holding(&node.base.records().into_iter().map(edited).collect::<Vec<_>>());
+    }
+
+    /// Passes the state on a member's disk through the server's [`SumCheck`], and gives the member the result.
+    pub(super) fn scrub(&mut self, id: u64) {
+        let mut check = SumCheck::default();
+        for (key, record) in self.nodes[&id].base.records() {
+            check.take(&key, &record);
+        }
+        self.input(id, CoreInput::Scrubbed { sum_error: check.error() });
     }
 
     /// Notes whether the state that a member has just copied is right.

@@ -58,6 +58,10 @@ impl World {
                     self.leaders.insert(id, term);
                     self.stats.count("consensus: elections");
                     self.coverage.met(Feature::LeaderChange, self.queue.now());
+                    if self.accidents.is_forked(id) {
+                        // Two groups in one timeline use the same terms.
+                        return Ok(());
+                    }
                     if self.sites.is_some() {
                         return self.ledger.elections.leads(id, term);
                     }
@@ -85,7 +89,9 @@ impl World {
         let slow = self.slow.get(&alive.node).is_some_and(|until| *until > self.queue.now());
         let extra = if slow { self.chance.exponential(200 * MS) } else { 0 };
         let delay = 20 + self.chance.exponential(400) + extra;
-        self.queue.after(delay, SimEvent::Job(alive, Job::Sync(job)));
+        let process = self.nodes.get(&alive.node).and_then(|node| node.process.as_ref());
+        let earliest = process.map_or(0, |process| process.syncs_hang_until);
+        self.queue.at(earliest.max(self.queue.now() + delay), SimEvent::Job(alive, Job::Sync(job)));
     }
 
     /// Finishes background work of a member.

@@ -113,6 +113,8 @@ pub struct Process {
     pub frozen_until: Time,
     /// Time until which the process gets no ticks.
     pub no_ticks_until: Time,
+    /// Time before which no new sync of the log ends.
+    pub syncs_hang_until: Time,
     /// Effects of the current round.
     pub held: Vec<CoreOutput>,
     /// True if a round is scheduled.
@@ -288,6 +290,7 @@ impl Node {
             busy_until: 0,
             frozen_until: 0,
             no_ticks_until: 0,
+            syncs_hang_until: 0,
             held: Vec::new(),
             planned: false,
             timer_at: 0,

@@ -18,6 +18,10 @@ const ADMIN_TIMEOUTS: u64 = 4;
 impl World {
     /// Checks the effects of a member's round on its log and state.
     pub fn take_notes(&mut self, id: u64) -> Checked {
+        if self.accidents.is_forked(id) {
+            self.drop_notes(id);
+            return Ok(());
+        }
         if self.sites.is_some() {
             return self.take_site_notes(id);
         }
@@ -58,6 +62,13 @@ impl World {
             answers.answered(id, origin.conn, origin.tag)?;
         }
         answers.rests(id)
+    }
+
+    fn drop_notes(&mut self, id: u64) {
+        let Some(node) = self.nodes.get_mut(&id) else { return };
+        node.log_notes().for_each(drop);
+        node.apply_notes();
+        node.answer_notes();
     }
 
     /// Returns the true time at which a log clock has stamped an entry, if a command of the leader tells it.

@@ -155,6 +155,9 @@ impl RaftDriver {
         self.sites.leads_since_us = now.mono_us;
         self.sites.duties = SiteDuties::default();
         self.sites.commit_times = CommitTimes::default();
+        if oarlock_state::planted("pause_per_leader") {
+            self.sites.paused_since = self.sites.paused_since.map(|(timeline, _)| (timeline, now.mono_us));
+        }
     }
 
     /// Does the periodic work. Must be called in each round, and is cheap unless something is due.

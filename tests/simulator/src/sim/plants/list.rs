@@ -27,7 +27,7 @@ pub(super) const POOLS: &str = "pools";
 pub(super) const ZOOKEEPER: &str = "zookeeper";
 
 /// List of all deliberate bugs.
-pub const ALL: [PlantedBug; 105] = [
+pub const ALL: [PlantedBug; 113] = [
     found_by_seeds("skip_sync", "storage", "the log is not synced"),
     found_by_seeds(
         "answer_before_persist",
@@ -219,6 +219,12 @@ pub const ALL: [PlantedBug; 105] = [
         "sessions and their locks survive a restore",
         "backup_with_held_lock",
     ),
+    found_by_scenario(
+        "at_ignores_steps",
+        "restore",
+        "a restore to a time ignores the jumps of the clock",
+        "restore_after_wrong_clock",
+    ),
     found_by_seeds("watch_drops_event", "watches", "a watcher that is behind misses an event"),
     found_by_scenario(
         "watch_skips_snapshot",
@@ -287,6 +293,12 @@ pub const ALL: [PlantedBug; 105] = [
         "a takeover does not raise the limits for the next one",
         "every_leader_is_a_little_slow",
     ),
+    found_by_scenario(
+        "health_by_read",
+        "slow members",
+        "a member counts as healthy although only reads work",
+        "disks_of_all_followers_hang",
+    ),
     found_by_seeds(
         "failover_keeps_all",
         SITES,
@@ -321,6 +333,18 @@ pub const ALL: [PlantedBug; 105] = [
     found_by_seeds("read_before_timeline", SITES, "a member with an order answers reads from the lost tail"),
     found_by_seeds("lag_without_quorum", SITES, "a leader that was replaced still reports a small lag"),
     found_by_seeds("known_before_disk", SITES, "a member reports a commit index that is not on its disk"),
+    found_by_scenario(
+        "equal_timeline_ignored",
+        SITES,
+        "two groups in one timeline both take writes",
+        "two_groups_in_one_timeline",
+    ),
+    found_by_scenario(
+        "pause_per_leader",
+        SITES,
+        "each new leader begins the pause after a failover again",
+        "leader_changes_during_pause",
+    ),
     found_by_scenario(
         "forward_after_answer",
         "time",
@@ -358,6 +382,18 @@ pub const ALL: [PlantedBug; 105] = [
         "retries",
         "a client says that nothing was done while a copy may still arrive",
     ),
+    found_by_scenario(
+        "repeat_does_not_extend",
+        "retries",
+        "an outcome is forgotten before the deadline of a second call",
+        "second_call_has_later_deadline",
+    ),
+    found_by_scenario(
+        "hidden_copy_refused",
+        "retries",
+        "a write whose effect is in a snapshot is reported as rejected",
+        "snapshot_hides_forgotten_write",
+    ),
     found_by_seeds(
         "report_uncommitted",
         "membership",
@@ -380,6 +416,18 @@ pub const ALL: [PlantedBug; 105] = [
         "identity",
         "a member votes before it has tried to reach all voters",
         "old_copy_meets_witness_last",
+    ),
+    found_by_scenario(
+        "committed_not_compared",
+        "identity",
+        "a member runs on although its committed entries contradict the leader's",
+        "abandoned_history_meets_leader",
+    ),
+    found_by_scenario(
+        "scrub_trusts_sum",
+        "repair",
+        "the scrub believes the stored digest instead of the records",
+        "wrong_record_is_never_written",
     ),
     found_by_scenario(
         "believe_one_member",

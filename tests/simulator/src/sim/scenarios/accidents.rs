@@ -1,17 +1,17 @@
 //! Scenarios with a data directory that is old, empty or wrong.
 
 use super::scenario_world::{ScenarioStepResult, ScenarioWorld};
-use super::{ALONE, Scenario, ScenarioSetup, short_log};
+use super::{ALONE, Scenario, ScenarioSetup, long_log, short_log};
 use crate::history::{SimulatedOutcome, put};
 use crate::sim::accidents::{RIGHT_VALUE, WRONG_VALUE};
 use crate::sim::world::World;
 use oarlock_node::io::CoreInput;
-use oarlock_node::request::{Consistency, MemberReply};
+use oarlock_node::request::{Consistency, MemberReply, MemberRequest, WriteRequest};
 use oarlock_types::command::QueryReply;
 use oarlock_types::{Command, MemberId, ReleaseLevel};
 
 /// Scenarios of this file.
-pub(super) const ALL: [Scenario; 4] = [
+pub(super) const ALL: [Scenario; 6] = [
     Scenario {
         name: "empty_directory_meets_early_witness",
         source: "Oarlock 0.3.0",
@@ -43,6 +43,22 @@ pub(super) const ALL: [Scenario; 4] = [
         judged_by: "repair_keeps_data",
         participants: ScenarioSetup { tune: short_log, ..ALONE },
         script: wrong_leader_and_its_copy,
+    },
+    Scenario {
+        name: "abandoned_history_meets_leader",
+        source: "Oarlock 0.3.0",
+        recreates: "an old copy helps to elect a leader that lacks committed entries, and the member that has them returns",
+        judged_by: "contradiction_stops",
+        participants: ScenarioSetup { tune: long_log, ..ALONE },
+        script: abandoned_history_meets_leader,
+    },
+    Scenario {
+        name: "wrong_record_is_never_written",
+        source: "Oarlock 0.3.0",
+        recreates: "a record changes on disk while the digest stays, and no entry writes it again",
+        judged_by: "scrub_repairs",
+        participants: ScenarioSetup { tune: long_log, ..ALONE },
+        script: wrong_record_is_never_written,
     },
 ];
 
@@ -134,4 +150,48 @@ fn wrong_leader_and_its_copy(scenario: &mut ScenarioWorld) -> ScenarioStepResult
     scenario.pass(1_000)?;
     scenario.start(healthy)?;
     scenario.pass(8_000)
+}
+
+fn abandoned_history_meets_leader(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
+    let [abandoned, victim, unaware] = found_newest(scenario)?;
+    scenario.pass(500)?;
+    scenario.kill(unaware)?;
+    let copy = scenario.world.copy_directory(victim).expect("the log is sound");
+    let memory = scenario.world.nodes[&abandoned].memory.clone();
+    scenario.world.accidents.fork(abandoned);
+    scenario.world.accidents.fork(victim);
+    for _ in 0..5 {
+        // These writes will be lost, so they stay out of the clients' history.
+        let before = scenario.world.nodes[&abandoned].revision();
+        let write = WriteRequest::of(Command::Txn(put(&"abandoned".into(), "lost".into())));
+        scenario.world.anonymous(MemberRequest::Write(write));
+        scenario.until("a write was committed", |world| world.nodes[&abandoned].revision() > before)?;
+    }
+    scenario.blackout()?;
+
+    // The power has failed before the leader saved the victim's progress. So it cannot stop the victim first.
+    scenario.world.nodes.entry(abandoned).and_modify(|node| node.memory = memory);
+    scenario.world.put_back_unnoticed(copy);
+    scenario.start(victim)?;
+    scenario.start(unaware)?;
+    let leader = scenario.leader()?;
+    scenario.burst(leader, 10)?;
+    scenario.start(abandoned)?;
+    let has_stopped = |world: &World| world.nodes[&abandoned].retired;
+    scenario.must("contradiction_stops", "a member with another history stops", 10_000, has_stopped)
+}
+
+fn wrong_record_is_never_written(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
+    let [_, victim, _] = found_newest(scenario)?;
+    store_right_value(scenario, victim)?;
+    scenario.kill(victim)?;
+    scenario.world.falsify_value(victim);
+    scenario.start(victim)?;
+    // A member takes writes only after the others have confirmed its digest.
+    scenario.burst(victim, 1)?;
+    let is_unnoticed = scenario.world.accidents.is_wrong(victim);
+    scenario.happened("the comparison of digests missed the wrong record", is_unnoticed)?;
+    scenario.world.scrub(victim);
+    let is_rebuilt = |world: &World| !world.accidents.is_wrong(victim);
+    scenario.must("scrub_repairs", "the majority repairs the member after its scrub", 10_000, is_rebuilt)
 }

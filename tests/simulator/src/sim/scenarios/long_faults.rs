@@ -1,17 +1,21 @@
 //! Scenarios with faults that outlast a timeout.
 
 use super::scenario_world::{ScenarioStepResult, ScenarioWorld};
-use super::{ALONE, Scenario, ScenarioSetup};
+use super::single_replica::{SingleReplica, proposal_of};
+use super::{ALONE, Scenario, ScenarioSetup, short_log};
 use crate::checks::log_time::measured_at_most;
+use crate::history::{put, value_of};
 use crate::sim::client::ClientKind;
+use crate::sim::network::PacketEndpoint;
 use crate::sim::queue::MS;
 use crate::sim::run::SKEW_PPM;
-use oarlock_node::request::{AdminRequest, Consistency, MemberReply};
-use oarlock_types::command::QueryReply;
-use oarlock_types::{MemberId, ReleaseLevel};
+use crate::sim::world::World;
+use oarlock_node::request::{AdminRequest, Consistency, MemberReply, MemberRequest, WriteRequest};
+use oarlock_types::command::{IdempotencyKey, QueryReply};
+use oarlock_types::{Caller, Command, CommandResult, MemberId, Proposal, Rejection, ReleaseLevel};
 
 /// Scenarios of this file.
-pub(super) const ALL: [Scenario; 5] = [
+pub(super) const ALL: [Scenario; 7] = [
     Scenario {
         name: "last_of_two_loses_power",
         source: "Oarlock 0.3.0",
@@ -51,6 +55,22 @@ pub(super) const ALL: [Scenario; 5] = [
         judged_by: "exactly_once",
         participants: ScenarioSetup { load: &[(ClientKind::Raw, 8)], ..ALONE },
         script: repeated_after_its_retention,
+    },
+    Scenario {
+        name: "second_call_has_later_deadline",
+        source: "decision 0038",
+        recreates: "a caller uses its idempotency key again, and a copy of that call arrives after the first deadline",
+        judged_by: "exactly_once",
+        participants: ScenarioSetup { members: 1, ..ALONE },
+        script: second_call_has_later_deadline,
+    },
+    Scenario {
+        name: "snapshot_hides_forgotten_write",
+        source: "decision 0038",
+        recreates: "a follower gets the effect of its write in a snapshot, and repeats the write after its deadline",
+        judged_by: "errors_of_four_kinds",
+        participants: ScenarioSetup { tune: short_log, ..ALONE },
+        script: snapshot_hides_forgotten_write,
     },
 ];
 
@@ -159,4 +179,69 @@ fn repeated_after_its_retention(scenario: &mut ScenarioWorld) -> ScenarioStepRes
         scenario.pass(3_000)?;
     }
     Ok(())
+}
+
+/// Returns an idempotency key whose outcome only the deadline keeps for long.
+fn key_until(key: &str, not_after_ms: u64) -> IdempotencyKey {
+    IdempotencyKey { key: key.to_owned().into(), retain_ms: 100, not_after_ms }
+}
+
+fn second_call_has_later_deadline(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
+    let send = |cluster: &mut SingleReplica, key: &str, not_after_ms: u64| {
+        let write = proposal_of(Caller::Anonymous, Command::Txn(put(&"once".into(), value_of(1))));
+        cluster.apply(vec![Proposal { idempotency: Some(key_until(key, not_after_ms)), ..write }])
+    };
+    let is_repeated = |outcome: CommandResult| outcome.is_ok_and(|reply| reply.repeated);
+    let mut cluster = SingleReplica::found()?;
+    let first_deadline_ms = cluster.machine().log_ms() + 5_000;
+    let second_deadline_ms = first_deadline_ms + 60_000;
+    for key in ["called once", "called twice"] {
+        scenario.happened("a first call was executed", send(&mut cluster, key, first_deadline_ms).is_ok())?;
+    }
+    let second_call = send(&mut cluster, "called twice", second_deadline_ms);
+    scenario.happened("the second call got the outcome of the first", is_repeated(second_call))?;
+
+    cluster.pass(scenario.chance.between(6_000, 60_000));
+    let other = send(&mut cluster, "called once", first_deadline_ms);
+    let is_forgotten = matches!(other, Err(Rejection::DeadlinePassed { .. }));
+    scenario.happened("an outcome without a second call was forgotten", is_forgotten)?;
+    let late_copy = send(&mut cluster, "called twice", second_deadline_ms);
+    scenario.promised("exactly_once", "a late copy of the second call has no effect", is_repeated(late_copy))
+}
+
+fn snapshot_hides_forgotten_write(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
+    upgrade_all(scenario)?;
+    // The power may fail during an installation, and the follower then forgets the write.
+    for attempt in 0..6 {
+        if hide_write_in_snapshot(scenario, &format!("hidden {attempt}"))? {
+            return Ok(());
+        }
+    }
+    scenario.happened("a follower repeated a write that was executed and forgotten", false)
+}
+
+/// Lets a follower miss the entry of its own write. Returns whether it repeated the write, and the state rejected that.
+fn hide_write_in_snapshot(scenario: &mut ScenarioWorld, key: &str) -> ScenarioStepResult<bool> {
+    scenario.start_all()?;
+    let leader = scenario.leader()?;
+    let follower = *scenario.chance.pick(&scenario.others(leader));
+    scenario.burst(follower, 1)?;
+    let log_ms = scenario.world.nodes[&leader].log_time_ms();
+    scenario.happened("the leader has a log clock", log_ms.is_some())?;
+    let idempotency = Some(key_until(key, log_ms.unwrap_or(0) + 500));
+    let command = Command::Txn(put(&"hidden".into(), scenario.value()));
+    let write =
+        WriteRequest { idempotency: idempotency.clone(), timeout_ms: 15_000, ..WriteRequest::of(command) };
+    let outcomes = |world: &World| -> Vec<CommandResult> {
+        let copies = world.ledger.executions.iter().filter(|one| one.proposal.idempotency == idempotency);
+        copies.map(|one| one.outcome.clone()).collect()
+    };
+
+    scenario.world.network.block(PacketEndpoint::Node(leader), PacketEndpoint::Node(follower));
+    let asked = scenario.ask_of(follower, MemberRequest::Write(write));
+    scenario.until("the write was applied", |world| !outcomes(world).is_empty())?;
+    scenario.leave_behind(follower)?;
+    scenario.mend();
+    scenario.answered(asked)?;
+    Ok(matches!(outcomes(&scenario.world)[..], [Ok(_), Err(Rejection::DeadlinePassed { .. })]))
 }

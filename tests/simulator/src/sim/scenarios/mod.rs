@@ -4,7 +4,7 @@
 //! usual checks judge the result. The seed decides everything else: delays, thresholds, load, and victims.
 //!
 //! Modules: `scenario_world` (the steps of which scenarios consist), `single_replica` (a state machine without a
-//! cluster), and one for each group of scenarios.
+//! cluster), and one for each group of scenarios. Those with several sites are in [`sites`](super::sites).
 
 mod accidents;
 mod durability;
@@ -71,9 +71,14 @@ fn short_log(thresholds: &mut Thresholds) {
     (thresholds.catch_up_entries, thresholds.freeze_records, thresholds.segment_bytes) = (0, 20, 4096);
 }
 
+/// Makes the log keep all entries, so that no follower needs a snapshot.
+fn long_log(thresholds: &mut Thresholds) {
+    thresholds.catch_up_entries = 10_000;
+}
+
 /// Returns all scenarios, by group.
 pub fn all() -> impl Iterator<Item = &'static Scenario> {
-    let groups: [&[Scenario]; 13] = [
+    let groups: [&[Scenario]; 14] = [
         &durability::ALL,
         &reads::ALL,
         &membership::ALL,
@@ -87,6 +92,7 @@ pub fn all() -> impl Iterator<Item = &'static Scenario> {
         &tenants::ALL,
         &restores::ALL,
         &accidents::ALL,
+        &super::sites::scenarios::ALL,
     ];
     groups.into_iter().flatten()
 }
@@ -109,6 +115,10 @@ pub fn run(scenario: &Scenario, seed: u64, print: bool) -> ScenarioResult {
     let mut played = ScenarioWorld::new(scenario.participants, seed, print);
     let play = || {
         (scenario.script)(&mut played)?;
+        if played.world.sites.is_some() {
+            // The checks of the recovery assume a single timeline.
+            return Ok(());
+        }
         played.world.recover().map_err(ScenarioEnd::Wrong)
     };
     match std::panic::catch_unwind(std::panic::AssertUnwindSafe(play)) {

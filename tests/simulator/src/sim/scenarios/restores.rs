@@ -1,4 +1,4 @@
-//! Scenarios in which a cluster is restored from a backup.
+//! Scenarios in which a cluster is restored from a backup, or to an earlier time.
 
 use super::scenario_world::{ScenarioEnd, ScenarioStepResult, ScenarioWorld};
 use super::single_replica::{SingleReplica, proposal_of};
@@ -6,15 +6,15 @@ use super::{ALONE, Scenario, ScenarioSetup};
 use crate::history::{put, swap, value_of};
 use crate::sim::workload;
 use bytes::Bytes;
-use oarlock_types::command::{Guard, OpenSession, ReplyBody, TokenScope};
+use oarlock_types::command::{Guard, KeyRange, OpenSession, QueryReply, ReplyBody, TokenScope};
 use oarlock_types::lock::{Acquire, LockClaim, LockKind, LockMode, LockOp, LockReply, LockSpec};
-use oarlock_types::{Caller, Command, Proposal, Rejection, Revision, SessionId};
+use oarlock_types::{Caller, Command, Proposal, Query, Rejection, Revision, SessionId};
 
 /// Name of the lock, and of the ephemeral key.
 const NAME: Bytes = Bytes::from_static(b"name");
 
 /// Scenarios of this file.
-pub(super) const ALL: [Scenario; 2] = [
+pub(super) const ALL: [Scenario; 3] = [
     Scenario {
         name: "backup_restored_twice",
         source: "docs/guarantees.md",
@@ -30,6 +30,14 @@ pub(super) const ALL: [Scenario; 2] = [
         judged_by: "restore_ends_sessions",
         participants: ScenarioSetup { members: 1, ..ALONE },
         script: backup_with_held_lock,
+    },
+    Scenario {
+        name: "restore_after_wrong_clock",
+        source: "Oarlock 0.3.0",
+        recreates: "the leader's clock is ahead or behind during some writes, and is corrected",
+        judged_by: "restore_to_time",
+        participants: ScenarioSetup { members: 1, ..ALONE },
+        script: restore_after_wrong_clock,
     },
 ];
 
@@ -112,4 +120,64 @@ fn try_lock(cluster: &mut SingleReplica, session: SessionId) -> Option<Revision>
         ReplyBody::Lock(LockReply::Granted { token }) => Some(token),
         _ => None,
     }
+}
+
+/// A revision, and a true time at which it was current, in milliseconds since 1970.
+struct DatedRevision {
+    revision: Revision,
+    true_ms: u64,
+}
+
+fn restore_after_wrong_clock(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
+    // The error exceeds the ten seconds for which the clock is wrong. With a smaller one, the server takes the
+    // jump for an outage, and its answers are off by the error.
+    let error_ms = scenario.chance.between(15_000, 40_000) as i64;
+    for error_ms in [error_ms, -error_ms] {
+        let mut cluster = SingleReplica::found()?;
+        let mut written = write_each_second(&mut cluster, 60, 0)?;
+        written.extend(write_each_second(&mut cluster, 10, error_ms)?);
+        written.extend(write_each_second(&mut cluster, 60, 0)?);
+        judge_times(scenario, &cluster, &written)?;
+    }
+    Ok(())
+}
+
+/// Writes once a second, while the leader's clock is wrong by `error_ms`. The clock is right before and afterwards.
+fn write_each_second(
+    cluster: &mut SingleReplica,
+    seconds: u64,
+    error_ms: i64,
+) -> ScenarioStepResult<Vec<DatedRevision>> {
+    let mut written = Vec::new();
+    for number in 0..seconds {
+        cluster.wall_ms = cluster.wall_ms.saturating_add_signed(error_ms);
+        let revision = cluster.execute(Command::Txn(put(&NAME, value_of(number))))?.revision;
+        cluster.wall_ms = cluster.wall_ms.saturating_add_signed(-error_ms);
+        written.push(DatedRevision { revision, true_ms: cluster.wall_ms + 500 });
+        cluster.pass(999);
+    }
+    Ok(written)
+}
+
+/// Checks that each true time is refused, or leads to the revision that was current then.
+fn judge_times(
+    scenario: &ScenarioWorld,
+    cluster: &SingleReplica,
+    written: &[DatedRevision],
+) -> ScenarioStepResult {
+    const CHECK: &str = "restore_to_time";
+    let mut refused = 0;
+    for DatedRevision { revision, true_ms } in written {
+        match cluster.read(&Query::RevisionAt { range: KeyRange::Key(NAME), stamp_ms: *true_ms }) {
+            Ok(QueryReply::AmbiguousTime(_)) => refused += 1,
+            Ok(QueryReply::RevisionAt { revision: found, .. }) => {
+                let what = format!("the time of revision {revision} leads to it, and not to {found:?}");
+                scenario.promised(CHECK, &what, found == Some(*revision))?;
+            }
+            other => return Err(ScenarioEnd::Invalid(format!("the reply to a time is {other:?}"))),
+        }
+    }
+    scenario.happened("the wrong clock made a time ambiguous", refused > 0)?;
+    // Only the ten times that the wrong clock has skipped, and the ten that it has shown, are in doubt.
+    scenario.promised(CHECK, &format!("at most 22 times are refused, and not {refused}"), refused <= 22)
 }

@@ -392,6 +392,14 @@ impl ScenarioWorld {
         }
     }
 
+    /// Lets the syncs of a process hang for this time. The process still answers heartbeats.
+    pub fn hang_syncs(&mut self, node: u64, ms: u64) {
+        let until = self.now() + ms * MS;
+        if let Some(process) = self.world.nodes.get_mut(&node).and_then(|node| node.process.as_mut()) {
+            process.syncs_hang_until = until;
+        }
+    }
+
     /// Cuts a member off while the others write and compact their logs, so that it needs a snapshot.
     pub fn leave_behind(&mut self, node: u64) -> ScenarioStepResult {
         self.isolate(node);

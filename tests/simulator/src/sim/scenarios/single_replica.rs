@@ -1,5 +1,5 @@
 //! The real state machine without a cluster. Scenarios use it for logins and restores, which the simulated members do
-//! not have.
+//! not have, and where they must choose the times of entries.
 
 use super::scenario_world::{ScenarioEnd, ScenarioStepResult};
 use crate::kept::replica::ReplayedState;
@@ -7,9 +7,10 @@ use crate::sim::node::member;
 use bytes::Bytes;
 use oarlock_node::consensus::conf;
 use oarlock_state::{Machine, MemoryView};
+use oarlock_types::command::QueryReply;
 use oarlock_types::{
     Caller, Command, CommandReply, CommandResult, EntryBody, EntryStamp, MemberId, Proposal, ProposalId,
-    ReleaseLevel, Term, Timeline,
+    Query, Rejection, ReleaseLevel, Term, Timeline,
 };
 
 /// Date at which the first cluster is founded: 1 June 2026, in milliseconds since 1970.
@@ -18,8 +19,10 @@ const FOUNDED_MS: u64 = 1_780_272_000_000;
 /// A state machine to which a scenario applies entries.
 pub(super) struct SingleReplica {
     state: ReplayedState,
-    /// Date of the last entry, in milliseconds since 1970.
+    /// The leader's wall clock, in milliseconds since 1970.
     pub(super) wall_ms: u64,
+    /// Milliseconds that have passed since the last entry.
+    idle_ms: u64,
 }
 
 impl SingleReplica {
@@ -42,7 +45,7 @@ impl SingleReplica {
 
     fn load(view: MemoryView, wall_ms: u64) -> ScenarioStepResult<Self> {
         let machine = Machine::load(&view).map_err(|error| ScenarioEnd::Invalid(error.to_string()))?;
-        Ok(Self { state: ReplayedState { view, machine }, wall_ms })
+        Ok(Self { state: ReplayedState { view, machine }, wall_ms, idle_ms: 0 })
     }
 
     /// Returns a backup of the state.
@@ -55,10 +58,22 @@ impl SingleReplica {
         &self.state.machine
     }
 
-    /// Applies an entry a millisecond after the last one. Returns the outcome of its last proposal.
+    /// Answers a query.
+    pub(super) fn read(&self, query: &Query) -> Result<QueryReply, Rejection> {
+        self.state.machine.read(&self.state.view, query)
+    }
+
+    /// Lets time pass before the next entry.
+    pub(super) fn pass(&mut self, ms: u64) {
+        self.wall_ms += ms;
+        self.idle_ms += ms;
+    }
+
+    /// Lets a millisecond pass, and applies an entry. Returns the outcome of its last proposal.
     pub(super) fn apply(&mut self, proposals: Vec<Proposal>) -> CommandResult {
-        self.wall_ms += 1;
-        let stamp = EntryStamp { log_ms: self.machine().log_ms() + 1, wall_ms: Some(self.wall_ms) };
+        self.pass(1);
+        let log_ms = self.machine().log_ms() + std::mem::take(&mut self.idle_ms);
+        let stamp = EntryStamp { log_ms, wall_ms: Some(self.wall_ms) };
         let (mut applied, _) = self.state.apply(Term(1), EntryBody::Proposals { stamp, proposals });
         applied.outcomes.pop().expect("an entry has a proposal").1
     }

@@ -1,15 +1,16 @@
 //! Scenarios with a slow member. Clients of the other members must hardly feel it, and the leadership must come to
 //! rest.
 
-use super::scenario_world::{ScenarioStepResult, ScenarioWorld, newest_leader};
+use super::scenario_world::{ScenarioEnd, ScenarioStepResult, ScenarioWorld, newest_leader};
 use super::{ALONE, LOADED, Scenario, ScenarioSetup};
 use crate::history::SimulatedOutcome;
 use crate::sim::network::PacketEndpoint;
 use crate::sim::queue::{MS, Time};
+use oarlock_node::request::{Consistency, MemberReply, MemberRequest};
 use oarlock_types::ReleaseLevel;
 
 /// Scenarios of this file.
-pub(super) const ALL: [Scenario; 10] = [
+pub(super) const ALL: [Scenario; 11] = [
     Scenario {
         name: "slow_disk_delays_no_write",
         source: "etcd #15247; TiKV rfcs#112",
@@ -92,6 +93,14 @@ pub(super) const ALL: [Scenario; 10] = [
         judged_by: "stable_leader, slow_member",
         participants: ALONE,
         script: chosen_leader_may_be_far_away,
+    },
+    Scenario {
+        name: "disks_of_all_followers_hang",
+        source: "Oarlock 0.3.0",
+        recreates: "the syncs of both followers hang, so reads work and no write is committed",
+        judged_by: "health_needs_commit",
+        participants: ALONE,
+        script: disks_of_all_followers_hang,
     },
 ];
 
@@ -264,4 +273,34 @@ fn chosen_leader_may_be_far_away(scenario: &mut ScenarioWorld) -> ScenarioStepRe
     scenario.freeze(chosen, 2_000);
     let is_replaced = |world: &_| newest_leader(world).is_some_and(|newest| newest != chosen);
     scenario.must("slow_member", "a chosen leader that is silent is replaced", 200, is_replaced)
+}
+
+fn disks_of_all_followers_hang(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
+    const CHECK: &str = "health_needs_commit";
+    let leader = leader_in_use(scenario)?;
+    for follower in scenario.others(leader) {
+        scenario.hang_syncs(follower, 5_000);
+    }
+    let write = scenario.put(leader, "waiting");
+    let has_timed_out = scenario.answered(write)? == SimulatedOutcome::Unknown;
+    scenario.happened("a write timed out", has_timed_out)?;
+    // A member looks at its waiting entries only at ticks.
+    scenario.pass(300)?;
+    let read = scenario.get(leader, "busy", Consistency::Linearizable);
+    scenario.done(read)?;
+    let is_reported = are_commits_stalled(scenario, leader)?;
+    scenario.promised(CHECK, "the leader reports that no write is committed", is_reported)?;
+
+    scenario.pass(3_000)?;
+    let is_reported = are_commits_stalled(scenario, leader)?;
+    scenario.promised(CHECK, "the report ends when the disks work again", !is_reported)
+}
+
+/// Asks a member for the part of its status that makes `/health` fail although reads work.
+fn are_commits_stalled(scenario: &mut ScenarioWorld, node: u64) -> ScenarioStepResult<bool> {
+    let asked = scenario.ask_of(node, MemberRequest::Status);
+    match scenario.done(asked)? {
+        MemberReply::Status(status) => Ok(status.are_commits_stalled),
+        other => Err(ScenarioEnd::Invalid(format!("the reply to a status request is {other:?}"))),
+    }
 }

@@ -14,6 +14,7 @@
 //! | `admission` | members that are added or returned |
 //! | `faults` | the random schedule of faults and orders |
 //! | `recovery` | the end of a run: the loss of a site, and the return of all sites to one timeline |
+//! | `scenarios` | [directed schedules](super::scenarios) with two sites |
 
 mod admission;
 mod client;
@@ -22,6 +23,7 @@ mod faults;
 mod ledger;
 mod links;
 mod recovery;
+pub(super) mod scenarios;
 
 pub use ledger::SiteLedger;
 
