@@ -53,6 +53,7 @@ impl NeededPermission {
             ) => Self { right: None, ..one(name, "--kind election") },
             Verb::Service(ServiceVerb::Register(register)) => one(&register.service, "--kind service"),
             Verb::Pool(PoolVerb::Join(join)) => one(&join.pool, "--kind pool"),
+            Verb::Restore(restore) if !restore.dry_run => one(&restore.prefix, "--prefix --kind key"),
             _ => return None,
         })
     }

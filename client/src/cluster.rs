@@ -222,13 +222,8 @@ impl Client {
         let request = LeaseTimeToLiveRequest { id: session.cast_signed(), keys: false };
         match self.call(true, |connection| rpc::etcd::time_to_live(connection, request)).await {
             Ok(answer) => Ok(u64::try_from(answer.ttl).ok().map(Duration::from_secs)),
-            // The call is one of etcd's API, whose text is fixed.
-            Err(Error::Rejected { message, .. }) if message.ends_with("permission denied") => {
-                Err(Error::denied(format!(
-                    "permission denied: only the owner of session {session} and the role root may see its time"
-                )))
-            }
-            Err(error) => Err(error),
+            // The outcomes of a session's writes need the same permission.
+            Err(error) => Err(error.explained_by(self.outcome(session, 1)).await),
         }
     }
 

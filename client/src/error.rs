@@ -194,6 +194,21 @@ impl Error {
         Self::Rejected { code, message, oldest_revision: 0, object: None, pool: None }
     }
 
+    /// Replaces a refusal of etcd's API, whose text is fixed, by that of `read`, which names the user, the object and
+    /// the grant. `read` must need the same permission. It is not sent after any other error.
+    pub(crate) async fn explained_by<T>(self, read: impl Future<Output = Result<T>>) -> Self {
+        if !matches!(&self, Self::Rejected { message, .. } if message.ends_with("permission denied")) {
+            return self;
+        }
+        match read.await {
+            Err(denial) if denial.code() == Some(v1::ErrorCode::PermissionDenied) => denial,
+            // The permission was granted meanwhile, or no member answers any more.
+            Ok(_) | Err(_) => Self::denied(
+                "permission denied. Repeat the call to learn the user, the object, and the command that grants it",
+            ),
+        }
+    }
+
     /// Converts the status of a failed call. Without details from the server the outcome is unknown, because
     /// the connection may have broken after the request was sent.
     pub(crate) fn from_status(status: &Status) -> Self {

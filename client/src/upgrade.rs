@@ -11,7 +11,6 @@ use futures::FutureExt;
 use oarlock_proto::etcd::etcdserverpb::{
     DowngradeRequest, DowngradeResponse, StatusRequest, downgrade_request::DowngradeAction,
 };
-use oarlock_proto::v1::ErrorCode;
 use tonic::{Response, Status};
 
 impl Client {
@@ -58,14 +57,9 @@ impl Client {
         let attempt =
             |connection| rpc::etcd::downgrade(connection, request.clone()).map(accept_existing_hold);
         match self.call(is_repeatable, attempt).await {
-            // The call is one of etcd's API, whose text is fixed. The refusal of this read names the user and the role.
-            Err(Error::Rejected { message, .. }) if message.ends_with("permission denied") => {
-                Err(match self.invitations().await {
-                    Err(denial) if denial.code() == Some(ErrorCode::PermissionDenied) => denial,
-                    Ok(_) | Err(_) => Error::denied("permission denied: the user lacks the role operator"),
-                })
-            }
-            answer => answer.map(drop),
+            Ok(_) => Ok(()),
+            // The list of invitations needs the same role.
+            Err(error) => Err(error.explained_by(self.invitations()).await),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Tests that a named user wins over the client certificate, and that each refusal names the command that permits it.
 
+use oarlock_client::op;
 use oarlock_proto::v1::{KeepAliveRequest, sessions_client::SessionsClient};
 use oarlock_test_cluster::{Certificates, Cluster, CommandOutput, Oarlock, binary};
 use std::process::Command;
@@ -8,6 +9,8 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(30);
 const NOT_FOUND: i32 = 3;
 const REFUSED: i32 = 5;
+/// Advice in the refusal of a write that was sent twice. The remembered outcome has no object.
+const SEND_ANEW: &str = "Send it as a new write";
 
 /// A member with authentication on, and a shell whose `oarlock` has the certificate of `root`.
 struct RootShell {
@@ -67,6 +70,8 @@ async fn a_named_user_never_acts_as_the_user_of_the_certificate() {
         "oarlock --user app:secret lock other -- true",
         "oarlock --user app:secret doctor",
         "oarlock --token-file /no/such/file put /other 1",
+        r#"timeout 60 "$0" --user app:wrong archive run --to "${OARLOCK_CERT%/*}/archive""#,
+        r#"timeout 60 "$0" --user app:secret archive run --to "${OARLOCK_CERT%/*}/archive""#,
     ] {
         let ran = shell.run(line);
         assert_eq!(ran.code, REFUSED, "{line}: {ran:?}");
@@ -82,6 +87,7 @@ async fn a_named_user_never_acts_as_the_user_of_the_certificate() {
 async fn the_commands_in_refusals_permit_what_was_refused() {
     let shell = RootShell::start().await;
     shell.succeeds("oarlock queue put /jobs job && oarlock pool create shards --slots 1");
+    shell.succeeds("oarlock put /undo/a 1 && oarlock put /undo/b 1");
     for (line, named) in [
         (r#"put "/it's \$(here)" 1"#, r#"may not write the key "/it's $(here)""#),
         ("put -- -dash 1", "-dash"),
@@ -102,13 +108,16 @@ async fn the_commands_in_refusals_permit_what_was_refused() {
         ("service register web 1 --port 80 -- true", "/oarlock/services/web/"),
         ("pool create caches --slots 4", r#"the pool "caches""#),
         ("pool join shards --instance a -- true", "shards"),
+        ("restore /undo/ --revision 1 --yes", r#"all keys that begin with "/undo/""#),
         ("auth users", "lacks the role auditor"),
         ("compact", "lacks the role operator"),
     ] {
         let line = format!("oarlock --user app:secret {line}");
-        // A write that was sent twice gets its remembered outcome, which has no explanation.
-        let is_explained = |ran: &CommandOutput| ran.err != "oarlock: permission denied\n";
-        let ran = (0..5).map(|_| shell.run(&line)).find(is_explained).expect("a refusal is explained");
+        let mut ran = shell.run(&line);
+        // On a busy machine, the client takes the member for silent, and sends its write twice.
+        if ran.err.contains(SEND_ANEW) {
+            ran = shell.run(&line);
+        }
         assert!(ran.err.contains(r#"the user "app""#) && ran.err.contains(named), "{line}: {ran:?}");
         let advice = ran.err.rsplit_once(", run: ").unwrap_or_else(|| panic!("{line}: {ran:?}")).1;
         shell.succeeds(advice);
@@ -117,6 +126,30 @@ async fn the_commands_in_refusals_permit_what_was_refused() {
         assert!(is_permitted, "{line}: {ran:?}");
     }
     assert_eq!(shell.run("oarlock --user app:secret put /other 1").code, REFUSED);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_refusal_of_a_repeated_write_names_the_user_and_the_way_to_the_grant() {
+    let shell = RootShell::start().await;
+    let app = shell.files.client("app", &shell.cluster).await.expect("it connects");
+    let write = || app.txn().then(op::put("/other", "1")).once("order-7", PATIENCE * 10);
+    write().await.expect_err("app has no role");
+    let repeated = write().await.expect_err("the outcome is remembered").to_string();
+    assert!(repeated.contains(r#"the user "app""#) && repeated.contains(SEND_ANEW), "{repeated}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_time_of_a_foreign_session_is_refused_with_the_user_and_the_grant() {
+    let shell = RootShell::start().await;
+    let root = shell.files.client("root", &shell.cluster).await.expect("it connects");
+    let session = root.session().timeout(PATIENCE).open().await.expect("root may");
+    let app = shell.files.client("app", &shell.cluster).await.expect("it connects");
+    let refused = app.session_time_left(session.id()).await.expect_err("the session is root's").to_string();
+    assert!(
+        refused.contains(&format!(r#"the user "app" does not own session {}"#, session.id())),
+        "{refused}"
+    );
+    assert!(refused.contains("run: oarlock auth grant-role app root"), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -9,7 +9,7 @@ mod scope;
 
 use super::archived_keys;
 use super::bulk_write::{
-    BulkWriter, PlannedWrite, StepOutcome, WriteProgress, interrupted, keys_text, undo_hint,
+    BulkWriter, PlannedWrite, StepOutcome, WriteProgress, interrupted, keys_text, rehearse, undo_hint,
 };
 use crate::args::{CommonArgs, PrefixRestoreArgs};
 use crate::error::{CommandError, ExitResult};
@@ -79,12 +79,11 @@ pub async fn run(common: &CommonArgs, args: PrefixRestoreArgs) -> ExitResult {
         if !args.yes {
             ask(format!("Change {}?", keys_text(counts.changes())), &stop).await?;
         }
-        let lease = open_lease(&client, args.ttl).await?;
-        let writer = BulkWriter { client: &client, lease, count: counts.changes(), stop: &stop };
-        let written = writer.write(plan.into_writes(), &mut progress, conflict_printer(common)).await;
-        if written.is_err() {
+        let written = write(common, &client, plan, &args, &stop, &mut progress).await;
+        if let Err(error) = &written {
             let restored = format!("{} of {}", progress.written, keys_text(counts.changes()));
             eprintln!("stopped after {restored}. To restore the rest, {repeat}");
+            warn_of_compaction(error, &args, revision);
             eprintln!("before this command, the prefix was at revision {shown_revision}");
             if let Some(hint) = undo_hint(&args.prefix, args.own_records(), &progress) {
                 eprintln!("{hint}");
@@ -106,6 +105,45 @@ pub async fn run(common: &CommonArgs, args: PrefixRestoreArgs) -> ExitResult {
         eprintln!("this was a dry run: nothing was changed");
     }
     conclude(counts, progress.conflicts, &repeat)
+}
+
+/// Executes the plan. `progress` is also valid after an error.
+async fn write(
+    common: &CommonArgs,
+    client: &Client,
+    plan: RestorePlan,
+    args: &PrefixRestoreArgs,
+    stop: &StopSignal,
+    progress: &mut WriteProgress,
+) -> Result<(), CommandError> {
+    // A full cluster accepts the deletions, which come first. But they free space only after a compaction, which would
+    // remove the earlier keys from the history.
+    if plan.counts.delete > 0
+        && is_from_history(args)
+        && let Some(put) = &plan.first_put
+        && let Err(error) = rehearse(client, std::slice::from_ref(put)).await
+        && error.code() == Some(ErrorCode::NoSpace)
+    {
+        return Err(error.into());
+    }
+    let lease = open_lease(client, args.ttl).await?;
+    let writer = BulkWriter { client, lease, count: plan.counts.changes(), stop };
+    writer.write(plan.into_writes(), progress, conflict_printer(common)).await
+}
+
+fn is_from_history(args: &PrefixRestoreArgs) -> bool {
+    args.archive.is_none() && args.backup.is_none()
+}
+
+/// Warns that the usual remedy for a full cluster would remove the keys that the restore reads from its history.
+fn warn_of_compaction(error: &CommandError, args: &PrefixRestoreArgs, revision: u64) {
+    let is_full = matches!(error, CommandError::Client(error) if error.code() == Some(ErrorCode::NoSpace));
+    if is_full && is_from_history(args) {
+        eprintln!(
+            "warning: do not compact beyond revision {revision}, because that removes the keys to restore. Add disk \
+             space, or raise --quota-backend-bytes"
+        );
+    }
 }
 
 /// Returns a function that prints the keys that somebody has changed after the list was made.

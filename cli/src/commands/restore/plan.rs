@@ -74,6 +74,8 @@ pub struct RestorePlan {
     pub scope: RestoreScope,
     /// The first key whose number goes down. It may be a counter for unique ids.
     pub lowered_number: Option<Bytes>,
+    /// The first write that stores a value, and so needs space.
+    pub first_put: Option<PlannedWrite>,
     shrinking: StoredWrites,
     growing: StoredWrites,
 }
@@ -93,6 +95,7 @@ impl RestorePlan {
         let mut counts = RestoreCounts::default();
         let mut scope = RestoreScope::default();
         let mut lowered_number = None;
+        let mut first_put = None;
         let mut leases = KnownLeases { client, is_lease: HashMap::new() };
         let mut differences = StateComparison::begin(states).await?;
         while let Some(difference) = differences.next().await? {
@@ -127,7 +130,11 @@ impl RestorePlan {
                 lowered_number = Some(difference.key.clone());
             }
             let recorder = if difference.frees_space() { &mut shrinking } else { &mut growing };
-            recorder.add(&difference.into_write()).map_err(temporary_file_error)?;
+            let write = difference.into_write();
+            recorder.add(&write).map_err(temporary_file_error)?;
+            if first_put.is_none() && write.value.is_some() {
+                first_put = Some(write);
+            }
         }
         let hidden = (counts.changes() + counts.skip).saturating_sub(lines_max);
         if hidden > 0 && !is_json {
@@ -135,7 +142,7 @@ impl RestorePlan {
         }
         let shrinking = shrinking.finish().map_err(temporary_file_error)?;
         let growing = growing.finish().map_err(temporary_file_error)?;
-        Ok(Self { counts, scope, lowered_number, shrinking, growing })
+        Ok(Self { counts, scope, lowered_number, first_put, shrinking, growing })
     }
 
     /// Returns the writes in their order.

@@ -80,7 +80,14 @@ impl fmt::Display for Denial {
                 self.grant(&permission(advised(right), ResourceKind::Lock, &KeyRange::Key(name.clone())))
             }
             MissingAccess::Attached(right, _) => self.grant(&format!("{} '' --prefix", verb(advised(right)))),
-            MissingAccess::Ownership(_) => return write!(f, "Only its owner and the role root may do this"),
+            MissingAccess::Ownership(_) => {
+                write!(f, "Only its owner and the role root may do this. ")?;
+                let user = quoted(&self.user);
+                return write!(
+                    f,
+                    "To allow it, and everything else, run: oarlock auth grant-role {user} root"
+                );
+            }
             MissingAccess::Duty(duty) => {
                 format!("oarlock auth grant-role {} {}", quoted(&self.user), duty.role())
             }

@@ -9,6 +9,14 @@ fn restore_for_undo(oarlock: &Oarlock, arguments: &[&str]) -> Vec<String> {
     undo.split(' ').map(str::to_owned).collect()
 }
 
+/// Writes 300 numbered keys, which a restore cannot change in one transaction.
+async fn put_many(client: &Client, start: &str, value: &str) {
+    for first in (0..300).step_by(50) {
+        let puts = (first..first + 50).map(|number| op::put(format!("{start}{number:03}"), value.to_owned()));
+        puts.fold(client.txn(), |txn, put| txn.then(put)).await.expect("it is written");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_of_finished_work_are_restored_only_by_name() {
     let (_cluster, oarlock, _) = start(&[]).await;
@@ -93,23 +101,60 @@ async fn a_time_to_live_is_called_so_and_checked_before_the_list() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quota_does_not_stop_a_restore_whose_result_fits_it() {
     let (_cluster, oarlock, client) = start(&[]).await;
-    let fill = async |letter: char| {
-        for first in (0..300).step_by(50) {
-            let puts = (first..first + 50).map(|number| op::put(format!("/q/{letter}{number:03}"), "v"));
-            puts.fold(client.txn(), |txn, put| txn.then(put)).await.expect("it is written");
-        }
-    };
     oarlock.text(&["quota", "set", "prefix", "/q/", "--keys", "400"]);
-    fill('a').await;
+    put_many(&client, "/q/a", "v").await;
     let before = contents(&client, "/q/").await;
     let (_, revision) = mark(&oarlock);
     client.delete(prefix("/q/")).await.expect("they are deleted");
-    fill('z').await;
+    put_many(&client, "/q/z", "v").await;
     let after = contents(&client, "/q/").await;
     let undo = restore_for_undo(&oarlock, &["/q/", "--revision", &revision]);
     assert!(contents(&client, "/q/").await == before);
     oarlock.text(&Vec::from_iter(undo.iter().map(String::as_str).chain(["--yes"])));
     assert!(contents(&client, "/q/").await == after);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_quota_of_bytes_does_not_stop_a_restore_whose_result_fits_it() {
+    let (_cluster, oarlock, client) = start(&[]).await;
+    let large = "v".repeat(100);
+    oarlock.text(&["quota", "set", "prefix", "/q/", "--bytes", "40KiB"]);
+    put_many(&client, "/q/z", "").await;
+    put_many(&client, "/q/a", &large).await;
+    let before = contents(&client, "/q/").await;
+    let (_, revision) = mark(&oarlock);
+    put_many(&client, "/q/a", "").await;
+    put_many(&client, "/q/z", &large).await;
+    oarlock.text(&["restore", "/q/", "--revision", &revision, "--yes"]);
+    assert!(contents(&client, "/q/").await == before);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_space_a_restore_only_deletes_or_changes_nothing_and_warns_of_compaction() {
+    let (cluster, oarlock, client) = start(&[]).await;
+    let alarm = async |action: &str| {
+        let body = json!({ "action": action, "alarm": "NOSPACE" }).to_string();
+        let response = cluster.members[0].http_post("/v3/maintenance/alarm", &body).await;
+        assert!(response.as_ref().is_some_and(|text| text.starts_with("HTTP/1.1 200")), "{response:?}");
+    };
+    oarlock.text(&["put", "/q/old", "1"]);
+    let (_, revision) = mark(&oarlock);
+    oarlock.text(&["delete", "/q/old"]);
+    oarlock.text(&["put", "/only-new/a", "1"]);
+    put_many(&client, "/q/z", "v").await;
+    alarm("ACTIVATE").await;
+
+    oarlock.text(&["restore", "/only-new/", "--revision", &revision, "--yes"]);
+    assert_eq!(contents(&client, "/only-new/").await, []);
+    let restore = ["restore", "/q/", "--revision", &revision, "--yes"];
+    let refused = oarlock.run(&restore);
+    assert_eq!(contents(&client, "/q/").await.len(), 300, "{}", refused.err);
+    let warning = format!("do not compact beyond revision {revision}");
+    assert!(refused.code != 0 && refused.err.contains(&warning), "{}", refused.err);
+
+    alarm("DEACTIVATE").await;
+    oarlock.text(&restore);
+    assert_eq!(contents(&client, "/q/").await, [("/q/old".into(), "1".into())]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
