@@ -5,7 +5,7 @@ use oarlock_client::{Client, Result};
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let client = Client::connect(endpoints()).await?;
+    let client = Client::from_env().await?;
     let written = client.put("/hello", "world").await?;
     println!("wrote /hello at revision {}", written.revision);
     let record = client.get("/hello").await?.expect("it was just written");
@@ -16,9 +16,4 @@ async fn main() -> Result<()> {
     }
     println!("counted to {}", client.add("/visits", 1).await?);
     Ok(())
-}
-
-fn endpoints() -> Vec<String> {
-    let given = std::env::var("OARLOCK_ENDPOINTS").unwrap_or_else(|_| "http://127.0.0.1:2379".into());
-    given.split(',').map(str::to_owned).collect()
 }

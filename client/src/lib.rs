@@ -40,6 +40,7 @@ pub mod credentials;
 mod doctor;
 pub mod election;
 mod endpoints;
+mod environment;
 pub mod error;
 pub mod fencing;
 mod hedging;

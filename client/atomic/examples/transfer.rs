@@ -5,7 +5,7 @@ use oarlock_client::Client;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let session = Client::connect(["http://127.0.0.1:2379"]).await?.session().open().await?;
+    let session = Client::from_env().await?.session().open().await?;
     let bank = Postgres::new("postgres://app@10.0.0.5/bank")?;
     let shop = MySql::new("mariadb://app@10.0.0.6/shop")?;
     let coordinator = Coordinator::new(&session, "/atomic/shop");

@@ -5,6 +5,7 @@
 //! * Blocks of `sh` run in order in one shell, in a copy of the checkout. The shell is that of the user `me` on the
 //!   [recommended installation](crate::installation). Pages that `e2e_manual` lists as `ON_OPEN_CLUSTER` get three
 //!   members without TLS and authentication instead, unless they run `make cluster` themselves.
+//! * On the pages that it lists as `WITH_PLAIN_CURL`, curl gets the address of a member and the certificate of `me`.
 //! * A block that begins with a line such as `# on 10.0.0.9, as root` runs on that machine of the installation.
 //! * All other addresses from 10.0.0.1 to 10.0.0.9 belong to the shell's machine. /etc, /var/lib, /var/cache and /usr/local are
 //!   copies. There is no other network.

@@ -42,7 +42,6 @@ const SERVICE_SECTIONS: [&str; 4] = [
 pub struct Installation {
     /// The shell on the administrator's machine.
     pub runner: PageRunner,
-    page: Page,
     scratch: PathBuf,
 }
 
@@ -77,9 +76,7 @@ impl Installation {
                 return None;
             }
         };
-        let markdown = std::fs::read_to_string(root().join(INSTALL_PAGE)).expect("the page is in the tree");
-        let page = Page::parse(INSTALL_PAGE, &markdown);
-        let mut installation = Self { runner, page, scratch: scratch.to_owned() };
+        let mut installation = Self { runner, scratch: scratch.to_owned() };
         let machines = scratch.join("machines");
         installation.succeeds(&format!(
             "machines={machines:?}\n\
@@ -96,11 +93,20 @@ impl Installation {
     /// # Panics
     /// If the section has no commands, or one of them fails.
     pub fn follow(&mut self, heading: &str) {
-        let mut section = self.page.clone();
+        self.follow_page(INSTALL_PAGE, heading);
+    }
+
+    /// Like [`follow`](Self::follow), for another page of the manual.
+    ///
+    /// # Panics
+    /// If the section has no commands, or one of them fails.
+    pub fn follow_page(&mut self, path: &str, heading: &str) {
+        let markdown = std::fs::read_to_string(root().join(path)).expect("the page is in the tree");
+        let mut section = Page::parse(path, &markdown);
         section.blocks.retain(|block| block.heading == heading);
         let typed_before = self.runner.typed;
         self.runner.run(&section);
-        assert!(self.runner.typed > typed_before, "{INSTALL_PAGE} has no commands below {heading:?}");
+        assert!(self.runner.typed > typed_before, "{path} has no commands below {heading:?}");
         assert!(self.runner.failures.is_empty(), "{}\n{}", self.runner.failures.join("\n"), self.logs());
     }
 

@@ -140,3 +140,32 @@ async fn a_writer_that_slept_is_refused_by_table_and_log() {
     let after = rows.iter().skip_while(|(writer, _)| writer == "sleeper");
     assert!(after.clone().count() > 0 && after.clone().all(|(writer, _)| writer == "successor"), "{rows:?}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_program_logs_in_with_the_variables_and_refuses_incomplete_ones() {
+    let cluster = Cluster::start(1, &["--bcrypt-cost=4"]).await;
+    cluster.wait_risen(PATIENCE).await;
+    let oarlock = oarlock_test_cluster::Oarlock::new(&cluster.endpoints());
+    let file = cluster.directory().join("password").display().to_string();
+    std::fs::write(&file, "secret").expect("the test's directory is writable");
+    succeeds(&cluster, "hello", &[]);
+    oarlock.text(&["auth", "add", "root", "--role", "root", "--new-password-file", &file]);
+    oarlock.text(&["auth", "enable"]);
+    let token = oarlock.text(&["--user=root:secret", "auth", "token"]);
+    let user = ("OARLOCK_USER", "root");
+    for (variables, expected) in [
+        (&[("OARLOCK_USER", "root:secret")][..], "counted to"),
+        (&[user, ("OARLOCK_PASSWORD", "secret")], "counted to"),
+        (&[user, ("OARLOCK_PASSWORD_FILE", &file)], "counted to"),
+        (&[("OARLOCK_AUTH_JWT_TOKEN", &token)], "counted to"),
+        (&[("OARLOCK_USER", "root:wrong")], "with this password"),
+        (&[user], "needs OARLOCK_PASSWORD"),
+        (&[("OARLOCK_USER", "root:secret"), ("OARLOCK_TOKEN_FILE", &file)], "set only one"),
+        (&[("OARLOCK_CERT", &file)], "needs both"),
+    ] {
+        let output =
+            example(&cluster, "hello").envs(variables.iter().copied()).output().expect("it is built");
+        let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert!(printed.contains(expected), "{variables:?}: {printed}");
+    }
+}

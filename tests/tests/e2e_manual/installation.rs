@@ -1,5 +1,7 @@
 //! Follows `docs/install.md` from empty machines to a restore, and checks the result of each step.
 
+mod features;
+
 use oarlock_tests::documentation::page::Page;
 use oarlock_tests::installation::{Installation, scratch};
 use oarlock_tests::root;
@@ -169,7 +171,13 @@ fn the_manual_leads_from_empty_machines_to_a_restore() {
     check_console(&mut installation);
     check_browser(&mut installation);
     check_prometheus(&mut installation);
+    features::check_agent(&mut installation);
+    features::check_shim(&mut installation);
+    features::configure_zookeeper(&mut installation);
     check_upgrade(&mut installation);
+    features::check_zookeeper(&mut installation);
+    features::check_restart_gate(&mut installation);
+    features::check_join(&mut installation);
     check_restore(&mut installation);
 }
 

@@ -3,6 +3,7 @@
 mod commands;
 mod examples;
 mod figures;
+mod from_etcd;
 mod installation;
 mod monitoring;
 mod packages;

@@ -1,7 +1,8 @@
 //! Runs the commands of the documentation as they are printed.
 //!
-//! `OARLOCK_PAGES=guides/locks` tests only the pages whose path contains this text.
+//! `OARLOCK_PAGES=guides/locks` tests only the pages whose path contains this text. Commas separate several texts.
 
+use super::from_etcd::MIGRATION_PAGE;
 use oarlock_tests::documentation::PageRunner;
 use oarlock_tests::documentation::page::{Page, pages};
 use oarlock_tests::documentation::programs::is_program_body;
@@ -20,16 +21,11 @@ const PATIENCE: Duration = Duration::from_secs(180);
 
 /// Pages that do not run on the recommended installation, each with the reason.
 const ON_OPEN_CLUSTER: &[&str] = &[
-    "README.md",                   // starts a cluster on this machine
-    "client/README.md",            // its first program connects without TLS
-    "docs/from-etcd.md",           // the cluster stands in for an etcd without TLS
-    "docs/guides/transactions.md", // its Rust program connects without TLS
-    "docs/languages.md",
+    "README.md",          // starts a cluster on this machine
     "docs/operations.md", // starts its own members
-    "docs/protocol.md",
-    "docs/security.md", // turns authentication on
-    "docs/sites.md",    // starts its own members, and kills those of `make cluster`
-    "docs/tls.md",      // makes its own certificates and member
+    "docs/security.md",   // turns authentication on
+    "docs/sites.md",      // starts its own members, and kills those of `make cluster`
+    "docs/tls.md",        // makes its own certificates and member
 ];
 
 /// READMEs that install a client library into a new project, each with its tool for that.
@@ -39,6 +35,15 @@ const IN_NEW_PROJECT: [(&str, &str); 2] = [("client/go/README.md", "go"), ("clie
 const EXPORT_SETTINGS: &str = "export OARLOCK_ENDPOINTS=https://10.0.0.1:2379,https://10.0.0.2:2379,https://10.0.0.3:2379 \
     OARLOCK_CACERT=$PLAN/ca.crt OARLOCK_CERT=$PLAN/user-me.crt OARLOCK_CERT_KEY=$PLAN/user-me.key";
 
+/// Pages whose curl commands are written for `make cluster`, and that say in one sentence what to change for TLS.
+const WITH_PLAIN_CURL: [&str; 2] = ["docs/languages.md", "docs/protocol.md"];
+
+/// Shell function that makes the changes of that sentence.
+const CURL_WITH_TLS: &str = r#"curl() {
+    command curl --cacert prod/ca.crt --cert prod/user-me.crt --key prod/user-me.key \
+        "${@/#http:\/\/127.0.0.1:2379/https://10.0.0.1:2379}"
+}"#;
+
 /// Starts the shell for a page, with its cluster. Returns `None`, and skips the page, if this machine does not meet a
 /// requirement.
 fn start_shell(page: &Page, scratch: &Path) -> Option<PageRunner> {
@@ -46,8 +51,12 @@ fn start_shell(page: &Page, scratch: &Path) -> Option<PageRunner> {
         let mut installation = Installation::start_cluster(scratch)?;
         installation.succeeds(&format!("cd {:?} && ln -s \"$PLAN\" prod", root()));
         let installer = IN_NEW_PROJECT.iter().find(|(path, _)| *path == page.path);
-        if installer.is_some() || page.blocks.iter().any(is_program_body) {
+        let runs_example = page.blocks.iter().any(|block| block.text.contains("cargo run --example"));
+        if installer.is_some() || runs_example || page.blocks.iter().any(is_program_body) {
             installation.succeeds(EXPORT_SETTINGS);
+        }
+        if WITH_PLAIN_CURL.contains(&page.path.as_str()) {
+            installation.succeeds(CURL_WITH_TLS);
         }
         if let Some((_, tool)) = installer {
             installation.succeeds("ln -s \"$PWD\" ~/oarlock && mkdir ~/project && cd ~/project");
@@ -93,11 +102,12 @@ fn read(page: &Page) -> Vec<String> {
 #[test]
 fn what_the_pages_say_to_type_works() {
     let mut pages = pages(&root());
-    // The module `installation` follows this page.
-    pages.retain(|page| page.path != INSTALL_PAGE);
+    // The modules `installation` and `from_etcd` follow these pages.
+    pages.retain(|page| ![INSTALL_PAGE, MIGRATION_PAGE].contains(&page.path.as_str()));
     let wanted = std::env::var("OARLOCK_PAGES").unwrap_or_default();
     let has_commands = |page: &&Page| page.blocks.iter().any(|block| block.is("sh") && !block.is_exempt());
-    let queue = Mutex::new(pages.iter().filter(|page| page.path.contains(&wanted)).filter(has_commands));
+    let is_wanted = |page: &&Page| wanted.split(',').any(|text| page.path.contains(text));
+    let queue = Mutex::new(pages.iter().filter(is_wanted).filter(has_commands));
     let next = || queue.lock().expect("no reader panics here").next();
     let results = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
