@@ -268,6 +268,7 @@ def leader_dies(cluster, browser, arguments):
         seconds = time.monotonic() - began
         print(f"  after {seconds:.1f} s: {' '.join(notice.split())}")
         assert seconds < NOTICE_SECONDS_MAX
+        assert "Not live" not in notice or " UTC." in notice
         browser.screenshot("light", arguments.out / f"{'member' if is_at_leader else 'leader'}-dead.png")
         cluster.run("put", "/config/motd", f"after {is_at_leader}")
         cluster.members[leader].start()

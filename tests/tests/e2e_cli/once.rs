@@ -137,6 +137,8 @@ fn old_records(oarlock: &Oarlock) {
     assert_eq!(job(oarlock, &["again", "--keep", "forever"]), "1");
     oarlock.fails(NOT_FOUND, &["get", "/oarlock/once/old"]);
     assert!(oarlock.text(&["get", "/oarlock/once/again"]).ends_with(r#""expires_unix_ms":null}"#));
+    let warned = oarlock.run(&["once", "again", "--keep", "7", "--", "true"]);
+    assert!(warned.code == 0 && warned.err.contains("--keep 7 means 7 seconds"), "{warned:?}");
     assert_eq!([job(oarlock, &["kept"]), job(oarlock, &["report/2"])], ["", ""]);
     assert!(oarlock.fails(CONDITION, &["once", "other", "--", "true"]).contains("is not a record"));
 }

@@ -221,7 +221,9 @@ async fn the_role_backup_archives_and_gets_no_key_of_tokens() {
         assert_eq!(added.code, 0, "{added:?}");
     }
     oarlock.text(&["auth", "enable"]);
-    oarlock.fails(5, &["--user=olga:olga", "archive", "run", "--to", &archive.dir]);
+    let refused = oarlock.fails(5, &["--user=olga:olga", "archive", "run", "--to", &archive.dir]);
+    assert!(refused.contains(r#"the user "olga" lacks the role backup"#), "{refused}");
+    assert!(refused.contains("run: oarlock auth grant-role olga backup"), "{refused}");
     assert!(!Path::new(&archive.dir).exists());
     archive.start(&["--user=bert:bert"]);
     archive.wait_for(1).await;

@@ -31,3 +31,23 @@ async fn an_archiver_that_cannot_sign_off_warns() {
     let log = archive.process.log();
     assert!(log.contains("warning: cannot sign off") && log.contains("archive-old"), "{log}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_without_archives_gets_the_advice_to_upgrade() {
+    // Release 0.2 answers unknown calls like this.
+    let unknown = async |uri: axum::http::Uri| {
+        tonic::Status::unimplemented(format!("{} is not offered here", uri.path()))
+            .into_http::<axum::body::Body>()
+    };
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let url = format!("http://{}", listener.local_addr().expect("it is bound"));
+    let server = tonic::transport::Server::builder().add_routes(axum::Router::new().fallback(unknown).into());
+    tokio::spawn(server.serve_with_incoming(tonic::transport::server::TcpIncoming::from(listener)));
+    let scratch = tempfile::tempdir().expect("the temporary directory is writable");
+    let dir = scratch.path().join("archive").display().to_string();
+    let refused = Oarlock::new(&[url]).fails(2, &["archive", "run", "--to", &dir]);
+    assert!(
+        refused.contains("release 0.3 or later") && refused.contains("oarlock snapshot save"),
+        "{refused}"
+    );
+}

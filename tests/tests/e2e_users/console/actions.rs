@@ -55,10 +55,10 @@ async fn each_action_is_offered_and_done_for_a_role_or_neither() {
             if let Some(back) = response.header("location").strip_prefix("/console/") {
                 assert!(!visitor.get(back).await.text().contains("Done"), "an address alone proves nothing");
                 let cookie = format!("cookie: {}", response.cookie());
-                assert!(
-                    visitor.send("GET", back, &[&cookie], "").await.text().contains("Done"),
-                    "{user} {action}"
-                );
+                let done = visitor.send("GET", back, &[&cookie], "").await.text();
+                assert!(done.contains("Done"), "{user} {action}");
+                // The member is the only one of its pool.
+                assert!(action != "pools/drain" || done.contains("It keeps the shards"), "{done}");
             }
         }
     }
@@ -80,6 +80,9 @@ async fn a_form_does_nothing_after_its_subject_has_changed() {
     oarlock.text(&["pool", "create", "p", "--slots", "2"]);
     let _a = ConsoleClient::start(&oarlock, &["pool", "join", "p", "--instance", "a"]);
     visitor.wait_for("pools", "all owned").await;
+    let drain = visitor.get("pools?pool=p").await.link("pools/drain").expect("it is offered");
+    let alone = visitor.get(&drain).await.text();
+    assert!(alone.contains("hands over 0 shards") && alone.contains("2 shards: pinned"), "{alone}");
     let mut forms = Vec::new();
     for (address, action, change) in [
         ("keys?key=/k".to_owned(), "keys/restore", "− newest"),

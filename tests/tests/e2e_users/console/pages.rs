@@ -212,6 +212,8 @@ async fn pages_explain_values_and_deadlocks() {
     {
         assert_eq!(visitor.get(address).await.status, status, "{address}");
     }
+    let top = cluster.members[0].http_get("/").await.expect("the member answers");
+    assert!(top.contains("/console/"), "{top}");
 
     let (anna, otto) =
         (client.session().open().await.expect("opened"), client.session().open().await.expect("opened"));
