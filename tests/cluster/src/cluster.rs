@@ -192,13 +192,25 @@ impl Cluster {
 
     /// Adds a member that is not started yet, and returns its position.
     pub async fn admit(&mut self, name: &str) -> usize {
+        self.add_member(v1::AddMemberRequest { name: name.to_owned(), ..Default::default() }).await
+    }
+
+    /// Adds a member that never gets a vote, starts it, and returns its position when it serves requests.
+    pub async fn join_learner(&mut self, name: &str) -> usize {
+        let request =
+            v1::AddMemberRequest { name: name.to_owned(), stay_learner: true, ..Default::default() };
+        let position = self.add_member(request).await;
+        self.members[position].start();
+        self.wait_ready(START_TIMEOUT).await;
+        position
+    }
+
+    /// Sends the request with a free peer address, and returns the position of the new member.
+    async fn add_member(&mut self, mut request: v1::AddMemberRequest) -> usize {
         let ports = free_ports(2);
         let peer_url = format!("http://127.0.0.1:{}", ports[1]);
-        let request = v1::AddMemberRequest {
-            peer_urls: vec![peer_url.clone()],
-            name: name.to_owned(),
-            ..Default::default()
-        };
+        request.peer_urls = vec![peer_url.clone()];
+        let name = request.name.as_str();
         let leader = self.leader().await;
         let added = call(CALL_TIMEOUT, || async {
             let channel = self.members[leader].channel().await?;

@@ -1,7 +1,12 @@
 //! Tests members whose data directory went back or was emptied. Each accident ends with a member that stops and says what
 //! to do, or with members that all have the acknowledged write. `e2e_white_box/rebuild.rs` has the wrong states.
 
+mod held;
+mod roles;
+mod sites;
+
 use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, TwoSites};
+use oarlock_tests::read;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -12,11 +17,13 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Exit code of a member whose data must not be used.
 const UNTRUSTED: i32 = 4;
 
-fn at(member: &MemberProcess) -> Oarlock {
+/// Returns a command line that begins at this member.
+pub fn at(member: &MemberProcess) -> Oarlock {
     Oarlock::new(&[member.client_url()])
 }
 
-async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+/// Waits until a condition holds.
+pub async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !is_so() {
         assert!(Instant::now() < deadline, "never happened: {what}");
@@ -46,14 +53,58 @@ async fn acknowledge(member: &MemberProcess) {
     tokio::time::sleep(Duration::from_secs(4)).await;
 }
 
+/// Writes `/k`, and waits until the files of all `witnesses` say that each of `members` has the write.
+async fn acknowledge_before(witnesses: &[MemberProcess], members: &[MemberProcess]) {
+    at(&members[0]).text(&["--timeout", "60s", "put", "/k", "acknowledged"]);
+    for member in members {
+        assert_answers(member, "acknowledged").await;
+        let status = loop {
+            if let Some(status) = member.status().await {
+                break status;
+            }
+            assert_answers(member, "acknowledged").await;
+        };
+        let id = status.header.expect("always there").member_id;
+        let remembers = |witness: &MemberProcess| remembered_index(witness, id) >= Some(status.applied_index);
+        until("the witnesses remember the write", || witnesses.iter().all(remembers)).await;
+    }
+}
+
+/// Returns the index that the witness has stored for the member with this id.
+fn remembered_index(witness: &MemberProcess, id: u64) -> Option<u64> {
+    let text = std::fs::read_to_string(witness.options.data_dir.join("member/peers")).ok()?;
+    let memory: serde_json::Value = serde_json::from_str(&text).ok()?;
+    memory["body"]["peers"][id.to_string()]["index"].as_u64()
+}
+
+/// Checks the first answer of this very member to a linearizable read of `/k`. The command line may ask another one.
+pub async fn assert_answers(member: &MemberProcess, value: &str) {
+    let deadline = Instant::now() + PATIENCE;
+    let record = loop {
+        match read(member, "/k").await {
+            Ok(record) => break record,
+            Err(status) => assert!(Instant::now() < deadline, "{status}; {}", member.last_words()),
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    };
+    assert_eq!(record.map(|record| record.value), Some(value.to_owned().into()), "at {}", member.name());
+}
+
+/// Checks that a member with an empty directory exits before it takes part, and says what to do.
+async fn assert_is_refused(member: &mut MemberProcess) {
+    assert_eq!(member.wait_exit(PATIENCE).await, Some(1), "{}", member.last_words());
+    let message = member.last_words();
+    assert!(message.contains("has taken part in the cluster before"), "{message}");
+    assert!(message.contains(&format!("oarlock member replace {}", member.name())), "{message}");
+}
+
 async fn assert_stops(member: &mut MemberProcess, because: &str) {
     assert_eq!(member.wait_exit(PATIENCE).await, Some(UNTRUSTED), "{}", member.last_words());
     let advice = format!("oarlock member replace {}", member.name());
-    assert!(
-        member.last_words().contains(because) && member.last_words().contains(&advice),
-        "{}",
-        member.last_words()
-    );
+    // Lines about connections may follow the message.
+    let log = member.log();
+    let message = log.lines().rfind(|line| line.contains(&advice));
+    assert!(message.is_some_and(|line| line.contains(because)), "{message:?}; {}", member.last_words());
 }
 
 async fn assert_has_write(member: &MemberProcess) {

@@ -1,5 +1,7 @@
 //! Checks that a member whose state is wrong notices it, gets a new state from the majority, and harms no other member.
 
+mod learners;
+
 use oarlock_client::Client;
 use oarlock_node::storage::BaseStore;
 use oarlock_node::storage::rocks::{RocksBase, RocksOptions};
@@ -10,6 +12,7 @@ use oarlock_tests::{put, read};
 use oarlock_types::command::{KvOp, KvPut, KvTxn};
 use oarlock_types::limits::DIGEST_EVERY;
 use oarlock_types::{Caller, Command, EntryBody, EntryStamp, Index, LogEntry, Proposal, ProposalId, Term};
+use std::ops::Range;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -68,21 +71,30 @@ async fn cluster_of(members: usize) -> Cluster {
 /// Waits until the first member has a new state, without the stray record. It must have kept the old one, and no other
 /// member may have lost its own.
 async fn assert_only_first_is_rebuilt(cluster: &Cluster) {
+    assert_rebuilt(cluster, 0..1, None).await;
+}
+
+/// Waits until the members at these positions have a new state, and checks that all members have this value of the key.
+/// Those members must have kept their old state, and no other one may have lost its own.
+async fn assert_rebuilt(cluster: &Cluster, rebuilt: Range<usize>, value: Option<&'static str>) {
     let deadline = Instant::now() + PATIENCE;
-    while !cluster.members[0].log().contains("the state was replaced") {
-        assert!(Instant::now() < deadline, "it did not notice: {}", cluster.members[0].log());
-        tokio::time::sleep(Duration::from_millis(100)).await;
+    for member in &cluster.members[rebuilt.clone()] {
+        while !member.log().contains("the state was replaced") {
+            assert!(Instant::now() < deadline, "it did not notice: {}", member.log());
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        assert!(member.is_running(), "the same process goes on");
     }
-    assert!(cluster.members[0].is_running(), "the same process goes on");
     cluster.wait_ready(PATIENCE).await;
     cluster.wait_equal_digests(PATIENCE).await;
     for (position, member) in cluster.members.iter().enumerate() {
-        assert_eq!(read(member, KEY).await.expect("it serves"), None);
+        let record = read(member, KEY).await.expect("it serves");
+        assert_eq!(record.map(|record| record.value), value.map(Into::into), "at {}", member.name());
         let files = std::fs::read_dir(member.options.data_dir.join("member")).expect("it is there").flatten();
         let kept = files.filter(|file| file.file_name().to_string_lossy().starts_with("diverged-"));
         assert_eq!(
             kept.filter(|kept| kept.path().join("CURRENT").exists()).count(),
-            usize::from(position == 0)
+            usize::from(rebuilt.contains(&position))
         );
     }
 }

@@ -1,0 +1,78 @@
+//! Tests old and empty data directories while `oarlock upgrade hold` keeps the previous release level.
+
+use super::{
+    PATIENCE, acknowledge_before, assert_answers, assert_is_refused, assert_stops, at, copy_directory,
+    replace_directory,
+};
+use oarlock_test_cluster::{Cluster, previous};
+use oarlock_tests::PREVIOUS_LEVEL;
+use std::path::Path;
+
+/// Starts three members of the previous release, and holds their level.
+async fn start_held(previous: &Path) -> Cluster {
+    let cluster = Cluster::start_with(previous, 3, &[]).await;
+    cluster.wait_risen(PATIENCE).await;
+    at(&cluster.members[0]).text(&["--timeout", "60s", "upgrade", "hold"]);
+    cluster
+}
+
+/// Restarts all members with this release, whether they run or not.
+async fn upgrade_all(cluster: &mut Cluster) {
+    for member in &mut cluster.members {
+        member.kill();
+        member.options.program = None;
+        member.start();
+    }
+    cluster.wait_ready(PATIENCE).await;
+}
+
+/// Puts a copy in the place of the first member's directory, after a write that the copy lacks.
+async fn go_back(cluster: &mut Cluster, copy: Option<&Path>) {
+    acknowledge_before(&cluster.members[1..], &cluster.members[..1]).await;
+    cluster.lead(1).await;
+    replace_directory(&mut cluster.members[0], copy);
+    // A new leader does not know how far the member had come.
+    cluster.lead(2).await;
+    cluster.members[0].start();
+}
+
+/// Checks that the other members have the write, and still the previous level.
+async fn assert_others_go_on(cluster: &Cluster) {
+    for member in &cluster.members[1..] {
+        assert_answers(member, "acknowledged").await;
+    }
+    assert_eq!(at(&cluster.members[1]).json(&["--timeout", "60s", "upgrade"])["level"], PREVIOUS_LEVEL);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_old_copy_stops() {
+    let Some(previous) = previous() else { return };
+    let mut cluster = start_held(&previous).await;
+    upgrade_all(&mut cluster).await;
+    let copy = copy_directory(&mut cluster.members[0]);
+    cluster.members[0].start();
+    go_back(&mut cluster, Some(&copy)).await;
+    assert_stops(&mut cluster.members[0], "data was lost").await;
+    assert_others_go_on(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_from_before_the_upgrade_stops() {
+    let Some(previous) = previous() else { return };
+    let mut cluster = start_held(&previous).await;
+    let copy = copy_directory(&mut cluster.members[0]);
+    upgrade_all(&mut cluster).await;
+    go_back(&mut cluster, Some(&copy)).await;
+    assert_stops(&mut cluster.members[0], "another data directory").await;
+    assert_others_go_on(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_empty_directory_is_refused() {
+    let Some(previous) = previous() else { return };
+    let mut cluster = start_held(&previous).await;
+    upgrade_all(&mut cluster).await;
+    go_back(&mut cluster, None).await;
+    assert_is_refused(&mut cluster.members[0]).await;
+    assert_others_go_on(&cluster).await;
+}
