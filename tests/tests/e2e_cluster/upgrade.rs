@@ -2,6 +2,8 @@
 //! writes between the releases, and members that join or return too late. `OARLOCK_PREVIOUS` names the previous
 //! release's `oarlockd`; without this variable, these tests are skipped.
 
+mod rolling;
+
 use futures::StreamExt;
 use oarlock_client::{Client, WatchItem, prefix};
 use oarlock_proto::etcd::etcdserverpb::downgrade_request::DowngradeAction;

@@ -1,0 +1,56 @@
+//! Tests that rolling restarts, upgrades and rollbacks under load never make a healthy member look damaged.
+
+use super::{PATIENCE, at, no_state_was_replaced, previous_with_lower_level, replace, wait_level};
+use oarlock_test_cluster::Cluster;
+use oarlock_tests::{LEVEL, Load, PREVIOUS_LEVEL};
+use std::path::PathBuf;
+
+/// Parts of the log lines of a member that stops, is disputed, or rebuilds its state.
+const ACCUSATIONS: [&str; 3] = ["stops for good", "no majority decides", "state is damaged"];
+
+/// Restarts each member with this program, or with the new one. The first member differs from round to round.
+async fn restart_each(cluster: &mut Cluster, load: &Load, round: usize, program: Option<&PathBuf>) {
+    let count = cluster.members.len();
+    for step in 0..count {
+        replace(cluster, (round + step) % count, program).await;
+        load.wait_for_progress().await;
+    }
+    assert_nobody_is_accused(cluster);
+}
+
+fn assert_nobody_is_accused(cluster: &Cluster) {
+    for member in &cluster.members {
+        let log = member.log();
+        let accusation = log.lines().find(|line| ACCUSATIONS.iter().any(|words| line.contains(words)));
+        assert_eq!(accusation, None, "see {}", member.log_path().display());
+    }
+    no_state_was_replaced(cluster);
+}
+
+/// Changes the release back and forth in the first half of the rounds, and lets the level rise before the second half.
+/// `OARLOCK_RESTART_ROUNDS` sets the number of rounds. Each restarts all members.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_member_is_stopped_or_rebuilt_and_no_write_is_lost_or_doubled() {
+    let Some(previous) = previous_with_lower_level() else { return };
+    let rounds = std::env::var("OARLOCK_RESTART_ROUNDS").map_or(4, |text| text.parse().expect("a number"));
+    // An odd number, so that the last of these rounds is an upgrade.
+    let held_rounds: usize = (rounds / 2) | 1;
+    let mut cluster = Cluster::start_with(&previous, 3, &[]).await;
+    cluster.wait_risen(PATIENCE).await;
+    let oarlock = at(&cluster.members[0]);
+    oarlock.text(&["--timeout", "60s", "upgrade", "hold"]);
+    let load = Load::begin(&cluster).await;
+    for round in 0..held_rounds {
+        let program = if round % 2 == 0 { None } else { Some(&previous) };
+        restart_each(&mut cluster, &load, round, program).await;
+    }
+    wait_level(&cluster, PREVIOUS_LEVEL, &[]).await;
+    oarlock.text(&["--timeout", "60s", "upgrade", "resume"]);
+    wait_level(&cluster, LEVEL, &[]).await;
+    for round in held_rounds..rounds {
+        restart_each(&mut cluster, &load, round, None).await;
+    }
+    println!("{rounds} rolling restarts, {} writes acknowledged", load.end().await);
+    cluster.wait_equal_digests(PATIENCE).await;
+    assert_nobody_is_accused(&cluster);
+}
