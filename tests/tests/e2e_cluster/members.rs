@@ -93,6 +93,31 @@ async fn the_leader_can_be_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_and_the_leader_are_removed_through_themselves() {
+    let mut cluster = Cluster::start(3, &[]).await;
+    cluster.wait_risen(PATIENCE).await;
+    for removed in [2, 1] {
+        cluster.lead(1).await;
+        let member = &cluster.members[removed];
+        let oarlock = Oarlock::new(&[member.client_url()]);
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let output = oarlock.run(&["--timeout", "30s", "member", "remove", member.name()]);
+            // A busy cluster may refuse the change. The exit code must tell whether it has happened.
+            let is_removed = cluster.list_members(0).await.iter().all(|listed| listed.name != member.name());
+            assert_eq!(output.code == 0, is_removed, "{}: {output:?}", member.name());
+            if is_removed {
+                break;
+            }
+            assert!(Instant::now() < deadline, "{output:?}");
+        }
+        assert!(cluster.members[removed].wait_exit(PATIENCE).await.is_some(), "a removed member stops");
+        cluster.members[removed].kill();
+    }
+    assert_eq!(cluster.list_members(0).await.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_outlives_all_members_that_it_knew_at_its_start() {
     let mut cluster = Cluster::start(1, &[]).await;
     let client = Client::connect(cluster.endpoints()).await.expect("it serves");
