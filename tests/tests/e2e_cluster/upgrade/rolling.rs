@@ -35,7 +35,8 @@ async fn no_member_is_stopped_or_rebuilt_and_no_write_is_lost_or_doubled() {
     let rounds = std::env::var("OARLOCK_RESTART_ROUNDS").map_or(4, |text| text.parse().expect("a number"));
     // An odd number, so that the last of these rounds is an upgrade.
     let held_rounds: usize = (rounds / 2) | 1;
-    let mut cluster = Cluster::start_with(&previous, 3, &[]).await;
+    // Members write their state often, so each release reads that of the other, and a start replays few entries.
+    let mut cluster = Cluster::start_with(&previous, 3, &["--overlay-bytes=1048576"]).await;
     cluster.wait_risen(PATIENCE).await;
     let oarlock = at(&cluster.members[0]);
     oarlock.text(&["--timeout", "60s", "upgrade", "hold"]);
