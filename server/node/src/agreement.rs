@@ -14,7 +14,7 @@ pub struct StateReport {
     pub term: u64,
     /// Digest of the state.
     pub digest: u128,
-    /// The state came from another member, and was not confirmed since.
+    /// The state is no witness: it came from another member and was not confirmed since, or has wrong records.
     pub is_copy: bool,
 }
 

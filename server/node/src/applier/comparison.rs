@@ -102,7 +102,9 @@ impl Applier {
         let age = usize::try_from(self.machine.applied().get().checked_sub(index)?).ok()?;
         let (term, digest) = *self.comparison.digests.iter().nth_back(age)?;
         let digest = digest.wrapping_add(self.comparison.reported_error());
-        Some(StateReport { term, digest, is_copy: self.comparison.is_copy })
+        // A member that knows of its wrong records must not overrule anybody, not even a learner.
+        let is_copy = self.comparison.is_copy || self.comparison.has_wrong_records();
+        Some(StateReport { term, digest, is_copy })
     }
 
     /// Takes a question or a report of another member.

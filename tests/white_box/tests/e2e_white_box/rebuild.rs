@@ -1,5 +1,6 @@
 //! Checks that a member whose state is wrong notices it, gets a new state from the majority, and harms no other member.
 
+mod damaged_voter;
 mod learners;
 
 use oarlock_client::Client;
