@@ -9,8 +9,6 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(30);
 const NOT_FOUND: i32 = 3;
 const REFUSED: i32 = 5;
-/// Advice in the refusal of a write that was sent twice. The remembered outcome has no object.
-const SEND_ANEW: &str = "Send it as a new write";
 
 /// A member with authentication on, and a shell whose `oarlock` has the certificate of `root`.
 struct RootShell {
@@ -113,11 +111,7 @@ async fn the_commands_in_refusals_permit_what_was_refused() {
         ("compact", "lacks the role operator"),
     ] {
         let line = format!("oarlock --user app:secret {line}");
-        let mut ran = shell.run(&line);
-        // On a busy machine, the client takes the member for silent, and sends its write twice.
-        if ran.err.contains(SEND_ANEW) {
-            ran = shell.run(&line);
-        }
+        let ran = shell.run(&line);
         assert!(ran.err.contains(r#"the user "app""#) && ran.err.contains(named), "{line}: {ran:?}");
         let advice = ran.err.rsplit_once(", run: ").unwrap_or_else(|| panic!("{line}: {ran:?}")).1;
         shell.succeeds(advice);
@@ -129,13 +123,14 @@ async fn the_commands_in_refusals_permit_what_was_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_refusal_of_a_repeated_write_names_the_user_and_the_way_to_the_grant() {
+async fn the_refusal_of_a_repeated_write_is_explained_like_the_first() {
     let shell = RootShell::start().await;
     let app = shell.files.client("app", &shell.cluster).await.expect("it connects");
     let write = || app.txn().then(op::put("/other", "1")).once("order-7", PATIENCE * 10);
-    write().await.expect_err("app has no role");
+    let first = write().await.expect_err("app has no role").to_string();
+    assert!(first.contains(r#"the user "app" may not write the key "/other""#), "{first}");
     let repeated = write().await.expect_err("the outcome is remembered").to_string();
-    assert!(repeated.contains(r#"the user "app""#) && repeated.contains(SEND_ANEW), "{repeated}");
+    assert_eq!(repeated, first);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -3,7 +3,7 @@
 
 use super::convert::{Form, outcome, read, session, write};
 use super::door::{NativeDoor, Signed};
-use super::errors::{error_for, status};
+use super::errors::status;
 use super::ops::within;
 use super::session::explain_keep_alive;
 use crate::port::unary::{CallStep, Unary, UnaryRequest};
@@ -21,9 +21,7 @@ macro_rules! calls {
     ($($(#[$about:meta])* $call:ident, $path:literal:
         $question:ident of $size:expr, by $ask:path, $answer:ident by $reply:path;)*) => {$(
         $(#[$about])*
-        pub struct $call {
-            who: Caller,
-        }
+        pub struct $call;
 
         impl Unary for $call {
             type Service = Arc<NativeDoor>;
@@ -39,12 +37,11 @@ macro_rules! calls {
                 let who = door.caller(metadata)?;
                 let size: fn(&v1::$question) -> usize = $size;
                 let ask = within(size(&message), door.limits().request_bytes).and_then(|()| $ask(message));
-                let call = Self { who: who.clone() };
-                Ok(UnaryRequest { who, ask: ask.map_err(|refusal| door.refuse(refusal))?, call })
+                Ok(UnaryRequest { who, ask: ask.map_err(|refusal| door.refuse(refusal))?, call: Self })
             }
 
             fn end(self, door: &Arc<NativeDoor>, reply: request::RequestResult) -> CallStep<v1::$answer> {
-                let answer = reply.map_err(|refusal| error_for(&refusal, door, &self.who)).and_then($reply);
+                let answer = reply.map_err(|refusal| door.error(&refusal)).and_then($reply);
                 CallStep::Now(answer.map(|answer| Response::new(answer.signed(door))).map_err(status))
             }
         }

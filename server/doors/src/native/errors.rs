@@ -10,9 +10,10 @@ use crate::auth::{InvalidToken, unknown_certificate_user};
 use bytes::Bytes;
 use oarlock_node::request::{Certainty, Refusal};
 use oarlock_proto::v1;
+use oarlock_types::Rejection;
 use oarlock_types::auth::AuthRejection;
 use oarlock_types::command::{AlarmKind, MembershipObstacle};
-use oarlock_types::{Caller, Rejection, match_rejection};
+use oarlock_types::match_rejection;
 use prost::Message;
 use tonic::metadata::{BinaryMetadataValue, MetadataMap};
 use tonic::{Code, Status};
@@ -22,23 +23,8 @@ pub const DETAILS: &str = "oarlock-error-bin";
 
 /// Converts a refusal into an error that names the leader, if it is known.
 pub fn error(refusal: &Refusal, door: &NativeDoor) -> v1::Error {
-    error_for(refusal, door, door.who())
-}
-
-/// Converts a refusal like [`error`], for a caller that the door does not know.
-pub fn error_for(refusal: &Refusal, door: &NativeDoor, who: &Caller) -> v1::Error {
     let (leader_id, leader_url) = door.leader();
-    let mut error = v1::Error { leader_id, leader_url, ..plain(refusal) };
-    // The state remembers the outcome of a write without its explanation.
-    if let Refusal::Rejected(Rejection::Auth(AuthRejection::PermissionDenied)) = refusal
-        && let Some(user) = who.name()
-    {
-        error.message = format!(
-            "permission denied: the user {user:?} lacked a permission when this write first arrived, and a repetition \
-             gets the same outcome. Send it as a new write to learn the object, and the command that grants it"
-        );
-    }
-    error
+    v1::Error { leader_id, leader_url, ..plain(refusal) }
 }
 
 /// Converts a refusal into an error without the leader.

@@ -10,7 +10,7 @@ use crate::machine::subjects::SubjectOp;
 use crate::machine::{EntryExecution, guard};
 use crate::session;
 use crate::session::exactly_once::{self, ProposalAdmission};
-use oarlock_types::auth::Caller;
+use oarlock_types::auth::{AuthRejection, Caller};
 use oarlock_types::command::{Command, CommandReply, CommandResult, Proposal, Rejection, ReplyBody};
 use oarlock_types::event::UserName;
 use oarlock_types::ids::SessionId;
@@ -37,6 +37,10 @@ pub(super) fn execute(execution: &mut EntryExecution<'_>, proposal: &Proposal) -
         session::zookeeper::take_turn(&mut execution.overlay, proposal)?;
     } else if !is_next {
         match exactly_once::admit(&mut execution.overlay, proposal, owner) {
+            // A denial is remembered without its explanation, so a caller that still lacks the permission gets a new one.
+            ProposalAdmission::Repeated(Err(denial @ Rejection::Auth(AuthRejection::PermissionDenied))) => {
+                return Err(permission.err().filter(Rejection::lacks_access).unwrap_or(denial));
+            }
             ProposalAdmission::Repeated(outcome) => return outcome,
             ProposalAdmission::Rejected(rejection) => return Err(rejection),
             ProposalAdmission::New => {}
