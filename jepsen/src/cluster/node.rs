@@ -50,6 +50,8 @@ pub struct Node {
     pub reached_at: IpAddr,
     /// Data directory.
     pub data: PathBuf,
+    /// Position of the node's disk among those that can fail, if it has one.
+    pub disk: Option<usize>,
     /// Clock that the server sees instead of the machine's, if the node has one.
     pub clock: Option<Clock>,
     /// Program of a node that is not upgraded yet. `None` means the plan's program.
@@ -83,6 +85,7 @@ impl Node {
             address,
             reached_at,
             data,
+            disk: None,
             clock: None,
             program: None,
             flags: Vec::new(),

@@ -54,8 +54,7 @@ fn disk_fault(ends_servers: bool, how: Spoil) -> Box<dyn Fault> {
 /// Selects the leader half of the time, and otherwise any node. Considers only nodes with a disk that can fail.
 async fn choose(environment: &mut FaultEnvironment) -> Result<usize, String> {
     let wanted = if environment.chance.random_bool(0.5) { environment.leader().await } else { None };
-    let mut able = environment.cluster.running();
-    able.retain(|number| *number < environment.disks.len());
+    let able = running_with_disks(environment);
     match wanted.filter(|number| able.contains(number)) {
         Some(number) => Ok(number),
         None => able
@@ -65,8 +64,16 @@ async fn choose(environment: &mut FaultEnvironment) -> Result<usize, String> {
     }
 }
 
+/// Returns the positions of the nodes that run, and whose disks can fail.
+fn running_with_disks(environment: &FaultEnvironment) -> Vec<usize> {
+    let mut running = environment.cluster.running();
+    running.retain(|number| environment.cluster.nodes[*number].disk.is_some());
+    running
+}
+
 fn disk(environment: &FaultEnvironment, number: usize) -> Result<&MountedDisk, String> {
-    environment.disks.get(number).ok_or_else(|| "that node's disk cannot fail".to_owned())
+    let position = environment.cluster.nodes[number].disk.ok_or("that node's disk cannot fail")?;
+    Ok(&environment.disks[position])
 }
 
 impl Fault for DiskFault {
@@ -129,8 +136,7 @@ impl Fault for PowerCut {
         environment: &'f mut FaultEnvironment,
     ) -> LocalBoxFuture<'f, Result<Value, String>> {
         Box::pin(async move {
-            let mut chosen = environment.cluster.running();
-            chosen.retain(|number| *number < environment.disks.len());
+            let mut chosen = running_with_disks(environment);
             if !self.all {
                 chosen.shuffle(&mut environment.chance);
                 chosen.truncate(1);
@@ -146,7 +152,8 @@ impl Fault for PowerCut {
             self.lost = Loss::default();
             for &number in &chosen {
                 let survival = survival(&mut environment.chance);
-                let loss = environment.disks[number].cut_power(survival, &mut environment.chance);
+                let position = environment.cluster.nodes[number].disk.expect("it was chosen for its disk");
+                let loss = environment.disks[position].cut_power(survival, &mut environment.chance);
                 if let Ok(loss) = &loss {
                     self.lost.files += loss.files;
                     self.lost.bytes += loss.bytes;

@@ -24,7 +24,7 @@ pub struct FaultEnvironment {
     pub cluster: ClusterUnderTest,
     /// Network of the servers.
     pub network: Arc<FaultyNetwork>,
-    /// Disks of the first members, if the run has disks that can fail.
+    /// Disks that can fail, if the run has any. A new member gets that of the one that it replaces.
     pub disks: Vec<MountedDisk>,
     /// Random generator for all choices of faults.
     pub chance: StdRng,

@@ -2,7 +2,7 @@
 
 use super::{Fault, FaultEnvironment, FaultKind, Requirement, damaged_start};
 use crate::check::damaged_members::EMPTIED;
-use crate::cluster::Kind;
+use crate::cluster::{Kind, Node};
 use futures::future::LocalBoxFuture;
 use rand::Rng;
 use serde_json::{Value, json};
@@ -108,9 +108,20 @@ async fn exchange(environment: &mut FaultEnvironment, goes: usize) -> Result<usi
     environment.cluster.remove_member(goes).await?;
     environment.announce();
     let comes = environment.cluster.add_member().await?;
+    let (earlier, new) = environment.cluster.nodes.split_at_mut(comes);
+    pass_on_hardware(&earlier[goes], &mut new[0]);
     environment.start(comes);
     environment.announce();
     Ok(comes)
+}
+
+/// Gives a new member the disk and the clock of the one that it replaces, so that their faults can strike it, too.
+fn pass_on_hardware(old: &Node, new: &mut Node) {
+    new.clock.clone_from(&old.clock);
+    new.disk = old.disk;
+    if new.disk.is_some() {
+        new.data = old.data.with_file_name(&new.name);
+    }
 }
 
 /// Waits until a member has a vote.

@@ -242,6 +242,7 @@ fn disks_for(
         disk.sync_for_real(false);
         // Use a directory below the mount point, because servers create and rename their own data directory.
         node.data = disk.path().join("data");
+        node.disk = Some(disks.len());
         disks.push(disk);
     }
     Ok(disks)
