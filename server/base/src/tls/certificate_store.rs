@@ -200,7 +200,7 @@ impl CertificateStore {
 
     /// Reloads the files if they have changed, and replaces a self-signed certificate that expires soon. Returns
     /// whether the configuration is new.
-    fn look(&self) -> Result<bool, TlsError> {
+    pub(super) fn look(&self) -> Result<bool, TlsError> {
         let before = self.current.borrow().clone();
         let is_over =
             matches!(self.security.certificate, ServedCertificate::SelfSigned(_)) && self.is_soon(LAST);
@@ -208,6 +208,10 @@ impl CertificateStore {
             return Ok(false);
         }
         let setup = HandshakeSetup::read(&self.security, &self.port, Some(&before))?;
+        let now = SystemTime::now();
+        if setup.until < now && now < before.until {
+            return Err(TlsError("the new certificate has expired".to_owned()));
+        }
         self.current.send_replace(Arc::new(setup));
         Ok(true)
     }

@@ -47,6 +47,11 @@ impl TestAuthority {
         wanted.serial_number = Some(serial.into());
         wanted.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        self.issue(name, &wanted)
+    }
+
+    /// Signs a certificate, and writes it and its key into files with this name.
+    fn issue(&self, name: &str, wanted: &CertificateParams) -> CertificatePair {
         let key = KeyPair::generate().expect("a key");
         let made = wanted.signed_by(&key, &self.issuer).expect("signed");
         let pair = CertificatePair {
@@ -224,6 +229,18 @@ async fn new_files_count_and_bad_ones_change_nothing() {
         }
     };
     timeout(Duration::from_secs(10), shown).await.expect("within ten seconds");
+}
+
+#[tokio::test]
+async fn an_expired_certificate_does_not_replace_a_valid_one() {
+    let authority = TestAuthority::new();
+    let shelf = open(&authority.security());
+    let mut expired = CertificateParams::new(["127.0.0.1".to_owned()]).expect("a name");
+    expired.not_after = rcgen::date_time_ymd(2020, 1, 1);
+    authority.issue("server", &expired);
+    assert!(shelf.look().is_err_and(|error| error.0.contains("expired")));
+    let (_, far) = meet(&shelf, &authority.client("app", 7)).await;
+    far.expect("the old one is in use");
 }
 
 #[tokio::test]
