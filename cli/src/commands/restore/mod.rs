@@ -5,6 +5,7 @@
 //! does not grow with the number of keys, and a compaction while it waits for the answer does no harm.
 
 mod plan;
+mod quotas;
 mod scope;
 
 use super::archived_keys;
@@ -69,6 +70,10 @@ pub async fn run(common: &CommonArgs, args: PrefixRestoreArgs) -> ExitResult {
         say!("{} {}: {counts}", shell_word(&args.prefix), target_text(&args, revision));
     }
     warn(&plan, &args);
+    match plan.quotas.check() {
+        Err(error) if args.dry_run => eprintln!("warning: {error}"),
+        checked => checked?,
+    }
     // A time such as `10m ago` would mean another moment by then.
     let repeat = match args.at {
         Some(_) => format!("repeat the command with --revision {revision}"),

@@ -1,6 +1,7 @@
 //! Differences between the earlier and the present keys: how they are found, printed and stored.
 
 use super::RecordStream;
+use super::quotas::QuotaForecast;
 use super::scope::RestoreScope;
 use crate::args::PrefixRestoreArgs;
 use crate::commands::bulk_write::{
@@ -76,6 +77,8 @@ pub struct RestorePlan {
     pub lowered_number: Option<Bytes>,
     /// The first write that stores a value, and so needs space.
     pub first_put: Option<PlannedWrite>,
+    /// Usage of the quotas after the restore.
+    pub quotas: QuotaForecast,
     shrinking: StoredWrites,
     growing: StoredWrites,
 }
@@ -96,6 +99,7 @@ impl RestorePlan {
         let mut scope = RestoreScope::default();
         let mut lowered_number = None;
         let mut first_put = None;
+        let mut quotas = QuotaForecast::begin(client).await?;
         let mut leases = KnownLeases { client, is_lease: HashMap::new() };
         let mut differences = StateComparison::begin(states).await?;
         while let Some(difference) = differences.next().await? {
@@ -129,6 +133,7 @@ impl RestorePlan {
             if lowered_number.is_none() && difference.lowers_number() {
                 lowered_number = Some(difference.key.clone());
             }
+            quotas.replace(&difference.key, difference.now.as_ref(), difference.then.as_ref());
             let recorder = if difference.frees_space() { &mut shrinking } else { &mut growing };
             let write = difference.into_write();
             recorder.add(&write).map_err(temporary_file_error)?;
@@ -142,7 +147,7 @@ impl RestorePlan {
         }
         let shrinking = shrinking.finish().map_err(temporary_file_error)?;
         let growing = growing.finish().map_err(temporary_file_error)?;
-        Ok(Self { counts, scope, lowered_number, first_put, shrinking, growing })
+        Ok(Self { counts, scope, lowered_number, first_put, quotas, shrinking, growing })
     }
 
     /// Returns the writes in their order.

@@ -115,6 +115,32 @@ async fn a_quota_does_not_stop_a_restore_whose_result_fits_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_whose_result_exceeds_a_quota_changes_nothing() {
+    let (_cluster, oarlock, client) = start(&[]).await;
+    put_many(&client, "/q/a", "v").await;
+    put_many(&client, "/q/b", "v").await;
+    let (_, revision) = mark(&oarlock);
+    client.delete(prefix("/q/")).await.expect("they are deleted");
+    put_many(&client, "/q/z", "v").await;
+    let present = contents(&client, "/q/").await;
+    for (name, flag, limit, needed) in [
+        ("/q/", "--keys", "599", "599 keys, and the restore needs 600"),
+        ("/q/b", "--bytes", "100", "100 bytes, and the restore needs"),
+    ] {
+        oarlock.text(&["quota", "set", "prefix", name, flag, limit]);
+        while client.quotas().await.expect("it serves").iter().any(|quota| quota.counting) {
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
+        let rehearsed = oarlock.run(&["restore", "/q/", "--revision", &revision, "--dry-run"]);
+        let refused = oarlock.run(&["restore", "/q/", "--revision", &revision, "--yes"]);
+        assert!(contents(&client, "/q/").await == present, "{}", refused.err);
+        assert!(rehearsed.code == 0 && rehearsed.err.contains(needed), "{}", rehearsed.err);
+        assert!(refused.code == 5 && refused.err.contains(needed), "{}", refused.err);
+        oarlock.text(&["quota", "rm", "prefix", name]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quota_of_bytes_does_not_stop_a_restore_whose_result_fits_it() {
     let (_cluster, oarlock, client) = start(&[]).await;
     let large = "v".repeat(100);
