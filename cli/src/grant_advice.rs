@@ -29,7 +29,7 @@ impl NeededPermission {
             |names: &[String], flags| Self { right: Some("readwrite"), names: names.to_vec(), flags };
         let one = |name: &String, flags| readwrite(std::slice::from_ref(name), flags);
         let key = |name| one(name, "--kind key");
-        let folder = |path: &String| one(&format!("{}/", path.trim_end_matches('/')), "--prefix --kind key");
+        let folder = |path: &String| Self::for_folder(path);
         Some(match verb {
             Verb::Add(add) => key(&add.key),
             Verb::Cas(cas) => key(&cas.key),
@@ -58,6 +58,12 @@ impl NeededPermission {
         })
     }
 
+    /// Returns the permission to read and write all keys in a folder.
+    pub fn for_folder(path: &str) -> Self {
+        let names = vec![format!("{}/", path.trim_end_matches('/'))];
+        Self { right: Some("readwrite"), names, flags: "--prefix --kind key" }
+    }
+
     /// Replaces the advice in a refusal. Leaves other errors as they are.
     pub fn advise(&self, failure: &mut CommandError) {
         if let CommandError::Client(Error::Rejected { code: ErrorCode::PermissionDenied, message, .. }) =
@@ -69,7 +75,7 @@ impl NeededPermission {
     }
 
     /// Returns the message with the wider advice; `None` if it is about another object, or is ambiguous.
-    fn widen(&self, message: &str) -> Option<String> {
+    pub fn widen(&self, message: &str) -> Option<String> {
         let (refusal, advice) = message.split_once(GRANT)?;
         let (role, advice) = advice.split_once(' ')?;
         let (right, object) = advice.split_once(' ')?;

@@ -5,6 +5,7 @@ mod unknown;
 
 use crate::args::{CommonArgs, ShimArgs, ShimRunArgs, ShimTlsArgs, ShimVerb};
 use crate::error::CommandError;
+use crate::grant_advice::NeededPermission;
 use crate::output::{self, say};
 use crate::stop::StopSignal;
 use oarlock_client::{Client, Tls};
@@ -59,7 +60,9 @@ pub fn prepare(client: &Client, args: &ShimRunArgs, is_json: bool) -> Result<Shi
     shim = shim.caller_header(args.caller_header.clone()).keep_header_case(args.keep_header_case);
     shim = with_tls(shim, &args.tls);
     shim.check().map_err(wrong)?;
-    Ok(shim.on_event(move |event| print_event(is_json, event)))
+    let root = args.root.clone().unwrap_or_else(|| format!("/shims/{}", args.name));
+    let permission = NeededPermission::for_folder(&root);
+    Ok(shim.on_event(move |event| print_event(is_json, &with_advice(event, &permission))))
 }
 
 fn with_tls(mut shim: Shim, args: &ShimTlsArgs) -> Shim {
@@ -96,6 +99,17 @@ pub async fn start(shim: Shim, args: &ShimRunArgs) -> Result<Running, CommandErr
     let scheme = if args.tls.listen_cert.is_some() { "https" } else { "http" };
     eprintln!("{} listens on {scheme}://{}, before {}", args.name, running.address(), args.backend);
     Ok(running)
+}
+
+/// Returns an event in which a refusal advises the whole permission of the shim.
+fn with_advice(event: &Event, permission: &NeededPermission) -> Event {
+    let mut event = event.clone();
+    if let Event::Late { why } | Event::Misconfigured { why } = &mut event
+        && let Some(widened) = permission.widen(why)
+    {
+        *why = widened;
+    }
+    event
 }
 
 fn print_event(is_json: bool, event: &Event) {

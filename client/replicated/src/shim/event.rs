@@ -27,7 +27,7 @@ pub enum Event {
         /// Reason of the failure.
         why: String,
     },
-    /// Calls of a replicated service are refused until a setting is corrected. Reported once for each reason.
+    /// Calls are refused until a setting or a permission is corrected. Reported once for each reason.
     Misconfigured {
         /// Setting that is wrong, and how to correct it.
         why: String,

@@ -101,7 +101,7 @@ impl ShimFrontend {
     }
 
     /// Reports a setting that prevents calls. Reports each setting once.
-    fn tell_once(&self, why: &str) {
+    pub(super) fn tell_once(&self, why: &str) {
         if self.reported_settings.insert(why) {
             (self.tell)(&Event::Misconfigured { why: why.to_owned() });
         }

@@ -288,7 +288,8 @@ impl Shim {
         let (frontend, upkeep) = self.prepare(store.clone());
         let (stop, stopped) = watch::channel(false);
         let mut others = JoinSet::new();
-        others.spawn(async move { store.keep_session(advertised).await });
+        let teller = frontend.clone();
+        others.spawn(async move { store.keep_session(advertised, |why| teller.tell_once(why)).await });
         others.spawn(upkeep.run(frontend.clone()));
         others.spawn(maybe_serve_status(status, frontend.clone()));
         let mut server = JoinSet::new();

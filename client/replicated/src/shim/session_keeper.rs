@@ -70,14 +70,24 @@ impl SessionKeeper {
         }
     }
 
-    /// Keeps a session open while this future is polled. `address` is the URL for other shims.
-    pub(super) async fn keep_session(&self, address: String) {
+    /// Keeps a session open while this future is polled. `address` is the URL for other shims. `tell` gets the first
+    /// refusal, such as that for a missing permission.
+    pub(super) async fn keep_session(&self, address: String, tell: impl Fn(&str)) {
         let value = write(&ShimRecord { address });
+        let mut is_told = false;
         loop {
-            if let Ok(session) = self.open(&value).await {
-                let lost = session.lost();
-                self.session.send_replace(Some(session));
-                lost.await;
+            match self.open(&value).await {
+                Ok(session) => {
+                    let lost = session.lost();
+                    self.session.send_replace(Some(session));
+                    lost.await;
+                }
+                // Each attempt has another key, and so another message.
+                Err(error @ Error::Rejected { .. }) if !is_told => {
+                    is_told = true;
+                    tell(&error.to_string());
+                }
+                Err(_) => {}
             }
             tokio::time::sleep(PAUSE).await;
         }

@@ -27,7 +27,6 @@ pub fn check_shim(installation: &mut Installation) {
     installation.succeeds(
         r#"oarlock certs make prod --user shim
         oarlock auth add-role shim
-        oarlock auth grant shim write /shims/clock/ --prefix
         oarlock auth add shim --role shim --no-password
         backend='--name clock --backend http://10.0.0.9:9090'
         oarlock --config-file prod/user-shim.toml shim $backend --listen 127.0.0.1:8080 >shim.log 2>&1 & shims=$!
@@ -46,11 +45,11 @@ pub fn check_shim(installation: &mut Installation) {
     installation
         .wait_for(&format!("{}; cat shim.log", call(8081, "a")), |said| said.contains("with this password"));
 
-    let advice = "oarlock auth grant shim readwrite /shims/clock/";
+    let advice = "oarlock auth grant shim readwrite /shims/clock/ --prefix --kind key";
     let refused =
         installation.wait_for(&format!("{}; cat shim.log", call(8080, "b")), |said| said.contains(advice));
     assert!(!refused.contains("scalar"), "{refused}");
-    installation.succeeds(&format!("{advice} --prefix"));
+    installation.succeeds(advice);
     let first = installation.wait_for(&call(8080, "c"), |reply| reply.contains("scalar"));
     assert_eq!(installation.wait_for(&call(8080, "c"), |reply| reply.contains("scalar")), first);
     installation.succeeds("kill $shims; wait $shims");
@@ -65,7 +64,7 @@ pub fn configure_zookeeper(installation: &mut Installation) {
 
 pub fn check_zookeeper(installation: &mut Installation) {
     installation.follow_page("docs/from-zookeeper.md", "Users and ACLs");
-    let client = root().join("tests/tests/e2e_manual/installation/zookeeper_client.py");
+    let client = root().join("tests/tests/e2e_manual/installation/create_znode.py");
     let create = format!("python3 {client:?} 10.0.0.1 prod/ca.crt prod/user-solr.pem");
     // The member closes connections until it has caught up, and knows the user.
     installation.wait_for(&create, |_| true);

@@ -1,5 +1,6 @@
 """Creates znodes at ZooKeeper's secure port, and prints the error code for each: HOST CA CERTIFICATE PATH..."""
 
+import io
 import socket
 import ssl
 import struct
@@ -10,11 +11,11 @@ ALL_PERMISSIONS = 31
 TIMEOUT_SECONDS = 30
 
 
-def sized(data):
+def sized(data: bytes) -> bytes:
     return struct.pack(">i", len(data)) + data
 
 
-def call(stream, request):
+def call(stream: io.BufferedRWPair, request: bytes) -> bytes:
     stream.write(sized(request))
     stream.flush()
     (length,) = struct.unpack(">i", stream.read(4))
