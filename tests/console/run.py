@@ -34,11 +34,12 @@ def fill(cluster):
     """Makes the state of a small shop."""
     now = int(time.time() * 1e6)
     call = {"method": "POST", "path": "/payments", "why": "the bank has closed the connection", "at": now - 540_000_000}
+    content = {"method": "POST", "path": "/payments", "body": ""}
     request = {"handler": "order", "at": now - 4_000_000_000, "aside": {"journal": "reserve stock", "handler": "pay"}}
     cluster.put_all([
         (HOSTILE_KEY, HOSTILE_KEY), (b"/config/checkout/currency", b"EUR"), (b"/config/search/boost", b"1.5"),
         (b"/config/motd", b"Welcome"), (b"/shims/bank/open/keys/order-7", json.dumps(call).encode()),
-        (b"/shims/bank/keys/order-7", json.dumps({"state": "unknown", "why": call["why"], "content": call}).encode() + b"\n"),
+        (b"/shims/bank/keys/order-7", json.dumps({"state": "unknown", "why": call["why"], "content": content}).encode() + b"\n"),
         (b"/replicated/shop/requests/anna/order-9", json.dumps(request).encode())])
     networks = ",".join(f"10.0.{number}.0/24" for number in range(250))
     for value in [networks, f"{networks},0.0.0.0/0"]:

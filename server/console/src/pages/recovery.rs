@@ -80,7 +80,7 @@ fn is_stale(summary: &RecoveryRecord<MonitorSummary>) -> bool {
 
 fn proposals(summaries: &[RecoveryRecord<MonitorSummary>]) -> Markup {
     if summaries.is_empty() {
-        return empty("Proposals are part of the sites' summaries, and there is none.", "");
+        return empty("No site has a monitor that reports here, so none can propose a run.", "");
     }
     let mut rows = Vec::new();
     for summary in summaries {

@@ -304,7 +304,10 @@ impl WorkReader<'_> {
                 }
             }
         }
-        Ok(self.finish("Transactions", "No transaction is in doubt, and no damage is recorded."))
+        Ok(self.finish(
+            "Transactions",
+            "No resolver reports a transaction in doubt, or damage. Without a resolver, nobody looks.",
+        ))
     }
 
     async fn queues(mut self) -> PageResult<Markup> {
