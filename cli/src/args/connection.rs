@@ -178,9 +178,9 @@ impl CommonArgs {
         if let (Some((name, only)), None) = (fitting.next(), fitting.next()) {
             return Ok(Some((Some(name.clone()), only)));
         }
-        if is_chosen && self.settings.has_file_flag() && !self.settings.is_typed("endpoints") {
-            let path = file.path.display();
-            eprintln!("warning: {path} is not used, because {ENDPOINTS_VARIABLE} names another cluster");
+        if is_chosen && self.settings.has_file_flag() {
+            let source = if self.settings.is_typed("endpoints") { "--endpoints" } else { ENDPOINTS_VARIABLE };
+            eprintln!("warning: {} is not used, because {source} names another cluster", file.path.display());
         }
         Ok(None)
     }

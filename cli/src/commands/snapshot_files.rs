@@ -61,7 +61,7 @@ pub fn restore(common: &CommonArgs, args: RestoreArgs) -> Result<(), CommandErro
         );
     }
     if !restored.is_dated {
-        warn_of_second_restore(Timeline::of(Revision(restored.revision)));
+        warn_of_other_restores(Timeline::of(Revision(restored.revision)));
     }
     print_next_steps(&plan, at.as_ref(), restored.cluster_id);
     Ok(())
@@ -80,13 +80,16 @@ fn check_peer_urls(plan: &RestoreOptions, urls: &str) -> Result<(), CommandError
     }
 }
 
-/// Says how to keep a later restore from beginning where this one does.
-fn warn_of_second_restore(timeline: Timeline) {
-    let remedy = match timeline.get() {
-        0 => "Restore it only once, and save a new backup as soon as the cluster runs".to_owned(),
-        number => format!("Give it --above {number}, or the cluster's timeline by then"),
-    };
-    eprintln!("a later restore of this data would repeat this cluster's fencing tokens. {remedy}");
+/// Says how to order this restore and others of the same cluster, which the date does not do.
+fn warn_of_other_restores(timeline: Timeline) {
+    eprintln!("warning: this data begins at the same fencing token in every restore.");
+    match timeline.get() {
+        0 => eprintln!("Restore it only once, and save a new backup as soon as the cluster runs"),
+        number => eprintln!(
+            "If you have restored any backup of its cluster before, repeat this restore, and name that one's \
+             timeline with --above.\nGive the next restore --above {number}, or the cluster's timeline by then"
+        ),
+    }
 }
 
 fn print_next_steps(plan: &RestoreOptions, at: Option<&Moment>, cluster_id: u64) {

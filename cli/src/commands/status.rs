@@ -181,6 +181,9 @@ fn print_table(answers: &[&StatusAnswer]) {
         eprintln!("{error}");
     }
     let statuses = answers.iter().filter_map(|(_, status)| status.as_ref().ok());
+    if statuses.clone().map(|status| status.leader_id).max() == Some(0) {
+        eprintln!("warning: no member knows a leader, so the cluster takes no writes; see `oarlock doctor`");
+    }
     let unoptimized: Vec<&str> =
         statuses.filter(|status| status.unoptimized).map(|status| &*status.name).collect();
     if !unoptimized.is_empty() {

@@ -169,6 +169,22 @@ async fn a_new_certificate_with_a_short_life_is_no_finding() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn status_says_that_there_is_no_leader() {
+    const WARNING: &str = "no member knows a leader";
+    let mut cluster = Cluster::start(2, &[]).await;
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    let wait_until_it_warns = |is_wanted: bool| {
+        let deadline = Instant::now() + PATIENCE;
+        while oarlock.run(&["status"]).err.contains(WARNING) != is_wanted {
+            assert!(Instant::now() < deadline, "the warning is wanted: {is_wanted}");
+        }
+    };
+    wait_until_it_warns(false);
+    cluster.members[1].kill();
+    wait_until_it_warns(true);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refused_status_ends_with_the_code_for_a_refusal() {
     let cluster = Cluster::start(1, &[]).await;
     cluster.wait_risen(PATIENCE).await;

@@ -212,7 +212,7 @@ async fn a_restore_of_the_previous_releases_backup_says_how_to_restore_it_again(
     let unpacked = std::process::Command::new("gzip").arg("-dc").arg(kept).output().expect("gzip is there");
     std::fs::write(&snapshot, unpacked.stdout).expect("written");
     let notices = restore(&mut cluster, &snapshot.to_string_lossy(), "first", &[]);
-    assert!(notices.contains("would repeat this cluster's fencing tokens. Give it --above "), "{notices}");
+    assert!(notices.contains("Give the next restore --above 256,"), "{notices}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -47,5 +47,5 @@ async fn list(common: &CommonArgs, args: &WorkArgs) -> Result<ExitCode, CommandE
     if unseen.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
-    Err(CommandError::ConditionFailed(format!("not everything could be looked at: {}", unseen.join("; "))))
+    Err(CommandError::ConditionFailed(format!("not everything could be looked at:\n{}", unseen.join("\n"))))
 }

@@ -336,7 +336,10 @@ pub fn unknown_certificate_user(rejection: &Rejection) -> Option<String> {
     }
     // Clients that also have a password recognize the last words, and log in with it.
     remote::report_unknown_user().map(|name| {
-        format!("the client certificate is for {name:?}, and there is no such user; log in first")
+        format!(
+            "the client certificate is for {name:?}, and there is no such user (`oarlock auth add NAME --no-password` \
+             adds one); log in first"
+        )
     })
 }
 
