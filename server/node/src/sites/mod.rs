@@ -25,7 +25,7 @@ pub mod wire;
 pub use crate::consensus::FailoverOrder;
 pub use failover::{FailoverPlan, FailoverRequest, plan_failover};
 pub use report::{Reaction, SiteReport, reaction};
-pub use returning::{parting_break, returning_members};
+pub use returning::{ReturnPremise, parting_break, returning_members};
 pub use status::{SitePosition, SiteProgress, SiteStatus, WriteCoverage};
 pub use switchover::{check_promotion, switchover_request};
 

@@ -222,6 +222,8 @@ impl SiteOperations {
             kept_revision: parting.map_or(report.known.revision, |end| end.revision).get(),
             kept_index: parting.map(|end| end.index.get()),
             kept_stamp_ms: parting.map_or(0, |end| end.stamp_ms),
+            timeline: own.record.timeline.0,
+            reported_timeline: report.timeline().0,
         };
         match self
             .ask(&old.peer_urls, &SiteRequest { body: Some(Body::TakeReturn(order)) }, ORDER_TIMEOUT)

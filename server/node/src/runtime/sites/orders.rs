@@ -2,11 +2,12 @@
 
 use super::SiteOperations;
 use crate::lifecycle::{store_failover_order, store_return_order};
-use crate::sites::FailoverOrder;
 use crate::sites::wire::{order_from_proto, report_to_proto};
+use crate::sites::{FailoverOrder, ReturnPremise};
 use crate::storage::StorageResult;
 use oarlock_proto::internal::peer::site_request::Body;
 use oarlock_proto::internal::peer::{ReturnOrder, SiteReply, SiteRequest};
+use oarlock_types::site::Timeline;
 use std::time::{Duration, Instant};
 
 impl SiteOperations {
@@ -63,9 +64,19 @@ impl SiteOperations {
     }
 
     async fn take_return_order(&self, order: ReturnOrder) -> Result<(), String> {
-        let _storing = self.order.lock().await;
+        let stored = self.order.lock().await;
+        let name = &self.handle.local_member().name;
         if order.old_member_id != self.local.node.get() {
-            return Err(format!("the order is not for {}", self.handle.local_member().name));
+            return Err(format!("the order is not for {name}"));
+        }
+        let premise =
+            ReturnPremise { target: Timeline(order.timeline), reported: Timeline(order.reported_timeline) };
+        let begun = self.handle.site_status().record.timeline;
+        // Release 0.3 sends no premise.
+        if order.timeline != 0 && !premise.holds(begun, stored.as_ref().map(|stored| stored.timeline)) {
+            return Err(format!(
+                "{name} has taken over meanwhile, and keeps its data; see `oarlock site status`"
+            ));
         }
         let data_dir = self.data_dir.clone();
         self.store(move || store_return_order(&data_dir, &order)).await?;

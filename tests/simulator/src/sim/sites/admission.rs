@@ -7,10 +7,10 @@ use crate::sim::node::Node;
 use crate::sim::queue::{MS, SECOND, Time};
 use crate::sim::world::SimEvent;
 use oarlock_node::request::{AdminRequest, MemberRequest, RaftRole, WriteRequest};
-use oarlock_node::sites::{SiteReport, returning_members};
+use oarlock_node::sites::{ReturnPremise, SiteReport, returning_members};
 use oarlock_state::planted;
 use oarlock_types::Command;
-use oarlock_types::site::SiteOp;
+use oarlock_types::site::{SiteOp, Timeline};
 
 /// Time after which the operator gives up an admission.
 const ADMISSION_TIMEOUT: Time = 5 * SECOND;
@@ -22,6 +22,8 @@ pub(super) struct MemberAdmission {
     coordinator: usize,
     /// Cluster id of the coordinator at the time of the command.
     cluster_id: u64,
+    /// Timeline that the machine has reported at the time of the command.
+    reported: Timeline,
     until: Time,
     /// Index in the history of the last request to the coordinator.
     asked: Option<usize>,
@@ -76,7 +78,8 @@ impl SiteRun<'_> {
         let is_settled = self.now() > self.machines[machine].admitted_at + ADMISSION_TIMEOUT;
         // A return finds neither a member without a state, nor one that was added in a lost tail.
         let mut known = own.members.iter().chain(&own.sites.record.former_members);
-        let is_unknown = !known.any(|known| known.peer_urls == [Self::address(machine)]);
+        let is_unknown = !known.any(|known| known.peer_urls == [Self::address(machine)])
+            || self.status(machine).is_some_and(|status| SiteReport::of(status).member().is_none());
         node.retired || if is_same_cluster { !is_listed && is_settled } else { is_empty || is_unknown }
     }
 
@@ -92,7 +95,8 @@ impl SiteRun<'_> {
     fn begin_admission(&mut self, machine: usize, coordinator: usize) {
         let Some(cluster_id) = self.status(coordinator).map(|status| status.cluster_id) else { return };
         let until = self.now() + ADMISSION_TIMEOUT;
-        let admission = MemberAdmission { coordinator, cluster_id, until, asked: None };
+        let reported = self.status(machine).map_or(Timeline(0), |status| SiteReport::of(status).timeline());
+        let admission = MemberAdmission { coordinator, cluster_id, reported, until, asked: None };
         self.machines[machine].admission.get_or_insert(admission);
     }
 
@@ -139,12 +143,13 @@ impl SiteRun<'_> {
 
     /// Replaces a machine's member by one with empty disks, unless the machine cannot be reached or has moved on.
     fn start_empty(&mut self, machine: usize, id: u64, admission: MemberAdmission) {
-        let MemberAdmission { coordinator, cluster_id, .. } = admission;
+        let MemberAdmission { coordinator, cluster_id, reported, .. } = admission;
         let old = self.machines[machine].member;
         let timeline_of = |machine| self.status(machine).map(|status| status.sites.record.timeline);
         let is_retired = old.is_none_or(|old| self.world.nodes[&old].retired);
-        let is_older =
-            timeline_of(machine).is_some_and(|timeline| Some(timeline) <= timeline_of(coordinator));
+        let ordered = old.and_then(|old| self.world.nodes[&old].order.as_ref()).map(|order| order.timeline);
+        let is_older = (timeline_of(machine).zip(timeline_of(coordinator)))
+            .is_some_and(|(begun, target)| ReturnPremise { target, reported }.holds(begun, ordered));
         if !self.can_call(coordinator, machine)
             || self.is_off[self.machines[machine].site]
             || !is_retired && !is_older
