@@ -208,9 +208,9 @@ impl CertificateStore {
             return Ok(false);
         }
         let setup = HandshakeSetup::read(&self.security, &self.port, Some(&before))?;
-        let now = SystemTime::now();
-        if setup.until < now && now < before.until {
-            return Err(TlsError("the new certificate has expired".to_owned()));
+        let is_valid = |setup: &HandshakeSetup| (setup.since..=setup.until).contains(&SystemTime::now());
+        if is_valid(&before) && !is_valid(&setup) {
+            return Err(TlsError("the new certificate has expired, or is not valid yet".to_owned()));
         }
         self.current.send_replace(Arc::new(setup));
         Ok(true)

@@ -235,12 +235,15 @@ async fn new_files_count_and_bad_ones_change_nothing() {
 async fn an_expired_certificate_does_not_replace_a_valid_one() {
     let authority = TestAuthority::new();
     let shelf = open(&authority.security());
-    let mut expired = CertificateParams::new(["127.0.0.1".to_owned()]).expect("a name");
-    expired.not_after = rcgen::date_time_ymd(2020, 1, 1);
-    authority.issue("server", &expired);
-    assert!(shelf.look().is_err_and(|error| error.0.contains("expired")));
-    let (_, far) = meet(&shelf, &authority.client("app", 7)).await;
-    far.expect("the old one is in use");
+    for year in [2020, 2200] {
+        let mut invalid = CertificateParams::new(["127.0.0.1".to_owned()]).expect("a name");
+        invalid.not_before = rcgen::date_time_ymd(year, 1, 1);
+        invalid.not_after = rcgen::date_time_ymd(year + 1, 1, 1);
+        authority.issue("server", &invalid);
+        assert!(shelf.look().is_err_and(|error| error.0.contains("expired")), "{year}");
+        let (_, far) = meet(&shelf, &authority.client("app", 7)).await;
+        far.expect("the old one is in use");
+    }
 }
 
 #[tokio::test]
