@@ -61,7 +61,7 @@ pub fn restore(common: &CommonArgs, args: RestoreArgs) -> Result<(), CommandErro
         );
     }
     if !restored.is_dated {
-        warn_of_other_restores(Timeline::of(Revision(restored.revision)));
+        warn_of_other_restores(&plan, Timeline::of(Revision(restored.revision)));
     }
     print_next_steps(&plan, at.as_ref(), restored.cluster_id);
     Ok(())
@@ -81,15 +81,19 @@ fn check_peer_urls(plan: &RestoreOptions, urls: &str) -> Result<(), CommandError
 }
 
 /// Says how to order this restore and others of the same cluster, which the date does not do.
-fn warn_of_other_restores(timeline: Timeline) {
+fn warn_of_other_restores(plan: &RestoreOptions, timeline: Timeline) {
     eprintln!("warning: this data begins at the same fencing token in every restore.");
-    match timeline.get() {
-        0 => eprintln!("Restore it only once, and save a new backup as soon as the cluster runs"),
-        number => eprintln!(
-            "If you have restored any backup of its cluster before, repeat this restore, and name that one's \
-             timeline with --above.\nGive the next restore --above {number}, or the cluster's timeline by then"
-        ),
+    if timeline == Timeline(0) {
+        eprintln!("Restore it only once, and save a new backup as soon as the cluster runs");
+        return;
     }
+    if plan.above.is_none() {
+        eprintln!(
+            "If you have restored any backup of its cluster before, delete the new directory, and restore again with \
+             --above and the timeline of that cluster."
+        );
+    }
+    eprintln!("Give the next restore --above {}, or this cluster's timeline by then", timeline.get());
 }
 
 fn print_next_steps(plan: &RestoreOptions, at: Option<&Moment>, cluster_id: u64) {

@@ -232,7 +232,8 @@ async fn a_wrong_clock_at_a_restore_is_made_up_for_by_the_advice_of_later_ones()
     kill_with_clock(&mut cluster.members[0]);
 
     let notices = restore(&mut cluster, &after, "first", &[]);
-    let advice = notices.split_once("--above ").unwrap_or_else(|| panic!("no advice: {notices}")).1;
+    let advice =
+        notices.split_once("next restore --above ").unwrap_or_else(|| panic!("no advice: {notices}")).1;
     let above = advice.split(',').next().expect("a number");
     let first = start_and_write(&mut cluster).await;
     restore(&mut cluster, &after, "second", &["--above", above]);

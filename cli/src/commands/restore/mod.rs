@@ -70,10 +70,7 @@ pub async fn run(common: &CommonArgs, args: PrefixRestoreArgs) -> ExitResult {
         say!("{} {}: {counts}", shell_word(&args.prefix), target_text(&args, revision));
     }
     warn(&plan, &args);
-    match plan.quotas.check() {
-        Err(error) if args.dry_run => eprintln!("warning: {error}"),
-        checked => checked?,
-    }
+    check_quotas(&plan, &args)?;
     // A time such as `10m ago` would mean another moment by then.
     let repeat = match args.at {
         Some(_) => format!("repeat the command with --revision {revision}"),
@@ -110,6 +107,15 @@ pub async fn run(common: &CommonArgs, args: PrefixRestoreArgs) -> ExitResult {
         eprintln!("this was a dry run: nothing was changed");
     }
     conclude(counts, progress.conflicts, &repeat)
+}
+
+/// Refuses a restore that a quota would stop. A dry run only warns.
+fn check_quotas(plan: &RestorePlan, args: &PrefixRestoreArgs) -> Result<(), CommandError> {
+    match plan.quotas.check() {
+        Err(error) if args.dry_run => eprintln!("warning: {error}"),
+        checked => checked?,
+    }
+    Ok(())
 }
 
 /// Executes the plan. `progress` is also valid after an error.

@@ -3,19 +3,44 @@
 
 use crate::error::CommandError;
 use crate::output;
-use oarlock_client::wire::{ErrorCode, Quota, quota_of::Of};
+use crate::text::shell_word;
+use oarlock_client::wire::{ErrorCode, quota_of::Of};
 use oarlock_client::{Client, Error, KeyValue};
 
-/// A quota of a prefix, and its usage after the changes so far.
-struct ForecastQuota {
+/// One limit of a prefix's quota, and its usage after the changes so far.
+struct ForecastLimit {
     prefix: Vec<u8>,
-    quota: Quota,
-    keys: u64,
-    bytes: u64,
+    unit: QuotaUnit,
+    limit: u64,
+    needed: u64,
+    /// True if some change raises the usage. A quota that is exceeded already permits all others.
+    has_growth: bool,
+}
+
+#[derive(Clone, Copy)]
+enum QuotaUnit {
+    Keys,
+    Bytes,
+}
+
+impl QuotaUnit {
+    const fn word(self) -> &'static str {
+        match self {
+            Self::Keys => "keys",
+            Self::Bytes => "bytes",
+        }
+    }
+
+    fn amount_of(self, record: Option<&KeyValue>) -> u64 {
+        record.map_or(0, |record| match self {
+            Self::Keys => 1,
+            Self::Bytes => (record.key.len() + record.value.len()) as u64,
+        })
+    }
 }
 
 /// Usage of the quotas after a restore.
-pub struct QuotaForecast(Vec<ForecastQuota>);
+pub struct QuotaForecast(Vec<ForecastLimit>);
 
 impl QuotaForecast {
     /// Begins with the present usage. The forecast is empty for a user who may not see quotas.
@@ -24,49 +49,48 @@ impl QuotaForecast {
             Err(Error::Rejected { .. }) => Vec::new(),
             listed => listed?,
         };
-        let of_prefix = |quota: Quota| {
-            let Of::Prefix(prefix) = quota.of.as_ref()?.of.as_ref()? else { return None };
-            Some(ForecastQuota {
-                prefix: prefix.to_vec(),
-                keys: quota.keys_used,
-                bytes: quota.bytes_used,
-                quota,
-            })
-        };
-        Ok(Self(quotas.into_iter().filter(|quota| !quota.counting).filter_map(of_prefix).collect()))
+        let mut limits = Vec::new();
+        for quota in quotas.into_iter().filter(|quota| !quota.counting) {
+            let Some(Of::Prefix(prefix)) = quota.of.and_then(|of| of.of) else { continue };
+            for (unit, limit, needed) in [
+                (QuotaUnit::Keys, quota.keys_max, quota.keys_used),
+                (QuotaUnit::Bytes, quota.bytes_max, quota.bytes_used),
+            ] {
+                let Some(limit) = limit else { continue };
+                limits.push(ForecastLimit {
+                    prefix: prefix.to_vec(),
+                    unit,
+                    limit,
+                    needed,
+                    has_growth: false,
+                });
+            }
+        }
+        Ok(Self(limits))
     }
 
     /// Counts that the record `now` of a key is replaced by `then`.
     pub fn replace(&mut self, key: &[u8], now: Option<&KeyValue>, then: Option<&KeyValue>) {
-        let keys = |record: Option<&KeyValue>| u64::from(record.is_some());
-        let bytes =
-            |record: Option<&KeyValue>| record.map_or(0, |record| (key.len() + record.value.len()) as u64);
         for forecast in self.0.iter_mut().filter(|forecast| key.starts_with(&forecast.prefix)) {
+            let freed = forecast.unit.amount_of(now);
+            let added = forecast.unit.amount_of(then);
             // Others may have written since the usage was read.
-            forecast.keys = (forecast.keys + keys(then)).saturating_sub(keys(now));
-            forecast.bytes = (forecast.bytes + bytes(then)).saturating_sub(bytes(now));
+            forecast.needed = (forecast.needed + added).saturating_sub(freed);
+            forecast.has_growth |= added > freed;
         }
     }
 
-    /// Fails if the restore would raise a usage above its limit.
+    /// Fails if a quota would refuse a write of the restore.
     pub fn check(&self) -> Result<(), CommandError> {
-        for ForecastQuota { prefix, quota, keys, bytes } in &self.0 {
-            for (unit, needed, used, limit) in [
-                ("keys", *keys, quota.keys_used, quota.keys_max),
-                ("bytes", *bytes, quota.bytes_used, quota.bytes_max),
-            ] {
-                let Some(limit) = limit.filter(|limit| needed > used.max(*limit)) else { continue };
-                let message = format!(
-                    "the quota of prefix {} allows {limit} {unit}, and the restore needs {needed}; nothing was \
-                     changed. Raise it with `oarlock quota set prefix`",
-                    output::escaped_line(prefix)
-                );
-                let code = ErrorCode::Quota;
-                return Err(
-                    Error::Rejected { code, message, oldest_revision: 0, object: None, pool: None }.into()
-                );
-            }
-        }
-        Ok(())
+        let exceeded = self.0.iter().find(|forecast| forecast.has_growth && forecast.needed > forecast.limit);
+        let Some(ForecastLimit { prefix, unit, limit, needed, .. }) = exceeded else { return Ok(()) };
+        let prefix = shell_word(&output::escaped_line(prefix));
+        let unit = unit.word();
+        let message = format!(
+            "the quota of prefix {prefix} allows {limit} {unit}, and the restore needs {needed}; nothing was changed. \
+             To raise it, run: oarlock quota set prefix {prefix} --{unit} {needed}"
+        );
+        Err(Error::Rejected { code: ErrorCode::Quota, message, oldest_revision: 0, object: None, pool: None }
+            .into())
     }
 }

@@ -121,7 +121,10 @@ async fn a_restore_whose_result_exceeds_a_quota_changes_nothing() {
     put_many(&client, "/q/b", "v").await;
     let (_, revision) = mark(&oarlock);
     client.delete(prefix("/q/")).await.expect("they are deleted");
-    put_many(&client, "/q/z", "v").await;
+    // The prefix is over the first quota already, and the restore would shrink it.
+    for start in ["/q/x", "/q/y", "/q/z"] {
+        put_many(&client, start, "v").await;
+    }
     let present = contents(&client, "/q/").await;
     for (name, flag, limit, needed) in [
         ("/q/", "--keys", "599", "599 keys, and the restore needs 600"),
