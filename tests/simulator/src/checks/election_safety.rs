@@ -4,6 +4,7 @@
 //! and section 3.8 (votes survive restarts).
 
 use super::{Checked, Violation};
+use crate::timeline_tree::TreePosition;
 use std::collections::BTreeMap;
 
 /// Leaders and votes by term.
@@ -21,6 +22,12 @@ impl ElectionSafety {
             return Ok(());
         }
         Err(Violation::new("election_safety", format!("members {first} and {node} both lead in term {term}")))
+    }
+
+    /// Forgets that an emptied member has led in timelines above `begun`, the last one that it has begun. It has served
+    /// nobody there, and a later failover cannot know of them.
+    pub fn forget_leaderships(&mut self, node: u64, begun: u64) {
+        self.leaders.retain(|term, leader| *leader != node || TreePosition::of(*term, 0).timeline <= begun);
     }
 
     /// Checks that a leader's votes are durable: its own and, with at least three voters, that of another member.
@@ -70,6 +77,17 @@ mod tests {
         assert!(check.leads(2, 6).is_ok());
         assert!(check.leads(3, 5).is_err());
         assert_eq!(check.elections(), 2);
+    }
+
+    #[test]
+    fn only_the_later_terms_of_an_emptied_member_may_be_used_again() {
+        let mut check = ElectionSafety::default();
+        let terms = [5, (1 << 32) + 1, (1 << 32) + 2];
+        for (node, term) in [1, 1, 2].into_iter().zip(terms) {
+            assert!(check.leads(node, term).is_ok());
+        }
+        check.forget_leaderships(1, 0);
+        assert_eq!(terms.map(|term| check.leads(3, term).is_ok()), [false, true, false]);
     }
 
     #[test]

@@ -148,7 +148,8 @@ impl SiteRun<'_> {
         let timeline_of = |machine| self.status(machine).map(|status| status.sites.record.timeline);
         let is_retired = old.is_none_or(|old| self.world.nodes[&old].retired);
         let ordered = old.and_then(|old| self.world.nodes[&old].order.as_ref()).map(|order| order.timeline);
-        let is_older = (timeline_of(machine).zip(timeline_of(coordinator)))
+        let begun = timeline_of(machine);
+        let is_older = (begun.zip(timeline_of(coordinator)))
             .is_some_and(|(begun, target)| ReturnPremise { target, reported }.holds(begun, ordered));
         if !self.can_call(coordinator, machine)
             || self.is_off[self.machines[machine].site]
@@ -161,6 +162,9 @@ impl SiteRun<'_> {
         let mut node = Node::new(id, self.world.draw_clock());
         node.cluster_id = cluster_id;
         if let Some(old) = old {
+            if let Some(begun) = begun {
+                self.world.ledger.elections.forget_leaderships(old, begun.0);
+            }
             self.world.stop_for_good(old);
             self.world.sites.as_mut().expect("the run has several sites").forget(old);
             let old = &self.world.nodes[&old];
