@@ -138,10 +138,17 @@ impl World {
         let healed = self.queue.now();
         self.converge(healed + CONVERGENCE)?;
         let lock_delay = objects::LOCK_DELAY_MS_MAX * MS;
+        let level_before = self.level;
         self.run_until(self.queue.now() + SESSION_TIMEOUT * 5 / 4 + SESSION_BOUND + lock_delay)?;
         self.await_shard_owners()?;
         // Clients may have got the locks of dead clients, and release them now.
         self.converge(self.queue.now() + CONVERGENCE)?;
+        if self.level != level_before {
+            // A delay that a wrong wall clock has stopped runs on only since the upgrade.
+            self.run_until(self.queue.now() + SECOND + lock_delay)?;
+            self.await_shard_owners()?;
+            self.converge(self.queue.now() + CONVERGENCE)?;
+        }
         self.read_everything(healed)?;
         // Recover once more with only the state on disk.
         let had_log_time = self.level.allows(Gate::LogTime);
@@ -154,7 +161,6 @@ impl World {
         // Allow time for sessions and delays that expired while there was no leader.
         self.run_until(self.queue.now() + SECOND)?;
         if !had_log_time {
-            // A delay that a wrong wall clock has stopped runs on only since the upgrade.
             self.run_until(self.queue.now() + lock_delay)?;
         }
         self.await_shard_owners()?;
