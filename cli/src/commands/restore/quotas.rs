@@ -7,7 +7,7 @@ use crate::text::shell_word;
 use oarlock_client::wire::{ErrorCode, quota_of::Of};
 use oarlock_client::{Client, Error, KeyValue};
 
-/// One limit of a prefix's quota, and its usage after the changes so far.
+/// Limit of a prefix's quota on keys or bytes, and its usage after the changes so far.
 struct ForecastLimit {
     prefix: Vec<u8>,
     unit: QuotaUnit,
