@@ -117,7 +117,7 @@ class Cluster:
         wait_until(lambda: all(member.is_ready() for member in founders), "the members")
 
     def _wait_for_release_level(self) -> None:
-        wait_until(lambda: "the highest" in self.oarlock("upgrade"), "the release level", interval=0.3)
+        wait_until(lambda: "the highest" in self.oarlock("upgrade"), "the release level", interval=0.3, retry_on=(ApiError,))
 
 
 class SingleMember(Cluster):
@@ -171,10 +171,11 @@ class Installation(Cluster):
         for member in founders:
             self._configure(member)
         self._found(founders)
+        self._use_administrator_settings()
+        self._wait_for_release_level()
         self._add_users()
         self._tls = ssl.create_default_context(cafile=self._plan / "ca.crt")
         self._tls.load_cert_chain(self._plan / "user-me.crt", self._plan / "user-me.key")
-        self._wait_for_release_level()
 
     def login(self) -> Json:
         return self.certificate("app")
@@ -206,13 +207,15 @@ class Installation(Cluster):
             "bcrypt-cost": 4,
         }
 
-    def _add_users(self) -> None:
+    def _use_administrator_settings(self) -> None:
         self._config_file = self._plan / "user-me.toml"
         settings = self._config_file.read_text()
         for member in self.members.values():
             settings = settings.replace(f"https://{member.name}.invalid:2379", member.url)
         assert ".invalid" not in settings, settings
         self._config_file.write_text(settings)
+
+    def _add_users(self) -> None:
         self._environment["PATH"] = f"{self.programs}:{os.environ['PATH']}"
         self._run("sh", self._plan / "roles.sh")
         password_file = self.folder / "password"

@@ -128,7 +128,13 @@ impl RaftDriver {
         match gate() {
             Some(gate) if !self.cluster.level.allows(gate) => {
                 let blockers = self.levels.blockers(self.own_level(), &self.cluster);
-                Err(Refusal::TooEarly { what: gate.description(), blockers })
+                let what = gate.description();
+                if blockers.is_empty() && self.options.level.allows(gate) {
+                    // A new cluster is in this state for a moment, and clients repeat only temporary refusals.
+                    let reason = format!("{what} needs a release level that is about to be reached");
+                    return Err(Refusal::NotProposed { reason });
+                }
+                Err(Refusal::TooEarly { what, blockers })
             }
             Some(_) | None => Ok(()),
         }

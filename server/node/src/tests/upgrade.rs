@@ -75,6 +75,20 @@ fn the_level_rises_once_the_last_member_is_upgraded() {
 }
 
 #[test]
+fn a_request_just_before_the_level_rises_may_be_repeated() {
+    let mut cluster = with_an_old_member();
+    upgrade_the_last_while_the_leader_is_alone(&mut cluster);
+    let refused = refusal(cluster.write(1, limited_delete()));
+    assert!(
+        matches!(&refused, Refusal::NotProposed { .. }),
+        "clients repeat this by themselves: {refused:?}"
+    );
+    cluster.cut.clear();
+    cluster.run_ms(2_000);
+    assert!(matches!(cluster.write(1, limited_delete()), Some(Ok(_))));
+}
+
+#[test]
 fn a_hold_keeps_the_level_until_it_is_lifted() {
     let mut cluster = with_an_old_member();
     assert!(matches!(cluster.write(2, hold("0.1")), Some(Ok(_))));
