@@ -5,12 +5,15 @@ use std::time::Duration;
 
 /// Number of jobs in the list of the slowest.
 const SLOWEST: usize = 30;
+/// Number of lines of a failed job that the summary repeats. A program that crashes gives the cause at its end.
+const LAST_LINES: usize = 6;
 
 /// Outcomes of a run so far.
 #[derive(Default)]
 pub struct TestReport {
     passed: usize,
     failed: usize,
+    /// The name and the last lines of each job that has failed.
     failed_jobs: Vec<String>,
     times: Vec<(Duration, String)>,
 }
@@ -25,7 +28,7 @@ impl TestReport {
             // A program that crashes prints no counts.
             self.failed += count(&output, "failed;").max(1);
             println!("FAILED {seconds:6.1} s  {name}: {failure}\n{output}");
-            self.failed_jobs.push(name.clone());
+            self.failed_jobs.push(format!("{name}\n{}", last_lines(&output)));
         } else {
             let is_ignored = count(&output, "passed;") == 0 && count(&output, "ignored;") > 0;
             let verdict = if is_ignored { "ignored" } else { "ok" };
@@ -51,8 +54,8 @@ impl TestReport {
 
     pub fn print_summary(&self) {
         println!();
-        for name in &self.failed_jobs {
-            println!("error: failed: {name}");
+        for job in &self.failed_jobs {
+            print!("error: failed: {job}");
         }
         println!("{} passed, {} failed", self.passed, self.failed);
     }
@@ -62,6 +65,13 @@ impl TestReport {
 fn count(output: &str, word: &str) -> usize {
     let number = |line: &str| line.split_once(word)?.0.split_whitespace().last()?.parse::<usize>().ok();
     output.lines().filter(|line| line.starts_with("test result: ")).filter_map(number).sum()
+}
+
+/// Returns the last lines that are not empty. They are indented, so that `.ci/run` does not count their tests again.
+fn last_lines(output: &str) -> String {
+    let lines: Vec<&str> = output.lines().filter(|line| !line.is_empty()).collect();
+    let last = &lines[lines.len().saturating_sub(LAST_LINES)..];
+    last.iter().map(|line| format!("    {line}\n")).collect()
 }
 
 /// Returns whether a line reports a skipped test or a random seed.
@@ -88,5 +98,6 @@ mod tests {
         assert!(!report.is_success());
         report.add(outcome("test result: FAILED. 1 passed; 2 failed; 0 ignored\n", Some("exit status: 101")));
         assert_eq!((report.passed, report.failed), (13, 3));
+        assert_eq!(report.failed_jobs[0], "job\n    running 3 tests\n");
     }
 }
