@@ -213,7 +213,7 @@ pub enum CoreOutput {
     /// Publish the status of the sites. Sent at the start, after changes, and every 50 ms while there are several.
     Sites(Arc<SiteStatus>),
     /// Replace the state by the staged snapshot, then return the result as [`CoreInput::Installed`]. Until then, no
-    /// entry is applied.
+    /// entry is applied. A running flush must end and be reported first, because it belongs to the old state.
     Install {
         /// Index of the staged snapshot.
         index: u64,

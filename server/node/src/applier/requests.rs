@@ -13,7 +13,6 @@ use crate::request::{
 };
 use crate::session::acks::{KeepAliveReplies, QueuedKeepAlive};
 use crate::storage::StorageResult;
-use crate::storage::state::FlushDone;
 use crate::watch::MachineReader;
 use crate::writes::PendingWrites;
 use oarlock_state::auth::RequiredAccess;
@@ -99,7 +98,7 @@ impl Applier {
             }
             CoreInput::WatchCredit { conn, bytes } => self.hub.credit(conn, bytes),
             CoreInput::Scrubbed { sum_error } => self.comparison.scrubbed(sum_error),
-            CoreInput::Flushed(done) => self.flushed(done),
+            CoreInput::Flushed(done) => self.outputs.push(CoreOutput::Drop(self.store.flushed(done))),
             CoreInput::Applied(done) => self.heavy_entry_applied(done),
             CoreInput::Installed { index, base } => self.installed(index, base)?,
             CoreInput::Checkpoint => self.checkpoint_wanted = Some(self.store.applied()),
@@ -174,13 +173,6 @@ impl Applier {
                 arrived_us,
                 round,
             });
-        }
-    }
-
-    /// Processes the result of a flush, unless the state was replaced since the flush began.
-    fn flushed(&mut self, done: FlushDone) {
-        if self.store.is_flushing() {
-            self.outputs.push(CoreOutput::Drop(self.store.flushed(done)));
         }
     }
 

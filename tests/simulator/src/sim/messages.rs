@@ -36,13 +36,13 @@ impl World {
                 }
             }
             CoreOutput::Sync(job) => self.begin_sync(alive, job),
-            CoreOutput::Flush(job) => self.begin(alive, Job::Flush(job), 20 * MS),
+            CoreOutput::Flush(job) => self.begin_in_background(alive, Job::Flush(job), 20 * MS),
             CoreOutput::Apply(job) => self.begin(alive, Job::Apply(job), 20 * MS),
             CoreOutput::Drop(spent) => drop(spent),
             // A simulated disk has no tables to compact.
             CoreOutput::RecoverDiskSpace { .. } => {}
-            CoreOutput::Checkpoint => self.begin(alive, Job::Checkpoint, 50 * MS),
-            CoreOutput::Install { index } => self.begin(alive, Job::Install(index), 50 * MS),
+            CoreOutput::Checkpoint => self.begin_in_background(alive, Job::Checkpoint, 50 * MS),
+            CoreOutput::Install { index } => self.begin_in_background(alive, Job::Install(index), 50 * MS),
             CoreOutput::SendSnapshot { to, index, message } => self.send_snapshot(alive, to, index, message),
             // No scenario enables authentication, and the APIs that check it are not simulated. The first message of a
             // connection has the release level, and no member returns to an earlier release in the simulation.
@@ -85,6 +85,16 @@ impl World {
         self.queue.after(delay, SimEvent::Job(alive, job));
     }
 
+    /// Begins a job that ends after the earlier ones of its process, as on the server's background thread.
+    fn begin_in_background(&mut self, alive: ProcessId, job: Job, mean: Time) {
+        let mut end = self.queue.now() + self.chance.exponential(mean) + MS;
+        if let Some(process) = self.nodes.get_mut(&alive.node).and_then(|node| node.process.as_mut()) {
+            end = end.max(process.background_busy_until + 1);
+            process.background_busy_until = end;
+        }
+        self.queue.at(end, SimEvent::Job(alive, job));
+    }
+
     fn begin_sync(&mut self, alive: ProcessId, job: SyncJob) {
         let slow = self.slow.get(&alive.node).is_some_and(|until| *until > self.queue.now());
         let extra = if slow { self.chance.exponential(200 * MS) } else { 0 };
@@ -108,6 +118,7 @@ impl World {
             Job::Flush(job) => match job.run() {
                 Ok(done) => {
                     self.stats.count("storage: flushes");
+                    self.trace.note(format_args!("flushed {id} {done:?}"));
                     self.coverage.met(Feature::Flush, self.queue.now());
                     self.input(id, CoreInput::Flushed(done));
                 }

@@ -115,6 +115,8 @@ pub struct Process {
     pub no_ticks_until: Time,
     /// Time before which no new sync of the log ends.
     pub syncs_hang_until: Time,
+    /// End of the last job on the background thread.
+    pub background_busy_until: Time,
     /// Effects of the current round.
     pub held: Vec<CoreOutput>,
     /// True if a round is scheduled.
@@ -291,6 +293,7 @@ impl Node {
             frozen_until: 0,
             no_ticks_until: 0,
             syncs_hang_until: 0,
+            background_busy_until: 0,
             held: Vec::new(),
             planned: false,
             timer_at: 0,

@@ -239,7 +239,7 @@ impl StateStore {
 
     /// Reports that a flush is done. Returns the flushed data for dropping.
     pub fn flushed(&mut self, done: FlushDone) -> DeferredDrop {
-        assert!(self.flushing, "a flush that was never begun");
+        assert!(self.flushing && done.applied >= self.durable_applied, "the flush belongs to another state");
         self.flushing = false;
         self.durable_applied = done.applied;
         self.empty_spans.get_mut().clear();
