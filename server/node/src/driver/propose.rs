@@ -161,7 +161,11 @@ impl RaftDriver {
             let most = if self.proposes_one_by_one { 0 } else { bytes_max };
             let mut writes = self.next_own_writes(most);
             local = writes.len();
-            batch.append(&mut writes);
+            if batch.is_empty() {
+                batch = writes; // saves a copy of each
+            } else {
+                batch.append(&mut writes);
+            }
         }
         (batch, EntryParts { own, forwarded: forwarded_count, forwarded_bytes, local })
     }

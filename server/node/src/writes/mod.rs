@@ -243,7 +243,9 @@ impl PendingWrites {
             bytes += write.bytes;
             first || bytes <= bytes_max
         };
-        self.queued.iter().take_while(fits).map(|write| write.proposal.clone()).collect()
+        // With a known length, the vector is allocated once.
+        let count = self.queued.iter().take_while(fits).count();
+        self.queued.range(..count).map(|write| write.proposal.clone()).collect()
     }
 
     /// Moves the first `count` writes from the queue to those handed out in `term`. If `count` is zero, writes of an
