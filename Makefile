@@ -191,7 +191,7 @@ release: #r the same as `make packages`, but compiled for speed and for glibc 2.
 nightly: export OARLOCK_REQUIRE = all
 nightly: export OARLOCK_RESTART_ROUNDS = 50
 nightly: #t what CI has no time for, in twelve hours: docs/internals/testing.md says what runs when
-	@failed=; for part in check-clone check-packages console test-all test-optimized conformance findings offline recovery fuzz "soak MINUTES=270" "long-faults MINUTES=30" zookeeper-faults "atomic MINUTES=60" "services MINUTES=60" soak-clients soak-workers "controls MINUTES=30"; do \
+	@failed=; for part in check-clone check-packages console test-all test-optimized conformance findings offline recovery planted fuzz "soak MINUTES=270" "long-faults MINUTES=30" zookeeper-faults "atomic MINUTES=60" "services MINUTES=60" soak-clients soak-workers "controls MINUTES=30"; do \
 	  $(MAKE) $$part || failed+=" make $$part;"; \
 	done; [ -z "$$failed" ] || { echo "failed:$$failed"; exit 1; }
 
@@ -242,8 +242,12 @@ sim: setup #t two thousand fresh seeds of the simulator, and a thousand each wit
 	base=$$(date +%s); $(BIN)/sim --only sites --seeds $$base..$$((base + 1000)) --jobs 2 --keep-going
 	base=$$(date +%s); $(BIN)/sim --only zookeeper --seeds $$base..$$((base + 1000)) --jobs 2 --keep-going
 
-# Compiles the crates that have planted bugs, and what depends on them, once more.
-planted: setup #t plant each deliberate bug in the simulator's servers, which must find it
+# Both targets compile the crates that have planted bugs, and what depends on them, once more.
+planted: planted-simulator #t plant each deliberate bug, which the simulator or an end-to-end test must find
+	$(DEV_BUILD) --features oarlock-node/plant $(SERVED) --test e2e_cluster --test e2e_white_box
+	./tests/planted-members.sh $(DEV_FLAGS) --features oarlock-node/plant
+
+planted-simulator: setup
 	$(BUILD) --features oarlock-simulator/plant --bin sim
 	$(BIN)/sim --plant all --jobs $$(nproc)
 

@@ -5,6 +5,7 @@
 //! program version that it published in the replicated state.
 
 use super::member_identity::{MemberIdentity, PAUSE};
+use super::planted_bugs::planted;
 use super::{MemberStartError, local_without_identity};
 use crate::peer::probe::probe;
 use crate::storage::StorageError;
@@ -71,7 +72,7 @@ pub(super) async fn refuse_lost_data(
             }
         }
         let waits = config.wait_for_all_members || config.missing_invitation.is_some();
-        if unconfirmed.is_empty() || !waits {
+        if unconfirmed.is_empty() || !waits || planted("new_directory_votes") {
             break;
         }
         if let Some(file) = config.missing_invitation.as_deref().filter(|file| file.exists()) {
@@ -121,7 +122,8 @@ pub(super) async fn refuse_reused_id(
             )));
         }
         silent.retain(|member| replies.iter().all(|reply| reply.member_id != member.node.get()));
-        if !is_voter || silent.is_empty() || 2 * (silent.len() + 1) <= voters.len() {
+        let has_enough_answers = silent.is_empty() || 2 * (silent.len() + 1) <= voters.len();
+        if !is_voter || has_enough_answers || planted("new_directory_votes") {
             break;
         }
         if attempt % ATTEMPTS_PER_LOG_LINE == 0 {

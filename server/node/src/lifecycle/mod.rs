@@ -15,6 +15,7 @@ mod invitation;
 mod join_credentials;
 mod member_identity;
 mod memory_file;
+mod planted_bugs;
 mod rebuild;
 mod replaceable_store;
 mod site_orders;

@@ -5,6 +5,7 @@
 //! again. So no vote and no acknowledgement is lost. The old state is kept in `member/diverged-INDEX`.
 
 use super::member_identity::write_first_members;
+use super::planted_bugs::planted;
 use super::stores::{log_options, snapshot_meta};
 use super::{MemberIdentity, MemberStartError, MemoryFile};
 use crate::consensus;
@@ -57,7 +58,9 @@ pub async fn rebuild(
     let installed = match snapshots.recover_install()? {
         Some(interrupted) => interrupted,
         None => {
-            keep_state(&dir.state(), &kept)?;
+            if !planted("rebuild_deletes") {
+                keep_state(&dir.state(), &kept)?;
+            }
             let memory = MemoryFile::open(&config.data_dir, local.cluster_id)?;
             memory.set(PeerMemory { is_copy: true, ..memory.get() });
             memory.save()?;

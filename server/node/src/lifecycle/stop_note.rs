@@ -3,6 +3,7 @@
 //! The proof came from another member, which may be down at the next start. So the note refuses every later start.
 
 use super::MemberStartError;
+use super::planted_bugs::planted;
 use crate::storage::data_dir::MEMBER;
 use crate::storage::dir_changes::sync_parent;
 use crate::storage::{StorageResult, io_error};
@@ -18,6 +19,9 @@ fn path(data_dir: &Path) -> PathBuf {
 /// # Errors
 /// Errors of the file system.
 pub fn write_stop_note(data_dir: &Path, reason: &str) -> StorageResult<()> {
+    if planted("stop_note_forgotten") {
+        return Ok(());
+    }
     let path = path(data_dir);
     let written = std::fs::File::create(&path).and_then(|mut file| {
         writeln!(file, "{reason}")?;
