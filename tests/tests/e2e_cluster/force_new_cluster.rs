@@ -1,5 +1,5 @@
-//! Tests `--force-new-cluster` on members whose state on disk does not have the last change of the members yet.
-//! `members.rs` tests the flag on a cluster whose members never changed.
+//! Tests `--force-new-cluster` on members whose state on disk does not have the last change of the members yet, and the
+//! return of the old members. `members.rs` tests what the flag keeps.
 
 use oarlock_client::Client;
 use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, free_ports};
@@ -88,4 +88,24 @@ async fn a_learner_goes_on_when_all_voters_are_lost() {
     // No write waits for a learner's disk, so only an orderly stop makes sure that its log has the key.
     assert!(cluster.members[1].stop(PATIENCE).await);
     go_on_alone(&mut cluster, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_old_majority_that_returns_stops_for_good() {
+    let mut cluster = Cluster::start(3, &[]).await;
+    let leader = cluster.leader().await;
+    cluster.members.swap(0, leader);
+    put(&cluster.members[0], "/last", b"1", 0).await.expect("written");
+    assert!(cluster.members[0].stop(PATIENCE).await);
+    go_on_alone(&mut cluster, 0).await;
+    for _ in ["beside the new cluster", "while it is down"] {
+        cluster.members[1..].iter_mut().for_each(MemberProcess::start);
+        for old in &mut cluster.members[1..] {
+            assert_eq!(old.wait_exit(PATIENCE).await, Some(4), "{}", old.last_words());
+            let log = old.log();
+            let message = log.lines().rfind(|line| line.contains("for good")).unwrap_or_default();
+            assert!(message.contains(&format!("oarlock member invite {}", old.name())), "{log}");
+        }
+        cluster.members[0].kill();
+    }
 }

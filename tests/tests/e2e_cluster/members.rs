@@ -362,13 +362,7 @@ async fn grow_and_restart(cluster: &mut Cluster, left: usize) {
 /// Restarts one removed member with its data, and another one with an empty directory and its old flags.
 async fn old_members_stay_outside(cluster: &mut Cluster, [with_data, without]: [usize; 2]) {
     cluster.members[with_data].start();
-    let deadline = Instant::now() + PATIENCE;
-    while !cluster.members[with_data].log().contains("left behind when it went on alone") {
-        assert!(Instant::now() < deadline, "its log does not say why it is alone");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    assert!(!cluster.members[with_data].is_ready().await);
-    cluster.members[with_data].kill();
+    assert_eq!(cluster.members[with_data].wait_exit(PATIENCE).await, Some(4));
     std::fs::remove_dir_all(&cluster.members[without].options.data_dir).expect("the disk is lost");
     cluster.members[without].start();
     assert_eq!(cluster.members[without].wait_exit(PATIENCE).await, Some(1));

@@ -1,9 +1,9 @@
 //! The option `--force-new-cluster`: one member continues with its data when most others are lost for good.
 //!
-//! The member becomes the only one of a new cluster, so the former members cannot rejoin if they return. All entries of
-//! its log are applied: a write that was acknowledged to a client is in the log, although this member may not know that
-//! the entry was committed. Keys, sessions, and everything that sessions hold are kept. The revision, and therefore
-//! every later token, is higher than all that the old cluster has issued.
+//! The member becomes the only one of a new cluster, and former members stop when they reach it. All entries of its log
+//! are applied: a write that was acknowledged to a client is in the log, although this member may not know that the
+//! entry was committed. Keys, sessions, and everything that sessions hold are kept. The revision, and therefore every
+//! later token, is higher than all that the old cluster has issued.
 //!
 //! The data of the new member is created beside the old data, and replaces it in the last step. The old data is kept.
 

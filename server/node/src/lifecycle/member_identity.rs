@@ -69,7 +69,7 @@ impl MemberIdentity {
         refuse_etcd_directory(&config.data_dir)?;
         carry_out_orders(config, logger)?;
         force_new_cluster(config, version, logger).await?;
-        refuse_stopped(&config.data_dir, &config.name)?;
+        refuse_stopped(&config.data_dir)?;
         if let Some(marker) = DataDir::read_marker(&config.data_dir)? {
             return Self::returning(config, &marker);
         }

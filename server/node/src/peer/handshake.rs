@@ -13,6 +13,11 @@ pub const PROTOCOL: u32 = 1;
 /// Timeout for the other side's handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Reason that the old members get from one that was started with `--force-new-cluster`. They recognize it by these words,
+/// which release 0.3 sends, too.
+pub(super) const LEFT_BEHIND: &str =
+    "it is of the cluster that this member left behind when it went on alone";
+
 /// Size limit of the addresses in a handshake, which must stay short. A member never needs as many addresses.
 const URLS_BYTES_MAX: usize = 2048;
 
@@ -100,11 +105,9 @@ impl HandshakeIdentity {
             return Ok(purpose);
         }
         if self.former_cluster != 0 && handshake.cluster_id == self.former_cluster {
-            return Err(
-                "it is of the cluster that this member left behind when it went on alone; to take part \
-                again it needs an empty data directory, and to be added anew"
-                    .into(),
-            );
+            return Err(format!(
+                "{LEFT_BEHIND}; to take part again it needs an empty data directory, and to be added anew"
+            ));
         }
         if handshake.cluster_id != self.cluster_id {
             return Err(format!(

@@ -37,6 +37,8 @@ pub trait PeerInbox: Send + Sync + 'static {
     fn snapshot_staged(&self, index: u64, term: u64, message: Bytes);
     /// Notes that this member was removed from the cluster. Member `by` has applied the removal, and reports it.
     fn removed_from_cluster(&self, by: MemberId, reason: &str);
+    /// Notes that another member has left this cluster with `--force-new-cluster`, and serves as its successor.
+    fn left_behind(&self);
     /// Information for a process that is not known to be a member.
     fn probe_reply(&self) -> ProbeReply;
     /// Answers a request about sites. The sender may be of another timeline.

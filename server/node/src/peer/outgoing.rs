@@ -1,7 +1,7 @@
 //! Sending of messages to one peer: a queue with a size limit, and the connection that it feeds.
 
 use super::frame::{FrameError, FrameReader, HANDSHAKE_BYTES_MAX, put_envelopes};
-use super::handshake::{HandshakeError, send};
+use super::handshake::{HandshakeError, LEFT_BEHIND, send};
 use super::traffic::PeerTraffic;
 use super::transport::TransportContext;
 use oarlock_base::config::{Url, texts};
@@ -184,6 +184,9 @@ impl PeerConnection {
         } else if let HandshakeError::Refused(reason) = error {
             if reason.contains(REMOVED) {
                 self.shared.inbox.removed_from_cluster(self.peer, reason);
+            }
+            if reason.contains(LEFT_BEHIND) {
+                self.shared.inbox.left_behind();
             }
             if failures == 1 || failures.is_multiple_of(60) {
                 warn!(self.logger, "peer refuses this member"; "reason" => reason);

@@ -23,7 +23,7 @@ use super::sync_thread::SyncThread;
 use crate::applier::heavy_entry::ApplyJob;
 use crate::handle::{Handle, ReplySink};
 use crate::io::{CoreInput, CoreOutput, Now};
-use crate::lifecycle::{note_diverged, stop_advice, write_stop_note};
+use crate::lifecycle::{StopNote, note_diverged};
 use crate::mailbox::{MailboxBatch, MailboxMessage};
 use crate::member_core::MemberCore;
 use crate::peer::PeerTransport;
@@ -146,6 +146,9 @@ impl CoreLoop {
 
     /// Takes all inputs and runs one round, if there is anything to do.
     pub(super) fn step(&mut self) -> StepResult {
+        if self.targets.peer_events.is_left_behind() {
+            return self.stop_for_good(&StopNote::left_behind(&self.handle.local_member().name));
+        }
         let emptied = std::mem::take(&mut self.batch);
         // The time of the next tick is close enough to the current time.
         let mut batch = self.handle.mailbox().take(emptied, self.next_tick_us);
@@ -163,7 +166,7 @@ impl CoreLoop {
         match self.core.round(self.clock.now()) {
             Ok(more) => self.more = more,
             Err(proof @ (StorageError::DataLost(_) | StorageError::Contradiction(_))) => {
-                return self.stop_for_good(&proof);
+                return self.stop_for_good(&StopNote::lost_data(&proof, &self.handle.local_member().name));
             }
             Err(error) => fatal::stop(&error),
         }
@@ -353,10 +356,9 @@ impl CoreLoop {
     }
 
     /// Ends the member without the outputs of its last round, and keeps it from starting again.
-    fn stop_for_good(&mut self, proof: &StorageError) -> StepResult {
-        let advice = stop_advice(&self.handle.local_member().name);
-        crit!(self.logger, "this member stops for good"; "because" => %proof, "advice" => advice);
-        if let Err(error) = write_stop_note(&self.targets.data_dir, &proof.to_string()) {
+    fn stop_for_good(&mut self, note: &StopNote) -> StepResult {
+        crit!(self.logger, "this member stops for good"; "because" => &note.reason, "advice" => &note.advice);
+        if let Err(error) = note.write(&self.targets.data_dir) {
             error!(self.logger, "cannot leave a note of that in the data directory"; "error" => %error);
         }
         StepResult::Ended(ExitReason::Untrusted)

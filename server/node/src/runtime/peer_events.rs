@@ -33,6 +33,7 @@ pub(super) struct MemberInbox {
     staged: Mutex<Option<(u64, u64)>>,
     installing: AtomicBool,
     told_removed: AtomicBool,
+    is_left_behind: AtomicBool,
 }
 
 impl MemberInbox {
@@ -43,14 +44,29 @@ impl MemberInbox {
         memory: Arc<MemoryFile>,
         logger: Logger,
     ) -> Self {
-        let (moved_members, staged, installing, told_removed) = Default::default();
-        Self { handle, backup, logger, moved_members, sites, memory, staged, installing, told_removed }
+        Self {
+            handle,
+            backup,
+            logger,
+            moved_members: Arc::default(),
+            sites,
+            memory,
+            staged: Mutex::default(),
+            installing: AtomicBool::new(false),
+            told_removed: AtomicBool::new(false),
+            is_left_behind: AtomicBool::new(false),
+        }
     }
 
     /// Returns true if another member has reported that this one was removed. That member has applied the removal. This
     /// member may never receive the entry, because no member sends the log to a removed one.
     pub(super) fn is_told_removed(&self) -> bool {
         self.told_removed.load(Relaxed)
+    }
+
+    /// Returns true if another member has reported that it goes on as a new cluster.
+    pub(super) fn is_left_behind(&self) -> bool {
+        self.is_left_behind.load(Relaxed)
     }
 
     /// Stores whether a staged snapshot is replacing the state.
@@ -113,6 +129,10 @@ impl PeerInbox for MemberInbox {
             warn!(self.logger, "another member refuses this one"; "by" => %by,
                 "reason" => reason);
         }
+    }
+
+    fn left_behind(&self) {
+        self.is_left_behind.store(true, Relaxed);
     }
 
     fn probe_reply(&self) -> ProbeReply {
