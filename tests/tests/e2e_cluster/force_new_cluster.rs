@@ -25,6 +25,16 @@ async fn write_until(client: &Client, member: &MemberProcess, index: u64) {
     }
 }
 
+/// Adds a member, and waits until the first member lists it as a voter.
+async fn add_voter(cluster: &mut Cluster, name: &str) {
+    cluster.join(name).await;
+    let deadline = Instant::now() + PATIENCE;
+    while cluster.list_members(0).await.iter().any(|member| member.learner) {
+        assert!(Instant::now() < deadline, "the learner was not promoted");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
 /// Kills all members, and lets one continue alone. It must have the key `/last`, and accept writes.
 async fn go_on_alone(cluster: &mut Cluster, left: usize) {
     cluster.members.iter_mut().for_each(MemberProcess::kill);
@@ -56,12 +66,7 @@ async fn a_digest_after_a_change_of_the_members_is_no_sign_of_damage() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_has_just_got_a_second_voter_is_not_taken_for_the_only_one() {
     let mut cluster = Cluster::start(1, &[]).await;
-    cluster.join("n2").await;
-    let deadline = Instant::now() + PATIENCE;
-    while cluster.list_members(0).await.iter().any(|member| member.learner) {
-        assert!(Instant::now() < deadline, "the learner was not promoted");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    add_voter(&mut cluster, "n2").await;
     put(&cluster.members[0], "/last", b"1", 0).await.expect("written");
     go_on_alone(&mut cluster, 0).await;
 }
@@ -98,13 +103,25 @@ async fn an_old_majority_that_returns_stops_for_good() {
     put(&cluster.members[0], "/last", b"1", 0).await.expect("written");
     assert!(cluster.members[0].stop(PATIENCE).await);
     go_on_alone(&mut cluster, 0).await;
+    // The member must remember the first cluster after a second recovery, too.
+    cluster.members[0].options.flags.clear();
+    cluster.members[0].replace(None, PATIENCE).await;
+    cluster.wait_ready(PATIENCE).await;
+    add_voter(&mut cluster, "n4").await;
+    put(&cluster.members[0], "/last", b"2", 0).await.expect("written");
+    go_on_alone(&mut cluster, 0).await;
+    assert_eq!(cluster.members[0].log().matches("goes on alone").count(), 2);
+
     for _ in ["beside the new cluster", "while it is down"] {
-        cluster.members[1..].iter_mut().for_each(MemberProcess::start);
-        for old in &mut cluster.members[1..] {
+        cluster.members[1..3].iter_mut().for_each(MemberProcess::start);
+        for old in &mut cluster.members[1..3] {
             assert_eq!(old.wait_exit(PATIENCE).await, Some(4), "{}", old.last_words());
             let log = old.log();
             let message = log.lines().rfind(|line| line.contains("for good")).unwrap_or_default();
-            assert!(message.contains(&format!("oarlock member invite {}", old.name())), "{log}");
+            let port = old.options.peer_port;
+            let invite =
+                format!("`oarlock member invite {} --peer-urls http://127.0.0.1:{port}`", old.name());
+            assert!(message.contains(&invite), "{log}");
         }
         cluster.members[0].kill();
     }

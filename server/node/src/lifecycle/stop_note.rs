@@ -32,11 +32,13 @@ impl StopNote {
     }
 
     /// Creates the note of a member whose cluster has a successor. If both served, a lock could have two holders.
-    pub fn left_behind(name: &str) -> Self {
+    pub fn left_behind(name: &str, peer_urls: &[String]) -> Self {
+        let peer_urls = peer_urls.join(",");
         let reason = "another member has gone on as a new cluster, with --force-new-cluster".to_owned();
         let advice = format!(
-            "This data directory may have writes that the new cluster lacks. To join that cluster, move the directory \
-             away, run `oarlock member invite {name}`, and start the member with the invitation that it prints"
+            "This data directory may have writes that the new cluster lacks. Move it away, and add this member to that \
+             cluster like a new one. For a voter of the leading site, run `oarlock member invite {name} --peer-urls \
+             {peer_urls}`, and start the member with the invitation that it prints"
         );
         Self { reason, advice }
     }

@@ -32,8 +32,8 @@ pub struct HandshakeIdentity {
     pub version: &'static str,
     /// Addresses of this member from its configuration. The replicated state may have others.
     pub urls: Vec<String>,
-    /// Former cluster of a member that continued alone after the loss of a majority; zero for none.
-    pub former_cluster: u64,
+    /// Clusters that the member has left to continue alone after the loss of a majority, oldest first.
+    pub former_clusters: Vec<u64>,
     /// Opens the connections to other members.
     pub dialer: Dialer,
 }
@@ -104,7 +104,7 @@ impl HandshakeIdentity {
         if matches!(purpose, Purpose::Probe | Purpose::Sites) {
             return Ok(purpose);
         }
-        if self.former_cluster != 0 && handshake.cluster_id == self.former_cluster {
+        if self.former_clusters.contains(&handshake.cluster_id) {
             return Err(format!(
                 "{LEFT_BEHIND}; to take part again it needs an empty data directory, and to be added anew"
             ));
@@ -239,7 +239,7 @@ mod tests {
             let error = reply.expect_err(why).to_string();
             assert!(error.contains(why) && !heard, "{error}");
         }
-        let alone = HandshakeIdentity { former_cluster: 8, ..local(2, 9) };
+        let alone = HandshakeIdentity { former_clusters: vec![8], ..local(2, 9) };
         let left =
             alone.check(&local(1, 8).handshake(MemberId(2), Purpose::Messages)).expect_err("left behind");
         assert!(left.contains("added anew"), "{left}");

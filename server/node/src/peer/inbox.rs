@@ -38,7 +38,8 @@ pub trait PeerInbox: Send + Sync + 'static {
     /// Notes that this member was removed from the cluster. Member `by` has applied the removal, and reports it.
     fn removed_from_cluster(&self, by: MemberId, reason: &str);
     /// Notes that another member has left this cluster with `--force-new-cluster`, and serves as its successor.
-    fn left_behind(&self);
+    /// `own_urls` are the peer addresses of this member.
+    fn left_behind(&self, own_urls: &[String]);
     /// Information for a process that is not known to be a member.
     fn probe_reply(&self) -> ProbeReply;
     /// Answers a request about sites. The sender may be of another timeline.

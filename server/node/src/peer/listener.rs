@@ -182,7 +182,7 @@ async fn receive(
 async fn answer_probe(shared: &TransportContext, write: &mut WriteHalf<'_>) -> Result<(), FrameError> {
     let mut out = Vec::new();
     let mut reply = ProbeReply {
-        former_cluster: shared.local.former_cluster,
+        former_cluster: shared.local.former_clusters.last().copied().unwrap_or(0),
         peer_urls: shared.local.urls.clone(),
         answers_facts: shared.facts.get().is_some(),
         ..shared.inbox.probe_reply()

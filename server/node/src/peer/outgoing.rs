@@ -186,7 +186,7 @@ impl PeerConnection {
                 self.shared.inbox.removed_from_cluster(self.peer, reason);
             }
             if reason.contains(LEFT_BEHIND) {
-                self.shared.inbox.left_behind();
+                self.shared.inbox.left_behind(&self.shared.local.urls);
             }
             if failures == 1 || failures.is_multiple_of(60) {
                 warn!(self.logger, "peer refuses this member"; "reason" => reason);

@@ -48,7 +48,7 @@ impl PeerInbox for RecordingInbox {
     }
     fn snapshot_staged(&self, _: u64, _: u64, _: Bytes) {}
     fn removed_from_cluster(&self, _: MemberId, _: &str) {}
-    fn left_behind(&self) {}
+    fn left_behind(&self, _: &[String]) {}
     fn probe_reply(&self) -> ProbeReply {
         ProbeReply::default()
     }

@@ -146,8 +146,8 @@ impl CoreLoop {
 
     /// Takes all inputs and runs one round, if there is anything to do.
     pub(super) fn step(&mut self) -> StepResult {
-        if self.targets.peer_events.is_left_behind() {
-            return self.stop_for_good(&StopNote::left_behind(&self.handle.local_member().name));
+        if let Some(note) = self.targets.peer_events.stop_note() {
+            return self.stop_for_good(note);
         }
         let emptied = std::mem::take(&mut self.batch);
         // The time of the next tick is close enough to the current time.
@@ -356,7 +356,7 @@ impl CoreLoop {
     }
 
     /// Ends the member without the outputs of its last round, and keeps it from starting again.
-    fn stop_for_good(&mut self, note: &StopNote) -> StepResult {
+    fn stop_for_good(&self, note: &StopNote) -> StepResult {
         crit!(self.logger, "this member stops for good"; "because" => &note.reason, "advice" => &note.advice);
         if let Err(error) = note.write(&self.targets.data_dir) {
             error!(self.logger, "cannot leave a note of that in the data directory"; "error" => %error);

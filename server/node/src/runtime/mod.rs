@@ -119,7 +119,7 @@ impl MemberRuntime {
         let (background, jobs) = BackgroundQueue::new();
         let stores = Stores::open(config, &identity, &metrics, background.helper(), &logger)?;
         let log_dir = stores.dir.log();
-        local.former_cluster = stores.dir.marker().former_cluster;
+        local.former_clusters = stores.dir.marker().former_clusters();
         local.dialer = local.dialer.from(port.source);
         info!(logger, "starting"; "version" => VERSION, "cluster" => %ClusterId(local.cluster_id),
             "id" => %local.node, "runtime" => format!("{:?}", config.arrangement));
@@ -269,7 +269,7 @@ fn handshake_identity(config: &Config, identity: &MemberIdentity) -> HandshakeId
         node: MemberId(identity.owner.member_id),
         version: VERSION,
         urls: texts(&config.addresses.advertise_peer),
-        former_cluster: 0,
+        former_clusters: Vec::new(),
         dialer: Dialer::new(config.tls.outgoing_to_members()),
     }
 }

@@ -5,7 +5,7 @@ use super::moved_members::MovedMembers;
 use super::sites::SiteOperations;
 use crate::handle::Handle;
 use crate::io::CoreInput;
-use crate::lifecycle::MemoryFile;
+use crate::lifecycle::{MemoryFile, StopNote};
 use crate::log_format::member_to_proto;
 use crate::peer::PeerInbox;
 use crate::storage::StorageError;
@@ -18,7 +18,7 @@ use oarlock_types::{MemberId, ReleaseLevel};
 use slog::{Logger, warn};
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 /// Inbox of the transport, which puts messages and events of other members into the mailbox.
@@ -33,7 +33,7 @@ pub(super) struct MemberInbox {
     staged: Mutex<Option<(u64, u64)>>,
     installing: AtomicBool,
     told_removed: AtomicBool,
-    is_left_behind: AtomicBool,
+    stop_note: OnceLock<StopNote>,
 }
 
 impl MemberInbox {
@@ -54,7 +54,7 @@ impl MemberInbox {
             staged: Mutex::default(),
             installing: AtomicBool::new(false),
             told_removed: AtomicBool::new(false),
-            is_left_behind: AtomicBool::new(false),
+            stop_note: OnceLock::new(),
         }
     }
 
@@ -64,9 +64,9 @@ impl MemberInbox {
         self.told_removed.load(Relaxed)
     }
 
-    /// Returns true if another member has reported that it goes on as a new cluster.
-    pub(super) fn is_left_behind(&self) -> bool {
-        self.is_left_behind.load(Relaxed)
+    /// Returns the reason to stop for good, if another member has reported that it goes on as a new cluster.
+    pub(super) fn stop_note(&self) -> Option<&StopNote> {
+        self.stop_note.get()
     }
 
     /// Stores whether a staged snapshot is replacing the state.
@@ -131,8 +131,8 @@ impl PeerInbox for MemberInbox {
         }
     }
 
-    fn left_behind(&self) {
-        self.is_left_behind.store(true, Relaxed);
+    fn left_behind(&self, own_urls: &[String]) {
+        self.stop_note.get_or_init(|| StopNote::left_behind(&self.handle.local_member().name, own_urls));
     }
 
     fn probe_reply(&self) -> ProbeReply {

@@ -68,6 +68,9 @@ pub struct DirectoryMarker {
     /// Former cluster of a member that continued alone after the loss of a majority; zero for none.
     #[serde(default, skip_serializing_if = "is_none")]
     pub former_cluster: u64,
+    /// Clusters that it has left in the same way before that one, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    earlier_clusters: Vec<u64>,
     /// The operator's option to continue alone was carried out, and was set at every start since.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub went_alone: bool,
@@ -178,6 +181,7 @@ impl DataDir {
     /// As for [`open`](Self::open).
     pub fn begin_successor(&self, identity: &DirectoryOwner) -> StorageResult<Self> {
         let mut successor = self.begin_replacement(identity)?;
+        successor.marker.earlier_clusters = self.marker.former_clusters();
         successor.marker.former_cluster = self.marker.cluster_id;
         successor.marker.went_alone = true;
         Ok(successor)
@@ -288,8 +292,14 @@ impl DirectoryMarker {
             created_ms: now_ms(),
             ready: false,
             former_cluster: 0,
+            earlier_clusters: Vec::new(),
             went_alone: false,
         }
+    }
+
+    /// Returns all clusters that the member has left to continue alone, oldest first.
+    pub fn former_clusters(&self) -> Vec<u64> {
+        self.earlier_clusters.iter().copied().chain([self.former_cluster]).filter(|id| !is_none(id)).collect()
     }
 
     fn require(&self, path: &Path, identity: &DirectoryOwner) -> StorageResult<()> {
@@ -470,7 +480,7 @@ mod tests {
         fill(&mut there.begin_successor(&DirectoryOwner { cluster_id: 11, ..new.clone() })?)?;
         assert_eq!(there.replace()?, path.join("member-of-0000000000000009"));
         let marker = DataDir::read_marker(path)?.expect("it is there");
-        assert_eq!((marker.cluster_id, marker.former_cluster), (11, 9));
+        assert_eq!((marker.cluster_id, marker.former_clusters()), (11, vec![7, 9]));
         Ok(())
     }
 
