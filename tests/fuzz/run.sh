@@ -34,7 +34,7 @@ for target in "${targets[@]}"; do
   # Without a sanitizer, libFuzzer sees only memory that was written to. `ulimit` also stops a huge allocation.
   if (ulimit -d $((1 << 20)) && FUZZ_CORPUS=$folder/corpus exec "$programs/$target" "$folder/corpus" \
     -max_total_time="$seconds" -max_len=5000 -rss_limit_mb=512 -timeout=60 -artifact_prefix="$folder/") >"$folder/log" 2>&1; then
-    echo "$target: $(grep -a DONE "$folder/log")"
+    echo "$target: $(grep -aw DONE "$folder/log")"
   else
     tail -n 30 "$folder/log" | cut -c 1-500
     echo "$target failed. To repeat it with the input that is named above: $programs/$target FILE"
