@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-CODES = HERE.parents[1] / "findings/src/code.rs"
+CODES = HERE.parents[1] / "server/findings/src/code.rs"
 # The packages install the manual here.
 MANUAL_URL = "file:///usr/share/doc/oarlock/docs"
 SEVERITIES = {"Broken": "broken", "AtRisk": "at-risk", "Advice": "advice"}

@@ -9,7 +9,7 @@ const FILE_LINES_MAX: usize = 500;
 /// Maximum number of lines in one function.
 const FUNCTION_LINES_MAX: usize = 70;
 /// Top folders with code.
-const TOPS: [&str; 9] = ["server", "proto", "tls", "findings", "client", "cli", "tests", "jepsen", "bench"];
+const TOPS: [&str; 8] = ["server", "proto", "tls", "client", "cli", "tests", "jepsen", "bench"];
 
 struct Source {
     path: String,
