@@ -3,7 +3,7 @@
 # release, set `commit` to the commit of the release before it.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-commit=cfd04c6
+commit=fa60c49
 folder=${OARLOCK_RELEASES:-$HOME/.cache/oarlock/releases}/$commit
 if [ ! -x "$folder/oarlockd" ]; then
   if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then

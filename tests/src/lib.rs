@@ -31,9 +31,9 @@ pub use writer::{Writer, detail, put, read};
 /// and the next two with the server's code.
 pub const DIGEST_EVERY: u64 = 1024;
 /// Release level of a cluster in which all members have this release.
-pub const LEVEL: u64 = 4;
+pub const LEVEL: u64 = 5;
 /// Release level of a cluster in which a member has the previous release.
-pub const PREVIOUS_LEVEL: u64 = 3;
+pub const PREVIOUS_LEVEL: u64 = 4;
 
 /// Returns the root directory of the checkout.
 ///
