@@ -1,10 +1,22 @@
 #!/usr/bin/env bash
-# Builds the previous release's oarlockd from its commit, unless that was done before, and prints its path. With each new
-# release, set `commit` to the commit of the release before it.
+# Prints the path of the previous release's oarlockd: OARLOCK_PREVIOUS, or else a program that is built once from the
+# history. `make previous` runs this script. With each new release, set `commit` to the commit of the release before it.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 commit=fa60c49
-folder=${OARLOCK_RELEASES:-$HOME/.cache/oarlock/releases}/$commit
+
+if [ -n "${OARLOCK_PREVIOUS:-}" ]; then
+  echo "$OARLOCK_PREVIOUS"
+  exit
+fi
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+folder=$target/previous-$commit
+
+# Several tests may ask at once.
+mkdir -p "$folder"
+exec {lock}>"$folder/lock"
+flock "$lock"
+
 if [ ! -x "$folder/oarlockd" ]; then
   if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
     echo "this clone lacks commit $commit, which the previous release was built from: git fetch --unshallow" >&2
@@ -12,11 +24,16 @@ if [ ! -x "$folder/oarlockd" ]; then
   fi
   source=$(mktemp -d)
   trap 'rm -rf "$source"' EXIT
-  git archive "$commit" | tar -x -C "$source"
+  # With their own old dates, cargo would take the files for those of any later build of the same version.
+  git archive "$commit" | tar -x --touch -C "$source"
+  cd "$source"
+
+  # The build shares its libraries with today's, and so makes the Makefile's selection. Only the programs go elsewhere,
+  # because they have the names of today's.
   echo "building the previous release from $commit, some ten minutes" >&2
-  # In a folder of its own, as its programs have the names of today's. RocksDB is taken from the shared one.
-  (cd "$source" && CARGO_TARGET_DIR=$folder/target cargo build --release --locked --bin oarlockd >&2)
-  mv "$folder/target/release/oarlockd" "$folder/"
-  rm -rf "$folder/target"
+  CARGO_BUILD_BUILD_DIR=$target CARGO_TARGET_DIR=$source/target \
+    cargo build --release --locked --workspace --example ask_member --bin oarlockd >&2
+  cp target/release/oarlockd "$folder/partial"
+  mv "$folder/partial" "$folder/oarlockd"
 fi
 echo "$folder/oarlockd"

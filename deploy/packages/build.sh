@@ -9,9 +9,9 @@ for program in oarlock oarlockd; do
   [ -x "$1/$program" ] || { echo "there is no program $1/$program; \`make packages\` builds it" >&2; exit 1; }
 done
 for program in oarlock oarlockd; do
-  # Unoptimized builds lack jemalloc. Its messages begin with this text.
-  if ! grep -qF '<jemalloc>' "$1/$program"; then
-    echo "$1/$program lacks jemalloc, so it is a build for development; \`make packages\` builds the right one" >&2
+  # Only unoptimized programs contain the first text, and only those with jemalloc the second.
+  if grep -qF 'this build is not optimized' "$1/$program" || ! grep -qF '<jemalloc>' "$1/$program"; then
+    echo "$1/$program is a build for development, unoptimized or without jemalloc; \`make packages\` builds the right one" >&2
     exit 1
   fi
   if ldd "$1/$program" | grep -q rocksdb; then

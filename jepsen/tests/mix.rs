@@ -48,51 +48,61 @@ fn keeps_its_promises_over(api: &str, time: &str, workload: &str, nemesis: &str)
 }
 
 #[test]
+#[ignore = "needs a quiet machine"]
 fn registers_under_kills_and_partitions() {
     keeps_its_promises("register", "kill-leader,partition-leader");
 }
 
 #[test]
+#[ignore = "needs a quiet machine"]
 fn znodes_under_kills_and_partitions() {
     keeps_its_promises_over("zookeeper", "12s", "register", "kill-leader,partition-leader");
 }
 
 #[test]
+#[ignore = "needs a quiet machine"]
 fn counters_while_the_library_retries_and_hedges() {
     keeps_its_promises_for("8s", "library-counter", "pause-random,partition-leader");
 }
 
 #[test]
+#[ignore = "needs a quiet machine"]
 fn appends_under_lost_power_and_pauses() {
     keeps_its_promises("append", "power-cut-all,pause-blink");
 }
 
 #[test]
+#[ignore = "needs a quiet machine"]
 fn appends_while_one_member_is_slow() {
     keeps_its_promises("append", "slow-cpu-leader,late-leader,slow-disk-power-cut");
 }
 
 #[test]
+#[ignore = "needs a quiet machine"]
 fn watches_while_history_is_compacted_and_members_need_snapshots() {
     keeps_its_promises("watch", "compaction,snapshots");
 }
 
 #[test]
+#[ignore = "needs a quiet machine"]
 fn sessions_while_the_leader_stands_still() {
     keeps_its_promises("session", "pause-leader,transfer");
 }
 
 #[test]
+#[ignore = "needs a quiet machine"]
 fn a_set_under_faults_of_any_kind() {
     keeps_its_promises("set", "replace-member,slow-links");
 }
 
 #[test]
+#[ignore = "needs a quiet machine"]
 fn locks_while_leaders_die_and_stand_still() {
     keeps_its_promises("lock", "kill-leader,pause-leader");
 }
 
 #[test]
+#[ignore = "needs a quiet machine"]
 fn a_pool_while_members_are_cut_off() {
     keeps_its_promises("pool", "partition-leader,kill-random");
 }
@@ -106,11 +116,13 @@ fn keeps_its_promises_with_databases(workload: &str, nemesis: &str) {
 }
 
 #[test]
+#[ignore = "needs a quiet machine"]
 fn transfers_while_decisions_are_hard_to_get() {
     keeps_its_promises_with_databases("transfer", "kill-leader,pause-leader");
 }
 
 #[test]
+#[ignore = "needs a quiet machine"]
 fn a_pipeline_while_members_die() {
     keeps_its_promises_with_databases("pipeline", "kill-leader,partition-leader");
 }

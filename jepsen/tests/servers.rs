@@ -98,6 +98,7 @@ fn the_server_has_the_messages_that_checks_look_for() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_server_keeps_what_it_acknowledged() {
     in_private("fuse", disk::probe(), |private, dir| {
         let disk = MountedDisk::mount(private, &dir.join("store"), &dir.join("disk"), Durable::NamesApart, 1)
@@ -140,6 +141,7 @@ fn a_server_keeps_what_it_acknowledged() {
 }
 
 #[test]
+#[ignore = "needs libfaketime"]
 fn a_server_lives_on_when_its_clock_jumps() {
     in_private("libfaketime", clock::probe(), |_, dir| {
         let clock = Clock::wall(&dir.join("clock")).unwrap();

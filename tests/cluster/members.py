@@ -10,6 +10,7 @@ Benchmarks that compare Oarlock with etcd or ZooKeeper start all three with test
 
 import contextlib
 import os
+import random
 import socket
 import subprocess
 import tempfile
@@ -128,7 +129,16 @@ class Member:
             "listen-peer-urls": loopback_url(self.peer_port),
             "initial-advertise-peer-urls": self.peer_url,
             "initial-cluster": ",".join(f"{member.name}={member.peer_url}" for member in self.founders),
+            "runtime": self._runtime(),
         }
+
+    def _runtime(self) -> str | None:
+        """Returns the arrangement of threads that TEST_RUNTIME names or TEST_SEED decides, or else None for the default."""
+        if runtime := os.environ.get("TEST_RUNTIME"):
+            return runtime
+        if seed := os.environ.get("TEST_SEED"):
+            return random.Random(f"{seed} {self.name}").choice(["compact", "spread"])
+        return None
 
     def start(self) -> None:
         """Starts the process, and does not wait: a member becomes ready only when a majority runs."""

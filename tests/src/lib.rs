@@ -7,12 +7,11 @@
 //! | [`documentation`] | runs the commands of the documentation |
 //! | [`installation`] | the installation that the manual recommends, as a fixture |
 
-use std::path::PathBuf;
-
 mod delaying_proxy;
 pub mod documentation;
 mod endpoints;
 mod etcd_watch;
+mod held_cluster;
 pub mod installation;
 mod load;
 pub mod pools;
@@ -23,7 +22,9 @@ mod writer;
 pub use delaying_proxy::DelayingProxy;
 pub use endpoints::ClusterEndpoints;
 pub use etcd_watch::{EtcdWatch, describe};
+pub use held_cluster::start_held_at_level_3;
 pub use load::Load;
+pub use oarlock_test_cluster::root;
 pub use recording_proxy::RecordingProxy;
 pub use writer::{Writer, detail, put, read};
 
@@ -34,15 +35,3 @@ pub const DIGEST_EVERY: u64 = 1024;
 pub const LEVEL: u64 = 5;
 /// Release level of a cluster in which a member has the previous release.
 pub const PREVIOUS_LEVEL: u64 = 4;
-
-/// Returns the root directory of the checkout.
-///
-/// # Panics
-/// If the program was not started by cargo.
-pub fn root() -> PathBuf {
-    // Read at run time, because several checkouts may share compiled tests.
-    let package = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo names the directory of the package");
-    let package = PathBuf::from(package).canonicalize().expect("the package is there");
-    let root = package.ancestors().find(|directory| directory.join("Cargo.lock").is_file());
-    root.expect("the package is in a workspace").to_owned()
-}

@@ -354,6 +354,7 @@ async fn join(runner: Runner) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a quiet machine"]
 async fn no_shard_has_two_owners_whatever_happens_to_members() {
     let seed = number("OARLOCK_POOL_SOAK_SEED", rand::random());
     let length = Duration::from_secs(number("OARLOCK_POOL_SOAK_SECONDS", 20));

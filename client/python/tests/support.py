@@ -18,7 +18,9 @@ from . import PROJECT
 
 # Limit for everything that should happen soon. It is long, because the machine may be overloaded.
 TIMEOUT = 60
-PROGRAMS = Path(os.environ.get("TEST_PROGRAMS", Path.home() / ".cache/oarlock/target/bin"))
+if "TEST_PROGRAMS" not in os.environ:
+    raise RuntimeError("these tests need a member: run `make test-clients`, or set TEST_PROGRAMS to oarlockd's folder")
+PROGRAMS = Path(os.environ["TEST_PROGRAMS"])
 
 
 @functools.cache

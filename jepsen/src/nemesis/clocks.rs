@@ -150,6 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs libfaketime"]
     fn a_clock_that_drifts_is_not_set() {
         if let Err(lacking) = oarlock_faults::clock::probe() {
             oarlock_skip::skip("libfaketime", lacking);

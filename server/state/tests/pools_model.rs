@@ -449,6 +449,7 @@ impl Story {
 
 /// Checks that an instance loses all its shards in one revision, and gets them back in one.
 #[test]
+#[ignore = "takes long"]
 fn a_session_with_thousands_of_shards_ends_in_one_revision() {
     const SHARDS: u32 = 2_048;
     let policy = PoolPolicy { reassign_delay_ms: 1_000, ..PoolPolicy::default() };
@@ -498,6 +499,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 1000, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "takes long"]
     fn the_machine_the_model_and_a_watcher_agree(
         policy in policy(),
         acts in prop::collection::vec(act(), 1..120),

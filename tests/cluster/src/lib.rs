@@ -11,6 +11,7 @@ mod ports;
 mod process;
 mod programs;
 mod retry;
+mod runtime;
 mod second_site;
 mod sites;
 
@@ -20,7 +21,8 @@ pub use command::{CommandOutput, Oarlock};
 pub use member::{MemberOptions, MemberProcess};
 pub use ports::free_ports;
 pub use process::ServerProcess;
-pub use programs::{binary, previous, programs};
+pub use programs::{binary, previous, programs, root};
 pub use retry::call;
+pub use runtime::runtime_of_test;
 pub use second_site::wait_for_sites;
 pub use sites::TwoSites;

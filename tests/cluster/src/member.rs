@@ -1,6 +1,6 @@
 //! A member: its `oarlockd` process, and requests to it.
 
-use crate::{ServerProcess, binary};
+use crate::{ServerProcess, binary, runtime_of_test};
 use nix::sys::signal::Signal;
 use oarlock_client::{Tls, secure::Secure};
 use oarlock_proto::v1::{self, maintenance_client::MaintenanceClient};
@@ -53,6 +53,8 @@ pub(crate) fn scheme(flags: &[impl AsRef<str>], certificate: &str) -> &'static s
 pub struct MemberProcess {
     /// Settings for the next start.
     pub options: MemberOptions,
+    /// `--runtime`, unless the options have that flag.
+    runtime: String,
     process: ServerProcess,
 }
 
@@ -60,7 +62,7 @@ impl MemberProcess {
     /// Creates a member that does not run yet.
     pub fn new(options: MemberOptions) -> Self {
         let log = options.data_dir.with_extension("log");
-        Self { options, process: ServerProcess::new(log) }
+        Self { options, runtime: runtime_of_test(), process: ServerProcess::new(log) }
     }
 
     /// Returns the member's name.
@@ -127,6 +129,7 @@ impl MemberProcess {
             ("--initial-cluster", &options.initial_cluster),
             ("--initial-cluster-state", &options.initial_state),
             ("--initial-cluster-token", &options.initial_token),
+            ("--runtime", &self.runtime),
             // Small log files, so that a start writes little, and old files are recycled often.
             ("--log-segment-bytes", "4194304"),
         ]

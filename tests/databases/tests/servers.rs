@@ -34,27 +34,32 @@ fn lives(server: Option<Server>, hello: &[u8]) {
 }
 
 #[test]
+#[ignore = "needs a database or a broker"]
 fn postgresql_lives_as_told() {
     // This requests TLS, and PostgreSQL answers with one byte.
     lives(postgres(&[("max_prepared_transactions", "3")]), b"\x00\x00\x00\x08\x04\xd2\x16\x2f");
 }
 
 #[test]
+#[ignore = "needs a database or a broker"]
 fn mariadb_lives_as_told() {
     lives(mariadb(&[("log-bin", "binlog")]), b"");
 }
 
 #[test]
+#[ignore = "needs a database or a broker"]
 fn mysql_lives_as_told() {
     lives(mysql(&[("performance-schema", "OFF")]), b"");
 }
 
 #[test]
+#[ignore = "needs a database or a broker"]
 fn rabbitmq_4_lives_as_told() {
     lives(rabbitmq_4(&[]), b"AMQP\x00\x00\x09\x01");
 }
 
 #[test]
+#[ignore = "needs a database or a broker"]
 fn rabbitmq_lives_as_told() {
     lives(rabbitmq(&[]), b"AMQP\x00\x00\x09\x01");
 }

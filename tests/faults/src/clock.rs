@@ -229,6 +229,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs libfaketime"]
     fn a_wall_clock_jumps_both_ways() {
         if is_lacking() {
             return;
@@ -243,6 +244,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs libfaketime"]
     fn a_running_process_sees_the_jump() {
         if is_lacking() {
             return;
@@ -277,6 +279,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs libfaketime"]
     fn a_strobe_ends_with_the_true_time() {
         if is_lacking() {
             return;
@@ -295,6 +298,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs libfaketime"]
     fn a_skew_is_judged_by_the_promise() {
         if is_lacking() {
             return;
@@ -309,6 +313,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs libfaketime"]
     fn a_skewed_process_is_early() {
         if is_lacking() {
             return;

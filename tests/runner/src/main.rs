@@ -1,6 +1,6 @@
 //! `run-tests`: runs one set of the tests that cargo has built, many at once, because most of them wait for servers.
 //!
-//! `tests/sets.toml` says which tests belong to which set. The last line of the output counts the tests.
+//! A test's attribute `ignore` and `tests/sets.toml` say to which set it belongs. The last line of the output counts the tests.
 
 mod job;
 mod plan;
@@ -18,6 +18,7 @@ use std::error::Error;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::{Mutex, mpsc};
+use std::time::UNIX_EPOCH;
 
 /// Run one set of tests. Start it in the root of the checkout.
 #[derive(Parser)]
@@ -36,6 +37,12 @@ struct Args {
     /// Number of processes at the same time. Default: two for each core, and one more.
     #[arg(long, env = "TEST_JOBS")]
     jobs: Option<std::num::NonZeroUsize>,
+    /// Run only the tests whose names contain this text.
+    #[arg(long, value_name = "TEXT", default_value = "")]
+    only: String,
+    /// Decides which tests run their members with which `--runtime`. Default: a new one.
+    #[arg(long, env = "TEST_SEED")]
+    seed: Option<u64>,
 }
 
 fn main() -> ExitCode {
@@ -51,24 +58,30 @@ fn main() -> ExitCode {
 
 fn run(args: &Args) -> Result<TestReport, Box<dyn Error>> {
     let sets = Sets::read("tests/sets.toml".as_ref())?;
-    let programs = TestProgram::of_builds(&args.builds)?;
+    let mut programs = TestProgram::of_builds(&args.builds)?;
+    for program in &mut programs {
+        program.tests.retain(|test| test.name.contains(&args.only));
+    }
     let plan = TestPlan::new(&sets, args.set, &programs, &args.also)?;
     let at_once = match args.jobs {
         Some(jobs) => jobs.get(),
         None => 2 * std::thread::available_parallelism()?.get() + 1,
     };
+    let seed = args.seed.unwrap_or(UNIX_EPOCH.elapsed()?.as_secs());
+    println!("members get their --runtime by seed {seed}; TEST_SEED={seed} repeats that");
 
     let mut report = TestReport::default();
     // `.ci/run` waits for this line.
     println!("starting {} processes, {at_once} at once", plan.together.len());
-    run_all(&plan.together, at_once, &mut report);
+    run_all(&plan.together, at_once, seed, &mut report);
     if !plan.alone.is_empty() {
-        println!("\n{} tests measure time, and run one after another", plan.alone.len());
-        run_all(&plan.alone, 1, &mut report);
+        println!("\n{} tests need a quiet machine, and run one after another", plan.alone.len());
+        run_all(&plan.alone, 1, seed, &mut report);
     }
+
     report.print_slowest();
     if !plan.left_out.is_empty() {
-        println!("\nLeft to `make test-all`:");
+        println!("\nLeft to `make test-all`, or to the target that is named:");
         for (reason, count) in &plan.left_out {
             println!("{count:6}  {reason}");
         }
@@ -81,7 +94,7 @@ fn run(args: &Args) -> Result<TestReport, Box<dyn Error>> {
 }
 
 /// Runs the jobs in their order, at most `at_once` at the same time.
-fn run_all(jobs: &[TestJob], at_once: usize, report: &mut TestReport) {
+fn run_all(jobs: &[TestJob], at_once: usize, seed: u64, report: &mut TestReport) {
     let waiting = Mutex::new(jobs.iter());
     let next = || waiting.lock().expect("nothing panics with this lock").next();
     let (sender, outcomes) = mpsc::channel();
@@ -91,7 +104,7 @@ fn run_all(jobs: &[TestJob], at_once: usize, report: &mut TestReport) {
             scope.spawn(move || {
                 while let Some(job) = next() {
                     // Without a receiver, the output was closed, and no further job starts.
-                    if sender.send(job.run()).is_err() {
+                    if sender.send(job.run(seed)).is_err() {
                         break;
                     }
                 }

@@ -1,8 +1,8 @@
 //! Divides the tests of a set into jobs, and orders them.
 
 use crate::job::TestJob;
-use crate::program::TestProgram;
-use crate::sets::{Sets, TestSet};
+use crate::program::{TestCase, TestProgram};
+use crate::sets::{Sets, TestSchedule, TestSet};
 use std::collections::BTreeMap;
 
 /// The jobs of one run.
@@ -12,7 +12,7 @@ pub struct TestPlan<'a> {
     pub together: Vec<TestJob<'a>>,
     /// Jobs that run afterwards, one after another.
     pub alone: Vec<TestJob<'a>>,
-    /// Number of tests that are left to the other set, by reason.
+    /// Number of tests that are left to another target of make, by reason.
     pub left_out: BTreeMap<&'a str, usize>,
 }
 
@@ -20,17 +20,18 @@ impl<'a> TestPlan<'a> {
     /// Plans the tests of `set`, and the shell `commands` beside them.
     ///
     /// # Errors
-    /// A pattern matches no test. The test was probably renamed, and would silently move to the quick set.
+    /// A test is ignored for an unknown reason, or a pattern matches no test, which was probably renamed.
     pub fn new(
         sets: &'a Sets,
         set: TestSet,
         programs: &'a [TestProgram],
         commands: &'a [String],
     ) -> Result<Self, String> {
-        for pattern in sets.patterns() {
-            let has_match =
-                |program: &TestProgram| program.tests.iter().any(|test| pattern.matches(&program.name, test));
-            if !programs.iter().any(has_match) {
+        for pattern in &sets.first {
+            let has_match = |program: &TestProgram| {
+                program.tests.iter().any(|test| pattern.matches(&program.name, &test.name))
+            };
+            if set != TestSet::Both && !programs.iter().any(has_match) {
                 return Err(format!("tests/sets.toml names {:?}, which matches no test", pattern.0));
             }
         }
@@ -38,33 +39,36 @@ impl<'a> TestPlan<'a> {
         let mut plan = Self::default();
         plan.together.extend(commands.iter().map(|command| TestJob::Shell(command)));
         for program in programs {
-            plan.add(sets, set, program);
+            plan.add(sets, set, program)?;
         }
         // Unit tests keep the processors busy, so they run before the end-to-end tests, which have timeouts.
         plan.together.sort_by_key(|job| match job {
             TestJob::Shell(_) => (0, false),
             TestJob::Tests { program, tests } => {
-                (sets.start_order(&program.name, tests[0]), program.is_end_to_end())
+                (sets.start_order(&program.name, &tests[0].name), program.is_end_to_end())
             }
         });
         Ok(plan)
     }
 
-    fn add(&mut self, sets: &'a Sets, set: TestSet, program: &'a TestProgram) {
-        let mut in_one_process = Vec::new();
+    fn add(&mut self, sets: &Sets, set: TestSet, program: &'a TestProgram) -> Result<(), String> {
+        let mut sharing_a_process: BTreeMap<&str, Vec<&TestCase>> = BTreeMap::new();
         for test in &program.tests {
+            let reason = test.ignored.as_deref().unwrap_or_default();
             let own_job = TestJob::Tests { program, tests: vec![test] };
-            match (set, sets.group_of(&program.name, test)) {
-                (TestSet::Quick, Some(group)) => *self.left_out.entry(&group.reason).or_default() += 1,
-                (TestSet::Rest, None) => {}
-                (TestSet::Rest, Some(group)) if group.alone => self.alone.push(own_job),
+            match (set, sets.schedule(test)?) {
+                (TestSet::Rest, TestSchedule::Quick) => {}
+                (TestSet::Quick, TestSchedule::Together | TestSchedule::Alone)
+                | (_, TestSchedule::OwnTarget) => {
+                    *self.left_out.entry(reason).or_default() += 1;
+                }
+                (_, TestSchedule::Alone) => self.alone.push(own_job),
                 _ if program.is_end_to_end() => self.together.push(own_job),
-                _ => in_one_process.push(test.as_str()),
+                _ => sharing_a_process.entry(reason).or_default().push(test),
             }
         }
-        if !in_one_process.is_empty() {
-            self.together.push(TestJob::Tests { program, tests: in_one_process });
-        }
+        self.together.extend(sharing_a_process.into_values().map(|tests| TestJob::Tests { program, tests }));
+        Ok(())
     }
 }
 
@@ -74,23 +78,28 @@ mod tests {
 
     const SETS: &str = r#"
         first = ["e2e_a long"]
-        [[group]]
-        reason = "time"
-        alone = true
-        tests = ["e2e_a db::timed"]
-        [[group]]
-        reason = "databases"
-        tests = ["e2e_a db::", "unit slow"]
+        together = ["databases"]
+        alone = ["time"]
     "#;
 
     fn programs() -> Vec<TestProgram> {
+        let test = |line: &&str| match line.split_once(' ') {
+            Some((name, reason)) => TestCase { name: name.into(), ignored: Some(reason.into()) },
+            None => TestCase { name: line.to_string(), ignored: None },
+        };
         let program = |name: &str, tests: &[&str]| TestProgram {
             name: name.to_owned(),
             executable: name.into(),
             package: ".".into(),
-            tests: tests.iter().map(ToString::to_string).collect(),
+            tests: tests.iter().map(test).collect(),
         };
-        vec![program("e2e_a", &["db::one", "db::timed", "put", "long"]), program("unit", &["x", "slow", "y"])]
+        vec![
+            program(
+                "e2e_a",
+                &["db::one databases", "db::timed time", "put", "long", "soak hours: make soak"],
+            ),
+            program("unit", &["x", "slow databases", "y"]),
+        ]
     }
 
     fn names(jobs: &[TestJob]) -> Vec<String> {
@@ -104,7 +113,7 @@ mod tests {
         let quick = TestPlan::new(&sets, TestSet::Quick, &programs, &[]).unwrap();
         assert_eq!(names(&quick.together), ["e2e_a long", "unit (2 tests)", "e2e_a put"]);
         assert!(quick.alone.is_empty());
-        assert_eq!(quick.left_out, BTreeMap::from([("databases", 2), ("time", 1)]));
+        assert_eq!(quick.left_out, BTreeMap::from([("databases", 2), ("time", 1), ("hours: make soak", 1)]));
 
         let commands = ["true".to_owned()];
         let rest = TestPlan::new(&sets, TestSet::Rest, &programs, &commands).unwrap();
@@ -113,8 +122,15 @@ mod tests {
     }
 
     #[test]
+    fn a_test_that_nothing_would_run_is_refused() {
+        let sets = toml::from_str(&SETS.replace("time", "clocks")).unwrap();
+        let error = TestPlan::new(&sets, TestSet::Quick, &programs(), &[]).err().unwrap();
+        assert!(error.contains("db::timed is ignored"), "{error}");
+    }
+
+    #[test]
     fn a_pattern_without_a_test_is_refused() {
-        let sets = toml::from_str(&SETS.replace("unit slow", "unit renamed")).unwrap();
+        let sets = toml::from_str(&SETS.replace("e2e_a long", "unit renamed")).unwrap();
         let error = TestPlan::new(&sets, TestSet::Quick, &programs(), &[]).err().unwrap();
         assert!(error.contains("unit renamed"), "{error}");
     }

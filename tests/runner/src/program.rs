@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// A compiled test program.
@@ -13,7 +13,14 @@ pub struct TestProgram {
     pub executable: PathBuf,
     /// Directory of the package, in which cargo would run the program.
     pub package: PathBuf,
-    pub tests: Vec<String>,
+    pub tests: Vec<TestCase>,
+}
+
+/// A test of a program.
+pub struct TestCase {
+    pub name: String,
+    /// The reason in its attribute `ignore`, if it has that.
+    pub ignored: Option<String>,
 }
 
 /// A line of cargo's output about something that it has compiled.
@@ -52,17 +59,13 @@ impl TestProgram {
         by_source.into_values().map(Self::list).collect()
     }
 
-    /// Asks the program for the names of its tests.
+    /// Asks the program for its tests.
     fn list(artifact: Artifact) -> Result<Self, Box<dyn Error>> {
         let Artifact { manifest_path, target, executable, .. } = artifact;
-        let listing = Command::new(&executable).args(["--list", "--format=terse"]).output();
-        let listing = listing.map_err(|error| format!("{}: {error}", executable.display()))?;
-        if !listing.status.success() {
-            let errors = String::from_utf8_lossy(&listing.stderr);
-            return Err(format!("{} does not list its tests: {errors}", executable.display()).into());
-        }
-        let lines = String::from_utf8(listing.stdout)?;
-        let tests = lines.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect();
+        let mut reasons = ignored_tests(&executable)?;
+        let listing = ask(&executable, &["--list", "--format=terse"])?;
+        let test = |name: &str| TestCase { name: name.to_owned(), ignored: reasons.remove(name) };
+        let tests = names(&listing).map(test).collect();
         Ok(Self { name: target.name, executable, package: manifest_path.with_file_name(""), tests })
     }
 
@@ -70,4 +73,36 @@ impl TestProgram {
     pub fn is_end_to_end(&self) -> bool {
         self.name.starts_with("e2e_")
     }
+}
+
+/// Returns the ignored tests of a program, each with its reason.
+fn ignored_tests(executable: &Path) -> Result<BTreeMap<String, String>, Box<dyn Error>> {
+    let listing = ask(executable, &["--list", "--format=terse", "--ignored"])?;
+    if names(&listing).next().is_none() {
+        return Ok(BTreeMap::new());
+    }
+
+    // A listing has no reasons. The harness prints them when it is asked to run these tests, and runs none of them.
+    let arguments: Vec<&str> = ["--exact", "--color=never"].into_iter().chain(names(&listing)).collect();
+    let refusals = ask(executable, &arguments)?;
+    let reason_of = |name: &str| {
+        let line = refusals.lines().find(|line| line.split(' ').nth(1) == Some(name))?;
+        Some(line.split_once(" ... ignored, ")?.1.to_owned())
+    };
+    Ok(names(&listing).map(|name| (name.to_owned(), reason_of(name).unwrap_or_default())).collect())
+}
+
+fn names(listing: &str) -> impl Iterator<Item = &str> {
+    listing.lines().filter_map(|line| line.strip_suffix(": test"))
+}
+
+/// Runs a test program, and returns its output.
+fn ask(executable: &Path, arguments: &[&str]) -> Result<String, Box<dyn Error>> {
+    let output = Command::new(executable).args(arguments).output();
+    let output = output.map_err(|error| format!("{}: {error}", executable.display()))?;
+    if !output.status.success() {
+        let errors = String::from_utf8_lossy(&output.stderr);
+        return Err(format!("{} does not list its tests: {errors}", executable.display()).into());
+    }
+    Ok(String::from_utf8(output.stdout)?)
 }

@@ -13,6 +13,7 @@ const LAST_LINES: usize = 6;
 pub struct TestReport {
     passed: usize,
     failed: usize,
+    skipped: usize,
     /// The name and the last lines of each job that has failed.
     failed_jobs: Vec<String>,
     times: Vec<(Duration, String)>,
@@ -21,17 +22,27 @@ pub struct TestReport {
 impl TestReport {
     /// Counts the tests of a job, and prints its outcome. Of a job that has passed, only seeds and skipped tests are shown.
     pub fn add(&mut self, outcome: JobOutcome) {
-        let JobOutcome { name, elapsed, output, failure } = outcome;
+        let JobOutcome { name, elapsed, output, failure, passes_skipped_tests } = outcome;
         let seconds = elapsed.as_secs_f64();
-        self.passed += count(&output, "passed;");
+
+        let passed = count(&output, "passed;");
+        let skips = output.lines().filter(|line| is_skip(line)).count();
+        if skips > 0 && passes_skipped_tests {
+            // Tests of one process share their servers, and only the first reports that one is missing. So none of them
+            // is known to have run.
+            self.skipped += passed;
+        } else {
+            self.passed += passed;
+            self.skipped += skips;
+        }
+
         if let Some(failure) = failure {
             // A program that crashes prints no counts.
             self.failed += count(&output, "failed;").max(1);
             println!("FAILED {seconds:6.1} s  {name}: {failure}\n{output}");
             self.failed_jobs.push(format!("{name}\n{}", last_lines(&output)));
         } else {
-            let is_ignored = count(&output, "passed;") == 0 && count(&output, "ignored;") > 0;
-            let verdict = if is_ignored { "ignored" } else { "ok" };
+            let verdict = if skips > 0 { "skipped" } else { "ok" };
             println!("{verdict:7}{seconds:6.1} s  {name}");
             for line in output.lines().filter(|line| is_notable(line)) {
                 println!("{:17}{line}", "");
@@ -41,7 +52,7 @@ impl TestReport {
     }
 
     pub fn is_success(&self) -> bool {
-        self.failed == 0 && self.passed > 0
+        self.failed == 0 && self.passed + self.skipped > 0
     }
 
     pub fn print_slowest(&mut self) {
@@ -57,7 +68,7 @@ impl TestReport {
         for job in &self.failed_jobs {
             print!("error: failed: {job}");
         }
-        println!("{} passed, {} failed", self.passed, self.failed);
+        println!("{} passed, {} failed, {} skipped", self.passed, self.failed, self.skipped);
     }
 }
 
@@ -74,9 +85,14 @@ fn last_lines(output: &str) -> String {
     last.iter().map(|line| format!("    {line}\n")).collect()
 }
 
+/// Returns whether a line reports a skipped test. The report may follow a line that the test harness has begun.
+fn is_skip(line: &str) -> bool {
+    line.starts_with("skipped: ") || (line.starts_with("test ") && line.contains("skipped: "))
+}
+
 /// Returns whether a line reports a skipped test or a random seed.
 fn is_notable(line: &str) -> bool {
-    line.contains("skipped: ") || line.contains(" seed ") || line.contains(" seeds ")
+    is_skip(line) || line.contains(" seed ") || line.contains(" seeds ")
 }
 
 #[cfg(test)]
@@ -85,7 +101,23 @@ mod tests {
 
     fn outcome(output: &str, failure: Option<&str>) -> JobOutcome {
         let failure = failure.map(str::to_owned);
-        JobOutcome { name: "job".into(), elapsed: Duration::ZERO, output: output.into(), failure }
+        JobOutcome {
+            name: "job".into(),
+            elapsed: Duration::ZERO,
+            output: output.into(),
+            failure,
+            passes_skipped_tests: true,
+        }
+    }
+
+    #[test]
+    fn a_skipped_test_never_counts_as_passed() {
+        let output = "test a ... skipped: fuse: a: no device\ntest result: ok. 3 passed; 0 failed\n";
+        let mut report = TestReport::default();
+        report.add(outcome(output, None));
+        assert_eq!((report.passed, report.skipped), (0, 3));
+        report.add(JobOutcome { passes_skipped_tests: false, ..outcome(output, None) });
+        assert_eq!((report.passed, report.skipped), (3, 4));
     }
 
     #[test]

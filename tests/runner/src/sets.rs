@@ -1,16 +1,32 @@
 //! The file `tests/sets.toml`, which says when each test runs.
 
+use crate::program::TestCase;
 use serde::Deserialize;
 use std::error::Error;
 use std::path::Path;
 
-/// A set of tests. Each test is in exactly one.
+/// A set of tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum TestSet {
-    /// The tests of `make test`: all that no group names.
+    /// The tests of `make test` and `cargo test`: all that are not marked with `#[ignore]`.
     Quick,
     /// The tests that `make test-all` adds.
     Rest,
+    /// Both sets, for `make quick`, which builds only some of the programs.
+    Both,
+}
+
+/// The way in which a test runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TestSchedule {
+    /// In the quick set.
+    Quick,
+    /// In the other set, beside other tests.
+    Together,
+    /// In the other set, while nothing else runs.
+    Alone,
+    /// Only by the target of make that its reason names.
+    OwnTarget,
 }
 
 /// Contents of the file.
@@ -19,19 +35,10 @@ pub enum TestSet {
 pub struct Sets {
     /// Tests that start before the others, in this order.
     pub first: Vec<TestPattern>,
-    #[serde(rename = "group")]
-    pub groups: Vec<TestGroup>,
-}
-
-/// Tests that `make test` leaves out for the same reason.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct TestGroup {
-    pub reason: String,
-    /// True if nothing else may run beside one of these tests.
-    #[serde(default)]
-    pub alone: bool,
-    pub tests: Vec<TestPattern>,
+    /// Reasons of the ignored tests that run beside each other.
+    together: Vec<String>,
+    /// Reasons of the ignored tests that run one after another.
+    alone: Vec<String>,
 }
 
 /// `PROGRAM` for all tests of a program, or `PROGRAM PREFIX` for those whose names begin with the prefix.
@@ -51,17 +58,24 @@ impl Sets {
         Ok(toml::from_str(&text).map_err(|error| format!("{}: {error}", path.display()))?)
     }
 
-    /// Returns the first group that names the test.
-    pub fn group_of(&self, program: &str, test: &str) -> Option<&TestGroup> {
-        self.groups.iter().find(|group| group.tests.iter().any(|pattern| pattern.matches(program, test)))
+    /// Returns the way in which a test runs.
+    ///
+    /// # Errors
+    /// The test is ignored for an unknown reason, so that nothing would ever run it.
+    pub fn schedule(&self, test: &TestCase) -> Result<TestSchedule, String> {
+        match &test.ignored {
+            None => Ok(TestSchedule::Quick),
+            Some(reason) if self.together.contains(reason) => Ok(TestSchedule::Together),
+            Some(reason) if self.alone.contains(reason) => Ok(TestSchedule::Alone),
+            Some(reason) if reason.contains(": make ") => Ok(TestSchedule::OwnTarget),
+            Some(reason) => {
+                Err(format!("{} is ignored for {reason:?}, which tests/sets.toml lacks", test.name))
+            }
+        }
     }
 
     /// Returns the position of a test in the order of starts.
     pub fn start_order(&self, program: &str, test: &str) -> usize {
         self.first.iter().position(|pattern| pattern.matches(program, test)).unwrap_or(self.first.len())
-    }
-
-    pub fn patterns(&self) -> impl Iterator<Item = &TestPattern> {
-        self.first.iter().chain(self.groups.iter().flat_map(|group| &group.tests))
     }
 }

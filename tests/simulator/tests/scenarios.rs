@@ -7,6 +7,7 @@ use std::time::Instant;
 const SEEDS: u64 = 2;
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn scenarios_come_about_and_keep_every_promise() {
     let mut wrong = Vec::new();
     let mut slowest = (0, "");

@@ -43,6 +43,7 @@ fn check_all(profile: Profile, seeds: &[u64]) -> (Stats, FeatureCoverage) {
 }
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn fixed_seeds_keep_every_promise() {
     let seeds: Vec<u64> = (0..100).chain(REMEMBERED).collect();
     let (stats, coverage) = check_all(Profile::Everything, &seeds);
@@ -55,6 +56,7 @@ fn fixed_seeds_keep_every_promise() {
 
 /// Runs a part of the 10,000 short runs that `tests/simulator/README.md` describes.
 #[test]
+#[ignore = "needs an optimized build"]
 fn no_wake_up_is_lost_in_short_runs() {
     let seeds: Vec<u64> = (0..200).collect();
     let (stats, _) = check_all(Profile::Locks, &seeds);
@@ -62,6 +64,7 @@ fn no_wake_up_is_lost_in_short_runs() {
 }
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn sites_keep_every_promise() {
     let seeds: Vec<u64> = (0..30).collect();
     let (stats, _) = check_all(Profile::Sites, &seeds);
@@ -88,6 +91,7 @@ fn sites_keep_every_promise() {
 }
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn zookeeper_clients_get_every_guarantee() {
     let seeds: Vec<u64> = (0..40).collect();
     let (stats, _) = check_all(Profile::ZooKeeper, &seeds);
@@ -180,6 +184,7 @@ fn seldom(stats: &Stats, seeds: u64) {
 }
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn new_seeds_keep_every_promise() {
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
     let first = since_1970.as_micros() as u64;
@@ -194,6 +199,7 @@ fn new_seeds_keep_every_promise() {
 }
 
 #[test]
+#[ignore = "needs an optimized build"]
 fn the_same_seed_is_the_same_run() {
     for seed in [1, 2, 3, 17, 1000] {
         let (one, other) = (run(seed, Profile::Everything, false), run(seed, Profile::Everything, false));
@@ -206,6 +212,7 @@ fn the_same_seed_is_the_same_run() {
 /// Leaving out faults or clients must not change the random choices of the others. Shortening a schedule relies on
 /// this.
 #[test]
+#[ignore = "needs an optimized build"]
 fn what_is_left_out_of_a_run_leaves_the_rest_as_it_is() {
     let mut runs = (4..20).map(|seed| (seed, run(seed, Profile::Everything, false)));
     let (seed, whole) = runs.find(|(_, whole)| whole.struck.len() > 5).expect("a run with several faults");

@@ -1,6 +1,6 @@
 //! A shell in private namespaces, and the commands that it runs.
 
-use oarlock_test_cluster::binary;
+use oarlock_test_cluster::programs;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -60,8 +60,7 @@ impl Terminal {
         if !tried.status.success() {
             return Err(String::from_utf8_lossy(&tried.stderr).trim().to_owned());
         }
-        let programs = binary("oarlockd");
-        let programs = programs.parent().expect("a program is in a directory");
+        let programs = &programs();
         let [home, temporary] = ["home", "tmp"].map(|name| scratch.join(name));
         for directory in [&home, &temporary] {
             fs::create_dir(directory).expect("scratch is ours and empty");

@@ -35,6 +35,7 @@ pub async fn transfer(stage: &Stage, root: &str, account: i32) -> (Program, Stri
 
 /// An operator rolls back a branch although the commit was decided.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a database or a broker"]
 async fn a_branch_that_was_ended_by_hand_is_told_by_name() {
     let Some(stage) = Stage::open(2).await else { return };
     let mut ids = Vec::new();
@@ -70,6 +71,7 @@ async fn a_branch_that_was_ended_by_hand_is_told_by_name() {
 /// PostgreSQL is restored from a copy in which one transfer is missing, and the branch of another one is still
 /// prepared.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a database or a broker"]
 async fn a_database_from_an_old_copy_lacks_what_is_told_by_name() {
     let Some(mut stage) = Stage::open(2).await else { return };
     let (mut coordinator, again) = stand(&stage, "--account=0 --stop=decided").await;
@@ -106,6 +108,7 @@ async fn forgotten(stage: &Stage, id: &str) {
 /// A cluster that was restored from a backup lacks recent decisions, so it must not assume that transactions were
 /// aborted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a database or a broker"]
 async fn a_restored_cluster_presumes_nothing() {
     let Some(mut stage) = Stage::open(3).await else { return };
     // This creates the root before the backup is made.

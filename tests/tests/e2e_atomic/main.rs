@@ -24,6 +24,7 @@ const COLUMN: u32 = 16;
 const PATIENCE: Duration = Duration::from_secs(40);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a database or a broker"]
 async fn everybody_dies_at_every_step() {
     let victims = [
         ("the coordinator", Victim::Coordinator),
@@ -87,6 +88,7 @@ async fn stand(stage: &Stage, further: &str) -> (Program, String) {
 
 /// A frozen coordinator continues after its session has ended, and must not decide anything.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a database or a broker"]
 async fn a_frozen_coordinator_decides_nothing() {
     let Some(stage) = Stage::open(2).await else { return };
     let _resolver = stage.resolver(ROOT).await;
@@ -108,6 +110,7 @@ async fn a_frozen_coordinator_decides_nothing() {
 
 /// The database or Oarlock executes a request, but the response is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a database or a broker"]
 async fn a_lost_answer_is_no_lost_money() {
     let losses = [
         // The coordinator does not know whether the branch is prepared, so it aborts the transaction.

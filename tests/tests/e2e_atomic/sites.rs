@@ -29,6 +29,7 @@ async fn switchovers_change_nothing(stage: &Stage) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a database or a broker"]
 async fn no_transfer_ends_half_done_when_sites_change() {
     let Some(mut stage) = Stage::open(5).await else { return };
     let b = stage.cluster.add_second_site(&stage.client).await;

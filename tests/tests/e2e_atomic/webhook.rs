@@ -11,6 +11,7 @@ use oarlock_test_cluster::Cluster;
 use std::time::{Duration, Instant};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a database or a broker"]
 async fn a_message_comes_again_when_the_webhook_wants_it() {
     let (arrived, mut arrivals) = tokio::sync::mpsc::unbounded_channel();
     let limited = async move || {

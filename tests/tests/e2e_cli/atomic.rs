@@ -145,6 +145,7 @@ impl Drop for Stage {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a database or a broker"]
 async fn programs_in_any_language_change_both_databases_or_neither() {
     let Some(mut stage) = Stage::set().await else { return };
     // `check` must find wrong settings before they cause damage.

@@ -22,6 +22,7 @@ fn report(oarlock: &Oarlock, arguments: &[&[&str]]) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn every_kind_over_every_way() {
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
@@ -55,6 +56,7 @@ async fn every_kind_over_every_way() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn what_is_held_and_figures() {
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());

@@ -131,8 +131,9 @@ fn without_an_answer_all_addresses_are_named() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the previous release"]
 async fn a_rolling_upgrade_is_only_advice_and_old_members_are_not_silent() {
-    let Some(previous) = previous() else { return };
+    let previous = previous();
     let mut cluster = Cluster::start_with(&previous, 3, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints()[2..]);
     until(&oarlock, &[], is_healthy).await;

@@ -159,6 +159,7 @@ async fn a_worker_that_is_told_to_end_gives_its_item_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a quiet machine"]
 async fn a_candidate_whose_command_fails_takes_its_time_and_ends_on_one_signal() {
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
@@ -176,6 +177,7 @@ async fn a_candidate_whose_command_fails_takes_its_time_and_ends_on_one_signal()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a quiet machine"]
 async fn whoever_is_alone_in_a_pool_leaves_at_once_and_a_second_signal_waits_for_nothing() {
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());

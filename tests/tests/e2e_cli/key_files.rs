@@ -72,6 +72,7 @@ fn random_bytes(random: &mut StdRng, length_max: usize) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn any_bytes_survive_export_and_import_in_any_order() {
     let (cluster, oarlock, client) = start().await;
     // Each round replaces the copy of the one before. The second fills several files of the sort.
@@ -255,6 +256,7 @@ async fn an_export_is_of_one_revision_or_fails() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn memory_does_not_grow_with_the_file() {
     let (cluster, oarlock, _client) = start().await;
     let peak_kib = |count: usize| -> u64 {
@@ -275,6 +277,7 @@ async fn memory_does_not_grow_with_the_file() {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn a_user_of_the_recommended_installation_copies_only_the_permitted_keys() {
     let scratch = scratch();
     let Some(mut installation) = Installation::start_cluster(scratch.path()) else { return };

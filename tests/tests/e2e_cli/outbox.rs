@@ -9,6 +9,7 @@ const INSERT: &str = "INSERT INTO oarlock_outbox (topic, headers, body) VALUES \
     ('/paid', '{}', 'order 1'), ('/paid', '{\"kind\": \"a queue has no headers\"}', 'order 2')";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn messages_leave_a_database_and_those_that_are_refused_are_listed() {
     let Some(bank) = tokio::task::block_in_place(|| postgres(&[])) else { return };
     let cluster = Cluster::start(1, &[]).await;

@@ -350,6 +350,7 @@ async fn bad_input_and_damage_get_a_sentence_and_leave_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs user namespaces"]
 async fn a_full_disk_is_named_and_leaves_no_gap() {
     if !has_mounts() {
         return;

@@ -1,17 +1,14 @@
 //! Tests what distinguishes the builds: unoptimized programs say so and are not packed, and only a RocksDB with the right
 //! checksum is used.
 
-use oarlock_test_cluster::{Cluster, Oarlock, binary, programs};
+use oarlock_test_cluster::{Cluster, Oarlock, binary};
 use oarlock_tests::root;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::process::Command;
 
-/// Checks that a member's status, its log and `oarlock bench` all say whether it is optimized, and that it has jemalloc
-/// exactly if it is.
-async fn check_member() {
-    // Targets of make that set the variable promise an optimized server.
-    let is_optimized = !cfg!(debug_assertions) || std::env::var_os("TEST_PROGRAMS").is_some();
+/// Checks that a member's status, its log and `oarlock bench` all say whether it is optimized.
+async fn check_member(is_optimized: bool) {
     let cluster = Cluster::start(1, &[]).await;
     let member = &cluster.members[0];
     let oarlock = Oarlock::new(&cluster.endpoints());
@@ -26,30 +23,37 @@ async fn check_member() {
 
     let log = std::fs::read_to_string(member.log_path()).expect("it has a log");
     assert_eq!(log.contains("not optimized"), !is_optimized, "{log}");
-    let search = Command::new("grep").args(["-qF", "<jemalloc>"]).arg(binary("oarlockd")).status();
-    assert_eq!(search.expect("grep is installed").success(), is_optimized);
+}
+
+/// Returns whether `oarlockd` contains the checks of the standard library that only builds for development have.
+fn server_has_debug_checks() -> bool {
+    let search = Command::new("grep")
+        .args(["-qF", "unsafe precondition(s) violated"])
+        .arg(binary("oarlockd"))
+        .status();
+    search.expect("grep is installed").success()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unoptimized_programs_say_so() {
-    check_member().await;
+    check_member(!server_has_debug_checks()).await;
 }
 
-/// `tests/sets.toml` leaves this one to the optimized server of `make test-all`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_optimized_server_has_jemalloc_and_no_warning() {
-    check_member().await;
+#[ignore = "needs an optimized build"]
+async fn the_optimized_server_has_no_warning() {
+    check_member(true).await;
 }
 
 #[test]
-#[cfg_attr(not(debug_assertions), ignore = "it needs unoptimized programs")]
+#[cfg_attr(not(debug_assertions), ignore = "needs an unoptimized build: make test")]
 fn unoptimized_programs_are_not_packed() {
+    let programs = binary("oarlock").with_file_name("");
     let out = tempfile::tempdir().expect("a temporary directory");
-    let packed =
-        Command::new(root().join("deploy/packages/build.sh")).arg(programs()).arg(out.path()).output();
+    let packed = Command::new(root().join("deploy/packages/build.sh")).arg(programs).arg(out.path()).output();
     let packed = packed.expect("the script can be run");
     let errors = String::from_utf8_lossy(&packed.stderr);
-    assert!(!packed.status.success() && errors.contains("lacks jemalloc"), "{errors}");
+    assert!(!packed.status.success() && errors.contains("is a build for development"), "{errors}");
 }
 
 /// Runs the download on a machine whose `mvn` is this script, or that has none. Returns the exit code and the output.

@@ -89,6 +89,7 @@ async fn leader_kills_lose_nothing_and_repeat_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a quiet machine"]
 async fn a_killed_leader_is_replaced_before_an_election_timeout() {
     let mut cluster = Cluster::start(3, &[]).await;
     let run = Arc::new(Run::default());
@@ -140,6 +141,7 @@ async fn everything_survives_killing_all_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a quiet machine"]
 async fn a_cluster_that_starts_again_waits_for_no_election_timeout() {
     const ELECTION: Duration = Duration::from_secs(10);
     let mut cluster = Cluster::start(3, &["--election-timeout", "10000"]).await;

@@ -83,6 +83,7 @@ async fn restart_on_full_disks(free_mib: u64) -> (Cluster, Vec<LastingDisk>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs user namespaces"]
 async fn members_that_start_below_their_reserve_refuse_puts_and_accept_deletes() {
     if !has_mounts() {
         return;
@@ -104,6 +105,7 @@ async fn members_that_start_below_their_reserve_refuse_puts_and_accept_deletes()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs user namespaces"]
 async fn members_without_any_free_space_say_so_and_lose_nothing() {
     if !has_mounts() {
         return;

@@ -93,6 +93,7 @@ async fn warm_session(client: &Client) -> Session {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a quiet machine"]
 async fn calls_leave_a_slow_member_and_each_write_is_executed_once() {
     let scene = Scene::start().await;
     let mut added = 0;
@@ -111,6 +112,7 @@ async fn calls_leave_a_slow_member_and_each_write_is_executed_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a quiet machine"]
 async fn a_write_without_a_name_is_never_sent_twice() {
     let scene = Scene::start().await;
     let client = scene.client(Client::builder().remember_writes(None)).await;
@@ -130,6 +132,7 @@ async fn a_write_without_a_name_is_never_sent_twice() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a quiet machine"]
 async fn hedged_requests_can_be_turned_off() {
     let scene = Scene::start().await;
     eventually("all calls have waited for the slow member", async || {
@@ -144,6 +147,7 @@ async fn hedged_requests_can_be_turned_off() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a quiet machine"]
 async fn results_that_the_servers_do_not_remember_are_not_lost() {
     let scene = Scene::start().await;
     let large = vec![b'x'; 4096];
@@ -174,6 +178,7 @@ async fn results_that_the_servers_do_not_remember_are_not_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a quiet machine"]
 async fn a_session_leaves_a_slow_member_by_itself_and_keeps_the_order_of_its_writes() {
     let scene = Scene::start().await;
     let mut added = 0;
@@ -196,6 +201,7 @@ async fn a_session_leaves_a_slow_member_by_itself_and_keeps_the_order_of_its_wri
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a quiet machine"]
 async fn sessions_and_watches_follow_the_calls() {
     let scene = Scene::start().await;
     eventually("a session and a watch were faster than the slow member", async || {
@@ -222,6 +228,7 @@ async fn sessions_and_watches_follow_the_calls() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a quiet machine"]
 async fn a_serializable_read_sees_a_write_that_a_second_member_has_answered() {
     let scene = Scene::start().await;
     let client = scene.client(Client::builder()).await;

@@ -75,12 +75,14 @@ async fn silent(cluster: &Cluster, member: usize, allowed: Duration) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a quiet machine"]
 async fn a_stopped_follower_costs_a_moment() {
     let cluster = Cluster::start(3, &[]).await;
     silent(&cluster, cluster.follower().await, NOTICED).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a quiet machine"]
 async fn a_stopped_leader_costs_an_election() {
     let cluster = Cluster::start(3, &[]).await;
     silent(&cluster, cluster.leader().await, ELECTED).await;
@@ -93,6 +95,7 @@ fn run(oarlock: &Oarlock, arguments: &[&str]) -> (CommandOutput, Duration) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a quiet machine"]
 async fn the_command_line_ends_in_the_time_that_it_was_given() {
     const MARGIN: Duration = Duration::from_millis(700);
     let cluster = Cluster::start(3, &[]).await;

@@ -221,8 +221,9 @@ async fn of_two_groups_in_one_timeline_the_one_with_the_higher_revisions_goes_on
 
 /// The release level does not allow sites before every member has said which level it knows.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the previous release"]
 async fn a_member_of_the_previous_release_is_named_until_it_runs() {
-    let Some(old) = previous() else { return };
+    let old = previous();
     let mut cluster = Cluster::prepare(3, &[]);
     cluster.members[2].options.program = Some(old);
     cluster.members[..2].iter_mut().for_each(MemberProcess::start);

@@ -114,6 +114,7 @@ pub fn has_mounts() -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs user namespaces"]
 async fn a_small_disk_takes_writes_until_it_is_nearly_full_and_again_when_it_is_not() {
     if !has_mounts() {
         return;

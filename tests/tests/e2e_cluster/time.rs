@@ -93,19 +93,15 @@ async fn a_wrong_clock_changes_no_delay_and_no_restore_to_a_later_time() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_time_that_the_previous_release_has_set_a_year_ahead_runs_on_after_the_upgrade() {
-    let Some(previous) = oarlock_test_cluster::previous() else { return };
-    let mut cluster = Cluster::start_with(&previous, 3, &[]).await;
+#[ignore = "needs libfaketime"]
+async fn a_time_that_was_set_a_year_ahead_at_level_3_runs_on_after_the_level_has_risen() {
+    let mut cluster = oarlock_tests::start_held_at_level_3(Cluster::prepare(3, &[])).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     oarlock.text(&["put", "/s/a", "1"]);
     let Some(()) = write_a_year_ahead(&mut cluster).await else { return };
     oarlock.text(&["put", "/s/b", "2"]);
     oarlock.fails(2, &["restore", "/s/", "--at", "now", "--yes"]);
-    for position in 0..3 {
-        cluster.members[position].replace(None, PATIENCE).await;
-        cluster.wait_ready(PATIENCE).await;
-        assert_eq!(oarlock.text(&["add", "/upgraded", "1"]).trim(), (position + 1).to_string());
-    }
+    oarlock.text(&["upgrade", "resume"]);
     cluster.wait_risen(PATIENCE).await;
     oarlock.text(&["put", "/s/c", "3"]);
     oarlock.text(&["restore", "/s/", "--at", "now", "--yes"]);
@@ -216,6 +212,7 @@ async fn a_restore_of_the_previous_releases_backup_says_how_to_restore_it_again(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs libfaketime"]
 async fn a_wrong_clock_at_a_restore_is_made_up_for_by_the_advice_of_later_ones() {
     let mut cluster = Cluster::start(1, &[]).await;
     cluster.wait_risen(PATIENCE).await;

@@ -1,6 +1,5 @@
 //! Tests clusters with members of the previous release and of this one: upgrades under load, downgrades, snapshots and
-//! writes between the releases, and members that join or return too late. `OARLOCK_PREVIOUS` names the previous
-//! release's `oarlockd`; without this variable, these tests are skipped.
+//! writes between the releases, and members that join or return too late.
 
 mod rolling;
 
@@ -21,17 +20,6 @@ const NOT_DONE: i32 = 6;
 const UNKNOWN: i32 = 7;
 /// Errors of an old program that finds the new release level in the log, or in the state.
 const SENTENCES: [&str; 2] = ["upgrade this member", "use the version that wrote it"];
-
-/// Returns the previous release's program. Skips the running test if both releases have the same release level, because
-/// old members can then join at any time.
-fn previous_with_lower_level() -> Option<PathBuf> {
-    let program = previous()?;
-    if PREVIOUS_LEVEL == LEVEL {
-        oarlock_skip::skip("lower-level", "members of the previous release may always join and return");
-        return None;
-    }
-    Some(program)
-}
 
 /// Stops a member with SIGTERM and starts it again with this program, or with the new one.
 async fn replace(cluster: &mut Cluster, position: usize, program: Option<&PathBuf>) {
@@ -91,8 +79,9 @@ async fn digests_are_compared(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the previous release"]
 async fn members_become_new_one_by_one_under_writes_and_two_of_three_step_back_on_the_way() {
-    let Some(previous) = previous() else { return };
+    let previous = previous();
     let old = Some(&previous);
     let mut cluster = Cluster::start_with(&previous, 3, &[]).await;
     let load = Load::begin(&cluster).await;
@@ -102,8 +91,7 @@ async fn members_become_new_one_by_one_under_writes_and_two_of_three_step_back_o
     }
     digests_are_compared(&cluster).await;
     cluster.lead(0).await;
-    let in_the_way: &[&str] = if PREVIOUS_LEVEL < LEVEL { &["n3"] } else { &[] };
-    let waiting = wait_level(&cluster, PREVIOUS_LEVEL, in_the_way).await;
+    let waiting = wait_level(&cluster, PREVIOUS_LEVEL, &["n3"]).await;
     assert_eq!((&waiting["program_level"], &waiting["held"]), (&LEVEL.into(), &Value::Null), "{waiting}");
     replace(&mut cluster, 2, None).await;
     wait_level(&cluster, LEVEL, &[]).await;
@@ -118,8 +106,9 @@ async fn members_become_new_one_by_one_under_writes_and_two_of_three_step_back_o
 /// in which the first leader is upgraded. Each member is killed rather than stopped, and so is the new leader after
 /// each step.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the previous release"]
 async fn every_order_of_upgrading_survives_the_deaths_of_leaders() {
-    let Some(previous) = previous() else { return };
+    let previous = previous();
     for leaders_turn in 0..3 {
         let mut cluster = Cluster::start_with(&previous, 3, &[]).await;
         let first = cluster.leader().await;
@@ -142,6 +131,28 @@ async fn every_order_of_upgrading_survives_the_deaths_of_leaders() {
         cluster.wait_equal_digests(PATIENCE).await;
         no_state_was_replaced(&cluster);
     }
+}
+
+/// An operator may keep a hold through two upgrades.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the previous release"]
+async fn a_level_that_was_held_for_an_earlier_upgrade_rises_as_far_as_all_members_know() {
+    let previous = previous();
+    let mut cluster = Cluster::prepare(3, &[]);
+    cluster.members[2].options.program = Some(previous);
+    let mut cluster = oarlock_tests::start_held_at_level_3(cluster).await;
+    let load = Load::begin(&cluster).await;
+    cluster.lead(0).await;
+
+    at(&cluster.members[0]).text(&["upgrade", "resume"]);
+    wait_level(&cluster, PREVIOUS_LEVEL, &["n3"]).await;
+    load.wait_for_progress().await;
+    replace(&mut cluster, 2, None).await;
+    wait_level(&cluster, LEVEL, &[]).await;
+
+    load.end().await;
+    cluster.wait_equal_digests(PATIENCE).await;
+    no_state_was_replaced(&cluster);
 }
 
 /// Returns a command line that knows only this member.
@@ -186,8 +197,9 @@ fn verbs_work(oarlock: &Oarlock, own: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the previous release"]
 async fn writes_are_forwarded_from_either_release_to_a_leader_of_the_other() {
-    let Some(previous) = previous() else { return };
+    let previous = previous();
     let mut cluster = Cluster::start_with(&previous, 3, &[]).await;
     replace(&mut cluster, 0, None).await;
     for (leader, through) in [(0, 1), (1, 0)] {
@@ -237,8 +249,9 @@ async fn needs_a_snapshot(cluster: &mut Cluster, away: usize, program: Option<&P
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the previous release"]
 async fn snapshots_pass_between_the_releases() {
-    let Some(previous) = previous() else { return };
+    let previous = previous();
     let mut cluster = Cluster::start_with(&previous, 3, FORGETFUL).await;
     cluster.lead(0).await;
     needs_a_snapshot(&mut cluster, 1, None).await;
@@ -284,8 +297,9 @@ async fn votes(cluster: &Cluster, name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the previous release"]
 async fn an_old_member_joins_and_keeps_the_level_down_and_once_it_rose_is_refused() {
-    let Some(previous) = previous_with_lower_level() else { return };
+    let previous = previous();
     let mut cluster = Cluster::start_with(&previous, 3, &[]).await;
     replace(&mut cluster, 0, None).await;
     replace(&mut cluster, 1, None).await;
@@ -335,8 +349,9 @@ async fn starts_in_vain(member: &mut MemberProcess, previous: &Path) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the previous release"]
 async fn a_lone_member_rises_at_once_unless_it_is_held_and_only_then_steps_back() {
-    let Some(previous) = previous_with_lower_level() else { return };
+    let previous = previous();
     let mut cluster = Cluster::start_with(&previous, 1, &[]).await;
     cluster.wait_risen(PATIENCE).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
@@ -374,8 +389,9 @@ async fn a_lone_member_rises_at_once_unless_it_is_held_and_only_then_steps_back(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the previous release"]
 async fn members_that_step_back_too_late_stop_and_nothing_is_lost() {
-    let Some(previous) = previous_with_lower_level() else { return };
+    let previous = previous();
     let mut cluster = Cluster::start(3, &[]).await;
     wait_level(&cluster, LEVEL, &[]).await;
     let load = Load::begin(&cluster).await;
@@ -406,8 +422,9 @@ async fn step_back_too_late(cluster: &mut Cluster, position: usize, previous: &P
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the previous release"]
 async fn todays_command_line_and_library_work_with_old_members() {
-    let Some(previous) = previous() else { return };
+    let previous = previous();
     let cluster = Cluster::start_with(&previous, 1, &[]).await;
     verbs_work(&at(&cluster.members[0]), "old");
     let client = Client::connect(cluster.endpoints()).await.expect("it answers");

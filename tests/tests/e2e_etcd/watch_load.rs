@@ -205,6 +205,7 @@ async fn compact(urls: Vec<String>, latest: watch::Receiver<i64>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a quiet machine"]
 async fn a_thousand_watches_see_the_history_as_it_is() {
     let mut cluster = Cluster::start(3, &[]).await;
     let urls = cluster.endpoints();

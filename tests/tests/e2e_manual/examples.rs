@@ -23,6 +23,7 @@ fn succeeds(cluster: &Cluster, name: &str, arguments: &[&str]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_standby_takes_over() {
     let cluster = Cluster::start(3, &[]).await;
     let told = succeeds(&cluster, "primary", &[]);
@@ -30,18 +31,21 @@ async fn a_standby_takes_over() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_fleet_works_on_every_shard_by_one_worker_at_a_time() {
     let cluster = Cluster::start(3, &[]).await;
     succeeds(&cluster, "fleet", &["10"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_balanced_channel_loses_no_call() {
     let cluster = Cluster::start(3, &[]).await;
     succeeds(&cluster, "balanced", &[]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_till_sells_while_the_cluster_is_down() {
     let mut cluster = Cluster::start(1, &[]).await;
     let oarlock = oarlock_test_cluster::Oarlock::new(&cluster.endpoints());
@@ -115,6 +119,7 @@ fn rows(database: &Path) -> Vec<(String, i64)> {
 /// A holder that was paused until its session had ended writes late, which both the database table and Oarlock must
 /// refuse.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_writer_that_slept_is_refused_by_table_and_log() {
     let cluster = Cluster::start(3, &[]).await;
     let directory = tempfile::tempdir().expect("the temporary directory is writable");
@@ -142,6 +147,7 @@ async fn a_writer_that_slept_is_refused_by_table_and_log() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_program_logs_in_with_the_variables_and_refuses_incomplete_ones() {
     let cluster = Cluster::start(1, &["--bcrypt-cost=4"]).await;
     cluster.wait_risen(PATIENCE).await;

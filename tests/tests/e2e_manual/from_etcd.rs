@@ -8,6 +8,7 @@ use oarlock_tests::root;
 pub const MIGRATION_PAGE: &str = "docs/from-etcd.md";
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn the_mirror_reaches_the_installation_and_a_stale_value_fails_the_comparison() {
     let scratch = scratch();
     let Some(mut installation) = Installation::start_cluster(scratch.path()) else { return };

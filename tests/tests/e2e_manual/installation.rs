@@ -163,6 +163,7 @@ fn check_restore(installation: &mut Installation) {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn the_manual_leads_from_empty_machines_to_a_restore() {
     let scratch = scratch();
     let Some(mut installation) = Installation::start(scratch.path()) else { return };
@@ -182,6 +183,7 @@ fn the_manual_leads_from_empty_machines_to_a_restore() {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn turning_authentication_on_warns_of_those_who_are_locked_out() {
     let scratch = scratch();
     let Some(mut installation) = Installation::start_cluster(scratch.path()) else { return };
@@ -202,6 +204,7 @@ fn turning_authentication_on_warns_of_those_who_are_locked_out() {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn a_member_that_is_cut_off_is_not_taken_for_current() {
     let scratch = scratch();
     let Some(mut installation) = Installation::start_cluster(scratch.path()) else { return };
@@ -230,6 +233,7 @@ fn a_member_that_is_cut_off_is_not_taken_for_current() {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn a_watch_says_that_the_majority_is_gone_and_goes_on_afterwards() {
     let scratch = scratch();
     let Some(mut installation) = Installation::start_cluster(scratch.path()) else { return };

@@ -62,16 +62,19 @@ fn test_rules(file: &str) {
 }
 
 #[test]
+#[ignore = "needs Prometheus, nginx or Python"]
 fn alerts_fire_and_fall_silent() {
     test_rules(ALERT_TESTS);
 }
 
 #[test]
+#[ignore = "needs Prometheus, nginx or Python"]
 fn alerts_fire_for_the_lost_one_of_two_clusters_in_a_job() {
     test_rules("deploy/prometheus/clusters.test.yml");
 }
 
 #[test]
+#[ignore = "needs Prometheus, nginx or Python"]
 fn both_files_of_alerts_are_current() {
     let checked =
         Command::new("python3").arg(root().join("deploy/prometheus/generate.py")).arg("--check").output();

@@ -13,6 +13,7 @@ fn run_script(name: &str, arguments: &[&Path]) {
 }
 
 #[test]
+#[ignore = "needs Prometheus, nginx or Python"]
 fn the_installed_manual_has_every_page_and_what_it_links_to() {
     let folder = tempfile::tempdir().expect("the temporary directory is writable");
     run_script("manual.py", &[folder.path()]);
@@ -31,6 +32,7 @@ fn the_installed_manual_has_every_page_and_what_it_links_to() {
 }
 
 #[test]
+#[ignore = "needs Prometheus, nginx or Python"]
 fn every_command_has_a_man_page() {
     let folder = tempfile::tempdir().expect("the temporary directory is writable");
     run_script("man_pages.py", &[&binary("oarlock"), folder.path()]);

@@ -100,6 +100,7 @@ fn read(page: &Page) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn what_the_pages_say_to_type_works() {
     let mut pages = pages(&root());
     // The modules `installation` and `from_etcd` follow these pages.
@@ -202,6 +203,7 @@ never
 ";
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn mistakes_are_found_where_they_are() {
     let page = Page::parse("guides/wrong.md", WRONG);
     let scratch = tempfile::tempdir().expect("the temporary directory is writable");
@@ -241,6 +243,7 @@ client.never()  # prints: never
 ";
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn mistakes_in_go_and_python_are_found() {
     let scratch = scratch();
     let mut reader = match PageRunner::new(&root(), scratch.path(), PATIENCE) {

@@ -254,6 +254,7 @@ async fn change_pool(session: &RawSession, instance: &'static str, has: &ToldSha
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn the_changes_of_a_members_shards_add_up_to_their_whole_state() {
     const INSTANCES: [&str; 3] = ["a", "b", "c"];
     let cluster = Cluster::start(1, &[]).await;

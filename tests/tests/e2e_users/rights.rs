@@ -282,9 +282,10 @@ async fn walk(door: Door, proof: Proof) {
 }
 
 macro_rules! walks {
-    ($($name:ident: $door:ident, $proof:ident;)+) => {
+    ($($(#[$attribute:meta])* $name:ident: $door:ident, $proof:ident;)+) => {
         $(
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            $(#[$attribute])*
             async fn $name() {
                 walk(Door::$door, Proof::$proof).await;
             }
@@ -294,11 +295,16 @@ macro_rules! walks {
 
 walks! {
     tokens_count_in_every_call: Grpc, Token;
+    #[ignore = "takes long"]
     tokens_count_in_every_call_off_the_fast_path: Ordinary, Token;
     tokens_count_in_every_call_in_json: Json, Token;
+    #[ignore = "takes long"]
     certificates_count_in_every_call: Grpc, Certificate;
+    #[ignore = "takes long"]
     certificates_count_in_every_call_off_the_fast_path: Ordinary, Certificate;
+    #[ignore = "takes long"]
     certificates_count_in_every_call_in_json: Json, Certificate;
+    #[ignore = "takes long"]
     a_token_wins_over_roots_certificate_in_every_call: Grpc, Both;
     a_token_wins_over_roots_certificate_in_json: Json, Both;
 }

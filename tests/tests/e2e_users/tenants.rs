@@ -63,6 +63,7 @@ async fn write(mut kv: KvClient<Channel>, token: String, number: usize, refused:
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a quiet machine"]
 async fn a_flood_of_one_tenant_ends_no_session_of_another_and_locks_nobody_out() {
     let cluster = Cluster::start(1, &["--bcrypt-cost=4"]).await;
     let member = &cluster.members[0];

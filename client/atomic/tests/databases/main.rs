@@ -17,6 +17,7 @@ macro_rules! every_kind_keeps {
     ($($promise:ident)*) => {
         mod in_postgresql { $(
             #[tokio::test(flavor = "multi_thread")]
+            #[ignore = "needs a database or a broker"]
             async fn $promise() {
                 let Some(test_database) = crate::postgres::PostgresTestDatabase::new().await else { return };
                 crate::promises::$promise(test_database).await;
@@ -24,6 +25,7 @@ macro_rules! every_kind_keeps {
         )* }
         mod in_postgresql_behind_a_pool { $(
             #[tokio::test(flavor = "multi_thread")]
+            #[ignore = "needs a database or a broker"]
             async fn $promise() {
                 let Some(test_database) = crate::postgres_pool::pooled().await else { return };
                 crate::promises::$promise(test_database).await;
@@ -31,6 +33,7 @@ macro_rules! every_kind_keeps {
         )* }
         mod in_mariadb { $(
             #[tokio::test(flavor = "multi_thread")]
+            #[ignore = "needs a database or a broker"]
             async fn $promise() {
                 let Some(test_database) = crate::mariadb::MySqlTestDatabase::in_mariadb().await else { return };
                 crate::promises::$promise(test_database).await;
@@ -38,6 +41,7 @@ macro_rules! every_kind_keeps {
         )* }
         mod in_mysql { $(
             #[tokio::test(flavor = "multi_thread")]
+            #[ignore = "needs a database or a broker"]
             async fn $promise() {
                 let Some(test_database) = crate::mariadb::MySqlTestDatabase::in_mysql().await else { return };
                 crate::promises::$promise(test_database).await;

@@ -19,6 +19,7 @@ macro_rules! on_both {
     ($($test:ident)*) => {
         mod on_mariadb { $(
             #[tokio::test(flavor = "multi_thread")]
+            #[ignore = "needs a database or a broker"]
             async fn $test() {
                 let Some(shop) = crate::mariadb::MySqlTestDatabase::in_mariadb().await else { return };
                 super::$test(shop).await;
@@ -26,6 +27,7 @@ macro_rules! on_both {
         )* }
         mod on_mysql { $(
             #[tokio::test(flavor = "multi_thread")]
+            #[ignore = "needs a database or a broker"]
             async fn $test() {
                 let Some(shop) = crate::mariadb::MySqlTestDatabase::in_mysql().await else { return };
                 super::$test(shop).await;
@@ -371,12 +373,14 @@ async fn messages_name_the_server(shop: MySqlTestDatabase) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn a_branch_survives_mariadb() {
     let Some(server) = tokio::task::block_in_place(|| mariadb(&[("autocommit", "0")])) else { return };
     a_branch_survives_its_server_and_check_names_settings(server).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn a_branch_survives_mysql() {
     let Some(server) = tokio::task::block_in_place(|| mysql(&[("autocommit", "0")])) else { return };
     a_branch_survives_its_server_and_check_names_settings(server).await;

@@ -52,12 +52,14 @@ async fn cipher(url: &str) -> Result<String, String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn mariadb_speaks_tls() {
     let Some(server) = tokio::task::block_in_place(|| mariadb(&[])) else { return };
     speaks_tls_as_its_address_asks_for(server, ("skip-ssl", "1")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn mysql_speaks_tls() {
     let Some(server) = tokio::task::block_in_place(|| mysql(&[])) else { return };
     speaks_tls_as_its_address_asks_for(server, ("tls-version", "")).await;

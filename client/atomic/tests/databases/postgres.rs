@@ -106,6 +106,7 @@ impl TestDatabase for PostgresTestDatabase {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn a_transaction_that_the_application_ended_votes_no() {
     let Some(bank) = PostgresTestDatabase::new().await else { return };
     let owner = bank.process();
@@ -121,6 +122,7 @@ async fn a_transaction_that_the_application_ended_votes_no() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn settings_of_the_application_do_not_lead_receipts_astray() {
     let Some(bank) = PostgresTestDatabase::new().await else { return };
     bank.plain
@@ -143,6 +145,7 @@ async fn settings_of_the_application_do_not_lead_receipts_astray() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn another_user_cannot_finish_a_branch_and_is_told() {
     let Some(bank) = PostgresTestDatabase::new().await else { return };
     let (shop, other) = (bank.url_of("shop").await, bank.url_of("other").await);
@@ -158,6 +161,7 @@ async fn another_user_cannot_finish_a_branch_and_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn a_branch_of_another_database_is_not_called_missing() {
     let Some((bank, other)) = PostgresTestDatabase::new().await.zip(PostgresTestDatabase::new().await) else {
         return;
@@ -175,6 +179,7 @@ async fn a_branch_of_another_database_is_not_called_missing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn check_names_missing_rights_and_tables() {
     let Some(bank) = PostgresTestDatabase::new().await else { return };
     assert_eq!(here(bank.problems().await), Vec::<String>::new());
@@ -199,6 +204,7 @@ async fn check_names_missing_rights_and_tables() {
 
 /// Applications call `init` when they start. If the table exists, their users do not need the privilege to create it.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn the_table_is_not_created_where_it_is() {
     let Some(bank) = PostgresTestDatabase::new().await else { return };
     let shop = Postgres::new(&bank.url_of("shop").await).unwrap();
@@ -209,6 +215,7 @@ async fn the_table_is_not_created_where_it_is() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn programs_with_another_search_path_are_told_of_the_schema() {
     let Some(bank) = PostgresTestDatabase::new().await else { return };
     assert_eq!(bank.process().receipts_table().await.as_deref(), Ok("public.oarlock_receipts"));
@@ -227,6 +234,7 @@ async fn programs_with_another_search_path_are_told_of_the_schema() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn prepared_transactions_of_others_are_listed() {
     let Some(bank) = PostgresTestDatabase::new().await else { return };
     let ours = prepare(&bank, &bank.process(), "ours").await;
@@ -240,6 +248,7 @@ async fn prepared_transactions_of_others_are_listed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn what_no_branch_may_do_is_named() {
     let Some(bank) = PostgresTestDatabase::new().await else { return };
     assert_eq!(bank.process().notes().await, Ok(Vec::new()));
@@ -264,6 +273,7 @@ async fn what_no_branch_may_do_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn a_password_is_used_from_its_file() {
     let Some(bank) = PostgresTestDatabase::new().await else { return };
     bank.plain.batch_execute("CREATE USER with_password PASSWORD 'it''s s3cret%'").await.unwrap();
@@ -280,6 +290,7 @@ async fn a_password_is_used_from_its_file() {
 
 /// A single test, because it starts, kills and reconfigures a server.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn a_branch_survives_its_server_and_check_names_settings() {
     let Some(mut server) = tokio::task::block_in_place(|| postgres(&SETTINGS)) else { return };
     let bank = PostgresTestDatabase::at(&server).await;

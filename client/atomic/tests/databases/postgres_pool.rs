@@ -35,6 +35,7 @@ async fn with_one_connection(mode: &str) -> Option<(PostgresTestDatabase, Server
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn nothing_stays_set_for_other_programs() {
     let Some((bank, _pool)) = with_one_connection("transaction").await else { return };
     let other = connect(&bank.process_url).await;
@@ -54,6 +55,7 @@ async fn nothing_stays_set_for_other_programs() {
 
 /// Release 0.2.0 leaves such connections behind, and may run beside this one.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn a_branch_is_finished_on_a_connection_that_somebody_has_made_read_only() {
     let Some((bank, _pool)) = with_one_connection("transaction").await else { return };
     let branch = prepare(&bank, &bank.process(), "kept").await;
@@ -68,6 +70,7 @@ async fn a_branch_is_finished_on_a_connection_that_somebody_has_made_read_only()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn check_recognises_a_pool_that_lends_connections() {
     let Some(mut bank) = pooled().await else { return };
     let told = here(bank.problems().await);

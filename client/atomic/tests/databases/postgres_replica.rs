@@ -9,6 +9,7 @@ use oarlock_test_databases::{postgres, postgres_replica};
 
 /// A single test, because it starts, kills and promotes servers.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn a_promoted_replica_finishes_what_was_prepared() {
     let Some(mut primary) = tokio::task::block_in_place(|| postgres(&SETTINGS)) else { return };
     let bank = PostgresTestDatabase::at(&primary).await;

@@ -52,6 +52,7 @@ fn file(directory: &Path, name: &str, content: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn sslmode_means_what_it_means_to_libpq() {
     let Some(mut server) = tokio::task::block_in_place(|| postgres(&SETTINGS)) else { return };
     let plain = server.url();

@@ -28,6 +28,7 @@ fn add(n: i64) -> Bytes {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn a_decision_is_delivered_once_however_often_it_is_sent() {
     let (_directory, file, url) = new_file();
     let Ok(Participant::Follower(cache)) = connect(&url) else { panic!("SQLite follows") };
@@ -41,6 +42,7 @@ async fn a_decision_is_delivered_once_however_often_it_is_sent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn what_the_file_refuses_leaves_nothing_behind_and_may_come_again() {
     let (_directory, file, url) = new_file();
     let cache = Sqlite::new(&url).unwrap();
@@ -65,6 +67,7 @@ async fn what_the_file_refuses_leaves_nothing_behind_and_may_come_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn its_receipts_are_read_and_purged_as_others_are() {
     let (directory, _file, url) = new_file();
     let cache = Sqlite::new(&url).unwrap();

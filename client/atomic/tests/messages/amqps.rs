@@ -39,6 +39,7 @@ fn certificates(host: &str) -> TempDir {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn amqps_believes_and_shows_certificates() {
     let Some(mut server) = tokio::task::block_in_place(|| rabbitmq(&[])) else { return };
     let host = server.address().ip().to_string();

@@ -124,6 +124,7 @@ fn cases() -> [(Identity, bool); 15] {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn postgresql_tells_messages_apart() {
     let Some(config) = new_postgres().await else { return };
     let mut client = connect(&config).await;
@@ -134,6 +135,7 @@ async fn postgresql_tells_messages_apart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn mariadb_tells_messages_apart() {
     let Some(pool) = new_mariadb().await else { return };
     for (identity, expected) in cases() {
@@ -143,6 +145,7 @@ async fn mariadb_tells_messages_apart() {
 }
 
 #[tokio::test]
+#[ignore = "needs a database or a broker"]
 async fn sqlite_tells_messages_apart() {
     let mut file = new_sqlite();
     for (identity, expected) in cases() {
@@ -161,6 +164,7 @@ fn new_sqlite() -> rusqlite::Connection {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn a_second_worker_waits_for_the_first_and_finds_its_receipt() {
     let Some(config) = new_postgres().await else { return };
     let (mut one, mut two) = (connect(&config).await, connect(&config).await);
@@ -186,6 +190,7 @@ async fn a_second_worker_waits_for_the_first_and_finds_its_receipt() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn two_workers_with_one_message_on_mariadb_do_it_once() {
     let Some(pool) = new_mariadb().await else { return };
     let work = |_| {
@@ -205,6 +210,7 @@ async fn two_workers_with_one_message_on_mariadb_do_it_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn a_transaction_that_the_database_gave_up_is_not_acknowledged() {
     let Some(config) = new_postgres().await else { return };
     let (mut client, fake) =
@@ -220,6 +226,7 @@ async fn a_transaction_that_the_database_gave_up_is_not_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn a_transaction_that_mariadb_gave_up_is_not_acknowledged() {
     let Some(pool) = new_mariadb().await else { return };
     let fake = FakeSource::default().deliver(id("1"));
@@ -232,6 +239,7 @@ async fn a_transaction_that_mariadb_gave_up_is_not_acknowledged() {
 }
 
 #[tokio::test]
+#[ignore = "needs a database or a broker"]
 async fn what_fails_or_kills_too_often_is_set_aside() {
     let (mut file, fake) = (new_sqlite(), FakeSource::default());
     let mut inbox = fake.inbox().attempts(3);
@@ -262,6 +270,7 @@ async fn what_fails_or_kills_too_often_is_set_aside() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn a_consumer_finds_its_position_again() {
     let Some(config) = new_postgres().await else { return };
     let (mut client, fake) = (connect(&config).await, FakeSource::default().deliver(at(7)));

@@ -177,6 +177,7 @@ fn rows() -> [Message; 4] {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn postgresql_sends_each_key_in_order() {
     let Some(config) = new_postgres().await else { return };
     let table = PostgresOutbox::new(config.clone());
@@ -194,12 +195,14 @@ async fn postgresql_sends_each_key_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn mariadb_sends_each_key_in_order() {
     let Some(pool) = new_mariadb().await else { return };
     sends_each_key_in_order(pool, "MariaDB").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn mysql_sends_each_key_in_order() {
     let Some(pool) = new_mysql().await else { return };
     sends_each_key_in_order(pool, "MySQL").await;
@@ -223,6 +226,7 @@ async fn sends_each_key_in_order(pool: mysql_async::Pool, server: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn sqlite_sends_each_key_in_order() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("shop.db");
@@ -241,6 +245,7 @@ async fn sqlite_sends_each_key_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn commits_out_of_the_order_of_numbers_lose_nothing() {
     let Some(config) = new_postgres().await else { return };
     let (table, broker) = (PostgresOutbox::new(config.clone()), FakeBroker::default());
@@ -264,6 +269,7 @@ async fn commits_out_of_the_order_of_numbers_lose_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn plain_sql_is_sent_soon() {
     let Some(config) = new_postgres().await else { return };
     let (table, broker) = (PostgresOutbox::new(config.clone()), FakeBroker::default());
@@ -293,6 +299,7 @@ async fn plain_sql_is_sent_soon() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn a_long_outbox_is_sent_in_one_pass_and_in_order() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("shop.db");
@@ -322,6 +329,7 @@ const OLD_TRIGGER: &str = "
 ";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn a_message_goes_with_a_transaction_over_several_databases() {
     let Some(config) = new_postgres().await else { return };
     let table = PostgresOutbox::new(config.clone());
@@ -369,6 +377,7 @@ async fn a_message_goes_with_a_transaction_over_several_databases() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn messages_that_nobody_takes_delay_no_others() {
     let Some(config) = new_postgres().await else { return };
     let (table, broker) = (PostgresOutbox::new(config.clone()), FakeBroker::default());
@@ -393,6 +402,7 @@ async fn messages_that_nobody_takes_delay_no_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn more_keys_may_wait_than_a_statement_has_values() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("shop.db");
@@ -411,6 +421,7 @@ async fn more_keys_may_wait_than_a_statement_has_values() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn a_relay_leaves_a_server_that_hangs_for_the_next_host() {
     let start = || tokio::task::block_in_place(|| postgres(&[]));
     let Some((old, new)) = start().zip(start()) else { return };

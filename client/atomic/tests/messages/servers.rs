@@ -80,11 +80,19 @@ macro_rules! for_each_release {
     ($($test:ident)*) => {
         mod on_rabbitmq_3 {
             use crate::servers::Release;
-            $(#[tokio::test(flavor = "multi_thread")] async fn $test() { super::$test(Release::Debian).await })*
+            $(
+                #[tokio::test(flavor = "multi_thread")]
+                #[ignore = "needs a database or a broker"]
+                async fn $test() { super::$test(Release::Debian).await }
+            )*
         }
         mod on_rabbitmq_4 {
             use crate::servers::Release;
-            $(#[tokio::test(flavor = "multi_thread")] async fn $test() { super::$test(Release::Four).await })*
+            $(
+                #[tokio::test(flavor = "multi_thread")]
+                #[ignore = "needs a database or a broker"]
+                async fn $test() { super::$test(Release::Four).await }
+            )*
         }
     };
 }

@@ -49,6 +49,7 @@ async fn send(webhook: &Webhook, message: Message) -> Publication {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn a_message_arrives_as_it_is() {
     let program = FakeWebhook::default();
     let port = program.listen(None).await;
@@ -71,6 +72,7 @@ async fn a_message_arrives_as_it_is() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn keys_stay_in_order_and_not_now_is_no_refusal() {
     let program = FakeWebhook::default();
     let port = program.listen(None).await;
@@ -99,6 +101,7 @@ async fn keys_stay_in_order_and_not_now_is_no_refusal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn a_program_that_is_away_or_slow_gets_the_message_later() {
     let nobody = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = nobody.local_addr().unwrap();
@@ -122,6 +125,7 @@ fn identity(directory: &Path, name: &str) -> (PathBuf, PathBuf) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn https_believes_and_shows_certificates() {
     let directory = tempfile::tempdir().unwrap();
     let (server, client) = (identity(directory.path(), "server"), identity(directory.path(), "client"));

@@ -17,13 +17,16 @@ import (
 // Timeout is long enough for everything, even on a loaded machine.
 const Timeout = time.Minute
 
-// Start runs a cluster of one member until the test ends, and returns its endpoint. It skips the test unless the variable
-// TEST_PROGRAMS names the folder of the program oarlock.
+// Start runs a cluster of one member until the test ends, and returns its endpoint. The variable TEST_PROGRAMS must
+// name the folder of the program oarlock. With -short, the test is skipped.
 func Start(t testing.TB) string {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("needs a member")
+	}
 	programs := os.Getenv("TEST_PROGRAMS")
 	if programs == "" {
-		t.Skip("set TEST_PROGRAMS to the folder of the program oarlock")
+		t.Fatal("this test needs a member: run `make test-clients`, set TEST_PROGRAMS to the folder of oarlock, or pass -short")
 	}
 	command := exec.Command(filepath.Join(programs, "oarlock"), "dev", "--nodes=1", "--port=0")
 	command.Env = []string{"TMPDIR=" + t.TempDir()}

@@ -12,7 +12,7 @@ use oarlock_test_cluster::{Cluster, MemberProcess};
 use std::ffi::OsStr;
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Stdio, id};
 use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 use std::time::Duration;
@@ -69,33 +69,20 @@ pub async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     }
 }
 
-/// Returns the path of a program of this workspace, from an environment variable or the build directory. Without the
-/// program, the running test is skipped.
-pub fn built(name: &str) -> Option<PathBuf> {
-    let beside = oarlock_test_cluster::programs().join(name);
-    let variable = name.trim_start_matches("examples/").to_uppercase();
-    let path = std::env::var_os(&variable).map_or(beside, PathBuf::from);
-    if !path.is_file() {
-        oarlock_skip::skip(name, format!("there is no {}; {variable} may name another one", path.display()));
-        return None;
-    }
-    Some(path)
-}
-
 impl ServerCluster {
-    /// Starts a cluster of one member. Returns `None` if `oarlockd` is missing.
-    pub async fn start() -> Option<Self> {
+    /// Starts a cluster of one member.
+    pub async fn start() -> Self {
         Self::of(1).await
     }
 
-    /// Starts a cluster. Returns `None` if `oarlockd` is missing.
-    pub async fn of(members: usize) -> Option<Self> {
+    /// Starts a cluster.
+    pub async fn of(members: usize) -> Self {
         Self::start_with(members, Client::builder(), &[]).await
     }
 
     /// Starts a cluster of one member that accepts only clients with this certificate. Its common name is their user.
-    /// The member uses the same certificate. Returns `None` if `oarlockd` is missing.
-    pub async fn with_certificate(certificate: &Path, key: &Path) -> Option<Self> {
+    /// The member uses the same certificate.
+    pub async fn with_certificate(certificate: &Path, key: &Path) -> Self {
         let tls = Tls::new().authorities(certificate).certificate(certificate, key);
         let certificate = certificate.to_str().expect("the path is text");
         let key = key.to_str().expect("the path is text");
@@ -111,19 +98,17 @@ impl ServerCluster {
         Self::start_with(1, Client::builder().tls(tls), &flags).await
     }
 
-    async fn start_with(members: usize, client: ClientBuilder, flags: &[&str]) -> Option<Self> {
-        let oarlockd = built("oarlockd")?;
+    async fn start_with(members: usize, client: ClientBuilder, flags: &[&str]) -> Self {
         let mut flags = flags.to_vec();
         flags.extend(SEGMENT_FLAG);
         let mut servers = Cluster::prepare(members, &flags);
         for member in &mut servers.members {
-            member.options.program = Some(oarlockd.clone());
             launch(member);
         }
         let urls = servers.endpoints();
         let client = client.discover(false).connect_lazy(&urls).expect("URLs");
         until("the cluster serves", async || client.get("/").await.is_ok()).await;
-        Some(Self { client, urls, servers })
+        Self { client, urls, servers }
     }
 
     /// Adds the site `b` with one member, and waits until it has caught up.

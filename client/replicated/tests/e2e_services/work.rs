@@ -2,10 +2,11 @@
 //! settled.
 
 use crate::harness::{
-    CallResponse, CannedServer, ServerCluster, built, own_address, pay, program, request, send, until,
+    CallResponse, CannedServer, ServerCluster, own_address, pay, program, request, send, until,
 };
 use http::Method;
 use oarlock_replicated::{Backend, Ctx, Failed, Request, Result, Service};
+use oarlock_test_cluster::binary;
 use serde_json::Value;
 use std::path::Path;
 use std::time::Duration;
@@ -34,9 +35,10 @@ async fn buy(ctx: Ctx, order: String) -> Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn what_waits_for_somebody_is_listed_and_settled() {
-    let Some(path) = built("oarlock") else { return };
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let path = binary("oarlock");
+    let cluster = ServerCluster::start().await;
     // Accepts each call, and then breaks the connection.
     let bank = CannedServer::serve(vec![String::new(); 3]).await;
     let shim = cluster.shim("bank", bank.address, |shim| shim.caller("shop".parse().expect("a name"))).await;
@@ -98,9 +100,10 @@ async fn what_waits_for_somebody_is_listed_and_settled() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn services_and_shims_with_a_root_of_their_own_are_listed_and_settled() {
-    let Some(path) = built("oarlock") else { return };
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let path = binary("oarlock");
+    let cluster = ServerCluster::start().await;
     let bank = CannedServer::serve(vec![String::new()]).await;
     let shim = cluster.shim("bank", bank.address, |shim| shim.root("/team/bank")).await;
     let shop = Service::new(&cluster.session().await, "shop").root("/team/shop").handler("buy", buy);

@@ -149,6 +149,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "takes long"]
     fn a_million_keys_may_go_and_one_more_may_not() {
         let both = || KvTxn { then: vec![delete(b"a"), delete(b"b")], ..KvTxn::default() };
         let most = DELETE_RANGE_KEYS_MAX;

@@ -59,6 +59,7 @@ fn names(at: &Path) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn it_is_a_file_system() {
     on_a_disk(Durable::WithJournal, |_, at| {
         fs::create_dir_all(at.join("a/b")).unwrap();
@@ -88,6 +89,7 @@ fn it_is_a_file_system() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn preallocation_truncation_and_direct_writes_work() {
     on_a_disk(Durable::WithJournal, |disk, at| {
         let path = at.join("log");
@@ -121,6 +123,7 @@ fn preallocation_truncation_and_direct_writes_work() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn flock_keeps_others_out() {
     on_a_disk(Durable::WithJournal, |_, at| {
         let path = at.join("lock");
@@ -134,6 +137,7 @@ fn flock_keeps_others_out() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_map_of_memory_shows_what_is_written() {
     on_a_disk(Durable::WithJournal, |_, at| {
         fs::write(at.join("file"), [b'a'; 10_000]).unwrap();
@@ -151,6 +155,7 @@ fn a_map_of_memory_shows_what_is_written() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_power_cut_takes_what_was_not_synced() {
     on_a_disk(Durable::WithJournal, |disk, at| {
         write_synced(&at.join("kept"), b"durable");
@@ -169,6 +174,7 @@ fn a_power_cut_takes_what_was_not_synced() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_rename_is_durable_with_its_directory() {
     for durable in [Durable::WithJournal, Durable::NamesApart] {
         on_a_disk(durable, |disk, at| {
@@ -189,6 +195,7 @@ fn a_rename_is_durable_with_its_directory() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_name_without_its_directory_is_lost_where_names_are_apart() {
     for (durable, left) in [(Durable::WithJournal, 1), (Durable::NamesApart, 0)] {
         on_a_disk(durable, move |disk, at| {
@@ -200,6 +207,7 @@ fn a_name_without_its_directory_is_lost_where_names_are_apart() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn contents_are_lost_though_the_name_is_durable() {
     on_a_disk(Durable::WithJournal, |disk, at| {
         fs::write(at.join("file"), b"never synced").unwrap();
@@ -210,6 +218,7 @@ fn contents_are_lost_though_the_name_is_durable() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn the_power_is_not_cut_under_a_living_server() {
     on_a_disk(Durable::WithJournal, |disk, at| {
         fs::write(at.join("file"), b"1").unwrap();
@@ -224,6 +233,7 @@ fn the_power_is_not_cut_under_a_living_server() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn torn_writes_survive_in_part() {
     on_a_disk(Durable::WithJournal, |disk, at| {
         write_synced(&at.join("file"), &[1; 65_536]);
@@ -241,6 +251,7 @@ fn torn_writes_survive_in_part() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_failed_sync_is_not_made_good_by_the_next() {
     on_a_disk(Durable::WithJournal, |disk, at| {
         write_synced(&at.join("file"), b"old");
@@ -258,6 +269,7 @@ fn a_failed_sync_is_not_made_good_by_the_next() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_lying_disk_loses_what_it_acknowledged() {
     on_a_disk(Durable::WithJournal, |disk, at| {
         disk.update(|faults| faults.lying = true);
@@ -269,6 +281,7 @@ fn a_lying_disk_loses_what_it_acknowledged() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_full_disk_has_no_room_until_it_has() {
     on_a_disk(Durable::WithJournal, |disk, at| {
         write_synced(&at.join("file"), &[1; 8192]);
@@ -287,6 +300,7 @@ fn a_full_disk_has_no_room_until_it_has() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn reads_and_writes_fail_by_chance() {
     on_a_disk(Durable::WithJournal, |disk, at| {
         write_synced(&at.join("file"), &[1; 8192]);
@@ -302,6 +316,7 @@ fn reads_and_writes_fail_by_chance() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_slow_disk_is_slow_in_syncs() {
     on_a_disk(Durable::WithJournal, |disk, at| {
         let delay = Duration::from_secs(1);
@@ -317,6 +332,7 @@ fn a_slow_disk_is_slow_in_syncs() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn a_stalled_disk_does_not_hold_a_killed_process() {
     on_a_disk(Durable::WithJournal, |disk, at| {
         for stall in [Stall::Syncs, Stall::Everything] {
@@ -343,9 +359,10 @@ fn a_stalled_disk_does_not_hold_a_killed_process() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
 fn what_is_on_it_outlives_the_mount() {
-    if probe().is_err() {
-        return; // reported by the other tests
+    if let Err(lacking) = probe() {
+        return oarlock_skip::skip("fuse", lacking); // reported by the other tests
     }
     let ran = std::thread::spawn(|| {
         let private = enter_private().unwrap();

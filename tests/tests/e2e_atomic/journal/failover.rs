@@ -140,6 +140,7 @@ fn assert_losses(report: &Value, [storage, orders, end]: &[StopTime; 3]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a database or a broker"]
 async fn planted_faults_are_all_found_and_repaired() {
     let servers = block_in_place(|| postgres(&FAST_POSTGRES).zip(mariadb(&FAST_MARIADB)));
     let Some((primary, mut storage_server)) = servers else { return };

@@ -22,6 +22,7 @@ pub(super) async fn write_marks(database: &PlainSql, ages: &[i64]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a database or a broker"]
 async fn unusable_databases_are_named_and_the_others_are_reconciled() {
     let cluster = JournalCluster::start().await;
     let names = ["orders", "shop", "unmarked", "old", "empty", "mail"];
@@ -82,6 +83,7 @@ async fn unusable_databases_are_named_and_the_others_are_reconciled() {
 
 /// A relay that deletes what it has sent, as older releases do, must not make a listener undo valid messages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a database or a broker"]
 async fn messages_that_a_relay_has_deleted_are_not_undone() {
     let cluster = JournalCluster::start().await;
     let (orders, shop) =
@@ -108,6 +110,7 @@ async fn messages_that_a_relay_has_deleted_are_not_undone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a database or a broker"]
 async fn mistakes_in_the_file_are_named() {
     let cluster = JournalCluster::start().await;
     let databases = resources(&[("orders", &cluster.sqlite("o")), ("shop", &cluster.sqlite("s"))]);

@@ -44,6 +44,7 @@ async fn metrics(port: u16) -> Vec<i64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a database or a broker"]
 async fn sound_databases_under_load_have_no_findings() {
     let Some(server) = block_in_place(|| postgres(&FAST_POSTGRES)) else { return };
     let orders = PlainSql::create(&server.url()).await;

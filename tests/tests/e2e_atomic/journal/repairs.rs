@@ -58,6 +58,7 @@ fn change(entity: &str, version: usize) -> EntityChange {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a database or a broker"]
 async fn unsent_message_does_not_overtake_a_repair() {
     let test = OrdersAndShop::start(&[0]).await;
     test.orders.insert([change("cart", 1)]).await;
@@ -71,6 +72,7 @@ async fn unsent_message_does_not_overtake_a_repair() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a database or a broker"]
 async fn pause_of_marks_is_a_loss_only_with_since_and_reused_ids_are_reported() {
     let test = OrdersAndShop::start(&[60, 0]).await;
     let mark = JournalDatabase::open(&test.orders.url).expect("it is right").newest_mark().await;
@@ -101,6 +103,7 @@ async fn pause_of_marks_is_a_loss_only_with_since_and_reused_ids_are_reported() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a database or a broker"]
 async fn past_loss_is_too_old_only_if_it_was_longer_than_keep() {
     let test = OrdersAndShop::start(&[4000]).await;
     for (database, age) in [(&test.orders, 3000), (&test.shop, 10)] {
@@ -114,6 +117,7 @@ async fn past_loss_is_too_old_only_if_it_was_longer_than_keep() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a database or a broker"]
 async fn reapply_takes_no_other_entity_back() {
     let test = OrdersAndShop::start(&[0]).await;
     test.orders.insert([change("a", 1), change("b", 2)]).await;
@@ -127,6 +131,7 @@ async fn reapply_takes_no_other_entity_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a database or a broker"]
 async fn entity_that_was_not_compared_again_is_not_repaired() {
     let test = OrdersAndShop::start(&[0]).await;
     test.orders.insert([change("ahead", 1), change("lost", 1)]).await;

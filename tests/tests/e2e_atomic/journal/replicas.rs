@@ -114,11 +114,13 @@ async fn commits_without_autocommit(flavor: MySqlFlavor) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a database or a broker"]
 async fn mariadb_without_autocommit_and_in_another_time_zone() {
     commits_without_autocommit(MySqlFlavor::MariaDb).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a database or a broker"]
 async fn mysql_without_autocommit_and_in_another_time_zone() {
     commits_without_autocommit(MySqlFlavor::MySql).await;
 }
@@ -196,16 +198,19 @@ async fn leaves_a_writable_replica_alone(flavor: MySqlFlavor) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a database or a broker"]
 async fn a_writable_replica_of_mariadb_is_left_alone() {
     leaves_a_writable_replica_alone(MySqlFlavor::MariaDb).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a database or a broker"]
 async fn a_writable_replica_of_mysql_is_left_alone() {
     leaves_a_writable_replica_alone(MySqlFlavor::MySql).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a database or a broker"]
 async fn a_logical_subscriber_of_postgres_is_left_alone() {
     let start = || postgres(&[FAST_POSTGRES[0], ("wal_level", "logical")]);
     let Some((first, second)) = block_in_place(|| start().zip(start())) else { return };

@@ -89,6 +89,7 @@ async fn repairs_come_first(client: &Client, database: &PlainSql, listeners: &Ht
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a database or a broker"]
 async fn every_database_keeps_marks_and_repeats() {
     let Some(servers) = block_in_place(|| postgres(&FAST_POSTGRES).zip(mariadb(&FAST_MARIADB))) else {
         return;

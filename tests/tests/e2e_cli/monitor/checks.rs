@@ -77,6 +77,7 @@ async fn check_until_killed(server: &mut Server) -> (Cluster, AgentWithFile) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn an_instance_is_critical_while_its_database_is_down() {
     let Some(mut bank) = block_in_place(|| postgres(&[])) else { return };
     let (cluster, _agent) = check_until_killed(&mut bank).await;
@@ -85,6 +86,7 @@ async fn an_instance_is_critical_while_its_database_is_down() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn an_instance_is_critical_when_its_broker_is_down() {
     let Some(mut broker) = block_in_place(|| rabbitmq(&[])) else { return };
     check_until_killed(&mut broker).await;

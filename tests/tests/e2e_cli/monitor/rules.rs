@@ -99,6 +99,7 @@ async fn the_following_site_proposes_a_run_while_the_leading_one_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn the_lag_of_a_replica_is_the_age_of_its_newest_mark() {
     let Some(mut primary) = block_in_place(|| postgres(&[])) else { return };
     let cluster = Cluster::start(1, &[]).await;
@@ -119,6 +120,7 @@ async fn the_lag_of_a_replica_is_the_age_of_its_newest_mark() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Prometheus, nginx or Python"]
 async fn a_rule_asks_prometheus() {
     if Command::new("prometheus").arg("--version").output().is_err() {
         return oarlock_skip::skip("prometheus", "it is not installed");

@@ -79,6 +79,7 @@ async fn wait_until_loaded(fixture: &RenderFixture, port: u16, names: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Prometheus, nginx or Python"]
 async fn no_request_fails_while_instances_come_and_go_and_members_are_killed() {
     if !std::path::Path::new(NGINX).exists() {
         oarlock_skip::skip("nginx", "deploy/setup.sh --tests installs it");

@@ -148,6 +148,7 @@ async fn the_file_is_replaced_only_if_it_differs_and_the_check_passes() {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn permission_to_read_is_enough_on_the_recommended_installation() {
     let scratch = scratch();
     let Some(mut installation) = Installation::start_cluster(scratch.path()) else { return };

@@ -11,6 +11,7 @@ use tokio::task::block_in_place;
 const RECONCILE: &str = "[[step]]\njournal = 'reconcile'\n";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a database or a broker"]
 async fn the_loss_has_its_upper_bound_first_and_is_nothing_only_with_a_proof() {
     let Some(server) = block_in_place(|| postgres(&[])) else { return };
     let cluster = Cluster::start(1, &[]).await;

@@ -1,20 +1,12 @@
-//! Tests old and empty data directories while `oarlock upgrade hold` keeps the previous release level.
+//! Tests old and empty data directories while `oarlock upgrade hold` keeps an earlier release level.
 
 use super::{
     PATIENCE, acknowledge_before, assert_answers, assert_is_refused, assert_stops, at, copy_directory,
     replace_directory,
 };
 use oarlock_test_cluster::{Cluster, previous};
-use oarlock_tests::PREVIOUS_LEVEL;
+use oarlock_tests::{PREVIOUS_LEVEL, start_held_at_level_3};
 use std::path::Path;
-
-/// Starts three members of the previous release, and holds their level.
-async fn start_held(previous: &Path) -> Cluster {
-    let cluster = Cluster::start_with(previous, 3, &[]).await;
-    cluster.wait_risen(PATIENCE).await;
-    at(&cluster.members[0]).text(&["--timeout", "60s", "upgrade", "hold"]);
-    cluster
-}
 
 /// Restarts all members with this release, whether they run or not.
 async fn upgrade_all(cluster: &mut Cluster) {
@@ -36,43 +28,42 @@ async fn go_back(cluster: &mut Cluster, copy: Option<&Path>) {
     cluster.members[0].start();
 }
 
-/// Checks that the other members have the write, and still the previous level.
-async fn assert_others_go_on(cluster: &Cluster) {
+/// Checks that the other members have the write, and still this level.
+async fn assert_others_go_on(cluster: &Cluster, level: u64) {
     for member in &cluster.members[1..] {
         assert_answers(member, "acknowledged").await;
     }
-    assert_eq!(at(&cluster.members[1]).json(&["--timeout", "60s", "upgrade"])["level"], PREVIOUS_LEVEL);
+    assert_eq!(at(&cluster.members[1]).json(&["--timeout", "60s", "upgrade"])["level"], level);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_copy_stops() {
-    let Some(previous) = previous() else { return };
-    let mut cluster = start_held(&previous).await;
-    upgrade_all(&mut cluster).await;
+    let mut cluster = start_held_at_level_3(Cluster::prepare(3, &[])).await;
     let copy = copy_directory(&mut cluster.members[0]);
     cluster.members[0].start();
     go_back(&mut cluster, Some(&copy)).await;
     assert_stops(&mut cluster.members[0], "data was lost").await;
-    assert_others_go_on(&cluster).await;
+    assert_others_go_on(&cluster, 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the previous release"]
 async fn a_copy_from_before_the_upgrade_stops() {
-    let Some(previous) = previous() else { return };
-    let mut cluster = start_held(&previous).await;
+    let previous = previous();
+    let mut cluster = Cluster::start_with(&previous, 3, &[]).await;
+    cluster.wait_risen(PATIENCE).await;
+    at(&cluster.members[0]).text(&["--timeout", "60s", "upgrade", "hold"]);
     let copy = copy_directory(&mut cluster.members[0]);
     upgrade_all(&mut cluster).await;
     go_back(&mut cluster, Some(&copy)).await;
-    assert_stops(&mut cluster.members[0], "another data directory").await;
-    assert_others_go_on(&cluster).await;
+    assert_stops(&mut cluster.members[0], "knows that this member had entry").await;
+    assert_others_go_on(&cluster, PREVIOUS_LEVEL).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_empty_directory_is_refused() {
-    let Some(previous) = previous() else { return };
-    let mut cluster = start_held(&previous).await;
-    upgrade_all(&mut cluster).await;
+    let mut cluster = start_held_at_level_3(Cluster::prepare(3, &[])).await;
     go_back(&mut cluster, None).await;
     assert_is_refused(&mut cluster.members[0]).await;
-    assert_others_go_on(&cluster).await;
+    assert_others_go_on(&cluster, 3).await;
 }

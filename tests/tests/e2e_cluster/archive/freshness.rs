@@ -125,6 +125,7 @@ async fn the_archiver_ends_when_one_member_goes_on_as_a_new_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs libfaketime"]
 async fn clocks_that_jump_neither_remove_files_nor_hide_a_dead_cluster() {
     let mut cluster = Cluster::prepare(1, &[]);
     let clock = match Clock::wall(&cluster.directory().join("clock")) {

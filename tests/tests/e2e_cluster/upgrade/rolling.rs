@@ -1,7 +1,7 @@
 //! Tests that rolling restarts, upgrades and rollbacks under load never make a healthy member look damaged.
 
-use super::{PATIENCE, at, no_state_was_replaced, previous_with_lower_level, replace, wait_level};
-use oarlock_test_cluster::Cluster;
+use super::{PATIENCE, at, no_state_was_replaced, replace, wait_level};
+use oarlock_test_cluster::{Cluster, previous};
 use oarlock_tests::{LEVEL, Load, PREVIOUS_LEVEL};
 use std::path::PathBuf;
 
@@ -30,8 +30,9 @@ fn assert_nobody_is_accused(cluster: &Cluster) {
 /// Changes the release back and forth in the first half of the rounds, and lets the level rise before the second half.
 /// `OARLOCK_RESTART_ROUNDS` sets the number of rounds. Each restarts all members.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the previous release"]
 async fn no_member_is_stopped_or_rebuilt_and_no_write_is_lost_or_doubled() {
-    let Some(previous) = previous_with_lower_level() else { return };
+    let previous = previous();
     let rounds = std::env::var("OARLOCK_RESTART_ROUNDS").map_or(4, |text| text.parse().expect("a number"));
     // An odd number, so that the last of these rounds is an upgrade.
     let held_rounds: usize = (rounds / 2) | 1;

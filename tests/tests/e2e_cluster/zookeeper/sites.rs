@@ -56,6 +56,7 @@ async fn a_switchover_keeps_connections_sessions_and_watches() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_failover_ends_all_sessions_and_no_lock_gets_two_holders() {
     let sites = start_sites().await;
     let [lost, surviving] = &sites.cluster.members[..] else { panic!("each site has one member") };

@@ -20,6 +20,7 @@ async fn a_session_outlasts_the_storage_quota() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs user namespaces"]
 async fn a_session_outlasts_a_full_disk() {
     if !has_mounts() {
         return;

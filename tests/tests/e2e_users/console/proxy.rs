@@ -132,6 +132,7 @@ async fn start_example(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Prometheus, nginx or Python"]
 async fn the_example_serves_members_that_demand_certificates() {
     if !has_nginx() {
         return;
@@ -167,6 +168,7 @@ async fn the_example_serves_members_that_demand_certificates() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Prometheus, nginx or Python"]
 async fn proxy_pass_alone_works_with_tls_and_with_a_listed_origin() {
     if !has_nginx() {
         return;

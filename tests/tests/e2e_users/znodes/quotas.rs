@@ -1,7 +1,7 @@
 //! Tests quotas for subtrees of znodes, from the command line to ZooKeeper's clients.
 
 use super::{EPHEMERAL, OPEN, TIMEOUT, connect, start};
-use oarlock_test_cluster::{Cluster, Oarlock, previous};
+use oarlock_test_cluster::{Cluster, Oarlock};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use zookeeper_client::{Error, MultiWriteError};
@@ -84,12 +84,8 @@ async fn a_mistaken_quota_is_refused_with_the_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_quota_for_znodes_enters_the_log_while_a_member_of_the_previous_release_runs() {
-    let Some(program) = previous() else { return };
-    let mut cluster = Cluster::start_with(&program, 2, &[]).await;
-    cluster.wait_risen(TIMEOUT).await;
-    cluster.members[0].replace(None, TIMEOUT).await;
-    cluster.wait_ready(TIMEOUT).await;
+async fn no_quota_for_znodes_enters_the_log_at_level_3() {
+    let cluster = oarlock_tests::start_held_at_level_3(Cluster::prepare(3, &[])).await;
     let oarlock = Oarlock::new(&cluster.endpoints()[..1]);
     let output = oarlock.run(&["quota", "set", "znodes", "/solr", "--keys=1"]);
     assert!(output.err.contains("ZooKeeper's protocol"), "{output:?}");

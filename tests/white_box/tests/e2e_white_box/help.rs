@@ -82,6 +82,7 @@ fn expected(example: &str) -> Vec<i32> {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn every_example_in_the_help_does_what_it_says() {
     let scratch = scratch();
     let Some(mut installation) = Installation::start(scratch.path()) else { return };
@@ -128,6 +129,7 @@ fn verbs(command: &clap::Command, words: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn every_verb_has_an_example_and_a_short_help() {
     let command = oarlock_cli::command();
     let has_example = |verb: &String| oarlock_cli::EXAMPLES.iter().any(|(with, _)| with == verb);

@@ -186,13 +186,10 @@ async fn a_wrong_record_that_nobody_writes_is_found_by_the_scrub() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn beside_members_of_the_previous_release_the_leaders_digest_decides() {
-    let Some(previous) = oarlock_test_cluster::previous() else { return };
-    let mut cluster = Cluster::start_with(&previous, 3, &[]).await;
-    cluster.wait_risen(PATIENCE).await;
+async fn at_level_3_the_leaders_digest_decides() {
+    let mut cluster = oarlock_tests::start_held_at_level_3(Cluster::prepare(3, &[])).await;
     assert!(cluster.members[0].stop(PATIENCE).await, "it stops when asked to");
     diverge(&cluster.members[0].options.data_dir);
-    cluster.members[0].options.program = None;
     cluster.members[0].start();
     let client = Client::connect(cluster.endpoints()).await.expect("it serves");
     for _ in 0..=DIGEST_EVERY + 200 {

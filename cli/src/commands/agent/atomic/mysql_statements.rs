@@ -43,6 +43,7 @@ mod tests {
     use oarlock_test_databases::{Server, mariadb, mysql};
 
     #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "needs a database or a broker"]
     async fn a_pool_keeps_its_connections_to_mariadb() {
         let server = tokio::task::block_in_place(|| mariadb(&[]));
         // The agent cannot finish the branch, because the program's connection is open.
@@ -50,6 +51,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "needs a database or a broker"]
     async fn a_pool_keeps_its_connections_to_mysql() {
         let server = tokio::task::block_in_place(|| mysql(&[]));
         keeps_its_connections(server, Finished::Done).await;

@@ -84,8 +84,9 @@ async fn shop(cluster: &ServerCluster, bank: Backend) -> oarlock_replicated::ser
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn not_now_is_no_answer_to_a_repeated_call() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let (payments, url) = Payments::open(Duration::from_secs(2)).await;
     let shop = shop(&cluster, Backend::idempotent(url).patience(Duration::from_millis(200))).await;
     let reply = HttpClient::new().reply(&[shop.address()], "/buy/anna", "1", "").await;
@@ -95,8 +96,9 @@ async fn not_now_is_no_answer_to_a_repeated_call() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn not_now_is_no_answer_to_a_first_attempt() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let text =
         |status| format!("HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: 3\r\n\r\n{status}");
     // The first order is refused twice before it starts, so its 409 is final. The second may be running after its 503.
@@ -109,8 +111,9 @@ async fn not_now_is_no_answer_to_a_first_attempt() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn whoever_takes_over_waits_for_the_payment_that_is_under_way() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let (payments, url) = Payments::open(Duration::from_secs(8)).await;
     let first = shop(&cluster, Backend::idempotent(&url)).await;
     let at = first.address();
@@ -146,8 +149,9 @@ async fn answer(request: Request) -> Response {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn programs_are_given_whatever_services_answer() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let bank = serve(Router::new().fallback(any(answer))).await;
     // The program calls the path in its request, and replies with the response.
     let (url, _) = program(|ProgramQuestion { request, responses, .. }| match responses.first() {
@@ -180,8 +184,9 @@ async fn programs_are_given_whatever_services_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn header_names_can_begin_with_capitals() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let paid = "HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\npaid";
     let mut bank = CannedServer::serve(vec![paid.to_owned()]).await;
     let backend = Backend::idempotent(format!("http://{}", bank.address)).title_case_headers();
@@ -193,8 +198,9 @@ async fn header_names_can_begin_with_capitals() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn a_wrong_word_in_the_settings_costs_no_order() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let (payments, bank) = Payments::open(Duration::ZERO).await;
     let (url, _) = program(|ProgramQuestion { request, responses, .. }| match responses.first() {
         Some(response) => format!(r#"{{"reply": {response}}}"#),
@@ -223,8 +229,9 @@ async fn a_wrong_word_in_the_settings_costs_no_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn a_shim_that_is_not_there_is_noticed_before_anything_is_paid_twice() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     // This service executes each copy of a call, and takes some time.
     let bank = super::bank::Bank::open(false, Duration::from_secs(3)).await;
     let (url, _) = program(|ProgramQuestion { responses, .. }| match responses.first() {

@@ -13,9 +13,10 @@ use std::time::Duration;
 use tokio_postgres::NoTls;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn a_deadlock_is_no_answer() {
     let Some(server) = oarlock_test_databases::postgres(&[("deadlock_timeout", "100ms")]) else { return };
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let url: Arc<str> = server.url().into();
     let connect = async |url: Arc<str>| {
         let (client, connection) = tokio_postgres::connect(&url, NoTls).await?;

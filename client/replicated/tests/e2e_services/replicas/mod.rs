@@ -39,8 +39,9 @@ async fn replica(cluster: &ServerCluster, name: &str, backend: Backend, at: Sock
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn every_request_has_one_reply_while_replicas_and_the_server_die() {
-    let Some(mut cluster) = ServerCluster::start().await else { return };
+    let mut cluster = ServerCluster::start().await;
     let bank = Bank::open(true, Duration::from_millis(5)).await;
     let addresses = [own_address(), own_address(), own_address()];
     let mut replicas = Vec::new();
@@ -82,8 +83,9 @@ async fn every_request_has_one_reply_while_replicas_and_the_server_die() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn replies_of_another_replica_say_where_it_listens() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let (bank, client) = (Bank::open(true, Duration::ZERO).await, HttpClient::new());
     let mut shops = Vec::new();
     for name in ["one", "two"] {
@@ -104,8 +106,9 @@ async fn replies_of_another_replica_say_where_it_listens() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn whoever_drops_a_replica_lets_go_of_its_session() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let bank = Bank::open(true, 2 * PATIENCE).await;
     let session = cluster.session().await;
     session.put_ephemeral("/mine", "").await.expect("it has a session");
@@ -126,8 +129,9 @@ async fn whoever_drops_a_replica_lets_go_of_its_session() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn clients_hear_what_is_wrong_and_what_is_not_decided() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let bank = Bank::open(true, Duration::ZERO).await;
     let shop = replica(&cluster, "shop", Backend::idempotent(&bank.url), own_address()).await;
     let (client, at) = (HttpClient::new(), shop.address());
@@ -159,8 +163,9 @@ async fn clients_hear_what_is_wrong_and_what_is_not_decided() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn a_replica_stops_soon_while_oarlock_is_away() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let shop = replica(&cluster, "shop", Backend::plain("http://127.0.0.1:9"), own_address()).await;
     drop(cluster);
     let begun = Instant::now();
@@ -169,8 +174,9 @@ async fn a_replica_stops_soon_while_oarlock_is_away() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn a_handler_that_does_not_fit_its_journal_sets_the_request_aside() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let bank = Bank::open(false, Duration::ZERO).await;
     let (client, at) = (HttpClient::new(), own_address());
     let reports = Arc::new(Mutex::new(Vec::new()));

@@ -15,8 +15,9 @@ async fn open(operator: &ServiceOperator) -> Vec<OpenRequest> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn a_request_that_cannot_end_is_listed_and_ended() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let (url, _) = program(|ProgramQuestion { request, .. }| match request.get() {
         "\"x\"" => "no such article".to_owned(),
         _ => r#"{"reply": "done"}"#.to_owned(),
@@ -49,8 +50,9 @@ async fn a_request_that_cannot_end_is_listed_and_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn a_request_waits_until_somebody_says_what_became_of_its_call() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let bank = Bank::open(false, Duration::from_secs(2)).await;
     let (url, _) = program(|ProgramQuestion { responses, .. }| match responses.first() {
         Some(response) => format!(r#"{{"reply": {response}}}"#),
@@ -109,8 +111,9 @@ async fn a_request_waits_until_somebody_says_what_became_of_its_call() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn an_old_program_finishes_what_it_has_begun_beside_the_new_one() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let bank = Bank::open(true, Duration::ZERO).await;
     // Each handler calls another path, and then a service that is unreachable at first.
     let calls = |path: &'static str| {

@@ -60,8 +60,9 @@ async fn sidecar(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_program_says_what_to_do_and_keeps_nothing() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let (bank, failures, reports) = (Bank::open(true, Duration::ZERO).await, Arc::default(), Arc::default());
     let program = program(Arc::clone(&failures)).await;
     let shop = sidecar(&cluster, &bank, program, &reports).await;
@@ -92,8 +93,9 @@ async fn a_program_says_what_to_do_and_keeps_nothing() {
 
 /// The program would give the same reply again, so it is asked only once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_reply_that_is_too_large_is_an_error() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let reply = format!(r#"{{"reply": "{}"}}"#, "x".repeat(2 << 20));
     let (url, asked) = super::program::program(move |_| reply.clone()).await;
     let shop = start(&cluster, &url, &Reports::default(), |shop| shop).await;

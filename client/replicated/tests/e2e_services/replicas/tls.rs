@@ -39,8 +39,9 @@ async fn order(ctx: Ctx, (): ()) -> Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn services_are_called_over_https_and_certificates_are_looked_at() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let files = Files(tempfile::tempdir().expect("temporary files can be written"));
     let at = own_address();
     let ((own, key), (shop, shop_key)) = (files.identity("bank", &[at]), files.identity("shop", &[at]));
@@ -79,8 +80,9 @@ async fn services_are_called_over_https_and_certificates_are_looked_at() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn replicas_pass_requests_on_over_tls() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let files = Files(tempfile::tempdir().expect("temporary files can be written"));
     let addresses = [own_address(), own_address()];
     let (own, key) = files.identity("shop", &addresses);

@@ -77,8 +77,9 @@ async fn echo(headers: HeaderMap, body: Bytes) -> impl IntoResponse {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn numbers_texts_and_bytes_pass_as_they_are() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let bank = serve(Router::new().route("/echo", post(echo)).route("/bytes", post(bytes))).await;
     // The program replies with its state, its request and both responses, and keeps the request.
     let (url, _) = program(|ProgramQuestion { request, responses, state }| match responses.as_slice() {

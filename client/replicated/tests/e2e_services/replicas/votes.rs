@@ -78,22 +78,25 @@ async fn found(cluster: &ServerCluster, own: ReplicaDifference) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_replica_in_another_time_zone_stops_and_says_where_it_differed() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let why = found(&cluster, ReplicaDifference::TimeZone(9)).await;
     assert!(why.matches("o'clock").count() == 2 && why.contains("in request \"order-"), "{why}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_replica_with_random_numbers_of_its_own_is_found_before_the_call_leaves() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let why = found(&cluster, ReplicaDifference::Luck).await;
     assert!(why.matches("bank: POST /transfer").count() == 2, "{why}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn replicas_that_vote_need_no_session() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let mut replicas = Vec::new();
     for _ in 0..REPLICAS {
         let session = cluster.session().await;

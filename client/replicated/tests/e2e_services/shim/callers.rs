@@ -22,8 +22,9 @@ async fn call(to: SocketAddr, id: &str, more: &[(&str, &str)], body: &str) -> Ca
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn an_owner_calls_under_its_epoch_while_its_request_is_open() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let client = &cluster.client;
     client.pools().create("/replicated/shop", Shards::Slots(256), Policy::default()).await.expect("a pool");
     let session = client.session().open().await.expect("the cluster serves");
@@ -74,8 +75,9 @@ async fn an_owner_calls_under_its_epoch_while_its_request_is_open() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn replicas_vote_and_whoever_differs_is_told_so() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     cluster.client.put("/replicated/shop/requests/k/r", "{}").await.expect("written");
     let mut backend = CannedServer::serve(vec![OK.to_owned(); 3]).await;
     let shims = [0, 1].map(|_| {
@@ -107,8 +109,9 @@ async fn replicas_vote_and_whoever_differs_is_told_so() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn each_reply_to_a_call_of_a_service_says_that_a_shim_is_there() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     cluster.client.put("/replicated/shop/requests/k/r", "{}").await.expect("written");
     let liar = "HTTP/1.1 200 OK\r\noarlock-shim-version: 9\r\ncontent-length: 4\r\n\r\npaid";
     let backend = CannedServer::serve(vec![liar.to_owned(); 2]).await;
@@ -127,8 +130,9 @@ async fn each_reply_to_a_call_of_a_service_says_that_a_shim_is_there() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn calls_of_which_nobody_knows_are_listed_until_somebody_clears_them() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let backend = CannedServer::serve(vec![String::new(), OK.to_owned()]).await;
     let shim = cluster.shim("the bank", backend.address, |shim| shim).await;
     let told = crate::harness::pay(shim.address(), "order 7", "5").await;
@@ -181,8 +185,9 @@ async fn authenticate(cluster: &ServerCluster) -> [String; 2] {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_service_is_whoever_may_write_below_its_root() {
-    let Some(mut cluster) = ServerCluster::start().await else { return };
+    let mut cluster = ServerCluster::start().await;
     let root = Credentials::password("root", "secret");
     cluster.client = Client::builder().credentials(root).connect_lazy([&cluster.urls[0]]).expect("a URL");
     cluster.client.put("/replicated/shop/requests/k/r", "{}").await.expect("written");
@@ -236,11 +241,12 @@ async fn counting_proxy(server: SocketAddr) -> (SocketAddr, Arc<AtomicUsize>) {
 
 /// The certificate of the shim belongs to the user `root`, who may do everything. Its callers may not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn tokens_are_checked_over_the_shims_own_connection_with_tls() {
     const REFUSED: usize = 10;
     let directory = tempfile::tempdir().expect("temporary files can be written");
     let own = identity(&directory, "root");
-    let Some(mut cluster) = ServerCluster::with_certificate(&own.certificate, &own.key).await else { return };
+    let mut cluster = ServerCluster::with_certificate(&own.certificate, &own.key).await;
     let server = cluster.urls[0].trim_start_matches("https://").parse().expect("an address");
     let (proxy, connections) = counting_proxy(server).await;
     let tls = Tls::new().authorities(&own.certificate).certificate(&own.certificate, &own.key);

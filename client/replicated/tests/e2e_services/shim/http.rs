@@ -11,8 +11,9 @@ fn replies(texts: &[&str]) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn whatever_the_backend_says_is_kept() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let large = format!("HTTP/1.1 200 OK\r\ncontent-length: 2000000\r\n\r\n{}", "x".repeat(2_000_000));
     for (name, reply, status, said, body) in [
         ("plain", OK, 200, None, "paid"),
@@ -53,8 +54,9 @@ async fn whatever_the_backend_says_is_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_backend_that_is_late_is_not_asked_twice() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let listener = tokio::net::TcpListener::bind(crate::harness::own_address()).await.expect("free");
     let address = listener.local_addr().expect("it listens");
     let shim = cluster.shim("late", address, |shim| shim.timeout(Duration::from_secs(1))).await;
@@ -67,8 +69,9 @@ async fn a_backend_that_is_late_is_not_asked_twice() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn the_route_decides_about_interrupted_calls() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let busy = "HTTP/1.1 503 Busy\r\ncontent-length: 4\r\n\r\nbusy";
     let missing = "HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n";
     for (route, texts, said, body, asked) in [
@@ -94,8 +97,9 @@ async fn the_route_decides_about_interrupted_calls() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn callers_are_told_what_is_wrong() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let mut backend = CannedServer::serve(replies(&[OK, OK, OK])).await;
     let shim = cluster.shim("bank", backend.address, |shim| shim).await;
     let to = shim.address();

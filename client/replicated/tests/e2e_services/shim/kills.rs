@@ -1,9 +1,10 @@
 //! Tests with a bank in Python behind two shims that are killed again and again.
 
-use crate::harness::{CallResponse, ServerCluster, built, own_address, pay, program, request, send, until};
+use crate::harness::{CallResponse, ServerCluster, own_address, pay, program, request, send, until};
 use futures::future::join_all;
 use http::Method;
 use oarlock_replicated::shim::Operator;
+use oarlock_test_cluster::binary;
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -25,9 +26,9 @@ struct Program {
 }
 
 impl Program {
-    /// Starts the cluster. Returns `None` if one of the programs is not built.
-    async fn find() -> Option<Self> {
-        Some(Self { oarlock: built("oarlock")?, cluster: ServerCluster::start().await? })
+    /// Starts the cluster.
+    async fn find() -> Self {
+        Self { oarlock: binary("oarlock"), cluster: ServerCluster::start().await }
     }
 
     fn start(&self, backend: &str, listen: SocketAddr, route: &str) -> Child {
@@ -67,10 +68,8 @@ async fn insist(shims: [SocketAddr; 2], order: &str) -> CallResponse {
 }
 
 /// Sends orders while shims are killed. Returns the response to each order and the number of its executions.
-async fn run(
-    route: &str,
-) -> Option<(BTreeMap<String, CallResponse>, BTreeMap<String, u32>, BTreeSet<String>)> {
-    let shim = Program::find().await?;
+async fn run(route: &str) -> (BTreeMap<String, CallResponse>, BTreeMap<String, u32>, BTreeSet<String>) {
+    let shim = Program::find().await;
     let (_bank, bank) = start_bank().await;
     let backend = format!("http://{bank}");
     let shims = [own_address(), own_address()];
@@ -105,12 +104,13 @@ async fn run(
     let executed = serde_json::from_str(&executed.body).expect("JSON");
     let operator = Operator::new(&shim.cluster.client, "bank", None);
     let listed = operator.unknown().await.expect("the cluster serves");
-    Some((told, executed, listed.into_iter().map(|unknown| unknown.id).collect()))
+    (told, executed, listed.into_iter().map(|unknown| unknown.id).collect())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Prometheus, nginx or Python"]
 async fn no_order_is_paid_twice_while_shims_are_killed() {
-    let Some((told, executed, listed)) = run("/pay=once").await else { return };
+    let (told, executed, listed) = run("/pay=once").await;
     let twice: Vec<_> = executed.iter().filter(|(_, count)| **count > 1).collect();
     assert!(twice.is_empty(), "paid twice: {twice:?}");
     let unknown = told.iter().filter(|(_, told)| told.said.is_some());
@@ -124,8 +124,9 @@ async fn no_order_is_paid_twice_while_shims_are_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Prometheus, nginx or Python"]
 async fn a_route_that_may_be_repeated_leaves_no_doubt() {
-    let Some((told, executed, listed)) = run("/pay=repeat").await else { return };
+    let (told, executed, listed) = run("/pay=repeat").await;
     assert!(told.values().all(|told| told.said.is_none() && told.body.starts_with("payment ")), "{told:?}");
     assert!(listed.is_empty() && told.keys().all(|order| executed.contains_key(order)), "{listed:?}");
     let again = executed.values().filter(|count| **count > 1).count();
@@ -133,8 +134,9 @@ async fn a_route_that_may_be_repeated_leaves_no_doubt() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Prometheus, nginx or Python"]
 async fn what_a_dead_shim_left_is_found_by_another() {
-    let Some(shim) = Program::find().await else { return };
+    let shim = Program::find().await;
     let backend = tokio::net::TcpListener::bind(own_address()).await.expect("free");
     let url = format!("http://{}", backend.local_addr().expect("it listens"));
     let (first, second) = (own_address(), own_address());

@@ -9,8 +9,9 @@ use std::time::Duration;
 const OK: &str = "HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\npaid";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn what_somebody_has_found_out_is_the_answer() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let backend = CannedServer::serve(vec![String::new(), String::new(), OK.to_owned()]).await;
     let shim = cluster.shim("bank", backend.address, |shim| shim).await;
     let to = shim.address();
@@ -42,8 +43,9 @@ async fn what_somebody_has_found_out_is_the_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn calls_are_listed_while_they_are_under_way_and_while_they_wait() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let listener = tokio::net::TcpListener::bind(own_address()).await.expect("free");
     let address = listener.local_addr().expect("it listens");
     let route = "/pay=repeat".parse().expect("a route");
@@ -69,8 +71,9 @@ async fn calls_are_listed_while_they_are_under_way_and_while_they_wait() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_wrong_setting_ends_no_call_of_a_service_and_is_told_once() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let mut backend = CannedServer::serve(vec![OK.to_owned()]).await;
     for (name, caller, headers) in [
         ("unknown", "other", vec![("oarlock-epoch", "1")]),

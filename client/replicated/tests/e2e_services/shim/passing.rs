@@ -1,14 +1,13 @@
 //! Tests of messages that a shim forwards unchanged, of its own responses, and of its shutdown.
 
 use super::service::{body, reply, serve};
-use crate::harness::{
-    CannedServer, ServerCluster, built, caller, own_address, pay, program, request, send, until,
-};
+use crate::harness::{CannedServer, ServerCluster, caller, own_address, pay, program, request, send, until};
 use axum::body::Body;
 use futures::stream;
 use http::{Method, Request, StatusCode};
 use oarlock_client::Client;
 use oarlock_replicated::shim::{Event, Shim};
+use oarlock_test_cluster::binary;
 use std::net::SocketAddr;
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
@@ -26,8 +25,9 @@ async fn exchange(to: SocketAddr, text: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn requests_without_a_key_arrive_as_they_were_sent() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let echo = |request: Request<Body>| async move { reply(StatusCode::OK, body(request).await) };
     let shim = cluster.shim("echo", serve(echo).await, |shim| shim).await;
     let parts = stream::iter([Ok::<_, std::io::Error>("{\"a\""), Ok(": 1}")]);
@@ -45,8 +45,9 @@ async fn requests_without_a_key_arrive_as_they_were_sent() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn the_case_of_header_names_can_be_kept() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let text = "HTTP/1.1 200 OK\r\nX-OWN: 1\r\nContent-Length: 1\r\nConnection: close\r\n\r\nx";
     for keeps in [false, true] {
         let mut backend = CannedServer::serve(vec![text.to_owned(); 2]).await;
@@ -66,8 +67,9 @@ async fn the_case_of_header_names_can_be_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_url_that_cannot_be_read_is_explained() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let shim = cluster.shim("urls", own_address(), |shim| shim).await;
     let told = exchange(shim.address(), "GET /pay?x={\"a\":1} HTTP/1.1\r\nHost: a\r\n\r\n").await;
     assert!(told.starts_with("HTTP/1.1 400 ") && told.contains("%22"), "{told}");
@@ -75,8 +77,9 @@ async fn a_url_that_cannot_be_read_is_explained() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_shim_tells_how_it_is_on_an_address_of_its_own() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let backend = CannedServer::serve(vec!["HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n".to_owned()]).await;
     let status = own_address();
     let shim = cluster.shim("status", backend.address, |shim| shim.status(&status.to_string())).await;
@@ -91,8 +94,9 @@ async fn a_shim_tells_how_it_is_on_an_address_of_its_own() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn without_a_majority_a_shim_says_so() {
-    let Some(oarlockd) = built("oarlockd") else { return };
+    let oarlockd = binary("oarlockd");
     let data = tempfile::tempdir().expect("temporary files can be written");
     let [url, peer, other] = [0; 3].map(|_| format!("http://{}", own_address()));
     let mut command = program(oarlockd);
@@ -114,9 +118,10 @@ async fn without_a_majority_a_shim_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_shim_that_is_stopped_waits_for_slow_calls() {
     const TAKES: Duration = Duration::from_secs(22);
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let slow = |_| async {
         tokio::time::sleep(TAKES).await;
         reply(StatusCode::OK, "a long report")

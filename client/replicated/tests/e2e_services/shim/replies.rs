@@ -23,8 +23,9 @@ async fn insist(to: SocketAddr, key: &str) -> CallResponse {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn not_now_is_no_answer_to_a_copy_after_an_interruption() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     for status in [409, 425, 429, 503] {
         let busy = StatusCode::from_u16(status).expect("a status");
         let (bank, _) = bank(Duration::from_millis(2500), busy).await;
@@ -39,8 +40,9 @@ async fn not_now_is_no_answer_to_a_copy_after_an_interruption() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn not_now_is_not_stored_for_a_call_that_may_be_repeated() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     // After 503 the service may be executing the call, so the 409 that follows is no answer either.
     for statuses in [&[425, 201][..], &[429, 201], &[503, 409, 201]] {
         let text = |status| format!("HTTP/1.1 {status} X\r\nretry-after: 3\r\ncontent-length: 0\r\n\r\n");
@@ -58,8 +60,9 @@ async fn not_now_is_not_stored_for_a_call_that_may_be_repeated() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_first_conflict_is_final_and_so_is_any_reply_to_a_call_that_must_not_be_repeated() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     for (status, route) in [(409, "/pay=repeat"), (425, "/pay=once"), (429, "/pay=once"), (503, "/pay=once")]
     {
         let text = format!("HTTP/1.1 {status} No\r\ncontent-length: 8\r\n\r\nsold out");
@@ -75,8 +78,9 @@ async fn a_first_conflict_is_final_and_so_is_any_reply_to_a_call_that_must_not_b
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_service_that_can_tell_is_asked_again_for_a_call_of_which_nobody_knew() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let (bank, payments) = bank(Duration::from_secs(4), StatusCode::CONFLICT).await;
     // The same bank, with an additional page for each payment.
     let asked = move |request: Request<Body>| {
@@ -103,8 +107,9 @@ async fn a_service_that_can_tell_is_asked_again_for_a_call_of_which_nobody_knew(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn the_same_key_of_another_caller_is_refused() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let who = |request: Request<Body>| async move {
         let who = request.headers().get("authorization").map(|who| who.to_str().expect("text").to_owned());
         let Some(who) = who.filter(|who| who != "expired") else {
@@ -152,8 +157,9 @@ async fn the_same_key_of_another_caller_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn services_get_a_length_and_callers_get_what_is_no_text() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     const PDF: &[u8] = b"%PDF-1.7\n%\xe2\xe3\xcf\xd3\n\0\xff";
     let strict = |request: Request<Body>| async move {
         let length = request.headers().get("content-length").cloned();
@@ -177,8 +183,9 @@ async fn services_get_a_length_and_callers_get_what_is_no_text() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_call_is_the_same_however_clients_write_it() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let mut backend = CannedServer::serve(
         (1..9).map(|number| format!("HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\n{number}")).collect(),
     )
@@ -210,8 +217,9 @@ async fn a_call_is_the_same_however_clients_write_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn records_of_release_0_2_0_are_answered() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let mut backend = CannedServer::serve(Vec::new()).await;
     let shim = cluster.shim("old", backend.address, |shim| shim).await;
     // Records as release 0.2.0 has written them: without a caller, and with the quotes in the key.
@@ -232,8 +240,9 @@ async fn records_of_release_0_2_0_are_answered() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn cookies_of_http_2_are_one_line() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let count = |request: Request<Body>| async move {
         let headers = request.headers();
         let cookies: Vec<_> = headers.get_all("cookie").iter().map(|value| format!("{value:?}")).collect();

@@ -17,8 +17,9 @@ async fn coverage_of(client: &Client, call: &str) -> Coverage {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_shim_waits_for_the_second_site_unless_that_is_silent() {
-    let Some(mut cluster) = ServerCluster::start().await else { return };
+    let mut cluster = ServerCluster::start().await;
     cluster.add_second_site().await;
     // The observer shares no knowledge with the shim's client. A long wait keeps a busy machine out of the result.
     let observer = Client::builder().discover(false).connect_lazy(&cluster.urls[..1]).expect("a URL");

@@ -68,8 +68,9 @@ async fn pay(shim: &Running, trusted: &Identity, key: &str) -> CallResponse {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn a_refused_certificate_is_a_call_that_was_not_sent() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     let directory = tempfile::tempdir().expect("temporary files can be written");
     let [bank_of, shim_of, stranger] = ["bank", "shim", "stranger"].map(|name| identity(&directory, name));
     let (url, paid) = bank(&bank_of, &shim_of).await;

@@ -61,8 +61,9 @@ fn own(headers: &HeaderMap) -> HeaderMap {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn messages_pass_through_a_shim_unchanged() {
-    let Some(cluster) = ServerCluster::start().await else { return };
+    let cluster = ServerCluster::start().await;
     // Requests that the service has received, and its next response.
     type Exchange = (Vec<(Method, String, Message)>, Option<(StatusCode, Message)>);
     let exchange = Arc::new(Mutex::new(Exchange::default()));

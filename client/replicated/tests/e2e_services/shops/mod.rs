@@ -71,9 +71,10 @@ async fn client(shop: &'static str, replicas: Vec<SocketAddr>, number: usize, en
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Prometheus, nginx or Python"]
 async fn no_order_is_paid_twice_whoever_dies() {
-    let Some(programs) = Programs::find() else { return };
-    let Some(cluster) = ServerCluster::of(3).await else { return };
+    let programs = Programs::find();
+    let cluster = ServerCluster::of(3).await;
     let seconds = std::env::var("SHOPS_SECONDS").ok().map(|text| text.parse().expect("seconds"));
     let end = Instant::now() + seconds.map_or(DISORDER, Duration::from_secs);
     let mut processes = ShopProcesses::start(cluster, programs).await;

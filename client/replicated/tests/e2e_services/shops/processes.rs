@@ -1,8 +1,9 @@
 //! Processes of the shops. Each can be killed and started again.
 
-use crate::harness::{ServerCluster, built, own_address, program, request, send, until};
+use crate::harness::{ServerCluster, own_address, program, request, send, until};
 use crate::shim::kills::start_bank;
 use http::Method;
+use oarlock_test_cluster::binary;
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -40,9 +41,9 @@ pub(super) struct Programs {
 }
 
 impl Programs {
-    /// Returns the paths of the programs, or `None` if one of them is not built.
-    pub(super) fn find() -> Option<Self> {
-        Some(Self { oarlock: built("oarlock")?, replica: built("examples/shop_replica")? })
+    /// Returns the paths of the programs.
+    pub(super) fn find() -> Self {
+        Self { oarlock: binary("oarlock"), replica: binary("examples/shop_replica") }
     }
 }
 

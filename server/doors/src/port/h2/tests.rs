@@ -256,6 +256,7 @@ async fn clients_that_stop_midway_hold_nobody_up() {
 }
 
 #[tokio::test]
+#[ignore = "needs a quiet machine"]
 async fn bursts_of_the_smallest_messages_are_answered() {
     const COUNT: usize = 60_000;
     connected(&MemoryBudget::new(MemoryLimits::default()), |to| async move {
@@ -354,6 +355,7 @@ async fn calls_that_have_begun_are_answered_when_the_connection_closes() {
 /// Calls that a client has begun before it learns of the shutdown are answered, however many there are and whenever it
 /// comes.
 #[tokio::test]
+#[ignore = "needs a quiet machine"]
 async fn no_call_is_lost_when_a_busy_connection_closes() {
     for delay in 0..60 {
         let (near, far) = tokio::io::duplex(MIB);

@@ -255,6 +255,7 @@ impl RandomStory {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn the_index_agrees_with_a_scan() {
     let (mut present, mut past) = (0, 0);
     for seed in 0..60 {

@@ -68,6 +68,7 @@ fn hears_nothing(stream: &mut TcpStream, time: Duration) {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn every_endpoint_reaches_every_node() {
     on_a_network(|network| {
         for node in [0, 1] {
@@ -88,6 +89,7 @@ fn every_endpoint_reaches_every_node() {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn a_client_is_known_by_its_address() {
     on_a_network(|network| {
         let client = LinkEndpoint::Client(1);
@@ -109,6 +111,7 @@ fn a_client_is_known_by_its_address() {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn what_was_sent_during_a_cut_comes_after_it() {
     on_a_network(|network| {
         let (mut a, mut b) = connect(network);
@@ -124,6 +127,7 @@ fn what_was_sent_during_a_cut_comes_after_it() {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn a_cut_can_be_one_way() {
     on_a_network(|network| {
         let (mut a, mut b) = connect(network);
@@ -139,6 +143,7 @@ fn a_cut_can_be_one_way() {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn a_cut_takes_what_is_on_its_way() {
     on_a_network(|network| {
         let (mut a, mut b) = connect(network);
@@ -153,6 +158,7 @@ fn a_cut_takes_what_is_on_its_way() {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn a_delay_is_one_way_and_exact() {
     on_a_network(|network| {
         let (mut a, mut b) = connect(network);
@@ -166,6 +172,7 @@ fn a_delay_is_one_way_and_exact() {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn a_rate_is_kept() {
     on_a_network(|network| {
         let (mut a, mut b) = connect(network);
@@ -228,6 +235,7 @@ fn tcp_finds_flipped_bits() {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn a_network_is_of_the_thread_that_entered_it() {
     if let Err(lacking) = probe() {
         oarlock_skip::skip("namespaces", lacking);
@@ -240,6 +248,7 @@ fn a_network_is_of_the_thread_that_entered_it() {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn too_many_nodes_are_refused() {
     on_a_network(|_| {
         let private = enter_private().unwrap();

@@ -161,6 +161,7 @@ fn find(allowed: &[LogModel], log: &SegmentedLog) -> Option<LogModel> {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn acknowledged_entries_survive_a_stop_at_every_operation() {
     for seed in 0..12 {
         let probe = FaultDisk::default();

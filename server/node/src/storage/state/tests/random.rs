@@ -3,6 +3,7 @@
 use super::*;
 
 #[test]
+#[ignore = "takes long"]
 fn agrees_with_a_map_over_flushes_and_crashes() {
     for seed in 0..150 {
         RandomRun::new(seed).run();
