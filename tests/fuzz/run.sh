@@ -7,6 +7,11 @@ set -euo pipefail
 cd "$(dirname "$0")"
 seconds=$1
 shift
+
+# The targets must test the versions of libraries that the server is built with. Cargo keeps those, and adds libFuzzer.
+cp ../../Cargo.lock Cargo.lock
+cargo update --quiet --workspace
+
 targets=("$@")
 if [ $# -eq 0 ]; then mapfile -t targets < <(cargo fuzz list --fuzz-dir .); fi
 work=${CARGO_TARGET_DIR:-$HOME/.cache/oarlock/target}/fuzz
