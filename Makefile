@@ -48,11 +48,13 @@ help:
 
 setup: #o install the packages that a bare Debian lacks, and get RocksDB
 	@./deploy/setup.sh
+	@./deploy/claim-target.sh "$(TARGET)"
 	@$(if $(YOUR_ROCKSDB),,./deploy/rocksdb.sh --or-download "$(DOWNLOADED_ROCKSDB)" "$(ROCKSDB)")
 
 # Programs that are handed out, kept or measured contain a RocksDB that was compiled from source.
 setup-optimized:
 	@./deploy/setup.sh
+	@./deploy/claim-target.sh "$(TARGET)"
 	@$(if $(YOUR_ROCKSDB),,./deploy/rocksdb.sh "$(ROCKSDB)")
 
 setup-tests: setup
@@ -87,6 +89,7 @@ optimized-tests: setup
 
 # Tests wait for servers most of the time, so there are more threads than cores.
 test test-rest test-optimized: export RUST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc))))
+test: export TEST_PROGRAMS := $(DEV_BIN)
 test: dev-tests ## the quick tests: every part of the coordination service, on real members
 	@./deploy/setup.sh --quick-tests
 	seed=$$(date +%s); $(DEV_BIN)/run-tests quick $(TARGET)/dev-tests.json \
@@ -110,10 +113,10 @@ test-optimized: test-programs #t the quick tests, with the optimized server
 GO_CLIENT_TESTS := ./client/go/internal/test.sh
 PYTHON_CLIENT_TESTS := python3 -B -m unittest discover -s client/python/tests -t client/python
 ZOOKEEPER_SUITES := ./tests/conformance/zookeeper/run_suites.py
-test-rest: setup-tests test-programs
+test-rest: setup-tests test-programs previous
 	-./tests/conformance/run.sh --prepare --quick $(TEST_PROGRAMS)
 	-$(ZOOKEEPER_SUITES) --prepare --quick $(TEST_PROGRAMS)
-	$(DEV_BIN)/run-tests rest $(TARGET)/dev-tests.json $(TARGET)/optimized-tests.json \
+	OARLOCK_PREVIOUS=$$(./deploy/previous.sh) $(DEV_BIN)/run-tests rest $(TARGET)/dev-tests.json $(TARGET)/optimized-tests.json \
 	  --also "cargo test $(DEV_FLAGS) --workspace --doc" \
 	  --also "./tests/conformance/run.sh --quick $(TEST_PROGRAMS)" \
 	  --also "$(ZOOKEEPER_SUITES) --quick $(TEST_PROGRAMS)" \
@@ -132,10 +135,12 @@ ifndef ONLY
 	$(PYTHON_CLIENT_TESTS)
 endif
 
+# Each test builds the programs that it starts, with these flags.
+quick: export TEST_CARGO_FLAGS := $(DEV_FLAGS)
 quick: setup ## some tests, soon after a change: make quick TEST=e2e_etcd ONLY=kv::, or make quick CRATE=oarlock-doors
 ifdef TEST
-	$(DEV_BUILD) $(if $(filter e2e_atomic e2e_manual e2e_services,$(TEST)),--bins --examples,$(SERVED)) --test $(TEST)
-	cargo test $(DEV_FLAGS) --workspace --test $(TEST) $(ONLY)
+	$(DEV_BUILD) $(SERVED) --bin run-tests --test $(TEST) $(DESCRIBE) >$(TARGET)/quick-tests.json
+	$(DEV_BIN)/run-tests both $(TARGET)/quick-tests.json --only "$(ONLY)"
 else
 	cargo test --locked -p $(or $(CRATE),oarlock-state) --lib $(ONLY)
 endif
@@ -144,7 +149,7 @@ fmt: ## rewrite the formatting
 	cargo fmt --all
 	cargo fmt --manifest-path tests/fuzz/Cargo.toml
 
-lint: setup ## check formatting, and run clippy, ruff, mypy, shellcheck, go vet and staticcheck
+lint: setup ## check formatting, and run clippy, ruff, mypy, shellcheck, go vet, staticcheck and actionlint
 	@./deploy/setup.sh --lint
 	@failed=0; check() { echo "$$*"; "$$@" || failed=1; }; \
 	check cargo clippy $(DEV_FLAGS) --workspace --all-targets -- -D warnings; \
@@ -152,7 +157,8 @@ lint: setup ## check formatting, and run clippy, ruff, mypy, shellcheck, go vet 
 	check cargo fmt --all --check; \
 	check cargo fmt --manifest-path tests/fuzz/Cargo.toml --check; \
 	check ./deploy/lint-scripts.sh; \
-	check ./deploy/lint-go.sh; \
+	check ./.ci/lint-go.sh; \
+	check ./.ci/lint-workflows.sh; \
 	exit $$failed
 
 build: setup-optimized ## build oarlockd and oarlock, optimized
@@ -187,15 +193,22 @@ release: #r the same as `make packages`, but compiled for speed and for glibc 2.
 	$(MAKE) fast TOOLCHAIN='./deploy/old-glibc.sh "$(ROCKSDB)-glibc-2.28"'
 	./deploy/packages/build.sh $(FAST) "$(DIST)"
 
-# Each part runs even if an earlier one fails. `console` installs the browser, which `test-all` then uses, too.
-nightly: export OARLOCK_REQUIRE = all
+NIGHTLY := check-clone check-packages compat console test-all test-optimized conformance findings offline recovery planted \
+  fuzz "soak MINUTES=270" "long-faults MINUTES=30" zookeeper-faults "atomic MINUTES=60" "services MINUTES=60" soak-clients \
+  soak-workers "controls MINUTES=30"
+nightly-parts:
+	@printf '%s\n' $(NIGHTLY)
+
+# No test may be skipped, not even one that CI may skip. Each part runs even if an earlier one fails.
+nightly: export OARLOCK_REQUIRE = $(shell { echo all; grep -o '^[a-z][^ ]*' tests/skip/allowed.txt; } | paste -sd ,)
 nightly: export OARLOCK_RESTART_ROUNDS = 50
-nightly: #t what CI has no time for, in twelve hours: docs/internals/testing.md says what runs when
-	@failed=; for part in check-clone check-packages console test-all test-optimized conformance findings offline recovery planted fuzz "soak MINUTES=270" "long-faults MINUTES=30" zookeeper-faults "atomic MINUTES=60" "services MINUTES=60" soak-clients soak-workers "controls MINUTES=30"; do \
-	  $(MAKE) $$part || failed+=" make $$part;"; \
+nightly: previous #t what CI has no time for, in twelve hours; or one part of it: make nightly ONLY="soak MINUTES=270"
+	@./deploy/setup.sh --console
+	@export OARLOCK_PREVIOUS=$$(./deploy/previous.sh); failed=; for part in $(if $(ONLY),"$(ONLY)",$(NIGHTLY)); do \
+	  $(MAKE) $$part ONLY= || failed+=" make $$part;"; \
 	done; [ -z "$$failed" ] || { echo "failed:$$failed"; exit 1; }
 
-check-clone: #t the README's two commands and `cargo install`, in a new clone with nothing compiled
+check-clone: #t the README's two commands and cargo's usual ones, in a new clone with nothing compiled
 	./tests/new-clone.sh
 
 env: #o for cargo by hand, with what is built already: eval "$(make -s env)"
@@ -217,16 +230,19 @@ conformance-zookeeper: setup #t only ZooKeeper's clients; or some: make conforma
 	$(ZOOKEEPER_SUITES) $(BIN) $(ONLY)
 
 previous: #r build the previous release's oarlockd, for tests beside its members, and print its path
-	@$(MAKE) -s setup-optimized >&2
+	@$(MAKE) -s setup >&2
 	@./deploy/previous.sh
+
+compat: setup #r compare the APIs of the libraries for Rust, Go and Python with those of the previous release
+	./.ci/compat.sh
 
 licenses: #r check the licences and sources of all packages: deny.toml
 	@./deploy/setup.sh --lint
-	./deploy/deny.sh licenses bans sources
+	./.ci/deny.sh licenses bans sources
 
 advisories: #r look for known weaknesses of all packages; needs GitHub
 	@./deploy/setup.sh --lint
-	./deploy/deny.sh advisories
+	./.ci/deny.sh advisories
 
 # `package` is another name for it.
 package: crates
@@ -243,9 +259,11 @@ sim: setup #t two thousand fresh seeds of the simulator, and a thousand each wit
 	base=$$(date +%s); $(BIN)/sim --only zookeeper --seeds $$base..$$((base + 1000)) --jobs 2 --keep-going
 
 # Both targets compile the crates that have planted bugs, and what depends on them, once more.
-planted: planted-simulator #t plant each deliberate bug, which the simulator or an end-to-end test must find
+planted: planted-simulator #t plant each deliberate bug, which the simulator, an end-to-end test or a client scenario must find
+	@./deploy/setup.sh --clients
 	$(DEV_BUILD) --features oarlock-node/plant $(SERVED) --test e2e_cluster --test e2e_white_box
-	./tests/planted-members.sh $(DEV_FLAGS) --features oarlock-node/plant
+	TEST_PROGRAMS=$(DEV_BIN) ./tests/planted-members.sh $(DEV_FLAGS) --features oarlock-node/plant
+	./tests/clients/planted_bugs.py $(DEV_BIN)
 
 planted-simulator: setup
 	$(BUILD) --features oarlock-simulator/plant --bin sim
@@ -296,46 +314,27 @@ atomic: export OARLOCK_REQUIRE_DATABASES = 1
 atomic: export TRANSFERS_POOL = 1
 atomic: setup-tests #t transfers over two databases with kills at every step, then messages: make atomic MINUTES=10
 	$(BUILD) $(SERVED) --bin transfers --bin pipeline --test e2e_atomic
-	cargo test $(CARGO_FLAGS) --workspace --test e2e_atomic -- --nocapture --test-threads=1
+	cargo test $(CARGO_FLAGS) --workspace --test e2e_atomic -- --include-ignored --nocapture --test-threads=1
 	$(BIN)/pipeline run --pool --time $(or $(MINUTES),10)m
 
 services: setup-tests #t shops that pay a bank through shims, with random kills: make services MINUTES=10
 	$(BUILD) $(SERVED) --example shop_replica --test e2e_services
-	SHOPS_SECONDS=$$((60 * $(or $(MINUTES),10))) cargo test $(CARGO_FLAGS) --workspace --test e2e_services -- --nocapture whoever_dies
+	SHOPS_SECONDS=$$((60 * $(or $(MINUTES),10))) cargo test $(CARGO_FLAGS) --workspace --test e2e_services -- --include-ignored --nocapture whoever_dies
 
 console: setup #t the web console in Chromium, with screenshots of every page
 	@./deploy/setup.sh --console
 	$(BUILD) $(SERVED)
 	tests/console/run.py $(BIN)
 
-console-scale: setup-optimized setup-tests #m time, size and processor cost of the console's pages: make console-scale KEYS=1000000 LOCKS=10000
-	$(BUILD) $(SERVED)
-	tests/console/run.py $(BIN) --measure --keys $(or $(KEYS),1000000) --locks $(or $(LOCKS),10000)
-
 findings: setup-optimized setup-tests #t cause each finding, and check doctor, console and alerts: make findings ONLY="slow-disk dashboard"
 	@./deploy/setup.sh --findings
 	$(BUILD) $(SERVED)
-	OARLOCK_PREVIOUS=$${OARLOCK_PREVIOUS:-$$(./deploy/previous.sh)} ./tests/findings/run.py $(BIN) $(ONLY)
+	OARLOCK_PREVIOUS=$$(./deploy/previous.sh) ./tests/findings/run.py $(BIN) $(ONLY)
 
 offline: setup-tests #t tills sell through losses of a site, and minutes without any: make offline TILLS=50 LOSSES=20 MINUTES=10
 	$(BUILD) $(SERVED) --test e2e_objects
 	OFFLINE_TILLS=$(or $(TILLS),50) OFFLINE_LOSSES=$(or $(LOSSES),20) OFFLINE_OUTAGE_SECONDS=$$((60 * $(or $(MINUTES),10))) \
-	OFFLINE_MEMBERS=3 cargo test $(CARGO_FLAGS) --workspace --test e2e_objects -- --nocapture tills_lose_nothing
-
-fleet: setup-optimized setup-tests #m 100 and 1,000 instances share a pool, and a tenth of them die at once
-	$(BUILD) $(SERVED) --test e2e_objects
-	for instances in 100 1000; do \
-	  FLEET_INSTANCES=$$instances cargo test $(CARGO_FLAGS) --workspace --test e2e_objects -- --nocapture fleet:: || exit; \
-	done
-
-outages: setup-optimized setup-tests #m how long nothing can be written: after 50 losses of the leader, and under each fault beside etcd
-	$(BUILD) $(SERVED) --bin oarlock-jepsen
-	$(BIN)/oarlock-jepsen failover
-	./jepsen/outages.sh $(BIN)
-
-sites: setup-optimized setup-tests #m two sites with 50 ms between them: lag, switchovers, 50 kills of a site
-	$(BUILD) $(SERVED) --bin oarlock-jepsen
-	$(BIN)/oarlock-jepsen sites
+	OFFLINE_MEMBERS=3 cargo test $(CARGO_FLAGS) --workspace --test e2e_objects -- --include-ignored --nocapture tills_lose_nothing
 
 recovery: export OARLOCK_REQUIRE = all
 recovery: setup-tests #t whole failovers with PostgreSQL by one command, timed, and with kills at every step: docs/runbooks.md
@@ -349,39 +348,46 @@ controls: setup-tests #t etcd, ZooKeeper and Oarlock's etcd API under the same f
 	  $(BIN)/oarlock-jepsen tour --server $$1 --api $$2 --total $(or $(MINUTES),10)m --nemesis swarm --store $(STORE) || worst=$$?; \
 	done; exit $$worst
 
-bench: build #m first figures: Oarlock by itself on the work of `make compare`, in 2 minutes
+bench: build #m first figures: Oarlock by itself on the work of `make measure WHAT=compare`, in 2 minutes
 	@cat "$$(./bench/compare $(BIN) --quick --servers oarlock)"
 
-micro: setup-optimized #m how long single pieces of a member's work take, such as applying 100 puts
+# Each measurement is a script of that name in `bench`, which gets the programs of `make fast`, unless a branch below names it.
+MEASUREMENTS := archive clients compare console-scale fleet go-client lists micro outages scale sites tail tls
+measure: #m one of the measurements of docs/internals/benchmarks.md: make measure WHAT=compare
+ifneq ($(words $(filter $(MEASUREMENTS),$(WHAT))),1)
+	@echo "WHAT must be one of: $(MEASUREMENTS)" >&2; exit 2
+else ifeq ($(WHAT),micro)
 	cargo bench --locked --workspace --bench time
+else ifeq ($(WHAT),console-scale)
+	$(BUILD) $(SERVED)
+	tests/console/run.py $(BIN) --measure --keys $(or $(KEYS),1000000) --locks $(or $(LOCKS),10000)
+else ifeq ($(WHAT),fleet)
+	for instances in 100 1000; do \
+	  FLEET_INSTANCES=$$instances cargo test $(CARGO_FLAGS) --workspace --test e2e_objects -- --ignored --nocapture fleet:: || exit; \
+	done
+else ifeq ($(WHAT),outages)
+	$(BUILD) $(SERVED) --bin oarlock-jepsen
+	$(BIN)/oarlock-jepsen failover
+	./jepsen/outages.sh $(BIN)
+else ifeq ($(WHAT),sites)
+	$(BUILD) $(SERVED) --bin oarlock-jepsen
+	$(BIN)/oarlock-jepsen sites
+else
+	$(MAKE) fast $(FAST_FOR_$(WHAT))
+	./bench/$(WHAT) $(FAST) $(if $(filter go-client,$(WHAT)),-rounds $(or $(ROUNDS),5))
+	$(if $(filter tail,$(WHAT)),$(FAST)/oarlock-jepsen slow-member)
+endif
+measure: $(if $(filter $(MEASUREMENTS),$(WHAT)),setup-optimized)
+measure: $(if $(filter archive console-scale fleet outages sites tail,$(WHAT)),setup-tests)
 
-compare: fast #m Oarlock, etcd and ZooKeeper in one run, for 20 minutes
-	@./bench/compare $(FAST)
+# Programs that a measurement needs besides the server and the command line.
+FAST_FOR_archive := MEASURED_EXAMPLE=power_cut
+FAST_FOR_clients := MEASURED="--bin load-etcd-client --bin baseline-server"
+FAST_FOR_tail := MEASURED="--bin oarlock-jepsen"
 
-scale: fast #m how Oarlock and etcd grow with keys, clients, watchers, sessions
-	@./bench/scale $(FAST)
-
-lists: fast #m what it costs to list many keys in pages, also through Kubernetes
-	@./bench/lists $(FAST)
-
-archive: MEASURED_EXAMPLE = power_cut
-archive: setup-tests fast #m age and cost of an archive, kills, time of a restore, 25 minutes
-	@./bench/archive $(FAST)
-
-tail: MEASURED = --bin oarlock-jepsen
-tail: setup-tests fast #m the slowest calls beside other work, and with a slow member
-	@./bench/tail $(FAST)
-	$(FAST)/oarlock-jepsen slow-member
-
-tls: fast #m what TLS costs Oarlock and etcd, 5 minutes
-	@./bench/tls $(FAST)
-
-clients: MEASURED = --bin load-etcd-client --bin baseline-server
-clients: fast #m ordinary load, etcd-client and clientv3 on Oarlock, etcd and two baselines, 8 minutes
-	@./bench/clients $(FAST)
-
-go-client: fast #m puts and hand-overs of a lock with the Go client, beside clientv3 on etcd: make go-client ROUNDS=5
-	@./bench/go-client $(FAST) -rounds $(or $(ROUNDS),5)
+# The scripts of these two measurements name them so.
+archive clients:
+	$(MAKE) measure WHAT=$@
 
 clean: #o remove what the build made (also RocksDB)
 	cargo clean

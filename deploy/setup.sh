@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the packages that a bare Debian with a Rust toolchain lacks to build Oarlock. Does nothing, and asks for no rights,
-# if nothing is missing. An option adds what one of make's targets needs:
+# if nothing is missing. Where it cannot install packages, it names them. An option adds what one of make's targets needs:
 #
 #   --quick-tests  make test          --lint      make lint, licenses    --packages        make packages
 #   --tests        make test-all      --findings  make findings          --check-packages  make check-packages
@@ -18,7 +18,8 @@ need "command -v make" make
 need "command -v protoc" protobuf-compiler # the raft crate's schemas are compiled with it
 need "ls /usr/include/google/protobuf/descriptor.proto" libprotobuf-dev # schemas that the crate etcd-client of the tests imports
 # RocksDB's bindings. libclang-cpp.so is another library, and often there without this one.
-need "ls /usr/lib/llvm-*/lib/libclang.so* || ls /usr/lib/*/libclang-[0-9]*.so*" libclang-dev
+need "ls /usr/lib/llvm-*/lib/libclang.so* || ls /usr/lib/*/libclang-[0-9]*.so* || ls ${LIBCLANG_PATH:-/usr/lib*}/libclang.so*" \
+  libclang-dev
 need "command -v curl" curl
 need "! command -v mvn || command -v unzip" unzip # unpacks RocksDB's own build, which mvn downloads
 if [ "${1:-}" = --quick-tests ] || [ "${1:-}" = --tests ]; then
@@ -118,8 +119,19 @@ without_services() { # command...
 }
 
 if [ ${#missing[@]} -gt 0 ]; then
+  if ! command -v apt-get >/dev/null; then
+    echo "This machine has no apt-get. Install what Debian has in these packages, and try again: ${missing[*]}" >&2
+    exit 1
+  fi
   echo "installing: ${missing[*]}"
-  if [ "$(id -u)" -eq 0 ]; then sudo=; else sudo=sudo; fi
+  if [ "$(id -u)" -eq 0 ]; then
+    sudo=
+  elif command -v sudo >/dev/null && sudo apt-get --version >/dev/null; then
+    sudo=sudo
+  else
+    echo "You may not install packages. Ask root to run: apt-get install --no-install-recommends ${missing[*]}" >&2
+    exit 1
+  fi
   export DEBIAN_FRONTEND=noninteractive
   $sudo apt-get update -qq
   without_services $sudo apt-get install -y -qq --no-install-recommends "${missing[@]}"
@@ -146,6 +158,7 @@ if [ "${1:-}" = --console ] && [ ! -e "$axe/node_modules/axe-core/axe.min.js" ];
 fi
 if [ "${1:-}" = --lint ]; then
   newer cargo-deny 0.19 bin/cargo-deny
+  newer actionlint 1.7 bin/actionlint
   folder="${OARLOCK_SERVERS:-$HOME/.cache/oarlock/servers}/python-linters"
   if [ ! -x "$folder/bin/ruff" ] || [ ! -x "$folder/bin/mypy" ]; then
     python3 -m venv --clear "$folder"

@@ -1,4 +1,4 @@
-//! Measures the time of each piece of work: `make micro`, or `cargo bench -p oarlock-micro -- apply` to select some by
+//! Measures the time of each piece of work: `make measure WHAT=micro`, or `cargo bench -p oarlock-micro -- apply` to select some by
 //! name.
 
 use criterion::Criterion;

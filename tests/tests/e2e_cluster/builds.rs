@@ -1,5 +1,5 @@
 //! Tests what distinguishes the builds: unoptimized programs say so and are not packed, and only a RocksDB with the right
-//! checksum is used.
+//! checksum is used. Also tests the scripts that prepare a build.
 
 use oarlock_test_cluster::{Cluster, Oarlock, binary};
 use oarlock_tests::root;
@@ -56,15 +56,50 @@ fn unoptimized_programs_are_not_packed() {
     assert!(!packed.status.success() && errors.contains("is a build for development"), "{errors}");
 }
 
-/// Runs the download on a machine whose `mvn` is this script, or that has none. Returns the exit code and the output.
-fn download(mvn: Option<&str>) -> (Option<i32>, String) {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let tools = scratch.path();
-    for tool in ["bash", "realpath", "uname", "mkdir", "mktemp", "rm", "timeout", "head", "sha256sum"] {
+/// Returns a directory for `PATH` that has only these programs.
+fn machine_with(tools: &[&str]) -> tempfile::TempDir {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    for tool in tools {
         let paths = ["/usr/bin", "/bin"].map(|directory| Path::new(directory).join(tool));
         let path = paths.iter().find(|path| path.exists()).expect("every Debian has it");
-        symlink(path, tools.join(tool)).expect("the directory is ours");
+        symlink(path, directory.path().join(tool)).expect("the directory is ours");
     }
+    directory
+}
+
+#[test]
+fn without_apt_get_the_setup_names_what_is_missing() {
+    let tools = machine_with(&["bash", "dirname", "ls", "curl"]);
+    let output = Command::new(root().join("deploy/setup.sh")).env("PATH", tools.path()).output();
+    let output = output.expect("the script can be run");
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{errors}");
+    assert!(errors.contains("no apt-get") && errors.contains("g++ make protobuf-compiler"), "{errors}");
+    assert!(!errors.contains("curl"), "{errors}");
+}
+
+#[test]
+fn the_build_of_another_checkout_is_not_taken_for_current() {
+    let target = tempfile::tempdir().expect("a temporary directory");
+    let fingerprints =
+        ["oarlock-node-1f", "tokio-1f"].map(|name| target.path().join("debug/.fingerprint").join(name));
+    let survivors_of_a_claim = || {
+        fingerprints.iter().for_each(|path| std::fs::create_dir_all(path).expect("the directory is ours"));
+        let status = Command::new(root().join("deploy/claim-target.sh")).arg(target.path()).status();
+        assert!(status.expect("the script can be run").success());
+        fingerprints.each_ref().map(|path| path.exists())
+    };
+
+    std::fs::write(target.path().join("checkout"), "/another\n").expect("the directory is ours");
+    assert_eq!(survivors_of_a_claim(), [false, true], "only libraries are reused");
+    assert_eq!(survivors_of_a_claim(), [true, true], "the build is now this checkout's");
+}
+
+/// Runs the download on a machine whose `mvn` is this script, or that has none. Returns the exit code and the output.
+fn download(mvn: Option<&str>) -> (Option<i32>, String) {
+    let scratch =
+        machine_with(&["bash", "realpath", "uname", "mkdir", "mktemp", "rm", "timeout", "head", "sha256sum"]);
+    let tools = scratch.path();
     if let Some(script) = mvn {
         std::fs::write(tools.join("mvn"), format!("#!/bin/sh\n{script}\n")).expect("the directory is ours");
         std::fs::set_permissions(tools.join("mvn"), PermissionsExt::from_mode(0o755)).expect("it is ours");

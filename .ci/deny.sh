@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs checks of cargo-deny on all packages, by the rules of deny.toml: deploy/deny.sh CHECK...
+# Runs checks of cargo-deny on all packages, by the rules of deny.toml: .ci/deny.sh CHECK...
 #
 # If cargo-deny or a package is missing, the checks are skipped. With OARLOCK_REQUIRE=cargo-deny, they fail instead.
 set -euo pipefail
