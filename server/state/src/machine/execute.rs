@@ -152,7 +152,7 @@ fn raise_release_level(execution: &mut EntryExecution<'_>, level: ReleaseLevel) 
     );
     let before = execution.overlay.counters.level;
     execution.overlay.counters.level = before.max(level);
-    // A cluster founded from a saved state of the previous release still has the token key of another cluster. Its
+    // A cluster founded from a saved state of release 0.1 still has the token key of another cluster. Its
     // revision shows that. A cluster that reached such a revision by itself also gets a new key, and all users log in
     // once more.
     let is_opened = level.allows(Gate::TokenKey) && !before.allows(Gate::TokenKey);
