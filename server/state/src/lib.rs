@@ -37,6 +37,7 @@ pub mod planted_bugs;
 pub mod pool;
 pub mod quota;
 mod session;
+pub mod test_assertions;
 pub mod tree;
 pub mod view;
 

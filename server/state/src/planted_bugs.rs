@@ -38,6 +38,12 @@ pub const fn planted(_name: &str) -> bool {
     false
 }
 
+/// Returns true if some bug is on in this thread.
+#[inline]
+pub(crate) fn is_any_planted() -> bool {
+    cfg!(feature = "plant") && !planted("")
+}
+
 /// Applies the bug `revision_of_newest_event`: a machine that starts takes the revision from the newest event.
 pub(crate) fn counters(view: &dyn View, mut counters: Counters) -> Counters {
     if planted("revision_of_newest_event") {

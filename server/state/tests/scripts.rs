@@ -595,3 +595,17 @@ fn auth() {
 fn sites() {
     run_all("sites");
 }
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "the default can only be seen in a new thread")]
+fn test_assertions_are_off_until_a_script_begins() {
+    // The switch belongs to the thread, so a new one has the default.
+    let thread = std::thread::spawn(|| {
+        let violate = || oarlock_state::test_assert!(std::hint::black_box(false), "violated on purpose");
+        violate();
+
+        let _world = World::new();
+        assert!(std::panic::catch_unwind(violate).is_err());
+    });
+    thread.join().expect("the assertions are first off, and then on");
+}

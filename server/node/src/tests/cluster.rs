@@ -157,6 +157,7 @@ impl SimulatedCluster {
     }
 
     fn start(&mut self, id: u64, log: MemoryLog, base: Arc<MemoryBase>) {
+        oarlock_state::test_assertions::enable();
         self.boots += 1;
         let shared: Arc<dyn BaseStore> = base.clone();
         let mut options = CoreOptions::new(MemberId(id), self.boots, 5);

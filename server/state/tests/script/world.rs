@@ -18,6 +18,7 @@ pub struct ScriptReplica {
 
 impl ScriptReplica {
     fn fresh() -> Self {
+        oarlock_state::test_assertions::enable();
         let view = MemoryView::default();
         let machine = Machine::load(&view).expect("an empty view is a fresh machine");
         Self { view, machine }

@@ -16,6 +16,7 @@ pub struct World {
 
 impl World {
     pub fn new() -> Self {
+        oarlock_state::test_assertions::enable();
         let view = MemoryView::default();
         let machine = Machine::load(&view).expect("an empty view is a fresh machine");
         Self { view, machine, now_ms: 1000 }

@@ -29,6 +29,7 @@ pub struct EntryEffects {
 impl ReplayedState {
     /// Creates a state from the given records.
     pub fn founded(records: &[(Bytes, Bytes)]) -> Result<Self, String> {
+        oarlock_state::test_assertions::enable();
         let view = MemoryView { records: records.iter().cloned().collect() };
         let machine = Machine::load(&view).map_err(|error| error.to_string())?;
         Ok(Self { view, machine })

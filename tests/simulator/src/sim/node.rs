@@ -244,6 +244,7 @@ impl Node {
         chance: &mut Chance,
         logger: &slog::Logger,
     ) -> Result<(Process, u64), String> {
+        oarlock_state::test_assertions::enable();
         let (log, _) = self.open_log(thresholds, chance.number())?;
         self.log_changes.clear();
         let mut log = ObservedLog::new(log, self.log_changes.clone());

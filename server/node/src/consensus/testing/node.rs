@@ -102,6 +102,7 @@ impl TestMember {
             max_message_bytes: 600,
             ..ReplicaOptions::of(self.id)
         };
+        oarlock_state::test_assertions::enable();
         self.replica = Some(Replica::new(options, Box::new(self.log.clone()), Logger::root(Discard, o!()))?);
         Ok(())
     }

@@ -44,6 +44,7 @@ impl SingleReplica {
     }
 
     fn load(view: MemoryView, wall_ms: u64) -> ScenarioStepResult<Self> {
+        oarlock_state::test_assertions::enable();
         let machine = Machine::load(&view).map_err(|error| ScenarioEnd::Invalid(error.to_string()))?;
         Ok(Self { state: ReplayedState { view, machine }, wall_ms, idle_ms: 0 })
     }
