@@ -1,18 +1,20 @@
 //! Inputs of the driver, and the admission of requests.
+//!
+//! An input changes the replica in memory, or joins a queue. The next [round](super::round) writes and sends for all
+//! inputs together. A write that is refused here was never proposed, so its client may safely send it again.
 
+use super::RaftDriver;
 use super::admin_requests::operation_for;
 use super::keep_alives::PendingKeepAlive;
-use super::read_index::{PendingReadIndex, ReadIndexCaller};
-use super::{RaftDriver, offer};
+use super::read_index::{LastConfirmation, PendingReadIndex, ReadIndexCaller};
 use crate::consensus::options::ENTRY_BYTES_MAX;
-use crate::consensus::{NotProposed, StepError};
+use crate::consensus::{NotProposed, SnapshotMeta, StepError};
 use crate::io::{CoreInput, Now};
 use crate::log_format::encode_batch;
 use crate::mailbox::queue_budget::QueueLoad;
 use crate::messages::{IncomingWrite, LocalRead, RequestToCheck, ToApplier};
 use crate::request::{
-    self, AdminRequest, Consistency, MemberReply, MemberRequest, MemberStatus, Origin, Refusal, RequestClass,
-    WriteRequest,
+    AdminRequest, Consistency, MemberReply, MemberRequest, MemberStatus, Origin, Refusal, WriteRequest,
 };
 use crate::storage::StorageError;
 use crate::time_limit::TimeLimit;
@@ -28,8 +30,6 @@ const ADMIN_MAX: usize = 64;
 /// Timeout of administrative requests, as a multiple of the timeout of writes. They take longer, because learners must
 /// catch up and joint configurations must be left.
 const ADMIN_TIMEOUTS: u64 = 4;
-/// Limit on the inputs that are kept while a snapshot is installed. Further ones are dropped or refused.
-const DEFERRED_MAX: usize = 10_000;
 /// Number of copies of a write on disk before tables are merged: in the log, under its key, and in history.
 const COPIES_PER_WRITE: u64 = 3;
 const LONGEST_STAMP: EntryStamp = EntryStamp { log_ms: u64::MAX, wall_ms: Some(u64::MAX) };
@@ -37,66 +37,14 @@ const LONGEST_STAMP: EntryStamp = EntryStamp { log_ms: u64::MAX, wall_ms: Some(u
 impl RaftDriver {
     /// Processes an input, or defers it while a snapshot is installed.
     pub fn input(&mut self, now: Now, input: CoreInput) {
-        if self.installing.is_some() {
+        if self.is_installing() {
             self.defer(now, input);
         } else {
             self.take_input(now, input);
         }
     }
 
-    /// Processes an input while a snapshot is installed, when the replica must not be used. Drops messages of other
-    /// members, which consensus tolerates, and defers other inputs that need the replica. A tick only ends late
-    /// requests.
-    fn defer(&mut self, now: Now, input: CoreInput) {
-        match input {
-            // The log is durable when the installation ends.
-            CoreInput::Synced(_) => self.running_sync = None,
-            CoreInput::Peer { .. }
-            | CoreInput::Unreachable(_)
-            | CoreInput::ProcessGone(_)
-            | CoreInput::Scrubbed { .. }
-            | CoreInput::SnapshotStaged { .. } => {}
-            CoreInput::Tick => {
-                self.expire_requests(now);
-                self.to_applier.push(ToApplier::Input(input));
-            }
-            CoreInput::Request { request: MemberRequest::Status, .. } => self.take_input(now, input),
-            CoreInput::Request { origin, ref request, bytes, .. } if !self.may_defer(request, bytes) => {
-                let refusal = Refusal::Busy { queue: "requests during the installation of a snapshot" };
-                self.to_applier.push(ToApplier::Reply { origin, result: Err(refusal) });
-            }
-            CoreInput::Disconnected { conn } => {
-                // A deferred watch that began after the end of its connection would never end.
-                self.deferred.retain(|input| !is_watch_of(input, conn));
-                self.take_input(now, input);
-            }
-            CoreInput::Request { bytes, .. } => {
-                self.deferred_bytes += bytes;
-                self.deferred.push_back(input);
-            }
-            CoreInput::SnapshotSent { .. } | CoreInput::Checkpointed { .. } => self.deferred.push_back(input),
-            CoreInput::WatchCredit { .. }
-            | CoreInput::Handshake { .. }
-            | CoreInput::AnswersPings { .. }
-            | CoreInput::RoundTrip { .. }
-            | CoreInput::Successor(_)
-            | CoreInput::Flushed(_)
-            | CoreInput::Applied(_)
-            | CoreInput::Checkpoint
-            | CoreInput::Installed { .. }
-            | CoreInput::DiskSpace { .. }
-            | CoreInput::StateBytes(_)
-            | CoreInput::Shutdown => self.take_input(now, input),
-        }
-    }
-
-    fn may_defer(&self, request: &MemberRequest, bytes: usize) -> bool {
-        // Requests that sessions depend on may use twice as much room.
-        let parts = if request::class_of(request) == RequestClass::Vital { 2 } else { 1 };
-        self.deferred.len() < DEFERRED_MAX * parts
-            && self.deferred_bytes + bytes <= self.options.pending_bytes_max * parts
-    }
-
+    /// Processes an input now. During an installation, only inputs that do not drive the replica may get here.
     pub(super) fn take_input(&mut self, now: Now, input: CoreInput) {
         match input {
             CoreInput::Tick => self.tick(now),
@@ -111,6 +59,7 @@ impl RaftDriver {
             | CoreInput::Scrubbed { .. }
             | CoreInput::Checkpoint => self.to_applier.push(ToApplier::Input(input)),
             CoreInput::Installed { index, .. } => {
+                // The applier gets the new state before the deferred requests, which the next round passes on.
                 self.snapshot_installed(now, index);
                 self.to_applier.push(ToApplier::Input(input));
             }
@@ -120,7 +69,9 @@ impl RaftDriver {
                 self.levels.handshake(node, level);
                 self.replica.report_connection(node, level.is_some());
                 self.introduce_after_handshake(node, level);
-                self.to_applier.extend(level.map(|_| ToApplier::Connected));
+                if level.is_some() {
+                    self.to_applier.push(ToApplier::Connected);
+                }
             }
             CoreInput::AnswersPings { node, answers } => self.takeover.handshake(node, answers),
             CoreInput::RoundTrip { node, us } => {
@@ -148,9 +99,11 @@ impl RaftDriver {
     pub(super) fn handle_step_result(&mut self, stepped: Result<(), StepError>) {
         match stepped {
             Ok(()) => {}
+            // The log lacks entries that this member has acknowledged. Its vote could elect a leader without them.
             Err(error @ StepError::LogLost { .. }) => {
                 self.fatal.get_or_insert(StorageError::DataLost(error.to_string()));
             }
+            // The sender's history contradicts this member's, which Raft cannot repair.
             Err(error @ StepError::Contradiction { .. }) => {
                 self.fatal.get_or_insert(StorageError::Contradiction(error.to_string()));
             }
@@ -165,30 +118,39 @@ impl RaftDriver {
 
     fn checkpointed(&mut self, index: u64, term: u64, conf_state: Bytes) {
         self.checkpointing = false;
+
         // A state of an earlier timeline has other members, and the id of another cluster.
         let timeline_start = self.cluster.sites.breaks.last().map_or(0, |last| last.index.get());
         if index > timeline_start && self.pending_order().is_none() {
-            offer(&mut self.replica, index, term, conf_state);
+            self.replica.offer_snapshot(SnapshotMeta { index, term, conf_state });
         }
     }
 
     fn disk_space(&mut self, left: u64) {
-        let (before, soft, hard) =
-            (self.disk_left, self.options.space_soft_bytes, self.options.space_hard_bytes);
-        (self.disk_left, self.disk_space.written_bytes) = (left, 0);
-        let level = |left: u64| (left < soft, left < hard);
-        if level(left) != level(before) {
-            let accepts = if left < hard { "only deletes, sessions and compaction" } else { "everything" };
+        let left_before = self.disk_left;
+        self.disk_left = left;
+        // The measurement replaces the estimate of what was written since the last one.
+        self.disk_space.written_bytes = 0;
+
+        let soft_limit = self.options.space_soft_bytes;
+        let hard_limit = self.options.space_hard_bytes;
+        let has_crossed = |limit: u64| (left < limit) != (left_before < limit);
+        if has_crossed(soft_limit) || has_crossed(hard_limit) {
+            let accepts =
+                if left < hard_limit { "only deletes, sessions and compaction" } else { "everything" };
             slog::warn!(self.logger, "disk space"; "left_mib" => left >> 20, "accepts" => accepts);
         }
     }
 
     fn state_size(&mut self, bytes: u64) {
-        let (before, quota) = (self.state_bytes > self.options.quota_bytes, self.options.quota_bytes);
+        let quota = self.options.quota_bytes;
+        let was_over = self.state_bytes > quota;
+        let is_over = bytes > quota;
         self.state_bytes = bytes;
-        if (bytes > quota) != before {
+
+        if is_over != was_over {
             slog::warn!(self.logger, "quota of the state"; "state_mib" => bytes >> 20,
-                "quota_mib" => quota >> 20, "is_over" => !before);
+                "quota_mib" => quota >> 20, "is_over" => is_over);
         }
     }
 
@@ -199,12 +161,15 @@ impl RaftDriver {
         (caller, from): (Caller, Option<IpAddr>),
         (request, bytes): (MemberRequest, usize),
     ) {
+        // Monitoring alone must not make an idle cluster send pings.
         if !matches!(request, MemberRequest::Status) {
             self.note_in_use(now);
         }
         if let Err(refusal) = self.check_serving(&caller, &request) {
             return self.refuse([(origin, refusal)]);
         }
+
+        // The order of the first three arms matters: the status needs a login, but is served during a shutdown.
         let admitted = match request {
             // The applier checks the permissions for all other requests.
             MemberRequest::Status
@@ -236,10 +201,12 @@ impl RaftDriver {
                 let request = PendingKeepAlive { session, origin, is_query, caller, from, limit };
                 self.keep_alives.add(request, now.mono_us)
             }
+            // Permissions are in the state. The request returns with the verdict, as `ToDriver::Checked`.
             MemberRequest::Admin(admin) => {
                 self.to_applier.push(ToApplier::Check(RequestToCheck::Admin { origin, caller, admin }));
                 Ok(())
             }
+            // These need neither the log nor the leader.
             MemberRequest::Watch(_)
             | MemberRequest::CancelWatch
             | MemberRequest::WatchProgress
@@ -250,6 +217,7 @@ impl RaftDriver {
                 Ok(())
             }
         };
+
         if let Err(refusal) = admitted {
             self.to_applier.push(ToApplier::Reply { origin, result: Err(refusal) });
         }
@@ -257,9 +225,15 @@ impl RaftDriver {
 
     /// Refuses a write of this size if too many writes wait.
     pub(super) fn check_queue(&self, command: &Command, bytes: usize) -> Result<(), Refusal> {
-        let held = QueueLoad { requests: self.range_deletes.len(), bytes: self.range_deletes.bytes() };
-        let waiting =
-            if command.only_releases() { self.writes.vital() } else { self.writes.ordinary().plus(held) };
+        // Writes that only release something have their own limit, so a flood of others cannot keep a lock held.
+        let being_counted =
+            QueueLoad { requests: self.range_deletes.len(), bytes: self.range_deletes.bytes() };
+        let waiting = if command.only_releases() {
+            self.writes.vital()
+        } else {
+            self.writes.ordinary().plus(being_counted)
+        };
+
         if waiting.requests >= self.options.pending_requests_max {
             return Err(Refusal::Busy { queue: "writes" });
         }
@@ -272,16 +246,25 @@ impl RaftDriver {
     /// Adds a write to the queue for the log.
     pub(super) fn queue_write(&mut self, now: Now, request: IncomingWrite) -> Result<(), Refusal> {
         let IncomingWrite { origin, caller, from, write, bytes } = request;
+
+        // These checks cannot wait until the write is applied: an older program could not read the entry, and disks
+        // and queues differ between members. Their order only decides which refusal the client gets.
         self.check_gate(|| write.command.gate())?;
         self.check_space(&write.command)?;
         self.check_queue(&write.command, bytes)?;
+
+        // The id serves to measure the size. The write gets its final id when it enters the queue.
         let WriteRequest { request, idempotency, guards, command, timeout_ms } = write;
         let id = self.writes.next_id();
         let proposal = Proposal { id, request, idempotency, guards, caller, command };
         check_size(&proposal, bytes)?;
-        let (limit, origin) = (self.time_limit(now, timeout_ms), Some(origin));
+
+        let limit = self.time_limit(now, timeout_ms);
+        let origin = Some(origin);
         let write = PendingWrite { origin, proposal, from, limit, bytes, may_be_in_snapshot: false };
         self.writes.add(write, now.mono_us)?;
+
+        // Count the write at once, or a burst could fill the disk between two measurements.
         self.disk_space.written_bytes += COPIES_PER_WRITE * bytes as u64;
         Ok(())
     }
@@ -298,18 +281,21 @@ impl RaftDriver {
         if self.cluster.conditions.alarms.is_empty() && !self.is_full() {
             return Ok(());
         }
-        let frees = command.is_allowed_when_full();
+
+        let is_allowed_when_full = command.is_allowed_when_full();
         let forbids = |alarm: &&Alarm| match alarm.kind {
-            AlarmKind::NoSpace => !frees,
+            AlarmKind::NoSpace => !is_allowed_when_full,
             // The leader's own commands are always allowed, and do not pass this check.
             AlarmKind::Corrupt => true,
         };
         if let Some(Alarm { node, kind }) = self.cluster.conditions.alarms.iter().find(forbids) {
             return Err(Refusal::Alarmed { node: *node, kind: *kind });
         }
-        if frees {
+        if is_allowed_when_full {
             return Ok(());
         }
+
+        // No alarm forbids the command, so this member is full: either its disk, or its quota.
         if self.disk_left_now() < self.options.space_hard_bytes {
             let reserve_mib = self.options.space_hard_bytes.div_ceil(1 << 20);
             return Err(Refusal::NoSpace { left_mib: self.disk_left_now() >> 20, reserve_mib });
@@ -334,16 +320,23 @@ impl RaftDriver {
         let limit = self.time_limit(now, timeout_ms);
         let is_fresh = match consistency {
             Consistency::Serializable => true,
+            // Even a leader may have been replaced without knowing it.
             Consistency::Linearizable => false,
-            Consistency::Bounded { max_ms } => self.read_index.last.is_some_and(|(began_us, index)| {
-                let age_us = now.mono_us.saturating_sub(began_us);
-                age_us <= u64::from(max_ms) * 1_000 && self.applied >= index
-            }),
+            // The state has all that was committed when the confirmation began, so its age counts from then.
+            Consistency::Bounded { max_ms } => {
+                self.read_index.last.is_some_and(|LastConfirmation { began_us, index }| {
+                    let age_us = now.mono_us.saturating_sub(began_us);
+                    age_us <= u64::from(max_ms) * 1_000 && self.applied >= index
+                })
+            }
         };
         if is_fresh && let ReadIndexCaller::Own { origin, question, .. } = caller {
+            // Index 0 is always applied, so the read waits for no entry.
             self.to_applier.push(ToApplier::Read { index: 0, origin, question, limit });
             return Ok(());
         }
+
+        // All other reads wait for a confirmation that begins after their arrival.
         if self.read_index.len() >= self.options.pending_requests_max {
             return Err(Refusal::Busy { queue: "reads" });
         }
@@ -367,6 +360,7 @@ impl RaftDriver {
             let reason = "this member does not know the new member's site yet".to_owned();
             return Err(Refusal::NotProposed { reason });
         }
+
         let id = self.draw_id();
         let operation = operation_for(admin, id)?;
         let timeout_ms = self.options.request_timeout_ms * ADMIN_TIMEOUTS;
@@ -395,16 +389,16 @@ impl RaftDriver {
     }
 
     fn status(&self, now: Now) -> MemberStatus {
-        let numbers = self.replica.log_status();
+        let log = self.replica.log_status();
         MemberStatus {
             node: self.options.node,
             role: self.leader_term.role,
             term: self.leader_term.term,
             leader: self.leader_term.leader,
-            committed: numbers.committed,
-            first: numbers.first,
-            last: numbers.last,
-            log_bytes: numbers.bytes,
+            committed: log.committed,
+            first: log.first,
+            last: log.last,
+            log_bytes: log.bytes,
             peers: self.replica.progress(),
             is_full: self.is_full(),
             are_commits_stalled: self.are_commits_stalled(now),
@@ -431,9 +425,4 @@ fn check_size(proposal: &Proposal, bytes: usize) -> Result<(), Refusal> {
 /// Returns true for requests about existing watches, which are served until the member ends.
 fn is_about_open_watch(request: &MemberRequest) -> bool {
     matches!(request, MemberRequest::CancelWatch | MemberRequest::WatchProgress | MemberRequest::ConnProgress)
-}
-
-fn is_watch_of(input: &CoreInput, conn: u64) -> bool {
-    matches!(input, CoreInput::Request { origin, request: MemberRequest::Watch(_) | MemberRequest::Znodes(_), .. }
-        if origin.conn == conn)
 }

@@ -3,6 +3,7 @@
 //!
 //! | file | holds |
 //! | --- | --- |
+//! | [`round`] | the steps of one round, and the reasons for their order |
 //! | [`input`] | inputs, and the admission of requests |
 //! | [`peer_messages`] | messages from and to other members |
 //! | [`introductions`] | proof that a member has lost data |
@@ -38,6 +39,7 @@ mod propose;
 mod range_deletes;
 mod read_index;
 mod release_level;
+mod round;
 mod serving;
 mod shutdown;
 mod sites;
@@ -46,35 +48,35 @@ mod takeover;
 mod ticks;
 
 use super::cluster_view::ClusterView;
-use super::io::{CoreInput, CoreOutput, Now};
+use super::io::{CoreInput, Now};
 use super::mailbox::queue_budget::QueueLoad;
 use super::messages::{LeaderTerm, RequestToCheck, ToApplier, ToDriver};
 use super::options::CoreOptions;
 use super::writes::PendingWrites;
 use crate::agreement::StateTrust;
-use crate::consensus::{Ready, Replica, SendSnapshot, SnapshotMeta, SyncDone};
+use crate::consensus::Replica;
 use crate::request::{Origin, RaftRole, Refusal};
 use crate::sites::SitePosition;
-use crate::storage::{StorageError, StorageResult};
+use crate::storage::StorageError;
 use admin_queue::AdminQueue;
 use admin_requests::PendingAdminRequests;
-use bytes::Bytes;
 use disk_space::DiskSpaceRecovery;
 use forward::{ForwardReceiver, ForwardSender};
 use forwarded_writes::ForwardedWrites;
 use introductions::Introductions;
 use keep_alives::PendingKeepAlives;
 use latency::MemberLatencies;
-use oarlock_proto::internal::peer::Envelope;
 use oarlock_proto::internal::peer::envelope::Body;
+use oarlock_state::test_assert;
 use oarlock_types::{Command, EntryStamp, MemberId};
 use propose::RunningSync;
 use range_deletes::RangeDeleteQueue;
-use read_index::{PendingReadIndex, ReadIndexCaller, ReadIndexRounds};
+use read_index::ReadIndexRounds;
 use release_level::ReleaseLevels;
 use serving::WaitingEntries;
 use shutdown::PendingShutdown;
 use sites::SiteTracker;
+use snapshot_install::SnapshotInstall;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use takeover::Takeover;
@@ -91,8 +93,12 @@ pub struct RaftDriver {
     options: CoreOptions,
     logger: slog::Logger,
     pub(crate) replica: Replica,
+    /// Copy of the replica's role, term and leader. It is stale from a change in the replica until the next
+    /// `follow_leader_changes`.
     leader_term: LeaderTerm,
+    /// Members and settings, as of the applied state.
     cluster: Arc<ClusterView>,
+    /// Last index that the applier has reported as applied.
     applied: u64,
     /// Term of the entry at `applied`.
     applied_term: u64,
@@ -123,6 +129,7 @@ pub struct RaftDriver {
     waiting_entries: Option<WaitingEntries>,
     /// Index of the last entry that this leader proposed and that may change an invitation.
     invitation_proposed: u64,
+    /// Messages for other members, which leave at the end of the round.
     outgoing: Vec<(MemberId, Body)>,
     /// Members whose processes have ended. The replica is told in the next round, after it has processed their last
     /// messages.
@@ -131,10 +138,8 @@ pub struct RaftDriver {
     deferred: VecDeque<CoreInput>,
     /// Bytes of the requests in `deferred`.
     deferred_bytes: usize,
-    /// Index of the snapshot that is being installed.
-    installing: Option<u64>,
-    /// Index of an installed snapshot, until the replica is told.
-    installed: Option<u64>,
+    snapshot_install: SnapshotInstall,
+    /// True from the request for a checkpoint until its result arrives.
     checkpointing: bool,
     state_bytes: u64,
     disk_left: u64,
@@ -153,7 +158,7 @@ pub struct RaftDriver {
 impl RaftDriver {
     /// Creates a driver for this replica.
     pub fn new(options: CoreOptions, replica: Replica, logger: slog::Logger) -> Self {
-        let room = QueueLoad { requests: options.pending_requests_max, bytes: options.pending_bytes_max };
+        let capacity = QueueLoad { requests: options.pending_requests_max, bytes: options.pending_bytes_max };
         Self {
             replica,
             logger,
@@ -164,7 +169,7 @@ impl RaftDriver {
             applied_term: 0,
             stamp: EntryStamp::default(),
             range_deletes: RangeDeleteQueue::default(),
-            writes: PendingWrites::new((options.node, options.boot), room, options.writes_each_ms),
+            writes: PendingWrites::new((options.node, options.boot), capacity, options.writes_each_ms),
             latencies: MemberLatencies::default(),
             sender: ForwardSender::default(),
             receiver: ForwardReceiver::default(),
@@ -173,8 +178,8 @@ impl RaftDriver {
             last_proposed_us: 0,
             proposes_one_by_one: false,
             own_commands: VecDeque::new(),
-            read_index: ReadIndexRounds::new(options.boot, room),
-            keep_alives: PendingKeepAlives::new(options.boot, room),
+            read_index: ReadIndexRounds::new(options.boot, capacity),
+            keep_alives: PendingKeepAlives::new(options.boot, capacity),
             admin_requests: PendingAdminRequests::new(options.boot),
             admin_queue: AdminQueue::new(options.node, options.boot),
             levels: ReleaseLevels::default(),
@@ -186,8 +191,7 @@ impl RaftDriver {
             ended_processes: Vec::new(),
             deferred: VecDeque::new(),
             deferred_bytes: 0,
-            installing: None,
-            installed: None,
+            snapshot_install: SnapshotInstall::Idle,
             checkpointing: false,
             disk_left: u64::MAX,
             disk_space: DiskSpaceRecovery::default(),
@@ -204,11 +208,11 @@ impl RaftDriver {
 
     /// Processes the applier's messages. Returns true if another round should follow because of them.
     pub fn take_messages(&mut self, now: Now, messages: impl Iterator<Item = ToDriver>) -> bool {
-        let mut follows = false;
+        let mut needs_round = false;
         for message in messages {
-            follows |= self.take(now, message);
+            needs_round |= self.take(now, message);
         }
-        follows
+        needs_round
     }
 
     fn take(&mut self, now: Now, message: ToDriver) -> bool {
@@ -218,6 +222,7 @@ impl RaftDriver {
                 return self.progressed(now, applied, term, durable);
             }
             ToDriver::Propose(command) => {
+                // The applier decided this as the leader. If that role has ended, the next leader decides for itself.
                 if self.leads() && !self.is_between_timelines() {
                     self.own_commands.push_back(command);
                 }
@@ -227,7 +232,7 @@ impl RaftDriver {
             ToDriver::AnnounceRemoval(range) => self.announce_removal(range),
             ToDriver::Trust(trust) => self.trust = trust,
             // A proof from before a snapshot says nothing about the snapshot.
-            ToDriver::StateProven if self.installing.is_some() => {}
+            ToDriver::StateProven if self.is_installing() => {}
             ToDriver::StateProven => self.introductions.note_proven(),
             ToDriver::Cluster(cluster) => self.cluster_changed(cluster),
             ToDriver::Checked(RequestToCheck::RangeDelete(write), verdict) => {
@@ -236,7 +241,9 @@ impl RaftDriver {
             ToDriver::Checked(RequestToCheck::Admin { origin, caller: _, admin }, verdict) => {
                 let admitted = verdict.map_err(Refusal::Rejected);
                 let admitted = admitted.and_then(|()| self.add_admin_request(now, origin, admin));
-                self.refuse(admitted.err().map(|refusal| (origin, refusal)));
+                if let Err(refusal) = admitted {
+                    self.refuse([(origin, refusal)]);
+                }
             }
         }
         true
@@ -244,206 +251,45 @@ impl RaftDriver {
 
     /// Processes the applier's progress. Returns true if another round should follow because of it.
     fn progressed(&mut self, now: Now, applied: u64, term: u64, durable: u64) -> bool {
-        (self.applied, self.applied_term) = (applied, term);
-        let (own, refused) = self.writes.applied(term, now.mono_us);
+        test_assert!(applied >= self.applied, "the state never goes back, not even by a snapshot");
+        self.applied = applied;
+        self.applied_term = term;
+
+        // Applied writes need not be forwarded again. Writes that were lost with an earlier term return to the queue.
+        let (last_own_count, refused) = self.writes.applied(term, now.mono_us);
         self.refuse(refused);
-        if let Some(own) = own {
-            self.sender.applied(own);
+        if let Some(count) = last_own_count {
+            self.sender.applied(count);
         }
+
+        // Only a durable state lets the log be truncated: after a crash, the later entries are applied again. During
+        // an installation, the log does not belong to the reported state.
         self.replica.applied_to(applied);
         self.disk_space.durable = durable;
-        if !self.replica.is_installing() {
-            self.fatal = self.replica.durable_to(durable).err().or(self.fatal.take());
+        if !self.replica.is_installing()
+            && let Err(error) = self.replica.durable_to(durable)
+        {
+            self.fatal = Some(error);
         }
+
         // Some writes may have waited until the outcome of earlier ones was known.
-        self.has_writes_to_propose() && !self.collects_writes(now)
-            || self.pending_order().is_some()
-            || self.replica.has_ready()
-            || self.fatal.is_some()
+        let can_propose = self.has_writes_to_propose() && !self.collects_writes(now);
+        can_propose || self.pending_order().is_some() || self.replica.has_ready() || self.fatal.is_some()
     }
 
     fn cluster_changed(&mut self, cluster: Arc<ClusterView>) {
         let response = self.admin_queue.applied(cluster.conf_change, &cluster.conf_state);
         self.send_admin_responses(response);
+
+        // Only the old view still lists the removed members, so it is replaced afterwards.
         let stays = |node: &MemberId| cluster.members.iter().any(|member| member.node == *node);
         for removed in self.cluster.members.iter().map(|member| member.node).filter(|node| !stays(node)) {
             self.introductions.forget(removed);
         }
+
         self.cluster = cluster;
         self.sites_changed();
         self.update_write_latency();
-    }
-
-    /// Does one round. Returns true if another round at once would have something to do.
-    ///
-    /// # Errors
-    /// Local storage failed, or another member has proof that this one lost data. The member must stop.
-    pub fn round(
-        &mut self,
-        now: Now,
-        stamp: EntryStamp,
-        outputs: &mut Vec<CoreOutput>,
-    ) -> StorageResult<bool> {
-        self.stamp = stamp;
-        let leader_term = self.leader_term;
-        self.hand_over_if_disk_stalls(now);
-        self.finish_install(now)?;
-        self.work_on_introductions(now, outputs);
-        self.fatal.take().map_or(Ok(()), Err)?;
-        if self.installing.is_none() {
-            self.ended_processes.drain(..).for_each(|node| self.replica.report_process_ended(node));
-            self.follow_leader_changes(now);
-            self.monitor_leader(now);
-            self.follow_leader_changes(now);
-            self.send_requests(now);
-            self.propose(now);
-            if !self.is_collecting {
-                self.replica.announce_commit();
-            }
-            self.begin_round(now);
-            self.confirm_early(now);
-            self.work_on_admin_queue(now);
-            self.work_on_sites(now, outputs)?;
-        }
-        let mut has_more = false;
-        if self.installing.is_none() {
-            has_more = self.advance(now, outputs)?;
-            self.begin_sync(now, outputs);
-            self.follow_leader_changes(now);
-        }
-        self.send_messages(outputs);
-        self.recover_disk_space(now, outputs);
-        self.report_stopped(now, outputs);
-        match self.fatal.take() {
-            Some(error) => Err(error),
-            None => Ok(has_more || self.leader_term != leader_term),
-        }
-    }
-
-    /// Time at which another round has something to do even if no input arrives, in microseconds on the monotonic
-    /// clock; `None` if there is no such work.
-    pub fn wants_round_us(&self) -> Option<u64> {
-        let due = self
-            .takeover
-            .wants_round_us()
-            .into_iter()
-            .chain(self.next_entry_us())
-            .chain(self.sites_want_round_us());
-        due.min().filter(|_| self.installing.is_none())
-    }
-
-    /// Index up to which this member's own log is durable.
-    pub fn durable_index(&self) -> u64 {
-        self.replica.durable_index()
-    }
-
-    /// Carries out the work that the replica requests, after the replica has written to its log. Returns true if
-    /// another round at once would have something to do.
-    fn advance(&mut self, now: Now, outputs: &mut Vec<CoreOutput>) -> StorageResult<bool> {
-        let Some(ready) = self.replica.ready()? else {
-            return Ok(false);
-        };
-        let Ready { send, send_snapshots, reads, failed_reads, want_snapshot, install, committed } = ready;
-        self.send_raft(send);
-        outputs.extend(
-            send_snapshots.into_iter().map(|SendSnapshot { to, index, message }| CoreOutput::SendSnapshot {
-                to,
-                index,
-                message,
-            }),
-        );
-        if !committed.is_empty() {
-            self.note_in_use(now);
-            self.to_applier.push(ToApplier::Committed(committed));
-        }
-        // Requests that arrived later wait for the next confirmation, which the next round begins.
-        let is_round_over = !reads.is_empty() || !failed_reads.is_empty();
-        for context in failed_reads {
-            self.read_index.fail(context);
-        }
-        for (context, index) in reads {
-            self.confirm(context, index);
-        }
-        if want_snapshot && !self.checkpointing && self.pending_order().is_none() {
-            self.checkpointing = true;
-            self.to_applier.push(ToApplier::Input(CoreInput::Checkpoint));
-        }
-        if let Some(meta) = install {
-            outputs.push(self.introductions.note_copy());
-            self.to_applier.push(ToApplier::Install(meta.index));
-            self.installing = Some(meta.index);
-        }
-        Ok(is_round_over || self.replica.has_ready())
-    }
-
-    fn begin_sync(&mut self, now: Now, outputs: &mut Vec<CoreOutput>) {
-        if let Some(job) = self.replica.begin_sync() {
-            self.running_sync = Some(RunningSync::new(now, &self.options));
-            outputs.push(CoreOutput::Sync(job));
-        }
-    }
-
-    /// Reports a successful sync: the log is durable up to its end at the time when the sync began.
-    fn synced(&mut self, done: SyncDone) {
-        self.running_sync = None;
-        let promises = self.replica.synced(done);
-        self.send_raft(promises);
-    }
-
-    fn send_raft(&mut self, messages: Vec<(MemberId, Bytes)>) {
-        self.outgoing.extend(messages.into_iter().map(|(to, message)| (to, Body::Raft(message))));
-    }
-
-    /// Begins a confirmation of leadership: the leader asks a quorum, a follower asks the leader.
-    fn begin_round(&mut self, now: Now) {
-        let Some(context) = self.read_index.next() else {
-            return;
-        };
-        if self.leads() {
-            if !self.is_between_timelines() && self.replica.read_index(context).is_ok() {
-                self.read_index.begin(context, self.leader_term, now.mono_us);
-            }
-            return;
-        }
-        for (node, context) in self.read_index.refuse_peers() {
-            self.answer_read_index(node, context, None);
-        }
-        // Until the new timeline has begun here, the leader's index may name an entry of the lost tail.
-        let has_begun = self.pending_order().is_none() || oarlock_state::planted("read_before_timeline");
-        if self.leader_term.leader.get() != 0 && self.read_index.len() > 0 && has_begun {
-            self.read_index.begin(context, self.leader_term, now.mono_us);
-            self.ask_read_index(context);
-        }
-    }
-
-    /// Planted bug `read_before_own_term`: a new leader confirms reads before it has committed an entry of its own
-    /// term, although it may not know all committed entries.
-    fn confirm_early(&mut self, now: Now) {
-        let is_new = self.leads() && !self.replica.leadership().committed_in_term;
-        if oarlock_state::planted("read_before_own_term")
-            && is_new
-            && let Some(context) = self.read_index.next()
-        {
-            self.read_index.begin(context, self.leader_term, now.mono_us);
-            self.confirm(context, self.replica.log_status().committed);
-        }
-    }
-
-    /// Answers the requests that waited for this confirmation of leadership.
-    fn confirm(&mut self, context: u64, index: u64) {
-        let Some(confirmed) = self.read_index.confirm(context, index) else {
-            return;
-        };
-        let (round, began_us) = (confirmed.round, confirmed.began_us);
-        self.to_applier.push(ToApplier::Confirmed { round, index, began_us });
-        for PendingReadIndex { caller, limit } in confirmed.callers {
-            match caller {
-                ReadIndexCaller::Own { origin, from: _, question } => {
-                    self.to_applier.push(ToApplier::Read { index, origin, question, limit });
-                }
-                ReadIndexCaller::Peer { node, context } => self.answer_read_index(node, context, Some(index)),
-            }
-        }
     }
 
     /// Sends refusals to the clients of these requests.
@@ -456,15 +302,4 @@ impl RaftDriver {
     fn leads(&self) -> bool {
         self.leader_term.role == RaftRole::Leader
     }
-
-    /// Sends the collected messages to other members.
-    fn send_messages(&mut self, outputs: &mut Vec<CoreOutput>) {
-        let mail = self.outgoing.drain(..);
-        outputs
-            .extend(mail.map(|(to, body)| CoreOutput::Send { to, envelope: Envelope { body: Some(body) } }));
-    }
-}
-
-fn offer(replica: &mut Replica, index: u64, term: u64, conf_state: Bytes) {
-    replica.offer_snapshot(SnapshotMeta { index, term, conf_state });
 }

@@ -1,4 +1,7 @@
 //! Proposes the collected writes on the leader, or forwards them to the leader.
+//!
+//! **Invariant:** a write enters the log only in the term for which it is recorded as handed out, and the writes of
+//! one member keep their order. [`crate::writes`] relies on both to repeat lost writes without executing any twice.
 
 use super::RaftDriver;
 use crate::agreement::StateTrust;
@@ -7,6 +10,7 @@ use crate::io::Now;
 use crate::messages::LEADER_PROPOSAL;
 use crate::options::CoreOptions;
 use crate::request::Refusal;
+use oarlock_state::test_assert;
 use oarlock_types::{Caller, Command, Proposal, ProposalId};
 
 /// Limit on the log entries, or messages to the leader, that one round creates.
@@ -45,18 +49,29 @@ impl RaftDriver {
         let leads = self.leads();
         let must_wait = self.collects_writes(now);
         self.is_collecting = must_wait && self.has_writes_to_propose();
-        if must_wait || self.leader_term.leader.get() == 0 || leads && !self.may_stamp() {
+
+        // In these cases the writes stay queued, and a later round tries again.
+        if must_wait || self.leader_term.leader.get() == 0 {
             return;
         }
+        if leads && !self.may_stamp() {
+            return;
+        }
+
+        // After a failover, no write may get a revision of the old timeline.
         if leads && self.pending_order().is_some() {
             return self.begin_timeline(now);
         }
+
+        // This comes right before the entry that carries its command: the decision holds only for the present log.
         if leads {
             self.raise_level();
         }
+
+        // The limit keeps the round short, so that heartbeats and replies are not delayed.
         for _ in 0..BATCHES_PER_ROUND {
-            let more = if leads { self.propose_batch(now) } else { self.forward_batch(now) };
-            if !more {
+            let has_more = if leads { self.propose_batch(now) } else { self.forward_batch(now) };
+            if !has_more {
                 return;
             }
         }
@@ -72,7 +87,8 @@ impl RaftDriver {
     fn begin_timeline(&mut self, now: Now) {
         let Some(command) = self.take_failover_command() else { return };
         let id = ProposalId { node: self.options.node, boot: LEADER_PROPOSAL, count: now.mono_us };
-        if self.replica.propose(self.stamp, vec![unnamed(id, command)]).is_err() {
+        if self.replica.propose(self.stamp, vec![leader_proposal(id, command)]).is_err() {
+            // Forget that the command was taken, so that a later round proposes it again.
             self.reset_site_duties(now);
         }
     }
@@ -117,20 +133,36 @@ impl RaftDriver {
         if batch.is_empty() {
             return false;
         }
-        let (may_hold, may_invite) = (self.may_hold(&batch), Self::may_invite(&batch));
+
+        // The replica consumes the batch, so it is examined first.
+        let may_hold = self.may_hold(&batch);
+        let may_invite = Self::may_invite(&batch);
         match self.replica.propose(self.stamp, batch) {
             Ok(()) => {
+                assert_eq!(
+                    self.replica.leadership().term,
+                    self.leader_term.term,
+                    "writes are recorded under the term of their entry"
+                );
                 self.last_proposed_us = now.mono_us;
+
+                // The leader must not decide about the release level, or admit an invited member, from a state that
+                // lacks this entry.
                 if may_hold {
                     self.hold_proposed();
                 }
                 if may_invite {
                     self.invitation_proposed();
                 }
+
+                // Local writes leave their queue only now that the replica has accepted them.
                 self.writes.mark_handed_out(self.leader_term.term, parts.local);
-                self.proposes_one_by_one &= parts.local == 0;
+                if parts.local > 0 {
+                    self.proposes_one_by_one = false;
+                }
                 true
             }
+            // Nothing has entered the log, so proposing the batch again cannot execute it twice.
             Err((batch, refused)) => {
                 self.put_back(batch, &parts, refused);
                 false
@@ -141,25 +173,29 @@ impl RaftDriver {
     /// Collects the proposals for the next entry. After an entry was too large, the next ones contain proposals of one
     /// kind only, and a single local write, until the one that is too large is found.
     fn gather(&mut self, now: Now) -> (Vec<Proposal>, EntryParts) {
-        let bytes_max = self.options.batch_bytes_max;
+        // Both queues return their first element even if it exceeds the limit.
+        let bytes_max = if self.proposes_one_by_one { 0 } else { self.options.batch_bytes_max };
+
         let id = ProposalId { node: self.options.node, boot: LEADER_PROPOSAL, count: now.mono_us };
         let own = self.own_commands.len().min(OWN_PER_ENTRY);
         let mut batch: Vec<Proposal> =
-            self.own_commands.drain(..own).map(|command| unnamed(id, command)).collect();
-        let (mut forwarded, mut forwarded_bytes) = (Vec::new(), 0);
+            self.own_commands.drain(..own).map(|command| leader_proposal(id, command)).collect();
+
+        let mut forwarded = Vec::new();
+        let mut forwarded_bytes = 0;
         if !self.proposes_one_by_one || batch.is_empty() {
-            let most = if self.proposes_one_by_one { 0 } else { bytes_max };
-            (forwarded, forwarded_bytes) = self.forwarded_writes.take(most);
+            (forwarded, forwarded_bytes) = self.forwarded_writes.take(bytes_max);
         }
         if oarlock_state::planted("forwards_overtake") {
             forwarded.reverse();
         }
         let forwarded_count = forwarded.len();
         batch.append(&mut forwarded);
+
+        // Local writes are copied, not taken. `put_back` relies on their being last.
         let mut local = 0;
         if !self.proposes_one_by_one || batch.is_empty() {
-            let most = if self.proposes_one_by_one { 0 } else { bytes_max };
-            let mut writes = self.next_own_writes(most);
+            let mut writes = self.next_own_writes(bytes_max);
             local = writes.len();
             if batch.is_empty() {
                 batch = writes; // saves a copy of each
@@ -167,6 +203,7 @@ impl RaftDriver {
                 batch.append(&mut writes);
             }
         }
+
         (batch, EntryParts { own, forwarded: forwarded_count, forwarded_bytes, local })
     }
 
@@ -181,6 +218,8 @@ impl RaftDriver {
 
     /// Puts back the proposals of a refused entry, except for one that can never be proposed.
     fn put_back(&mut self, mut batch: Vec<Proposal>, parts: &EntryParts, refused: NotProposed) {
+        test_assert!(batch.len() == parts.own + parts.forwarded + parts.local, "the whole batch returns");
+
         let is_too_large = match refused {
             NotProposed::TooLarge { .. } => true,
             NotProposed::NotLeader { .. }
@@ -189,23 +228,29 @@ impl RaftDriver {
             | NotProposed::Full
             | NotProposed::Refused { .. } => false,
         };
-        let found = is_too_large && self.proposes_one_by_one;
+        let is_too_large_alone = is_too_large && self.proposes_one_by_one;
         self.proposes_one_by_one |= is_too_large;
+
+        // The local writes are still in their queue, so their copies are dropped.
         batch.truncate(parts.own + parts.forwarded);
         let forwarded = batch.split_off(parts.own);
-        if found && parts.forwarded > 0 {
+        if is_too_large_alone && parts.forwarded > 0 {
             // The follower is not informed. After the timeout, its client is told that the outcome is unknown.
             slog::error!(self.logger, "forwarded proposals are too large"; "reason" => %refused);
         } else {
             self.forwarded_writes.put_back(forwarded, parts.forwarded_bytes);
         }
+
+        // Pushing to the front in reverse restores the order.
         for proposal in batch.into_iter().rev() {
             // The next round decides again whether the level may be raised.
             if !matches!(proposal.command, Command::RaiseReleaseLevel { .. }) {
                 self.own_commands.push_front(proposal.command);
             }
         }
-        if found && parts.local == 1 {
+
+        // This write fits no entry, and would block all those behind it.
+        if is_too_large_alone && parts.local == 1 {
             let origin = self.writes.reject_first();
             self.refuse(origin.map(|origin| (origin, Refusal::Invalid { what: refused.to_string() })));
         }
@@ -217,14 +262,16 @@ impl RaftDriver {
         let (Some(first), Some(last)) = (batch.first(), batch.last()) else {
             return false;
         };
-        let (first, last) = (first.id.count, last.id.count);
-        let sequence = self.sender.send(self.leader_term.term, first, last, now.mono_us);
+
+        // The leader accepts forwards only in this term and in sequence, so the message may be lost or repeated.
+        let sequence = self.sender.send(self.leader_term.term, first.id.count, last.id.count, now.mono_us);
         self.post_forward(sequence, &batch);
         self.writes.mark_handed_out(self.leader_term.term, batch.len());
         true
     }
 }
 
-fn unnamed(id: ProposalId, command: Command) -> Proposal {
+/// Wraps a command of the leader itself, for which no client waits.
+fn leader_proposal(id: ProposalId, command: Command) -> Proposal {
     Proposal { id, request: None, idempotency: None, guards: Vec::new(), caller: Caller::Server, command }
 }

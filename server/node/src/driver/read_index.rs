@@ -3,6 +3,10 @@
 //! Confirmations run one at a time. Requests that arrive in the meantime wait for the next one, because a confirmation
 //! proves nothing about the time after it began. Each attempt has a context that is never used again. If an attempt
 //! fails or takes too long, it is given up, and its requests join the next one.
+//!
+//! **Invariant:** a request gets its index only from a confirmation that began after the request arrived. Otherwise a
+//! read could miss a write that was acknowledged before the read was sent. So new requests join `pending`, and only
+//! [`ReadIndexRounds::begin`] moves them to `running`.
 
 use super::first_number;
 use crate::mailbox::queue_budget::{QueueBudget, QueueLoad};
@@ -10,6 +14,7 @@ use crate::mailbox::tenants::Tenant;
 use crate::messages::{LeaderTerm, LocalRead};
 use crate::request::{Origin, Refusal};
 use crate::time_limit::TimeLimit;
+use oarlock_state::test_assert;
 use oarlock_types::MemberId;
 use std::net::IpAddr;
 
@@ -66,9 +71,18 @@ pub(super) struct ConfirmedRound {
     pub(super) callers: Vec<PendingReadIndex>,
 }
 
+/// The successful confirmation that began last. Reads with bounded staleness rely on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct LastConfirmation {
+    pub(super) began_us: u64,
+    /// Index that includes everything that was committed at `began_us`.
+    pub(super) index: u64,
+}
+
 /// Confirmations of leadership, and the requests that wait for them.
 #[derive(Debug)]
 pub(super) struct ReadIndexRounds {
+    /// Requests that wait for the next confirmation, oldest first.
     pending: Vec<PendingReadIndex>,
     running: Option<RunningRound>,
     /// Size of all waiting questions, in bytes.
@@ -80,8 +94,7 @@ pub(super) struct ReadIndexRounds {
     next_context: u64,
     /// Number of confirmations that were started.
     begun: u64,
-    /// Time at which the last successful confirmation began, and the committed index of that time.
-    pub(super) last: Option<(u64, u64)>,
+    pub(super) last: Option<LastConfirmation>,
 }
 
 impl ReadIndexRounds {
@@ -108,6 +121,7 @@ impl ReadIndexRounds {
         self.bytes
     }
 
+    /// Adds a request to those that wait for the next confirmation.
     #[inline]
     pub(super) fn ask(&mut self, pending: PendingReadIndex) {
         self.bytes += pending.caller.bytes();
@@ -128,6 +142,7 @@ impl ReadIndexRounds {
     /// Requests a confirmation even if no request waits for its index. Returns its number.
     pub(super) fn request_round(&mut self) -> u64 {
         self.wanted = true;
+        // A running confirmation does not count, because it began before this call.
         self.begun + 1
     }
 
@@ -142,8 +157,11 @@ impl ReadIndexRounds {
 
     /// Records that the confirmation with this context has begun.
     pub(super) fn begin(&mut self, context: u64, leader_term: LeaderTerm, now_us: u64) {
+        test_assert!(self.running.is_none(), "confirmations run one at a time");
+        test_assert!(context == self.next_context, "each attempt has the newest context");
         self.begun += 1;
         self.wanted = false;
+
         // Under a steady load, about as many requests will wait for the next confirmation.
         let next = Vec::with_capacity(self.pending.len());
         let callers = std::mem::replace(&mut self.pending, next);
@@ -153,13 +171,17 @@ impl ReadIndexRounds {
     /// Ends a successful confirmation. Everything up to `index` was committed when it began.
     pub(super) fn confirm(&mut self, context: u64, index: u64) -> Option<ConfirmedRound> {
         let running = self.running.take_if(|running| running.context == context)?;
-        self.last = self.last.max(Some((running.began_us, index)));
+        self.last = self.last.max(Some(LastConfirmation { began_us: running.began_us, index }));
+
         for PendingReadIndex { caller, .. } in &running.callers {
             self.bytes -= caller.bytes();
             if let Some(reader) = caller.reader() {
                 self.reads.leave(reader, QueueLoad::one(caller.bytes()));
             }
         }
+        test_assert!(!self.pending.is_empty() || self.bytes == 0, "only waiting requests count");
+
+        // No other confirmation has begun since this one, so `begun` is its number.
         Some(ConfirmedRound { round: self.begun, began_us: running.began_us, callers: running.callers })
     }
 
@@ -174,6 +196,7 @@ impl ReadIndexRounds {
     /// member were asked again at once, it would only refuse again.
     pub(super) fn refused(&mut self, context: u64) {
         if let Some(running) = self.running.as_mut().filter(|running| running.context == context) {
+            // `give_up` now finds it overdue.
             running.began_us = 0;
         }
     }
@@ -187,6 +210,7 @@ impl ReadIndexRounds {
         }
     }
 
+    /// Returns the requests of a failed attempt to the front of the queue.
     fn repeat(&mut self, running: RunningRound) {
         let newer = std::mem::replace(&mut self.pending, running.callers);
         self.pending.extend(newer);
@@ -203,22 +227,28 @@ impl ReadIndexRounds {
         };
         let refused = self.pending.iter().filter_map(peer).collect();
         self.pending.retain(|pending| peer(pending).is_none());
+
+        // Only a leader needs confirmations for which no request waits.
         self.wanted = false;
         refused
     }
 
     /// Refuses requests whose deadline has passed.
     pub(super) fn expire(&mut self, now_us: u64, leader: MemberId) -> Vec<(Origin, Refusal)> {
-        let (mut refused, bytes, reads) = (Vec::new(), &mut self.bytes, &mut self.reads);
+        let mut refused = Vec::new();
         let mut is_live = |pending: &PendingReadIndex| {
-            let (late, after_ms) = (pending.limit.is_over(now_us), pending.limit.timeout_ms);
-            if late {
-                *bytes -= pending.caller.bytes();
+            if !pending.limit.is_over(now_us) {
+                return true;
             }
-            if late && let Some(reader) = pending.caller.reader() {
-                reads.leave(reader, QueueLoad::one(pending.caller.bytes()));
+
+            self.bytes -= pending.caller.bytes();
+            if let Some(reader) = pending.caller.reader() {
+                self.reads.leave(reader, QueueLoad::one(pending.caller.bytes()));
             }
-            if late && let ReadIndexCaller::Own { origin, question, .. } = &pending.caller {
+
+            // A follower needs no refusal, because it gives up by itself and asks again.
+            if let ReadIndexCaller::Own { origin, question, .. } = &pending.caller {
+                let after_ms = pending.limit.timeout_ms;
                 let refusal = match question {
                     // The members were changed. Only the list of members for the reply is missing.
                     LocalRead::Members { .. } => Refusal::Unknown { after_ms },
@@ -227,8 +257,9 @@ impl ReadIndexRounds {
                 };
                 refused.push((*origin, refusal));
             }
-            !late
+            false
         };
+
         self.pending.retain(&mut is_live);
         if let Some(running) = &mut self.running {
             running.callers.retain(&mut is_live);

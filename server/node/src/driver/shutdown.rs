@@ -23,7 +23,7 @@ impl RaftDriver {
         }
         let deadline_us = now.mono_us + STOP_ELECTIONS * self.options.election_us();
         self.stopping = Some(PendingShutdown { deadline_us, answered_index: None, is_reported: false });
-        if self.leads() && self.installing.is_none() {
+        if self.leads() && !self.is_installing() {
             match self.replica.abdicate() {
                 Ok(to) => slog::info!(self.logger, "stopping, leadership is handed over"; "to" => %to),
                 Err(reason) => slog::info!(self.logger, "stopping as leader"; "reason" => %reason),

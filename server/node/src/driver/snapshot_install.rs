@@ -1,20 +1,116 @@
 //! Installation of a snapshot, during which the replica must not be used.
+//!
+//! ```text
+//! idle ──the replica accepts a snapshot──► running ──the state is replaced──► finished ──the log is reset──► idle
+//! ```
+//!
+//! The state is replaced before the log is reset. A member that crashes in between resets the log when it starts. In
+//! the other order, it would be left with an old state and without the entries that follow it.
 
 use super::RaftDriver;
-use crate::io::Now;
+use crate::io::{CoreInput, Now};
+use crate::messages::ToApplier;
+use crate::request::{self, MemberRequest, Refusal, RequestClass};
 use crate::storage::StorageResult;
+use oarlock_state::test_assert;
+
+/// Limit on the inputs that are kept while a snapshot is installed. Further ones are dropped or refused.
+const DEFERRED_MAX: usize = 10_000;
+
+/// Progress of the installation of a snapshot.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum SnapshotInstall {
+    /// The replica may be used.
+    Idle,
+    /// The snapshot with this index is replacing the state.
+    Running { index: u64 },
+    /// The state is now at `index`, but the replica still waits for the snapshot at `expected`. It asserts that the
+    /// two are equal when it is told.
+    Finished { index: u64, expected: u64 },
+}
 
 impl RaftDriver {
     /// Handles the replacement of the state by a snapshot. The replica is told in the next round.
     pub(super) fn snapshot_installed(&mut self, now: Now, index: u64) {
+        test_assert!(
+            matches!(self.snapshot_install, SnapshotInstall::Running { .. }),
+            "only a running installation can end"
+        );
+
+        // The entries that the snapshot covers are never applied here, so no write may wait for its outcome from
+        // them.
         let refused = self.writes.snapshot_installed(now.mono_us);
         self.refuse(refused);
-        self.installed = Some(index);
+
+        match self.snapshot_install {
+            SnapshotInstall::Running { index: expected } | SnapshotInstall::Finished { expected, .. } => {
+                self.snapshot_install = SnapshotInstall::Finished { index, expected };
+            }
+            SnapshotInstall::Idle => {
+                slog::warn!(self.logger, "a snapshot was installed that was not asked for"; "index" => index);
+            }
+        }
     }
 
     /// Returns true while a snapshot replaces the state.
     pub fn is_installing(&self) -> bool {
-        self.installing.is_some()
+        !matches!(self.snapshot_install, SnapshotInstall::Idle)
+    }
+
+    /// Processes an input while a snapshot is installed, when the replica must not be used. Drops messages of other
+    /// members, which consensus tolerates, and defers other inputs that need the replica. A tick only ends late
+    /// requests.
+    pub(super) fn defer(&mut self, now: Now, input: CoreInput) {
+        match input {
+            // The log is durable when the installation ends.
+            CoreInput::Synced(_) => self.running_sync = None,
+            CoreInput::Peer { .. }
+            | CoreInput::Unreachable(_)
+            | CoreInput::ProcessGone(_)
+            | CoreInput::Scrubbed { .. }
+            | CoreInput::SnapshotStaged { .. } => {}
+            CoreInput::Tick => {
+                self.expire_requests(now);
+                self.to_applier.push(ToApplier::Input(input));
+            }
+            // The status only reads the replica, and an operator needs it during a long installation.
+            CoreInput::Request { request: MemberRequest::Status, .. } => self.take_input(now, input),
+            CoreInput::Request { origin, ref request, bytes, .. } if !self.may_defer(request, bytes) => {
+                let refusal = Refusal::Busy { queue: "requests during the installation of a snapshot" };
+                self.to_applier.push(ToApplier::Reply { origin, result: Err(refusal) });
+            }
+            CoreInput::Disconnected { conn } => {
+                // A deferred watch that began after the end of its connection would never end.
+                self.deferred.retain(|input| !is_watch_of(input, conn));
+                self.take_input(now, input);
+            }
+            CoreInput::Request { bytes, .. } => {
+                self.deferred_bytes += bytes;
+                self.deferred.push_back(input);
+            }
+            // These results arrive only once. If they were dropped, their jobs would seem to run for ever.
+            CoreInput::SnapshotSent { .. } | CoreInput::Checkpointed { .. } => self.deferred.push_back(input),
+            // These do not drive the replica.
+            CoreInput::WatchCredit { .. }
+            | CoreInput::Handshake { .. }
+            | CoreInput::AnswersPings { .. }
+            | CoreInput::RoundTrip { .. }
+            | CoreInput::Successor(_)
+            | CoreInput::Flushed(_)
+            | CoreInput::Applied(_)
+            | CoreInput::Checkpoint
+            | CoreInput::Installed { .. }
+            | CoreInput::DiskSpace { .. }
+            | CoreInput::StateBytes(_)
+            | CoreInput::Shutdown => self.take_input(now, input),
+        }
+    }
+
+    fn may_defer(&self, request: &MemberRequest, bytes: usize) -> bool {
+        // Requests that sessions depend on may use twice as much room.
+        let factor = if request::class_of(request) == RequestClass::Vital { 2 } else { 1 };
+        self.deferred.len() < DEFERRED_MAX * factor
+            && self.deferred_bytes + bytes <= self.options.pending_bytes_max * factor
     }
 
     /// Ends the installation of a snapshot, and processes the deferred inputs.
@@ -22,21 +118,28 @@ impl RaftDriver {
     /// # Errors
     /// The log could not be reset.
     pub(super) fn finish_install(&mut self, now: Now) -> StorageResult<()> {
-        let Some(installed) = self.installed.take() else {
+        let SnapshotInstall::Finished { index, expected } = self.snapshot_install else {
             return Ok(());
         };
-        let Some(index) = self.installing.take() else {
-            slog::warn!(self.logger, "a snapshot was installed that was not asked for"; "index" => installed);
-            return Ok(());
-        };
-        slog::info!(self.logger, "snapshot installed"; "index" => installed, "expected" => index);
-        let promises = self.replica.installed(installed)?;
+        self.snapshot_install = SnapshotInstall::Idle;
+        slog::info!(self.logger, "snapshot installed"; "index" => index, "expected" => expected);
+
+        // The replica resets and syncs its log here. So no earlier sync matters any more, and the snapshot may be
+        // acknowledged.
+        let promises = self.replica.installed(index)?;
         self.running_sync = None;
         self.send_raft(promises);
+
+        // Only now may inputs use the replica. They keep their order, and so do the writes of each connection.
         self.deferred_bytes = 0;
         for input in std::mem::take(&mut self.deferred) {
             self.take_input(now, input);
         }
         Ok(())
     }
+}
+
+fn is_watch_of(input: &CoreInput, conn: u64) -> bool {
+    matches!(input, CoreInput::Request { origin, request: MemberRequest::Watch(_) | MemberRequest::Znodes(_), .. }
+        if origin.conn == conn)
 }

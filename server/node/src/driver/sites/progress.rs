@@ -141,7 +141,7 @@ impl RaftDriver {
         self.sites.leader_revision = newest.revision;
         self.sites.commit_times.add(self.replica.log_status().committed, now.mono_us);
         // Since a quorum last confirmed this leader, another one may have committed more.
-        let confirmed_us = self.read_index.last.map(|(began_us, _)| began_us);
+        let confirmed_us = self.read_index.last.map(|last| last.began_us);
         let confirmed_us =
             confirmed_us.max(oarlock_state::planted("lag_without_quorum").then_some(now.mono_us));
         // The members that count are those in this leader's state, so nothing later may be called covered.

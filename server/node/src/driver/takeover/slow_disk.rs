@@ -13,7 +13,7 @@ impl RaftDriver {
 
     /// Transfers the leadership if the disk is the obstacle. Must be called in each round.
     pub(in crate::driver) fn hand_over_if_disk_stalls(&mut self, now: Now) {
-        if self.leads() && self.installing.is_none() {
+        if self.leads() && !self.is_installing() {
             self.hand_over_if_sync_hangs(now);
             self.hand_over_if_state_waits(now);
         }
