@@ -13,6 +13,7 @@
 
 use super::{Replica, entries};
 use crate::storage::StorageResult;
+use oarlock_state::test_assert;
 use raft::eraftpb::Entry;
 
 impl Replica {
@@ -30,6 +31,7 @@ impl Replica {
     /// Returns whether the next entry to hand out is committed, but not durable on this member.
     pub(super) fn has_early_entries(&self) -> bool {
         let next = self.handed_out + 1;
+        // The raft crate hands out durable entries itself. That includes a configuration change, after its sync.
         next > self.durable_index() && next <= self.early_limit() && next != self.conf_change_index
     }
 
@@ -39,13 +41,19 @@ impl Replica {
         if !self.has_early_entries() {
             return Ok(Vec::new());
         }
-        let (low, high) = (self.handed_out + 1, self.early_limit() + 1);
-        let mut early = self.log().entries(low, high, self.options.max_committed_bytes)?;
-        let normal = entries::count_before_conf_change(&early);
-        if let Some(conf_change) = early.get(normal) {
+        test_assert!(self.held_back.is_empty(), "no entry overtakes a configuration change");
+
+        let first = self.handed_out + 1;
+        let end = self.early_limit() + 1;
+        let mut early = self.log().entries(first, end, self.options.max_committed_bytes)?;
+
+        // Remember where a configuration change waits. Otherwise `has_early_entries` would stay true, and the caller
+        // would run empty rounds until the sync ends.
+        let normal_count = entries::count_before_conf_change(&early);
+        if let Some(conf_change) = early.get(normal_count) {
             self.conf_change_index = conf_change.index;
         }
-        early.truncate(normal);
+        early.truncate(normal_count);
         Ok(early)
     }
 

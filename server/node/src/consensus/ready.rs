@@ -1,10 +1,14 @@
-//! Work that a replica requests in each round of consensus, and its order. Numbers in comments are the steps of
-//! "Processing the `Ready` State" in the documentation of the raft crate. [`sync`](super::sync) waits for the disk.
+//! Work that a replica requests in each round of consensus, and its order.
+//!
+//! A round takes a `Ready` from the raft crate, writes its entries and hard state (term, vote and commit index) to the
+//! log, and gives it back. In between, the crate must not be driven. An ordinary round does not wait for the disk:
+//! *promises*, the messages that rely on the write being durable, wait in [`sync`](super::sync).
 
 use super::snapshot::{SendSnapshot, SnapshotMeta, meta_of};
 use super::{Replica, entries};
 use crate::storage::StorageResult;
 use bytes::Bytes;
+use oarlock_state::test_assert;
 use oarlock_types::{LogEntry, MemberId};
 use prost_raft::Message as _;
 use raft::eraftpb::{HardState, Message, MessageType};
@@ -47,30 +51,47 @@ impl Replica {
     /// The disk failed, or this program cannot read a committed entry. The member must stop.
     pub fn ready(&mut self) -> StorageResult<Option<Ready>> {
         self.assert_not_installing();
+
+        // A configuration change waits for the disk. No new round is written meanwhile, so that the wait ends.
         if !self.held_back.is_empty() {
             return self.hand_out_held_back();
         }
+
+        // This may create messages, so it precedes the check for work.
         self.resume_sending();
         self.close_distant_windows();
+
+        // The raft crate reports neither the reads that it drops with a leadership, nor the need for a snapshot.
         let mut failed_reads = take(&mut self.lost_reads);
         failed_reads.extend(self.reads.lost(self.leads(), self.raw.raft.term));
         let want_snapshot = self.raw.store().take_snapshot_wanted();
         if !self.raw.has_ready() && !self.has_early_entries() && failed_reads.is_empty() && !want_snapshot {
             return Ok(None);
         }
+
+        // Only a leader has messages here. It may send entries before they are on its own disk, because it counts
+        // itself towards their majority only after its sync.
         let mut ready = self.raw.ready();
-        let (mut send, send_snapshots) = encode(ready.take_messages()); // 1: a leader sends before it writes
-        let install = (!ready.snapshot().is_empty()).then(|| meta_of(ready.snapshot())); // 2
-        let mut committed = ready.take_committed_entries(); // 3
+        let (mut send, send_snapshots) = encode(ready.take_messages());
+        let install = (!ready.snapshot().is_empty()).then(|| meta_of(ready.snapshot()));
+
+        // Entries that were applied before their sync come a second time. A configuration change takes effect when it
+        // is handed out, so it waits for `hand_out_held_back`, with all entries after it.
+        let mut committed = ready.take_committed_entries();
         self.drop_handed_out(&mut committed);
         self.held_back = committed.split_off(entries::count_before_conf_change(&committed));
         let reads = self.reads.confirmed(ready.take_read_states());
+
         if install.is_some() {
+            // The log must stay as it is until the state is replaced. `installed` continues this round.
+            test_assert!(committed.is_empty() && self.held_back.is_empty(), "a snapshot comes alone");
             let promises = encode(ready.take_persisted_messages()).0;
             self.installing = Some(PendingInstall { ready, promises });
         } else {
             send.append(&mut self.write(ready)?);
         }
+
+        // Early entries come last: they follow the durable ones, and are read from the log that was just written.
         let mut committed = self.hand_out(committed)?;
         if install.is_none() {
             let early = self.early_entries()?;
@@ -81,9 +102,13 @@ impl Replica {
 
     /// Returns whether [`ready`](Self::ready) would return work now.
     pub fn has_ready(&self) -> bool {
-        if self.is_installing() || !self.held_back.is_empty() {
-            return !self.is_installing() && !self.awaits_disk();
+        if self.is_installing() {
+            return false;
         }
+        if !self.held_back.is_empty() {
+            return !self.awaits_disk();
+        }
+
         self.raw.has_ready()
             || self.has_early_entries()
             || self.raw.store().has_waiting_followers()
@@ -101,6 +126,8 @@ impl Replica {
         if self.awaits_disk() {
             return Ok(None);
         }
+
+        // The change takes effect here, and may take this leader's vote away.
         let held_back = take(&mut self.held_back);
         let committed = self.hand_out(held_back)?;
         self.step_down_without_vote();
@@ -114,19 +141,31 @@ impl Replica {
             .hs()
             .is_some_and(|new| (new.term, new.vote) != (self.hard_state.term, self.hard_state.vote));
         let promises = ready.take_persisted_messages();
-        let (number, mut must_sync) = (ready.number(), ready.must_sync());
-        self.append(&ready)?; // 4 and 5
+        let number = ready.number();
+        let mut must_sync = ready.must_sync();
+        test_assert!(must_sync || !is_new_vote, "a new term or vote is synced");
+
+        // A sync releases the promises of all rounds up to a number. Out of order, it would release some too early.
+        assert!(number > self.written, "rounds are written in order");
+        // The entries are readable from here on, but not yet durable.
+        self.append(&ready)?;
         self.written = number;
+
         if is_new_vote && self.leads() {
             // A single voter wins the election by its own vote, so that vote must be durable before it acts as
             // leader.
             self.raw.mut_store().log.sync()?;
             must_sync = false;
         }
-        self.raw.advance_append_async(ready); // 7
+
+        // The raft crate drops its copy of the entries and reads them from the log, so this follows the append.
+        self.raw.advance_append_async(ready);
         super::planted_bugs::count_own_disk(&mut self.raw.raft);
-        let send = self.hold_until_synced(number, must_sync, is_new_vote, promises); // 6
-        self.advance_applied(); // 9
+
+        // Votes and acknowledgements promise durability, so they wait for the sync. If nothing needs one, this
+        // reports the round as durable, for which the raft crate must have got it back.
+        let send = self.hold_until_synced(number, must_sync, is_new_vote, promises);
+        self.advance_applied();
         self.pin_timeout();
         Ok(send)
     }
@@ -144,6 +183,7 @@ impl Replica {
             self.installing.take().expect("a snapshot was to be installed");
         let snapshot = meta_of(ready.snapshot());
         assert_eq!(index, snapshot.index, "another snapshot was to be installed");
+
         self.note_hard_state(&ready);
         self.hard_state_changed = false;
         // The entries after the snapshot are appended after the reset, so the stored commit index must not include
@@ -151,12 +191,17 @@ impl Replica {
         let hard_state = HardState { commit: index, ..self.hard_state.clone() };
         self.raw.mut_store().log.reset(index, snapshot.term, &hard_state)?;
         self.append(&ready)?;
+
+        // The promises acknowledge the snapshot and these entries, and the caller sends them at once.
         self.raw.mut_store().log.sync()?;
         let number = ready.number();
         self.raw.advance_append_async(ready);
         self.forget_promises(number);
+
+        // The snapshot has brought its own members, and stands for all entries up to its index.
         self.forget_removed_members();
-        (self.handed_out, self.written) = (index, number);
+        self.handed_out = index;
+        self.written = number;
         self.durable_commit = self.log().hard_state().commit;
         self.applied_to(index);
         self.pin_timeout();
@@ -174,10 +219,12 @@ impl Replica {
     /// not during a sync, or along with the next other write: it can be recovered from the other members.
     fn append(&mut self, ready: &raft::Ready) -> StorageResult<()> {
         self.note_hard_state(ready);
-        let is_due = ready.must_sync() || self.commit_written_tick != self.ticks && !self.is_syncing();
+        let is_commit_due = self.commit_written_tick != self.ticks && !self.is_syncing();
+        let is_due = ready.must_sync() || is_commit_due;
         if ready.entries().is_empty() && !(self.hard_state_changed && is_due) {
             return Ok(());
         }
+
         self.commit_written_tick = self.ticks;
         let hard_state = self.hard_state_changed.then(|| self.hard_state.clone());
         let hard_state = super::planted_bugs::hard_state(hard_state);

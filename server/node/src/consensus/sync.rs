@@ -9,6 +9,7 @@
 use super::{Replica, ready};
 use crate::storage::{StorageResult, SyncWork};
 use bytes::Bytes;
+use oarlock_state::test_assert;
 use oarlock_types::MemberId;
 use raft::eraftpb::{Message, MessageType};
 use std::fmt;
@@ -70,11 +71,16 @@ impl Replica {
         if self.is_syncing() {
             return None;
         }
+
         let number = match self.unsynced.last() {
             Some(round) => round.number,
+            // No promise waits, but the log has work of its own that it does with a sync.
             None if self.log().has_deferred_work() => self.written,
             None => return None,
         };
+        test_assert!(number <= self.written, "a sync covers only rounds that were written");
+
+        // Record now what the sync covers. Whatever is written while it runs may miss it.
         self.syncing = Some(number);
         self.syncing_commit = self.log().hard_state().commit;
         let work = self.raw.mut_store().log.begin_sync();
@@ -94,12 +100,15 @@ impl Replica {
     /// The disk failed. The member must stop.
     pub fn persist_commit(&mut self) -> StorageResult<()> {
         self.assert_not_installing();
+        // While other writes wait for the disk, this does nothing, and the caller must call again.
         if self.awaits_disk() || self.hard_state.commit <= self.durable_commit {
             return Ok(());
         }
+
         if std::mem::take(&mut self.hard_state_changed) {
             self.raw.mut_store().log.append(&[], Some(&self.hard_state))?;
         }
+        // A round without promises, so that `begin_sync` starts a sync.
         self.unsynced.push(UnsyncedRound { number: self.written, is_new_vote: false, promises: Vec::new() });
         Ok(())
     }
@@ -109,14 +118,21 @@ impl Replica {
     pub fn synced(&mut self, done: SyncDone) -> Vec<(MemberId, Bytes)> {
         self.assert_not_installing();
         let SyncDone { number } = done;
+
         // If the numbers differ, a snapshot has replaced the written entries.
         if self.syncing.take_if(|syncing| *syncing == number).is_none() {
             return Vec::new();
         }
         self.raw.mut_store().log.end_sync();
         self.durable_commit = self.durable_commit.max(self.syncing_commit);
-        let durable = self.unsynced.partition_point(|unsynced| unsynced.number <= number);
-        let promises = self.unsynced.drain(..durable).flat_map(|unsynced| unsynced.promises).collect();
+
+        // Rounds that were written during this sync keep their promises until the next one.
+        test_assert!(self.unsynced.is_sorted_by_key(|round| round.number), "rounds wait in order");
+        let durable_rounds = self.unsynced.partition_point(|unsynced| unsynced.number <= number);
+        let promises = self.unsynced.drain(..durable_rounds).flat_map(|unsynced| unsynced.promises).collect();
+
+        // Only now does a leader count its own copy towards a majority. This also raises the durable index, which
+        // limits what `advance_applied` may report, so that call comes second.
         self.raw.on_persist_ready(number);
         self.advance_applied();
         self.pin_timeout();
@@ -131,9 +147,12 @@ impl Replica {
         is_new_vote: bool,
         messages: Vec<Message>,
     ) -> Vec<(MemberId, Bytes)> {
+        test_assert!(number == self.written, "a round is written before its messages may leave");
         if must_sync {
             self.unsynced.push(UnsyncedRound { number, is_new_vote, promises: Vec::new() });
         }
+
+        // Neither this round nor an earlier one needs a sync, so all that the messages promise is durable.
         if !self.awaits_disk() {
             self.raw.on_persist_ready(number);
             return ready::encode(messages).0;
@@ -141,18 +160,22 @@ impl Replica {
         if oarlock_state::planted("answer_before_persist") {
             return ready::encode(messages).0;
         }
+
         // A heartbeat response promises nothing but the term, and reads wait for these responses.
         let is_term_durable = !self.unsynced.iter().any(|unsynced| unsynced.is_new_vote);
-        let (free, bound): (Vec<Message>, Vec<Message>) = messages
+        let (immediate, promises): (Vec<Message>, Vec<Message>) = messages
             .into_iter()
             .partition(|message| is_term_durable && message.msg_type() == MessageType::MsgHeartbeatResponse);
+
+        // Even a round that wrote nothing may acknowledge the entries of an earlier one, so it waits with the newest.
         let last = self.unsynced.last_mut().expect("something waits for the disk");
-        last.promises.append(&mut ready::encode(bound).0);
-        ready::encode(free).0
+        last.promises.append(&mut ready::encode(promises).0);
+        ready::encode(immediate).0
     }
 
     /// Reports everything up to this `Ready` as durable, because a snapshot has replaced it.
     pub(super) fn forget_promises(&mut self, number: u64) {
+        // The promises are about a log that is gone. Raft tolerates their loss like that of any message.
         self.unsynced.clear();
         self.syncing = None;
         self.raw.on_persist_ready(number);
@@ -163,7 +186,8 @@ impl Replica {
     pub(super) fn would_win_too_early(&self) -> bool {
         // Entries that have arrived since the last round are not even written yet.
         let log = &self.raw.raft.raft_log;
-        (self.awaits_disk() || log.persisted < log.last_index()) && !self.leads() && self.is_only_voter()
+        let has_unsynced = self.awaits_disk() || log.persisted < log.last_index();
+        has_unsynced && !self.leads() && self.is_only_voter()
     }
 
     /// Returns whether this member is the only voter.
