@@ -1,4 +1,7 @@
 //! Applies committed entries, and publishes their effects: watch frames, replies, and messages for the driver.
+//!
+//! All members apply the same entries, so an assertion that fails here would stop all of them, again after each
+//! restart. Invariants are therefore checked with [`test_assert!`].
 
 use super::{Applier, load_machine, sessions};
 use crate::io::{CoreOutput, Now};
@@ -9,6 +12,7 @@ use crate::storage::{BaseStore, StorageError, StorageResult};
 use crate::watch::MachineReader;
 use crate::writes::PendingWrites;
 use oarlock_state::auth::RequiredAccess;
+use oarlock_state::test_assert;
 use oarlock_state::{AppliedEntry, DigestCheck};
 use oarlock_types::command::{Command, CommandResult};
 use oarlock_types::{Caller, EntryBody, Gate, LogEntry, ProposalId, Rejection};
@@ -17,12 +21,14 @@ use std::sync::Arc;
 impl Applier {
     /// Applies committed entries, up to the limit of one round.
     pub(super) fn apply_backlog(&mut self, now: Now, writes: &mut PendingWrites) {
+        // A heavy entry precedes the whole backlog. `may_apply` is false until it is published.
         self.begin_heavy_entry();
         self.publish_heavy_entry(now, writes);
-        let most = self.options.round_records;
-        let mut left = most;
-        let before = self.machine.applied();
-        while left > 0 && self.may_apply() {
+
+        let records_max = self.options.round_records;
+        let mut records_left = records_max;
+        let applied_before = self.machine.applied();
+        while records_left > 0 && self.may_apply() {
             let Some(entry) = self.backlog.pop_front() else {
                 break;
             };
@@ -30,26 +36,35 @@ impl Applier {
             if entry.index <= self.machine.applied() {
                 continue;
             }
-            let weight = self.machine.weigh(&self.store, &entry, most);
-            if weight.walked >= most {
+
+            // An entry is applied as a whole. One that needs more than a round goes to another thread, so that this
+            // one can go on with heartbeats and keep-alives.
+            let weight = self.machine.weigh(&self.store, &entry, records_max);
+            if weight.walked >= records_max {
                 self.apply_heavy_entry(entry);
                 break;
             }
-            left = left.saturating_sub(weight.plain + weight.walked);
+            records_left = records_left.saturating_sub(weight.plain + weight.walked);
             self.apply(now, &entry, writes);
         }
-        if self.machine.applied() != before {
+
+        if self.machine.applied() != applied_before {
             self.propose_digest();
         }
     }
 
     fn apply(&mut self, now: Now, entry: &LogEntry, writes: &mut PendingWrites) {
+        test_assert!(!self.installing && self.heavy_entry.is_none(), "nothing else changes the state");
         let mut applied = self.machine.apply(&self.store, entry);
+        // The observer needs the mutations and events, which are moved to the store below.
         self.observe_applied(entry, &applied);
+
+        // The machine has changed only its counters. It must not be used until the store has the mutations, too.
         let mutations = std::mem::take(&mut applied.mutations);
         self.check_scan_ahead(&mutations);
         let mutations = super::planted_bugs::mutations(self.options.node, entry.index, mutations);
         self.store.write_with_events(std::mem::take(&mut applied.events), mutations, entry.index.get());
+
         self.publish_effects(now, entry, &mut applied, writes);
     }
 
@@ -67,22 +82,30 @@ impl Applier {
         applied: &mut AppliedEntry,
         writes: &mut PendingWrites,
     ) {
+        test_assert!(self.machine.applied() == entry.index, "the machine is at the published entry");
+        test_assert!(self.store.applied() == entry.index.get(), "the store is at the published entry");
+
         self.unreclaimed_events += self.store.latest_events().len();
         self.count_index_pace.new_events += self.store.latest_events().len();
         self.follow_stamp(entry);
         self.comparison.entry_applied(&self.machine);
         self.update_session_tracker(now, entry, applied);
+
+        // Events leave before replies: a watch that is up to date shows a change before any reply reveals it.
         let source = MachineReader { machine: &self.machine, view: &self.store };
         self.hub.publish(self.store.latest_events(), applied.revision, &source, &mut self.frames);
         self.znode_clients.publish(source, self.store.latest_events(), applied, &mut self.frames);
         if !oarlock_state::planted("event_behind_reply") {
             self.flush_frames();
         }
+
         let has_new_members = applied.members.is_some();
         // Publish this before the reply: a client that has changed users or members must find the change on this
         // member.
         self.update_cluster_view(entry, applied);
         self.reply(now, std::mem::take(&mut applied.outcomes), writes);
+
+        // Both checks may end this member. The first one reads the view that was just updated.
         if has_new_members {
             self.check_removal();
         }
@@ -112,6 +135,7 @@ impl Applier {
 
     /// Replies to the clients of this member whose writes are in an entry.
     fn reply(&mut self, now: Now, outcomes: Vec<(ProposalId, CommandResult)>, writes: &mut PendingWrites) {
+        test_assert!(self.frames.is_empty(), "events leave before the replies of their entry");
         for (id, outcome) in outcomes {
             if let Some((origin, result)) = writes.answer(id, outcome, now.mono_us) {
                 self.outputs.push(CoreOutput::Reply { origin, result });
@@ -122,23 +146,29 @@ impl Applier {
     /// Reports an entry's changes of sessions to the session tracker. On the leader, also reports the leader's own
     /// touches and expiries, and the sessions that wrote.
     fn update_session_tracker(&mut self, now: Now, entry: &LogEntry, applied: &AppliedEntry) {
+        // Followers track the sessions, too, because they may become the leader.
         let term = entry.term.get();
         self.tracker.applied(term, &applied.sessions);
         if matches!(entry.body, EntryBody::Proposals { stamp, .. } if stamp.wall_ms.is_some()) {
             self.tracker.note_log_time(self.machine.log_ms(), &applied.sessions);
         }
+
+        // Only an entry of this leader's own term says something about the deadlines that it keeps.
         if !self.leads() || self.leader_term.term != term {
             return;
         }
         let EntryBody::Proposals { proposals, .. } = &entry.body else {
             return;
         };
+        test_assert!(proposals.len() == applied.outcomes.len(), "each proposal has one outcome");
+
         for (proposal, (_, outcome)) in proposals.iter().zip(&applied.outcomes) {
             // A denied write does not keep the session alive, because the caller may not use the session.
             let is_denied = matches!(outcome, Err(Rejection::Auth(_) | Rejection::Denied(_)));
-            if let Some(request) = proposal.request.filter(|_| !is_denied) {
+            if !is_denied && let Some(request) = proposal.request {
                 self.tracker.write_applied(request.session, now.mono_us);
             }
+
             let is_own = proposal.id.node == self.options.node && proposal.id.boot == LEADER_PROPOSAL;
             match &proposal.command {
                 Command::TouchSessions { sessions } if is_own => {
@@ -166,6 +196,8 @@ impl Applier {
     }
 
     fn check_digest(&mut self, check: DigestCheck) {
+        // Once members compare their states themselves, a majority decides, because the leader may be the wrong one.
+        // A digest that this member no longer stores proves nothing.
         let believes_leader = !self.machine.level().allows(Gate::MemberChecks);
         if believes_leader && check.ours.is_some_and(|ours| ours != check.theirs) {
             slog::crit!(self.logger, "the state differs from the leader's"; "index" => check.index.get());
@@ -178,6 +210,7 @@ impl Applier {
     /// # Errors
     /// The new store cannot be opened, or its index differs from the announced one.
     pub(super) fn installed(&mut self, index: u64, base: Arc<dyn BaseStore>) -> StorageResult<()> {
+        // All that can fail comes first, so that the store and the machine are replaced together or not at all.
         let store = StateStore::open(base, self.options.state)?;
         let machine =
             load_machine(&store, &self.options).map_err(|error| StorageError::State(error.to_string()))?;
@@ -186,9 +219,14 @@ impl Applier {
             let what = format!("an installed snapshot was said to be of index {index} and is of {found}");
             return Err(StorageError::State(what));
         }
+
         super::planted_bugs::installed(self.options.node, index);
-        (self.store, self.machine) = (store, machine);
+        self.store = store;
+        self.machine = machine;
         self.installing = false;
+
+        // The skipped entries were never published here, so all that is derived from entries starts from the new
+        // state.
         self.reset_log_clock();
         self.comparison.state_replaced(&self.machine);
         self.tracker.reload(sessions(&self.machine, &self.store).into_iter());

@@ -32,6 +32,7 @@ use comparison::StateComparison;
 use heavy_entry::HeavyEntry;
 use log_clock::LogClock;
 use long_reads::LongReads;
+use oarlock_state::test_assert;
 use oarlock_state::{LoadError, Machine};
 use oarlock_types::command::QueryReply;
 use oarlock_types::{Caller, LogEntry, Query, Revision, SessionId};
@@ -176,21 +177,39 @@ impl Applier {
         messages: impl Iterator<Item = ToApplier>,
         writes: &mut PendingWrites,
     ) -> StorageResult<bool> {
+        // Messages keep the driver's order: for example, a new role must be known before the keep-alives that were
+        // accepted in it. Entries and confirmed reads are only queued here.
         for message in messages {
             self.take(now, message, writes)?;
         }
+
+        // Applying before serving only saves a round: each read and keep-alive waits for its own index.
         self.apply_backlog(now, writes);
+        // This decides whether the state is trusted. It must precede `serve_reads` and `serve_sessions`, or they
+        // would answer reads and expire sessions for one more round from a state that is in dispute.
         self.compare_state(now);
-        let reads_left = self.serve_reads() | self.serve_znode_reads();
+
+        // These four calls may be swapped. None of them changes the replicated state.
+        let reads_left = self.serve_reads();
+        let znode_reads_left = self.serve_znode_reads();
         let removals_left = self.continue_counting(now);
         let sessions_left = self.serve_sessions(now);
+        // This follows them, because it also sends the frames that no reply has pushed out.
         let watches_left = self.serve_watches();
+        test_assert!(self.frames.is_empty(), "no frame waits for the next round");
+
+        // Local upkeep, which is safe in any order. The flush comes last, so that it includes the work of the others.
         self.reclaim(now);
         self.maintain_count_index(now);
         self.write_behind();
+
+        // The driver forgets the writes up to the reported entry, or repeats them as lost. So an entry is reported
+        // only after its writes were answered, which `apply_backlog` does.
         self.report_progress();
-        let entries_left = self.heavy_entry.is_done() || !self.backlog.is_empty() && self.may_apply();
-        Ok(entries_left || reads_left || removals_left || watches_left || sessions_left)
+
+        let can_apply_more = !self.backlog.is_empty() && self.may_apply();
+        let entries_left = self.heavy_entry.is_done() || can_apply_more;
+        Ok(entries_left || reads_left || znode_reads_left || removals_left || watches_left || sessions_left)
     }
 
     /// Time at which another round has something to do even if no input arrives, in microseconds on the monotonic
@@ -245,37 +264,48 @@ impl Applier {
             return;
         }
         self.next_reclaim_us = now.mono_us + RECLAIM_EVERY_US;
+
         // Reclaim at least as many events as are added, if not in this step, then in later ones.
-        let since = self.unreclaimed_events.min(self.options.round_records / 4);
-        self.unreclaimed_events -= since;
-        let mutations = self.machine.reclaim(&self.store, self.options.reclaim_events + since);
+        let extra_events = self.unreclaimed_events.min(self.options.round_records / 4);
+        self.unreclaimed_events -= extra_events;
+
+        // Reclaiming is local to this member and belongs to no entry, so the applied index stays the same.
+        let mutations = self.machine.reclaim(&self.store, self.options.reclaim_events + extra_events);
         let applied = self.store.applied();
         self.store.write(mutations, applied);
     }
 
+    /// Requests a checkpoint that is due, and prepares the next flush of the state.
     fn write_behind(&mut self) {
         if self.installing {
             return;
         }
+
+        // A checkpoint copies what is on disk. It is requested before the next flush is prepared: under a steady
+        // load, there would otherwise always be a flush in its way.
         let durable = self.store.durable_applied();
         if !self.store.is_flushing() && self.checkpoint_wanted.take_if(|index| *index <= durable).is_some() {
             self.outputs.push(CoreOutput::Checkpoint);
         }
+
         let is_wanted = std::mem::take(&mut self.flush_wanted) || self.checkpoint_wanted.is_some();
         let job = if is_wanted { self.store.freeze_now() } else { self.store.maybe_freeze() };
         self.queue_flush(job);
     }
 
+    /// Keeps a flush until [`start_flush`](Self::start_flush) finds the log durable enough.
     fn queue_flush(&mut self, job: Option<FlushJob>) {
         if let Some(job) = job {
             let job = job.with_count_index(self.machine.save_count_index());
-            assert!(self.waiting_flush.replace(job).is_none(), "there is one flush at a time");
+            assert!(self.waiting_flush.is_none(), "there is one flush at a time");
+            self.waiting_flush = Some(job);
         }
     }
 
     /// Starts the waiting flush, if the log is durable up to the last entry in it. Entries are applied before that, and
     /// a member cannot start with a state that is ahead of its log.
     pub fn start_flush(&mut self, log_durable: u64) {
+        test_assert!(!self.installing || self.waiting_flush.is_none(), "a replaced state is not flushed");
         let may_start =
             |job: &mut FlushJob| job.applied() <= log_durable || oarlock_state::planted("flush_before_log");
         self.outputs.extend(self.waiting_flush.take_if(may_start).map(CoreOutput::Flush));
@@ -288,8 +318,10 @@ impl Applier {
 
     /// Reports the applied and the durable index to the driver, if they have changed.
     fn report_progress(&mut self) {
-        let (applied, durable) = (self.machine.applied().get(), self.store.durable_applied());
-        if self.reported_progress.replace((applied, durable)) != Some((applied, durable)) {
+        let applied = self.machine.applied().get();
+        let durable = self.store.durable_applied();
+        if self.reported_progress != Some((applied, durable)) {
+            self.reported_progress = Some((applied, durable));
             let term = self.machine.applied_term().get();
             self.to_driver.push(ToDriver::Progress {
                 applied,

@@ -40,6 +40,7 @@ use crate::mailbox::queue_budget::{QueueBudget, QueueLoad};
 use crate::mailbox::tenants::Tenant;
 use crate::request::{MemberReply, Origin, Refusal, RequestResult};
 use crate::time_limit::TimeLimit;
+use oarlock_state::test_assert;
 use oarlock_types::command::KvTxn;
 use oarlock_types::{Caller, Command, CommandResult, MemberId, Proposal, ProposalId};
 use over_share::OverShareWrites;
@@ -89,10 +90,13 @@ impl PendingWrite {
         self.proposal.command.only_releases()
     }
 
+    /// Returns the proposal for a repeated forward.
     fn to_send_again(&self) -> Proposal {
         if self.origin.is_some() || oarlock_state::planted("forward_after_answer") {
             return self.proposal.clone();
         }
+
+        // The client was answered and may have written something newer, which this write must not overwrite.
         let command = Command::Txn(KvTxn::default());
         Proposal {
             id: self.proposal.id,
@@ -130,7 +134,9 @@ pub struct PendingWrites {
     /// Id of the next write that is queued. It contains the ids of this member and of this process.
     next_id: ProposalId,
     over_share: OverShareWrites,
+    /// Writes that wait to be handed out. Their counts rise, and are above all those in `handed_out`.
     queued: VecDeque<PendingWrite>,
+    /// Writes that may be in the log. Their counts rise.
     handed_out: VecDeque<PendingWrite>,
     /// The term in which the writes in `handed_out` were handed out.
     term: u64,
@@ -148,12 +154,12 @@ struct WriteBudgets {
 }
 
 impl WriteBudgets {
-    fn of(&mut self, write: &PendingWrite) -> &mut QueueBudget {
+    fn budget_for(&mut self, write: &PendingWrite) -> &mut QueueBudget {
         if write.is_vital() { &mut self.vital } else { &mut self.ordinary }
     }
 
     fn leave(&mut self, write: &PendingWrite) {
-        self.of(write).leave(write.tenant(), write.load());
+        self.budget_for(write).leave(write.tenant(), write.load());
     }
 }
 
@@ -209,9 +215,11 @@ impl PendingWrites {
     pub fn add(&mut self, write: PendingWrite, now_us: u64) -> Result<(), Refusal> {
         let is_vital = write.is_vital();
         let under_way = || self.handed_out.iter().chain(&self.queued);
-        let alike = under_way().chain(self.over_share.iter()).filter(|other| other.is_vital() == is_vital);
-        let waiting = alike.map(|other| (other.tenant(), other.bytes));
-        self.budgets.of(&write).enter(write.tenant(), write.load(), now_us, waiting)?;
+        let same_budget =
+            under_way().chain(self.over_share.iter()).filter(|other| other.is_vital() == is_vital);
+        let waiting = same_budget.map(|other| (other.tenant(), other.bytes));
+        self.budgets.budget_for(&write).enter(write.tenant(), write.load(), now_us, waiting)?;
+
         if let Some(write) = self.over_share.admit_or_hold(write, now_us, under_way()) {
             self.queue(write);
         }
@@ -219,6 +227,7 @@ impl PendingWrites {
     }
 
     fn queue(&mut self, mut write: PendingWrite) {
+        // The id is given only now, so that counts rise along the queue although writes over share were overtaken.
         write.proposal.id = self.next_id;
         self.next_id.count += 1;
         self.queued.push_back(write);
@@ -234,14 +243,17 @@ impl PendingWrites {
     /// a write from an earlier term is unknown. Call [`mark_handed_out`](Self::mark_handed_out) after they were handed
     /// out.
     pub fn next_batch(&self, term: u64, bytes_max: usize) -> Vec<Proposal> {
+        // The earlier writes may turn out to be lost. They must then enter the log before these.
         if !self.handed_out.is_empty() && self.term != term {
             return Vec::new();
         }
+
+        // The first write is taken whatever its size, or a large one would block the queue.
         let mut bytes = 0;
         let fits = |write: &&PendingWrite| {
-            let first = bytes == 0;
+            let is_first = bytes == 0;
             bytes += write.bytes;
-            first || bytes <= bytes_max
+            is_first || bytes <= bytes_max
         };
         // With a known length, the vector is allocated once.
         let count = self.queued.iter().take_while(fits).count();
@@ -255,6 +267,12 @@ impl PendingWrites {
             return;
         }
         assert!(self.handed_out.is_empty() || self.term == term, "some of an earlier term are undecided");
+        test_assert!(term >= self.term, "terms never decrease");
+        test_assert!(
+            self.handed_out.back().map(PendingWrite::count) < self.queued.front().map(PendingWrite::count),
+            "writes are handed out in the order of their ids"
+        );
+
         self.term = term;
         self.handed_out.extend(self.queued.drain(..count));
     }
@@ -270,8 +288,8 @@ impl PendingWrites {
     /// Returns the handed-out writes with these counts, to send them again. A write whose client was answered is
     /// replaced by one without effects, so that the leader gets the same ids.
     pub fn handed_out_between(&self, first: u64, last: u64) -> Vec<Proposal> {
-        let from = self.handed_out.partition_point(|write| write.count() < first);
-        let wanted = self.handed_out.range(from..).take_while(|write| write.count() <= last);
+        let start = self.handed_out.partition_point(|write| write.count() < first);
+        let wanted = self.handed_out.range(start..).take_while(|write| write.count() <= last);
         wanted.map(PendingWrite::to_send_again).collect()
     }
 
@@ -294,15 +312,18 @@ impl PendingWrites {
             "this process was restored from a snapshot of its memory; start it again"
         );
         self.applied = self.applied.max(Some(id.count));
+
         // After a snapshot, a write can be applied while it is in the queue to be repeated.
         let write = find(&mut self.handed_out, id.count).or_else(|| find(&mut self.queued, id.count))?;
         let may_be_executed = write.may_be_in_snapshot && !oarlock_state::planted("hidden_copy_refused");
         match outcome {
+            // The repetition was rejected without a look at the first outcome, so the write may have succeeded.
             Err(rejection) if may_be_executed && rejection.may_hide_outcome() => {
                 write.refuse_as_unknown(now_us).map(|(origin, refusal)| (origin, Err(refusal)))
             }
             outcome => {
-                Some((write.origin.take()?, outcome.map(MemberReply::Written).map_err(Refusal::Rejected)))
+                let origin = write.origin.take()?;
+                Some((origin, outcome.map(MemberReply::Written).map_err(Refusal::Rejected)))
             }
         }
     }
@@ -312,15 +333,21 @@ impl PendingWrites {
     pub fn applied(&mut self, term: u64, now_us: u64) -> (Option<u64>, RefusedWrites) {
         let mut refused = Vec::new();
         let applied = self.applied.take();
+
+        // Writes are applied in order, so none up to the last applied one can still get an outcome.
         while let Some(mut write) = self.handed_out.pop_front_if(|write| Some(write.count()) <= applied) {
             self.leave(&write);
             if write.may_be_in_snapshot {
                 refused.extend(write.refuse_as_unknown(now_us));
             }
         }
+
+        // The log has passed the term of the remaining writes without them, so they are lost for certain.
         if term > self.term {
             self.take_back(|_| true);
         }
+
+        // The writes that have left may have made room for those over share.
         self.queue_ready(now_us);
         (applied, refused)
     }
@@ -342,6 +369,7 @@ impl PendingWrites {
     /// Moves the handed-out writes back to the front of the queue, except for those that no client waits for, and those
     /// for which `keep` returns false.
     fn take_back(&mut self, mut keep: impl FnMut(&mut PendingWrite) -> bool) {
+        // Moving the newest first keeps the order.
         while let Some(mut write) = self.handed_out.pop_back() {
             if write.origin.is_some() && keep(&mut write) {
                 self.queued.push_front(write);
@@ -362,28 +390,33 @@ impl PendingWrites {
     pub fn expire(&mut self, now_us: u64, leader: MemberId) -> RefusedWrites {
         let mut refused = Vec::new();
         let is_late = |write: &PendingWrite| write.limit.is_over(now_us);
+
+        // These may still be committed. They stay in the list, because a repeated forward needs their ids.
         for write in self.handed_out.iter_mut().filter(|write| is_late(write)) {
             refused.extend(write.refuse_as_unknown(now_us));
         }
-        let (budgets, over_share) = (&mut self.budgets, &mut self.over_share);
+
         self.queued.retain_mut(|write| {
-            let late = is_late(write);
-            if late {
-                budgets.leave(write);
-                over_share.leave(write);
-                // A write that returned to the queue because of a snapshot may have been executed before the snapshot.
-                refused.extend(if write.may_be_in_snapshot {
-                    write.refuse_as_unknown(now_us)
-                } else {
-                    write.refuse_as_not_proposed(leader)
-                });
+            if !is_late(write) {
+                return true;
             }
-            !late
+            self.budgets.leave(write);
+            self.over_share.leave(write);
+            // A write that returned to the queue because of a snapshot may have been executed before the snapshot.
+            refused.extend(if write.may_be_in_snapshot {
+                write.refuse_as_unknown(now_us)
+            } else {
+                write.refuse_as_not_proposed(leader)
+            });
+            false
         });
+
+        // These have never been handed out.
         for mut write in self.over_share.take_if(is_late) {
             self.budgets.leave(&write);
             refused.extend(write.refuse_as_not_proposed(leader));
         }
+
         self.queue_ready(now_us);
         refused
     }
@@ -398,7 +431,7 @@ impl PendingWrites {
 fn find(writes: &mut VecDeque<PendingWrite>, count: u64) -> Option<&mut PendingWrite> {
     let first = writes.front()?.count();
     let guess = count.checked_sub(first)? as usize;
-    let is_there = writes.get(guess).is_some_and(|write| write.count() == count);
-    let position = if is_there { guess } else { writes.partition_point(|write| write.count() < count) };
+    let is_guess_right = writes.get(guess).is_some_and(|write| write.count() == count);
+    let position = if is_guess_right { guess } else { writes.partition_point(|write| write.count() < count) };
     writes.get_mut(position).filter(|write| write.count() == count)
 }
