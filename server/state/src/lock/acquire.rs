@@ -1,10 +1,20 @@
 //! Requests for locks and for the leadership of elections.
+//!
+//! **Invariants:**
+//!
+//! * A claim holds all its locks or waits for all of them, with one token or ticket. So claims for several locks have
+//!   the same order in every queue, and cannot block each other in a cycle.
+//! * The holders of a lock never exceed its capacity.
+//! * A new claim overtakes a waiting one only by priority, which only elections have.
+//!
+//! A function here may reject a request after it has changed records. The machine then undoes the whole proposal.
 
 use crate::entry::overlay::EntryOverlay;
 use crate::lock::execute::check_name;
 use crate::lock::grants::{self, PendingGrants};
 use crate::lock::records::{ClaimPosition, ClaimRecord, LockRecord};
 use crate::lock::store::{self, record_event};
+use crate::test_assert;
 use crate::view::View;
 use bytes::Bytes;
 use oarlock_types::command::Rejection;
@@ -20,26 +30,35 @@ use oarlock_types::lock::{
 /// Grants all requested locks at once, or puts the claim into all their queues, or rejects it.
 pub(super) fn acquire(overlay: &mut EntryOverlay<'_>, acquire: &Acquire) -> Result<LockReply, Rejection> {
     let specs = validate(acquire).map_err(LockRejection::from)?;
+
+    // A repeated claim gets its present position. Otherwise it would queue behind itself.
     if let Some(reply) = reply_to_known_claim(overlay, acquire.claim, &specs)? {
         return Ok(reply);
     }
+
+    // The end of a session releases its claims. Nothing would release a claim that is made after that.
     let session = acquire.claim.session;
     if !overlay.session_exists(session) {
         return Err(Rejection::SessionNotFound { session });
     }
-    let mut blocked = None;
+
+    // The loop goes on after a busy lock, because a later one may be of the wrong kind.
+    let mut first_busy = None;
     for spec in &specs {
         let lock = existing_lock(overlay, spec)?;
         let weight = spec.kind.weight(spec.mode);
+        // A lock with waiters is busy even if the claim fits. Otherwise readers could starve a writer.
         let is_free =
             lock.is_none_or(|lock| lock.waiters == 0 && weight.is_some_and(|weight| lock.fits(weight)));
         let is_free = is_free || super::planted_bugs::is_free(lock.as_ref(), weight);
-        if !is_free && blocked.is_none() {
-            blocked = Some(spec.name.clone());
+        if !is_free && first_busy.is_none() {
+            first_busy = Some(spec.name.clone());
         }
     }
-    match blocked {
+
+    match first_busy {
         None => Ok(grant(overlay, acquire, &specs)),
+        // This precedes the check of `wait`, because a candidate that preempts may win without waiting.
         Some(_) if acquire.preempt && has_leader_below(overlay, acquire.priority, &specs) => {
             preempt(overlay, acquire, &specs)
         }
@@ -60,10 +79,12 @@ fn validate(acquire: &Acquire) -> Result<Vec<&LockSpec>, BadLockRequest> {
     if *lock_delay_ms > LOCK_DELAY_MS_MAX {
         return Err(BadLockRequest::LockDelay);
     }
+
     for spec in specs {
         check_name(&spec.name)?;
         check_mode(spec)?;
         match spec.kind {
+            // Priorities reorder a queue, but claims for several locks need the same order in all queues.
             LockKind::Election if specs.len() > 1 => return Err(BadLockRequest::ElectionAmongSeveral),
             LockKind::Election => {}
             LockKind::Mutex | LockKind::ReadWrite | LockKind::Semaphore { .. } => {
@@ -73,6 +94,8 @@ fn validate(acquire: &Acquire) -> Result<Vec<&LockSpec>, BadLockRequest> {
             }
         }
     }
+
+    // Sorting also lets a repeated claim be recognized if it names its locks in another order.
     let mut sorted: Vec<&LockSpec> = specs.iter().collect();
     sorted.sort_by(|one, other| one.name.cmp(&other.name));
     if sorted.windows(2).any(|pair| pair[0].name == pair[1].name) {
@@ -105,24 +128,30 @@ fn reply_to_known_claim(
     if positions.iter().all(Option::is_none) {
         return Ok(None);
     }
+
+    // The claim is in use. This is a repetition only if it asks for exactly the same locks in the same way.
     let together = names_if_several(specs);
     let mut ahead = Vec::new();
-    let mut found = None;
+    let mut shared_position = None;
     for (spec, position) in specs.iter().zip(positions) {
         let in_use = || LockRejection::ClaimInUse { name: spec.name.clone(), claim };
         let position = position.ok_or_else(in_use)?;
         let record = store::claim_at(view, &spec.name, position);
-        let is_same = record.together == together && (record.mode == spec.mode || is_read_write(spec));
+        let is_same_request =
+            record.together == together && (record.mode == spec.mode || is_read_write(spec));
         let kind = store::lock(view, &spec.name).map(|lock| lock.kind);
-        if !is_same || kind != Some(spec.kind) || found.is_some_and(|found| found != position) {
+        let is_same_position = shared_position.is_none_or(|shared| shared == position);
+        if !is_same_request || kind != Some(spec.kind) || !is_same_position {
             return Err(in_use());
         }
-        found = Some(position);
+
+        shared_position = Some(position);
         if let ClaimPosition::Waiting { priority, ticket } = position {
             ahead.push((spec.name.clone(), store::count_ahead(view, &spec.name, priority, ticket)));
         }
     }
-    Ok(found.map(|position| match position {
+
+    Ok(shared_position.map(|position| match position {
         ClaimPosition::Holding { token, .. } => LockReply::Granted { token },
         ClaimPosition::Waiting { ticket, .. } => LockReply::Queued { ticket, ahead },
     }))
@@ -181,19 +210,27 @@ fn create_missing(overlay: &mut EntryOverlay<'_>, spec: &LockSpec, revision: Rev
     }
 }
 
+/// Makes the claim a holder of all its locks, which must be free. Its fencing token is the revision of this
+/// transaction, and so above all earlier tokens, even if the lock was removed in between.
 fn grant(overlay: &mut EntryOverlay<'_>, acquire: &Acquire, specs: &[&LockSpec]) -> LockReply {
     let together = names_if_several(specs);
     let mut token = Revision(0);
     for spec in specs {
-        let at = overlay.change();
-        token = at.0;
+        let event_position = overlay.change();
+        let (revision, _) = event_position;
+        test_assert!(token == Revision(0) || token == revision, "a claim has one token for all locks");
+        token = revision;
+
         create_missing(overlay, spec, token);
         let record = new_claim(overlay, acquire, spec.mode, token, &together);
-        grants::add_holder(overlay, at, &spec.name, record);
+        test_assert!(grants::fits(overlay, &spec.name, &record), "holders never exceed the capacity");
+        test_assert!(store::head(overlay, &spec.name).is_none(), "a new claim overtakes no waiter");
+        grants::add_holder(overlay, event_position, &spec.name, record);
     }
     LockReply::Granted { token }
 }
 
+/// Puts the claim into the queues of all its locks, also of the free ones, so that no later claim takes those.
 fn queue(
     overlay: &mut EntryOverlay<'_>,
     acquire: &Acquire,
@@ -204,24 +241,29 @@ fn queue(
     let mut ahead = Vec::with_capacity(specs.len());
     for spec in specs {
         let name = &spec.name;
-        let at @ (ticket, _) = overlay.change();
+        let event_position = overlay.change();
+        let (ticket, _) = event_position;
+        test_assert!(ahead.is_empty() || ticket == own_ticket, "a claim has one ticket in all queues");
         own_ticket = ticket;
+
         create_missing(overlay, spec, ticket);
         let waiters = store::lock(overlay, name).map_or(0, |lock| lock.waiters);
         if waiters >= WAITERS_MAX {
             return Err(LockRejection::QueueFull { name: name.clone() }.into());
         }
+
         let record = new_claim(overlay, acquire, spec.mode, ticket, &together);
         // Without a priority, the claim is the last. With one, the claims before it have to be counted.
-        let before = if record.priority == 0 {
+        let claims_ahead = if record.priority == 0 {
             waiters
         } else {
             store::count_ahead(overlay, name, record.priority, ticket)
         };
-        ahead.push((name.clone(), before));
+        ahead.push((name.clone(), claims_ahead));
+
         store::enqueue(overlay, name, &record);
         let ClaimRecord { claim, priority, .. } = record;
-        record_event(overlay, at, name, LockEvent::Queued { claim, ticket, priority });
+        record_event(overlay, event_position, name, LockEvent::Queued { claim, ticket, priority });
     }
     Ok(LockReply::Queued { ticket: own_ticket, ahead })
 }
@@ -239,16 +281,26 @@ fn preempt(
     acquire: &Acquire,
     specs: &[&LockSpec],
 ) -> Result<LockReply, Rejection> {
+    test_assert!(
+        matches!(specs, [spec] if spec.kind == LockKind::Election),
+        "only a single election is preempted"
+    );
     let name = &specs[0].name;
+
+    // The candidate goes through the queue, because a waiting one may have a better right to lead.
     queue(overlay, acquire, specs)?;
     let Some(leader) = store::first(overlay, &super::layout::holders(name)) else {
         return Err(LockRejection::NotFound { name: name.clone() }.into());
     };
+
+    // Both are in the queue before the next leader is chosen. No lock-delay applies to a preempted leader.
     let mut pending = PendingGrants::default();
     pending.end_hold(overlay, name, &leader, LockLoss::Preempted, 0);
     rejoin_queue(overlay, name, leader);
     pending.grant_all(overlay);
+
     match reply_to_known_claim(overlay, acquire.claim, specs)? {
+        // The candidate has not won and will not wait. The rejection also undoes the preemption.
         Some(LockReply::Queued { .. }) | None if !acquire.wait => {
             Err(LockRejection::Busy { name: name.clone() }.into())
         }
@@ -259,10 +311,12 @@ fn preempt(
 
 /// Puts a former leader into the queue.
 pub(super) fn rejoin_queue(overlay: &mut EntryOverlay<'_>, name: &Bytes, mut record: ClaimRecord) {
-    let at = overlay.change();
+    let event_position = overlay.change();
+
+    // The record keeps its ticket, and so its place among the candidates of the same priority.
     record.token = Revision(0);
     record.granted_ms = 0;
     store::enqueue(overlay, name, &record);
     let ClaimRecord { claim, ticket, priority, .. } = record;
-    record_event(overlay, at, name, LockEvent::Queued { claim, ticket, priority });
+    record_event(overlay, event_position, name, LockEvent::Queued { claim, ticket, priority });
 }

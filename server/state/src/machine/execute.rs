@@ -1,4 +1,7 @@
 //! The execution of one proposal: the order of its checks, and the function of each command.
+//!
+//! The order of the checks decides which outcome is stored, and the digest covers stored outcomes. So even where
+//! another order would be just as safe, a change needs a release-level gate, or members of two releases diverge.
 
 use crate::auth;
 use crate::auth::access::Access;
@@ -10,18 +13,51 @@ use crate::machine::subjects::SubjectOp;
 use crate::machine::{EntryExecution, guard};
 use crate::session;
 use crate::session::exactly_once::{self, ProposalAdmission};
+use crate::test_assert;
 use oarlock_types::auth::{AuthRejection, Caller};
 use oarlock_types::command::{Command, CommandReply, CommandResult, Proposal, Rejection, ReplyBody};
 use oarlock_types::event::UserName;
-use oarlock_types::ids::SessionId;
+use oarlock_types::ids::{RequestId, SessionId};
 use oarlock_types::level::{Gate, ReleaseLevel};
 use oarlock_types::limits::REVISION_JUMP;
 use oarlock_types::match_command;
+
+/// The way in which a proposal is kept from being executed twice. It decides both how the proposal is admitted, and
+/// where its outcome is remembered.
+#[derive(Clone, Copy)]
+enum Deduplication<'p> {
+    /// The next write of a session whose window is cached, and so certainly new.
+    CachedWindow(&'p RequestId),
+    /// A command of a ZooKeeper client, whose writes must be numbered without gaps.
+    ZooKeeperSequence,
+    /// Any other proposal. Its request id or idempotency key, if it has one, is looked up in the state.
+    StoredOutcomes,
+}
+
+impl<'p> Deduplication<'p> {
+    /// Chooses the way for a proposal, and prepares the cache for it.
+    fn prepare(execution: &mut EntryExecution<'_>, proposal: &'p Proposal) -> Self {
+        // The cache must see every proposal: if it declines one, it writes back the records that this one may read.
+        let is_cached =
+            execution.window_cache.admit(&mut execution.overlay, proposal, execution.auth.enabled);
+        test_assert!(
+            !is_cached || matches!((&proposal.command, &proposal.request), (Command::Txn(_), Some(_))),
+            "only numbered writes of keys are cached"
+        );
+
+        match (&proposal.command, &proposal.request) {
+            (Command::ZooKeeper(_), _) => Self::ZooKeeperSequence,
+            (_, Some(request)) if is_cached => Self::CachedWindow(request),
+            _ => Self::StoredOutcomes,
+        }
+    }
+}
 
 /// Executes a proposal, or finds the outcome of its first execution. All changes of a rejected proposal are undone.
 pub(super) fn execute(execution: &mut EntryExecution<'_>, proposal: &Proposal) -> CommandResult {
     // These two rejections end by themselves or at another site, so they must not become the outcome of the request.
     sites::admit(&execution.sites, &proposal.command)?;
+
     // 0. The caller must exist, and may use only its own sessions and idempotency keys. Its other rights are determined
     //    here, too, but a repeated request gets its outcome even if the caller has lost them since.
     let view = crate::planted_bugs::view_of_permissions(&execution.overlay);
@@ -29,41 +65,53 @@ pub(super) fn execute(execution: &mut EntryExecution<'_>, proposal: &Proposal) -
     access.check_names(proposal)?;
     let permission = access.check_proposal(proposal);
     let owner = auth::owner(&execution.auth, &proposal.caller);
+
     // 1. A repeated request has no second effect, whatever the state is by now.
     // 2. The session of a write must still exist.
-    let is_next = execution.window_cache.admit(&mut execution.overlay, proposal, execution.auth.enabled);
-    let is_zookeeper = matches!(proposal.command, Command::ZooKeeper(_));
-    if is_zookeeper {
-        session::zookeeper::take_turn(&mut execution.overlay, proposal)?;
-    } else if !is_next {
-        match exactly_once::admit(&mut execution.overlay, proposal, owner) {
+    let deduplication = Deduplication::prepare(execution, proposal);
+    match deduplication {
+        Deduplication::CachedWindow(_) => {}
+        Deduplication::ZooKeeperSequence => session::zookeeper::take_turn(&mut execution.overlay, proposal)?,
+        Deduplication::StoredOutcomes => match exactly_once::admit(&mut execution.overlay, proposal, owner) {
             // A denial is remembered without its explanation, so a caller that still lacks the permission gets a new one.
             ProposalAdmission::Repeated(Err(denial @ Rejection::Auth(AuthRejection::PermissionDenied))) => {
                 return Err(permission.err().filter(Rejection::lacks_access).unwrap_or(denial));
             }
             ProposalAdmission::Repeated(outcome) => return outcome,
+            // The proposal was not admitted, so this rejection is not remembered as its outcome.
             ProposalAdmission::Rejected(rejection) => return Err(rejection),
             ProposalAdmission::New => {}
-        }
+        },
     }
+
+    // `undo` returns to this point. It follows the admission, whose changes must outlast a rejection: the records
+    // that the cache wrote back, and the number that a ZooKeeper write has used up.
     let session = proposal.request.map_or(SessionId(0), |request| request.session);
     execution.overlay.begin(session);
     if execution.auth.enabled && execution.overlay.counters.level.allows(Gate::EventUsers) {
         execution.overlay.note_users(user(&proposal.caller));
     }
+
+    // A missing permission counts only now that the request is known to be new. A command may be rejected half-way,
+    // and leaves the cleaning up to `undo`.
+    let revision_before = execution.overlay.revision();
     let executed = permission.and_then(|()| execute_guarded(execution, proposal, owner));
     let outcome = executed.map(|body| reply(execution, body));
     if outcome.is_err() {
         execution.overlay.undo();
+        test_assert!(execution.overlay.revision() == revision_before, "a rejection uses no revision");
     }
-    // 5. The outcome is stored together with the effects, even if it is a rejection.
-    match &proposal.request {
+
+    // 5. The outcome is stored together with the effects, even if it is a rejection. So this follows `undo`.
+    match deduplication {
         // ZooKeeper's clients never repeat a write.
-        _ if is_zookeeper => {}
-        Some(request) if is_next => {
+        Deduplication::ZooKeeperSequence => {}
+        Deduplication::CachedWindow(request) => {
             execution.window_cache.remember(&mut execution.overlay, request, &outcome)
         }
-        Some(_) | None => exactly_once::remember(&mut execution.overlay, proposal, owner, &outcome),
+        Deduplication::StoredOutcomes => {
+            exactly_once::remember(&mut execution.overlay, proposal, owner, &outcome)
+        }
     }
     outcome
 }
@@ -83,6 +131,7 @@ fn execute_guarded(
 ) -> Result<ReplyBody, Rejection> {
     // 3. All fencing tokens must be current.
     guard::all(&execution.overlay, &proposal.guards)?;
+
     // 4. The command is executed, and then the quotas are checked against its changes.
     let body = execute_command(execution, &proposal.command, owner)?;
     execution.quotas.charge(&mut execution.overlay, proposal.caller == Caller::Server)?;
@@ -97,13 +146,14 @@ fn execute_command(
     let overlay = &mut execution.overlay;
     match_command!(command, op => op.execute(execution, owner), {
         Command::Txn(txn) => {
-            // Quotas need each record that is removed.
-            let fits = |scan: &mut RemovalScan| {
+            // A scan made in advance only saves time: members with and without one must get the same result. Quotas
+            // need each record that is removed.
+            let is_usable = |scan: &mut RemovalScan| {
                 RemovalScan::range_of(command) == Some(scan.range())
                     && scan.is_current_in(overlay)
                     && !execution.quotas.count_keys_of(scan.range())
             };
-            match execution.removal_scan.take_if(fits) {
+            match execution.removal_scan.take_if(is_usable) {
                 Some(scan) => Ok(ReplyBody::Txn(scan.execute(overlay, txn)?)),
                 None => Ok(ReplyBody::Txn(txn::execute(overlay, txn)?)),
             }
@@ -150,13 +200,16 @@ fn raise_release_level(execution: &mut EntryExecution<'_>, level: ReleaseLevel) 
         level <= ReleaseLevel::KNOWN,
         "release level {level} is unknown, and its entry was read all the same"
     );
+
+    // The level never falls, because the state may already hold records of the higher one.
     let before = execution.overlay.counters.level;
     execution.overlay.counters.level = before.max(level);
+
     // A cluster founded from a saved state of release 0.1 still has the token key of another cluster. Its
     // revision shows that. A cluster that reached such a revision by itself also gets a new key, and all users log in
     // once more.
-    let is_opened = level.allows(Gate::TokenKey) && !before.allows(Gate::TokenKey);
-    if is_opened && execution.overlay.revision().get() > REVISION_JUMP {
+    let opens_token_key_gate = level.allows(Gate::TokenKey) && !before.allows(Gate::TokenKey);
+    if opens_token_key_gate && execution.overlay.revision().get() > REVISION_JUMP {
         auth::forget_key(&mut execution.overlay);
         execution.auth = auth::AuthSettings::load(&execution.overlay);
     }
