@@ -1,4 +1,7 @@
 //! Task that keeps a session alive and sends its operations.
+//!
+//! **Invariants:** the validity that the program sees ends before the servers let the session expire. A write keeps its
+//! sequence number on every stream, so it is executed once. Silence never counts as the loss of the session.
 
 use super::boot_instant::BootInstant;
 use super::expiry_warning;
@@ -96,9 +99,6 @@ impl SessionTask {
         commands: mpsc::Receiver<SessionCommand>,
         validity: Arc<watch::Sender<SessionValidity>>,
     ) -> Self {
-        let pipeline = Pipeline::new();
-        let (watches, abandoned, close_id, token) =
-            (SessionWatches::default(), false, None, LoginToken::default());
         Self {
             slow_member: SlowMemberCheck::new(client.clone()),
             client,
@@ -108,11 +108,11 @@ impl SessionTask {
             seen,
             commands,
             validity,
-            pipeline,
-            watches,
-            abandoned,
-            close_id,
-            token,
+            pipeline: Pipeline::new(),
+            watches: SessionWatches::default(),
+            abandoned: false,
+            close_id: None,
+            token: LoginToken::default(),
         }
     }
 
@@ -126,10 +126,10 @@ impl SessionTask {
         tokio::spawn(expiry_warning::watch(Arc::downgrade(&self.validity), self.timeout));
         loop {
             let url = self.client.inner.endpoints.url_for_stream();
-            let chosen = Instant::now();
+            let chosen_at = Instant::now();
             let end = match self.attach(&url).await {
                 Ok((stream, probe)) => {
-                    self.slow_member.begin_stream(&url, stream.channel.clone(), chosen);
+                    self.slow_member.begin_stream(&url, stream.channel.clone(), chosen_at);
                     let client = self.client.clone();
                     let end = tokio::select! {
                         end = self.run_stream(stream, probe) => end,
@@ -140,6 +140,7 @@ impl SessionTask {
                 }
                 Err(end) => end,
             };
+
             match end {
                 StreamEnd::Finished => return,
                 StreamEnd::Slow => {}
@@ -155,6 +156,7 @@ impl SessionTask {
                     if self.commands.is_closed() && self.pipeline.is_empty() {
                         return;
                     }
+                    // The pause is random, so that the clients of a failed member do not all return at once.
                     tokio::time::sleep(PAUSE.mul_f64(rand::random_range(0.5..1.5))).await;
                 }
             }
@@ -176,8 +178,11 @@ impl SessionTask {
 
     fn lose(&mut self, cause: String) {
         let error = Error::SessionLost { session: self.session, cause: cause.clone() };
+        // The state changes first, so a caller that gets the error also finds the session lost.
         self.validity.send_modify(|validity| validity.state = SessionState::Lost { cause });
         self.pipeline.fail_all(&error);
+
+        // Closing before draining keeps new operations from arriving behind the last one that is failed.
         self.commands.close();
         while let Ok(command) = self.commands.try_recv() {
             if let SessionCommand::Op(operation) = command {
@@ -191,11 +196,13 @@ impl SessionTask {
         let timeout = (self.timeout / 3).max(ATTACH_TIME_MIN);
         let sent = BootInstant::now();
         self.token = self.client.login_token();
-        let place = (url, self.client.inner.endpoints.silent.limit(self.timeout));
+        let silence_limit = self.client.inner.endpoints.silent.limit(self.timeout);
         let hello = self.seen.hello(self.session, self.secret.clone());
-        let attached = SessionStream::attach(&self.client, place, hello, &self.token);
+        let attached = SessionStream::attach(&self.client, (url, silence_limit), hello, &self.token);
+
         match tokio::time::timeout(timeout, attached).await {
             Ok(Ok((stream, probe, welcome))) => {
+                // This comes first: a session that has lost writes in a failover must not look valid again.
                 self.seen.attach(&welcome).map_err(StreamEnd::Lost)?;
                 self.confirm(sent, welcome.valid_for_ms);
                 Ok((stream, probe))
@@ -212,10 +219,12 @@ impl SessionTask {
         let mut ticks = tokio::time::interval(keep_alives.interval());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut batch = Vec::new();
+
         // Watches are sent first, because their events must arrive before responses that could reveal the same change.
-        let mut again = self.watches.resume();
-        again.extend(self.pipeline.take_unanswered());
-        let mut step = self.send(&stream, again);
+        let mut repeated = self.watches.resume();
+        repeated.extend(self.pipeline.take_unanswered());
+        let mut step = self.send(&stream, repeated);
+
         let mut is_leaving = false;
         loop {
             if let Err(end) = step {
@@ -225,8 +234,9 @@ impl SessionTask {
             if is_leaving && !self.pipeline.may_lose_results() {
                 return StreamEnd::Slow;
             }
-            let room = if is_leaving { 0 } else { self.pipeline.free_slots() };
-            let again = self.pipeline.has_refused();
+
+            let free_slots = if is_leaving { 0 } else { self.pipeline.free_slots() };
+            let has_refused = self.pipeline.has_refused();
             step = tokio::select! {
                 frame = stream.receive() => match frame {
                     Ok(frame) => {
@@ -235,13 +245,14 @@ impl SessionTask {
                     }
                     Err(broken) => Err(broken.into()),
                 },
-                count = self.commands.recv_many(&mut batch, room), if room > 0 && !self.abandoned => {
+                count = self.commands.recv_many(&mut batch, free_slots), if free_slots > 0 && !self.abandoned => {
+                    // The member owed no response until now, so its silence so far does not count.
                     if self.pipeline.is_empty() {
                         probe.reset();
                     }
                     self.accept(&stream, count, &mut batch)
                 }
-                () = tokio::time::sleep(PAUSE), if again => {
+                () = tokio::time::sleep(PAUSE), if has_refused => {
                     let refused = self.pipeline.take_refused();
                     self.send(&stream, refused)
                 }
@@ -265,11 +276,13 @@ impl SessionTask {
         count: usize,
         batch: &mut Vec<SessionCommand>,
     ) -> StreamResult {
+        debug_assert_eq!(count, batch.len(), "no command is left from an earlier batch");
         if count == 0 {
             // All handles were dropped. Finish the running operations, then let the session expire.
             self.abandoned = true;
             return if self.pipeline.is_empty() { Err(StreamEnd::Finished) } else { Ok(()) };
         }
+
         let mut ops: Vec<v1::ClientOp> = Vec::with_capacity(count);
         for command in batch.drain(..) {
             match command {
@@ -278,9 +291,11 @@ impl SessionTask {
                 SessionCommand::Unwatch(group) => ops.extend(self.watches.cancel(group)),
             }
         }
+
         self.slow_member.note_sent(&ops);
         let closing = ops.iter().find(|op| matches!(op.op, Some(Op::CloseSession(_))));
         self.close_id = self.close_id.or(closing.map(|op| op.id));
+        // The operations are in the pipeline already. If sending fails, the next stream repeats them.
         self.send(stream, ops)
     }
 
@@ -298,11 +313,15 @@ impl SessionTask {
         keep_alives: &mut KeepAlives,
         ticks: &mut Interval,
     ) -> StreamResult {
-        let (mut closed, mut refused_login) = (false, None);
+        let mut closed = false;
+        let mut refused_login = None;
         if !frame.items.is_empty() {
             self.client.inner.endpoints.silent.note_response();
         }
+
+        // Items come first, so that their callers get the results even if this frame ends the stream.
         for item in frame.items {
+            // This precedes `handle_item`, which removes the write from the pipeline and wakes its caller.
             let revision = self.seen.note(&item, self.pipeline.is_write(item.id));
             self.client.inner.endpoints.coverage.note_response(revision, frame.several_sites);
             closed |= self.close_id == Some(item.id) && means_closed(&item);
@@ -315,6 +334,8 @@ impl SessionTask {
                 None => self.handle_item(stream, item)?,
             }
         }
+
+        // A closed session needs no login and no other member, whatever else the frame says.
         if closed {
             return Err(StreamEnd::Finished);
         }
@@ -348,8 +369,8 @@ impl SessionTask {
     fn login_refusal(&mut self, item: &v1::ServerItem) -> Option<Error> {
         let refused = match &item.item {
             Some(Item::Error(error)) => error,
-            Some(Item::Watch(v1::WatchFrame { kind: Some(Kind::Cancelled(over)), .. })) => {
-                over.error.as_ref()?
+            Some(Item::Watch(v1::WatchFrame { kind: Some(Kind::Cancelled(cancelled)), .. })) => {
+                cancelled.error.as_ref()?
             }
             _ => return None,
         };
@@ -386,6 +407,8 @@ impl SessionTask {
                 "it was not kept alive in time, or was closed by somebody else".into(),
             ));
         }
+
+        // A response extends the validity only if the time of its own keep-alive is known.
         let sent = keep_alives.take_response(alive.keep_alive);
         match sent {
             Some(sent) if alive.valid_for_ms > 0 => {
@@ -399,6 +422,7 @@ impl SessionTask {
     }
 
     fn send_keep_alive(&self, stream: &SessionStream, keep_alives: &mut KeepAlives) -> StreamResult {
+        // The member may be cut off from the quorum. Leave it while there is time to reach another one.
         if keep_alives.is_overdue(Instant::now()) {
             return Err(StreamEnd::Disconnected);
         }

@@ -55,12 +55,16 @@ impl RequestBody {
         match &mut self.parts {
             FrameParts::One(one) if one.is_empty() => *one = part,
             FrameParts::One(one) => {
-                let there = one.len() + part.len();
-                let told = length(one, self.limit)?.map_or(0, |length| MESSAGE_PREFIX_BYTES + length);
-                let mut many = BytesMut::with_capacity(told.clamp(there, 2 * there));
-                many.put_slice(one);
-                many.put_slice(&part);
-                self.parts = FrameParts::Many(many);
+                let received_bytes = one.len() + part.len();
+                let announced_bytes =
+                    length(one, self.limit)?.map_or(0, |length| MESSAGE_PREFIX_BYTES + length);
+
+                // The client chooses the announced length, so reserve at most twice what has arrived.
+                let capacity = announced_bytes.clamp(received_bytes, 2 * received_bytes);
+                let mut buffer = BytesMut::with_capacity(capacity);
+                buffer.put_slice(one);
+                buffer.put_slice(&part);
+                self.parts = FrameParts::Many(buffer);
             }
             FrameParts::Many(many) => many.put_slice(&part),
         }
