@@ -1,7 +1,8 @@
 //! Applies committed entries, and publishes their effects: watch frames, replies, and messages for the driver.
 //!
 //! All members apply the same entries, so an assertion that fails here would stop all of them, again after each
-//! restart. Invariants are therefore checked with [`test_assert!`].
+//! restart. Invariants are therefore checked with [`test_assert!`]. A plain assertion remains only where going on
+//! would corrupt the state, or give a wrong reply.
 
 use super::{Applier, load_machine, sessions};
 use crate::io::{CoreOutput, Now};
@@ -59,7 +60,7 @@ impl Applier {
         // The observer needs the mutations and events, which are moved to the store below.
         self.observe_applied(entry, &applied);
 
-        // The machine has changed only its counters. It must not be used until the store has the mutations, too.
+        // The machine is now at this entry, but the store is not. Nothing may read until the store has the mutations.
         let mutations = std::mem::take(&mut applied.mutations);
         self.check_scan_ahead(&mutations);
         let mutations = super::planted_bugs::mutations(self.options.node, entry.index, mutations);

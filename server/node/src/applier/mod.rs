@@ -194,7 +194,7 @@ impl Applier {
         let znode_reads_left = self.serve_znode_reads();
         let removals_left = self.continue_counting(now);
         let sessions_left = self.serve_sessions(now);
-        // This follows them, because it also sends the frames that no reply has pushed out.
+        // `serve_watches` comes last, because it sends all remaining watch frames.
         let watches_left = self.serve_watches();
         test_assert!(self.frames.is_empty(), "no frame waits for the next round");
 

@@ -30,8 +30,8 @@ pub struct Ready {
     /// A follower needs a newer snapshot than the one on offer: make a checkpoint, then call
     /// [`Replica::offer_snapshot`]. The request is repeated until the follower has its snapshot.
     pub want_snapshot: bool,
-    /// A staged snapshot that must replace the state. Call [`Replica::installed`] afterwards, and no other method
-    /// before.
+    /// A staged snapshot that must replace the state. Call [`Replica::installed`] afterwards. Until then, methods
+    /// that drive the raft crate panic.
     pub install: Option<SnapshotMeta>,
     /// Committed entries to apply. They may not be on this replica's disk yet: see [`Replica::durable_index`].
     pub committed: Vec<LogEntry>,

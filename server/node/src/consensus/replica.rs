@@ -253,8 +253,8 @@ impl Replica {
         }
     }
 
-    /// Returns whether a snapshot is being installed. Until that is done, only [`installed`](Self::installed) may be
-    /// called.
+    /// Returns whether a snapshot is being installed. Until [`installed`](Self::installed) is called, methods that
+    /// drive the raft crate panic.
     pub fn is_installing(&self) -> bool {
         self.installing.is_some()
     }

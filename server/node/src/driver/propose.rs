@@ -63,7 +63,7 @@ impl RaftDriver {
             return self.begin_timeline(now);
         }
 
-        // This comes right before the entry that carries its command: the decision holds only for the present log.
+        // `raise_level` checks the log as it is now, so its command must be in the very next entry.
         if leads {
             self.raise_level();
         }

@@ -42,20 +42,21 @@ impl RaftDriver {
         self.stamp = stamp;
         let leader_term_before = self.leader_term;
 
-        // 1. Prepare. Free among these three calls.
+        // 1. Prepare. Free among these three calls: no installation begins while introductions hold Raft messages.
         //
         // Latency: before `propose`. A transfer of the leadership stops proposals, so the writes stay queued for the
         // successor, which also has fewer entries to catch up on.
         self.hand_over_if_disk_stalls(now);
         // Latency: before steps 2 to 4, which are skipped until the installation has ended.
         self.finish_install(now)?;
-        // Required: before every call that takes `outputs`. A member that this one has just met must be on disk
-        // before a message relies on it, or a crash would erase the means to notice that it has lost its data. Also
-        // before `check_fatal` and step 2: it passes held Raft messages to the replica, which may prove a loss of
-        // data or change the leader.
+        // Required: before every call that takes `outputs`. The id of a new peer's data directory must be saved before
+        // this member answers it. Otherwise, after a crash, this member could not notice that the peer has lost its
+        // data. Also before `check_fatal` and step 2: it passes held Raft messages to the replica, which may prove a
+        // loss of data or change the leader.
         self.work_on_introductions(now, outputs);
 
-        // Required: before steps 2 to 4. A member whose storage has failed or lost data must not write to its log.
+        // Required: before `work_on_sites` and step 4, which write to the log. A member whose storage has failed or
+        // lost data must not do that.
         self.check_fatal()?;
         test_assert!(self.is_installing() == self.replica.is_installing(), "both know of an installation");
 
@@ -66,7 +67,7 @@ impl RaftDriver {
             // or repeats what was meant for the old leader. Without a change it does nothing.
             //
             // Latency: after all Raft messages, as a dead leader's last message would make the replica follow it
-            // again. And before `follow_leader_changes`, or step 3 would send requests to that leader.
+            // again. And before `follow_leader_changes`, or `monitor_leader` would still ping and judge that leader.
             for node in self.ended_processes.drain(..) {
                 self.replica.report_process_ended(node);
             }
@@ -76,7 +77,8 @@ impl RaftDriver {
             self.monitor_leader(now);
             // Latency: again after `monitor_leader`, or a candidate would send requests to the leader that it
             // deposes. Required: at least one of the two calls precedes step 3. `propose` records writes under
-            // `leader_term`. If their entry had a later term, they would count as lost, and be executed twice.
+            // `leader_term`. If their entry had a later term, they could count as lost and be executed twice, so
+            // `propose_batch` panics instead.
             self.follow_leader_changes(now);
 
             // 3. Pass the waiting work to the replica, or queue it for the leader. Every order within this step is
@@ -97,13 +99,14 @@ impl RaftDriver {
             self.confirm_early(now);
             // Latency: after `propose`, because it may begin a transfer of the leadership, which stops proposals.
             self.work_on_admin_queue(now);
-            // Latency: after `propose`, so that a batch for the other sites includes the new entries.
+            // Latency: after `propose` and `work_on_admin_queue`, so that a batch for the other sites has their entries.
             self.work_on_sites(now, outputs)?;
 
             // 4. Write the log, and collect the replica's messages and committed entries.
             //
-            // Required: after steps 2 and 3. It may begin an installation, in which driving the replica panics. The
-            // two calls below are safe then. It also writes and sends only what the replica has got so far.
+            // Required: after steps 2 and 3. It may begin an installation, in which their calls would panic. The two
+            // calls below do not drive the raft crate, so they may follow. Work that the replica gets after `advance`
+            // waits for the next round.
             has_more = self.advance(now, outputs)?;
             // Latency: after `advance`. A sync covers only what was written before it began. If it came first, this
             // round's entries and acknowledgements would wait for another sync.
@@ -115,13 +118,14 @@ impl RaftDriver {
 
         // 5. Finish, also during an installation. Free among these three calls.
         //
-        // Latency: after steps 1 to 4, which queue the messages.
+        // Required: after `work_on_introductions`; see there. Latency: after all other calls that queue messages.
         self.send_messages(outputs);
         // Required: before the last `check_fatal`. If it fails to truncate the log, the round must not succeed.
         self.recover_disk_space(now, outputs);
         // Latency: after step 4, which may end the last read or the leadership that a shutdown waits for.
         self.report_stopped(now, outputs);
 
+        // Free with `send_messages` and `report_stopped`: the outputs of a failed round are dropped.
         self.check_fatal()?;
         Ok(has_more || self.leader_term != leader_term_before)
     }
@@ -183,8 +187,8 @@ impl RaftDriver {
             self.to_applier.push(ToApplier::Input(CoreInput::Checkpoint));
         }
 
-        // The state is marked as a copy on disk before it is replaced. Otherwise, after a crash, it could count as
-        // independent evidence for the state from which it was copied.
+        // `is_copy` is saved first. Otherwise, after a crash, this member's digest could count as an independent
+        // confirmation of the sender's state.
         if let Some(meta) = install {
             outputs.push(self.introductions.note_copy());
             self.to_applier.push(ToApplier::Install(meta.index));

@@ -14,7 +14,7 @@ use crate::request::{self, MemberRequest, Refusal, RequestClass};
 use crate::storage::StorageResult;
 use oarlock_state::test_assert;
 
-/// Limit on the inputs that are kept while a snapshot is installed. Further ones are dropped or refused.
+/// Limit on the inputs that are kept while a snapshot is installed. Further requests are refused.
 const DEFERRED_MAX: usize = 10_000;
 
 /// Progress of the installation of a snapshot.

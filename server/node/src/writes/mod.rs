@@ -227,7 +227,8 @@ impl PendingWrites {
     }
 
     fn queue(&mut self, mut write: PendingWrite) {
-        // The id is given only now, so that counts rise along the queue although writes over share were overtaken.
+        // The id is given here, not at admission: other writes can overtake one that is over its share, and counts must
+        // rise along the queue.
         write.proposal.id = self.next_id;
         self.next_id.count += 1;
         self.queued.push_back(write);

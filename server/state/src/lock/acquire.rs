@@ -2,8 +2,9 @@
 //!
 //! **Invariants:**
 //!
-//! * A claim holds all its locks or waits for all of them, with one token or ticket. So claims for several locks have
-//!   the same order in every queue, and cannot block each other in a cycle.
+//! * A claim is granted all its locks at once, with one token, or waits for all of them, with one ticket. So claims for
+//!   several locks have the same order in every queue, and cannot block each other in a cycle. A claim may release
+//!   its locks one by one.
 //! * The holders of a lock never exceed its capacity.
 //! * A new claim overtakes a waiting one only by priority, which only elections have.
 //!
@@ -313,7 +314,7 @@ fn preempt(
 pub(super) fn rejoin_queue(overlay: &mut EntryOverlay<'_>, name: &Bytes, mut record: ClaimRecord) {
     let event_position = overlay.change();
 
-    // The record keeps its ticket, and so its place among the candidates of the same priority.
+    // The caller chooses the ticket: a preempted leader keeps its own, and one that hands off gets a new one.
     record.token = Revision(0);
     record.granted_ms = 0;
     store::enqueue(overlay, name, &record);

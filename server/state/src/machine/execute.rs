@@ -55,7 +55,8 @@ impl<'p> Deduplication<'p> {
 
 /// Executes a proposal, or finds the outcome of its first execution. All changes of a rejected proposal are undone.
 pub(super) fn execute(execution: &mut EntryExecution<'_>, proposal: &Proposal) -> CommandResult {
-    // These two rejections end by themselves or at another site, so they must not become the outcome of the request.
+    // A rejection during a failover's pause, or after another site has taken over, is not stored as the outcome: a retry
+    // may succeed later, or at that site.
     sites::admit(&execution.sites, &proposal.command)?;
 
     // 0. The caller must exist, and may use only its own sessions and idempotency keys. Its other rights are determined
