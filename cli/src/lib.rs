@@ -17,6 +17,7 @@ mod confirm;
 mod error;
 mod grant_advice;
 mod guard;
+mod metrics;
 mod moment;
 mod output;
 mod stop;

@@ -1,9 +1,14 @@
-//! Metrics of the archiver, in Prometheus's text format.
+//! Metrics of the archiver.
 
 use super::archiver::Archiver;
 use crate::error::CommandError;
+use crate::metrics::scrape_response;
 use axum::extract::State;
+use axum::response::Response;
 use axum::routing::get;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::Registry;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::net::TcpListener;
@@ -23,15 +28,12 @@ pub(super) async fn serve(listener: TcpListener, archiver: Arc<Archiver>) {
     }
 }
 
-async fn metrics(State(archiver): State<Arc<Archiver>>) -> String {
-    let age = archiver.age_ms() as f64 / 1e3;
-    format!(
-        "# HELP oarlock_archive_age_seconds Time since the newest moment that can be restored.\n\
-         # TYPE oarlock_archive_age_seconds gauge\n\
-         oarlock_archive_age_seconds {age}\n\
-         # HELP oarlock_archive_gaps_total Gaps that this archiver has recorded.\n\
-         # TYPE oarlock_archive_gaps_total counter\n\
-         oarlock_archive_gaps_total {}\n",
-        archiver.gaps.load(Relaxed)
-    )
+async fn metrics(State(archiver): State<Arc<Archiver>>) -> Response {
+    let age = ConstGauge::new(archiver.age_ms() as f64 / 1e3);
+    let gaps = ConstCounter::new(archiver.gaps.load(Relaxed));
+
+    let mut registry = Registry::with_prefix("oarlock_archive");
+    registry.register("age_seconds", "Time since the newest moment that can be restored", age);
+    registry.register("gaps", "Gaps that this archiver has recorded", gaps);
+    scrape_response(&registry)
 }

@@ -1,6 +1,7 @@
 //! The agent's part in the journal: marks, the scheduled check, and its metrics.
 
 use super::ConfiguredJournal;
+use crate::metrics::LabeledGauge;
 use crate::output::{self, say};
 use oarlock_atomic::journal::{
     FindingCounts, JournalDatabaseState, JournalReport, JournalScope, MessageJournal,
@@ -9,6 +10,8 @@ use oarlock_client::Client;
 use oarlock_client::milliseconds::now_ms;
 use oarlock_client::recipes::cron::{CronTask, Missed};
 use oarlock_client::recipes::singleton::Running;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::Registry;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::sync::{Mutex, PoisonError};
@@ -58,24 +61,23 @@ impl ConfiguredJournal {
 }
 
 impl RunningJournal {
-    /// Returns the metrics in Prometheus's text format. There are none before the first check, or without the cluster.
-    pub async fn metrics(&self) -> String {
+    /// Adds the journal's metrics. There are none before the first check, or without the cluster.
+    pub async fn register_metrics(&self, registry: &mut Registry) {
         let stored = tokio::time::timeout(SCRAPE_TIMEOUT, self.client.get(self.summary_key.clone())).await;
         let summary = stored.ok().and_then(|stored| serde_json::from_slice(&stored.ok()??.value).ok());
-        let Some(JournalSummary { time_ms, open, skipped }) = summary else { return String::new() };
-        let FindingCounts { broken, dangling, disagreeing } = open;
-        format!(
-            "# TYPE oarlock_journal_findings gauge\n\
-             oarlock_journal_findings{{kind=\"broken\"}} {broken}\n\
-             oarlock_journal_findings{{kind=\"dangling\"}} {dangling}\n\
-             oarlock_journal_findings{{kind=\"disagreeing\"}} {disagreeing}\n\
-             # TYPE oarlock_journal_skipped gauge\n\
-             oarlock_journal_skipped {}\n\
-             # TYPE oarlock_journal_check_timestamp_seconds gauge\n\
-             oarlock_journal_check_timestamp_seconds {}\n",
-            skipped.len(),
-            time_ms / 1000
-        )
+        let Some(JournalSummary { time_ms, open, skipped }) = summary else { return };
+
+        let mut findings = LabeledGauge::default();
+        findings.push(&[("kind", "broken")], open.broken);
+        findings.push(&[("kind", "dangling")], open.dangling);
+        findings.push(&[("kind", "disagreeing")], open.disagreeing);
+        let skipped = ConstGauge::new(skipped.len());
+        let timestamp = ConstGauge::new(time_ms / 1000);
+
+        let registry = registry.sub_registry_with_prefix("oarlock_journal");
+        registry.register("findings", "Open findings of the last complete check", findings);
+        registry.register("skipped", "Databases and listeners that the last check has left out", skipped);
+        registry.register("check_timestamp_seconds", "Time at which the last check ended", timestamp);
     }
 
     /// Stops the marks, and leaves the scheduled check to another agent.

@@ -1,8 +1,11 @@
 //! The last lines of a run, and its metrics: the time without service, the loss, and what has failed or was left out.
 
 use super::record::{RunbookRecord, RunbookStepState, seconds_between};
+use crate::metrics::LabeledGauge;
 use crate::output::escaped_line;
 use oarlock_client::milliseconds::now_ms;
+use prometheus_client::encoding::text::encode_registry;
+use prometheus_client::registry::Registry;
 
 /// Returns the lines that follow the state of a run. Those that need a person come last.
 pub(super) fn last_lines(record: &RunbookRecord) -> Vec<String> {
@@ -35,38 +38,44 @@ pub(super) fn loose_ends(record: &RunbookRecord) -> Vec<String> {
 
 /// Formats the latest runs in Prometheus's text format. A step that has no outcome yet counts until now.
 pub(super) fn metrics(records: &[RunbookRecord]) -> String {
-    let label = |value: &str| value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
-    let mut steps = header("step_seconds", "Time that a step has taken in the latest run of its runbook.");
-    let mut outages = header("without_service_seconds", "Time without service in the latest run.");
-    let mut losses =
-        header("lost_seconds", "Bounds of the history that a database has lost in the latest run.");
+    let mut steps = LabeledGauge::default();
+    let mut outages = LabeledGauge::default();
+    let mut losses = LabeledGauge::default();
     for record in records {
-        let runbook = format!("runbook=\"{}\"", label(&record.name));
+        let runbook = ("runbook", record.name.as_str());
         for (index, step) in record.steps.iter().enumerate() {
             let running = if step.state == RunbookStepState::Running { step.started_unix_ms } else { None };
             if let Some(seconds) = step.seconds().or(running.map(|since| seconds_between(since, now_ms()))) {
-                steps += &format!(
-                    "oarlock_run_step_seconds{{{runbook},step=\"{}\",name=\"{}\",state=\"{}\"}} {seconds}\n",
-                    index + 1,
-                    label(&step.name),
-                    step.state.word()
-                );
+                let number = (index + 1).to_string();
+                let labels = [runbook, ("step", &number), ("name", &step.name), ("state", step.state.word())];
+                steps.push(&labels, seconds);
             }
         }
+
         if let Some(seconds) = record.seconds_without_service {
-            outages += &format!("oarlock_run_without_service_seconds{{{runbook}}} {seconds}\n");
+            outages.push(&[runbook], seconds);
         }
+
         for (database, least) in &record.seconds_lost {
             // An unknown loss must trigger an alert on the upper bound.
-            let most = record.most_lost(database).map_or_else(|| "+Inf".to_owned(), |most| most.to_string());
-            let series = format!("oarlock_run_lost_seconds{{{runbook},database=\"{}\"", label(database));
-            losses += &format!("{series},bound=\"upper\"}} {most}\n");
-            losses += &format!("{series},bound=\"lower\"}} {}\n", least.unwrap_or(0.0));
+            let most = record.most_lost(database).unwrap_or(f64::INFINITY);
+            losses.push(&[runbook, ("database", database), ("bound", "upper")], most);
+            losses.push(&[runbook, ("database", database), ("bound", "lower")], least.unwrap_or(0.0));
         }
     }
-    [steps, outages, losses].concat()
-}
 
-fn header(name: &str, help: &str) -> String {
-    format!("# HELP oarlock_run_{name} {help}\n# TYPE oarlock_run_{name} gauge\n")
+    let mut registry = Registry::with_prefix("oarlock_run");
+    registry.register("step_seconds", "Time that a step has taken in the latest run of its runbook", steps);
+    registry.register("without_service_seconds", "Time without service in the latest run", outages);
+    registry.register(
+        "lost_seconds",
+        "Bounds of the history that a database has lost in the latest run",
+        losses,
+    );
+
+    // The node exporter reads the older text format. For gauges, that is OpenMetrics without the final `# EOF`.
+    let mut text = String::new();
+    encode_registry(&mut text, &registry).expect("every float can be written to a string");
+    // Prometheus reads both spellings of infinity. Scripts look for the one in the manual.
+    text.replace("} inf\n", "} +Inf\n")
 }

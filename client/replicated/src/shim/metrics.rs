@@ -7,7 +7,11 @@ use axum::extract::State;
 use axum::routing::get;
 use axum::{Router, response::IntoResponse};
 use http::{Response, StatusCode};
-use std::fmt::Write;
+use prometheus_client::encoding::text::encode;
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::Registry;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -53,35 +57,26 @@ impl ShimMetrics {
         let _ = under_way.wait_for(|count| *count == 0).await;
     }
 
-    /// Returns the metrics in Prometheus' text format.
+    /// Returns the metrics in the OpenMetrics text format.
     fn text(&self, is_ready: bool) -> String {
-        let replies = self.replies.iter().map(|count| count.load(Relaxed));
-        let seconds = Duration::from_micros(self.micros.load(Relaxed)).as_secs_f64();
+        let ready = ConstGauge::new(i64::from(is_ready));
+        let replies = Family::<[(&str, &str); 1], Counter>::default();
+        for (kind, count) in KINDS.into_iter().zip(&self.replies) {
+            replies.get_or_create(&[("from", kind)]).inc_by(count.load(Relaxed));
+        }
+        let seconds = ConstCounter::new(Duration::from_micros(self.micros.load(Relaxed)).as_secs_f64());
+        let under_way = ConstGauge::new(self.under_way());
+        let unknown = ConstGauge::new(self.unknown.load(Relaxed));
+
+        let mut registry = Registry::with_prefix("oarlock_shim");
+        registry.register("ready", "1 while the shim takes calls", ready);
+        registry.register("replies", "Replies, by who gave them or what the shim said", replies);
+        registry.register("reply_seconds", "Time until all replies began", seconds);
+        registry.register("requests_under_way", "Requests without a reply", under_way);
+        registry.register("unknown_calls", "Calls with an unknown outcome", unknown);
+
         let mut text = String::new();
-        let mut figure = |name: &str, kind: &str, help: &str, values: &[(String, String)]| {
-            // Writing to a string cannot fail.
-            let _ = writeln!(text, "# HELP oarlock_shim_{name} {help}\n# TYPE oarlock_shim_{name} {kind}");
-            for (label, value) in values {
-                let _ = writeln!(text, "oarlock_shim_{name}{label} {value}");
-            }
-        };
-        let one = |value: String| vec![(String::new(), value)];
-        let by_kind: Vec<_> = KINDS
-            .iter()
-            .zip(replies)
-            .map(|(kind, count)| (format!("{{from=\"{kind}\"}}"), count.to_string()))
-            .collect();
-        figure("ready", "gauge", "1 while the shim takes calls.", &one(u8::from(is_ready).to_string()));
-        figure("replies_total", "counter", "Replies, by who gave them or what the shim said.", &by_kind);
-        figure("reply_seconds_total", "counter", "Time until all replies began.", &one(seconds.to_string()));
-        figure(
-            "requests_under_way",
-            "gauge",
-            "Requests without a reply.",
-            &one(self.under_way().to_string()),
-        );
-        let unknown = self.unknown.load(Relaxed).to_string();
-        figure("unknown_calls", "gauge", "Calls of which nobody knows what became of them.", &one(unknown));
+        encode(&mut text, &registry).expect("numbers of calls fit into a gauge");
         text
     }
 }
@@ -125,7 +120,7 @@ async fn ready(State(frontend): State<Arc<ShimFrontend>>) -> impl IntoResponse {
 
 async fn metrics(State(frontend): State<Arc<ShimFrontend>>) -> impl IntoResponse {
     let text = frontend.metrics.text(frontend.store.session().is_some());
-    ([("content-type", "text/plain; version=0.0.4")], text)
+    ([("content-type", "application/openmetrics-text; version=1.0.0; charset=utf-8")], text)
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use super::TransactionApi;
 use super::idempotency_keys::{KEY_BYTES_MAX, KeyOwner, KeyState};
 use super::open_transactions::TransactionEnd;
 use super::statements::{BranchStatements, ReceiptText};
+use crate::metrics::scrape_response;
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Path, State};
@@ -11,6 +12,8 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, post};
 use oarlock_atomic::{Answer, Coordinator, Error, TxId};
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::Registry;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use std::fmt::Display;
@@ -144,19 +147,17 @@ async fn abort(
     run_to_end(async move { api.abort(id).await }).await
 }
 
-async fn metrics(State(api): State<Arc<TransactionApi>>) -> String {
-    let oldest = api.resolver.oldest_in_doubt().unwrap_or(Duration::ZERO).as_secs_f64();
-    let count = api.resolver.report().in_doubt;
-    let journal = match &api.journal {
-        Some(journal) => journal.metrics().await,
-        None => String::new(),
-    };
-    format!(
-        "# TYPE oarlock_atomic_in_doubt gauge\n\
-         oarlock_atomic_in_doubt {count}\n\
-         # TYPE oarlock_atomic_oldest_in_doubt_seconds gauge\n\
-         oarlock_atomic_oldest_in_doubt_seconds {oldest}\n{journal}"
-    )
+async fn metrics(State(api): State<Arc<TransactionApi>>) -> Response {
+    let count = ConstGauge::new(api.resolver.report().in_doubt);
+    let oldest = ConstGauge::new(api.resolver.oldest_in_doubt().unwrap_or(Duration::ZERO).as_secs_f64());
+
+    let mut registry = Registry::default();
+    registry.register("oarlock_atomic_in_doubt", "Branches that are in doubt", count);
+    registry.register("oarlock_atomic_oldest_in_doubt_seconds", "Age of the oldest branch in doubt", oldest);
+    if let Some(journal) = &api.journal {
+        journal.register_metrics(&mut registry).await;
+    }
+    scrape_response(&registry)
 }
 
 /// Runs `work` to its end, even if the client does not wait for it.
