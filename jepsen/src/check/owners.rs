@@ -1,16 +1,19 @@
 //! Checks that a shard has at most one owner at a time, judged by the times that owners were promised, and that its
-//! epochs rise.
+//! epochs rise. The module `changes` checks the servers' own account of the owners, and the tokens must agree with it.
 //!
 //! Sources: Gray and Cheriton, "Leases" (1989); Adya and others, "Slicer: auto-sharding for datacenter
 //! applications" (2016), section 4.4, exclusive assignments under leases.
 
+pub(crate) mod changes;
+
 use super::lock::{is_refused, late_writes};
+use changes::{PoolNote, PoolReplay};
 use oarlock_faults::check::{Anomaly, CheckVerdict, HistoryCheck};
 use oarlock_faults::history::{History, Operation};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Judges the times in which members of a pool owned shards. The keys of the history are shards.
+/// Judges the times in which members of a pool owned shards. The keys of the history are shards, as `POOL/SHARD`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Owners;
 
@@ -55,31 +58,65 @@ impl HistoryCheck for Owners {
             let shard = grant.key.as_deref().unwrap_or_default();
             shards.entry(shard).or_default().push(Tenure { grant, epoch, end });
         }
+
+        let mut pools: BTreeMap<String, PoolReplay> = BTreeMap::new();
+        for note in history.notes.iter().filter(|note| note.name == changes::NOTE) {
+            match serde_json::from_value::<(String, PoolNote)>(note.what.clone()) {
+                Ok((pool, observed)) => pools.entry(pool).or_default().add(observed, note.at),
+                Err(_) => unreadable += 1,
+            }
+        }
+
         let writes = writes_by_shard(history);
         let mut anomalies = Vec::new();
         for (shard, tenures) in &mut shards {
             tenures.sort_by_key(|tenure| tenure.grant.invoked);
             anomalies.extend(faults_of(shard, tenures));
+            if let Some(pool) = shard.split_once('/').and_then(|(pool, _)| pools.get(pool)) {
+                anomalies.extend(tokens_without_grant(shard, tenures, pool));
+            }
             let Some(writes) = writes.get(shard) else { continue };
             let accepted: Vec<_> = writes.iter().filter(|(write, _)| write.is_ok()).copied().collect();
             anomalies.extend(late_writes(&accepted, &accepted));
             anomalies.extend(refusals_within_the_term(shard, tenures, writes));
         }
         anomalies.extend(left_over(history));
+        anomalies.extend(pools.values().flat_map(|pool| &pool.violations).map(|what| Anomaly::new(what, [])));
+
+        // After a round, members must have used every shard, or the comparison of their tokens proves little.
+        let with_rounds = pools.values().filter(|pool| pool.rounds > 0);
+        let has_unused_shard =
+            with_rounds.flat_map(PoolReplay::shards).any(|shard| !shards.contains_key(shard));
+        let moves: u64 = pools.values().map(|pool| pool.moves).sum();
         let guarded = writes.values().flatten().filter(|(write, _)| write.is_ok()).count();
         let tenures: usize = shards.values().map(Vec::len).sum();
         let summary = format!(
-            "{tenures} grants of {} shards, {guarded} guarded writes, {} promises broken",
+            "{tenures} grants of {} shards, {moves} planned moves, {guarded} guarded writes, {} promises broken",
             shards.len(),
             anomalies.len()
         );
         CheckVerdict::of(NAME, summary, anomalies)
-            .unless_unread(unreadable + u64::from(tenures == 0))
+            .unless_unread(unreadable + u64::from(tenures == 0 || has_unused_shard))
             .count("grants", tenures as u64)
             .count("grants without an end", open)
             .count("guarded writes", guarded as u64)
+            .count("planned moves", moves)
+            .count("rounds", pools.values().map(|pool| pool.rounds).sum())
             .count("unreadable", unreadable)
     }
+}
+
+/// Finds tokens that the servers have not granted to their holder.
+fn tokens_without_grant(shard: &str, tenures: &[Tenure<'_>], pool: &PoolReplay) -> Vec<Anomaly> {
+    let mut anomalies = Vec::new();
+    for tenure in tenures {
+        let member = tenure.member().as_str().unwrap_or_default();
+        if pool.lacks_grant(shard, member, tenure.epoch, tenure.grant.invoked) {
+            let what = format!("shard {shard}: {member} had epoch {} without a grant", tenure.epoch);
+            anomalies.push(Anomaly::new(what, [tenure.grant.index]));
+        }
+    }
+    anomalies
 }
 
 /// Returns the writes under each shard's epochs.

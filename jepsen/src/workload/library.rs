@@ -64,6 +64,11 @@ fn on_this_thread(
 /// connections stay open.
 pub(super) fn freeze(context: &mut WorkloadContext, timeout: Duration, most: f64) {
     let time = timeout.mul_f64(context.chance.random_range(0.3..most));
+    freeze_for(context, time);
+}
+
+/// Pauses the whole client for this time.
+pub(super) fn freeze_for(context: &mut WorkloadContext, time: Duration) {
     let pending = context.process.invoke("freeze", None, json!({ "ms": time.as_millis() as u64 }), ANY);
     std::thread::sleep(time);
     pending.ok(json!({}));

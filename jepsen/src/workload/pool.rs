@@ -3,6 +3,11 @@
 //! A member relies on a grant from the time at which it learned of it until it released the shard or got no token for
 //! it any more. A grant that was lost before the member noticed it does not count. The member's writes carry the
 //! shard's epoch.
+//!
+//! A small pool runs while the servers have faults, and a large one in [`rounds`] afterwards.
+
+mod observer;
+mod rounds;
 
 use super::library::{self, ANY, freeze, lives, record, valid_until};
 use super::{Deadline, Workload, WorkloadContext};
@@ -16,21 +21,45 @@ use oarlock_faults::history::{Failure, FailureKind, Journal, Process};
 use rand::Rng;
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-const POOL: &str = "pool";
-const SHARDS: u32 = 12;
-/// Interval at which a member checks that it still owns a shard.
-const LOOK: Duration = Duration::from_millis(40);
+const SMALL: PoolSettings = PoolSettings {
+    name: "pool",
+    shards: 12,
+    check_every: Duration::from_millis(40),
+    write_probability: 0.3,
+    answer_probability: 0.9,
+};
+
+/// A pool, and the behaviour of its members.
+struct PoolSettings {
+    name: &'static str,
+    shards: u32,
+    /// Interval at which a member checks that it still owns a shard.
+    check_every: Duration,
+    /// Probability of a write after each check.
+    write_probability: f64,
+    /// Probability that a member acts on a request to prepare or release a shard.
+    answer_probability: f64,
+}
+
+impl PoolSettings {
+    /// Returns the key of a shard in the history.
+    fn key(&self, shard: &[u8]) -> String {
+        format!("{}/{}", self.name, String::from_utf8_lossy(shard))
+    }
+}
 
 #[derive(Default)]
 pub(super) struct Pool {
     values: Arc<AtomicU64>,
+    /// Keeps the observer of the small pool running.
+    observer: Arc<OnceLock<watch::Receiver<observer::ShardOwners>>>,
 }
 
 impl Workload for Pool {
@@ -44,9 +73,11 @@ impl Workload for Pool {
         &[ClientApi::Native]
     }
     fn prepare(&self, context: WorkloadContext) -> BoxFuture<'static, ()> {
+        let observer = self.observer.clone();
         Box::pin(async move {
-            let deadline = Deadline::new();
-            while !create(&context).await && deadline.again().await {}
+            let policy = Policy { handoff: Duration::from_secs(3), ..Policy::default() };
+            let created = create(&context, &SMALL, policy).await;
+            observer.get_or_init(|| observer::start(&SMALL, created, context.common));
         })
     }
     fn client(&self, context: WorkloadContext) -> BoxFuture<'static, ()> {
@@ -56,28 +87,36 @@ impl Workload for Pool {
             _ => life(&values, context).await,
         })
     }
-    fn finish(&self, context: WorkloadContext) -> BoxFuture<'static, ()> {
+    fn finish(&self, mut context: WorkloadContext) -> BoxFuture<'static, ()> {
         let values = self.values.clone();
         // At the end, one member gets all shards.
         let is_first = context.address() == context.common.addresses.borrow()[0];
         if !is_first {
             return Box::pin(async {});
         }
-        Box::pin(finish(values, context))
+        Box::pin(async move {
+            finish(&values, &mut context).await;
+            rounds::run(values, context).await;
+        })
     }
     fn checks(&self) -> &'static [&'static str] {
         &["owners"]
     }
 }
 
-async fn create(context: &WorkloadContext) -> bool {
-    let Some(client) = library::connect(context).await else { return false };
-    let policy = Policy { handoff: Duration::from_secs(3), ..Policy::default() };
-    match client.pools().create(POOL, Shards::Slots(SHARDS), policy).await {
-        Ok(_) => true,
-        // An earlier attempt succeeded, but its response was lost.
-        Err(error) => error.pool_refusal().is_some(),
+/// Creates a pool, and returns a revision from which a watch gets all its events.
+async fn create(context: &WorkloadContext, pool: &PoolSettings, policy: Policy) -> u64 {
+    let deadline = Deadline::new();
+    while deadline.again().await {
+        let Some(client) = library::connect(context).await else { continue };
+        match client.pools().create(pool.name, Shards::Slots(pool.shards), policy.clone()).await {
+            Ok(revision) => return revision,
+            // An earlier attempt succeeded, but its response was lost.
+            Err(error) if error.pool_refusal().is_some() => break,
+            Err(_) => {}
+        }
     }
+    1
 }
 
 /// Runs an operator, who moves shards.
@@ -87,12 +126,12 @@ async fn operate(context: &mut WorkloadContext) {
     while !context.is_over() {
         context.wait(Duration::from_millis(700)).await;
         let to = format!("m{}", context.chance.random_range(1..9));
-        let shard = context.chance.random_range(0..SHARDS).to_string();
+        let shard = context.chance.random_range(0..SMALL.shards).to_string();
         let input = json!({ "to": to });
-        let call = pools.move_shard(POOL, shard.clone().into(), to.into());
-        let _ =
-            record(context, "move", Some(&shard), input, call, |revision| json!({ "revision": revision }))
-                .await;
+        let key = SMALL.key(shard.as_bytes());
+        let call = pools.move_shard(SMALL.name, shard.into(), to.into());
+        let _ = record(context, "move", Some(&key), input, call, |revision| json!({ "revision": revision }))
+            .await;
     }
 }
 
@@ -110,23 +149,24 @@ async fn life(values: &Arc<AtomicU64>, context: &mut WorkloadContext) {
     let timeout = Duration::from_millis(context.chance.random_range(2_000..4_000));
     let Some(session) = library::open(context, &client, timeout).await else { return };
     let name = format!("m{}", context.number);
-    let Some(member) = join(context, &session, &name).await else { return };
+    let Some(member) = join(context, &SMALL, &session, &name).await else { return };
     let end = match context.chance.random_range(0..10) {
         0..4 => WorkerEnd::HandOver,
         4..7 => WorkerEnd::Leave,
         _ => WorkerEnd::Die,
     };
-    let mut owned = OwnedShards::new(context, client, member.handle(), name, values.clone());
+    let mut owned = OwnedShards::new(context, &SMALL, client, member.handle(), name, values.clone());
     let mut member = member;
     let deadline = Instant::now() + Duration::from_millis(context.chance.random_range(2_000..15_000));
     while !context.is_over() && Instant::now() < deadline {
         serve(&mut member, &mut owned, context).await;
         if context.chance.random_bool(0.02) {
             freeze(context, timeout, 2.0);
+            owned.record_tokens(context);
         }
     }
     if end == WorkerEnd::HandOver {
-        hand_over(&mut member, &mut owned, context).await;
+        hand_over(&mut member, &mut owned, context, Duration::from_secs(3)).await;
     }
     owned.end_all(end == WorkerEnd::Die).await;
     if end != WorkerEnd::Die {
@@ -136,9 +176,14 @@ async fn life(values: &Arc<AtomicU64>, context: &mut WorkloadContext) {
 }
 
 /// Joins the pool. Under the name of a dead member, this waits until the dead member's session has ended.
-async fn join(context: &mut WorkloadContext, session: &Session, name: &str) -> Option<Member> {
-    let call = session.pool(POOL).join(name.to_owned()).start();
-    let late = || Error::NotHeld { what: POOL.to_owned(), cause: "it did not join in time".into() };
+async fn join(
+    context: &mut WorkloadContext,
+    pool: &PoolSettings,
+    session: &Session,
+    name: &str,
+) -> Option<Member> {
+    let call = session.pool(pool.name).join(name.to_owned()).start();
+    let late = || Error::NotHeld { what: pool.name.to_owned(), cause: "it did not join in time".into() };
     let call =
         async { tokio::time::timeout(Duration::from_secs(10), call).await.unwrap_or_else(|_| Err(late())) };
     let input = json!({ "member": name, "session": session.id() });
@@ -156,13 +201,13 @@ async fn serve(member: &mut Member, owned: &mut OwnedShards, context: &mut Workl
     match assignment {
         Assignment::Assigned { token, .. } => owned.begin(shard, token.revision).await,
         Assignment::Prepare { .. } | Assignment::Copy { .. } => {
-            if context.chance.random_bool(0.9) {
+            if context.chance.random_bool(owned.owner.pool.answer_probability) {
                 // The next assignment shows the result.
                 let _ = member.ready(shard).await;
             }
         }
         Assignment::Drain { .. } => {
-            if context.chance.random_bool(0.9) {
+            if context.chance.random_bool(owned.owner.pool.answer_probability) {
                 owned.end(&shard, false).await;
                 let _ = member.release(shard).await;
             }
@@ -173,14 +218,18 @@ async fn serve(member: &mut Member, owned: &mut OwnedShards, context: &mut Workl
 }
 
 /// Hands all shards over to other members, and continues to serve assignments meanwhile.
-async fn hand_over(member: &mut Member, owned: &mut OwnedShards, context: &mut WorkloadContext) {
+async fn hand_over(
+    member: &mut Member,
+    owned: &mut OwnedShards,
+    context: &mut WorkloadContext,
+    timeout: Duration,
+) {
     let handle = member.handle();
-    // After this time, the member leaves with its remaining shards, so it must not rely on them any more.
-    let patience = Duration::from_secs(3);
-    let reliance = patience - Duration::from_millis(500);
+    // After the timeout, the member leaves with its remaining shards, so it must not rely on them any more.
+    let reliance = timeout - Duration::from_millis(500);
     let early = Instant::now() + reliance;
     owned.rely_at_most(reliance);
-    let mut drained = std::pin::pin!(async move { handle.drain(patience).await });
+    let mut drained = std::pin::pin!(async move { handle.drain(timeout).await });
     while Instant::now() < early {
         if drained.as_mut().now_or_never().is_some() {
             return;
@@ -201,6 +250,7 @@ struct OwnedShards {
 /// Settings of the task that owns a shard.
 #[derive(Clone)]
 struct OwningClient {
+    pool: &'static PoolSettings,
     client: Client,
     handle: MemberHandle,
     name: String,
@@ -213,18 +263,38 @@ struct OwningClient {
 impl OwnedShards {
     fn new(
         context: &WorkloadContext,
+        pool: &'static PoolSettings,
         client: Client,
         handle: MemberHandle,
         name: String,
         values: Arc<AtomicU64>,
     ) -> Self {
-        let owner = OwningClient { client, handle, name, values, relies_until: Arc::new(u64::MAX.into()) };
+        let owner =
+            OwningClient { pool, client, handle, name, values, relies_until: Arc::new(u64::MAX.into()) };
         Self { journal: context.common.journal.clone(), owner, running: BTreeMap::new() }
     }
 
     /// Makes all owners stop relying on their shards after this time.
     fn rely_at_most(&self, time: Duration) {
         self.owner.relies_until.store(self.journal.now() + time.as_micros() as u64, Relaxed);
+    }
+
+    /// Records the tokens that the library hands out at this moment. After a freeze, this shows what a program sees
+    /// before the library's tasks have run again.
+    fn record_tokens(&self, context: &mut WorkloadContext) {
+        let OwningClient { pool, handle, name, .. } = &self.owner;
+        for shard in self.running.keys() {
+            let Ok(token) = handle.token(shard) else { continue };
+            let input = json!({ "member": name, "epoch": token.revision });
+            let grant = context.process.invoke("grant", Some(&pool.key(shard)), input, ANY);
+            // Only a token from after the recorded times proves that the member relied on the shard then.
+            let asked = self.journal.now();
+            let outcome = match handle.token(shard) {
+                Ok(_) => Ok(json!({ "valid_until": asked })),
+                Err(_) => Err(super::refused("it was lost before it was looked at")),
+            };
+            grant.settle(outcome);
+        }
     }
 
     async fn begin(&mut self, shard: Bytes, epoch: u64) {
@@ -261,7 +331,7 @@ async fn own(
     epoch: u64,
     mut stopped: oneshot::Receiver<bool>,
 ) {
-    let key = String::from_utf8_lossy(&shard).into_owned();
+    let key = owner.pool.key(&shard);
     let journal = process.journal().clone();
     let mut writer = journal.process();
     let grant = process.invoke("grant", Some(&key), json!({ "member": owner.name, "epoch": epoch }), ANY);
@@ -272,10 +342,10 @@ async fn own(
             Ok(token) if token.revision == epoch => until = until.max(valid),
             Ok(_) | Err(_) => break false,
         }
-        if rand::random_bool(0.3) {
-            write(&owner, &mut writer, &key, epoch).await;
+        if rand::random_bool(owner.pool.write_probability) {
+            write(&owner, &mut writer, &shard, epoch).await;
         }
-        match tokio::time::timeout(LOOK, &mut stopped).await {
+        match tokio::time::timeout(owner.pool.check_every, &mut stopped).await {
             Ok(died) => break died.unwrap_or(false),
             Err(_elapsed) => {}
         }
@@ -289,36 +359,38 @@ async fn own(
 }
 
 /// Makes a write that is only accepted while the epoch is current.
-async fn write(owner: &OwningClient, writer: &mut Process, shard: &str, epoch: u64) {
+async fn write(owner: &OwningClient, writer: &mut Process, shard: &Bytes, epoch: u64) {
+    let key = owner.pool.key(shard);
     let value = owner.values.fetch_add(1, Relaxed);
     let input = json!({ "token": epoch, "value": value });
-    let pending = writer.invoke("guarded", Some(shard), input, ANY);
-    let token = oarlock_client::Token::of_shard(POOL, shard.to_owned(), epoch);
-    let put = owner.client.put(format!("pool/{shard}/data"), value.to_string()).guard(token).await;
+    let pending = writer.invoke("guarded", Some(&key), input, ANY);
+    let token = oarlock_client::Token::of_shard(owner.pool.name, shard.clone(), epoch);
+    let put = owner.client.put(format!("{key}/data"), value.to_string()).guard(token).await;
     pending
         .settle(put.map(|put| json!({ "revision": put.revision })).map_err(|error| library::failure(&error)));
 }
 
 /// Waits until a single member owns every shard.
-async fn finish(values: Arc<AtomicU64>, mut context: WorkloadContext) {
+async fn finish(values: &Arc<AtomicU64>, context: &mut WorkloadContext) {
     let deadline = Deadline::new();
     while deadline.again().await {
-        let Some(client) = library::connect_to_member(&context).await else { continue };
-        let Some(session) = library::open(&mut context, &client, Duration::from_secs(10)).await else {
+        let Some(client) = library::connect_to_member(context).await else { continue };
+        let Some(session) = library::open(context, &client, Duration::from_secs(10)).await else {
             continue;
         };
-        let Some(mut member) = join(&mut context, &session, "last").await else { continue };
-        let mut owned = OwnedShards::new(&context, client, member.handle(), "last".into(), values.clone());
+        let Some(mut member) = join(context, &SMALL, &session, "last").await else { continue };
+        let mut owned =
+            OwnedShards::new(context, &SMALL, client, member.handle(), "last".into(), values.clone());
         let mut everything = false;
         while !everything && deadline.again().await {
-            serve(&mut member, &mut owned, &mut context).await;
-            everything = member.owned().len() == SHARDS as usize;
+            serve(&mut member, &mut owned, context).await;
+            everything = member.owned().len() == SMALL.shards as usize;
         }
         let count = member.owned().len();
         owned.end_all(false).await;
         let pending = context.process.invoke("own", None, json!({ "final": true }), ANY);
-        pending.ok(json!({ "owned": count, "of": SHARDS }));
-        let _ = record(&mut context, "leave", None, json!({}), member.leave(), |()| json!({})).await;
+        pending.ok(json!({ "owned": count, "of": SMALL.shards }));
+        let _ = record(context, "leave", None, json!({}), member.leave(), |()| json!({})).await;
         return;
     }
 }

@@ -1,0 +1,124 @@
+//! Watches a pool, and notes each change of an owner in the history.
+
+use super::PoolSettings;
+use crate::check::owners::changes::{OwnerChange, OwnerChangeKind, PoolNote};
+use crate::workload::SharedRunSettings;
+use futures::{StreamExt, stream};
+use oarlock_proto::v1::pool_event::{Event, Loss};
+use oarlock_proto::v1::{self, watch_client::WatchClient, watch_frame, watch_request};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+/// Time without a response after which the watch moves to the next server, because this one may be cut off.
+const SILENCE: Duration = Duration::from_secs(3);
+
+/// The owner of each shard that has one.
+pub(super) type ShardOwners = BTreeMap<String, String>;
+
+/// Observes a pool from the revision `from` on, until the returned receiver is dropped.
+pub(super) fn start(
+    pool: &'static PoolSettings,
+    from: u64,
+    common: SharedRunSettings,
+) -> watch::Receiver<ShardOwners> {
+    let (owners, receiver) = watch::channel(ShardOwners::new());
+    let mut observer = PoolObserver { pool, next_revision: from, common, owners: owners.clone() };
+    tokio::spawn(async move {
+        tokio::select! {
+            () = observer.run() => {}
+            () = owners.closed() => {}
+        }
+    });
+    receiver
+}
+
+struct PoolObserver {
+    pool: &'static PoolSettings,
+    next_revision: u64,
+    common: SharedRunSettings,
+    owners: watch::Sender<ShardOwners>,
+}
+
+impl PoolObserver {
+    async fn run(&mut self) {
+        loop {
+            let servers = self.common.addresses.borrow().clone();
+            for server in servers.iter() {
+                self.follow(server.endpoint.clone()).await;
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    /// Watches through one server until that fails or is silent.
+    async fn follow(&mut self, endpoint: String) -> Option<()> {
+        let create = v1::WatchCreate {
+            watch_id: 1,
+            start_revision: self.next_revision,
+            pool: self.pool.name.into(),
+            ..v1::WatchCreate::default()
+        };
+        let create = v1::WatchRequest { request: Some(watch_request::Request::Create(create)) };
+        let requests = stream::iter([create]).chain(stream::pending());
+        let mut client = timeout(SILENCE, WatchClient::connect(endpoint)).await.ok()?.ok()?;
+        let mut responses = timeout(SILENCE, client.watch(requests)).await.ok()?.ok()?.into_inner();
+
+        let error = loop {
+            let response = timeout(SILENCE, responses.message()).await.ok()?.ok()??;
+            match response.frame.and_then(|frame| frame.kind) {
+                Some(watch_frame::Kind::Events(events)) => self.record(events),
+                Some(watch_frame::Kind::Cancelled(cancelled)) => break cancelled.error?,
+                Some(_) => {}
+                None => break response.refused?,
+            }
+        };
+
+        if error.code() == v1::ErrorCode::Compacted {
+            PoolNote::Missed(self.next_revision..error.oldest_revision)
+                .record(&self.common.journal, self.pool.name);
+            self.next_revision = error.oldest_revision;
+        }
+        None
+    }
+
+    fn record(&mut self, events: watch_frame::Events) {
+        self.next_revision = events.through_revision + 1;
+        let changes: Vec<_> = events.pools.into_iter().filter_map(|event| self.owner_change(event)).collect();
+        if changes.is_empty() {
+            return;
+        }
+
+        PoolNote::Changes(changes.clone()).record(&self.common.journal, self.pool.name);
+        self.owners.send_modify(|owners| {
+            for change in changes {
+                if change.kind == OwnerChangeKind::Granted {
+                    owners.insert(change.shard, change.member);
+                } else if change.kind != OwnerChangeKind::MoveCancelled {
+                    owners.remove(&change.shard);
+                }
+            }
+        });
+    }
+
+    fn owner_change(&self, event: v1::PoolEvent) -> Option<OwnerChange> {
+        let (kind, shard, member, epoch) = match event.event? {
+            Event::Granted(grant) => (OwnerChangeKind::Granted, grant.shard, grant.instance, grant.epoch),
+            Event::MoveCancelled(cancelled) => {
+                (OwnerChangeKind::MoveCancelled, cancelled.shard, cancelled.to, 0)
+            }
+            Event::Lost(lost) => {
+                let kind = match lost.loss() {
+                    Loss::Moved => OwnerChangeKind::Moved,
+                    Loss::Expired => OwnerChangeKind::Expired,
+                    Loss::Released | Loss::Closed | Loss::Forced => OwnerChangeKind::GivenUp,
+                };
+                (kind, lost.shard, lost.instance, lost.epoch)
+            }
+            _ => return None,
+        };
+        let member = String::from_utf8_lossy(&member).into_owned();
+        Some(OwnerChange { revision: event.revision, shard: self.pool.key(&shard), member, epoch, kind })
+    }
+}
