@@ -3,11 +3,9 @@
 //! | module | holds |
 //! | --- | --- |
 //! | [`pools`] | members of shard pools |
-//! | [`shards`] | history of the owners of shards, and checks of this history |
 //! | [`documentation`] | runs the commands of the documentation |
 //! | [`installation`] | the installation that the manual recommends, as a fixture |
 
-mod delaying_proxy;
 pub mod documentation;
 mod endpoints;
 mod etcd_watch;
@@ -15,17 +13,13 @@ mod held_cluster;
 pub mod installation;
 mod load;
 pub mod pools;
-mod recording_proxy;
-pub mod shards;
 mod writer;
 
-pub use delaying_proxy::DelayingProxy;
 pub use endpoints::ClusterEndpoints;
 pub use etcd_watch::{EtcdWatch, describe};
 pub use held_cluster::start_held_at_level_3;
 pub use load::Load;
 pub use oarlock_test_cluster::root;
-pub use recording_proxy::RecordingProxy;
 pub use writer::{Writer, detail, put, read};
 
 /// Number of entries after which members compare the digests of their states. `tests/white_box` compares this constant

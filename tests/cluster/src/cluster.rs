@@ -1,6 +1,7 @@
 //! A cluster of members that is started, watched and changed as a whole.
 
 use crate::{MemberOptions, MemberProcess, call, free_ports, member::scheme};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use oarlock_proto::v1::{self, cluster_client::ClusterClient, maintenance_client::MaintenanceClient};
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -13,6 +14,13 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Interval between two checks of the members' state.
 const PAUSE: Duration = Duration::from_millis(50);
+
+/// Raises the limit of open files as far as allowed. `cargo test` runs one test per core in a single process, and the
+/// usual limit of 1,024 applies to all their connections together.
+fn raise_file_limit() {
+    let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).expect("a process may read its limits");
+    setrlimit(Resource::RLIMIT_NOFILE, hard, hard).expect("a process may use what it is allowed");
+}
 
 /// A cluster of processes.
 pub struct Cluster {
@@ -50,6 +58,7 @@ impl Cluster {
 
     /// Creates `count` new members that do not run yet.
     pub fn prepare(count: usize, flags: &[&str]) -> Self {
+        raise_file_limit();
         let directory = tempfile::Builder::new()
             .prefix("oarlock-e2e-")
             .tempdir()

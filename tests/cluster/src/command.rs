@@ -1,9 +1,13 @@
 //! Runs the command line as a user does.
 
-use crate::binary;
+use crate::{binary, wait_for_value};
 use serde_json::Value;
 use std::io::Write;
 use std::process::{Child, Command, Output, Stdio};
+use std::time::Duration;
+
+/// Time for which [`Oarlock::retry`] repeats a command.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// `oarlock` with the endpoints of a cluster.
 #[derive(Clone, Debug)]
@@ -62,6 +66,14 @@ impl Oarlock {
         let output = self.run(arguments);
         assert_eq!(output.code, 0, "{arguments:?}: {output:?}");
         output.out.trim_end_matches('\n').to_owned()
+    }
+
+    /// Repeats a command until it succeeds, and returns its output without the end of the last line.
+    #[track_caller]
+    pub fn retry(&self, arguments: &[&str]) -> impl Future<Output = String> {
+        let success =
+            wait_for_value(RETRY_TIMEOUT, async move || self.run(arguments), |output| output.code == 0);
+        async { success.await.out.trim_end().to_owned() }
     }
 
     /// Runs a command with `--output json`, which must succeed, and returns the document of each line.

@@ -89,9 +89,21 @@ impl MemberProcess {
         self.process.log_path()
     }
 
-    /// Returns the log. All starts write to the same file.
+    /// Returns the log. All starts write to the same file. The newest lines may be missing unless the member has exited
+    /// by itself or was stopped, so use [`wait_for_log`](Self::wait_for_log) for a line that you expect.
     pub fn log(&self) -> String {
         self.process.log()
+    }
+
+    /// Returns the complete lines that the process has logged since its latest start.
+    pub fn log_since_start(&self) -> String {
+        self.process.log_since_start()
+    }
+
+    /// Waits until a line since the latest start contains `text`, and returns all lines since that start.
+    #[track_caller]
+    pub fn wait_for_log(&self, text: &str) -> impl Future<Output = String> {
+        self.process.wait_for_log(text)
     }
 
     /// Returns the last lines of the log and its path, for messages.

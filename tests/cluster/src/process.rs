@@ -1,5 +1,6 @@
 //! Process of a server, and its log.
 
+use crate::log;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::fs::File;
@@ -16,13 +17,15 @@ const PAUSE: Duration = Duration::from_millis(20);
 #[derive(Debug)]
 pub struct ServerProcess {
     log: PathBuf,
+    /// Length of the log before the latest start.
+    log_offset: usize,
     child: Option<Child>,
 }
 
 impl ServerProcess {
     /// Creates the handle of a process that is not started yet.
     pub fn new(log: impl Into<PathBuf>) -> Self {
-        Self { log: log.into(), child: None }
+        Self { log: log.into(), log_offset: 0, child: None }
     }
 
     /// Starts `command`, and appends its output to the log. `spawn` starts the process, for example on another host.
@@ -35,6 +38,7 @@ impl ServerProcess {
         spawn: impl FnOnce(Command) -> io::Result<Child>,
     ) -> io::Result<()> {
         let log = File::options().create(true).append(true).open(&self.log)?;
+        self.log_offset = usize::try_from(log.metadata()?.len()).map_err(io::Error::other)?;
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         self.child = Some(spawn(command)?);
         Ok(())
@@ -94,6 +98,17 @@ impl ServerProcess {
     /// Returns the log. All starts write to the same file.
     pub fn log(&self) -> String {
         String::from_utf8_lossy(&std::fs::read(&self.log).unwrap_or_default()).into_owned()
+    }
+
+    /// Returns the complete lines that the process has logged since its latest start.
+    pub fn log_since_start(&self) -> String {
+        log::lines_after(&self.log, self.log_offset)
+    }
+
+    /// Waits until a line since the latest start contains `text`, and returns all lines since that start.
+    #[track_caller]
+    pub fn wait_for_log(&self, text: &str) -> impl Future<Output = String> {
+        log::wait_after(&self.log, self.log_offset, vec![text])
     }
 
     /// Returns the last `count` lines of the log.

@@ -6,7 +6,7 @@ use crate::stage::{CENTS, FORGETFUL, ROOT, Stage, words};
 use crate::{PATIENCE, stand};
 use oarlock_atomic::{Answer, Error};
 use oarlock_client::Client;
-use oarlock_test_cluster::Oarlock;
+use oarlock_test_cluster::{Oarlock, eventually};
 use std::time::{Duration, Instant};
 use tokio::task::block_in_place;
 
@@ -98,11 +98,10 @@ async fn a_database_from_an_old_copy_lacks_what_is_told_by_name() {
 /// Waits until the decision is forgotten, so that only receipts prove that the transaction happened.
 async fn forgotten(stage: &Stage, id: &str) {
     let (operator, id) = (stage.operator(FORGETFUL), id.parse().expect("the program tells ids"));
-    let deadline = Instant::now() + PATIENCE;
-    while operator.show(id).await.expect("Oarlock serves").decision.is_some() {
-        assert!(Instant::now() < deadline, "{id} is remembered for ever");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    eventually(PATIENCE, &format!("{id} is forgotten"), async || {
+        operator.show(id).await.expect("Oarlock serves").decision.is_none()
+    })
+    .await;
 }
 
 /// A cluster that was restored from a backup lacks recent decisions, so it must not assume that transactions were
@@ -123,11 +122,10 @@ async fn a_restored_cluster_presumes_nothing() {
     restore(&mut stage, &oarlock, &backup).await;
 
     let _resolver = stage.resolver(ROOT).await;
-    let deadline = Instant::now() + PATIENCE;
-    while stage.books.in_doubt().await.expect("both serve").contains(&committed) {
-        assert!(Instant::now() < deadline, "the bank's receipt says that it was committed");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    eventually(PATIENCE, "the branch is committed, as the bank's receipt says", async || {
+        !stage.books.in_doubt().await.expect("both serve").contains(&committed)
+    })
+    .await;
     // Wait for longer than an undamaged cluster does before it assumes that the transaction was aborted.
     tokio::time::sleep(Duration::from_secs(3)).await;
     let left = stage.books.in_doubt().await.expect("both serve");

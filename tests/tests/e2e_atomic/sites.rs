@@ -6,7 +6,7 @@ use crate::{PATIENCE, stand};
 use oarlock_atomic::{Answer, Coordinator, Error};
 use oarlock_client::Client;
 use oarlock_client::site::Failover;
-use oarlock_test_cluster::wait_for_sites;
+use oarlock_test_cluster::{eventually, wait_for_sites};
 use std::time::{Duration, Instant};
 
 /// Switches over. A busy machine may leave the site behind for a moment, and the switch is refused then.
@@ -54,11 +54,10 @@ async fn no_transfer_ends_half_done_when_sites_change() {
     let _resolver = stage.resolver(ROOT).await;
     let answer = survivor.says("answer").await;
     assert!(answer.starts_with("undecided"), "{answer}");
-    let deadline = Instant::now() + PATIENCE;
-    while stage.books.in_doubt().await.expect("both serve").contains(&committed) {
-        assert!(Instant::now() < deadline, "the bank's receipt says that it was committed");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    eventually(PATIENCE, "the branch is committed, as the bank's receipt says", async || {
+        !stage.books.in_doubt().await.expect("both serve").contains(&committed)
+    })
+    .await;
     assert!(stage.books.in_doubt().await.expect("both serve").contains(&open), "nobody may decide {open}");
     let session = stage.client.session().open().await.expect("it serves");
     let refused = Coordinator::new(&session, ROOT).start().await.err();

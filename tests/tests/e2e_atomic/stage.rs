@@ -5,7 +5,7 @@ use crate::doubts::InDoubtMonitor;
 use crate::program::Program;
 use oarlock_atomic::{Answer, Coordinator, Operator, TxId};
 use oarlock_client::Client;
-use oarlock_test_cluster::Cluster;
+use oarlock_test_cluster::{Cluster, wait_for_value};
 use oarlock_test_databases::{Server, mariadb, pgbouncer, postgres};
 use oarlock_transfers::bank_and_shop::{Balance, BankAndShop, INITIALLY};
 use oarlock_transfers::methods::{self, BANK_SETTINGS, SHOP_SETTINGS};
@@ -107,15 +107,12 @@ impl Stage {
 
     /// Waits until no branch is in doubt.
     pub async fn settled(&self, patience: Duration) {
-        let deadline = Instant::now() + patience;
-        loop {
-            let left = self.books.in_doubt().await;
-            if left.as_ref().is_ok_and(std::collections::BTreeSet::is_empty) {
-                return;
-            }
-            assert!(Instant::now() < deadline, "in doubt after {patience:?}: {left:?}");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        let in_doubt = async || self.books.in_doubt().await;
+        wait_for_value(patience, in_doubt, |left| {
+            left.as_ref().is_ok_and(std::collections::BTreeSet::is_empty)
+        })
+        .await
+        .ok();
     }
 
     /// Returns the balances of each account. Fails if the total has changed.

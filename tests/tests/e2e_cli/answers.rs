@@ -1,10 +1,10 @@
 //! Tests every verb of the command line with real servers: text, JSON, and exit codes.
 
-use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock};
+use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock, eventually};
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -17,15 +17,6 @@ const NOT_DONE: i32 = 6;
 
 fn number(value: &Value, name: &str) -> u64 {
     value[name].as_u64().unwrap_or_else(|| panic!("no number {name} in {value}"))
-}
-
-/// Waits until `check` returns true.
-async fn eventually(what: &str, check: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !check() {
-        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
 }
 
 #[expect(unsafe_code, reason = "kill(2) has no safe wrapper in the standard library")]
@@ -95,7 +86,7 @@ async fn expiry(oarlock: &Oarlock) {
     assert_eq!(number(&session, "timeout_ms"), 3_600_000);
     assert_eq!(oarlock.json(&["get", "/long"])["owner"], session["session"]);
     oarlock.text(&["put", "/short", "v", "--ttl", "1s"]);
-    eventually("the key expires", || oarlock.run(&["get", "/short"]).code == NOT_FOUND).await;
+    eventually(PATIENCE, "the key expires", async || oarlock.run(&["get", "/short"]).code == NOT_FOUND).await;
     assert_eq!(oarlock.text(&["get", "/long"]), "v");
 }
 
@@ -187,7 +178,7 @@ async fn ephemerals(oarlock: &Oarlock) {
     oarlock.fails(1, &["ephemeral", "/e", "mine", "--", "/no/such/program"]);
     oarlock.fails(NOT_FOUND, &["get", "/e"]);
     let first = oarlock.start(&mut oarlock.command(&["ephemeral", "/lock", "first", "--exclusive"]));
-    eventually("the first has the lock", || oarlock.run(&["get", "/lock"]).code == 0).await;
+    eventually(PATIENCE, "the first has the lock", async || oarlock.run(&["get", "/lock"]).code == 0).await;
     let waiting = ["ephemeral", "/lock", "second", "--exclusive", "--", "true"];
     let second = oarlock.start(&mut oarlock.command(&waiting));
     tokio::time::sleep(Duration::from_millis(500)).await;
@@ -218,7 +209,7 @@ async fn members_and_leadership() {
         let members = status.as_array().expect("a list");
         members.iter().any(|member| member["role"] == "leader" && member["name"] == follower["name"])
     };
-    eventually("the other leads", leads).await;
+    eventually(PATIENCE, "the other leads", async || leads()).await;
     oarlock.text(&["move-leader"]);
     oarlock.text(&["member", "add", "spare", "--peer-urls", "http://127.0.0.1:9", "--learner"]);
     assert!(oarlock.text(&["member", "list"]).contains("learner"));
@@ -238,7 +229,7 @@ async fn a_snapshot_founds_another_cluster() {
         before.text(&["put", &format!("/k/{number:02}"), "kept"]);
     }
     let session = before.start(&mut before.command(&["ephemeral", "/mine", "x"]));
-    eventually("the key is there", || before.run(&["get", "/mine"]).code == 0).await;
+    eventually(PATIENCE, "the key is there", async || before.run(&["get", "/mine"]).code == 0).await;
     let file = old.directory().join("backup.oar");
     let path = file.to_string_lossy().into_owned();
     let saved = before.json(&["snapshot", "save", &path]);

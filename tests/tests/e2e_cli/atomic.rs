@@ -2,7 +2,7 @@
 //! languages use it.
 
 use mysql_async::prelude::Queryable;
-use oarlock_test_cluster::{Cluster, Oarlock, free_ports};
+use oarlock_test_cluster::{Cluster, Oarlock, eventually, free_ports};
 use oarlock_test_databases::{Server, mariadb, postgres};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
@@ -50,11 +50,10 @@ impl Stage {
     async fn start_agent(&mut self) {
         let agent = self.oarlock.start(&mut self.oarlock.command(&["agent", "--config", &self.config]));
         self.agent = Some(agent);
-        let until = Instant::now() + IN_DOUBT_MAX;
-        while self.ask("GET", "/v1/atomic/0000000000000001:1:1", &[], "").await.0 == 503 {
-            assert!(Instant::now() < until, "the agent has no coordinator");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        eventually(IN_DOUBT_MAX, "the agent has a coordinator", async || {
+            self.ask("GET", "/v1/atomic/0000000000000001:1:1", &[], "").await.0 != 503
+        })
+        .await;
     }
 
     fn kill_agent(&mut self) {

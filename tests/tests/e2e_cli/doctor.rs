@@ -2,7 +2,7 @@
 
 use super::groups::Background;
 use oarlock_client::Client;
-use oarlock_test_cluster::{Cluster, Oarlock, free_ports, previous};
+use oarlock_test_cluster::{Cluster, Oarlock, free_ports, previous, wait_for_value};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
 use std::time::{Duration, Instant};
@@ -30,20 +30,13 @@ pub(super) fn findings(result: &Value) -> Vec<String> {
 }
 
 /// Runs doctor until its result is as expected.
-pub(super) async fn until(
+pub(super) async fn wait_for_doctor(
     oarlock: &Oarlock,
     arguments: &[&str],
     is_expected: impl Fn(&Value) -> bool,
 ) -> (i32, Value) {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let (code, result) = doctor(oarlock, arguments);
-        if !result.is_null() && is_expected(&result) {
-            return (code, result);
-        }
-        assert!(Instant::now() < deadline, "exit code {code}: {result:#}");
-        tokio::time::sleep(Duration::from_millis(300)).await;
-    }
+    let run = async || doctor(oarlock, arguments);
+    wait_for_value(PATIENCE, run, |(_, result)| !result.is_null() && is_expected(result)).await
 }
 
 pub(super) fn is_healthy(result: &Value) -> bool {
@@ -55,7 +48,7 @@ pub(super) fn is_healthy(result: &Value) -> bool {
 async fn a_killed_leader_is_a_finding_only_after_ten_seconds() {
     let mut cluster = Cluster::start(3, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
-    assert_eq!(until(&oarlock, &[], is_healthy).await.0, 0);
+    assert_eq!(wait_for_doctor(&oarlock, &[], is_healthy).await.0, 0);
     let advice = oarlock.run(&["doctor"]).out;
     assert!(advice.contains("\nADVICE     open-access: Authentication is off.\n"), "{advice}");
     let mut watch =
@@ -68,11 +61,11 @@ async fn a_killed_leader_is_a_finding_only_after_ten_seconds() {
     let leader = cluster.leader().await;
     let (name, killed) = (cluster.members[leader].name().to_owned(), Instant::now());
     cluster.members[leader].kill();
-    until(&oarlock, &[], |result| result["worst"] != Value::Null).await;
+    wait_for_doctor(&oarlock, &[], |result| result["worst"] != Value::Null).await;
     // A survey that had begun before the kill may be the first to see it.
     assert!(killed.elapsed() > Duration::from_secs(9), "a finding after {:?}", killed.elapsed());
     let expected = [format!("majority-at-risk {name}"), format!("member-silent {name}")];
-    let (code, result) = until(&oarlock, &[], |result| findings(result) == expected).await;
+    let (code, result) = wait_for_doctor(&oarlock, &[], |result| findings(result) == expected).await;
     assert_eq!((code, &result["worst"], &result["silent"]), (UNHEALTHY, &json!("at-risk"), &json!([name])));
     assert_eq!(result["unchecked"][0]["subject"], name);
     assert_eq!(doctor(&oarlock, &["--ignore", "majority-at-risk,member-silent"]).0, 0);
@@ -81,7 +74,7 @@ async fn a_killed_leader_is_a_finding_only_after_ten_seconds() {
     );
 
     cluster.members[leader].start();
-    assert_eq!(until(&oarlock, &[], is_healthy).await.0, 0);
+    assert_eq!(wait_for_doctor(&oarlock, &[], is_healthy).await.0, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -107,7 +100,8 @@ async fn an_operator_logs_in_without_a_majority_and_sees_only_what_is_permitted(
 
     let login = |user| ["--user", user, "--password-file", &file, "--timeout", "30s"];
     let stopped = ["no-majority cluster", "member-silent n2", "member-silent n3"];
-    let (code, result) = until(&oarlock, &login("operator"), |result| findings(result) == stopped).await;
+    let (code, result) =
+        wait_for_doctor(&oarlock, &login("operator"), |result| findings(result) == stopped).await;
     assert_eq!((code, &result["worst"]), (UNHEALTHY, &json!("broken")));
     assert_eq!(result["headline"], "1 of 3 members answers; there is no majority.");
     assert_eq!(result["unchecked"][2]["subject"], "/atomic", "{result:#}");
@@ -136,11 +130,11 @@ async fn a_rolling_upgrade_is_only_advice_and_old_members_are_not_silent() {
     let previous = previous();
     let mut cluster = Cluster::start_with(&previous, 3, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints()[2..]);
-    until(&oarlock, &[], is_healthy).await;
+    wait_for_doctor(&oarlock, &[], is_healthy).await;
     for position in 0..3 {
         cluster.members[position].replace(None, PATIENCE).await;
         cluster.wait_ready(PATIENCE).await;
-        let (code, result) = until(&oarlock, &[], |result| {
+        let (code, result) = wait_for_doctor(&oarlock, &[], |result| {
             assert!(result["worst"].is_null() || result["worst"] == "advice", "{result:#}");
             let unchecked = result["unchecked"].as_array().map(Vec::len);
             result["headline"] == HEALTHY && result["pending"] == json!([]) && unchecked == Some(0)
@@ -150,11 +144,13 @@ async fn a_rolling_upgrade_is_only_advice_and_old_members_are_not_silent() {
         if position == 0 {
             // Only an upgraded member knows that there is a higher level.
             let upgraded = Oarlock::new(&cluster.endpoints()[..1]);
-            until(&upgraded, &[], |result| findings(result).contains(&"upgrade-waits cluster".to_owned()))
-                .await;
+            wait_for_doctor(&upgraded, &[], |result| {
+                findings(result).contains(&"upgrade-waits cluster".to_owned())
+            })
+            .await;
         }
     }
-    until(&oarlock, &[], is_healthy).await;
+    wait_for_doctor(&oarlock, &[], is_healthy).await;
     for member in &cluster.members {
         assert!(!member.log().contains("unknown to this member"), "{}", member.last_words());
     }

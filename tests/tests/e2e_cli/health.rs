@@ -1,7 +1,9 @@
 //! Tests that nothing looks healthy unless it is: doctor's verdict and its gate for restarts, faults that recur, limits
 //! that come near, and commands that were refused.
 
-use super::doctor::{IGNORED, PATIENCE, REFUSED, UNHEALTHY, USAGE, doctor, findings, is_healthy, until};
+use super::doctor::{
+    IGNORED, PATIENCE, REFUSED, UNHEALTHY, USAGE, doctor, findings, is_healthy, wait_for_doctor,
+};
 use oarlock_client::Client;
 use oarlock_test_cluster::{Certificates, Cluster, Oarlock};
 use serde_json::Value;
@@ -33,7 +35,7 @@ async fn the_gate_closes_as_soon_as_a_member_is_missing() {
     let mut cluster = Cluster::start(3, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     wait_for_gate(&oarlock);
-    let (_, result) = until(&oarlock, &[], is_healthy).await;
+    let (_, result) = wait_for_doctor(&oarlock, &[], is_healthy).await;
     assert_eq!(result["verdict"], "Healthy.");
 
     let follower = cluster.follower().await;
@@ -49,7 +51,7 @@ async fn the_gate_closes_as_soon_as_a_member_is_missing() {
     // On a slow machine the finding may count already.
     let silent =
         format!("member-silent: {} does not answer at http://127.0.0.1:", cluster.members[follower].name());
-    until(&oarlock, &[], |result| sentence(result, "member-silent").is_some()).await;
+    wait_for_doctor(&oarlock, &[], |result| sentence(result, "member-silent").is_some()).await;
     let text = oarlock.run(&["doctor", "--ignore", IGNORED]).out;
     assert!(text.contains(&silent) && !text.contains("Healthy"), "{text}");
     let message = oarlock.fails(USAGE, &["doctor", "--before-restart", "--ignore", "majority-at-risk"]);
@@ -108,17 +110,22 @@ async fn crashes_add_up_to_a_finding_and_restarts_do_not() {
         cluster.wait_ready(PATIENCE).await;
     }
     for crash in 1..=3 {
-        assert_eq!(sentence(&until(&oarlock, &[], |_| true).await.1, "member-unstable"), None, "{crash}");
+        assert_eq!(
+            sentence(&wait_for_doctor(&oarlock, &[], |_| true).await.1, "member-unstable"),
+            None,
+            "{crash}"
+        );
         cluster.members[0].kill();
         cluster.members[0].start();
         cluster.wait_ready(PATIENCE).await;
     }
-    let (code, result) = until(&oarlock, &[], |result| result["pending"] == Value::Array(Vec::new())).await;
+    let (code, result) =
+        wait_for_doctor(&oarlock, &[], |result| result["pending"] == Value::Array(Vec::new())).await;
     assert_eq!((code, findings(&result)), (UNHEALTHY, vec!["member-unstable n1".to_owned()]));
     assert_eq!(result["verdict"], "At risk: n1 crashed or was killed 3 times in the last 15 minutes.");
 
     let (code, result) =
-        until(&oarlock, &["--before-restart", "--ignore", "member-unstable"], |_| true).await;
+        wait_for_doctor(&oarlock, &["--before-restart", "--ignore", "member-unstable"], |_| true).await;
     assert_eq!(code, UNHEALTHY, "a single member has no majority without itself: {result:#}");
     let metrics = cluster.members[0].http_get("/metrics").await.expect("a response");
     let cluster_id = oarlock.json(&["status"])[0]["cluster_id"].to_string();
@@ -138,7 +145,7 @@ async fn the_quota_is_named_before_and_after_it_stops_the_writes() {
     let mut warning = None;
     let mut number = 0;
     let refusal = loop {
-        let (_, result) = until(&oarlock, &[], |_| true).await;
+        let (_, result) = wait_for_doctor(&oarlock, &[], |_| true).await;
         if let Some(refusal) = sentence(&result, "disk-full") {
             break refusal.to_owned();
         }
@@ -163,7 +170,8 @@ async fn a_new_certificate_with_a_short_life_is_no_finding() {
     let flags =
         certificates.flags(&[("--cert-file", "member-short.crt"), ("--key-file", "member-short.key")]);
     let cluster = Cluster::start(1, &flags.iter().map(String::as_str).collect::<Vec<_>>()).await;
-    let (_, result) = until(&Oarlock::new(&cluster.endpoints()), &["--cacert", &authority], |_| true).await;
+    let (_, result) =
+        wait_for_doctor(&Oarlock::new(&cluster.endpoints()), &["--cacert", &authority], |_| true).await;
     assert_eq!(sentence(&result, "certificate-ends"), None);
     assert!(!cluster.members[0].log().contains("a certificate ends soon"));
 }

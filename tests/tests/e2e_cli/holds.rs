@@ -1,7 +1,7 @@
 //! Checks that a command that `oarlock` runs under a lock or for a shard never runs longer than `oarlock`, however that
 //! ends. After a signal, both end in order.
 
-use oarlock_test_cluster::{Cluster, Oarlock};
+use oarlock_test_cluster::{Cluster, Oarlock, eventually_blocking};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ExitStatus};
 use std::time::{Duration, Instant};
@@ -25,7 +25,7 @@ impl Held {
         let path = file.to_str().expect("a path is text");
         let command = [verb, &["--", "sh", "-c", script, path]].concat();
         let held = Self { oarlock: oarlock.start(&mut oarlock.command(&command)), file };
-        eventually("it runs", || held.beats());
+        eventually_blocking(PATIENCE, "it runs", || held.beats());
         held
     }
 
@@ -70,14 +70,6 @@ fn beats(file: &Path) -> bool {
     read() != before
 }
 
-fn eventually(what: &str, check: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !check() {
-        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whatever_ends_it_ends_what_it_started() {
     let cluster = Cluster::start(1, &[]).await;
@@ -101,7 +93,7 @@ async fn whatever_ends_it_ends_what_it_started() {
         let mut held = Held::start(&oarlock, verb, BEATS, file);
         held.signal(libc::SIGKILL);
         held.ended();
-        eventually(&format!("{verb:?} leaves nothing behind"), || !held.beats());
+        eventually_blocking(PATIENCE, &format!("{verb:?} leaves nothing behind"), || !held.beats());
     }
     for signal in [libc::SIGTERM, libc::SIGHUP, libc::SIGQUIT, libc::SIGINT, libc::SIGUSR1] {
         let file = cluster.directory().join(format!("signal-{signal}"));
@@ -190,7 +182,7 @@ async fn whoever_is_alone_in_a_pool_leaves_at_once_and_a_second_signal_waits_for
             let mut members = members.as_array().expect("a list").iter();
             members.any(|one| one["instance"] == instance && one["shards"] != 0)
         };
-        eventually("it owns something", active);
+        eventually_blocking(PATIENCE, "it owns something", active);
         held
     };
     let mut alone = join("one");
@@ -204,7 +196,7 @@ async fn whoever_is_alone_in_a_pool_leaves_at_once_and_a_second_signal_waits_for
     let slow = ["pool", "join", "p", "--instance", "slow", "--answers", "--", "sleep", "60"];
     let slow = Held { oarlock: oarlock.start(&mut oarlock.command(&slow)), file: PathBuf::new() };
     let members = || oarlock.json(&["pool", "status", "p"])["members"].clone();
-    eventually("the other is there", || {
+    eventually_blocking(PATIENCE, "the other is there", || {
         members().as_array().is_some_and(|all| all.iter().any(|one| one["instance"] == "slow"))
     });
     leaving.signal(libc::SIGTERM);
@@ -224,7 +216,7 @@ async fn a_session_is_closed_on_every_signal_that_can_be_heard() {
     for signal in [libc::SIGTERM, libc::SIGHUP, libc::SIGQUIT, libc::SIGINT, libc::SIGALRM] {
         let verb = ["session", "open", "--ttl", "60s"];
         let mut held = Held { oarlock: oarlock.start(&mut oarlock.command(&verb)), file: PathBuf::new() };
-        eventually("it is open", || oarlock.json_lines(&["session", "ls"]).len() == 1);
+        eventually_blocking(PATIENCE, "it is open", || oarlock.json_lines(&["session", "ls"]).len() == 1);
         held.signal(signal);
         assert_eq!(held.ended().code(), Some(0), "signal {signal}");
         assert!(oarlock.json_lines(&["session", "ls"]).is_empty(), "signal {signal}");

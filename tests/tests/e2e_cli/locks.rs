@@ -1,7 +1,7 @@
 //! Tests `oarlock lock`, `semaphore` and `elect` with real servers: text, JSON, exit codes, and the end of the command
 //! when the hold is lost.
 
-use oarlock_test_cluster::{Cluster, Oarlock};
+use oarlock_test_cluster::{Cluster, Oarlock, eventually_blocking};
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -55,14 +55,6 @@ impl Drop for Running {
     }
 }
 
-fn eventually(what: &str, check: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !check() {
-        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
 fn holders(oarlock: &Oarlock, name: &str) -> usize {
     let ran = oarlock.run(&["--output", "json", "lock", "why", name]);
     let document: Value = serde_json::from_str(&ran.out).unwrap_or_default();
@@ -84,11 +76,13 @@ async fn a_lock_goes_with_its_command() {
 
     let mut holder =
         Running::start(&oarlock, &["lock", "a", "b", "--metadata", "first", "--", "sleep", "60"]);
-    eventually("both are held", || holders(&oarlock, "a") == 1 && holders(&oarlock, "b") == 1);
+    eventually_blocking(PATIENCE, "both are held", || {
+        holders(&oarlock, "a") == 1 && holders(&oarlock, "b") == 1
+    });
     assert!(oarlock.fails(CONDITION, &["lock", "--try", "b", "--", "true"]).contains("first"));
     assert!(oarlock.fails(CONDITION, &["lock", "--wait", "100ms", "b", "--", "true"]).contains("100ms"));
     let mut waiter = Running::start(&oarlock, &["lock", "b", "--metadata", "second", "--", "sleep", "60"]);
-    eventually("one waits", || oarlock.text(&["lock", "why", "b"]).contains("second"));
+    eventually_blocking(PATIENCE, "one waits", || oarlock.text(&["lock", "why", "b"]).contains("second"));
     let notice = waiter.messages().next().unwrap_or_default();
     assert!(notice.starts_with("waiting for b, which is held by first (claim "), "{notice}");
     let table = oarlock.text(&["lock", "ls"]);
@@ -102,7 +96,7 @@ async fn a_lock_goes_with_its_command() {
     assert!(oarlock.text(&["lock", "ask", "b"]).starts_with("asked"));
     assert!(messages.any(|line| line.ends_with(" asks you to release b")));
     holder.signal(libc::SIGTERM);
-    eventually("the next holds", || {
+    eventually_blocking(PATIENCE, "the next holds", || {
         oarlock.json(&["lock", "why", "b"])["holders"][0]["metadata"] == "second"
     });
     drop(waiter);
@@ -113,7 +107,7 @@ async fn a_command_whose_lock_is_revoked_is_stopped() {
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     let mut holder = Running::start(&oarlock, &["lock", "a", "--", "sleep", "60"]);
-    eventually("it is held", || holders(&oarlock, "a") == 1);
+    eventually_blocking(PATIENCE, "it is held", || holders(&oarlock, "a") == 1);
     let claim = oarlock.json(&["lock", "ls"])["claims"][0].as_str().expect("a claim").to_owned();
     assert!(oarlock.fails(USAGE, &["lock", "revoke", "a", "nonsense"]).contains("SESSION/REQUEST"));
     assert!(oarlock.fails(REFUSED, &["lock", "revoke", "a", "1/1"]).contains("neither waits"));
@@ -128,7 +122,7 @@ async fn semaphores_and_bad_input() {
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     let two = Running::start(&oarlock, &["semaphore", "s", "3", "--weight", "2", "--", "sleep", "60"]);
-    eventually("two are taken", || {
+    eventually_blocking(PATIENCE, "two are taken", || {
         oarlock.json_lines(&["lock", "ls", "s"]).first().is_some_and(|s| s["used"] == 2)
     });
     assert!(oarlock.fails(CONDITION, &["semaphore", "s", "3", "--weight", "2", "--try"]).contains("held by"));
@@ -150,12 +144,16 @@ async fn elections() {
     let oarlock = Oarlock::new(&cluster.endpoints());
     assert!(oarlock.fails(NOT_FOUND, &["elect", "leader", "e"]).contains("nobody"));
     let first = Running::start(&oarlock, &["elect", "run", "e", "one", "--", "sleep", "60"]);
-    eventually("one leads", || oarlock.run(&["elect", "leader", "e"]).out.starts_with("one\t"));
+    eventually_blocking(PATIENCE, "one leads", || {
+        oarlock.run(&["elect", "leader", "e"]).out.starts_with("one\t")
+    });
     let second = Running::start(&oarlock, &["elect", "run", "e", "two", "--", "sleep", "60"]);
-    eventually("two stands", || oarlock.json_lines(&["elect", "ls", "e"]).len() == 2);
+    eventually_blocking(PATIENCE, "two stands", || oarlock.json_lines(&["elect", "ls", "e"]).len() == 2);
     let before = oarlock.json(&["elect", "leader", "e"])["token"].as_u64();
     first.signal(libc::SIGTERM);
-    eventually("two leads", || oarlock.run(&["elect", "leader", "e"]).out.starts_with("two\t"));
+    eventually_blocking(PATIENCE, "two leads", || {
+        oarlock.run(&["elect", "leader", "e"]).out.starts_with("two\t")
+    });
     assert!(oarlock.json(&["elect", "leader", "e"])["token"].as_u64() > before);
     let busy = oarlock.fails(CONDITION, &["elect", "run", "e", "three", "--try", "--", "true"]);
     assert!(busy.contains("two"), "{busy}");

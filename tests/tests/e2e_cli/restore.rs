@@ -5,10 +5,10 @@ mod scope;
 use super::groups::Background;
 use super::output::on_terminal;
 use oarlock_client::{Client, op, prefix};
-use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock};
+use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock, eventually_blocking};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const USAGE: i32 = 2;
 const NOT_FOUND: i32 = 3;
@@ -218,15 +218,10 @@ async fn an_archive_has_what_the_cluster_has_compacted() {
 
 /// Makes a change, and waits until the archive has it.
 fn wait_until_archived(oarlock: &Oarlock, archive: &str) {
-    let (revision, deadline) =
-        (oarlock.json(&["put", "/mark", ""])["revision"].as_u64(), Instant::now() + PATIENCE);
-    loop {
+    let revision = oarlock.json(&["put", "/mark", ""])["revision"].as_u64();
+    eventually_blocking(PATIENCE, &format!("{archive} has revision {revision:?}"), || {
         let output = oarlock.run(&["archive", "status", archive, "--output", "json"]);
         let status: Value = serde_json::from_str(&output.out).unwrap_or_default();
-        if status["ranges"][0]["to"]["revision"].as_u64() >= revision {
-            return;
-        }
-        assert!(Instant::now() < deadline, "{output:?}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
+        status["ranges"][0]["to"]["revision"].as_u64() >= revision
+    });
 }

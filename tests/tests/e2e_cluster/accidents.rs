@@ -5,7 +5,7 @@ mod held;
 mod roles;
 mod sites;
 
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, TwoSites};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, TwoSites, eventually};
 use oarlock_tests::read;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -20,15 +20,6 @@ const UNTRUSTED: i32 = 4;
 /// Returns a command line that begins at this member.
 pub fn at(member: &MemberProcess) -> Oarlock {
     Oarlock::new(&[member.client_url()])
-}
-
-/// Waits until a condition holds.
-pub async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "never happened: {what}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
 }
 
 /// Kills a member, and copies its directory as a disk snapshot would.
@@ -66,7 +57,8 @@ async fn acknowledge_before(witnesses: &[MemberProcess], members: &[MemberProces
         };
         let id = status.header.expect("always there").member_id;
         let remembers = |witness: &MemberProcess| remembered_index(witness, id) >= Some(status.applied_index);
-        until("the witnesses remember the write", || witnesses.iter().all(remembers)).await;
+        eventually(PATIENCE, "the witnesses remember the write", async || witnesses.iter().all(remembers))
+            .await;
     }
 }
 
@@ -93,7 +85,7 @@ pub async fn assert_answers(member: &MemberProcess, value: &str) {
 /// Checks that a member with an empty directory exits before it takes part, and says what to do.
 async fn assert_is_refused(member: &mut MemberProcess) {
     assert_eq!(member.wait_exit(PATIENCE).await, Some(1), "{}", member.last_words());
-    let message = member.last_words();
+    let message = member.log_since_start();
     assert!(message.contains("has taken part in the cluster before"), "{message}");
     assert!(message.contains(&format!("oarlock member replace {}", member.name())), "{message}");
 }
@@ -108,7 +100,10 @@ async fn assert_stops(member: &mut MemberProcess, because: &str) {
 }
 
 async fn assert_has_write(member: &MemberProcess) {
-    until("the write is read", || at(member).run(&["get", "/k"]).out.trim() == "acknowledged").await;
+    eventually(PATIENCE, "the write is read", async || {
+        at(member).run(&["get", "/k"]).out.trim() == "acknowledged"
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -143,10 +138,7 @@ async fn an_emptied_founder_stops_when_it_meets_a_member_that_was_down() {
     cluster.members[0].kill();
     replace_directory(&mut cluster.members[1], None);
     cluster.members[1].start();
-    until("it has founded its directory", || {
-        cluster.members[1].log().matches("serving clients").count() == 2
-    })
-    .await;
+    cluster.members[1].wait_for_log("serving clients").await;
     cluster.members[2].start();
     assert_stops(&mut cluster.members[1], "another data directory").await;
     cluster.members[0].start();
@@ -169,7 +161,10 @@ async fn a_member_whose_history_the_others_have_abandoned_stops() {
     forget_progress(&cluster.members[0]);
     replace_directory(&mut cluster.members[1], Some(&copy));
     cluster.members[1..].iter_mut().for_each(MemberProcess::start);
-    until("the others write", || at(&cluster.members[2]).run(&["put", "/k", "newest"]).code == 0).await;
+    eventually(PATIENCE, "the others write", async || {
+        at(&cluster.members[2]).run(&["put", "/k", "newest"]).code == 0
+    })
+    .await;
     cluster.members[0].start();
     assert_stops(&mut cluster.members[0], "may have the only copy of acknowledged writes").await;
     assert_eq!(at(&cluster.members[2]).text(&["get", "/k"]).trim(), "newest");
@@ -191,10 +186,13 @@ async fn an_emptied_voter_waits_for_the_only_member_that_knows_it() {
     for (state, flags) in [("existing", &[][..]), ("new", &["--wait-for-all-members=true"])] {
         let mut cluster = Cluster::prepare(3, &[]);
         cluster.members[..2].iter_mut().for_each(MemberProcess::start);
-        until("two of three serve", || at(&cluster.members[1]).run(&["put", "/k", "old"]).code == 0).await;
+        eventually(PATIENCE, "two of three serve", async || {
+            at(&cluster.members[1]).run(&["put", "/k", "old"]).code == 0
+        })
+        .await;
         cluster.members[0].kill();
         cluster.members[2].start();
-        until("the third has joined", || {
+        eventually(PATIENCE, "the third has joined", async || {
             at(&cluster.members[2]).run(&["put", "/k", "acknowledged"]).code == 0
         })
         .await;
@@ -203,12 +201,12 @@ async fn an_emptied_voter_waits_for_the_only_member_that_knows_it() {
         cluster.members[2].options.initial_state = state.to_owned();
         cluster.members[2].options.flags.extend(flags.iter().map(ToString::to_string));
         cluster.members[0].start();
-        until("the first runs", || cluster.members[0].log().matches("serving clients").count() == 2).await;
+        cluster.members[0].wait_for_log("serving clients").await;
         cluster.members[2].start();
-        until("it waits", || cluster.members[2].log().contains("waiting for")).await;
+        cluster.members[2].wait_for_log("waiting for").await;
         cluster.members[1].start();
         assert_eq!(cluster.members[2].wait_exit(PATIENCE).await, Some(1));
-        assert!(cluster.members[2].last_words().contains("has taken part in the cluster before"));
+        assert!(cluster.members[2].log_since_start().contains("has taken part in the cluster before"));
         assert_has_write(&cluster.members[0]).await;
     }
 }
@@ -220,7 +218,7 @@ async fn a_leading_site_that_is_founded_again_stops_and_the_other_site_takes_ove
     replace_directory(&mut sites.members("a")[0], None);
     sites.restart("a");
     assert_stops(&mut sites.members("a")[0], "another data directory").await;
-    until("site b takes over", || {
+    eventually(PATIENCE, "site b takes over", async || {
         sites.oarlock("b").run(&["site", "failover", "b", "--yes", "--pause", "0"]).code == 0
     })
     .await;
@@ -244,5 +242,8 @@ async fn a_damaged_file_of_the_log_is_reported_while_the_member_still_runs() {
     let oldest = paths.filter(|path| path.extension().is_some_and(|extension| extension == "log")).min();
     let segment = File::options().write(true).open(oldest.expect("there are files")).expect("it is there");
     segment.write_all_at(b"damage", 200).expect("it can be written");
-    until("the damage is reported", || oarlock.run(&["doctor"]).out.contains("log is damaged")).await;
+    eventually(PATIENCE, "the damage is reported", async || {
+        oarlock.run(&["doctor"]).out.contains("log is damaged")
+    })
+    .await;
 }

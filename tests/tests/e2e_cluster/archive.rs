@@ -8,7 +8,7 @@ mod retention;
 use super::system::{has_mounts, on_disk};
 use futures::TryStreamExt;
 use oarlock_client::{Client, Credentials, prefix};
-use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock, ServerProcess, free_ports};
+use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock, ServerProcess, eventually, free_ports};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -45,11 +45,8 @@ impl TestArchive {
     }
 
     async fn wait_until(&self, what: &str, is_done: impl Fn(&Self) -> bool) {
-        let deadline = Instant::now() + PATIENCE;
-        while !is_done(self) {
-            assert!(Instant::now() < deadline, "{what}: {:?}\n{}", self.status(), self.process.log());
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+        let what = format!("{what}; see {}", self.process.log_path().display());
+        eventually(PATIENCE, &what, async || is_done(self)).await;
     }
 
     /// The status; null before the first file.
@@ -278,7 +275,7 @@ async fn entries_are_kept_for_an_absent_archiver_and_a_gap_is_named() {
     let after = model.write(&client, 5).await;
     archive.start(&["--metrics-listen", &address]);
     archive.wait_for(after).await;
-    assert!(archive.process.log().contains("gap: no member has entry"), "{}", archive.process.log());
+    archive.process.wait_for_log("gap: no member has entry").await;
     assert_eq!(metric(&address, "oarlock_archive_gaps_total"), 1.0);
     let age = || metric(&address, "oarlock_archive_age_seconds");
     archive.wait_until("a young archive of an idle cluster", |_| age() < 2.0).await;
@@ -371,8 +368,7 @@ async fn a_full_disk_is_named_and_leaves_no_gap() {
     std::fs::write(&ballast, vec![1; 2 << 20]).expect_err("the disk is smaller");
     let value: Vec<u8> = (0..600_000).map(|_| rand::random()).collect();
     let revision = client.put("/large", value).await.expect("written").revision;
-    archive.wait_until("a message", |archive| archive.process.log().contains("No space left")).await;
-    let log = archive.process.log();
+    let log = archive.process.wait_for_log("No space left").await;
     let message = log.lines().find(|line| line.contains("No space left")).expect("it was there");
     assert!(message.contains(&*disk.to_string_lossy()) && message.contains("(revision 1)"), "{log}");
     assert!(message.contains("KiB more. Enlarge it"), "{log}");

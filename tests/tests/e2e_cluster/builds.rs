@@ -21,7 +21,7 @@ async fn check_member(is_optimized: bool) {
     assert_eq!(warning.contains("member n1"), !is_optimized, "{}", bench.err);
     assert_eq!(warning.contains("this oarlock"), cfg!(debug_assertions), "{}", bench.err);
 
-    let log = std::fs::read_to_string(member.log_path()).expect("it has a log");
+    let log = member.wait_for_log("serving clients").await;
     assert_eq!(log.contains("not optimized"), !is_optimized, "{log}");
 }
 

@@ -255,8 +255,8 @@ async fn a_member_far_behind_catches_up_by_snapshot_while_writes_go_on() {
     let goes_on = fill(&url, writes, writes + writes / 10);
     let ((), ()) = tokio::join!(cluster.wait_ready(Duration::from_secs(60)), goes_on);
     cluster.wait_equal_digests(Duration::from_secs(60)).await;
-    let log = cluster.members[behind].log();
-    assert!(log.contains("installing a snapshot"), "it caught up without a snapshot, so nothing was tested");
+    // If it has caught up without a snapshot, nothing was tested.
+    cluster.members[behind].wait_for_log("installing a snapshot").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,10 +6,10 @@
 use oarlock_proto::etcd::etcdserverpb as pb;
 use oarlock_proto::etcd::etcdserverpb::cluster_client::ClusterClient;
 use oarlock_proto::etcd::etcdserverpb::kv_client::KvClient;
-use oarlock_test_cluster::{Cluster, MemberProcess};
+use oarlock_test_cluster::{Cluster, MemberProcess, wait_for_value};
 use oarlock_tests::EtcdWatch;
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -51,16 +51,14 @@ async fn sum(member: &MemberProcess, name: &str, labels: &[(&str, &str)]) -> f64
 }
 
 /// Waits until the sum of a metric fulfils the condition of an alert.
-async fn until(member: &MemberProcess, name: &str, labels: &[(&str, &str)], holds: impl Fn(f64) -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let value = sum(member, name, labels).await;
-        if holds(value) {
-            return;
-        }
-        assert!(Instant::now() < deadline, "{name} {labels:?} is {value}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+async fn wait_for_metric(
+    member: &MemberProcess,
+    name: &str,
+    labels: &[(&str, &str)],
+    holds: impl Fn(f64) -> bool,
+) {
+    let read = async || (name, sum(member, name, labels).await);
+    wait_for_value(PATIENCE, read, |(_, value)| holds(*value)).await;
 }
 
 async fn put(member: &MemberProcess) -> Result<(), tonic::Status> {
@@ -144,7 +142,7 @@ async fn every_figure_of_etcds_alerts_and_dashboards_is_served() {
         assert!(sum(node, "etcd_network_peer_received_bytes_total", &[("From", &to)]).await > 0.0);
         // Members measure this metric every few seconds.
         let name = "etcd_network_peer_round_trip_time_seconds_count";
-        until(node, name, &[("To", &to)], |count| count > 0.0).await;
+        wait_for_metric(node, name, &[("To", &to)], |count| count > 0.0).await;
     }
 }
 
@@ -163,18 +161,18 @@ async fn what_goes_wrong_moves_what_alerts_read() {
     cluster.members[gone].kill();
     let (failures, to_it) = ("etcd_network_peer_sent_failures_total", [("To", gone_id.as_str())]);
     let before = sum(&cluster.members[leader], failures, &to_it).await;
-    until(&cluster.members[leader], failures, &to_it, |count| count > before + 5.0).await;
+    wait_for_metric(&cluster.members[leader], failures, &to_it, |count| count > before + 5.0).await;
 
     // Alert etcdHighNumberOfLeaderChanges
     let changes = "etcd_server_leader_changes_seen_total";
     let before = sum(&cluster.members[last], changes, &[]).await;
     cluster.lead(last).await;
-    until(&cluster.members[last], changes, &[], |count| count > before).await;
+    wait_for_metric(&cluster.members[last], changes, &[], |count| count > before).await;
 
     // Alerts etcdNoLeader, etcdHighNumberOfFailedProposals, etcdHighNumberOfFailedGRPCRequests, etcdGRPCRequestsSlow
     cluster.members[leader].kill();
     let member = &cluster.members[last];
-    until(member, "etcd_server_has_leader", &[], |has| has == 0.0).await;
+    wait_for_metric(member, "etcd_server_has_leader", &[], |has| has == 0.0).await;
     let failed = sum(member, "etcd_server_proposals_failed_total", &[]).await;
     let refused = put(member).await.expect_err("nobody leads");
     assert!(sum(member, "etcd_server_proposals_failed_total", &[]).await > failed);

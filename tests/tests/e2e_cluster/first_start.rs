@@ -54,15 +54,6 @@ async fn a_member_does_not_start_in_the_directory_of_etcd() {
     assert_eq!(std::fs::read_dir(data.join("member")).expect("it is there").count(), 1);
 }
 
-/// Waits until the log, after its first bytes, has these words.
-async fn wait_for_log(member: &MemberProcess, after: usize, words: &str) {
-    let deadline = Instant::now() + PATIENCE;
-    while !member.log()[after..].contains(words) {
-        assert!(Instant::now() < deadline, "no line has {words:?}; {}", member.last_words());
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
 /// Imitates the pods of a StatefulSet, which have the same settings at every start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_that_lost_their_disks_found_no_second_cluster_and_return_by_invitation() {
@@ -77,7 +68,7 @@ async fn members_that_lost_their_disks_found_no_second_cluster_and_return_by_inv
     Oarlock::new(&cluster.endpoints()).text(&["put", "/k", "first cluster"]);
     // Every member's state must know that the others have started.
     for member in &cluster.members {
-        wait_for_log(member, 0, "published").await;
+        member.wait_for_log("published").await;
     }
     cluster.wait_equal_digests(PATIENCE).await;
 
@@ -86,9 +77,8 @@ async fn members_that_lost_their_disks_found_no_second_cluster_and_return_by_inv
     std::fs::rename(&cluster.members[1].options.data_dir, &kept).expect("moved");
     std::fs::remove_dir_all(&cluster.members[0].options.data_dir).expect("removed");
     for member in &mut cluster.members[..2] {
-        let before = member.log().len();
         member.start();
-        wait_for_log(member, before, "waiting for all members").await;
+        member.wait_for_log("waiting for all members").await;
     }
     cluster.members[2].start();
     for member in &mut cluster.members[..2] {
@@ -119,7 +109,7 @@ async fn members_that_lost_their_disks_found_no_second_cluster_and_return_by_inv
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_without_its_data_is_refused_however_it_starts() {
     let mut cluster = Cluster::start(3, &[]).await;
-    wait_for_log(&cluster.members[2], 0, "published").await;
+    cluster.members[2].wait_for_log("published").await;
     cluster.wait_equal_digests(PATIENCE).await;
     cluster.members.iter_mut().for_each(MemberProcess::kill);
     std::fs::remove_dir_all(&cluster.members[2].options.data_dir).expect("the disk is lost");
@@ -130,7 +120,6 @@ async fn a_member_without_its_data_is_refused_however_it_starts() {
     let lost = &mut cluster.members[2];
     let log = lost.log_path().to_owned();
     for way in ["new", "existing", "join"] {
-        let before = lost.log().len();
         lost.options.initial_state = way.into();
         lost.start_with(|listed| {
             if way != "join" {
@@ -145,7 +134,7 @@ async fn a_member_without_its_data_is_refused_however_it_starts() {
             joining
         });
         assert_eq!(lost.wait_exit(PATIENCE).await, Some(1), "{way}: {}", lost.last_words());
-        assert!(lost.log()[before..].contains("cannot be reused"), "{way}: {}", lost.last_words());
+        assert!(lost.log_since_start().contains("cannot be reused"), "{way}: {}", lost.last_words());
     }
 }
 
@@ -164,6 +153,6 @@ async fn founding_members_that_start_together_do_not_wait_for_each_other() {
     cluster.members[1].start();
     drop(next_probe().await);
 
-    wait_for_log(&cluster.members[1], 0, SET_UP).await;
+    cluster.members[1].wait_for_log(SET_UP).await;
     assert!(!cluster.members[0].log().contains(SET_UP), "the second member has waited for the first");
 }

@@ -2,9 +2,9 @@
 //! return of the old members. `members.rs` tests what the flag keeps.
 
 use oarlock_client::Client;
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, free_ports};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, eventually, free_ports};
 use oarlock_tests::{DIGEST_EVERY, put, read};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -28,11 +28,10 @@ async fn write_until(client: &Client, member: &MemberProcess, index: u64) {
 /// Adds a member, and waits until the first member lists it as a voter.
 async fn add_voter(cluster: &mut Cluster, name: &str) {
     cluster.join(name).await;
-    let deadline = Instant::now() + PATIENCE;
-    while cluster.list_members(0).await.iter().any(|member| member.learner) {
-        assert!(Instant::now() < deadline, "the learner was not promoted");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    eventually(PATIENCE, "the learner is promoted", async || {
+        !cluster.list_members(0).await.iter().any(|member| member.learner)
+    })
+    .await;
 }
 
 /// Kills all members, and lets one continue alone. It must have the key `/last`, and accept writes.
@@ -42,7 +41,7 @@ async fn go_on_alone(cluster: &mut Cluster, left: usize) {
     cluster.members[left].start();
     cluster.wait_ready(PATIENCE).await;
     let member = &cluster.members[left];
-    assert!(member.log().contains("goes on alone"), "{}", member.last_words());
+    member.wait_for_log("goes on alone").await;
     assert!(read(member, "/last").await.expect("it serves").is_some());
     put(member, "/after", b"1", 0).await.expect("it accepts writes");
     let members = cluster.list_members(left).await;

@@ -1,9 +1,8 @@
 //! Tests that a cluster whose disks are all full starts again, and lets its clients delete keys.
 
-use crate::accidents::{assert_answers, until};
-use crate::sites::eventually;
+use crate::accidents::assert_answers;
 use crate::system::{has_mounts, on_disk};
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, ServerProcess};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, ServerProcess, eventually};
 use std::fs::File;
 use std::io::{ErrorKind, Read};
 use std::path::PathBuf;
@@ -33,7 +32,7 @@ impl LastingDisk {
         holder.start(command, |mut command| command.spawn()).expect("unshare runs");
         let process = format!("/proc/{}", holder.id().expect("it runs"));
         let program = || std::fs::read_to_string(format!("{process}/comm")).unwrap_or_default();
-        until("the disk is mounted", || program() == "sleep\n").await;
+        eventually(PATIENCE, "the disk is mounted", async || program() == "sleep\n").await;
         Self { holder, filler: format!("{process}/root{}/filler", mount_point.display()).into() }
     }
 
@@ -72,7 +71,7 @@ async fn restart_on_full_disks(free_mib: u64) -> (Cluster, Vec<LastingDisk>) {
     }
     cluster.wait_risen(PATIENCE).await;
     for key in ["/k", "/old"] {
-        eventually(&Oarlock::new(&cluster.endpoints()), &["put", key, "kept"]).await;
+        Oarlock::new(&cluster.endpoints()).retry(&["put", key, "kept"]).await;
     }
     cluster.members.iter_mut().for_each(MemberProcess::kill);
     for (member, disk) in cluster.members.iter_mut().zip(&disks) {
@@ -92,16 +91,17 @@ async fn members_that_start_below_their_reserve_refuse_puts_and_accept_deletes()
     cluster.wait_ready(PATIENCE).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     let put = ["--timeout", "2s", "put", "/new", "1"];
-    until("puts are refused", || oarlock.run(&put).err.contains("--reserve-disk-bytes")).await;
+    eventually(PATIENCE, "puts are refused", async || oarlock.run(&put).err.contains("--reserve-disk-bytes"))
+        .await;
     assert_eq!(oarlock.json(&["--timeout", "60s", "delete", "/old"])["deleted"], 1);
-    eventually(&oarlock, &["compact"]).await;
+    oarlock.retry(&["compact"]).await;
     oarlock.fails(3, &["--timeout", "60s", "get", "/old"]);
     cluster.wait_equal_digests(PATIENCE).await;
     for (member, disk) in cluster.members.iter().zip(&disks) {
         assert_answers(member, "kept").await;
         std::fs::remove_file(&disk.filler).expect("it is there");
     }
-    eventually(&oarlock, &put).await;
+    oarlock.retry(&put).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -113,7 +113,7 @@ async fn members_without_any_free_space_say_so_and_lose_nothing() {
     let (mut cluster, disks) = restart_on_full_disks(0).await;
     for member in &mut cluster.members {
         assert_eq!(member.wait_exit(PATIENCE).await, Some(1), "{}", member.last_words());
-        assert!(member.last_words().contains("No space left"), "{}", member.last_words());
+        assert!(member.log_since_start().contains("No space left"), "{}", member.last_words());
     }
     for (member, disk) in cluster.members.iter_mut().zip(&disks) {
         std::fs::remove_file(&disk.filler).expect("it is there");

@@ -1,11 +1,10 @@
 //! Tests the health of a cluster in which reads work and writes do not, because the syncs of the followers hang.
 
 use crate::accidents::{assert_answers, at};
-use crate::sites::eventually;
-use oarlock_test_cluster::{Cluster, MemberProcess};
+use oarlock_test_cluster::{Cluster, MemberProcess, wait_for_value};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -21,15 +20,10 @@ fn build_library(directory: &Path) -> PathBuf {
 
 /// Waits until the response of a member has this status, and contains these words.
 async fn wait_for_response(member: &MemberProcess, path: &str, status: u16, words: &str) {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let response = member.http_get(path).await.unwrap_or_default();
-        if response.starts_with(&format!("HTTP/1.1 {status}")) && response.contains(words) {
-            return;
-        }
-        assert!(Instant::now() < deadline, "{path} of {}: {response}", member.name());
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    let status_line = format!("HTTP/1.1 {status}");
+    let get = async || member.http_get(path).await.unwrap_or_default();
+    wait_for_value(PATIENCE, get, |response| response.starts_with(&status_line) && response.contains(words))
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -48,7 +42,7 @@ async fn probes_fail_while_no_write_can_be_committed() {
     cluster.wait_risen(PATIENCE).await;
     cluster.lead(0).await;
     let oarlock = at(&cluster.members[0]);
-    eventually(&oarlock, &["put", "/k", "before"]).await;
+    oarlock.retry(&["put", "/k", "before"]).await;
 
     std::fs::write(directory.join("hang"), "").expect("the test's directory is writable");
     let mut write = oarlock.start(&mut oarlock.command(&["--timeout", "60s", "put", "/waits", "1"]));

@@ -2,13 +2,14 @@
 //!
 //! The link to one member is late by less than the 0.6 s after which a member counts as silent. The tests look at who
 //! has answered and at what was executed, not at times.
+//!
+//! Trials are repeated until they succeed, because on a busy machine the second member is sometimes slow, too.
 
 use futures::StreamExt;
 use futures::future::join_all;
 use oarlock_client::kv::Put;
 use oarlock_client::{Client, ClientBuilder, Session, WatchItem};
-use oarlock_test_cluster::Cluster;
-use oarlock_tests::DelayingProxy;
+use oarlock_test_cluster::{Cluster, Proxy, eventually};
 use std::time::{Duration, Instant};
 
 const LATE: Duration = Duration::from_millis(400);
@@ -19,7 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Cluster with a proxy in front of each of its two followers.
 struct Scene {
     cluster: Cluster,
-    proxies: Vec<DelayingProxy>,
+    proxies: Vec<Proxy>,
     /// Client that does not use the proxies.
     direct: Client,
 }
@@ -29,7 +30,7 @@ impl Scene {
         let cluster = Cluster::start(3, &[]).await;
         let leader = cluster.leader().await;
         let port = |step: usize| cluster.members[(leader + step) % 3].options.client_port;
-        let proxies = join_all([1, 2].map(|step| DelayingProxy::start(port(step)))).await;
+        let proxies = join_all([1, 2].map(|step| Proxy::start(port(step)))).await;
         let direct =
             Client::builder().deadline(PATIENCE).connect(cluster.endpoints()).await.expect("it serves");
         Self { cluster, proxies, direct }
@@ -76,14 +77,6 @@ async fn add_many(add: impl AsyncFn() -> oarlock_client::Result<i64>) -> Duratio
     join_all((0..40).map(|_| timed())).await.into_iter().min().expect("there were calls")
 }
 
-/// Repeats a trial until it succeeds. On a busy machine, the second member is sometimes slow, too.
-async fn eventually(what: &str, mut trial: impl AsyncFnMut() -> bool) {
-    let end = Instant::now() + PATIENCE;
-    while !trial().await {
-        assert!(Instant::now() < end, "not in time: {what}");
-    }
-}
-
 async fn warm_session(client: &Client) -> Session {
     let session = client.session().timeout(PATIENCE).open().await.expect("it serves");
     for _ in 0..200 {
@@ -97,7 +90,7 @@ async fn warm_session(client: &Client) -> Session {
 async fn calls_leave_a_slow_member_and_each_write_is_executed_once() {
     let scene = Scene::start().await;
     let mut added = 0;
-    eventually("all calls were answered before the slow member had them", async || {
+    eventually(PATIENCE, "all calls were answered before the slow member had them", async || {
         let client = scene.client(Client::builder()).await;
         let slow = scene.delay(&client, LATE, Duration::ZERO);
         // These are more calls than the budget permits to hedge.
@@ -117,7 +110,7 @@ async fn a_write_without_a_name_is_never_sent_twice() {
     let scene = Scene::start().await;
     let client = scene.client(Client::builder().remember_writes(None)).await;
     let mut added = 0;
-    eventually("reads have left the member while writes waited for it", async || {
+    eventually(PATIENCE, "reads have left the member while writes waited for it", async || {
         let slow = scene.delay(&client, Duration::ZERO, Duration::ZERO);
         // After a response, such a write is sent without asking first whether the member is alive.
         client.put("/alive", "").await.expect("it serves");
@@ -135,7 +128,7 @@ async fn a_write_without_a_name_is_never_sent_twice() {
 #[ignore = "needs a quiet machine"]
 async fn hedged_requests_can_be_turned_off() {
     let scene = Scene::start().await;
-    eventually("all calls have waited for the slow member", async || {
+    eventually(PATIENCE, "all calls have waited for the slow member", async || {
         let client = scene.client(Client::builder().hedge_requests(false)).await;
         let slow = scene.delay(&client, Duration::ZERO, LATE);
         let shortest = add_many(async || client.add("/count", 1).await).await;
@@ -152,7 +145,7 @@ async fn results_that_the_servers_do_not_remember_are_not_lost() {
     let scene = Scene::start().await;
     let large = vec![b'x'; 4096];
     scene.direct.put("/large", large.clone()).await.expect("it serves");
-    eventually("the previous value was returned although the member was left", async || {
+    eventually(PATIENCE, "the previous value was returned although the member was left", async || {
         let client = scene.client(Client::builder()).await;
         let session = warm_session(&client).await;
         let slow = scene.delay(&client, Duration::ZERO, LATE);
@@ -182,7 +175,7 @@ async fn results_that_the_servers_do_not_remember_are_not_lost() {
 async fn a_session_leaves_a_slow_member_by_itself_and_keeps_the_order_of_its_writes() {
     let scene = Scene::start().await;
     let mut added = 0;
-    eventually("all writes were answered before the slow member had them", async || {
+    eventually(PATIENCE, "all writes were answered before the slow member had them", async || {
         let client = scene.client(Client::builder()).await;
         let session = warm_session(&client).await;
         scene.delay(&client, LATE, Duration::ZERO);
@@ -204,7 +197,7 @@ async fn a_session_leaves_a_slow_member_by_itself_and_keeps_the_order_of_its_wri
 #[ignore = "needs a quiet machine"]
 async fn sessions_and_watches_follow_the_calls() {
     let scene = Scene::start().await;
-    eventually("a session and a watch were faster than the slow member", async || {
+    eventually(PATIENCE, "a session and a watch were faster than the slow member", async || {
         let client = scene.client(Client::builder()).await;
         // This session has too few operations to compare members itself.
         let session = client.session().timeout(PATIENCE).open().await.expect("it serves");

@@ -4,7 +4,9 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use oarlock_proto::etcd::etcdserverpb::{self as pb, auth_client::AuthClient};
 use oarlock_proto::internal::peer::JoinToken;
-use oarlock_test_cluster::{Certificates, Cluster, CommandOutput, Oarlock, binary, free_ports};
+use oarlock_test_cluster::{
+    Certificates, Cluster, CommandOutput, Oarlock, binary, eventually, free_ports, wait_for_line,
+};
 use prost::Message;
 use sha2::{Digest, Sha256};
 use std::path::PathBuf;
@@ -82,11 +84,10 @@ impl Host {
     }
 
     async fn becomes_voter(&self, name: &str) {
-        let deadline = Instant::now() + PATIENCE;
-        while self.member(name).is_none_or(|(kind, _)| kind != "voter") {
-            assert!(Instant::now() < deadline, "{name} does not become a voter");
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+        eventually(PATIENCE, &format!("{name} is a voter"), async || {
+            self.member(name).is_some_and(|(kind, _)| kind == "voter")
+        })
+        .await;
     }
 }
 
@@ -128,11 +129,7 @@ impl Newcomer {
     }
 
     async fn serves(&self) {
-        let deadline = Instant::now() + PATIENCE;
-        while !self.log().contains("serving clients") {
-            assert!(Instant::now() < deadline, "{}", self.log());
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        wait_for_line(self.file("log").as_ref(), &["serving clients"]).await;
     }
 
     /// Waits until the member exits by itself with this code, and returns its log.
@@ -271,10 +268,9 @@ async fn each_wrong_invitation_is_refused_with_its_own_sentence() {
     let said = new.refused(&good, &[]).await;
     assert!(said.contains("it was withdrawn"), "{said}");
     assert_eq!(host.member("n2"), None, "nobody has joined");
-    let audit = host.certificates.as_ref().expect("it is secure").text("audit.log");
-    let refused = |why| audit.lines().any(|line| line.contains(r#""join""#) && line.contains(why));
+    let audit = host.certificates.as_ref().expect("it is secure").path("audit.log");
     for why in ["expired", "a newer one", "--name n2", "of another cluster"] {
-        assert!(refused(why), "{why}: {audit}");
+        wait_for_line(audit.as_ref(), &[r#""join""#, why]).await;
     }
     for (arguments, why) in [
         (["member", "uninvite", "n2", "", ""], "no invitation for \"n2\" is open"),

@@ -1,10 +1,10 @@
 //! Tests what operators and clients are told about a site that a failover has left behind, or that is lost for good.
 
-use super::sites::{eventually, has_begun};
-use oarlock_test_cluster::{Oarlock, TwoSites};
+use super::sites::has_begun;
+use oarlock_test_cluster::{Oarlock, TwoSites, wait_for_value};
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Exit code of the command line for a refused order.
@@ -12,25 +12,22 @@ const REFUSED: i32 = 5;
 
 /// Waits until doctor's findings about sites, pending ones included, have these codes. Returns their sentences.
 async fn wait_for_findings(oarlock: &Oarlock, expected: &[&str]) -> String {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    let is_about_sites =
+        |finding: &&Value| finding["code"] == "site-removed" || finding["code"] == "split-brain";
+    let findings = async || {
         let output = oarlock.run(&["--output", "json", "doctor"]);
         let diagnosis: Value = serde_json::from_str(&output.out).unwrap_or_default();
         let all = ["findings", "pending"].into_iter().filter_map(|list| diagnosis[list].as_array()).flatten();
-        let of_sites =
-            |finding: &&Value| finding["code"] == "site-removed" || finding["code"] == "split-brain";
-        let found: Vec<&Value> = all.filter(of_sites).collect();
-        if diagnosis.is_object() && found.iter().map(|finding| &finding["code"]).eq(expected) {
-            return found.iter().map(|finding| format!("{} {}", finding["says"], finding["do"])).collect();
-        }
-        assert!(Instant::now() < deadline, "expected {expected:?}: {output:?}");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+        diagnosis.is_object().then(|| all.filter(is_about_sites).cloned().collect::<Vec<_>>())
+    };
+    let has_codes = |found: &Vec<Value>| found.iter().map(|finding| &finding["code"]).eq(expected);
+    let found = wait_for_value(PATIENCE, findings, |found| found.as_ref().is_some_and(has_codes)).await;
+    found.iter().flatten().map(|finding| format!("{} {}", finding["says"], finding["do"])).collect()
 }
 
 async fn fail_over(sites: &mut TwoSites) {
     sites.kill("a");
-    eventually(&sites.oarlock("b"), &["site", "failover", "b", "--pause", "0"]).await;
+    sites.oarlock("b").retry(&["site", "failover", "b", "--pause", "0"]).await;
     sites.wait_for_status("b", has_begun(1)).await;
 }
 
@@ -85,7 +82,7 @@ async fn a_member_that_founds_the_cluster_anew_is_a_split_brain_and_can_return()
     let status = at_b.text(&["site", "status"]);
     assert!(status.contains("Run: oarlock site return a\nsplit brain: n1"), "{status}");
 
-    eventually(&at_b, &["site", "return", "a"]).await;
+    at_b.retry(&["site", "return", "a"]).await;
     sites.wait_until_whole().await;
     wait_for_findings(&at_b, &[]).await;
     assert_eq!(sites.oarlock("a").text(&["get", "/key"]), "1");

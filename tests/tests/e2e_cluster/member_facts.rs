@@ -3,7 +3,7 @@
 use oarlock_proto::etcd::etcdserverpb as pb;
 use oarlock_proto::etcd::etcdserverpb::cluster_client::ClusterClient;
 use oarlock_proto::etcd::etcdserverpb::maintenance_client::MaintenanceClient;
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, eventually};
 use oarlock_tests::put;
 use serde_json::Value;
 use std::time::{Duration, Instant};
@@ -27,11 +27,10 @@ async fn whoever_asks_a_new_member_for_addresses_gets_its_own() {
     let urls: Vec<&String> = members.iter().flat_map(|member| &member.client_ur_ls).collect();
     assert!(urls.contains(&&node.client_url()), "{members:?}");
     cluster.wait_ready(PATIENCE).await;
-    let deadline = Instant::now() + Duration::from_secs(5);
-    while cluster.list_members(1).await.iter().any(|member| member.client_urls.is_empty()) {
-        assert!(Instant::now() < deadline, "the others are not known five seconds later");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    eventually(Duration::from_secs(5), "the others are known", async || {
+        !cluster.list_members(1).await.iter().any(|member| member.client_urls.is_empty())
+    })
+    .await;
 }
 
 /// Ids of members are shown in hexadecimal without leading zeros, as in etcd.
@@ -94,7 +93,7 @@ async fn small_answers_are_true_from_the_first_one_on() {
     let body: Value = serde_json::from_str(body).expect("JSON");
     assert!(body["age_ms"].as_u64().is_some_and(|age| age < 1_500), "{body}");
 
-    let log = leader.log();
+    let log = leader.wait_for_log("serving clients").await;
     let line = log.lines().next().expect("it says that it starts");
     let (date, rest) = line.split_once('T').expect("a date");
     assert!(date.len() == 10 && date.starts_with("20"), "{line}");

@@ -3,7 +3,9 @@
 use oarlock_client::Client;
 use oarlock_proto::etcd::etcdserverpb::{self as pb, auth_client::AuthClient};
 use oarlock_proto::v1::{self, cluster_client::ClusterClient};
-use oarlock_test_cluster::{Cluster, MemberOptions, MemberProcess, Oarlock, call, free_ports};
+use oarlock_test_cluster::{
+    Cluster, MemberOptions, MemberProcess, Oarlock, call, eventually, free_ports, wait_for_value,
+};
 use oarlock_tests::{put, read};
 use std::time::{Duration, Instant};
 
@@ -187,14 +189,10 @@ async fn a_node_with_another_token_is_refused_by_name() {
         options.initial_token = "other".into();
     };
     let stranger = double(&cluster, 0, token);
-    let deadline = Instant::now() + PATIENCE;
-    while !stranger.log().contains("see --initial-cluster and --initial-cluster-token of both") {
-        assert!(Instant::now() < deadline, "its log does not say why it is alone: {}", stranger.log());
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    stranger.wait_for_log("see --initial-cluster and --initial-cluster-token of both").await;
     assert!(!stranger.is_ready().await, "it must not serve");
     put(&cluster.members[1], "/k", b"v", 0).await.expect("the others go on");
-    assert!(cluster.members[1].log().contains("connection refused"), "the others say so, too");
+    cluster.members[1].wait_for_log("connection refused").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -212,19 +210,12 @@ async fn a_member_that_lost_its_directory_does_not_come_back_as_if_nothing_had_h
 
 /// Waits until every member's current address is in the cluster's list.
 async fn wait_found(cluster: &Cluster) {
-    let deadline = Instant::now() + PATIENCE;
-    let is_found = |node: &MemberProcess, known: &v1::Member| {
-        known.peer_urls == [format!("http://127.0.0.1:{}", node.options.peer_port)]
+    let is_listed = |node: &MemberProcess, list: &[v1::Member]| {
+        let url = format!("http://127.0.0.1:{}", node.options.peer_port);
+        list.iter().any(|known| known.name == node.name() && known.peer_urls == [url.as_str()])
     };
-    loop {
-        let members = cluster.list_members(0).await;
-        let known = |node: &MemberProcess| members.iter().find(|member| member.name == node.name());
-        if cluster.members.iter().all(|node| known(node).is_some_and(|known| is_found(node, known))) {
-            return;
-        }
-        assert!(Instant::now() < deadline, "an address is not entered: {members:?}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    let list = async || cluster.list_members(0).await;
+    wait_for_value(PATIENCE, list, |list| cluster.members.iter().all(|node| is_listed(node, list))).await;
 }
 
 /// Enables authentication.
@@ -255,15 +246,14 @@ async fn a_member_that_comes_back_at_another_address_takes_part() {
     cluster.members[moved].start();
     cluster.wait_ready(PATIENCE).await;
     assert_eq!(root(&cluster.members[moved], &["get", "/k"]), "meanwhile");
-    let deadline = Instant::now() + PATIENCE;
-    while !root(&cluster.members[other], &["member", "ls"]).contains(&port.to_string()) {
-        assert!(Instant::now() < deadline, "its address is not entered");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    let log = cluster.members[moved].log();
-    assert!(log.contains("It is passed over") && log.contains("was at another address before"), "{log}");
-    let log = cluster.members[other].log() + &cluster.members[(moved + 2) % 3].log();
-    assert!(log.contains("a member has moved"), "{log}");
+    eventually(PATIENCE, "its address is entered", async || {
+        root(&cluster.members[other], &["member", "ls"]).contains(&port.to_string())
+    })
+    .await;
+    cluster.members[moved].wait_for_log("It is passed over").await;
+    cluster.members[moved].wait_for_log("was at another address before").await;
+    let other_logs = async || cluster.members[other].log() + &cluster.members[(moved + 2) % 3].log();
+    wait_for_value(PATIENCE, other_logs, |logs| logs.contains("a member has moved")).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -347,11 +337,10 @@ async fn grow_and_restart(cluster: &mut Cluster, left: usize) {
         cluster.join(name).await;
         cluster.wait_ready(PATIENCE).await;
     }
-    let deadline = Instant::now() + PATIENCE;
-    while cluster.list_members(left).await.iter().any(|member| member.learner) {
-        assert!(Instant::now() < deadline, "a learner was not promoted");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    eventually(PATIENCE, "all learners are promoted", async || {
+        !cluster.list_members(left).await.iter().any(|member| member.learner)
+    })
+    .await;
     assert!(cluster.members[left].stop(PATIENCE).await);
     cluster.members[left].start();
     cluster.wait_ready(PATIENCE).await;

@@ -1,10 +1,8 @@
 //! Tests the DNS of a site that another site has replaced.
 
-use crate::accidents::until;
-use crate::sites::eventually;
 use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
-use oarlock_test_cluster::{TwoSites, free_ports};
+use oarlock_test_cluster::{TwoSites, eventually, free_ports};
 use std::net::UdpSocket;
 use std::time::Duration;
 
@@ -34,14 +32,17 @@ async fn the_old_site_answers_servfail_instead_of_its_old_instances() {
     let instance = r#"{"address": "10.0.0.1", "port": 80, "ttl": "5m"}"#;
     let registered = sites.members("a")[0].http("PUT", "/v1/services/web/one", &[], instance).await;
     let found = Some((ResponseCode::NoError, vec!["10.0.0.1".to_owned()]));
-    until(&format!("the instance is found: {registered:?}"), || resolve(&server) == found).await;
+    eventually(PATIENCE, &format!("the instance is found: {registered:?}"), async || {
+        resolve(&server) == found
+    })
+    .await;
     sites.wait_until_whole().await;
 
     // A paused member keeps its cache of the instances. One that starts would fail for lack of it.
     sites.members("a")[0].pause();
-    eventually(&sites.oarlock("b"), &["--timeout", "3s", "site", "failover", "b", "--pause", "0"]).await;
+    sites.oarlock("b").retry(&["--timeout", "3s", "site", "failover", "b", "--pause", "0"]).await;
     sites.members("a")[0].resume();
     let refused = Some((ResponseCode::ServFail, Vec::new()));
-    until("the old site refuses", || resolve(&server) == refused).await;
-    until("it says why", || sites.members("a")[0].log().contains("a later timeline has begun")).await;
+    eventually(PATIENCE, "the old site refuses", async || resolve(&server) == refused).await;
+    sites.members("a")[0].wait_for_log("a later timeline has begun").await;
 }

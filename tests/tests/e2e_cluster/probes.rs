@@ -4,7 +4,7 @@ use oarlock_proto::etcd::etcdserverpb as pb;
 use oarlock_proto::etcd::etcdserverpb::alarm_request::AlarmAction;
 use oarlock_proto::etcd::etcdserverpb::lease_client::LeaseClient;
 use oarlock_proto::etcd::etcdserverpb::maintenance_client::MaintenanceClient;
-use oarlock_test_cluster::{Cluster, MemberProcess};
+use oarlock_test_cluster::{Cluster, MemberProcess, wait_for_value};
 use oarlock_tests::put;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -32,16 +32,8 @@ async fn grant(member: &MemberProcess) -> Result<(), tonic::Status> {
 }
 
 /// Waits until a member has applied a change of the alarms, and returns the body of the response.
-async fn until(member: &MemberProcess, path: &str, status: u16) -> String {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let (found, body) = get(member, path).await;
-        if found == status {
-            return body;
-        }
-        assert!(Instant::now() < deadline, "{path} says {found}: {body}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+async fn wait_for_status(member: &MemberProcess, path: &str, status: u16) -> String {
+    wait_for_value(PATIENCE, async || get(member, path).await, |(found, _)| *found == status).await.1
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -55,7 +47,7 @@ async fn probes_learn_what_stops_writes() {
     assert_eq!(healthy, json!({ "health": "true", "reason": "" }));
 
     alarm(first, AlarmAction::Activate, pb::AlarmType::Nospace).await;
-    let reason: Value = serde_json::from_str(&until(second, "/health", 503).await).expect("JSON");
+    let reason: Value = serde_json::from_str(&wait_for_status(second, "/health", 503).await).expect("JSON");
     assert_eq!(reason, json!({ "health": "false", "reason": "ALARM NOSPACE" }));
     assert_eq!(get(second, "/health?exclude=NOSPACE&serializable=true").await.0, 200);
     assert_eq!(get(second, "/health?exclude=CORRUPT").await.0, 503);
@@ -71,7 +63,7 @@ async fn probes_learn_what_stops_writes() {
     assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
 
     alarm(first, AlarmAction::Activate, pb::AlarmType::Corrupt).await;
-    let why = until(second, "/readyz", 503).await;
+    let why = wait_for_status(second, "/readyz", 503).await;
     assert!(why.contains("[-]data_corruption failed: ALARM CORRUPT\n[+]leader ok\n"), "{why}");
     assert_eq!(get(second, "/health?exclude=NOSPACE").await.0, 503);
     assert_eq!(get(second, "/health?exclude=NOSPACE&exclude=CORRUPT").await.0, 200);
@@ -83,7 +75,7 @@ async fn probes_learn_what_stops_writes() {
     for kind in [pb::AlarmType::Nospace, pb::AlarmType::Corrupt] {
         alarm(first, AlarmAction::Deactivate, kind).await;
     }
-    until(second, "/health", 200).await;
+    wait_for_status(second, "/health", 200).await;
     grant(second).await.expect("there is room again");
 }
 

@@ -1,7 +1,6 @@
 //! Tests that the clients and members of an earlier cluster do not take a restored cluster for their own.
 
-use crate::accidents::{assert_answers, at, until};
-use crate::sites::eventually;
+use crate::accidents::{assert_answers, at};
 use futures::StreamExt;
 use oarlock_client::{Client, Watch, WatchItem, prefix};
 use oarlock_proto::v1::ErrorCode;
@@ -60,7 +59,7 @@ async fn a_watch_ends_as_compacted_at_each_restore_of_one_backup() {
         restore(&mut cluster.members[0], &backup, token);
         // If the revisions were used again, the watch would skip the first writes, and report a later one.
         for number in 0..6 {
-            eventually(&oarlock, &["put", "/k", &number.to_string()]).await;
+            oarlock.retry(&["put", "/k", &number.to_string()]).await;
         }
         assert_eq!(next_value(&mut watch).await, Err(Some(ErrorCode::Compacted)), "the {token} restore");
     }
@@ -69,10 +68,10 @@ async fn a_watch_ends_as_compacted_at_each_restore_of_one_backup() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_at_the_old_addresses_stays_apart_from_an_old_member_and_the_old_second_site() {
     let mut sites = TwoSites::start(3, 1, &[]).await;
-    eventually(&sites.oarlock("a"), &["put", "/k", "saved"]).await;
+    sites.oarlock("a").retry(&["put", "/k", "saved"]).await;
     assert_answers(&sites.cluster.members[0], "saved").await;
     let backup = save(&sites.cluster);
-    eventually(&sites.oarlock("a"), &["put", "/k", "later", "--covered"]).await;
+    sites.oarlock("a").retry(&["put", "/k", "later", "--covered"]).await;
 
     let (restored, old) = sites.cluster.members.split_at_mut(2);
     restored.iter_mut().for_each(MemberProcess::kill);
@@ -80,10 +79,10 @@ async fn a_cluster_at_the_old_addresses_stays_apart_from_an_old_member_and_the_o
         restore(member, &backup, "restored");
     }
     for member in restored.iter() {
-        until("an old member is refused", || member.log().contains("see --initial-cluster")).await;
+        member.wait_for_log("see --initial-cluster").await;
         assert_answers(member, "saved").await;
     }
-    eventually(&at(&restored[0]), &["put", "/k", "restored"]).await;
+    at(&restored[0]).retry(&["put", "/k", "restored"]).await;
     for member in old.iter() {
         assert!(!member.is_ready().await, "{} has no majority", member.name());
     }
@@ -91,9 +90,9 @@ async fn a_cluster_at_the_old_addresses_stays_apart_from_an_old_member_and_the_o
     restore(&mut old[0], &backup, "restored");
     assert_answers(&old[0], "restored").await;
     // The old site still has its own history, and its later timeline does not stop the restored cluster.
-    eventually(&sites.oarlock("b"), &["site", "failover", "b", "--yes", "--pause", "0"]).await;
+    sites.oarlock("b").retry(&["site", "failover", "b", "--yes", "--pause", "0"]).await;
     assert_answers(&sites.members("b")[0], "later").await;
-    eventually(&sites.oarlock("a"), &["put", "/k", "newest"]).await;
+    sites.oarlock("a").retry(&["put", "/k", "newest"]).await;
     for member in sites.members("a") {
         assert_answers(member, "newest").await;
     }

@@ -12,19 +12,6 @@ const REFUSED: i32 = 5;
 /// First revision of timeline 1.
 pub const TIMELINE_ONE: u64 = 1 << 40;
 
-/// Repeats a command until it succeeds, and returns its output.
-pub async fn eventually(oarlock: &Oarlock, arguments: &[&str]) -> String {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let output = oarlock.run(arguments);
-        if output.code == 0 {
-            return output.out.trim_end().to_owned();
-        }
-        assert!(Instant::now() < deadline, "{arguments:?}: {output:?}");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-}
-
 /// Returns the directory in which a returned member keeps its old data.
 fn old_data(member: &MemberProcess) -> String {
     let entries = std::fs::read_dir(&member.options.data_dir).expect("listed");
@@ -49,7 +36,7 @@ async fn a_switchover_keeps_locks_and_is_refused_for_a_silent_site() {
     assert!(oarlock.fails(REFUSED, &["site", "failover", "b"]).contains("`oarlock site switchover b`"));
 
     for site in ["b", "a"] {
-        assert_eq!(eventually(&oarlock, &["site", "switchover", site]).await, format!("site {site} leads"));
+        assert_eq!(oarlock.retry(&["site", "switchover", site]).await, format!("site {site} leads"));
         client.put("/leads", site).guard(lock.guard()).await.expect("the token is still valid");
         let status = sites.wait_until_whole().await;
         assert_eq!((status["leading"].as_str(), status["timeline"].as_u64()), (Some(site), Some(0)));
@@ -80,7 +67,7 @@ async fn a_failover_keeps_covered_writes_and_the_old_site_returns_with_a_list_of
 
     // The third member misses the order, and hears of it from the others.
     sites.members("b")[1].start();
-    eventually(&at_b, &["site", "failover", "b", "--pause", "0"]).await;
+    at_b.retry(&["site", "failover", "b", "--pause", "0"]).await;
     sites.wait_for_status("b", has_begun(1)).await;
     assert!(at_b.fails(REFUSED, &["site", "failover", "b"]).contains("timeline 1 goes on"));
     sites.members("b")[2].start();
@@ -101,13 +88,13 @@ async fn a_failover_keeps_covered_writes_and_the_old_site_returns_with_a_list_of
     let first = at_b.run(&["site", "return", "a"]);
     assert!(first.err.contains("n3 did not answer"), "{first:?}");
     sites.members("a")[2].start();
-    eventually(&at_b, &["site", "return", "a"]).await;
+    at_b.retry(&["site", "return", "a"]).await;
     sites.wait_until_whole().await;
     sites.cluster.wait_equal_digests(PATIENCE).await;
     let directories: Vec<String> = sites.members("a").iter().map(old_data).collect();
     let lost = at_a.text(&[vec!["site", "lost"], directories.iter().map(String::as_str).collect()].concat());
     assert!(lost.contains("/lost") && !lost.contains("/covered"), "{lost}");
-    eventually(&at_a, &["site", "switchover", "a"]).await;
+    at_a.retry(&["site", "switchover", "a"]).await;
     assert_eq!(at_a.text(&["get", "/new"]), "3");
 }
 
@@ -121,20 +108,16 @@ async fn the_old_history_can_be_chosen_after_a_mistaken_failover() {
     at_a.text(&["put", "/only-a", "1"]);
     sites.members("a")[0].pause();
     sites.restart("b");
-    eventually(&at_b, &["site", "failover", "b", "--pause", "0"]).await;
+    at_b.retry(&["site", "failover", "b", "--pause", "0"]).await;
     at_b.text(&["put", "/only-b", "2"]);
     sites.members("a")[0].resume();
-    let deadline = Instant::now() + PATIENCE;
-    while !sites.members("a")[0].log().contains("a later timeline has begun") {
-        assert!(Instant::now() < deadline, "site a does not hear of timeline 1");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    sites.members("a")[0].wait_for_log("a later timeline has begun").await;
 
     let refusal = at_a.fails(REFUSED, &["site", "failover", "a", "--above", "0"]);
     assert!(refusal.contains("`oarlock site failover a --above 1`"), "{refusal}");
-    eventually(&at_a, &["site", "failover", "a", "--pause", "0"]).await;
+    at_a.retry(&["site", "failover", "a", "--pause", "0"]).await;
     sites.wait_for_status("a", has_begun(16)).await;
-    eventually(&at_a, &["site", "return", "b"]).await;
+    at_a.retry(&["site", "return", "b"]).await;
     sites.wait_until_whole().await;
     sites.cluster.wait_equal_digests(PATIENCE).await;
     assert_eq!(at_b.text(&["get", "/only-a"]), "1");
@@ -155,7 +138,7 @@ async fn after_a_power_cut_of_both_sites_each_command_tells_what_is_there_and_wh
     let status = sites.wait_for_status("b", |status| status["covered"] != 0).await;
     assert_eq!([&status["covered"], &status["sites"][1]["revision"]], [&covered; 2], "{status}");
 
-    eventually(&at_b, &["site", "failover", "b", "--pause", "1h"]).await;
+    at_b.retry(&["site", "failover", "b", "--pause", "1h"]).await;
     assert_ne!(at_b.run(&["--timeout", "2s", "lock", "job", "--wait", "2s", "--", "true"]).code, 0);
     at_b.text(&["site", "resume"]);
     at_b.text(&["lock", "job", "--", "true"]);
@@ -163,17 +146,13 @@ async fn after_a_power_cut_of_both_sites_each_command_tells_what_is_there_and_wh
     // The command line would go on to site b, so the questions go to one member.
     sites.restart("a");
     let old = &sites.members("a")[0];
-    let deadline = Instant::now() + PATIENCE;
-    while !old.log().contains("a later timeline has begun") {
-        assert!(Instant::now() < deadline, "site a does not hear of timeline 1");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    old.wait_for_log("a later timeline has begun").await;
     let stale_read = old.http_post("/v3/kv/range", r#"{"key":"L2VudHJhbmNl","serializable":true}"#).await;
     assert!(stale_read.expect("it listens").starts_with("HTTP/1.1 503"));
     let instances = old.http_get("/v1/services/orders").await.expect("it listens");
     assert!(instances.starts_with("HTTP/1.1 503") && instances.contains("outdated"), "{instances}");
 
-    eventually(&at_b, &["site", "return", "a"]).await;
+    at_b.retry(&["site", "return", "a"]).await;
     sites.wait_until_whole().await;
     let lost = at_b.json_lines(&["site", "lost", &old_data(&sites.members("a")[0])]);
     let changes: Vec<_> = lost.iter().map(|line| (line["change"].as_str(), line["name"].as_str())).collect();
@@ -199,7 +178,7 @@ async fn of_two_groups_in_one_timeline_the_one_with_the_higher_revisions_goes_on
         let oarlock = Oarlock::new(&[process.client_url()]);
         let order =
             ["site", "failover", "b", "--members", &member.name, "--above", above, "--pause", "0", "--yes"];
-        assert!(eventually(&oarlock, &order).await.starts_with("site b leads, in timeline 33"));
+        assert!(oarlock.retry(&order).await.starts_with("site b leads, in timeline 33"));
         groups.push((
             oarlock.json(&["put", "/k", "1"])["revision"].as_u64().expect("a revision"),
             &member.name,
@@ -211,12 +190,8 @@ async fn of_two_groups_in_one_timeline_the_one_with_the_higher_revisions_goes_on
 
     sites.restart("b");
     let named = |name: &str| sites.cluster.members.iter().find(|one| one.name() == name).expect("it is at b");
-    let deadline = Instant::now() + PATIENCE;
-    while !named(groups[0].1).log().contains("a later timeline has begun") {
-        assert!(Instant::now() < deadline, "the group with the lower revisions goes on");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    eventually(&Oarlock::new(&[named(groups[1].1).client_url()]), &["put", "/k", "2"]).await;
+    named(groups[0].1).wait_for_log("a later timeline has begun").await;
+    Oarlock::new(&[named(groups[1].1).client_url()]).retry(&["put", "/k", "2"]).await;
 }
 
 /// The release level does not allow sites before every member has said which level it knows.
@@ -242,7 +217,7 @@ async fn a_member_of_the_previous_release_is_named_until_it_runs() {
     sites.add_to_b();
     sites.wait_until_whole().await;
     for site in ["b", "a"] {
-        eventually(&oarlock, &["site", "switchover", site]).await;
+        oarlock.retry(&["site", "switchover", site]).await;
     }
     sites.cluster.wait_equal_digests(PATIENCE).await;
 }

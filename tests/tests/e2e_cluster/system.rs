@@ -2,9 +2,8 @@
 //! and settings from installations of etcd.
 
 use futures::future::join_all;
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use oarlock_proto::v1::{self, kv_client::KvClient};
-use oarlock_test_cluster::{Cluster, Oarlock, binary, free_ports};
+use oarlock_test_cluster::{Cluster, Oarlock, binary, free_ports, wait_for_line, wait_for_value};
 use oarlock_tests::put;
 use serde_json::Value;
 use std::fs::File;
@@ -46,8 +45,6 @@ async fn idle(port: u16) -> Vec<TcpStream> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_leave_the_files_that_storage_needs() {
-    let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).expect("a process may read its limits");
-    setrlimit(Resource::RLIMIT_NOFILE, hard, hard).expect("a process may use what it is allowed");
     for (limits, has_room) in [("1024:1024", false), ("1024:4096", true)] {
         let mut cluster = Cluster::prepare(1, &["--overlay-bytes", "1048576"]);
         cluster.members[0].start_with(|command| limited(limits, &command));
@@ -230,13 +227,10 @@ async fn a_port_is_shared_if_both_say_so() {
         let mut second = Cluster::prepare(1, flags);
         second.members[0].options.client_port = first.members[0].options.client_port;
         second.members[0].start();
-        let log = || second.members[0].log();
-        let deadline = Instant::now() + PATIENCE;
-        while !log().contains("serving clients") && !log().contains("--listen-client-urls") {
-            assert!(Instant::now() < deadline, "{}", log());
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-        assert_eq!(log().contains("serving clients"), is_served, "{}", log());
+        let has_outcome =
+            |log: &String| log.contains("serving clients") || log.contains("--listen-client-urls");
+        let log = wait_for_value(PATIENCE, async || second.members[0].log(), has_outcome).await;
+        assert_eq!(log.contains("serving clients"), is_served, "{log}");
     }
 }
 
@@ -451,7 +445,7 @@ async fn what_people_run_etcd_with_starts_a_member() {
         for port in served {
             assert!(serves(port).await, "{whose}, port {port}: {}", said());
         }
-        let found = self::remarks(&said());
+        let found = self::remarks(&wait_for_line(&log, &["serving clients"]).await);
         let is_expected = |(found, expected): (&String, &&str)| found.starts_with(expected);
         assert!(
             found.len() == remarks.len() && found.iter().zip(remarks).all(is_expected),

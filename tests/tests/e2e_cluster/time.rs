@@ -2,7 +2,7 @@
 
 use oarlock_client::Client;
 use oarlock_faults::clock::Clock;
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, TwoSites};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, TwoSites, wait_for_value};
 use std::time::{Duration, Instant, SystemTime};
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -46,15 +46,8 @@ async fn write_a_year_ahead(cluster: &mut Cluster) -> Option<()> {
 
 /// Waits until the lock `job` has a claim in this state, and returns its description.
 async fn wait_for_state(oarlock: &Oarlock, state: &str) -> String {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let shown = oarlock.run(&["lock", "why", "job"]);
-        if shown.out.contains(state) {
-            return shown.out;
-        }
-        assert!(Instant::now() < deadline, "{state}: {shown:?}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    let describe = async || oarlock.run(&["lock", "why", "job"]);
+    wait_for_value(PATIENCE, describe, |shown| shown.out.contains(state)).await.out
 }
 
 /// Checks that the lock of a dead holder is free after its delay, and that the end of the delay is shown as a near date.
@@ -73,6 +66,7 @@ async fn assert_delay_is_kept(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs libfaketime"]
 async fn a_wrong_clock_changes_no_delay_and_no_restore_to_a_later_time() {
     let mut cluster = Cluster::start(3, &[]).await;
     cluster.wait_risen(PATIENCE).await;

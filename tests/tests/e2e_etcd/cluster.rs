@@ -5,7 +5,7 @@ use oarlock_proto::etcd::etcdserverpb::alarm_request::AlarmAction;
 use oarlock_proto::etcd::etcdserverpb::cluster_client::ClusterClient;
 use oarlock_proto::etcd::etcdserverpb::downgrade_request::DowngradeAction;
 use oarlock_proto::etcd::etcdserverpb::maintenance_client::MaintenanceClient;
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, eventually};
 use oarlock_tests::{put, read};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -176,11 +176,8 @@ async fn alarms_are_shared_have_effect_and_are_lowered() {
     assert_eq!(status(first).await.errors, ["memberID:0 alarm:NOSPACE "]);
     assert_eq!(alarm(second, AlarmAction::Deactivate, pb::AlarmType::Nospace).await.len(), 1);
     assert_eq!(alarm(second, AlarmAction::Deactivate, pb::AlarmType::Nospace).await.len(), 0);
-    let deadline = Instant::now() + PATIENCE;
-    while post(first, "/v3/kv/put", &key).await.0 != 200 {
-        assert!(Instant::now() < deadline, "writes are still refused");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    eventually(PATIENCE, "writes are accepted", async || post(first, "/v3/kv/put", &key).await.0 == 200)
+        .await;
     cluster.wait_risen(PATIENCE).await;
     let mut client = maintenance(first).await;
     let enable = pb::DowngradeRequest { action: DowngradeAction::Enable.into(), version: "3.5".into() };

@@ -9,9 +9,9 @@ use oarlock_proto::etcd::v3electionpb::{
 };
 use oarlock_proto::etcd::v3lockpb::lock_client::LockClient;
 use oarlock_proto::etcd::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
-use oarlock_test_cluster::{Cluster, MemberProcess};
+use oarlock_test_cluster::{Cluster, MemberProcess, eventually};
 use oarlock_tests::read;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::task::JoinHandle;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status, Streaming};
@@ -52,24 +52,13 @@ async fn wait_in_line(cluster: &Cluster, at: usize, lease: i64) -> JoinHandle<Re
         tokio::spawn(
             async move { LockClient::new(channel).lock(request).await.map(tonic::Response::into_inner) },
         );
-    until(async || has(cluster, &format!("l/{lease:x}")).await).await;
+    eventually(PATIENCE, "the waiter has its key", async || has(cluster, &format!("l/{lease:x}")).await)
+        .await;
     waiting
 }
 
 async fn has(cluster: &Cluster, key: &str) -> bool {
     read(&cluster.members[0], key).await.expect("reads go on").is_some()
-}
-
-#[track_caller]
-fn until(mut holds: impl AsyncFnMut() -> bool) -> impl Future<Output = ()> {
-    let caller = std::panic::Location::caller();
-    async move {
-        let deadline = Instant::now() + PATIENCE;
-        while !holds().await {
-            assert!(Instant::now() < deadline, "the condition at {caller} does not come to hold");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    }
 }
 
 async fn won(waiting: JoinHandle<Result<LockResponse, Status>>) -> LockResponse {
@@ -125,18 +114,18 @@ async fn a_caller_that_goes_away_leaves_nothing_behind() {
     let orphan = tokio::spawn(async move {
         LockClient::new(channel).lock(LockRequest { name: "l".into(), lease: 0 }).await
     });
-    until(async || leases(member).await == 3).await;
+    eventually(PATIENCE, "there are three leases", async || leases(member).await == 3).await;
     let has_watches = async |count: u32| {
         let metrics = member.http_get("/metrics").await.unwrap_or_default();
         metrics.lines().any(|line| line == format!("oarlock_watches {count}"))
     };
     // One watch is the queue's, and one belongs to the leader's planner of pools.
-    until(async || has_watches(2).await).await;
+    eventually(PATIENCE, "there are two watches", async || has_watches(2).await).await;
     waiting.abort();
     orphan.abort();
-    until(async || leases(member).await == 2).await;
-    until(async || !has(&cluster, "l/22").await).await;
-    until(async || has_watches(1).await).await;
+    eventually(PATIENCE, "two leases are left", async || leases(member).await == 2).await;
+    eventually(PATIENCE, "the waiter's key is gone", async || !has(&cluster, "l/22").await).await;
+    eventually(PATIENCE, "one watch is left", async || has_watches(1).await).await;
     assert!(has(&cluster, "l/21").await, "whoever holds it is not disturbed");
 }
 
@@ -187,7 +176,7 @@ async fn leaders_follow_one_another() {
     let channel = patient(two).await;
     let request = CampaignRequest { name: "e".into(), lease: 0x32, value: "c".into() };
     let second = tokio::spawn(async move { ElectionClient::new(channel).campaign(request).await });
-    until(async || has(&cluster, "e/32").await).await;
+    eventually(PATIENCE, "the candidate has its key", async || has(&cluster, "e/32").await).await;
     tokio::time::sleep(QUIET).await;
     assert!(!second.is_finished());
     let resign = ResignRequest { leader: Some(first.clone()) };

@@ -2,7 +2,7 @@
 
 use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
-use oarlock_test_cluster::{Cluster, MemberProcess, free_ports};
+use oarlock_test_cluster::{Cluster, MemberProcess, free_ports, wait_for_value};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -11,6 +11,7 @@ use tokio::net::{TcpStream, UdpSocket};
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Status, headers and JSON of an HTTP response.
+#[derive(Debug)]
 struct HttpResponse {
     status: u16,
     head: String,
@@ -64,16 +65,9 @@ fn names(answer: &Value) -> Vec<String> {
 }
 
 /// Repeats a request until `good` accepts the response.
-async fn until(member: &MemberProcess, path: &str, good: impl Fn(&Value) -> bool) -> Value {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let answer = get(member, path).await;
-        if answer.status == 200 && good(&answer.body) {
-            return answer.body;
-        }
-        assert!(Instant::now() < deadline, "{path}: {}", answer.body);
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+async fn wait_for_response(member: &MemberProcess, path: &str, good: impl Fn(&Value) -> bool) -> Value {
+    let request = async || get(member, path).await;
+    wait_for_value(PATIENCE, request, |answer| answer.status == 200 && good(&answer.body)).await.body
 }
 
 #[tokio::test]
@@ -90,7 +84,7 @@ async fn an_instance_is_registered_resolved_kept_alive_and_deregistered() {
 
     // Every member must know the instance, and report the revision.
     for member in [first, second, third] {
-        let seen = until(member, "/web?order=name", |answer| names(answer) == ["a", "b"]).await;
+        let seen = wait_for_response(member, "/web?order=name", |answer| names(answer) == ["a", "b"]).await;
         assert!(seen["revision"].as_u64() >= b["revision"].as_u64(), "{seen}");
         assert_eq!(seen["instances"][0]["address"], "10.0.0.1");
         assert_eq!(seen["instances"][1]["weight"], 5);
@@ -118,7 +112,7 @@ async fn an_instance_is_registered_resolved_kept_alive_and_deregistered() {
     assert!(kept["valid_for_ms"].as_u64() > Some(10_000), "{kept}");
     let bad = json!({ "health": "critical", "reason": "disk" }).to_string();
     send(third, "PUT", path, &proof(&a), &bad).await.is(200);
-    until(first, "/web", |answer| names(answer) == ["b"]).await;
+    wait_for_response(first, "/web", |answer| names(answer) == ["b"]).await;
     let all = get(first, "/web?health=any&order=name").await.is(200);
     assert_eq!(all["instances"][0]["health_reason"], "disk");
     assert_eq!(all["instances"][0]["port"], 81, "the rest of the record stays");
@@ -129,7 +123,7 @@ async fn an_instance_is_registered_resolved_kept_alive_and_deregistered() {
     // Deregistering removes the instance and its session.
     assert_eq!(send(second, "DELETE", "/web/a", &proof(&a), "").await.is(200)["deleted"], true);
     assert_eq!(send(second, "DELETE", "/web/a", &proof(&a), "").await.is(200)["deleted"], false);
-    until(third, "/web?health=any", |answer| names(answer) == ["b"]).await;
+    wait_for_response(third, "/web?health=any", |answer| names(answer) == ["b"]).await;
     send(second, "PUT", "/web/a/alive", &proof(&a), "").await.refused(410, "session_gone");
     let metrics = second.http_get("/metrics").await.expect("metrics");
     assert!(
@@ -157,7 +151,7 @@ async fn without_heartbeats_an_instance_goes() {
         }
         tokio::time::sleep(Duration::from_millis(300)).await;
     }
-    until(member, "/web", |answer| names(answer) == ["kept"]).await;
+    wait_for_response(member, "/web", |answer| names(answer) == ["kept"]).await;
 }
 
 #[tokio::test]
@@ -227,7 +221,7 @@ async fn a_long_poll_ends_with_the_change_or_with_its_time() {
     let cluster = Cluster::start(3, &[]).await;
     let [first, second, _] = &cluster.members[..] else { panic!("three") };
     put(first, "/web/a", json!({ "address": "10.0.0.1" })).await.is(201);
-    let now = until(second, "/web", |answer| names(answer) == ["a"]).await;
+    let now = wait_for_response(second, "/web", |answer| names(answer) == ["a"]).await;
     let after = |seen: &Value| format!("/web?order=name&after={}", seen["revision"]);
 
     let begun = Instant::now();
@@ -313,7 +307,7 @@ async fn many_who_wait_for_one_change_spread_over_the_instances() {
     for number in 0..20 {
         put(member, &format!("/web/i{number}"), instance()).await.is(201);
     }
-    let seen = until(member, "/web", |answer| names(answer).len() == 20).await;
+    let seen = wait_for_response(member, "/web", |answer| names(answer).len() == 20).await;
     let path = format!("/web?limit=2&wait=20s&after={}", seen["revision"]);
     let waiting = futures::future::join_all((0..WAITING).map(|_| get(member, &path)));
     let (answers, changed) = tokio::join!(waiting, async {
@@ -367,7 +361,7 @@ async fn a_stream_tells_all_instances_and_then_what_changes() {
 async fn a_member_answers_while_the_others_are_away() {
     let mut cluster = Cluster::start(3, &[]).await;
     put(&cluster.members[0], "/web/a", json!({ "address": "10.0.0.1", "ttl": 1 })).await.is(201);
-    until(&cluster.members[2], "/web", |answer| names(answer) == ["a"]).await;
+    wait_for_response(&cluster.members[2], "/web", |answer| names(answer) == ["a"]).await;
     cluster.members[0].kill();
     cluster.members[1].pause();
     let left = &cluster.members[2];
@@ -382,7 +376,7 @@ async fn a_member_answers_while_the_others_are_away() {
     let refused = get(left, "/web?consistency=linearizable").await;
     assert!(matches!(refused.status, 503 | 504), "{}", refused.body);
     cluster.members[1].resume();
-    until(left_again(&cluster), "/web", |answer| names(answer).is_empty()).await;
+    wait_for_response(left_again(&cluster), "/web", |answer| names(answer).is_empty()).await;
 }
 
 fn left_again(cluster: &Cluster) -> &MemberProcess {
@@ -425,15 +419,7 @@ async fn data(port: u16, name: &str, kind: RecordType) -> Vec<String> {
 
 /// Repeats a DNS query until the reply is as expected.
 async fn until_dns(port: u16, name: &str, kind: RecordType, expected: &[&str]) {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let found = data(port, name, kind).await;
-        if found == expected {
-            return;
-        }
-        assert!(Instant::now() < deadline, "{name}: {found:?} instead of {expected:?}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    wait_for_value(PATIENCE, async || data(port, name, kind).await, |found| found == expected).await;
 }
 
 /// Starts members that answer DNS queries, each on a port of its own.
@@ -499,7 +485,7 @@ async fn a_large_answer_comes_over_tcp_and_garbage_harms_nobody() {
             let body = json!({ "address": format!("10.0.0.{number}"), "port": 80 });
             put(member, &format!("/web/instance-{number}"), body).await.is(201);
         }
-        until(member, "/web", |answer| names(answer).len() == all).await;
+        wait_for_response(member, "/web", |answer| names(answer).len() == all).await;
     };
     register(0..32).await;
     let (first, by_tcp) = dig(port, "_web._tcp.oarlock.", RecordType::SRV).await;

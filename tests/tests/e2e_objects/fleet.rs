@@ -8,7 +8,7 @@ use futures::{StreamExt, stream};
 use oarlock_client::pool::{Assignment, Policy, Shards};
 use oarlock_client::registry::Instance;
 use oarlock_client::{Client, Session, WatchItem, prefix};
-use oarlock_test_cluster::Cluster;
+use oarlock_test_cluster::{Cluster, eventually};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
@@ -43,11 +43,7 @@ impl Fleet {
     }
 
     async fn until(&self, what: &str, check: impl Fn(&FleetRecord) -> bool) {
-        let begun = Instant::now();
-        while !check(&self.record()) {
-            assert!(begun.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        eventually(PATIENCE, what, async || check(&self.record())).await;
     }
 
     /// Starts an instance, which lives as long as the current runtime.

@@ -8,7 +8,7 @@ use oarlock_client::{Client, Error, LossCause, Session, compare, op, prefix};
 use oarlock_proto::etcd::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, lease_client::LeaseClient,
 };
-use oarlock_test_cluster::{Cluster, Oarlock, wait_for_sites};
+use oarlock_test_cluster::{Cluster, Oarlock, eventually, wait_for_sites};
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -65,15 +65,6 @@ async fn open(client: &Client) -> Session {
 
 async fn in_time<T>(what: &str, future: impl Future<Output = T>) -> T {
     tokio::time::timeout(PATIENCE, future).await.unwrap_or_else(|_| panic!("not in time: {what}"))
-}
-
-async fn until(what: &str, is_so: impl Fn() -> bool) {
-    let poll = async {
-        while !is_so() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    in_time(what, poll).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -148,7 +139,7 @@ async fn clients_learn_whether_they_saw_what_a_failover_has_lost() {
         }
     })
     .await;
-    until("the resolver has the instance", || resolver.pick().is_some()).await;
+    eventually(PATIENCE, "the resolver has the instance", async || resolver.pick().is_some()).await;
 
     // The first site comes back alone, and has not heard of the failover.
     sites.cluster.members[B].kill();
@@ -172,7 +163,7 @@ async fn holders_get_no_promise_during_the_pause_and_new_tokens_after_it() {
     let mut member = session.pool("pool").join("me").start().await.expect("joined");
     let (owned, routes) = (member.owned().clone(), client.pool("pool").routes().await.expect("it exists"));
     tokio::spawn(async move { while member.next().await.is_some() {} });
-    until("the shard is assigned", || owned.contains("0")).await;
+    eventually(PATIENCE, "the shard is assigned", async || owned.contains("0")).await;
     let mut leases = LeaseClient::new(sites.cluster.members[B].channel().await.expect("it listens"));
     let lease =
         leases.lease_grant(LeaseGrantRequest { ttl: 60, id: 0 }).await.expect("granted").into_inner().id;
@@ -203,12 +194,16 @@ async fn holders_get_no_promise_during_the_pause_and_new_tokens_after_it() {
     let is_new = |token: &oarlock_client::Result<oarlock_client::Token>| {
         token.as_ref().is_ok_and(|token| timeline_of(token.revision) == 1)
     };
-    until("all tokens are new", || session.valid_until() > promised && tokens().iter().all(is_new)).await;
+    eventually(PATIENCE, "all tokens are new", async || {
+        session.valid_until() > promised && tokens().iter().all(is_new)
+    })
+    .await;
     for token in tokens() {
         client.put("/guarded", "").guard(token.expect("held")).await.expect("the new token is current");
     }
     assert!(client.put("/guarded", "").guard(old).await.is_err_and(|error| error.is_fenced()));
-    until("the routes follow", || timeline_of(routes.version()) == timeline_of(written)).await;
+    eventually(PATIENCE, "the routes follow", async || timeline_of(routes.version()) == timeline_of(written))
+        .await;
     lock.release().await.expect("it was held all the time");
 }
 

@@ -10,7 +10,7 @@ use oarlock_proto::etcd::etcdserverpb::request_op::Request as Op;
 use oarlock_proto::etcd::etcdserverpb::watch_client::WatchClient;
 use oarlock_proto::etcd::etcdserverpb::{self as pb, watch_request::RequestUnion};
 use oarlock_proto::v1;
-use oarlock_test_cluster::{Cluster, call};
+use oarlock_test_cluster::{Cluster, call, wait_for_value};
 use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
@@ -332,12 +332,8 @@ async fn wrong_passwords_are_logged_without_telling_them() {
     let json = r#"{"name": "hunter2", "password": "hunter2"}"#;
     let answer = member.http_post("/v3/auth/authenticate", json).await.expect("an answer");
     assert!(answer.contains("authentication failed"), "{answer}");
-    let deadline = std::time::Instant::now() + PATIENCE;
-    let lines = |log: &str| log.matches("login refused").count();
-    while lines(&member.log()) < 2 && std::time::Instant::now() < deadline {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    let log = member.log();
+    let has_both = |log: &String| log.matches("login refused").count() >= 2;
+    let log = wait_for_value(PATIENCE, async || member.log_since_start(), has_both).await;
     let refused: Vec<&str> = log.lines().filter(|line| line.contains("login refused")).collect();
     assert_eq!(refused.len(), 2, "{log}");
     assert!(

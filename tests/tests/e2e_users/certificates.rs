@@ -2,9 +2,9 @@
 //! cause at both ends.
 
 use oarlock_proto::etcd::etcdserverpb::{self as pb, kv_client::KvClient, watch_client::WatchClient};
-use oarlock_test_cluster::{Certificates, Cluster, CommandOutput, MemberProcess, Oarlock, binary};
+use oarlock_test_cluster::{Certificates, Cluster, CommandOutput, Oarlock, binary};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -116,14 +116,6 @@ fn run_as(files: &Certificates, cluster: &Cluster, user: &str, line: &str) -> Co
     command.output().expect("it runs").into()
 }
 
-async fn wait_for_log(member: &MemberProcess, words: &str) {
-    let deadline = Instant::now() + PATIENCE;
-    while !member.log().contains(words) {
-        assert!(Instant::now() < deadline, "no line has {words:?}: {}", member.log());
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificates_of_other_tools_name_their_user_or_are_refused_with_the_cause() {
     let files = Certificates::make(&["root", "nobody"]);
@@ -160,7 +152,7 @@ async fn certificates_of_other_tools_name_their_user_or_are_refused_with_the_cau
                 assert!(ran.code != 0 && ran.err.contains(why), "{why}: {ran:?}");
                 // Oarlock's client does not even connect with some of them.
                 files.curl(Some("case"), &[&member.client_url()]);
-                wait_for_log(member, why).await;
+                member.wait_for_log(why).await;
             }
         }
     }
@@ -174,7 +166,7 @@ async fn a_certificate_of_no_user_is_denied(files: &Certificates, cluster: &Clus
         let ran = run_as(files, cluster, "nobody", line);
         assert!(ran.code != 0 && ran.err.contains(named), "{line}: {ran:?}");
     }
-    wait_for_log(member, "there is no user with the common name").await;
+    member.wait_for_log("there is no user with the common name").await;
     let services = files.curl(Some("nobody"), &[&format!("{}/v1/services/web", member.client_url())]);
     assert!(services.contains("no such user"), "{services}");
 

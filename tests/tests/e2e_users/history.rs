@@ -4,12 +4,12 @@ use super::scene::signed;
 use oarlock_client::{Client, Credentials, key};
 use oarlock_proto::etcd::authpb::{Permission, permission::Type};
 use oarlock_proto::etcd::etcdserverpb::{self as pb, auth_client::AuthClient, lease_client::LeaseClient};
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, complete_lines, eventually, wait_for_line};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 const NOT_FOUND: i32 = 3;
@@ -53,11 +53,8 @@ const ROOT: &str = "--user=root:root-password";
 
 /// Waits until the session that owns this key has ended.
 async fn is_gone(client: &Client, key: &'static str) {
-    let deadline = Instant::now() + PATIENCE;
-    while client.get(key).await.expect("its own").is_some() {
-        assert!(Instant::now() < deadline, "the session does not end");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    eventually(PATIENCE, "the session ends", async || client.get(key).await.expect("its own").is_none())
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -142,7 +139,7 @@ async fn every_change_of_a_key_names_its_user() {
 
 /// Returns the lines that are in the audit log now.
 fn lines(path: &Path) -> Vec<Value> {
-    let text = std::fs::read_to_string(path).unwrap_or_default();
+    let text = complete_lines(path);
     text.lines().map(|line| serde_json::from_str(line).unwrap_or_else(|_| panic!("{line}"))).collect()
 }
 
@@ -190,11 +187,7 @@ async fn the_audit_log_says_who_did_what_by_every_door() {
     oarlock.fails(REFUSED, &[APP, "compact"]);
     oarlock.text(&[ROOT, "auth", "rotate"]);
 
-    let deadline = Instant::now() + PATIENCE;
-    while !lines(&path).iter().any(|line| line["operation"] == "rotate_token_key") {
-        assert!(Instant::now() < deadline, "{:?}", lines(&path));
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    wait_for_line(&path, &["rotate_token_key"]).await;
     let mut told = BTreeMap::<String, u32>::new();
     for line in lines(&path) {
         let [user, proof, operation, outcome] =

@@ -4,7 +4,7 @@ use futures::StreamExt;
 use oarlock_client::{Client, Credentials, Error, SessionState, WatchItem, prefix};
 use oarlock_proto::etcd::authpb::{Permission, permission::Type};
 use oarlock_proto::etcd::etcdserverpb::{self as pb, auth_client::AuthClient};
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, binary, free_ports};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, binary, eventually, free_ports};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -292,11 +292,10 @@ async fn the_command_line_says_who_calls() {
     let config = config.display().to_string();
     let mut agent =
         oarlock.start(&mut oarlock.command(&["--user", "root:secret", "agent", "--config", &config]));
-    let deadline = Instant::now() + PATIENCE;
-    while !oarlock.text(&["--user", "root:secret", "service", "ls"]).contains("web") {
-        assert!(Instant::now() < deadline, "the agent does not register its service");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    eventually(PATIENCE, "the agent registers its service", async || {
+        oarlock.text(&["--user", "root:secret", "service", "ls"]).contains("web")
+    })
+    .await;
     agent.kill().expect("it runs");
     agent.wait().expect("it ended");
 }

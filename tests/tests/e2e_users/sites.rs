@@ -1,9 +1,9 @@
 //! Tests that operators can order a failover while no leader exists, that nobody else can, and that it is recorded.
 
 use oarlock_client::{Client, Credentials};
-use oarlock_test_cluster::{Certificates, Cluster, Oarlock, wait_for_sites};
+use oarlock_test_cluster::{Certificates, Cluster, Oarlock, complete_lines, wait_for_sites, wait_for_value};
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const REFUSED: i32 = 5;
 
@@ -19,16 +19,12 @@ pub(super) fn add_users(oarlock: &Oarlock, flags: &[&str]) {
 
 /// Returns user, proof and outcome of the failovers in an audit log, when it has `count` of them.
 async fn failovers(path: &std::path::Path, count: usize) -> Vec<Value> {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    loop {
-        let text = std::fs::read_to_string(path).expect("the members have created it");
+    let read = async || -> Vec<Value> {
+        let text = complete_lines(path);
         let lines = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-        let found: Vec<Value> = lines.filter(|line| line["operation"] == "failover").collect();
-        if found.len() >= count || Instant::now() > deadline {
-            return found;
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        lines.filter(|line| line["operation"] == "failover").collect()
+    };
+    wait_for_value(Duration::from_secs(30), read, |found| found.len() >= count).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

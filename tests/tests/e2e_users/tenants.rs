@@ -7,7 +7,7 @@ use oarlock_proto::etcd::authpb::{Permission, permission::Type};
 use oarlock_proto::etcd::etcdserverpb::{
     self as pb, auth_client::AuthClient, kv_client::KvClient, watch_client::WatchClient,
 };
-use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, call};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, call, eventually};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -142,11 +142,8 @@ async fn a_quota_refuses_what_is_too_much_and_says_so() {
     cluster.wait_risen(PATIENCE).await;
     let set = oarlock.json(&["quota", "set", "prefix", "/app/", "--keys", "3"]);
     assert_eq!((&set["prefix"], &set["keys"]["max"]), (&"/app/".into(), &3.into()), "{set}");
-    let deadline = Instant::now() + PATIENCE;
-    while oarlock.json(&["quota", "ls"])["state"] != "ok" {
-        assert!(Instant::now() < deadline, "it is not counted");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    eventually(PATIENCE, "the usage is counted", async || oarlock.json(&["quota", "ls"])["state"] == "ok")
+        .await;
     assert_eq!(oarlock.json(&["quota", "list"])["keys"]["used"], 2);
     oarlock.text(&["put", "/app/3", "value"]);
     let told = oarlock.fails(REFUSED, &["put", "/app/4", "value"]);

@@ -4,8 +4,8 @@ use oarlock_client::{Client, Error, Tls};
 use oarlock_proto::etcd::authpb::{Permission, permission::Type};
 use oarlock_proto::etcd::etcdserverpb::{self as pb, auth_client::AuthClient};
 use oarlock_proto::v1::{self, cluster_client::ClusterClient};
-use oarlock_test_cluster::{Certificates, Cluster, MemberProcess, Oarlock};
-use oarlock_tests::{Load, RecordingProxy};
+use oarlock_test_cluster::{Certificates, Cluster, MemberProcess, Oarlock, Proxy, eventually};
+use oarlock_tests::Load;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
@@ -69,7 +69,7 @@ async fn is_overheard(flags: &[String]) -> [bool; 2] {
     let mut members = cluster.members[0].options.initial_cluster.clone();
     for member in &cluster.members {
         let port = member.options.peer_port;
-        let proxy = RecordingProxy::start(port).await;
+        let proxy = Proxy::recording(port).await;
         members = members.replace(&format!(":{port}"), &format!(":{}", proxy.port));
         proxies.push(proxy);
     }
@@ -81,7 +81,7 @@ async fn is_overheard(flags: &[String]) -> [bool; 2] {
         member.start();
     }
     cluster.wait_ready(PATIENCE).await;
-    let front = RecordingProxy::start(cluster.members[0].options.client_port).await;
+    let front = Proxy::recording(cluster.members[0].options.client_port).await;
     let scheme = if cluster.members[0].client_url().starts_with("https") { "https" } else { "http" };
     let tls = Tls::new().without_verification();
     let tls = match flags.iter().position(|flag| flag == "--cert-file") {
@@ -94,7 +94,7 @@ async fn is_overheard(flags: &[String]) -> [bool; 2] {
         client.put(SECRETS[0], SECRETS[1]).await.expect("written");
     }
     cluster.wait_equal_digests(PATIENCE).await;
-    let between: Vec<u8> = proxies.iter().flat_map(RecordingProxy::recorded).collect();
+    let between: Vec<u8> = proxies.iter().flat_map(Proxy::recorded).collect();
     assert!(between.len() > 10_000 && front.recorded().len() > 1000, "the proxies record nothing");
     [between, front.recorded()].map(|recorded| SECRETS.iter().any(|secret| holds(&recorded, secret)))
 }
@@ -181,12 +181,7 @@ async fn a_proxy_says_whom_it_speaks_for() {
     assert!(say(&format!("PROXY TCP4 10.9.8.7 10.0.0.1 4711 2379\r\n{ask}")).await.contains("200 OK"));
     assert_eq!(say(ask).await, "", "it does not say whom it speaks for");
     say("PROXY TCP4 10.9.8.7 10.0.0.1 4712 2379\r\nno HTTP\r\n\r\n").await;
-    // The log is written in the background.
-    let deadline = Instant::now() + PATIENCE;
-    while !cluster.members[0].log().contains("10.9.8.7:4712") {
-        assert!(Instant::now() < deadline, "{}", cluster.members[0].last_words());
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    cluster.members[0].wait_for_log("10.9.8.7:4712").await;
 }
 
 /// Moves a running cluster to TLS. First, each member is restarted with certificates, and accepts both kinds of
@@ -233,11 +228,10 @@ async fn replace(cluster: &Cluster, certificates: &Certificates, name: &str, tex
     let before: Vec<usize> = uses().collect();
     certificates.put(name, text);
     cluster.members.iter().for_each(MemberProcess::hang_up);
-    let deadline = Instant::now() + PATIENCE;
-    while uses().zip(&before).any(|(now, before)| now < before + ports) {
-        assert!(Instant::now() < deadline, "{name} is not used; {}", cluster.members[0].last_words());
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    eventually(PATIENCE, &format!("all members use {name}"), async || {
+        !uses().zip(&before).any(|(now, before)| now < before + ports)
+    })
+    .await;
 }
 
 /// Replaces the CA in three steps: members trust the new CA in addition to the old one, then get certificates from the

@@ -1,12 +1,14 @@
 //! Tests what operators see of ZooKeeper's port: its start, TLS, limit on connections, metrics and findings.
 
-use oarlock_test_cluster::{Certificates, Cluster, MemberProcess, Oarlock, ServerProcess, free_ports};
+use oarlock_test_cluster::{
+    Certificates, Cluster, MemberProcess, Oarlock, ServerProcess, free_ports, wait_for_line, wait_for_value,
+};
 use serde_json::Value;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use zookeeper_client::{Acls, Client, CreateMode, Error};
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -29,19 +31,6 @@ async fn connect(address: &str) -> Client {
 
 async fn create(client: &Client, path: &str, data: &[u8], mode: CreateMode) {
     client.create(path, data, &mode.with_acls(Acls::anyone_all())).await.expect("the znode is new");
-}
-
-/// Repeats `look` until its result is as expected, and returns that result.
-async fn until<T: std::fmt::Debug>(look: impl AsyncFn() -> T, is_expected: impl Fn(&T) -> bool) -> T {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let seen = look().await;
-        if is_expected(&seen) {
-            return seen;
-        }
-        assert!(Instant::now() < deadline, "still {seen:#?}");
-        sleep(Duration::from_millis(200)).await;
-    }
 }
 
 /// Sends a four-letter word, and returns the answer.
@@ -128,8 +117,7 @@ async fn the_settings_reach_clients() {
         "--zookeeper-4lw-whitelist=ruok",
     ])
     .await;
-    let log = cluster.members[0].log();
-    assert!(log.lines().any(|line| line.contains("serving ZooKeeper") && line.contains(&address)), "{log}");
+    wait_for_line(cluster.members[0].log_path(), &["serving ZooKeeper", &address]).await;
     assert_eq!(ask(&address, "ruok").await, "imok");
     assert!(ask(&address, "srvr").await.contains("Mode: "));
     assert!(!ask(&address, "mntr").await.contains("zk_version"));
@@ -162,7 +150,7 @@ async fn the_secure_port_uses_the_certificates_for_clients() {
     assert!(!ask(&address, "ruok and more than a TLS header").await.contains("imok"));
     let identities = over_tls(&address, &files, Some("app"), &who_am_i()).await;
     assert!(identities.contains("x509") && identities.contains("CN=app"), "{identities:?}");
-    let log = cluster.members[0].log();
+    let log = cluster.members[0].wait_for_log("serving clients").await;
     assert!(!log.contains("served in clear text") && !log.contains("is not for a host"), "{log}");
 }
 
@@ -188,9 +176,9 @@ async fn metrics_follow_the_tree_and_its_clients() {
     create(&client, "/a", &[0; 100], CreateMode::Persistent).await;
     create(&client, "/a/b", &[0; 10], CreateMode::Ephemeral).await;
     let watch = client.get_and_watch_data("/a").await.expect("it exists");
-    until(look, |seen| seen[..5] == [2.0, 1.0, 116.0, 1.0, 1.0] && seen[5] > 0.0).await;
+    wait_for_value(PATIENCE, look, |seen| seen[..5] == [2.0, 1.0, 116.0, 1.0, 1.0] && seen[5] > 0.0).await;
     drop((watch, client));
-    until(look, |seen| seen[..5] == [1.0, 0.0, 102.0, 0.0, 0.0]).await;
+    wait_for_value(PATIENCE, look, |seen| seen[..5] == [1.0, 0.0, 102.0, 0.0, 0.0]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -205,7 +193,12 @@ async fn doctor_names_large_replies_and_a_missing_retention() {
         assert_eq!(client.get_data(path).await.expect("it is sent anyway").0.len(), bytes);
     }
     let paths = format!("for /large (3 MiB) and /{}… (2 MiB).", "é".repeat(199));
-    until(async || finding(&oarlock, &[], "znode-reply-large"), |says| says.ends_with(&paths)).await;
+    wait_for_value(
+        PATIENCE,
+        async || finding(&oarlock, &[], "znode-reply-large"),
+        |says| says.ends_with(&paths),
+    )
+    .await;
     assert!(finding(&oarlock, &[], "history-unlimited").ends_with("is set on n1."));
     assert_eq!(finding(&oarlock, &[], "clear-text"), "", "the port is on loopback");
 
@@ -224,7 +217,7 @@ async fn doctor_names_the_user_of_clients_without_a_certificate() {
     oarlock.text(&["auth", "add", "root", "--role", "root", "--new-password-file", &files.path("password")]);
     oarlock.text(&["auth", "enable"]);
     let open_access = async || finding(&oarlock, &["--user=root:secret"], "open-access");
-    until(open_access, |says| says.ends_with("act as user \"app\" at n1.")).await;
+    wait_for_value(PATIENCE, open_access, |says| says.ends_with("act as user \"app\" at n1.")).await;
 
     cluster.members[0].options.flags = vec![
         "--zookeeper-user=app".into(),
@@ -244,7 +237,7 @@ async fn a_developer_gets_an_ensemble_with_one_command() {
     let mut dev = ServerProcess::new(directory.path().join("dev.log"));
     let command = Oarlock::new(&[]).command(&["dev", "--port", "0", "--zookeeper", "0"]);
     dev.start(command, |mut command| command.spawn()).expect("it is built");
-    let log = until(async || dev.log(), |log| log.contains("until you press ctrl-c")).await;
+    let log = dev.wait_for_log("until you press ctrl-c").await;
     let after = |start: &str| log.lines().find_map(|line| line.strip_prefix(start)).expect(start);
     let addresses: Vec<&str> = after("ZooKeeper connection string: ").split(',').collect();
     assert_eq!(addresses.len(), 3);

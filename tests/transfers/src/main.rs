@@ -12,7 +12,7 @@ use oarlock_transfers::gate::{Halt, PointGate, RequestGate, RequestKind, Resolve
 use oarlock_transfers::gated_database::GatedDatabase;
 use oarlock_transfers::methods::{self, AnyError};
 use oarlock_transfers::point::Point;
-use oarlock_transfers::relay::{Relay, ResponseLoss};
+use oarlock_transfers::relay::{ResponseLoss, start_proxies};
 use oarlock_transfers::{BANK, SHOP};
 use std::sync::Arc;
 use std::time::Duration;
@@ -115,7 +115,7 @@ async fn main() -> Result<(), AnyError> {
 
 impl Root {
     async fn client(&self, endpoints: &[String]) -> Result<Client, AnyError> {
-        // With a relay, the client must not learn the members' own addresses, which would bypass the relay.
+        // With proxies, the client must not learn the members' own addresses, which would bypass them.
         let is_direct = endpoints == self.endpoints;
         let builder = Client::builder().deadline(Duration::from_secs(10)).discover(is_direct);
         Ok(builder.connect(endpoints.iter().cloned()).await?)
@@ -133,9 +133,10 @@ async fn coordinate(arguments: &Coordinate) -> Result<(), AnyError> {
     let points = Arc::new(gate);
     let root = &arguments.root;
     let (gate, client): (Arc<dyn RequestGate>, _) = if arguments.lose == Some(LostResponse::Decide) {
-        let relay = Relay::start(&root.endpoints).await?;
-        let client = root.client(relay.endpoints()).await?;
-        (Arc::new(ResponseLoss::new(points.clone(), relay, arguments.silence)), client)
+        let proxies = start_proxies(&root.endpoints).await?;
+        let urls: Vec<String> = proxies.iter().map(|proxy| proxy.url.clone()).collect();
+        let client = root.client(&urls).await?;
+        (Arc::new(ResponseLoss::new(points.clone(), proxies, arguments.silence)), client)
     } else {
         (points.clone(), root.client(&root.endpoints).await?)
     };

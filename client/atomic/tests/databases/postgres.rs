@@ -1,10 +1,11 @@
 //! Tests of PostgreSQL as a participant in transactions.
 
-use crate::test_database::{RESULT, TestDatabase, is_listed, new_transaction, prepare, until};
+use crate::test_database::{RESULT, TestDatabase, WAIT_TIMEOUT, is_listed, new_transaction, prepare};
 use async_trait::async_trait;
 use oarlock_atomic::postgres::{Postgres, Work};
 use oarlock_atomic::resource::Vote;
 use oarlock_atomic::{BranchName, Database, Decision, Failure, Finished, Resource};
+use oarlock_test_cluster::eventually;
 use oarlock_test_databases::{Server, postgres};
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -171,7 +172,7 @@ async fn a_branch_of_another_database_is_not_called_missing() {
     let refused = other.process().finish(&branch, Decision::Commit).await;
     assert!(matches!(&refused, Err(Failure::Refused { .. })), "{refused:?}");
     let waits = format!("The branch {branch} waits in the database test");
-    until("it is reported", async || {
+    eventually(WAIT_TIMEOUT, "it is reported", async || {
         other.problems().await.iter().any(|problem| problem.starts_with(&waits))
     })
     .await;

@@ -1,9 +1,10 @@
 //! Tests of the promises that every database must keep as a participant in transactions.
 
-use crate::test_database::{RESULT, TestDatabase, is_listed, new_transaction, prepare, until};
+use crate::test_database::{RESULT, TestDatabase, WAIT_TIMEOUT, is_listed, new_transaction, prepare};
 use futures::future::join_all;
 use oarlock_atomic::resource::{Vote, Wanted};
 use oarlock_atomic::{Database, Decision, Domain, Evidence, Failure, Finished, Resource};
+use oarlock_test_cluster::eventually;
 use std::time::{Duration, SystemTime};
 
 pub async fn a_prepared_branch_is_listed_until_it_is_finished<S: TestDatabase>(test_database: S) {
@@ -68,7 +69,7 @@ pub async fn several_finish_a_branch_at_once<S: TestDatabase>(test_database: S) 
             answers.iter().all(|answer| matches!(answer, Ok(Finished::Done | Finished::Busy))),
             "{answers:?}"
         );
-        until("it is committed", async || {
+        eventually(WAIT_TIMEOUT, "it is committed", async || {
             others[0].finish(&branch, Decision::Commit).await == Ok(Finished::Done)
         })
         .await;
@@ -85,10 +86,12 @@ pub async fn another_process_finishes_a_branch<S: TestDatabase>(test_database: S
     let other = test_database.process();
     assert!(is_listed(&other, &kept).await && is_listed(&other, &left).await);
     for (branch, decision) in [(&kept, Decision::Commit), (&left, Decision::Abort)] {
-        until("it is finished", async || match other.finish(branch, decision).await.unwrap() {
-            Finished::Done => true,
-            Finished::Busy => false,
-            Finished::Missing => panic!("it was prepared"),
+        eventually(WAIT_TIMEOUT, "it is finished", async || {
+            match other.finish(branch, decision).await.unwrap() {
+                Finished::Done => true,
+                Finished::Busy => false,
+                Finished::Missing => panic!("it was prepared"),
+            }
         })
         .await;
     }

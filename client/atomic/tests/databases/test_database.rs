@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use oarlock_atomic::resource::Vote;
 use oarlock_atomic::{BranchName, Database, Decision, Domain, Resource, TxId};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Database of a single test, with a table of receipts and a table `note` whose texts are unique.
 #[async_trait]
@@ -36,6 +36,8 @@ pub fn new_transaction() -> TxId {
 
 /// Content of the receipts in these tests.
 pub const RESULT: Bytes = Bytes::from_static(br#"["bank","it's"]"#);
+/// Time for which a test waits until a database shows a change.
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Prepares a branch that contains a note.
 pub async fn prepare<S: TestDatabase>(test_database: &S, owner: &S::Database, note: &str) -> BranchName {
@@ -49,17 +51,4 @@ pub async fn prepare<S: TestDatabase>(test_database: &S, owner: &S::Database, no
 /// Returns whether a branch is prepared.
 pub async fn is_listed(database: &dyn Resource, branch: &BranchName) -> bool {
     database.prepared(branch.tx.domain).await.unwrap().iter().any(|one| one.name == *branch)
-}
-
-/// Repeats a check until it returns true. Returns how long that took.
-///
-/// # Panics
-/// Panics if the check still fails after 20 seconds.
-pub async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) -> Duration {
-    let began = Instant::now();
-    while !is_so().await {
-        assert!(began.elapsed() < Duration::from_secs(20), "not within 20 s: {what}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    began.elapsed()
 }

@@ -8,7 +8,7 @@ use hyper_util::rt::TokioExecutor;
 use oarlock_client::wire::status_response::Role;
 use oarlock_client::{Client, ClientBuilder, Session, Tls};
 use oarlock_replicated::shim::{Running, Shim};
-use oarlock_test_cluster::{Cluster, MemberProcess};
+use oarlock_test_cluster::{Cluster, MemberProcess, eventually};
 use std::ffi::OsStr;
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -23,7 +23,6 @@ use tokio::sync::mpsc;
 
 /// Timeout for an expected state. The machine may be busy with other work.
 pub const PATIENCE: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(50);
 /// The server's default size of a log file, 64 MiB. [`Cluster`] would choose a smaller one.
 const SEGMENT_FLAG: [&str; 2] = ["--log-segment-bytes", "67108864"];
 
@@ -58,15 +57,6 @@ pub fn own_address() -> SocketAddr {
     static NEXT: AtomicU16 = AtomicU16::new(12_000);
     let address = Ipv4Addr::from(u32::from(Ipv4Addr::new(127, 72, 0, 0)) + id());
     (address, NEXT.fetch_add(1, Relaxed)).into()
-}
-
-/// Waits until a condition is true.
-pub async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    let begun = std::time::Instant::now();
-    while !is_so().await {
-        assert!(begun.elapsed() < PATIENCE, "not in time: {what}");
-        tokio::time::sleep(PAUSE).await;
-    }
 }
 
 impl ServerCluster {
@@ -107,7 +97,7 @@ impl ServerCluster {
         }
         let urls = servers.endpoints();
         let client = client.discover(false).connect_lazy(&urls).expect("URLs");
-        until("the cluster serves", async || client.get("/").await.is_ok()).await;
+        eventually(PATIENCE, "the cluster serves", async || client.get("/").await.is_ok()).await;
         Self { client, urls, servers }
     }
 
@@ -151,7 +141,7 @@ impl ServerCluster {
     pub async fn shim(&self, name: &str, backend: SocketAddr, change: impl FnOnce(Shim) -> Shim) -> Running {
         let shim = Shim::new(&self.client, name, &format!("http://{backend}")).expect("a URL");
         let running = change(shim).start(own_address()).await.expect("the address is free");
-        until("the shim has a session", async || running.is_ready()).await;
+        eventually(PATIENCE, "the shim has a session", async || running.is_ready()).await;
         running
     }
 }

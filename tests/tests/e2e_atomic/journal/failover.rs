@@ -3,9 +3,10 @@
 use super::listener::HttpListeners;
 use super::sql::{EntityChange, PlainSql, changes};
 use super::{
-    FAST_MARIADB, FAST_POSTGRES, JournalCluster, database, found, ids, newest_mark, now_ms, resources,
-    wait_until,
+    FAST_MARIADB, FAST_POSTGRES, JournalCluster, PATIENCE, database, found, ids, newest_mark, now_ms,
+    resources,
 };
+use oarlock_test_cluster::eventually;
 use oarlock_test_databases::{Server, mariadb, postgres, postgres_replica};
 use serde_json::{Value, json};
 use std::ops::RangeInclusive;
@@ -80,8 +81,10 @@ impl ShopDatabases {
 
         self.cluster.wait_for_marks(&NAMES).await;
         let before = newest_mark(&self.orders.url).await.expect("it has marks");
-        wait_until("the replica has caught up", async || newest_mark(&self.copy.url).await >= Some(before))
-            .await;
+        eventually(PATIENCE, "the replica has caught up", async || {
+            newest_mark(&self.copy.url).await >= Some(before)
+        })
+        .await;
         let status = self.cluster.journal(0, &self.file("b.toml", &self.copy), "status");
         assert_eq!(database(&status, "orders")["state"], "read_only");
         assert_eq!(self.copy.run("SELECT pg_promote(true, 170)").await, ["t"]);

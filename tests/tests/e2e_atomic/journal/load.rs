@@ -2,8 +2,8 @@
 
 use super::listener::HttpListeners;
 use super::sql::{EntityChange, PlainSql};
-use super::{FAST_POSTGRES, JournalCluster, now_ms, resources, wait_until};
-use oarlock_test_cluster::free_ports;
+use super::{FAST_POSTGRES, JournalCluster, PATIENCE, now_ms, resources};
+use oarlock_test_cluster::{eventually, free_ports};
 use oarlock_test_databases::postgres;
 use serde_json::json;
 use std::sync::Arc;
@@ -76,7 +76,7 @@ async fn sound_databases_under_load_have_no_findings() {
     ];
     cluster.wait_for_marks(&["orders", "search"]).await;
     let begun = now_ms() / 1000 + 1;
-    wait_until("a check has run", async || {
+    eventually(PATIENCE, "a check has run", async || {
         metrics(port).await.get(3..).is_some_and(|m| m.first() == Some(&0) && m[1] > begun)
     })
     .await;
@@ -85,7 +85,7 @@ async fn sound_databases_under_load_have_no_findings() {
     let writers: Vec<_> =
         (0..WRITERS).map(|n| tokio::spawn(write(orders.url.clone(), n, is_over.clone()))).collect();
     let (mut checks, mut scheduled) = (0, std::collections::BTreeSet::new());
-    wait_until("enough was checked", async || {
+    eventually(PATIENCE, "enough was checked", async || {
         let report = cluster.journal(0, &file, ["check", "check --all"][checks % 2]);
         if let [findings @ .., time] = &metrics(port).await[..] {
             assert_eq!(findings, [0; 4]);
@@ -105,10 +105,11 @@ async fn sound_databases_under_load_have_no_findings() {
 
     // The same check does report a fault. A message that is still on its way would overwrite it.
     let sent = orders.count("oarlock_outbox").await;
-    wait_until("all has arrived", async || search.count("effect").await == sent).await;
+    eventually(PATIENCE, "all has arrived", async || search.count("effect").await == sent).await;
     search.run("UPDATE entity SET version = 0 WHERE name = 'order/0-1'").await;
     search.run("INSERT INTO oarlock_receipts (id, at) VALUES ('search/unheard-of', now())").await;
-    wait_until("the metrics show both", async || metrics(port).await.starts_with(&[0, 1, 1, 0])).await;
+    eventually(PATIENCE, "the metrics show both", async || metrics(port).await.starts_with(&[0, 1, 1, 0]))
+        .await;
     assert_eq!(
         cluster.journal(4, &file, "check")["open"],
         json!({ "broken": 0, "dangling": 1, "disagreeing": 1 })

@@ -11,11 +11,11 @@ mod tables;
 
 use oarlock_atomic::journal::JournalDatabase;
 use oarlock_client::Client;
-use oarlock_test_cluster::{Cluster, Oarlock};
+use oarlock_test_cluster::{Cluster, Oarlock, eventually};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::process::Stdio;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::task::block_in_place;
 
 /// Time within which every awaited condition must hold, even on a busy machine.
@@ -70,21 +70,13 @@ impl JournalCluster {
     async fn wait_for_marks(&self, names: &[&str]) {
         let begun = now_ms();
         for name in names {
-            wait_until(&format!("{name} has a new mark"), async || {
+            eventually(PATIENCE, &format!("{name} has a new mark"), async || {
                 let record = self.client.get(format!("/journal/marks/{name}")).await.ok().flatten();
                 let mark = record.and_then(|record| serde_json::from_slice::<Value>(&record.value).ok());
                 mark.is_some_and(|mark| mark["time_ms"].as_i64() > Some(begun))
             })
             .await;
         }
-    }
-}
-
-async fn wait_until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !holds().await {
-        assert!(Instant::now() < deadline, "it never happened that {what}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 

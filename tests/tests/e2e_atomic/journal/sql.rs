@@ -1,8 +1,9 @@
 //! Access to PostgreSQL, MariaDB and SQLite with plain SQL, as a program in any language has it.
 
-use super::wait_until;
+use super::PATIENCE;
 use mysql_async::prelude::Queryable;
 use oarlock_atomic::{Participant, connect, outbox};
+use oarlock_test_cluster::eventually;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -131,7 +132,8 @@ impl PlainSql {
     /// Like [`insert`](Self::insert), and waits until a relay has sent the messages.
     pub async fn send(&self, changes: impl IntoIterator<Item = EntityChange>) {
         self.insert(changes).await;
-        wait_until("all is sent", async || self.count("oarlock_outbox WHERE NOT aside").await == 0).await;
+        eventually(PATIENCE, "all is sent", async || self.count("oarlock_outbox WHERE NOT aside").await == 0)
+            .await;
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tests that long-running commands which were given only the first site's address follow to the second site.
 
-use super::support::{AgentWithFile, ScriptedEndpoint, eventually, exchange, printed};
-use oarlock_test_cluster::{Cluster, Oarlock, ServerProcess, TwoSites, free_ports};
+use super::support::{AgentWithFile, PATIENCE, ScriptedEndpoint, exchange, printed};
+use oarlock_test_cluster::{Cluster, Oarlock, ServerProcess, TwoSites, free_ports, wait_for_value};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,12 @@ async fn fail_over(sites: &mut TwoSites) {
 
 /// Waits until an agent has reported this number of registrations, and checks that its instance is listed.
 async fn wait_for_agent(oarlock: &Oarlock, agent_log: impl Fn() -> String, registrations: usize) {
-    eventually(async || agent_log(), |log| log.matches("is registered").count() >= registrations).await;
+    wait_for_value(
+        PATIENCE,
+        async || agent_log(),
+        |log| log.matches("is registered").count() >= registrations,
+    )
+    .await;
     assert_eq!(printed(oarlock, &["service", "resolve", "web"]).len(), 1);
 }
 
@@ -29,8 +34,7 @@ async fn an_agent_says_that_it_has_lost_the_cluster_and_finds_the_second_site() 
     wait_for_agent(&sites.oarlock("a"), || agent.process.log(), 1).await;
     sites.wait_until_whole().await;
     sites.kill("a");
-    eventually(async || agent.process.log(), |log| log.contains("web/1 is pending: no member has confirmed"))
-        .await;
+    agent.process.wait_for_log("web/1 is pending: no member has confirmed").await;
     fail_over(&mut sites).await;
     let begun = Instant::now();
     wait_for_agent(&sites.oarlock("b"), || agent.process.log(), 2).await;
@@ -74,7 +78,8 @@ async fn agent_relay_and_shim_remember_a_site_that_was_added_after_their_start()
     let second = sites.endpoints("b").remove(0);
     for (name, _) in &commands {
         let path = directory.join(format!("{name}.members"));
-        eventually(
+        wait_for_value(
+            PATIENCE,
             async || std::fs::read_to_string(&path).unwrap_or_default(),
             |text| text.contains(&second),
         )
@@ -89,9 +94,9 @@ async fn agent_relay_and_shim_remember_a_site_that_was_added_after_their_start()
     let b = sites.oarlock("b");
     wait_for_agent(&b, || running[0].log(), 1).await;
     shop.execute_batch("INSERT INTO oarlock_outbox (topic, body) VALUES ('/paid', '1')").expect("it is free");
-    eventually(async || b.text(&["ls", "/paid"]), |keys| !keys.is_empty()).await;
+    wait_for_value(PATIENCE, async || b.text(&["ls", "/paid"]), |keys| !keys.is_empty()).await;
     let request = b"POST /pay HTTP/1.1\r\nhost: bank\r\nidempotency-key: 1\r\nconnection: close\r\n\r\n";
-    eventually(async || exchange(&shim, request).await, |reply| reply.ends_with("paid")).await;
+    wait_for_value(PATIENCE, async || exchange(&shim, request).await, |reply| reply.ends_with("paid")).await;
     assert!(begun.elapsed() < FOLLOWS_WITHIN, "{:?}", begun.elapsed());
 }
 

@@ -2,9 +2,8 @@
 
 use oarlock_test_cluster::{Oarlock, ServerProcess};
 use serde_json::Value;
-use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -43,19 +42,6 @@ pub fn refusal_of(file: &str) -> String {
         .run_with(&["agent", "--dry-run", "--config", "/dev/stdin"], file);
     assert_eq!(output.code, 2, "{file}: {output:?}");
     output.err
-}
-
-/// Reads a value until it is as expected, and returns it.
-pub async fn eventually<T: Debug>(mut read: impl AsyncFnMut() -> T, is_expected: impl Fn(&T) -> bool) -> T {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let value = read().await;
-        if is_expected(&value) {
-            return value;
-        }
-        assert!(Instant::now() < deadline, "still {value:#?}");
-        tokio::time::sleep(Duration::from_millis(150)).await;
-    }
 }
 
 /// Returns the JSON lines that a command prints, whatever its exit code.

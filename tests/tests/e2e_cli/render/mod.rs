@@ -5,10 +5,10 @@ mod nginx;
 mod once;
 
 use oarlock_client::Client;
-use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock, ServerProcess};
+use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock, ServerProcess, wait_for_value};
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// Time within which a condition must hold, even on a busy machine.
@@ -77,10 +77,8 @@ impl RenderFixture {
     }
 
     async fn wait_for(&self, name: &str, is_expected: impl Fn(&str) -> bool) {
-        let deadline = Instant::now() + TIMEOUT;
-        while !is_expected(&self.read(name)) {
-            assert!(Instant::now() < deadline, "{name} is {:?}\n{}", self.read(name), self.read("log"));
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        // The log is read for the message of a failure.
+        let read = async || (self.read(name), self.read("log"));
+        wait_for_value(TIMEOUT, read, |(text, _)| is_expected(text)).await;
     }
 }

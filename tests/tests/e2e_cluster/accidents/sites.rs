@@ -2,9 +2,8 @@
 
 use super::{
     PATIENCE, acknowledge_before, assert_answers, assert_is_refused, assert_stops, copy_directory,
-    replace_directory, until,
+    replace_directory,
 };
-use crate::sites::eventually;
 use oarlock_test_cluster::TwoSites;
 use std::path::PathBuf;
 
@@ -40,7 +39,7 @@ async fn assert_b_replaces_a(sites: &mut TwoSites, because: &str) {
     for member in sites.members("a") {
         assert_stops(member, because).await;
     }
-    eventually(&sites.oarlock("b"), &["site", "failover", "b", "--yes", "--pause", "0"]).await;
+    sites.oarlock("b").retry(&["site", "failover", "b", "--yes", "--pause", "0"]).await;
     for member in sites.members("b") {
         assert_answers(member, "acknowledged").await;
     }
@@ -65,7 +64,7 @@ async fn a_leading_site_that_is_founded_again_alone_stops_when_the_other_site_re
     sites.restart("a");
     // Nobody who knows better runs, so the empty cluster serves. Its log becomes longer than that of site b.
     for _ in 0..40 {
-        eventually(&sites.oarlock("a"), &["put", "/k", "of the empty cluster"]).await;
+        sites.oarlock("a").retry(&["put", "/k", "of the empty cluster"]).await;
     }
     sites.restart("b");
     assert_b_replaces_a(&mut sites, "another data directory").await;
@@ -107,7 +106,7 @@ async fn an_old_copy_of_the_leading_site_that_served_alone_stops_when_the_other_
     replace_site(&mut sites, "a", &copies);
     sites.restart("a");
     for _ in 0..40 {
-        eventually(&sites.oarlock("a"), &["put", "/k", "of the copy"]).await;
+        sites.oarlock("a").retry(&["put", "/k", "of the copy"]).await;
     }
     sites.restart("b");
     assert_b_replaces_a(&mut sites, "data was lost").await;
@@ -118,7 +117,7 @@ async fn an_old_copy_of_the_leading_site_that_served_alone_stops_when_the_other_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_copy_that_uses_a_term_again_overrules_the_following_site_which_keeps_its_state_aside() {
     let mut sites = TwoSites::start(1, 1, &[]).await;
-    eventually(&sites.oarlock("a"), &["put", "/k", "old"]).await;
+    sites.oarlock("a").retry(&["put", "/k", "old"]).await;
     let copies = copy_site(&mut sites, "a").await;
     acknowledge_before(&sites.cluster.members[1..], &sites.cluster.members[..1]).await;
     assert_answers(&sites.members("b")[0], "acknowledged").await;
@@ -126,14 +125,14 @@ async fn an_old_copy_that_uses_a_term_again_overrules_the_following_site_which_k
     replace_site(&mut sites, "a", &copies);
     sites.restart("a");
     for _ in 0..20 {
-        eventually(&sites.oarlock("a"), &["put", "/other", "of the copy"]).await;
+        sites.oarlock("a").retry(&["put", "/other", "of the copy"]).await;
     }
     sites.restart("b");
     for member in &sites.cluster.members {
         assert_answers(member, "old").await;
     }
     let follower = &sites.cluster.members[1];
-    until("the state is replaced", || follower.log().contains("the state was replaced")).await;
+    follower.wait_for_log("the state was replaced").await;
     let mut files =
         std::fs::read_dir(follower.options.data_dir.join("member")).expect("it is there").flatten();
     assert!(files.any(|file| file.file_name().to_string_lossy().starts_with("diverged-")));

@@ -4,10 +4,10 @@ use super::{
     ConnectionObserver, EPHEMERAL, PERSISTENT, TIMEOUT, assert_closes_connections, assert_expired, connect,
     connect_with, listen_flag, start,
 };
-use crate::sites::{TIMELINE_ONE, eventually, has_begun};
+use crate::sites::{TIMELINE_ONE, has_begun};
 use oarlock_test_cluster::{Cluster, TwoSites};
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use zookeeper_client::{Client, EventType, SessionState};
 
 /// Session timeout of the clients in a failover.
@@ -41,7 +41,7 @@ async fn a_switchover_keeps_connections_sessions_and_watches() {
         for (_, client, path) in &clients {
             watches.push(client.get_and_watch_data(path).await.expect("it exists"));
         }
-        eventually(&sites.oarlock("a"), &["site", "switchover", site]).await;
+        sites.oarlock("a").retry(&["site", "switchover", site]).await;
         assert_eq!(sites.wait_until_whole().await["leading"], site);
         for ((connection, client, path), (_, before, watch)) in clients.iter_mut().zip(watches) {
             let after =
@@ -74,10 +74,10 @@ async fn a_failover_ends_all_sessions_and_no_lock_gets_two_holders() {
     lost.pause();
     let at_b = sites.oarlock("b");
     let ordered = Instant::now();
-    eventually(&at_b, &["site", "failover", "b"]).await;
+    at_b.retry(&["site", "failover", "b"]).await;
     sites.wait_for_status("b", has_begun(1)).await;
     // No session expires during the pause, so the failover itself has ended them.
-    assert_eq!(eventually(&at_b, &["--output", "json", "session", "ls"]).await, "");
+    assert_eq!(at_b.retry(&["--output", "json", "session", "ls"]).await, "");
 
     let rival = connect(surviving).await;
     let (lock, _) = rival.create("/lock", b"", &EPHEMERAL).await.expect("the holder's znode is gone");
@@ -92,10 +92,6 @@ async fn a_failover_ends_all_sessions_and_no_lock_gets_two_holders() {
 
     // The lost site still has the holder's znode, and must not show it to anybody.
     lost.resume();
-    let deadline = Instant::now() + TIMEOUT;
-    while !lost.log().contains("a later timeline has begun") {
-        assert!(Instant::now() < deadline, "site a does not hear of timeline 1");
-        sleep(Duration::from_millis(50)).await;
-    }
+    lost.wait_for_log("a later timeline has begun").await;
     assert_closes_connections(lost).await;
 }

@@ -1,9 +1,9 @@
 //! Tests that an offline folder remembers the members of its cluster.
 
-use super::{SALES, all_covered, until};
+use super::{PATIENCE, SALES, all_covered};
 use oarlock_client::Client;
 use oarlock_client::recipes::Queue;
-use oarlock_test_cluster::TwoSites;
+use oarlock_test_cluster::{TwoSites, eventually};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_till_that_restarts_in_the_outage_finds_the_second_site() {
@@ -14,7 +14,7 @@ async fn a_till_that_restarts_in_the_outage_finds_the_second_site() {
     let till = lazy(&at_a).offline(&folder).open().await.expect("the folder is free");
     till.enqueue(SALES, "before").await.expect("the disk works");
     all_covered(&till).await;
-    until("the members are saved", async || folder.join("members").exists()).await;
+    eventually(PATIENCE, "the members are saved", async || folder.join("members").exists()).await;
     drop(till);
     sites.kill("a");
 

@@ -30,15 +30,6 @@ async fn in_time<T>(what: &str, future: impl Future<Output = T>) -> T {
     tokio::time::timeout(PATIENCE, future).await.unwrap_or_else(|_| panic!("not in time: {what}"))
 }
 
-async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    let poll = async {
-        while !is_so().await {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    in_time(what, poll).await;
-}
-
 async fn all_covered(offline: &Offline) {
     let covered = tokio::time::timeout(PATIENCE, offline.wait_until_covered(offline.status().accepted)).await;
     assert!(covered.is_ok(), "not covered in time: {:?}", offline.status());

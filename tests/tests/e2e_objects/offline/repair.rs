@@ -1,11 +1,10 @@
 //! Tests that an outbox reports exactly the writes that are lost, so that nobody misses one or enters one twice.
 
 use super::folder::{close, sell};
-use super::tills::eventually;
-use super::{PATIENCE, SALES, all_covered, entries, in_time, lazy_client, open, until};
+use super::{PATIENCE, SALES, all_covered, entries, in_time, lazy_client, open};
 use oarlock_client::offline::{Offline, OfflineError};
 use oarlock_client::prefix;
-use oarlock_test_cluster::{Cluster, TwoSites};
+use oarlock_test_cluster::{Cluster, TwoSites, eventually};
 use std::fs;
 use std::ops::Range;
 use std::path::Path;
@@ -69,7 +68,7 @@ async fn an_unreadable_write_that_has_arrived_is_not_reported_as_lost() {
 async fn a_failover_reports_an_unreadable_write_and_an_earlier_timeline_needs_consent() {
     let mut sites = TwoSites::start(1, 1, &[]).await;
     let folder = sites.cluster.directory().join("till");
-    eventually(&sites, "a", &["put", "/whole", "yes", "--covered"]).await;
+    sites.oarlock("a").retry(&["put", "/whole", "yes", "--covered"]).await;
     sites.kill("b");
     let offline = open(&sites.cluster, &folder).await;
     offline.enqueue(SALES, "only at a").await.expect("accepted");
@@ -81,7 +80,7 @@ async fn a_failover_reports_an_unreadable_write_and_an_earlier_timeline_needs_co
     assert_eq!(offline.repair().await.expect("the disk works").unknown, [1]);
     sites.kill("a");
     sites.restart("b");
-    eventually(&sites, "b", &["site", "failover", "b", "--pause", "0"]).await;
+    sites.oarlock("b").retry(&["site", "failover", "b", "--pause", "0"]).await;
     all_covered(&offline).await;
     assert_eq!(offline.status().lost, Some(1..=1));
     assert_eq!(losses(&sites.cluster, &offline).await, ["1 to 1"]);
@@ -91,7 +90,7 @@ async fn a_failover_reports_an_unreadable_write_and_an_earlier_timeline_needs_co
     let cluster = Cluster::start(1, &[]).await;
     let offline = open(&cluster, &folder).await;
     offline.enqueue(SALES, "later").await.expect("accepted");
-    until("the mismatch is named", async || offline.status().mismatch.is_some()).await;
+    eventually(PATIENCE, "the mismatch is named", async || offline.status().mismatch.is_some()).await;
     let refused = offline.repair().await;
     assert!(
         matches!(&refused, Err(OfflineError::Invalid(why)) if why.contains("left behind")),

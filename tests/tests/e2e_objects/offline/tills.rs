@@ -2,11 +2,11 @@
 //!
 //! `make offline` sets `OFFLINE_TILLS`, `OFFLINE_LOSSES`, `OFFLINE_OUTAGE_SECONDS` and `OFFLINE_MEMBERS` (of a site).
 
-use super::{PATIENCE, SALES, all_covered, entries, in_time, lazy_client, open, until};
+use super::{PATIENCE, SALES, all_covered, entries, in_time, lazy_client, open};
 use oarlock_atomic::inbox::{Inbox, OfflineEntries};
 use oarlock_client::Client;
 use oarlock_client::recipes::Queue;
-use oarlock_test_cluster::{Cluster, TwoSites};
+use oarlock_test_cluster::{Cluster, TwoSites, eventually};
 use rusqlite::Connection;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -118,7 +118,10 @@ impl SalesLedger {
     async fn wait_for(&self, sales: u64) {
         while self.count() < sales {
             let before = self.count();
-            until(&format!("sale {} of {sales} is booked", before + 1), async || self.count() > before).await;
+            eventually(PATIENCE, &format!("sale {} of {sales} is booked", before + 1), async || {
+                self.count() > before
+            })
+            .await;
         }
     }
 }
@@ -164,10 +167,6 @@ fn assert_once_in_order(list: &str, sales: &[String], sold: &[u64]) {
     assert_eq!(seen, sold, "{list}: the last sale of each till");
 }
 
-pub(super) async fn eventually(sites: &TwoSites, site: &str, arguments: &[&str]) {
-    until(&arguments.join(" "), async || sites.oarlock(site).run(arguments).code == 0).await;
-}
-
 /// Starts a lost site, and lets it follow. An order reaches only the members that answer in time, so it is repeated.
 async fn bring_back(sites: &mut TwoSites, lost: &str, leading: &str) {
     sites.restart(lost);
@@ -181,7 +180,7 @@ async fn bring_back(sites: &mut TwoSites, lost: &str, leading: &str) {
             listed.filter(|site| site["role"] != "removed").filter_map(|site| site["members"].as_u64());
         counts.sum::<u64>() == sites.cluster.members.len() as u64
     };
-    until("all members return", have_all_returned).await;
+    eventually(PATIENCE, "all members return", have_all_returned).await;
     sites.wait_until_whole().await;
 }
 
@@ -201,7 +200,7 @@ async fn tills_lose_nothing_when_sites_are_lost() {
     let (mut leading, mut following) = ("a", "b");
     for loss in 0..losses {
         // A site can take over only if it knows that it has caught up.
-        eventually(&sites, leading, &["put", "/whole", "yes", "--covered"]).await;
+        sites.oarlock(leading).retry(&["put", "/whole", "yes", "--covered"]).await;
         counters.is_paused.store(true, SeqCst);
         ledger.wait_for(counters.sold.load(SeqCst)).await;
         counters.is_paused.store(false, SeqCst);
@@ -215,11 +214,14 @@ async fn tills_lose_nothing_when_sites_are_lost() {
         sites.kill(leading);
         let before = counters.sold.load(SeqCst);
         sleep(std::mem::take(&mut outage)).await;
-        until("the tills sell without a site", async || counters.sold.load(SeqCst) >= before + tills).await;
+        eventually(PATIENCE, "the tills sell without a site", async || {
+            counters.sold.load(SeqCst) >= before + tills
+        })
+        .await;
         if has_tail {
             sites.restart(following);
         }
-        eventually(&sites, following, &["site", "failover", following, "--pause", "0"]).await;
+        sites.oarlock(following).retry(&["site", "failover", following, "--pause", "0"]).await;
         bring_back(&mut sites, leading, following).await;
         println!(
             "loss {}: site {following} leads, {} sold, {} booked",
@@ -233,7 +235,8 @@ async fn tills_lose_nothing_when_sites_are_lost() {
     let sold = futures::future::try_join_all(running).await.expect("no till has failed");
     assert_once_in_order("the queue", &entries(&sites.cluster, AUDIT).await, &sold);
     ledger.wait_for(sold.iter().sum()).await;
-    until("the queue is empty", async || entries(&sites.cluster, SALES).await.is_empty()).await;
+    eventually(PATIENCE, "the queue is empty", async || entries(&sites.cluster, SALES).await.is_empty())
+        .await;
     assert_once_in_order("the database", &ledger.sales(), &sold);
     println!("{tills} tills, {losses} losses: {} sales, each booked once and in order", ledger.count());
 }
@@ -255,7 +258,7 @@ async fn a_write_stays_on_disk_until_it_is_covered_and_is_booked_once() {
     sites.kill("a");
     drop(offline);
     sites.restart("b");
-    eventually(&sites, "b", &["site", "failover", "b", "--pause", "0"]).await;
+    sites.oarlock("b").retry(&["site", "failover", "b", "--pause", "0"]).await;
     assert!(entries(&sites.cluster, AUDIT).await.is_empty(), "the failover loses the entry");
 
     let offline = open(&sites.cluster, &folder).await;

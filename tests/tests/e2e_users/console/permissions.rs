@@ -3,10 +3,9 @@
 use super::guards::{open, read_until};
 use super::visitor::ConsoleVisitor;
 use super::{ConsoleClient, MAIN_PAGES, PATIENCE, connect, enable_authentication};
-use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock, binary};
+use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock, binary, eventually};
 use std::collections::BTreeSet;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 /// Runs a line from a page in a shell, as a user whose password is its name.
 fn run_as(cluster: &Cluster, user: &str, line: &str) -> CommandOutput {
@@ -157,11 +156,7 @@ async fn a_visit_is_one_line_in_the_audit_log() {
         let own = format!(r#""user":"{user}","proof""#);
         text.lines().filter(|line| line.contains(&own)).map(String::from).collect()
     };
-    let deadline = Instant::now() + PATIENCE;
-    while lines_of("auditor").is_empty() {
-        assert!(Instant::now() < deadline, "the login is not in the log");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    eventually(PATIENCE, "the login is in the log", async || !lines_of("auditor").is_empty()).await;
     let reads = lines_of("reader");
     assert_eq!(reads.len(), 4, "the login, two pages, and the updates: {reads:#?}");
     let refusals = lines_of("backup");

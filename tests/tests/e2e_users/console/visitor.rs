@@ -1,8 +1,7 @@
 //! A minimal browser: keeps the cookie, follows links, and posts forms.
 
 use super::PATIENCE;
-use oarlock_test_cluster::MemberProcess;
-use std::time::{Duration, Instant};
+use oarlock_test_cluster::{MemberProcess, wait_for_value};
 
 /// A user's browser at one member.
 pub struct ConsoleVisitor<'m> {
@@ -65,15 +64,7 @@ impl<'m> ConsoleVisitor<'m> {
 
     /// Loads a page until its text contains these words.
     pub async fn wait_for(&self, address: &str, words: &str) -> ConsoleResponse {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let page = self.get(address).await;
-            if page.text().contains(words) {
-                return page;
-            }
-            assert!(Instant::now() < deadline, "{address} does not say {words:?}: {}", page.text());
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+        wait_for_value(PATIENCE, async || self.get(address).await, |page| page.text().contains(words)).await
     }
 }
 

@@ -3,8 +3,7 @@
 use super::visitor::{ConsoleVisitor, encoded};
 use super::{PATIENCE, enable_authentication};
 use crate::znodes::{self, EPHEMERAL, OPEN, PRIVATE};
-use oarlock_test_cluster::Oarlock;
-use std::time::{Duration, Instant};
+use oarlock_test_cluster::{Oarlock, eventually};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn links_lead_through_the_tree_and_to_the_owner_session() {
@@ -100,11 +99,7 @@ async fn only_root_sees_protected_data_and_nobody_sees_hashes() {
         let own = format!(r#""user":"{user}","proof""#);
         text.lines().filter(|line| line.contains(&own) && line.contains("read_node")).count()
     };
-    let deadline = Instant::now() + PATIENCE;
-    while reads_of("root") == 0 {
-        assert!(Instant::now() < deadline, "root's visit is not in the log");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    eventually(PATIENCE, "root's visit is in the log", async || reads_of("root") != 0).await;
     // The reader was refused the root, and has read the audited znode.
     assert_eq!(["reader", "app", "root"].map(reads_of), [2, 1, 1]);
 }

@@ -3,18 +3,16 @@
 use super::connection::JsonConnection;
 use super::{base64, code_and_certainty, join_new_pool, open_session};
 use crate::scene::PATIENCE;
-use oarlock_test_cluster::{Cluster, MemberProcess};
+use oarlock_test_cluster::{Cluster, MemberProcess, eventually};
 use serde_json::json;
-use std::time::{Duration, Instant};
 
 /// Waits until the member's metrics say that `count` calls of a method were cancelled.
 async fn wait_for_cancelled(member: &MemberProcess, method: &str, count: usize) {
     let end = format!("grpc_method=\"{method}\",grpc_code=\"Canceled\"}} {count}\n");
-    let deadline = Instant::now() + PATIENCE;
-    while !member.http_get("/metrics").await.is_some_and(|metrics| metrics.contains(&end)) {
-        assert!(Instant::now() < deadline, "{method} goes on without its client");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    eventually(PATIENCE, &format!("{method} ends with its client"), async || {
+        member.http_get("/metrics").await.is_some_and(|metrics| metrics.contains(&end))
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

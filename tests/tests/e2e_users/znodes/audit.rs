@@ -1,8 +1,8 @@
 //! Tests the audit log's records of ZooKeeper's clients.
 
-use super::{OPEN, PRIVATE, TIMEOUT, connect, start};
+use super::{OPEN, PRIVATE, connect, start};
+use oarlock_test_cluster::wait_for_line;
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
 use zookeeper_client::{Acls, AddWatchMode, Error};
 
 /// File of an audit log.
@@ -19,15 +19,8 @@ impl AuditFile {
 
     /// Returns all lines, once one of them contains `last`.
     pub(super) async fn lines_up_to(&self, last: &str) -> Vec<Value> {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            let text = std::fs::read_to_string(self.0.path().join("audit.log")).expect("the log exists");
-            if text.contains(last) && text.ends_with('\n') {
-                return text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
-            }
-            assert!(Instant::now() < deadline, "no line has {last:?}: {text}");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        let text = wait_for_line(&self.0.path().join("audit.log"), &[last]).await;
+        text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
     }
 }
 

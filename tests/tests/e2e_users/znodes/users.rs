@@ -2,7 +2,7 @@
 
 use super::audit::AuditFile;
 use super::{EPHEMERAL, OPEN, TIMEOUT, connect, connect_to, start};
-use oarlock_test_cluster::{Certificates, Oarlock, free_ports};
+use oarlock_test_cluster::{Certificates, Oarlock, free_ports, wait_for_line};
 use serde_json::{Value, json};
 use std::net::TcpListener;
 use std::os::fd::OwnedFd;
@@ -84,10 +84,7 @@ async fn the_user_of_a_certificate_or_of_the_setting_needs_permissions_for_znode
         json!(["guest", "setting", "read_node", {"znode": "/zookeeper"}]),
     ];
     assert_eq!(refused, expected);
-    let member_log = cluster.members[0].log();
-    let explains =
-        |line: &str| line.contains("with NoAuth") && line.contains("/kafka") && line.contains("auth grant");
-    assert!(member_log.lines().any(explains), "{member_log}");
+    wait_for_line(cluster.members[0].log_path(), &["with NoAuth", "/kafka", "auth grant"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,7 +1,7 @@
 //! Tests of replicated services with TLS, to called services and between replicas.
 
 use super::client::HttpClient;
-use crate::harness::{ServerCluster, own_address, until};
+use crate::harness::{PATIENCE, ServerCluster, own_address};
 use axum::Router;
 use axum::body::Body;
 use axum::routing::any;
@@ -10,6 +10,7 @@ use hyper_util::client::legacy::Client as Http;
 use hyper_util::rt::TokioExecutor;
 use oarlock_replicated::service::Running;
 use oarlock_replicated::{Backend, Ctx, Request as Call, Result, ServerCertificate, Service, Tls};
+use oarlock_test_cluster::eventually;
 use oarlock_tls::http::Connector;
 use oarlock_tls::listener::HttpListener;
 use std::net::SocketAddr;
@@ -98,7 +99,7 @@ async fn replicas_pass_requests_on_over_tls() {
     let client = Http::builder(TokioExecutor::new());
     let client = client.build::<_, Body>(Connector::new(&Tls::new().authorities(&own), None));
     let mut passed = 0;
-    until("requests were passed on", async || {
+    eventually(PATIENCE, "requests were passed on", async || {
         for number in 0..20 {
             let request = Request::post(format!("https://{}/greet/{number}", addresses[number % 2]));
             let request = request.header("idempotency-key", "1").body(Body::empty()).expect("a request");

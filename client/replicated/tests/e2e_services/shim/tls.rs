@@ -1,13 +1,14 @@
 //! Tests of shims that use TLS with their callers and with the service.
 
 use super::service::reply;
-use crate::harness::{CallResponse, ServerCluster, own_address, until};
+use crate::harness::{CallResponse, PATIENCE, ServerCluster, own_address};
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use http::{Request, StatusCode};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use oarlock_replicated::shim::{Running, Shim};
+use oarlock_test_cluster::eventually;
 use oarlock_tls::Tls;
 use oarlock_tls::http::Connector;
 use oarlock_tls::listener::{HttpListener, ServerCertificate};
@@ -78,7 +79,7 @@ async fn a_refused_certificate_is_a_call_that_was_not_sent() {
         let shim = Shim::new(&cluster.client, "bank", &url).expect("a URL").backend_tls(tls);
         let shim = shim.certificate(ServerCertificate::new(&shim_of.certificate, &shim_of.key));
         let running = shim.start(own_address()).await.expect("the files are good");
-        until("the shim has a session", async || running.is_ready()).await;
+        eventually(PATIENCE, "the shim has a session", async || running.is_ready()).await;
         running
     };
     let trusting = || Tls::new().authorities(&bank_of.certificate);

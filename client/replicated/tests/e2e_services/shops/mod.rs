@@ -6,9 +6,10 @@
 
 mod processes;
 
-use crate::harness::{ServerCluster, until};
+use crate::harness::{PATIENCE, ServerCluster};
 use futures::future::join_all;
 use http::Method;
+use oarlock_test_cluster::eventually;
 use processes::{Programs, SHOPS, ShopProcesses};
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -121,8 +122,10 @@ async fn check_the_bank(processes: &ShopProcesses, orders: &[Order]) {
         }
     }
     // A shim that has just started first handles the calls that others have not finished.
-    until("the list has what nobody knows, and nothing else", async || processes.unknown().await == unknown)
-        .await;
+    eventually(PATIENCE, "the list has what nobody knows, and nothing else", async || {
+        processes.unknown().await == unknown
+    })
+    .await;
 }
 
 /// Checks that each order was counted exactly once for its customer.

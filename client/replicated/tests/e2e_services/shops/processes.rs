@@ -1,9 +1,9 @@
 //! Processes of the shops. Each can be killed and started again.
 
-use crate::harness::{ServerCluster, own_address, program, request, send, until};
+use crate::harness::{PATIENCE, ServerCluster, own_address, program, request, send};
 use crate::shim::kills::start_bank;
 use http::Method;
-use oarlock_test_cluster::binary;
+use oarlock_test_cluster::{binary, eventually};
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -166,7 +166,7 @@ impl ShopProcesses {
     /// Returns the calls that `oarlock shim unknown` lists.
     pub(super) async fn unknown(&self) -> BTreeSet<String> {
         let mut listed = None;
-        until("the list can be read", async || {
+        eventually(PATIENCE, "the list can be read", async || {
             let mut command = Command::new(&self.programs.oarlock);
             command.args(["shim", "unknown", "bank", "-o", "json"]);
             let ran = command.env("OARLOCK_ENDPOINTS", self.cluster.urls.join(",")).output().await;

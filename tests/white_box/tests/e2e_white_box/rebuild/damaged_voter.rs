@@ -1,9 +1,9 @@
 //! Checks that a voter whose scrub has found a wrong record does not overrule a healthy member.
 
 use super::{KEY, PATIENCE, damage};
-use oarlock_test_cluster::TwoSites;
+use oarlock_test_cluster::{TwoSites, eventually};
 use oarlock_tests::read;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Time in which a member compares its state at least twice.
 const TWO_COMPARISONS: Duration = Duration::from_secs(11);
@@ -15,11 +15,10 @@ async fn the_following_site_keeps_its_state_when_the_only_voter_finds_its_own_da
     assert!(voter.stop(PATIENCE).await, "it stops when asked to");
     damage(&voter.options.data_dir);
     voter.start();
-    let deadline = Instant::now() + PATIENCE;
-    while !sites.oarlock("a").run(&["doctor"]).out.contains("damaged-data") {
-        assert!(Instant::now() < deadline, "the scrub finds nothing");
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    }
+    eventually(PATIENCE, "the scrub finds the damage", async || {
+        sites.oarlock("a").run(&["doctor"]).out.contains("damaged-data")
+    })
+    .await;
     // Nothing must happen, so there is no condition to wait for. A busy machine cannot make this fail.
     tokio::time::sleep(TWO_COMPARISONS).await;
     let healthy = &sites.members("b")[0];
