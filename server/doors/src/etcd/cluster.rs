@@ -47,12 +47,6 @@ impl EtcdClusterService {
         }
     }
 
-    /// Returns the addresses, unless TLS settings would keep the other members from reaching a member there.
-    async fn check_tls_reachable(&self, peer_urls: Vec<String>) -> Result<Vec<String>, Status> {
-        let hidden = self.door.handle().tls_blocker(&peer_urls).await;
-        hidden.map_or(Ok(peer_urls), |why| Err(Status::failed_precondition(why)))
-    }
-
     /// Changes the membership. Returns the id of the added member, or zero, and all members after the change.
     async fn change(
         &self,
@@ -74,7 +68,7 @@ impl Cluster for EtcdClusterService {
     ) -> Result<Response<pb::MemberAddResponse>, Status> {
         let client = self.door.identify_caller(request.metadata())?;
         let pb::MemberAddRequest { peer_ur_ls, is_learner } = request.into_inner();
-        let peer_urls = self.check_tls_reachable(urls(peer_ur_ls)?).await?;
+        let peer_urls = urls(peer_ur_ls)?;
         let site = self.door.handle().site_status().record.leading;
         let add = AdminRequest::AddMember { peer_urls, name: String::new(), stay_learner: is_learner, site };
         let (added, members) = self.change(&client, add).await?;
@@ -102,7 +96,8 @@ impl Cluster for EtcdClusterService {
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
         let client = self.door.identify_caller(request.metadata())?;
         let pb::MemberUpdateRequest { id, peer_ur_ls } = request.into_inner();
-        let (node, peer_urls) = (MemberId(id), self.check_tls_reachable(urls(peer_ur_ls)?).await?);
+        let node = MemberId(id);
+        let peer_urls = urls(peer_ur_ls)?;
         let write = WriteRequest::of(Command::UpdateMember { node, peer_urls });
         let members = match self.door.ask(&client, MemberRequest::Write(write)).await? {
             MemberReply::Written(CommandReply { body: ReplyBody::Members(members), .. }) => {

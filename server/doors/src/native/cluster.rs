@@ -1,6 +1,6 @@
 //! The `Cluster` service: members and invitations.
 
-use super::convert::{Form, invalid, member, outcome, read};
+use super::convert::{Form, member, outcome, read};
 use super::door::{NativeDoor, Signed};
 use super::errors::{self, status};
 use super::invitations;
@@ -33,12 +33,6 @@ impl ClusterService {
         door.ask_with_sites(MemberRequest::Admin(admin), member::changed).await.map_err(status)
     }
 
-    /// Refuses peer URLs at which members could not reach each other.
-    async fn check_peer_urls(door: &NativeDoor, peer_urls: &[String]) -> Form<()> {
-        let hidden = door.handle().tls_blocker(peer_urls).await;
-        hidden.map_or(Ok(()), |why| Err(invalid(why)))
-    }
-
     fn header(&self) -> Option<v1::Header> {
         Some(self.door.header_now())
     }
@@ -64,9 +58,8 @@ impl Cluster for ClusterService {
         request: Request<v1::AddMemberRequest>,
     ) -> Result<Response<v1::AddMemberResponse>, Status> {
         let door = self.door.admit(request.metadata())?;
-        let found = Self::check_peer_urls(&door, &request.get_ref().peer_urls).await;
         let site = site_of_new_member(&door, &request.get_ref().site).await.map_err(status)?;
-        let add = found.and_then(|()| member::add(request.into_inner(), site));
+        let add = member::add(request.into_inner(), site);
         let (added, members) = Self::change(&door, add).await?;
         let Some(member) = members.iter().find(|member| member.id == added.get()).cloned() else {
             return Err(status(errors::internal("the added member is not among the members")));
@@ -101,9 +94,7 @@ impl Cluster for ClusterService {
     ) -> Result<Response<v1::UpdateMemberResponse>, Status> {
         let door = self.door.admit(request.metadata())?;
         let request = request.into_inner();
-        let found = Self::check_peer_urls(&door, &request.peer_urls).await;
         let form = member::id(request.id).and_then(|node| {
-            found?;
             let peer_urls = member::peer_urls(request.peer_urls)?;
             Ok(WriteRequest::of(Command::UpdateMember { node, peer_urls }))
         });

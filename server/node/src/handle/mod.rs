@@ -24,7 +24,7 @@ pub use crate::watch::subscription::frame_bytes;
 use crate::audit::{Audit, PendingRecord};
 use crate::cluster_view::ClusterView;
 use crate::mailbox::{Mailbox, MailboxLimits, MailboxMessage};
-use crate::request::{MemberReply, MemberRequest, MemberStatus, SINGLE_CALLS};
+use crate::request::{MemberRequest, MemberStatus, SINGLE_CALLS};
 use crate::sites::SiteStatus;
 use calls::PendingCalls;
 use oarlock_base::net::remote;
@@ -101,16 +101,6 @@ impl Handle {
     /// The audit log, if there is one.
     pub fn audit_log(&self) -> Option<&Arc<Audit>> {
         self.shared.audit.get()
-    }
-
-    /// Returns a reason why members could not connect to each other at these addresses; `None` if there is none.
-    pub async fn tls_blocker(&self, peer_urls: &[String]) -> Option<&'static str> {
-        let why = self.status_now().upgrade.tls_blocker(peer_urls)?;
-        // The published status may be old, and callers rely on a rise of the level that they have just seen.
-        match self.call_as(&Caller::Server, MemberRequest::Status).await {
-            Ok(MemberReply::Status(status)) => status.upgrade.tls_blocker(peer_urls),
-            _ => Some(why),
-        }
     }
 
     /// Returns true if a leader is known and the member is not stopping. That does not prove that a quorum is

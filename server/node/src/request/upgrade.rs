@@ -17,16 +17,6 @@ pub struct UpgradeStatus {
     pub blockers: Vec<UpgradeBlocker>,
 }
 
-impl UpgradeStatus {
-    /// Returns the reason why members may be unable to reach each other at these addresses: members of an older release
-    /// do not support TLS. `None` if there is no such reason.
-    pub fn tls_blocker(&self, peer_urls: &[String]) -> Option<&'static str> {
-        let is_secure = peer_urls.iter().any(|url| url.starts_with("https://"));
-        (is_secure && self.level < self.known)
-            .then_some("a member's program may not speak TLS yet: `oarlock upgrade` says what is missing")
-    }
-}
-
 /// A reason why the release level cannot rise.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum UpgradeBlocker {
@@ -60,21 +50,4 @@ pub enum UpgradeBlocker {
 
 fn name_or_id(node: MemberId, name: &str) -> String {
     if name.is_empty() { node.to_string() } else { format!("{name:?}") }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn members_are_found_by_tls_once_all_speak_it() {
-        let urls = |scheme: &str| vec!["http://a:1".to_owned(), format!("{scheme}://b:1")];
-        let at = |level, known| UpgradeStatus {
-            level: ReleaseLevel(level),
-            known: ReleaseLevel(known),
-            ..UpgradeStatus::default()
-        };
-        assert!(at(1, 2).tls_blocker(&urls("https")).is_some_and(|why| why.contains("oarlock upgrade")));
-        assert_eq!((at(2, 2).tls_blocker(&urls("https")), at(1, 2).tls_blocker(&urls("http"))), (None, None));
-    }
 }
