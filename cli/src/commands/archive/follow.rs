@@ -78,7 +78,7 @@ pub(super) async fn probe(common: &CommonArgs) -> Result<(), CommandError> {
     let client = common.connect().await?;
     let mut result = client.follow_log(0).await.map(drop);
     for endpoint in client.endpoints() {
-        // A member of the previous release has no such call, and another member may.
+        // A member before release 0.3 has no such call, and another member may.
         if result.as_ref().is_err_and(|error| !error.is_passing()) {
             result = client_of(common, &endpoint)?.follow_log(0).await.map(drop).or(result);
         }

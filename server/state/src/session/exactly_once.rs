@@ -233,7 +233,7 @@ fn admit_idempotent(
     ProposalAdmission::New
 }
 
-/// Returns the deadline of a write; zero for none. Members of the previous release do not see deadlines.
+/// Returns the deadline of a write; zero for none. Deadlines count from release level 4 on.
 fn deadline_ms(overlay: &EntryOverlay<'_>, name: &IdempotencyKey) -> u64 {
     if overlay.counters.level.allows(Gate::LogTime) { name.not_after_ms } else { 0 }
 }

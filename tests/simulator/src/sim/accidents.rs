@@ -21,7 +21,7 @@ use oarlock_node::peer_memory::{DirectoryReport, PeerMemory};
 use oarlock_node::request::AdminRequest;
 use oarlock_state::digest::SumCheck;
 use oarlock_state::keys;
-use oarlock_types::{MemberId, ReleaseLevel};
+use oarlock_types::{Gate, MemberId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A value that [`World::falsify_state`] replaces. Random clients never write it.
@@ -73,7 +73,7 @@ impl AccidentRecord {
 impl World {
     /// Returns whether an accident is within the promises: all members check each other, and the others are sound.
     fn may_have_accident(&self) -> bool {
-        self.level == ReleaseLevel::KNOWN && !self.healing && self.may_lose_one()
+        self.level.allows(Gate::MemberChecks) && !self.healing && self.may_lose_one()
     }
 
     /// Returns whether all other members remember something of this one that proves a loss.

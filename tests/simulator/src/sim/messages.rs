@@ -227,7 +227,7 @@ impl World {
         let process = self.nodes.get_mut(&to).and_then(|node| node.process.as_mut());
         if process.is_some_and(|process| process.greeted.insert(from, life) != Some(life)) {
             self.input(to, CoreInput::Handshake { node: MemberId(from), level: Some(level) });
-            let answers = level == ReleaseLevel::KNOWN;
+            let answers = level >= ReleaseLevel::PREVIOUS;
             self.input(to, CoreInput::AnswersPings { node: MemberId(from), answers });
         }
     }

@@ -72,7 +72,7 @@ impl SiteOperations {
         let premise =
             ReturnPremise { target: Timeline(order.timeline), reported: Timeline(order.reported_timeline) };
         let begun = self.handle.site_status().record.timeline;
-        // Release 0.3 sends no premise.
+        // Release 0.3 sends no premise, and requests about sites are accepted from every release.
         if order.timeline != 0 && !premise.holds(begun, stored.as_ref().map(|stored| stored.timeline)) {
             return Err(format!(
                 "{name} has taken over meanwhile, and keeps its data; see `oarlock site status`"
