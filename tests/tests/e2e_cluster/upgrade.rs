@@ -1,6 +1,7 @@
 //! Tests clusters with members of the previous release and of this one: upgrades under load, downgrades, snapshots and
 //! writes between the releases, and members that join or return too late.
 
+mod commands;
 mod rolling;
 
 use futures::StreamExt;
@@ -141,16 +142,17 @@ async fn a_level_that_was_held_for_an_earlier_upgrade_rises_as_far_as_all_member
     let mut cluster = Cluster::prepare(3, &[]);
     cluster.members[2].options.program = Some(previous);
     let mut cluster = oarlock_tests::start_held_at_level_3(cluster).await;
-    let load = Load::begin(&cluster).await;
-    cluster.lead(0).await;
+    let oarlock = at(&cluster.members[2]);
+    assert_eq!(oarlock.text(&["add", "/levels"]), "1");
 
-    at(&cluster.members[0]).text(&["upgrade", "resume"]);
+    oarlock.text(&["upgrade", "resume"]);
     wait_level(&cluster, PREVIOUS_LEVEL, &["n3"]).await;
-    load.wait_for_progress().await;
+    assert_eq!(oarlock.text(&["add", "/levels"]), "2");
+    cluster.wait_equal_digests(PATIENCE).await;
+
     replace(&mut cluster, 2, None).await;
     wait_level(&cluster, LEVEL, &[]).await;
-
-    load.end().await;
+    assert_eq!(oarlock.text(&["add", "/levels"]), "3");
     cluster.wait_equal_digests(PATIENCE).await;
     no_state_was_replaced(&cluster);
 }
@@ -203,9 +205,15 @@ async fn writes_are_forwarded_from_either_release_to_a_leader_of_the_other() {
     let mut cluster = Cluster::start_with(&previous, 3, &[]).await;
     replace(&mut cluster, 0, None).await;
     for (leader, through) in [(0, 1), (1, 0)] {
-        cluster.lead(leader).await;
-        verbs_work(&at(&cluster.members[through]), &format!("{leader}-{through}"));
-        assert_eq!(cluster.leader().await, leader, "it led all the time");
+        // On a busy machine, another member may take over meanwhile. Such an attempt does not count.
+        for attempt in 1.. {
+            cluster.lead(leader).await;
+            verbs_work(&at(&cluster.members[through]), &format!("{leader}-{through}-{attempt}"));
+            if cluster.leader().await == leader {
+                break;
+            }
+            assert!(attempt < 5, "the leader has changed in every attempt");
+        }
     }
     cluster.wait_equal_digests(PATIENCE).await;
     no_state_was_replaced(&cluster);

@@ -8,6 +8,14 @@ use oarlock_test_cluster::{Cluster, previous};
 use oarlock_tests::{PREVIOUS_LEVEL, start_held_at_level_3};
 use std::path::Path;
 
+/// Starts three members of the previous release, and holds their level.
+async fn start_held(previous: &Path) -> Cluster {
+    let cluster = Cluster::start_with(previous, 3, &[]).await;
+    cluster.wait_risen(PATIENCE).await;
+    at(&cluster.members[0]).text(&["--timeout", "60s", "upgrade", "hold"]);
+    cluster
+}
+
 /// Restarts all members with this release, whether they run or not.
 async fn upgrade_all(cluster: &mut Cluster) {
     for member in &mut cluster.members {
@@ -49,10 +57,7 @@ async fn an_old_copy_stops() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the previous release"]
 async fn a_copy_from_before_the_upgrade_stops() {
-    let previous = previous();
-    let mut cluster = Cluster::start_with(&previous, 3, &[]).await;
-    cluster.wait_risen(PATIENCE).await;
-    at(&cluster.members[0]).text(&["--timeout", "60s", "upgrade", "hold"]);
+    let mut cluster = start_held(&previous()).await;
     let copy = copy_directory(&mut cluster.members[0]);
     upgrade_all(&mut cluster).await;
     go_back(&mut cluster, Some(&copy)).await;
@@ -61,9 +66,11 @@ async fn a_copy_from_before_the_upgrade_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the previous release"]
 async fn an_empty_directory_is_refused() {
-    let mut cluster = start_held_at_level_3(Cluster::prepare(3, &[])).await;
+    let mut cluster = start_held(&previous()).await;
+    upgrade_all(&mut cluster).await;
     go_back(&mut cluster, None).await;
     assert_is_refused(&mut cluster.members[0]).await;
-    assert_others_go_on(&cluster, 3).await;
+    assert_others_go_on(&cluster, PREVIOUS_LEVEL).await;
 }
