@@ -214,9 +214,11 @@ check-clone: #t the README's two commands and cargo's usual ones, in a new clone
 env: #o for cargo by hand, with what is built already: eval "$(make -s env)"
 	@for name in CARGO_TARGET_DIR ROCKSDB_LIB_DIR ROCKSDB_STATIC; do if [ -v $$name ]; then printf 'export %s=%q\n' $$name "$${!name}"; else echo "unset $$name"; fi; done
 
+keep: KEPT = tests/kept/$(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 keep: setup-optimized #r store what this release stores, for the tests of all later ones: tests/kept/README.md
 	$(BUILD) --bins
-	./tests/kept/keep.sh $(BIN) tests/kept/$$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
+	./tests/kept/keep.sh $(BIN) $(KEPT)
+	./.ci/compat.sh --keep $(KEPT)
 
 conformance: setup #t other people's clients of etcd and ZooKeeper, on these servers and on Oarlock
 	@./deploy/setup.sh --conformance
@@ -235,6 +237,7 @@ previous: #r build the previous release's oarlockd, for tests beside its members
 
 compat: setup #r compare the APIs of the libraries for Rust, Go and Python with those of the previous release
 	./.ci/compat.sh
+	./.ci/compat.sh --self-test
 
 licenses: #r check the licences and sources of all packages: deny.toml
 	@./deploy/setup.sh --lint
