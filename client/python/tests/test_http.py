@@ -16,14 +16,18 @@ from unittest import mock
 import oarlock
 from oarlock._http import Connection
 
-from .support import TIMEOUT
+from .support import TIMEOUT, endpoint
 
 HEAD = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\n"
 
 
 class PeerTest(unittest.TestCase):
     def client(self, parts: Iterable[bytes], timeout: float = 0.5, scheme: str = "http") -> oarlock.Client:
-        """Returns a client of a peer that sends these parts, with a pause after each."""
+        """Returns a client that knows only one `peer`."""
+        return self.enterContext(oarlock.Client(self.peer(parts, scheme), timeout=timeout, discover=False))
+
+    def peer(self, parts: Iterable[bytes], scheme: str = "http") -> str:
+        """Returns the URL of a peer that sends these parts, with a pause after each."""
         listener = self.enterContext(socket.create_server(("127.0.0.1", 0)))
 
         def serve() -> None:
@@ -34,8 +38,7 @@ class PeerTest(unittest.TestCase):
                     time.sleep(0.002)
 
         threading.Thread(target=serve, daemon=True).start()
-        url = f"{scheme}://127.0.0.1:{listener.getsockname()[1]}"
-        return self.enterContext(oarlock.Client(url, timeout=timeout, discover=False))
+        return f"{scheme}://127.0.0.1:{listener.getsockname()[1]}"
 
     def test_trickled_bytes_do_not_extend_the_timeout(self) -> None:
         for start, scheme in (
@@ -64,6 +67,12 @@ class PeerTest(unittest.TestCase):
         client = self.enterContext(oarlock.Client(url, timeout=TIMEOUT, discover=False))
         client._core.call().transport.log_clock.set(1)
         self.assertRaisesRegex(oarlock.Invalid, "too large", client.put, "a", bytes(20 << 20))
+
+    def test_peer_without_the_api_is_avoided(self) -> None:
+        parts = iter([b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n"])
+        client = self.enterContext(oarlock.Client([self.peer(parts), endpoint()], timeout=TIMEOUT, discover=False))
+        client.put(self.id(), "written")
+        self.assertEqual(list(parts), [], "the peer was asked first")
 
     def test_peer_without_the_api_is_named(self) -> None:
         client = self.client([b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n"], timeout=TIMEOUT)

@@ -8,7 +8,7 @@ from suite.actor import Actor
 from suite.catalog import Sharing, scenario
 from suite.clusters import Cluster, DuringUpgrade, TwoSites
 from suite.drivers import RUST
-from suite.play import CALL_TIMEOUT, Play
+from suite.play import Play
 from suite.trace import expect
 
 
@@ -98,21 +98,16 @@ async def covered_write_survives_a_failover(play: Play) -> None:
 
 
 @scenario(DuringUpgrade, Sharing.OWN_CLUSTER)
-async def member_of_the_previous_release_is_avoided(play: Play) -> None:
+async def member_of_the_previous_release_serves(play: Play) -> None:
     a = await play.actor("a")
     await a.lock("first").returns()
     second = a.lock("second")
     await a.call("add", key="/count", delta=1, guard="first").returns(value=1)
     await a.release("first").returns()
     await second.returns()
-    only_old = await play.actor("only-old", members=["n1"], timeout=CALL_TIMEOUT if play.driver == RUST else 5)
-    lock = only_old.lock("old", name="/other", wait=0)
-    # The Rust client does not need what release 0.4 has added.
-    if play.driver == RUST:
-        await lock.returns()
-    else:
-        error = await lock.fails(("NotProposed", "Invalid"))
-        expect("0.4" in error["message"] or "0.3" in error["message"], "the message names the release")
+    only_old = await play.actor("only-old", members=["n1"])
+    await only_old.lock("old", name="/other", wait=0).returns()
+    await only_old.call("add", key="/count", delta=1, guard="old").returns(value=2)
 
 
 @scenario()
