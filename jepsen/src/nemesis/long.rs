@@ -4,7 +4,7 @@
 //! These copies reach the leader after their names have expired, and must not run then. Clients reach all members.
 
 use super::process::{ProcessAction, ProcessTarget, strike};
-use super::{Fault, FaultEnvironment, FaultKind, Requirement, SimultaneousFaults, any_is, any_needs, links};
+use super::{Fault, FaultEnvironment, FaultKind, Requirement, SimultaneousFaults, any_is, links};
 use crate::cluster::Kind;
 use futures::future::LocalBoxFuture;
 use oarlock_faults::net::{Shape, ShapeTarget};
@@ -50,10 +50,6 @@ pub(super) fn fault_kinds() -> Vec<FaultKind> {
 /// Returns the time for which the library lets the servers remember its writes in a run with these faults. `None` means
 /// the library's default.
 pub fn write_retention(faults: &[String]) -> Option<Duration> {
-    // Members of release 0.3 know no deadlines of writes, so only the retention protects from late copies.
-    if any_needs(faults, Requirement::OldProgram) {
-        return None;
-    }
     fault_kinds().iter().any(|kind| any_is(faults, kind.name)).then_some(RETENTION)
 }
 
@@ -84,7 +80,7 @@ mod tests {
     #[test]
     fn only_long_faults_shorten_the_retention() {
         assert_eq!(write_retention(&["pause-long".into()]), None);
-        assert_eq!(write_retention(&["upgrade".into(), "pause-follower-20s".into()]), None);
+        assert_eq!(write_retention(&["upgrade".into(), "pause-follower-20s".into()]), Some(RETENTION));
         assert_eq!(write_retention(&["slow-links+pause-follower-20s".into()]), Some(RETENTION));
     }
 }

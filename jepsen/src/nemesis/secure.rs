@@ -30,22 +30,8 @@ struct TlsStep {
     away: Option<usize>,
 }
 
-/// Returns a running member with the earlier release's program. All members must have the new program before the first
-/// step.
-fn old(environment: &FaultEnvironment) -> Option<usize> {
-    environment
-        .cluster
-        .running()
-        .into_iter()
-        .find(|number| environment.cluster.nodes[*number].program.is_some())
-}
-
 /// Selects the next member and its next stage. No member gets ahead of another by more than one stage.
 fn next(environment: &mut FaultEnvironment) -> Result<(usize, TlsStage), String> {
-    let members = environment.cluster.members();
-    if members.iter().any(|number| environment.cluster.nodes[*number].program.is_some()) {
-        return Err("a member with the earlier program does not run".into());
-    }
     let now = environment.cluster.stage();
     let to = now.next().ok_or("every member speaks TLS alone")?;
     let mut behind = environment.cluster.running();
@@ -93,13 +79,6 @@ impl Fault for TlsStep {
             let silent = environment.cluster.wait_ready(PATIENCE).await;
             if !silent.is_empty() {
                 return Err(format!("{} did not serve", silent.join(", ")));
-            }
-            if let Some(number) = old(environment) {
-                let node = &mut environment.cluster.nodes[number];
-                node.stop(PATIENCE).await;
-                node.program = None;
-                environment.start(number);
-                return Ok(json!({ "node": environment.names(&[number]), "to": "new" }));
             }
             let (number, to) = next(environment)?;
             if to == TlsStage::Known {
