@@ -120,7 +120,7 @@ impl RaftDriver {
         //
         // Required: after `work_on_introductions`; see there. Latency: after all other calls that queue messages.
         self.send_messages(outputs);
-        // Required: before the last `check_fatal`. If it fails to truncate the log, the round must not succeed.
+        // Latency: before the last `check_fatal`, so that a failed truncation stops the member in this round.
         self.recover_disk_space(now, outputs);
         // Latency: after step 4, which may end the last read or the leadership that a shutdown waits for.
         self.report_stopped(now, outputs);
