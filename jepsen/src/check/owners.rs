@@ -59,16 +59,18 @@ impl HistoryCheck for Owners {
             shards.entry(shard).or_default().push(Tenure { grant, epoch, end });
         }
 
-        let mut pools: BTreeMap<String, PoolReplay> = BTreeMap::new();
-        for note in history.notes.iter().filter(|note| note.name == changes::NOTE) {
-            match serde_json::from_value::<(String, PoolNote)>(note.what.clone()) {
-                Ok((pool, observed)) => pools.entry(pool).or_default().add(observed, note.at),
+        let mut anomalies = Vec::new();
+        let mut pools: BTreeMap<&str, PoolReplay> = BTreeMap::new();
+        for observed in history.operations.iter().filter(|one| one.f == changes::OBSERVE && one.is_ok()) {
+            let pool = pools.entry(observed.key.as_deref().unwrap_or_default()).or_default();
+            match serde_json::from_value::<PoolNote>(observed.output.clone()) {
+                Ok(note) => pool.add(note, observed.invoked),
                 Err(_) => unreadable += 1,
             }
+            anomalies.extend(pool.violations.drain(..).map(|what| Anomaly::new(what, [observed.index])));
         }
 
         let writes = writes_by_shard(history);
-        let mut anomalies = Vec::new();
         for (shard, tenures) in &mut shards {
             tenures.sort_by_key(|tenure| tenure.grant.invoked);
             anomalies.extend(faults_of(shard, tenures));
@@ -81,12 +83,7 @@ impl HistoryCheck for Owners {
             anomalies.extend(refusals_within_the_term(shard, tenures, writes));
         }
         anomalies.extend(left_over(history));
-        anomalies.extend(pools.values().flat_map(|pool| &pool.violations).map(|what| Anomaly::new(what, [])));
 
-        // After a round, members must have used every shard, or the comparison of their tokens proves little.
-        let with_rounds = pools.values().filter(|pool| pool.rounds > 0);
-        let has_unused_shard =
-            with_rounds.flat_map(PoolReplay::shards).any(|shard| !shards.contains_key(shard));
         let moves: u64 = pools.values().map(|pool| pool.moves).sum();
         let guarded = writes.values().flatten().filter(|(write, _)| write.is_ok()).count();
         let tenures: usize = shards.values().map(Vec::len).sum();
@@ -96,7 +93,7 @@ impl HistoryCheck for Owners {
             anomalies.len()
         );
         CheckVerdict::of(NAME, summary, anomalies)
-            .unless_unread(unreadable + u64::from(tenures == 0 || has_unused_shard))
+            .unless_unread(unreadable + u64::from(tenures == 0 || lacks_evidence(&shards, &pools)))
             .count("grants", tenures as u64)
             .count("grants without an end", open)
             .count("guarded writes", guarded as u64)
@@ -104,6 +101,13 @@ impl HistoryCheck for Owners {
             .count("rounds", pools.values().map(|pool| pool.rounds).sum())
             .count("unreadable", unreadable)
     }
+}
+
+/// Returns whether a pool was not observed, or has gone through rounds in which no member used one of its shards.
+fn lacks_evidence(shards: &BTreeMap<&str, Vec<Tenure<'_>>>, pools: &BTreeMap<&str, PoolReplay>) -> bool {
+    let mut used = shards.keys().filter_map(|shard| shard.split_once('/'));
+    let mut granted = pools.values().filter(|pool| pool.rounds > 0).flat_map(PoolReplay::shards);
+    used.any(|(pool, _)| !pools.contains_key(pool)) || granted.any(|shard| !shards.contains_key(shard))
 }
 
 /// Finds tokens that the servers have not granted to their holder.

@@ -4,14 +4,15 @@
 //! planned move takes one revision. Within a [`Round`], servers have no faults and members cooperate. So more must hold
 //! there: no shard is given up without a successor, and no more shards move than new members need.
 
-use oarlock_faults::history::Journal;
+use crate::door::ANY_MEMBER;
+use oarlock_faults::history::Process;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-/// Name of the notes that contain the name of a pool and a [`PoolNote`].
-pub(super) const NOTE: &str = "pool";
+/// Name of the operations whose key is a pool, and whose result is a [`PoolNote`].
+pub(super) const OBSERVE: &str = "observe";
 
 /// An observation about a pool.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -26,8 +27,8 @@ pub(crate) enum PoolNote {
 }
 
 impl PoolNote {
-    pub(crate) fn record(&self, journal: &Journal, pool: &str) {
-        journal.note(NOTE, json!([pool, self]));
+    pub(crate) fn record(&self, process: &mut Process, pool: &str) {
+        process.invoke(OBSERVE, Some(pool), json!({}), ANY_MEMBER).ok(json!(self));
     }
 }
 
@@ -195,8 +196,9 @@ fn of_kind(changes: &[OwnerChange], kind: OwnerChangeKind) -> impl Iterator<Item
 fn violations_of_round(round: &Round, changes: &[OwnerChange]) -> Vec<String> {
     let mut violations = Vec::new();
     if !round.is_stable {
-        violations
-            .push("the pool did not become stable, with all shards spread over the living members".into());
+        violations.push(
+            "the pool did not become stable, with all shards spread evenly over the living members".into(),
+        );
     }
 
     let drained = round.members_that_were(Disturbance::Drained);
@@ -220,7 +222,11 @@ fn violations_of_round(round: &Round, changes: &[OwnerChange]) -> Vec<String> {
 
     // A member that lost its session without being killed joins again. Each new member may get its share of the pool
     // before the next one joins.
-    let joined = round.members_that_were(Disturbance::Started).len() + expired.difference(&killed).count();
+    let returns: BTreeSet<_> = of_kind(changes, OwnerChangeKind::Expired)
+        .filter(|change| !killed.contains(change.member.as_str()))
+        .map(|change| (&change.member, change.revision))
+        .collect();
+    let joined = round.members_that_were(Disturbance::Started).len() + returns.len();
     let share = |later: usize| round.shards.div_ceil(round.members.saturating_sub(later).max(1));
     let needed: usize = (0..joined).map(share).sum();
     let moved = of_kind(changes, OwnerChangeKind::Moved)

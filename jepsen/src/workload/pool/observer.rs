@@ -3,10 +3,12 @@
 use super::PoolSettings;
 use crate::check::owners::changes::{OwnerChange, OwnerChangeKind, PoolNote};
 use crate::workload::SharedRunSettings;
+use bytes::Bytes;
 use futures::{StreamExt, stream};
+use oarlock_faults::history::Process;
 use oarlock_proto::v1::pool_event::{Event, Loss};
 use oarlock_proto::v1::{self, watch_client::WatchClient, watch_frame, watch_request};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -14,8 +16,43 @@ use tokio::time::{sleep, timeout};
 /// Time without a response after which the watch moves to the next server, because this one may be cut off.
 const SILENCE: Duration = Duration::from_secs(3);
 
-/// The owner of each shard that has one.
-pub(super) type ShardOwners = BTreeMap<String, String>;
+/// State of a pool according to its events.
+#[derive(Default)]
+pub(super) struct ShardOwners {
+    /// The owner of each shard that has one.
+    owners: BTreeMap<Bytes, Bytes>,
+    /// Shards with a planned move under way.
+    moving: BTreeSet<Bytes>,
+}
+
+impl ShardOwners {
+    pub(super) fn count_of(&self, member: &str) -> usize {
+        self.owners.values().filter(|owner| **owner == member).count()
+    }
+
+    pub(super) fn has_moves(&self) -> bool {
+        !self.moving.is_empty()
+    }
+
+    fn apply(&mut self, event: &Event) {
+        match event {
+            Event::Granted(grant) => {
+                self.owners.insert(grant.shard.clone(), grant.instance.clone());
+            }
+            Event::Preparing(moving) | Event::Draining(moving) => {
+                self.moving.insert(moving.shard.clone());
+            }
+            Event::MoveCancelled(cancelled) => {
+                self.moving.remove(&cancelled.shard);
+            }
+            Event::Lost(lost) => {
+                self.owners.remove(&lost.shard);
+                self.moving.remove(&lost.shard);
+            }
+            _ => {}
+        }
+    }
+}
 
 /// Observes a pool from the revision `from` on, until the returned receiver is dropped.
 pub(super) fn start(
@@ -23,8 +60,14 @@ pub(super) fn start(
     from: u64,
     common: SharedRunSettings,
 ) -> watch::Receiver<ShardOwners> {
-    let (owners, receiver) = watch::channel(ShardOwners::new());
-    let mut observer = PoolObserver { pool, next_revision: from, common, owners: owners.clone() };
+    let (owners, receiver) = watch::channel(ShardOwners::default());
+    let mut observer = PoolObserver {
+        pool,
+        next_revision: from,
+        process: common.journal.process(),
+        common,
+        owners: owners.clone(),
+    };
     tokio::spawn(async move {
         tokio::select! {
             () = observer.run() => {}
@@ -37,6 +80,7 @@ pub(super) fn start(
 struct PoolObserver {
     pool: &'static PoolSettings,
     next_revision: u64,
+    process: Process,
     common: SharedRunSettings,
     owners: watch::Sender<ShardOwners>,
 }
@@ -77,7 +121,7 @@ impl PoolObserver {
 
         if error.code() == v1::ErrorCode::Compacted {
             PoolNote::Missed(self.next_revision..error.oldest_revision)
-                .record(&self.common.journal, self.pool.name);
+                .record(&mut self.process, self.pool.name);
             self.next_revision = error.oldest_revision;
         }
         None
@@ -85,20 +129,19 @@ impl PoolObserver {
 
     fn record(&mut self, events: watch_frame::Events) {
         self.next_revision = events.through_revision + 1;
-        let changes: Vec<_> = events.pools.into_iter().filter_map(|event| self.owner_change(event)).collect();
-        if changes.is_empty() {
-            return;
+        let changes: Vec<_> =
+            events.pools.iter().filter_map(|event| self.owner_change(event.clone())).collect();
+        if !changes.is_empty() {
+            PoolNote::Changes(changes).record(&mut self.process, self.pool.name);
         }
 
-        PoolNote::Changes(changes.clone()).record(&self.common.journal, self.pool.name);
+        // This comes second, because it may end a round, whose changes must be in the history by then.
         self.owners.send_modify(|owners| {
-            for change in changes {
-                if change.kind == OwnerChangeKind::Granted {
-                    owners.insert(change.shard, change.member);
-                } else if change.kind != OwnerChangeKind::MoveCancelled {
-                    owners.remove(&change.shard);
-                }
-            }
+            events
+                .pools
+                .iter()
+                .filter_map(|event| event.event.as_ref())
+                .for_each(|event| owners.apply(event));
         });
     }
 

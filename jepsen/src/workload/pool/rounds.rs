@@ -9,7 +9,6 @@ use crate::check::owners::changes::{Disturbance, PoolNote, Round};
 use crate::workload::{WorkloadContext, library};
 use oarlock_client::pool::Policy;
 use rand::Rng;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -21,8 +20,8 @@ use tokio::time::{Instant, sleep, timeout};
 const LARGE: PoolSettings = PoolSettings {
     name: "large",
     shards: 1_000,
-    check_every: Duration::from_millis(250),
-    write_probability: 0.005,
+    check_every: Duration::from_millis(500),
+    write_probability: 0.002,
     answer_probability: 1.0,
 };
 const MEMBERS: usize = 20;
@@ -32,7 +31,7 @@ const DISTURBANCES: [Disturbance; 4] =
     [Disturbance::Killed, Disturbance::Started, Disturbance::Drained, Disturbance::Frozen];
 const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
 const FREEZE: Duration = Duration::from_secs(5);
-/// Time without a change of an owner after which the pool counts as stable.
+/// Time without an event after which a balanced pool counts as stable.
 const QUIET: Duration = Duration::from_millis(1_500);
 /// Time limit for a member to hand over its shards, and for the pool to become stable.
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -79,7 +78,7 @@ impl LargePool {
         let is_stable = timeout(TIMEOUT, self.wait_until_stable()).await.is_ok();
         let round =
             Round { disturbances, shards: LARGE.shards as usize, members: self.members.len(), is_stable };
-        PoolNote::Round(round).record(&self.context.common.journal, LARGE.name);
+        PoolNote::Round(round).record(&mut self.context.process, LARGE.name);
         is_stable
     }
 
@@ -126,16 +125,24 @@ impl LargePool {
         name
     }
 
-    /// Waits until all shards have owners, the owners are exactly the living members, and nothing changes any more.
     async fn wait_until_stable(&mut self) {
-        let living: BTreeSet<&String> = self.members.iter().map(|member| &member.name).collect();
         loop {
+            // Silence alone is not enough, because a busy machine may stall in the middle of the moves.
             let is_quiet = timeout(QUIET, self.owners.changed()).await.is_err();
-            let owners = self.owners.borrow();
-            if is_quiet && owners.len() == LARGE.shards as usize && living == owners.values().collect() {
+            if is_quiet && self.is_balanced() {
                 return;
             }
         }
+    }
+
+    /// Returns whether the living members own all shards, each its fair share within the tolerance, and none moves.
+    fn is_balanced(&self) -> bool {
+        let owners = self.owners.borrow();
+        let counts: Vec<usize> = self.members.iter().map(|member| owners.count_of(&member.name)).collect();
+        let shards = LARGE.shards as usize;
+        let tolerance = shards * Policy::default().tolerance_percent as usize / 100;
+        let is_fair = |count: &usize| (count * counts.len()).abs_diff(shards) <= tolerance;
+        !owners.has_moves() && counts.iter().sum::<usize>() == shards && counts.iter().all(is_fair)
     }
 }
 

@@ -5,7 +5,6 @@ use super::OwnerChangeKind::{Expired, GivenUp, Granted, MoveCancelled, Moved};
 use super::*;
 use crate::check::owners::Owners;
 use oarlock_faults::check::{CheckVerdict, HistoryCheck, Judgement};
-use oarlock_faults::history::Note;
 use oarlock_faults::testing::HistoryBuilder;
 
 /// History of the pool `p`. A revision takes ten microseconds.
@@ -58,7 +57,7 @@ impl PoolHistory {
     }
 
     fn verdict(&self) -> CheckVerdict {
-        let mut history = self.tokens.history();
+        let mut history = self.tokens.clone();
         let rounds = self.rounds.iter().cloned();
         let notes = rounds.flat_map(|(changes, round)| [PoolNote::Changes(changes), PoolNote::Round(round)]);
         let mut at = 0;
@@ -66,9 +65,10 @@ impl PoolHistory {
             if let PoolNote::Changes(changes) = &note {
                 at = changes.last().map_or(at, |change| change.revision * 10);
             }
-            history.notes.push(Note { name: NOTE.into(), at, what: json!(["p", note]) });
+            history.ok(OBSERVE, "p", json!({}), json!(note));
+            history.during(at, at);
         }
-        Owners.judge(&history)
+        Owners.judge(&history.history())
     }
 
     /// Checks that there is one anomaly for each of these texts, and no other.
@@ -198,4 +198,10 @@ fn owners_may_change_in_compacted_revisions() {
 fn rounds_prove_nothing_if_members_did_not_use_the_shards() {
     let history = PoolHistory { tokens: HistoryBuilder::of("pool"), ..PoolHistory::valid() };
     assert_eq!(history.token("m1", "a", 1, 12..48).verdict().judgement, Judgement::Unknown);
+}
+
+#[test]
+fn tokens_prove_too_little_if_the_pool_was_not_observed() {
+    let history = PoolHistory { rounds: Vec::new(), ..PoolHistory::valid() };
+    assert_eq!(history.verdict().judgement, Judgement::Unknown);
 }
