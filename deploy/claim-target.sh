@@ -10,9 +10,12 @@ cd "$(dirname "$0")/.."
 target=$1
 [ "$(cat "$target/checkout" 2>/dev/null)" != "$(pwd -P)" ] || exit 0
 
+# Links are not followed: they lead to the builds of another target directory.
+mkdir -p "$target"
+mapfile -t fingerprints < <(find "$target/" -maxdepth 3 -name .fingerprint)
+
 # In the lock file, only the workspace's own packages have no source.
 awk -F '"' -v RS= '/^\[\[package/ && !/\nsource = / { print $2 }' Cargo.lock | while read -r package; do
-  rm -rf "$target"/{*,*/*}/.fingerprint/"$package"-*
+  for folder in "${fingerprints[@]}"; do rm -rf "${folder:?}/$package"-*; done
 done
-mkdir -p "$target"
 pwd -P >"$target/checkout"

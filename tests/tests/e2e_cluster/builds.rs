@@ -93,6 +93,14 @@ fn the_build_of_another_checkout_is_not_taken_for_current() {
     std::fs::write(target.path().join("checkout"), "/another\n").expect("the directory is ours");
     assert_eq!(survivors_of_a_claim(), [false, true], "only libraries are reused");
     assert_eq!(survivors_of_a_claim(), [true, true], "the build is now this checkout's");
+
+    let other = tempfile::tempdir().expect("a temporary directory");
+    symlink(target.path().join("debug"), other.path().join("debug")).expect("the directory is ours");
+    let status = Command::new(root().join("deploy/claim-target.sh")).arg(other.path()).status();
+    assert!(
+        status.expect("the script can be run").success() && fingerprints[0].exists(),
+        "links are not followed"
+    );
 }
 
 /// Runs the download on a machine whose `mvn` is this script, or that has none. Returns the exit code and the output.
