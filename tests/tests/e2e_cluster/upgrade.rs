@@ -238,8 +238,6 @@ async fn fill(member: &MemberProcess) {
 
 /// Stops a member until it needs a snapshot, and then starts it with this program.
 async fn needs_a_snapshot(cluster: &mut Cluster, away: usize, program: Option<&PathBuf>) {
-    let installed = |member: &MemberProcess| member.log().matches("snapshot installed").count();
-    let before = installed(&cluster.members[away]);
     cluster.members[away].kill();
     let leader = cluster.leader().await;
     fill(&cluster.members[leader]).await;
@@ -248,12 +246,7 @@ async fn needs_a_snapshot(cluster: &mut Cluster, away: usize, program: Option<&P
     cluster.wait_ready(PATIENCE).await;
     cluster.wait_equal_digests(PATIENCE).await;
     assert_eq!(cluster.leader().await, leader, "the sender led all the time");
-    let member = &cluster.members[away];
-    assert!(
-        installed(member) > before,
-        "it caught up without a snapshot; see {}",
-        member.log_path().display()
-    );
+    cluster.members[away].wait_for_log("snapshot installed").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -271,11 +264,7 @@ async fn snapshots_pass_between_the_releases() {
     cluster.members[joined].start();
     cluster.wait_ready(PATIENCE).await;
     cluster.wait_equal_digests(PATIENCE).await;
-    assert!(
-        cluster.members[joined].log().contains("snapshot installed"),
-        "{}",
-        cluster.members[joined].last_words()
-    );
+    cluster.members[joined].wait_for_log("snapshot installed").await;
     for position in [0, 2, joined] {
         replace(&mut cluster, position, None).await;
     }
