@@ -332,7 +332,7 @@ console: setup #t the web console in Chromium, with screenshots of every page
 findings: setup-optimized setup-tests #t cause each finding, and check doctor, console and alerts: make findings ONLY="slow-disk dashboard"
 	@./deploy/setup.sh --findings
 	$(BUILD) $(SERVED)
-	OARLOCK_PREVIOUS=$$(./deploy/previous.sh) ./tests/findings/run.py $(BIN) $(ONLY)
+	OARLOCK_PREVIOUS=$$(./deploy/previous.sh) ./tests/findings/main.py $(BIN) $(ONLY)
 
 offline: setup-tests #t tills sell through losses of a site, and minutes without any: make offline TILLS=50 LOSSES=20 MINUTES=10
 	$(BUILD) $(SERVED) --test e2e_objects
