@@ -20,6 +20,7 @@
 //! | [`check`] | promises of Oarlock that a history must keep |
 //! | [`run`] | the course of one run, from the start of the servers to the verdicts |
 //! | [`measure`] | latency and outages that clients see while a member or a site is slow or lost |
+//! | [`mistakes`] | generated sequences of an operator's commands and slips |
 //!
 //! Networks, disks, clocks, histories, reports and the promises of any store are in [`oarlock_faults`].
 
@@ -27,6 +28,7 @@ pub mod check;
 pub mod cluster;
 pub mod door;
 pub mod measure;
+pub mod mistakes;
 pub mod nemesis;
 pub mod run;
 pub mod workload;
