@@ -4,6 +4,7 @@ use clap::{Args, Parser, Subcommand};
 use oarlock_jepsen::cluster::{Kind, Programs};
 use oarlock_jepsen::door::ClientApi;
 use oarlock_jepsen::measure::{LeaderChanges, LeaderFailover, SiteMeasurements, SlowMember};
+use oarlock_jepsen::mistakes::OperatorMistakes;
 use oarlock_jepsen::nemesis::FaultTiming;
 use oarlock_jepsen::run::Options;
 use std::path::PathBuf;
@@ -40,6 +41,8 @@ pub enum Verb {
     LeaderChanges(LeaderChanges),
     /// Measure and check two sites: lag, cost, switchover, the loss of a site, a split, catching up, adding a site.
     Sites(SiteMeasurements),
+    /// Run generated sequences of an operator's commands and slips, and check that no single one does harm.
+    Mistakes(OperatorMistakes),
     /// Name all workloads, faults and checks, and say what this machine cannot do.
     List,
 }

@@ -33,6 +33,7 @@ fn main() -> ExitCode {
         Verb::Failover(arguments) => arguments.run().map(|()| Judgement::Valid),
         Verb::LeaderChanges(arguments) => arguments.run(),
         Verb::Sites(arguments) => arguments.run(),
+        Verb::Mistakes(arguments) => arguments.run(),
         Verb::List => {
             list();
             Ok(Judgement::Valid)
@@ -81,7 +82,6 @@ fn connect(common: &Common) -> Result<Option<PrivateNamespaces>, RunError> {
 /// Returns a function that explains why this machine does not meet a fault's requirement.
 fn lacking(private: Option<PrivateNamespaces>, options: &Options) -> impl Fn(Requirement) -> Option<String> {
     let old = old_program(options.programs.old_oarlockd.as_deref());
-    let api = options.api;
     move |need| match need {
         Requirement::Nothing | Requirement::Links => None,
         Requirement::Packets if private.is_some() => None,
@@ -89,9 +89,6 @@ fn lacking(private: Option<PrivateNamespaces>, options: &Options) -> impl Fn(Req
         Requirement::Disks if private.is_none() => Some("disks are mounted in namespaces only".into()),
         Requirement::Disks => disk::probe().err().map(|lacking| lacking.to_string()),
         Requirement::Clocks => clock::probe().err().map(|lacking| lacking.to_string()),
-        Requirement::OldProgram if api == ClientApi::Zookeeper => {
-            Some("ZooKeeper's clients are not served while a member has release 0.3".into())
-        }
         Requirement::OldProgram => old.as_ref().err().cloned(),
     }
 }
