@@ -21,6 +21,8 @@ pub fn run(config: &Config, logger: &Logger) -> Result<ExitReason, MemberStartEr
     let ending = runtime.block_on(async {
         let mut terminate = signal(SignalKind::terminate()).map_err(system("cannot wait for SIGTERM"))?;
         let mut interrupt = signal(SignalKind::interrupt()).map_err(system("cannot wait for SIGINT"))?;
+        // `systemctl reload` sends SIGHUP. Without a handler it ends the process, also one that has nothing to reload.
+        let _reload = signal(SignalKind::hangup()).map_err(system("cannot wait for SIGHUP"))?;
         let mut member = tokio::select! {
             started = RunningServer::start(config, logger) => started?,
             // A member that joins may wait long for its cluster.
