@@ -110,7 +110,7 @@ groups:
         expr: oarlock_standard:findings{code="split-brain"} > 0
         labels: {severity: critical, finding: split-brain}
         annotations:
-          summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: Members that a failover has removed still take writes"
+          summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: Processes that have left the cluster, or copies of members, still act as a part of it"
           description: Run `oarlock doctor` for the cause and the remedy.
           runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#split-brain
 
@@ -345,6 +345,14 @@ groups:
           summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: The members run different versions"
           description: Run `oarlock doctor` for the cause and the remedy.
           runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#versions-differ
+
+      - alert: OarlockForceFlagSet
+        expr: oarlock_standard:findings{code="force-flag-set"} > 0
+        labels: {severity: info, finding: force-flag-set}
+        annotations:
+          summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: Member {{ or $labels.member \"the cluster\" }} still has --force-new-cluster"
+          description: Run `oarlock doctor` for the cause and the remedy.
+          runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#force-flag-set
 
       - alert: OarlockOneMachine
         expr: oarlock_standard:findings{code="one-machine"} > 0

@@ -412,6 +412,17 @@ tests:
       - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="versions-differ", severity="advice"}', value: 1}]}
       - *silent
 
+  - name: force-flag-set
+    interval: 1m
+    input_series:
+      - *n1
+      - *n2
+      - {series: 'oarlock_findings{instance="n1", code="force-flag-set"}', values: 0 0 0 1 0}
+      - {series: 'oarlock_findings{instance="n2", code="force-flag-set"}', values: 0 0 0 1 0}
+    promql_expr_test:
+      - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="force-flag-set", severity="advice"}', value: 1}]}
+      - *silent
+
   - name: one-machine
     interval: 1m
     input_series:

@@ -105,7 +105,7 @@ groups:
         expr: oarlock:findings{code="split-brain"} > 0
         labels: {severity: broken}
         annotations:
-          summary: Members that a failover has removed still take writes
+          summary: Processes that have left the cluster, or copies of members, still act as a part of it
           manual: docs/findings.md#split-brain
 
       - alert: disk-full
@@ -310,6 +310,13 @@ groups:
         annotations:
           summary: The members run different versions
           manual: docs/findings.md#versions-differ
+
+      - alert: force-flag-set
+        expr: oarlock:findings{code="force-flag-set"} > 0
+        labels: {severity: advice}
+        annotations:
+          summary: Member {{ or $labels.member "the cluster" }} still has --force-new-cluster
+          manual: docs/findings.md#force-flag-set
 
       - alert: one-machine
         expr: oarlock:findings{code="one-machine"} > 0

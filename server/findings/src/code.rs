@@ -78,7 +78,7 @@ macro_rules! codes {
 codes! {
     NoMajority = "no-majority", Broken, "A majority of the members does not answer";
     NoLeader = "no-leader", Broken, "The cluster has no leader";
-    SplitBrain = "split-brain", Broken, "Members that a failover has removed still take writes";
+    SplitBrain = "split-brain", Broken, "Processes that have left the cluster, or copies of members, still act as a part of it";
     DiskFull = "disk-full", Broken, "Writes are refused because {member} is out of space";
     DamagedData = "damaged-data", Broken, "The data of {member} is damaged";
     TransactionDamaged = "transaction-damaged", Broken, "A transaction did not end as decided in one of its databases";
@@ -108,6 +108,7 @@ codes! {
     ZnodeReplyLarge = "znode-reply-large", AtRisk, "Replies to ZooKeeper clients are larger than they accept by default";
     UpgradeWaits = "upgrade-waits", Advice, "The release level cannot rise";
     VersionsDiffer = "versions-differ", Advice, "The members run different versions";
+    ForceFlagSet = "force-flag-set", Advice, "Member {member} still has --force-new-cluster";
     OneMachine = "one-machine", Advice, "The cluster stops if one machine fails";
     EvenMembers = "even-members", Advice, "The number of voting members is even";
     OpenAccess = "open-access", Advice, "Clients can connect without authentication";

@@ -1,5 +1,6 @@
 //! Facts about a cluster and its members: the input of the rules.
 
+use crate::identity::IdentityConflict;
 use serde::{Deserialize, Serialize};
 
 /// Period over which members count faults that recur. It covers three of Kubernetes' longest pauses between restarts.
@@ -118,6 +119,12 @@ pub struct MemberFacts {
     pub has_wrong_records: bool,
     /// A file of the member's log does not match its checksums.
     pub has_damaged_log: bool,
+    /// The member's conflicts with other processes.
+    pub conflicts: Vec<IdentityConflict>,
+    /// Path of the data directory, for the commands that end a conflict.
+    pub data_dir: String,
+    /// The member was started with `--force-new-cluster`, which is spent.
+    pub has_force_flag: bool,
     /// Ids of the other members that this one is connected to, and that answer it.
     pub reaches: Vec<u64>,
     /// Mean duration of the log's syncs in the last seconds, in microseconds; `None` if there were none.

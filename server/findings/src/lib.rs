@@ -10,11 +10,13 @@
 //! | `quorum` | which members run, agree and lead; the headline |
 //! | `rules` | the rules and their thresholds |
 //! | `diagnosis` | the output, and the time that a finding must last |
+//! | `identity` | conflicts about who belongs to the cluster |
 //! | `verdict` | "Healthy", or the worst finding |
 
 mod code;
 mod diagnosis;
 mod facts;
+mod identity;
 mod quorum;
 mod rules;
 #[cfg(test)]
@@ -28,5 +30,6 @@ pub use facts::{
     ArchiveFacts, CertificateFacts, ClusterFacts, FormerMemberFacts, HISTORY_MS, MemberAnswer, MemberFacts,
     ObservedMember, RecordFacts, SiteFacts, StuckKind, StuckWork, UncheckedPart,
 };
+pub use identity::{AccusationGround, IdentityConflict, overrule_command};
 pub use rules::split_brain_finding;
 pub use verdict::{ClusterHealth, ClusterVerdict};

@@ -184,6 +184,11 @@ rules! {
     an_alarm_names_no_member: 3, |c| c.space_alarms = vec![0] => ["disk-full cluster"];
     data_is_damaged: 5, |c| c.damage_alarms = vec![3] => ["damaged-data n3"];
     data_is_disputed: 3, |c| member(c, 2).is_disputed = true => ["damaged-data n2"];
+    a_force_flag_is_left: 3, |c| member(c, 2).has_force_flag = true => ["force-flag-set n2"];
+    two_members_refuse_one_twin: 3, |c| for id in [1, 2] {
+        let twin = crate::IdentityConflict::Twin { member: "n3".into(), address: "http://staging:2380".into() };
+        member(c, id).conflicts.push(twin);
+    } => ["split-brain n3"];
     a_log_is_damaged: 3, |c| member(c, 2).has_damaged_log = true => ["damaged-data n2"];
     a_scrub_has_found_damage: 3, |c| member(c, 2).has_wrong_records = true => ["damaged-data n2"];
     no_write_is_committed: 3, |c| member(c, 1).are_commits_stalled = true => ["no-majority cluster"];

@@ -25,11 +25,18 @@ const QUOTA_REMEDY: &str = "Delete keys and run `oarlock compact`, or raise --qu
 pub(super) fn findings(cluster: &ClusterFacts) -> Vec<Finding> {
     let mut all = Vec::new();
     for (member, facts) in cluster.reporting() {
-        let rules = [damage, disk_space, backend_quota, slow_disk, connections, heartbeats, lost_lines];
+        let rules =
+            [damage, disk_space, backend_quota, slow_disk, connections, heartbeats, lost_lines, force_flag];
         all.extend(rules.into_iter().filter_map(|rule| rule(&member.name, facts)));
         for certificate in &facts.certificates {
             all.extend(certificate_end(&member.name, certificate, facts.now_ms));
             all.extend(certificate_name(&member.name, certificate));
+        }
+        // Several members report the same twin or accuser, and several callers cause the same conflict.
+        for new in facts.conflicts.iter().map(|conflict| conflict.finding(&member.name, &facts.data_dir)) {
+            if !all.iter().any(|known| known.code == new.code && known.subject == new.subject) {
+                all.push(new);
+            }
         }
     }
     let name = |id: &u64| {
@@ -75,6 +82,18 @@ fn damage(name: &str, facts: &MemberFacts) -> Option<Finding> {
             format!("{name}'s data differs from another member's, and no majority decides which is right.");
         let remedy = "Start the silent members. If none is left, see docs/findings.md#damaged-data (installed in /usr/share/doc/oarlock).";
         finding(Code::DamagedData, name, says, "It refuses reads and writes.", remedy)
+    })
+}
+
+fn force_flag(name: &str, facts: &MemberFacts) -> Option<Finding> {
+    facts.has_force_flag.then(|| {
+        finding(
+            Code::ForceFlagSet,
+            name,
+            format!("{name} still has --force-new-cluster."),
+            "The flag is spent, so it would do nothing in the next disaster.",
+            "Remove it from the settings, and restart the member. After that, it can be used again.",
+        )
     })
 }
 

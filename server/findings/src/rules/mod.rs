@@ -47,7 +47,7 @@ pub(crate) fn unchecked(facts: &ClusterFacts) -> Vec<UncheckedPart> {
     members.chain(facts.records.unchecked.iter().cloned()).collect()
 }
 
-fn finding(
+pub(crate) fn finding(
     code: FindingCode,
     subject: &str,
     says: impl Into<String>,
