@@ -16,5 +16,19 @@ scenarios.SCENARIOS.remove(scenarios.site_votes)
 CODES = [code for code in run.known_codes() if code != "site-votes"]
 run.known_codes = lambda: CODES
 
+
+def force_flag(stage: Any) -> None:
+    *_, member = stage.prepare(3)
+    member.flags["force-new-cluster"] = "true"
+    stage.start()
+    stage.named("force-flag-set", subject=member.name)
+
+    del member.flags["force-new-cluster"]
+    member.restart()
+    stage.silent("force-flag-set")
+
+
+scenarios.causes("force-flag-set")(force_flag)
+
 if __name__ == "__main__":
     run.main()

@@ -14,6 +14,8 @@ use std::sync::Arc;
 pub struct ClusterView {
     /// Members of the cluster, including learners.
     pub members: Vec<ClusterMember>,
+    /// Ids of the removed members. A member that is in neither list was added after this view.
+    pub removed: Vec<MemberId>,
     /// Raft configuration, encoded by consensus.
     pub conf_state: bytes::Bytes,
     /// Id of the proposal that last changed the configuration since this process started.

@@ -3,7 +3,7 @@
 use super::applier::heavy_entry::{ApplyDone, ApplyJob};
 use crate::cluster_view::ClusterView;
 use crate::consensus::{SyncDone, SyncJob};
-use crate::peer_memory::PeerMemory;
+use crate::peer_memory::{OverruleOrder, PeerMemory};
 use crate::request::{MemberRequest, Origin, RaftRole, RequestResult, WatchFrame, request_bytes};
 use crate::sites::SiteStatus;
 use crate::storage::state::{DeferredDrop, FlushDone, FlushJob};
@@ -12,6 +12,10 @@ use oarlock_types::site::Timeline;
 use oarlock_types::{Caller, MemberId, ReleaseLevel};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// Time for which a member refuses clients after [`CoreInput::AddressInUse`]. The caller repeats its call every second.
+pub const ADDRESS_IN_USE: Duration = Duration::from_secs(5);
 
 /// Current time, as provided by the runtime or the simulator. The core has no clock of its own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,6 +95,14 @@ pub enum CoreInput {
     },
     /// Another site has begun this later timeline, so this one must take no more writes.
     Successor(Timeline),
+    /// The process at this member's address has gone on as a new cluster, with `--force-new-cluster`.
+    LeftBehind(MemberId),
+    /// Another cluster has a member at this one's address, and this cluster is new.
+    AddressInUse,
+    /// The transport lets a caller wait for up to a second, because it calls from another address than its member has.
+    CallerDelayed,
+    /// An operator has run `oarlock member overrule`.
+    Overrule(OverruleOrder),
     /// The transfer of a snapshot to another member has ended.
     SnapshotSent {
         /// The receiver.

@@ -69,6 +69,8 @@ pub struct CoreOptions {
     pub failover: Option<FailoverOrder>,
     /// Directories of the other members, as saved by this member's earlier processes.
     pub memory: PeerMemory,
+    /// Peer URLs of this process, from its settings.
+    pub peer_urls: Vec<String>,
 }
 
 impl CoreOptions {
@@ -102,6 +104,7 @@ impl CoreOptions {
             state: StateOptions::default(),
             failover: None,
             memory: PeerMemory::default(),
+            peer_urls: Vec::new(),
         }
     }
 

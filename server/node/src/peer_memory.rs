@@ -4,6 +4,7 @@
 //! replaced by an older copy. So the others remember each directory, and tell its member. The member then judges
 //! itself: what it has once reported stays true, so even a late message cannot accuse it wrongly.
 
+use oarlock_findings::AccusationGround;
 use oarlock_types::MemberId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -17,6 +18,58 @@ pub struct DirectoryReport {
     pub index: u64,
     /// Term of that entry.
     pub term: u64,
+    /// The [`address_hash`] of the process that has made the report; zero if that was of release 0.4.
+    #[serde(default)]
+    pub address: u64,
+}
+
+/// Returns a number for the peer URLs of a process, in any order; never zero.
+pub fn address_hash(urls: &[String]) -> u64 {
+    let mut urls = urls.to_vec();
+    urls.sort();
+    (oarlock_state::digest::digest_of(b"address", urls.join(",").as_bytes()) as u64).max(1)
+}
+
+/// Another member's word that this one must not take part, which is no proof.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Accusation {
+    /// The accuser's ground.
+    pub ground: AccusationGround,
+    /// This member's decision.
+    pub ruling: Ruling,
+}
+
+/// A member's decision about an accusation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Ruling {
+    /// The member waits.
+    Obeyed,
+    /// The member goes on without the accuser, but has seen no leader since it was accused.
+    Doubted,
+    /// The member goes on without the accuser.
+    Overruled,
+    /// The member has lost data, and goes on with the accuser, because an operator wants that.
+    LossAccepted,
+}
+
+/// An order of `oarlock member overrule`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OverruleOrder {
+    /// The accusers are wrong.
+    AccusersAreWrong,
+    /// The member has lost data, and must go on nevertheless.
+    AcceptDataLoss,
+}
+
+impl OverruleOrder {
+    /// Returns the ruling on an accusation with this ground.
+    pub fn ruling(self, ground: AccusationGround) -> Ruling {
+        match (self, ground) {
+            (Self::AccusersAreWrong, _) | (_, AccusationGround::Forced) => Ruling::Overruled,
+            (Self::AcceptDataLoss, _) => Ruling::LossAccepted,
+        }
+    }
 }
 
 /// Contents of the file `member/peers`.
@@ -30,6 +83,9 @@ pub struct PeerMemory {
     pub is_copy: bool,
     /// The directories of the other members, by the ids of the members.
     pub peers: BTreeMap<u64, DirectoryReport>,
+    /// The accusations against this member, by the ids of the accusers.
+    #[serde(default)]
+    pub accusations: BTreeMap<u64, Accusation>,
 }
 
 /// Effect of a member's report on the memory.
@@ -37,7 +93,7 @@ pub struct PeerMemory {
 pub enum ReportEffect {
     /// The member was not known. Its directory must be on disk before this member relies on a vote or an acknowledgement.
     FirstMeeting,
-    /// The member has more entries than before.
+    /// The member has more entries than before, or another address.
     Progress,
     /// The report is old, or is about another directory than the remembered one, which stays.
     None,
@@ -49,6 +105,7 @@ impl PeerMemory {
         if self.cluster_id != cluster_id {
             self.cluster_id = cluster_id;
             self.peers.values_mut().for_each(|peer| (peer.index, peer.term) = (0, 0));
+            self.accusations.clear();
         }
     }
 
@@ -61,7 +118,9 @@ impl PeerMemory {
     pub fn note(&mut self, node: MemberId, report: DirectoryReport) -> ReportEffect {
         let effect = match self.of(node) {
             None => ReportEffect::FirstMeeting,
-            Some(known) if known.id == report.id && known.index < report.index => ReportEffect::Progress,
+            Some(known) if known.id == report.id && known.index <= report.index && known != report => {
+                ReportEffect::Progress
+            }
             Some(_) => return ReportEffect::None,
         };
         self.peers.insert(node.get(), report);
@@ -75,7 +134,7 @@ mod tests {
 
     #[test]
     fn neither_another_directory_nor_an_older_copy_replaces_the_memory() {
-        let report = |id, index| DirectoryReport { id, index, term: 2 };
+        let report = |id, index| DirectoryReport { id, index, term: 2, address: 1 };
         let mut memory = PeerMemory::default();
         let effects =
             [(7, 5), (7, 9), (7, 6), (8, 20)].map(|(id, index)| memory.note(MemberId(2), report(id, index)));
@@ -85,6 +144,6 @@ mod tests {
         );
         assert_eq!(memory.of(MemberId(2)), Some(report(7, 9)));
         memory.enter_cluster(1);
-        assert_eq!(memory.of(MemberId(2)), Some(DirectoryReport { id: 7, index: 0, term: 0 }));
+        assert_eq!(memory.of(MemberId(2)), Some(DirectoryReport { id: 7, index: 0, term: 0, address: 1 }));
     }
 }

@@ -404,6 +404,9 @@ pub fn removed_member(node: MemberId) -> Bytes {
     Space::Meta.key(&[b"x", &node.get().to_be_bytes()])
 }
 
+/// First full key of these marks, and the first one beyond them.
+pub const REMOVED_MEMBER_SPAN: (&[u8], &[u8]) = (b"mx", b"my");
+
 /// Key of the settings of authentication.
 pub const AUTH_SETTINGS: &[u8] = b"us";
 

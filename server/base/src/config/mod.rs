@@ -147,6 +147,8 @@ pub struct Config {
     pub wait_for_all_members: bool,
     /// Continue as the only member of a new cluster, with the data of this member.
     pub force_new_cluster: bool,
+    /// Hosts whose certificates are admitted for members that this one does not know yet.
+    pub admitted_hosts: Vec<String>,
     /// Intervals of heartbeats and elections.
     pub timing: Timing,
     /// Limits on memory, disk space, requests and connections.
@@ -182,6 +184,11 @@ pub struct Config {
 }
 
 impl Config {
+    /// Returns the absolute path of the data directory, for commands in messages.
+    pub fn shown_data_dir(&self) -> String {
+        std::path::absolute(&self.data_dir).as_ref().unwrap_or(&self.data_dir).display().to_string()
+    }
+
     /// Reads the settings from the command line (program name first), the environment and the settings file.
     ///
     /// # Errors
@@ -277,6 +284,7 @@ impl Config {
             missing_invitation,
             wait_for_all_members: settings.wait_for_all_members.unwrap_or(false),
             force_new_cluster: settings.force_new_cluster.unwrap_or(false),
+            admitted_hosts: setting_sources::split_list(&settings.admit_peer),
             timing: Timing::from_settings(&settings)?,
             bounds,
             compaction: AutoCompaction::from_settings(&settings)?,

@@ -70,8 +70,10 @@ settings! {
     join_token: Hidden, "LINE";
     /// At the first start, wait until all members of --initial-cluster answer: one may know that this member lost its data [default: false]
     wait_for_all_members: bool, "true|false";
-    /// Go on alone, as a new cluster with this member's data: when most of the others are lost for good [default: false]
+    /// Go on alone, as a new cluster with this member's data: when most of the others are lost for good. It acts only at the first start that has it [default: false]
     force_new_cluster: bool, "true|false";
+    /// With TLS, also admit members at these hosts: for a member that has missed their addition, while no member that it knows runs
+    admit_peer: String, "HOSTS";
     /// As whom to ask for --join, if authentication is on: NAME:PASSWORD, or NAME and one of the flags below
     #[arg(hide_env_values = true)]
     user: Hidden, "NAME[:PASSWORD]";

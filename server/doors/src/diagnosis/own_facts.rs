@@ -97,6 +97,8 @@ impl OwnFacts {
             has_zookeeper_port: config.zookeeper.is_on(),
             clear_text_zookeeper: config.zookeeper.clear_text_addresses(),
             anonymous_zookeeper_user: anonymous_zookeeper_user(config),
+            data_dir: config.shown_data_dir(),
+            has_force_flag: config.force_new_cluster,
             lacks_retention: config.compaction == AutoCompaction::Off,
             ..MemberFacts::default()
         };
@@ -188,6 +190,8 @@ impl OwnFacts {
             is_full: status.is_full,
             are_commits_stalled: status.are_commits_stalled,
             is_disputed: status.trust == StateTrust::Disputed,
+            // Only the published status has the conflicts with callers that never reach the core.
+            conflicts: self.handle.status_now().conflicts.clone(),
             has_wrong_records: status.has_wrong_records,
             has_damaged_log: self.metrics.has_damaged_log.load(Relaxed),
             connections: total.saturating_sub(free) as u64,

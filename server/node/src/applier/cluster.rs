@@ -15,6 +15,7 @@ impl Applier {
     pub(super) fn load_cluster_view(&mut self) {
         self.cluster = Arc::new(ClusterView {
             members: self.members(),
+            removed: self.machine.removed_members(&self.store),
             conf_state: self.machine.conf_state().clone(),
             conf_change: ProposalId::default(),
             conditions: self.conditions(),
@@ -49,6 +50,9 @@ impl Applier {
         }
         let view = Arc::make_mut(&mut self.cluster);
         view.level = level;
+        if members.is_some() {
+            view.removed = self.machine.removed_members(&self.store);
+        }
         update_if_new(&mut view.members, members.take());
         update_if_new(&mut view.conditions, conditions.take());
         update_if_new(&mut view.invitations, invitations.take());

@@ -110,6 +110,10 @@ impl Applier {
             | CoreInput::AnswersPings { .. }
             | CoreInput::RoundTrip { .. }
             | CoreInput::Successor(_)
+            | CoreInput::LeftBehind(_)
+            | CoreInput::AddressInUse
+            | CoreInput::CallerDelayed
+            | CoreInput::Overrule(_)
             | CoreInput::SnapshotSent { .. }
             | CoreInput::SnapshotStaged { .. }
             | CoreInput::Synced(_)

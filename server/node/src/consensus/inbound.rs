@@ -37,6 +37,11 @@ impl Replica {
         Ok(())
     }
 
+    /// Returns the sender of a Raft message; zero if the message is invalid.
+    pub fn sender_of(message: &Bytes) -> MemberId {
+        MemberId(Message::decode(message.clone()).map_or(0, |message| message.from))
+    }
+
     pub(super) fn step_admitted(&mut self, message: Message) {
         self.assert_not_installing();
         self.forget_restarted_leader(&message);

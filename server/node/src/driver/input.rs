@@ -9,7 +9,7 @@ use super::keep_alives::PendingKeepAlive;
 use super::read_index::{LastConfirmation, PendingReadIndex, ReadIndexCaller};
 use crate::consensus::options::ENTRY_BYTES_MAX;
 use crate::consensus::{NotProposed, SnapshotMeta, StepError};
-use crate::io::{CoreInput, Now};
+use crate::io::{ADDRESS_IN_USE, CoreInput, Now};
 use crate::log_format::encode_batch;
 use crate::mailbox::queue_budget::QueueLoad;
 use crate::messages::{IncomingWrite, LocalRead, RequestToCheck, ToApplier};
@@ -20,6 +20,7 @@ use crate::storage::StorageError;
 use crate::time_limit::TimeLimit;
 use crate::writes::PendingWrite;
 use bytes::Bytes;
+use oarlock_findings::AccusationGround;
 use oarlock_types::auth::AuthRejection;
 use oarlock_types::command::{Alarm, AlarmKind};
 use oarlock_types::{Caller, Command, EntryStamp, MemberId, Proposal};
@@ -79,14 +80,17 @@ impl RaftDriver {
                 self.update_write_latency();
             }
             CoreInput::Successor(timeline) => self.hear_of_successor(timeline),
+            CoreInput::LeftBehind(node) => {
+                self.introductions.accusations.hear(node, AccusationGround::Forced, now.mono_us)
+            }
+            CoreInput::AddressInUse => {
+                self.address_in_use_until_us = now.mono_us + ADDRESS_IN_USE.as_micros() as u64
+            }
+            CoreInput::Overrule(order) => self.introductions.accusations.overrule(order),
             CoreInput::SnapshotSent { .. } if oarlock_state::planted("snapshot_never_reported") => {}
             CoreInput::SnapshotSent { to, delivered } => self.replica.report_snapshot(to, delivered),
-            // The leader sends its snapshot again.
-            CoreInput::SnapshotStaged { .. } if self.introductions.are_awaited() => {}
-            CoreInput::SnapshotStaged { index: _, message } => {
-                let stepped = self.replica.step_staged(message);
-                self.handle_step_result(stepped);
-            }
+            CoreInput::SnapshotStaged { index: _, message } => self.receive_snapshot(now, message),
+            CoreInput::CallerDelayed => self.introductions.has_delayed_caller = true,
             CoreInput::Synced(done) => self.synced(done),
             CoreInput::Checkpointed { index, term, conf_state } => self.checkpointed(index, term, conf_state),
             CoreInput::DiskSpace { left } => self.disk_space(left),
@@ -96,9 +100,15 @@ impl RaftDriver {
     }
 
     /// Handles the result of passing a message to the replica.
-    pub(super) fn handle_step_result(&mut self, stepped: Result<(), StepError>) {
+    pub(super) fn handle_step_result(&mut self, now: Now, from: MemberId, stepped: Result<(), StepError>) {
         match stepped {
             Ok(()) => {}
+            // The sender may lead a copy of the cluster.
+            Err(StepError::LogLost { .. } | StepError::Contradiction { .. })
+                if !self.introductions.is_verified(from) =>
+            {
+                self.introductions.accusations.hear(from, AccusationGround::Unverified, now.mono_us);
+            }
             // The log lacks entries that this member has acknowledged. Its vote could elect a leader without them.
             Err(error @ StepError::LogLost { .. }) => {
                 self.fatal.get_or_insert(StorageError::DataLost(error.to_string()));
@@ -165,7 +175,7 @@ impl RaftDriver {
         if !matches!(request, MemberRequest::Status) {
             self.note_in_use(now);
         }
-        if let Err(refusal) = self.check_serving(&caller, &request) {
+        if let Err(refusal) = self.check_serving(now, &caller, &request) {
             return self.refuse([(origin, refusal)]);
         }
 
@@ -402,6 +412,8 @@ impl RaftDriver {
             peers: self.replica.progress(),
             is_full: self.is_full(),
             are_commits_stalled: self.are_commits_stalled(now),
+            conflicts: self.conflicts(),
+            is_waiting: self.introductions.accusations.must_wait() || self.is_address_in_use(now),
             upgrade: self.upgrade_status(),
             sites: self.site_status(now),
             ..MemberStatus::default()

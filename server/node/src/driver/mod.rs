@@ -7,6 +7,7 @@
 //! | [`input`] | inputs, and the admission of requests |
 //! | [`peer_messages`] | messages from and to other members |
 //! | [`introductions`] | proof that a member has lost data |
+//! | [`accusations`] | what a member does if it is accused without a proof |
 //! | [`serving`] | the decision whether clients are served |
 //! | [`propose`] | log entries, made of collected writes |
 //! | [`ticks`], [`leadership`], [`snapshot_install`], [`shutdown`] | reactions to these events |
@@ -23,6 +24,7 @@
 //! | [`sites`] | lag of other sites, covered writes, and the start and end of a timeline |
 //! | [`disk_space`] | recovery of disk space |
 
+mod accusations;
 mod admin_queue;
 mod admin_requests;
 mod disk_space;
@@ -125,6 +127,8 @@ pub struct RaftDriver {
     admin_queue: AdminQueue,
     levels: ReleaseLevels,
     introductions: Introductions,
+    /// Time until which clients are refused because of [`CoreInput::AddressInUse`].
+    address_in_use_until_us: u64,
     trust: StateTrust,
     waiting_entries: Option<WaitingEntries>,
     /// Index of the last entry that this leader proposed and that may change an invitation.
@@ -183,7 +187,8 @@ impl RaftDriver {
             admin_requests: PendingAdminRequests::new(options.boot),
             admin_queue: AdminQueue::new(options.node, options.boot),
             levels: ReleaseLevels::default(),
-            introductions: Introductions::new(options.memory.clone()),
+            introductions: Introductions::new(&options),
+            address_in_use_until_us: 0,
             trust: StateTrust::default(),
             waiting_entries: None,
             invitation_proposed: 0,

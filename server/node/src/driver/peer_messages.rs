@@ -31,9 +31,13 @@ impl RaftDriver {
             slog::warn!(self.logger, "message of an unknown kind dropped"; "from" => %from);
             return;
         };
+        if !matches!(body, Body::Introduction(_) | Body::Caller(_)) && !self.listens_to(now, from) {
+            return;
+        }
         if !matches!(
             body,
             Body::Ping(_)
+                | Body::Caller(_)
                 | Body::Pong(_)
                 | Body::SitesProgress(_)
                 | Body::Introduction(_)
@@ -43,8 +47,9 @@ impl RaftDriver {
             self.note_message(now, from);
         }
         match body {
-            Body::Raft(message) => self.receive_raft(from, message),
-            Body::Introduction(introduction) => self.receive_introduction(from, introduction),
+            Body::Raft(message) => self.receive_raft(now, from, message),
+            Body::Introduction(introduction) => self.receive_introduction(now, from, introduction),
+            Body::Caller(standing) => self.note_standing(now, from, standing),
             Body::DigestWanted(index) => {
                 self.to_applier.push(ToApplier::Digest { from, message: DigestMessage::Wanted { index } })
             }

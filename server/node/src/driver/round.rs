@@ -267,6 +267,7 @@ impl RaftDriver {
             return;
         };
 
+        self.introductions.has_heard_leader = true;
         self.to_applier.push(ToApplier::Confirmed { round, index, began_us });
         for PendingReadIndex { caller, limit } in callers {
             match caller {
@@ -280,7 +281,11 @@ impl RaftDriver {
 
     /// Sends the collected messages to other members.
     fn send_messages(&mut self, outputs: &mut Vec<CoreOutput>) {
-        let messages = self.outgoing.drain(..);
+        let accusations = &self.introductions.accusations;
+        let may_leave = |(to, body): &(MemberId, Body)| {
+            matches!(body, Body::Introduction(_)) || !accusations.cuts_off(*to)
+        };
+        let messages = self.outgoing.drain(..).filter(may_leave);
         outputs.extend(
             messages.map(|(to, body)| CoreOutput::Send { to, envelope: Envelope { body: Some(body) } }),
         );

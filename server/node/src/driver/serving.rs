@@ -18,7 +18,12 @@ pub(super) struct WaitingEntries {
 
 impl RaftDriver {
     /// Refuses requests that this member must not answer, because its state may be wrong or was replaced by another site.
-    pub(super) fn check_serving(&self, caller: &Caller, request: &MemberRequest) -> Result<(), Refusal> {
+    pub(super) fn check_serving(
+        &self,
+        now: Now,
+        caller: &Caller,
+        request: &MemberRequest,
+    ) -> Result<(), Refusal> {
         self.check_timeline(request)?;
         let uses_data = match request {
             MemberRequest::Read { query, .. } => query.reads_data(),
@@ -40,8 +45,26 @@ impl RaftDriver {
             let reason = "this member's data differs from another member's; see `oarlock doctor`".to_owned();
             return Err(Refusal::NotProposed { reason });
         }
+        if self.is_address_in_use(now) {
+            let reason =
+                "another cluster has a member at this one's address; see `oarlock doctor`".to_owned();
+            return Err(Refusal::NotProposed { reason });
+        }
+
         // Old data is right only while nothing newer is known. The member's own tasks go on, for the operator's commands.
-        if *caller == Caller::Server { Ok(()) } else { self.check_successor() }
+        if *caller == Caller::Server {
+            return Ok(());
+        }
+        if self.introductions.accusations.must_wait() {
+            let reason =
+                "this member waits, because another says that its data is outdated; see `oarlock doctor`";
+            return Err(Refusal::NotProposed { reason: reason.to_owned() });
+        }
+        self.check_successor()
+    }
+
+    pub(super) fn is_address_in_use(&self, now: Now) -> bool {
+        now.mono_us < self.address_in_use_until_us
     }
 
     pub(super) fn send_digest_message(&mut self, to: MemberId, message: DigestMessage) {

@@ -12,6 +12,7 @@ use crate::io::{CoreInput, Now};
 use crate::messages::ToApplier;
 use crate::request::{self, MemberRequest, Refusal, RequestClass};
 use crate::storage::StorageResult;
+use oarlock_proto::internal::peer::{Envelope, envelope::Body};
 use oarlock_state::test_assert;
 
 /// Limit on the inputs that are kept while a snapshot is installed. Further requests are refused.
@@ -64,6 +65,10 @@ impl RaftDriver {
         match input {
             // The log is durable when the installation ends.
             CoreInput::Synced(_) => self.running_sync = None,
+            // The transport says only once who a caller is.
+            CoreInput::Peer { envelope: Envelope { body: Some(Body::Caller(_)) }, .. } => {
+                self.deferred.push_back(input)
+            }
             CoreInput::Peer { .. }
             | CoreInput::Unreachable(_)
             | CoreInput::ProcessGone(_)
@@ -96,6 +101,10 @@ impl RaftDriver {
             | CoreInput::AnswersPings { .. }
             | CoreInput::RoundTrip { .. }
             | CoreInput::Successor(_)
+            | CoreInput::LeftBehind(_)
+            | CoreInput::AddressInUse
+            | CoreInput::CallerDelayed
+            | CoreInput::Overrule(_)
             | CoreInput::Flushed(_)
             | CoreInput::Applied(_)
             | CoreInput::Checkpoint

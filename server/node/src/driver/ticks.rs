@@ -7,12 +7,15 @@ use crate::messages::ToApplier;
 
 impl RaftDriver {
     pub(super) fn tick(&mut self, now: Now) {
-        if !self.introductions.are_awaited() {
+        // A member that waits must not elect itself, but must notice that its leader is gone.
+        let would_campaign = self.introductions.accusations.must_wait() && self.leader_term.leader.get() == 0;
+        if !self.introductions.are_awaited() && !would_campaign {
             self.replica.tick();
         }
         self.repeat_introductions(now);
         self.watch_commits(now);
         self.follow_leader_changes(now);
+        self.watch_leader(now);
         self.reset_message_count();
         self.expire_requests(now);
         if self.leads() {

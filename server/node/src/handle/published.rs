@@ -30,7 +30,8 @@ impl Handle {
     /// Returns true if doors must not answer from their caches, because another site has taken over, or because this
     /// member's state may be wrong.
     pub fn is_outdated(&self) -> bool {
-        self.site_status().successor.is_some() || self.status_now().trust == StateTrust::Disputed
+        let status = self.status_now();
+        self.site_status().successor.is_some() || status.trust == StateTrust::Disputed || status.is_waiting
     }
 
     /// Returns true if authentication is on, as of the last entry that this member has applied. Costs nothing.

@@ -28,7 +28,7 @@ pub use self::memory_file::MemoryFile;
 pub use self::rebuild::{note_diverged, rebuild};
 pub use self::replaceable_store::ReplaceableStore;
 pub use self::site_orders::{KEPT_UNTIL, read_failover_order, store_failover_order, store_return_order};
-pub use self::stop_note::StopNote;
+pub use self::stop_note::{OverruleError, StopNote, overrule, take_overrule_order};
 pub use self::stores::{BackgroundStores, Stores, disk_bytes};
 
 use crate::consensus;
@@ -100,6 +100,16 @@ fn local_without_identity(config: &Config, version: &'static str) -> HandshakeId
 }
 
 impl MemberStartError {
+    /// Refuses a founder at an address at which the cluster of the member at `other` has the member `name`.
+    pub(crate) fn address_in_use(other: &str, name: &str) -> Self {
+        Self::not_joined(format!(
+            "the running cluster of {other} has a member at this one's address, and this member would found another \
+             cluster, because its data directory is empty (is its disk mounted?). Run `oarlock member replace {name}`, \
+             and start this member with the invitation that it prints. If that cluster is obsolete, stop it first. If \
+             it is new, see --initial-cluster and --initial-cluster-token of both"
+        ))
+    }
+
     fn not_joined(what: impl Into<String>) -> Self {
         Self::NotJoined { what: what.into() }
     }

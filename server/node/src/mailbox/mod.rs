@@ -307,6 +307,13 @@ impl Mailbox {
         0
     }
 
+    /// Adds the transport's word on a caller between that caller's messages, even if there is no room.
+    pub fn put_standing(&self, from: MemberId, standing: Envelope) {
+        let mut lanes = self.lock();
+        lanes.batch.peers.push((from, standing));
+        self.wake_core(lanes);
+    }
+
     /// Adds the result of one of the member's own jobs, or an event of its transport.
     pub fn put_own(&self, input: CoreInput) {
         let mut lanes = self.lock();

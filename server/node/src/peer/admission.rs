@@ -17,10 +17,12 @@ pub(super) struct KnownHosts(Mutex<BTreeMap<MemberId, Vec<String>>>);
 
 impl KnownHosts {
     pub(super) fn set(&self, members: &[ClusterMember]) {
-        let host = |url: &String| Url::parse("peer-urls", url).ok().map(|url| url.host().to_owned());
-        let hosts =
-            |member: &ClusterMember| (member.node, member.peer_urls.iter().filter_map(host).collect());
         *self.0.lock().expect("no code panics while it holds the map") = members.iter().map(hosts).collect();
+    }
+
+    /// Adds the hosts of these members, and keeps those of others.
+    pub(super) fn extend(&self, members: &[ClusterMember]) {
+        self.0.lock().expect("no code panics while it holds the map").extend(members.iter().map(hosts));
     }
 
     /// Checks that the certificate belongs to `member`, or to any member if that is `None`.
@@ -47,4 +49,12 @@ impl KnownHosts {
             ),
         })
     }
+}
+
+fn hosts(member: &ClusterMember) -> (MemberId, Vec<String>) {
+    (member.node, member.peer_urls.iter().filter_map(|url| host_of(url)).collect())
+}
+
+pub(super) fn host_of(url: &str) -> Option<String> {
+    Url::parse("peer-urls", url).ok().map(|url| url.host().to_owned())
 }

@@ -18,8 +18,8 @@ pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const LEFT_BEHIND: &str =
     "it is of the cluster that this member left behind when it went on alone";
 
-/// Size limit of the addresses in a handshake, which must stay short. A member never needs as many addresses.
-const URLS_BYTES_MAX: usize = 2048;
+/// Size limit of each list of addresses in a handshake, which must stay short. A member never needs as many addresses.
+const URLS_BYTES_MAX: usize = 1536;
 
 /// The identity of this member, as it appears in its handshakes.
 #[derive(Clone, Debug, Default)]
@@ -28,6 +28,8 @@ pub struct HandshakeIdentity {
     pub cluster_id: u64,
     /// Id of the member; zero if it has none yet.
     pub node: MemberId,
+    /// Random number that distinguishes this process from others with the same data.
+    pub process: u64,
     /// Version of the program.
     pub version: &'static str,
     /// Addresses of this member from its configuration. The replicated state may have others.
@@ -75,7 +77,6 @@ impl From<std::io::Error> for HandshakeError {
 impl HandshakeIdentity {
     /// The handshake message for the member `to`, which is zero if unknown.
     pub fn handshake(&self, to: MemberId, purpose: Purpose) -> Handshake {
-        let bytes: usize = self.urls.iter().map(String::len).sum();
         Handshake {
             protocol: PROTOCOL,
             cluster_id: self.cluster_id,
@@ -84,7 +85,9 @@ impl HandshakeIdentity {
             version: self.version.into(),
             purpose: purpose.into(),
             level: ReleaseLevel::KNOWN.get(),
-            peer_urls: if bytes <= URLS_BYTES_MAX { self.urls.clone() } else { Vec::new() },
+            peer_urls: bounded(&self.urls),
+            process: self.process,
+            ..Handshake::default()
         }
     }
 
@@ -142,31 +145,18 @@ impl HandshakeIdentity {
         reader: &mut FrameReader<R>,
         writer: &mut (impl AsyncWrite + Unpin),
     ) -> Result<HandshakeReply, HandshakeError> {
-        let mut out = Vec::new();
-        put_message(&mut out, &self.handshake(to, purpose));
-        send(writer, &out).await?;
-        let reply: HandshakeReply = with_timeout(reader.message()).await?.ok_or(HandshakeError::Closed)?;
-        if reply.accepted { Ok(reply) } else { Err(HandshakeError::Refused(reply.reason)) }
+        greet(&self.handshake(to, purpose), reader, writer).await
     }
 
-    /// Receives the other member's identity, and replies. `objection` may refuse a valid handshake by returning a
-    /// reason.
-    ///
-    /// # Errors
-    /// See [`HandshakeError`]. If the connection is refused, the other side was told the reason.
-    pub async fn receive_handshake<R: AsyncRead + Unpin>(
+    /// Accepts a handshake, or refuses it for a reason.
+    pub(super) async fn reply(
         &self,
-        reader: &mut FrameReader<R>,
         writer: &mut (impl AsyncWrite + Unpin),
-        objection: impl FnOnce(&Handshake) -> Option<String>,
-    ) -> Result<(Handshake, Purpose), HandshakeError> {
-        reader.set_limit(HANDSHAKE_BYTES_MAX);
-        let handshake: Handshake = with_timeout(reader.message()).await?.ok_or(HandshakeError::Closed)?;
-        let checked =
-            self.check(&handshake).and_then(|purpose| objection(&handshake).map_or(Ok(purpose), Err));
+        refusal: Option<&String>,
+    ) -> std::io::Result<()> {
         let reply = HandshakeReply {
-            accepted: checked.is_ok(),
-            reason: checked.clone().err().unwrap_or_default(),
+            accepted: refusal.is_none(),
+            reason: refusal.cloned().unwrap_or_default(),
             member_id: self.node.get(),
             version: self.version.into(),
             level: ReleaseLevel::KNOWN.get(),
@@ -174,9 +164,35 @@ impl HandshakeIdentity {
         };
         let mut out = Vec::new();
         put_message(&mut out, &reply);
-        send(writer, &out).await?;
-        checked.map(|purpose| (handshake, purpose)).map_err(HandshakeError::Refused)
+        send(writer, &out).await
     }
+}
+
+/// Returns these addresses, or none if they do not fit into a handshake.
+pub(super) fn bounded(urls: &[String]) -> Vec<String> {
+    let bytes: usize = urls.iter().map(String::len).sum();
+    if bytes <= URLS_BYTES_MAX { urls.to_vec() } else { Vec::new() }
+}
+
+/// Sends a handshake, and waits for the reply.
+pub(super) async fn greet<R: AsyncRead + Unpin>(
+    handshake: &Handshake,
+    reader: &mut FrameReader<R>,
+    writer: &mut (impl AsyncWrite + Unpin),
+) -> Result<HandshakeReply, HandshakeError> {
+    let mut out = Vec::new();
+    put_message(&mut out, handshake);
+    send(writer, &out).await?;
+    let reply: HandshakeReply = with_timeout(reader.message()).await?.ok_or(HandshakeError::Closed)?;
+    if reply.accepted { Ok(reply) } else { Err(HandshakeError::Refused(reply.reason)) }
+}
+
+/// Receives the handshake of a caller.
+pub(super) async fn receive_handshake<R: AsyncRead + Unpin>(
+    reader: &mut FrameReader<R>,
+) -> Result<Handshake, HandshakeError> {
+    reader.set_limit(HANDSHAKE_BYTES_MAX);
+    with_timeout(reader.message()).await?.ok_or(HandshakeError::Closed)
 }
 
 /// Sends all bytes. The flush is needed because TLS buffers what its socket does not accept at once.
@@ -213,7 +229,9 @@ mod tests {
         let heard = tokio::spawn(async move {
             let (read, mut write) = tokio::io::split(far);
             let mut reader = FrameReader::new(read, HANDSHAKE_BYTES_MAX);
-            callee.receive_handshake(&mut reader, &mut write, |_| None).await.is_ok()
+            let checked = callee.check(&receive_handshake(&mut reader).await.expect("it greets"));
+            callee.reply(&mut write, checked.as_ref().err()).await.expect("it listens");
+            checked.is_ok()
         });
         let (read, mut write) = tokio::io::split(near);
         let mut reader = FrameReader::new(read, HANDSHAKE_BYTES_MAX);

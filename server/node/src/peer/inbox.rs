@@ -3,7 +3,8 @@
 use crate::storage::snapshot::SnapshotReader;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use oarlock_proto::internal::peer::{Envelope, ProbeReply, SiteReply, SiteRequest};
+use oarlock_findings::IdentityConflict;
+use oarlock_proto::internal::peer::{CallerStanding, Envelope, ProbeReply, SiteReply, SiteRequest};
 use oarlock_types::{MemberId, ReleaseLevel};
 use std::io;
 use std::time::Duration;
@@ -38,8 +39,21 @@ pub trait PeerInbox: Send + Sync + 'static {
     /// Notes that this member was removed from the cluster. Member `by` has applied the removal, and reports it.
     fn removed_from_cluster(&self, by: MemberId, reason: &str);
     /// Notes that another member has left this cluster with `--force-new-cluster`, and serves as its successor.
-    /// `own_urls` are the peer addresses of this member.
-    fn left_behind(&self, own_urls: &[String]);
+    fn left_behind(&self, by: MemberId);
+    /// Reports who the process is whose [messages](Self::messages) follow.
+    fn caller(&self, from: MemberId, standing: CallerStanding);
+    /// Reports that a caller from a new address waits for its admission.
+    fn caller_delayed(&self);
+    /// Reports a refused call that an operator may need to know of.
+    fn conflict(&self, conflict: IdentityConflict);
+    /// Reports a call from a copy of a member.
+    fn twin_called(&self, node: MemberId, urls: &[String]);
+    /// Stores the address of a copy of a member. It blocks for one small write, if the address is new.
+    fn store_twin(&self, node: MemberId, urls: &[String]);
+    /// Returns whether a copy of this member has run at this address.
+    fn is_twin(&self, node: MemberId, urls: &[String]) -> bool;
+    /// Returns whether this member votes, and knows a leader.
+    fn has_leader(&self) -> bool;
     /// Information for a process that is not known to be a member.
     fn probe_reply(&self) -> ProbeReply;
     /// Answers a request about sites. The sender may be of another timeline.

@@ -10,11 +10,12 @@
 //! another protocol or sends invalid data, only that connection is closed, the reason is logged, and the other side
 //! gets it as well. `docs/internals/decisions/0002-peer-transport.md` explains why this is not gRPC.
 //!
-//! Modules in reading order: [`frame`], [`handshake`], [`inbox`], `outgoing`, `admission`, `listener`,
+//! Modules in reading order: [`frame`], [`handshake`], [`inbox`], `outgoing`, `admission`, `callers`, `listener`,
 //! `snapshot_send`, `snapshot_receive`, [`transport`], [`traffic`], [`probe`], [`empty_member`], `round_trips`,
 //! [`site_request`], [`facts`].
 
 mod admission;
+mod callers;
 pub mod empty_member;
 pub mod facts;
 pub mod frame;

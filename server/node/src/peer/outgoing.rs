@@ -1,11 +1,11 @@
 //! Sending of messages to one peer: a queue with a size limit, and the connection that it feeds.
 
 use super::frame::{FrameError, FrameReader, HANDSHAKE_BYTES_MAX, put_envelopes};
-use super::handshake::{HandshakeError, LEFT_BEHIND, send};
+use super::handshake::{HandshakeError, LEFT_BEHIND, bounded, greet, send};
 use super::traffic::PeerTraffic;
 use super::transport::TransportContext;
 use oarlock_base::config::{Url, texts};
-use oarlock_proto::internal::peer::{Envelope, handshake::Purpose};
+use oarlock_proto::internal::peer::{Envelope, Handshake, handshake::Purpose};
 use oarlock_types::{MemberId, ReleaseLevel};
 use prost::Message;
 use slog::{Logger, debug, error, info, warn};
@@ -19,9 +19,8 @@ use tokio::sync::Notify;
 /// Pause after the first failed attempt to connect. It doubles up to the maximum, and is randomized so that members
 /// do not try at the same times.
 const PAUSE_MS: u64 = 50;
+/// It also holds after a refusal, so that an emptied member hears of its cluster in its first seconds.
 const PAUSE_MS_MAX: u64 = 1000;
-/// Maximum pause after a refused handshake.
-const REFUSED_PAUSE_MS_MAX: u64 = 10_000;
 /// Duration after which a connection counts as stable. When a stable connection ends, the next attempt follows
 /// without a pause.
 const STABLE_CONNECTION: Duration = Duration::from_secs(1);
@@ -126,6 +125,10 @@ impl PeerConnection {
             let arrivals = self.shared.arrivals(self.peer);
             let mut connected = None;
             let mut result = self.connect_and_send(&self.urls, &mut connected).await;
+            // At once, because a starting member waits for that only until the attempt has failed, or for a second.
+            if let Err(HandshakeError::Refused(reason)) = &result {
+                self.heed_refusal(reason);
+            }
             for address in self.shared.other_addresses(self.peer, &self.urls) {
                 if connected.is_none() {
                     let there = self.connect_and_send(&address, &mut connected).await;
@@ -144,13 +147,7 @@ impl PeerConnection {
             if connected.is_some_and(|since: Instant| since.elapsed() >= STABLE_CONNECTION) {
                 continue;
             }
-            let pause = match &result {
-                // An operator must resolve this, and both sides log each attempt.
-                Err(HandshakeError::Refused(_) | HandshakeError::ReleaseTooOld(_)) => {
-                    pause(failures, REFUSED_PAUSE_MS_MAX)
-                }
-                _ => pause(failures, PAUSE_MS_MAX),
-            };
+            let pause = pause(failures);
             let rest = async {
                 if result.is_err_and(|error| is_connection_refused(&error)) {
                     self.report_if_process_ended(pause).await;
@@ -175,6 +172,23 @@ impl PeerConnection {
         }
     }
 
+    /// Passes on a refusal that says that this member is out. Only the process at the recorded address may say so.
+    fn heed_refusal(&self, reason: &str) {
+        if !self.is_recorded(&self.urls) {
+            return;
+        }
+        if reason.contains(REMOVED) {
+            self.shared.inbox.removed_from_cluster(self.peer, reason);
+        }
+        if reason.contains(LEFT_BEHIND) {
+            self.shared.inbox.left_behind(self.peer);
+        }
+    }
+
+    fn is_recorded(&self, urls: &[Url]) -> bool {
+        self.shared.recorded_urls(self.peer).is_some_and(|recorded| recorded == urls)
+    }
+
     /// Logs a failed connection: the first failure, and then only some of them.
     fn report(&self, error: &HandshakeError, failures: u32) {
         if let HandshakeError::ReleaseTooOld(reason) = error {
@@ -182,12 +196,6 @@ impl PeerConnection {
                 warn!(self.logger, "peer is refused"; "reason" => %reason);
             }
         } else if let HandshakeError::Refused(reason) = error {
-            if reason.contains(REMOVED) {
-                self.shared.inbox.removed_from_cluster(self.peer, reason);
-            }
-            if reason.contains(LEFT_BEHIND) {
-                self.shared.inbox.left_behind(&self.shared.local.urls);
-            }
             if failures == 1 || failures.is_multiple_of(60) {
                 warn!(self.logger, "peer refuses this member"; "reason" => reason);
             }
@@ -207,8 +215,12 @@ impl PeerConnection {
         let round_trip = stream.round_trip();
         let (read, mut write) = stream.split();
         let mut reader = FrameReader::new(read, HANDSHAKE_BYTES_MAX);
-        let reply =
-            self.shared.local.send_handshake(self.peer, Purpose::Messages, &mut reader, &mut write).await?;
+        let handshake = Handshake {
+            dialled_urls: if self.is_recorded(urls) { bounded(&texts(urls)) } else { Vec::new() },
+            has_leader: self.shared.inbox.has_leader(),
+            ..self.shared.local.handshake(self.peer, Purpose::Messages)
+        };
+        let reply = greet(&handshake, &mut reader, &mut write).await?;
         let level = ReleaseLevel(reply.level);
         self.shared.check_level(self.peer, level)?;
         self.shared.inbox.answers_pings(self.peer, reply.answers_pings);
@@ -259,8 +271,8 @@ fn is_connection_refused(error: &HandshakeError) -> bool {
     matches!(error, HandshakeError::Frame(FrameError::Io(error)) if error.kind() == ErrorKind::ConnectionRefused)
 }
 
-fn pause(failures: u32, longest_ms: u64) -> Duration {
-    let longest = longest_ms.min(PAUSE_MS << failures.min(10));
+fn pause(failures: u32) -> Duration {
+    let longest = PAUSE_MS_MAX.min(PAUSE_MS << failures.min(10));
     Duration::from_millis(rand::random_range(longest / 2..=longest))
 }
 
@@ -293,8 +305,8 @@ mod tests {
 
     #[test]
     fn pauses_grow_and_stay_bounded() {
-        assert!(pause(1, PAUSE_MS_MAX) <= Duration::from_millis(2 * PAUSE_MS));
-        assert!(pause(1000, PAUSE_MS_MAX) <= Duration::from_millis(PAUSE_MS_MAX));
-        assert!(pause(1000, PAUSE_MS_MAX) >= Duration::from_millis(PAUSE_MS_MAX / 2));
+        assert!(pause(1) <= Duration::from_millis(2 * PAUSE_MS));
+        assert!(pause(1000) <= Duration::from_millis(PAUSE_MS_MAX));
+        assert!(pause(1000) >= Duration::from_millis(PAUSE_MS_MAX / 2));
     }
 }

@@ -1,14 +1,15 @@
 //! Tests of reports about a peer's end, and of finding a peer's address. The test plays the peer.
 
 use super::frame::{FrameReader, HANDSHAKE_BYTES_MAX};
+use super::handshake::receive_handshake;
 use super::{HandshakeIdentity, PeerInbox, PeerTransport, TransportOptions};
 use crate::storage::StorageError;
 use crate::storage::snapshot::{SnapshotReader, SnapshotStore};
 use bytes::Bytes;
 use oarlock_base::net::listen::TransportSecurity;
 use oarlock_base::tasks::Tasks;
+use oarlock_proto::internal::peer::{CallerStanding, SiteReply, SiteRequest};
 use oarlock_proto::internal::peer::{Envelope, ProbeReply, handshake::Purpose};
-use oarlock_proto::internal::peer::{SiteReply, SiteRequest};
 use oarlock_types::command::ClusterMember;
 use oarlock_types::site::SiteId;
 use oarlock_types::{MemberId, ReleaseLevel};
@@ -48,7 +49,18 @@ impl PeerInbox for RecordingInbox {
     }
     fn snapshot_staged(&self, _: u64, _: u64, _: Bytes) {}
     fn removed_from_cluster(&self, _: MemberId, _: &str) {}
-    fn left_behind(&self, _: &[String]) {}
+    fn left_behind(&self, _: MemberId) {}
+    fn caller(&self, _: MemberId, _: CallerStanding) {}
+    fn caller_delayed(&self) {}
+    fn conflict(&self, _: oarlock_findings::IdentityConflict) {}
+    fn twin_called(&self, _: MemberId, _: &[String]) {}
+    fn store_twin(&self, _: MemberId, _: &[String]) {}
+    fn is_twin(&self, _: MemberId, _: &[String]) -> bool {
+        false
+    }
+    fn has_leader(&self) -> bool {
+        false
+    }
     fn probe_reply(&self) -> ProbeReply {
         ProbeReply::default()
     }
@@ -95,17 +107,27 @@ async fn near(far: SocketAddr) -> (PeerTransport, SocketAddr, UnboundedReceiver<
         version: String::new(),
         site: SiteId(0),
     };
-    transport.set_members(&[member(NEAR, address), member(FAR, far)]);
+    transport.set_members(&[member(NEAR, address), member(FAR, far)], &[]);
     (transport, address, heard)
 }
 
 /// Accepts the connection of the transport under test, including the handshake.
 async fn accept(listener: &TcpListener) -> TcpStream {
-    let (mut stream, _) = timeout(PATIENCE, listener.accept()).await.expect("it connects").expect("a socket");
-    let (read, mut write) = stream.split();
-    let mut reader = FrameReader::new(read, HANDSHAKE_BYTES_MAX);
-    local(FAR).receive_handshake(&mut reader, &mut write, |_| None).await.expect("it greets");
-    stream
+    answer(listener, None).await
+}
+
+/// Answers the next handshake for messages. Probes get no answer.
+async fn answer(listener: &TcpListener, refusal: Option<String>) -> TcpStream {
+    loop {
+        let (mut stream, _) =
+            timeout(PATIENCE, listener.accept()).await.expect("it connects").expect("a socket");
+        let (read, mut write) = stream.split();
+        let handshake = receive_handshake(&mut FrameReader::new(read, HANDSHAKE_BYTES_MAX)).await;
+        if handshake.is_ok_and(|handshake| handshake.purpose() == Purpose::Messages) {
+            local(FAR).reply(&mut write, refusal.as_ref()).await.expect("it listens");
+            return stream;
+        }
+    }
 }
 
 /// Opens a connection to the transport under test.
@@ -143,17 +165,19 @@ async fn a_process_is_gone_when_it_neither_speaks_nor_listens() {
 async fn a_peer_that_connects_is_connected_to_at_once() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let (_transport, address, _gone) = near(listener.local_addr().expect("it is bound")).await;
+    let refuse = || answer(&listener, Some("not yet".to_owned()));
     // The transport's pauses grow until they are longer than the timeout below.
-    for _ in 0..7 {
-        let (mut stream, _) =
-            timeout(PATIENCE, listener.accept()).await.expect("it tries").expect("a socket");
-        let (read, mut write) = stream.split();
-        let mut reader = FrameReader::new(read, HANDSHAKE_BYTES_MAX);
-        let refused = local(FAR).receive_handshake(&mut reader, &mut write, |_| Some("not yet".into())).await;
-        assert!(refused.is_err());
+    for _ in 0..5 {
+        refuse().await;
     }
-    let _from_it = connect(address).await;
-    timeout(Duration::from_secs(2), accept(&listener)).await.expect("it knows that somebody is there");
+    // A busy machine can miss the timeout, but a transport that only waits for its pause always does.
+    for _ in 0..10 {
+        refuse().await;
+        if timeout(SHORT_PAUSE, async { tokio::join!(connect(address), refuse()) }).await.is_ok() {
+            return;
+        }
+    }
+    panic!("it does not notice that somebody is there");
 }
 
 #[tokio::test(start_paused = true)]

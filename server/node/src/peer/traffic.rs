@@ -22,6 +22,8 @@ pub struct PeerTraffic {
     pub sent_bytes: AtomicU64,
     /// Bytes received, including snapshots.
     pub received_bytes: AtomicU64,
+    /// Frames with messages that were received.
+    pub(super) received_frames: AtomicU64,
     /// Messages dropped before they were sent.
     pub dropped: AtomicU64,
     /// Snapshots delivered.
@@ -42,6 +44,7 @@ impl Default for PeerTraffic {
             sent: AtomicU64::default(),
             sent_bytes: AtomicU64::default(),
             received_bytes: AtomicU64::default(),
+            received_frames: AtomicU64::default(),
             dropped: AtomicU64::default(),
             snapshots_sent: AtomicU64::default(),
             snapshots_failed: AtomicU64::default(),

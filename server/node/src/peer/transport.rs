@@ -9,12 +9,13 @@ use super::outgoing::{PeerConnection, PeerQueue};
 use super::round_trips::measure;
 use super::snapshot_send::SnapshotDelivery;
 use super::traffic::Traffic;
+use crate::log_format::member_from_proto;
 use crate::storage::snapshot::SnapshotStore;
 use bytes::Bytes;
-use oarlock_base::config::Url;
+use oarlock_base::config::{Url, texts};
 use oarlock_base::net::listen::TransportSecurity;
 use oarlock_base::tasks::Tasks;
-use oarlock_proto::internal::peer::Envelope;
+use oarlock_proto::internal::peer::{Envelope, ProbeReply};
 use oarlock_types::command::ClusterMember;
 use oarlock_types::{MemberId, ReleaseLevel};
 use slog::{Logger, o, warn};
@@ -32,19 +33,24 @@ const REMOVAL_NOTICE_TIME: Duration = Duration::from_secs(2);
 /// Number of additional addresses that are stored for one member.
 const ADDRESSES_MAX: usize = 4;
 
+/// Limit on the connections to members that the state does not have.
+const UNKNOWN_PEERS_MAX: usize = 16;
+
 /// Limits of the transport.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct TransportOptions {
     /// Size limit of the messages that wait for one peer, in bytes; further ones are dropped. Too low: a peer that
     /// needs many entries gets them in small parts. Too high: a slow peer uses much memory.
     pub queue_bytes: usize,
     /// Speed limit for a snapshot, in bytes per second; zero for no limit.
     pub snapshot_bytes_per_second: u64,
+    /// Hosts whose certificates are admitted for unknown members.
+    pub admitted_hosts: Vec<String>,
 }
 
 impl Default for TransportOptions {
     fn default() -> Self {
-        Self { queue_bytes: 64 << 20, snapshot_bytes_per_second: 100 << 20 }
+        Self { queue_bytes: 64 << 20, snapshot_bytes_per_second: 100 << 20, admitted_hosts: Vec::new() }
     }
 }
 
@@ -64,6 +70,10 @@ pub(super) struct TransportContext {
     pub(super) hosts: KnownHosts,
     /// Hosts of the members that a failover has removed. They may ask about sites.
     pub(super) former_hosts: KnownHosts,
+    /// Hosts of the members in the lists of known members, which may be newer than the state.
+    pub(super) reported_hosts: KnownHosts,
+    /// Addresses of the other members, from the replicated state.
+    pub(super) recorded: watch::Sender<BTreeMap<MemberId, Vec<Url>>>,
     pub(super) tasks: Tasks,
     pub(super) inbox: Arc<dyn PeerInbox>,
     pub(super) snapshots: Arc<SnapshotStore>,
@@ -73,6 +83,8 @@ pub(super) struct TransportContext {
     /// Locked while a snapshot is being received.
     pub(super) receiving: tokio::sync::Mutex<()>,
     incoming: watch::Sender<BTreeMap<MemberId, IncomingConnection>>,
+    /// Locked while a connection begins or ends, so that an old one's end is not reported after a new one's beginning.
+    pub(super) changing_callers: Mutex<()>,
     removed: Mutex<BTreeSet<MemberId>>,
     /// Addresses that members have announced, or at which others have reached them. The latest comes first.
     known_addresses: Mutex<BTreeMap<MemberId, Vec<Vec<Url>>>>,
@@ -85,6 +97,25 @@ pub(super) struct TransportContext {
 impl TransportContext {
     pub(super) fn is_removed(&self, node: MemberId) -> bool {
         self.removed.lock().expect("no code panics while it holds the set").contains(&node)
+    }
+
+    /// Returns the addresses that the state has for a member; `None` if it does not have the member.
+    pub(super) fn recorded_urls(&self, node: MemberId) -> Option<Vec<Url>> {
+        self.recorded.borrow().get(&node).cloned()
+    }
+
+    /// Takes the list of members in the reply from a peer's address, if that is from a known member.
+    pub(super) fn note_reported_members(&self, peer: MemberId, reply: ProbeReply) {
+        let is_that_peer = reply.cluster_id == self.local.cluster_id && reply.member_id == peer.get();
+        if is_that_peer && self.recorded_urls(peer).is_some() {
+            let members: Vec<ClusterMember> = reply.members.into_iter().map(member_from_proto).collect();
+            self.reported_hosts.extend(&members);
+        }
+    }
+
+    /// Returns whether a connection from this peer is open.
+    pub(super) fn has_incoming(&self, from: MemberId) -> bool {
+        self.incoming.borrow().get(&from).is_some_and(|incoming| !incoming.closed.is_cancelled())
     }
 
     /// Stores an address of a member. Invalid ones are ignored.
@@ -110,6 +141,7 @@ impl TransportContext {
         let is_weaker =
             |address: &[Url]| known.iter().any(Url::is_secure) && !address.iter().all(Url::is_secure);
         let others = addresses.get(&node).into_iter().flatten();
+        let others = others.filter(|address| !self.inbox.is_twin(node, &texts(address)));
         others.filter(|address| *address != known && !is_weaker(address)).cloned().collect()
     }
 
@@ -173,7 +205,7 @@ impl TransportContext {
         }
     }
 
-    /// Closes the connection from a removed member, which then reconnects and is told why it is refused.
+    /// Closes the connection from a member, which then reconnects, and is identified or refused anew.
     fn disconnect(&self, node: MemberId) {
         self.incoming.send_modify(|incoming| {
             if let Some(last) = incoming.remove(&node) {
@@ -195,7 +227,7 @@ fn arrivals(incoming: &BTreeMap<MemberId, IncomingConnection>, from: MemberId) -
 /// Sends messages to the members. Cheap to clone.
 #[derive(Clone)]
 pub struct PeerTransport {
-    shared: Arc<TransportContext>,
+    pub(super) shared: Arc<TransportContext>,
     peers: Arc<Mutex<BTreeMap<MemberId, Peer>>>,
     logger: Logger,
 }
@@ -227,6 +259,8 @@ impl PeerTransport {
             options,
             hosts: KnownHosts::default(),
             former_hosts: KnownHosts::default(),
+            reported_hosts: KnownHosts::default(),
+            recorded: watch::Sender::default(),
             tasks,
             inbox,
             snapshots,
@@ -234,6 +268,7 @@ impl PeerTransport {
             facts: OnceLock::new(),
             receiving: tokio::sync::Mutex::default(),
             incoming: watch::Sender::default(),
+            changing_callers: Mutex::default(),
             removed: Mutex::default(),
             known_addresses: Mutex::default(),
             address_changes: Notify::new(),
@@ -244,7 +279,7 @@ impl PeerTransport {
 
     /// Accepts connections from members on this socket.
     pub fn listen(&self, listener: TcpListener, opening: TransportSecurity) {
-        self.shared.tasks.spawn(listener::run(self.shared.clone(), listener, opening, self.logger.clone()));
+        self.shared.tasks.spawn(listener::run(self.clone(), listener, opening, self.logger.clone()));
     }
 
     /// Counters of all messages and bytes so far.
@@ -265,30 +300,60 @@ impl PeerTransport {
     /// Connects to new members and new addresses, and disconnects removed members. A list without this member is
     /// ignored: either the member is joining and the state does not include it yet, or it was removed. Neither is a
     /// reason to disconnect from others.
-    pub fn set_members(&self, members: &[ClusterMember]) {
+    ///
+    /// A member that is in neither list is unknown. An older snapshot can make a known member unknown again.
+    pub fn set_members(&self, members: &[ClusterMember], removed: &[MemberId]) {
         let own = self.shared.local.node;
         if !members.iter().any(|member| member.node == own) {
             return;
         }
         self.shared.hosts.set(members);
+        *self.shared.removed.lock().expect("no code panics while it holds the set") =
+            removed.iter().copied().collect();
+
+        let others = members.iter().filter(|member| member.node != own);
+        let recorded: BTreeMap<MemberId, Vec<Url>> = others
+            .filter_map(|member| Some((member.node, self.parse(member.node, &member.peer_urls)?)))
+            .collect();
         let mut peers = self.lock();
-        let removed_peers: Vec<(MemberId, Peer)> =
-            peers.extract_if(.., |node, _| !members.iter().any(|member| member.node == *node)).collect();
-        if !removed_peers.is_empty() {
-            let mut removed = self.shared.removed.lock().expect("no code panics while it holds the set");
-            removed.extend(removed_peers.iter().map(|(node, _)| *node));
-            drop(removed);
-            // The last messages to the removed member tell it that its removal is committed.
+        let before = self.shared.recorded.send_replace(recorded.clone());
+
+        // The last messages to a removed member tell it that its removal is committed.
+        for (node, peer) in peers.extract_if(.., |node, _| removed.contains(node)) {
             let shared = self.shared.clone();
             self.shared.tasks.spawn(async move {
                 tokio::time::sleep(REMOVAL_NOTICE_TIME).await;
-                for (node, _) in &removed_peers {
-                    shared.disconnect(*node);
-                }
+                shared.disconnect(node);
+                drop(peer);
             });
         }
-        for member in members.iter().filter(|member| member.node != own) {
-            self.connect(&mut peers, member);
+        for (node, _) in
+            peers.extract_if(.., |node, _| before.contains_key(node) && !recorded.contains_key(node))
+        {
+            self.shared.disconnect(node);
+        }
+        for (node, urls) in recorded {
+            self.connect(&mut peers, node, urls);
+        }
+    }
+
+    /// Connects to a caller that the state does not have, at the addresses that it names.
+    pub(super) fn connect_unknown(&self, node: MemberId, urls: &[String]) {
+        let mut peers = self.lock();
+        let has_room = peers.len() < self.shared.recorded.borrow().len() + UNKNOWN_PEERS_MAX;
+        if has_room
+            && self.shared.recorded_urls(node).is_none()
+            && let Some(urls) = self.parse(node, urls)
+        {
+            self.connect(&mut peers, node, urls);
+        }
+    }
+
+    /// Ends the connection to a caller that has gone, unless the state has its member.
+    pub(super) fn disconnect_unknown(&self, node: MemberId) {
+        let mut peers = self.lock();
+        if self.shared.recorded_urls(node).is_none() && peers.remove(&node).is_some() {
+            self.shared.inbox.release_level(node, None);
         }
     }
 
@@ -357,32 +422,31 @@ impl PeerTransport {
         self.shared.tasks.spawn(delivery.run());
     }
 
-    fn connect(&self, peers: &mut BTreeMap<MemberId, Peer>, member: &ClusterMember) {
-        let parsed = member.peer_urls.iter().map(|url| Url::parse("peer-urls", url));
-        let urls: Vec<Url> = match parsed.collect() {
-            Ok(urls) => urls,
-            Err(error) => {
-                warn!(self.logger, "member's address cannot be used";
-                    "peer" => %member.node, "error" => %error);
-                return;
-            }
-        };
-        if peers.get(&member.node).is_some_and(|peer| peer.urls == urls) {
+    fn parse(&self, node: MemberId, urls: &[String]) -> Option<Vec<Url>> {
+        let parsed: Result<Vec<Url>, _> = urls.iter().map(|url| Url::parse("peer-urls", url)).collect();
+        if let Err(error) = &parsed {
+            warn!(self.logger, "member's address cannot be used"; "peer" => %node, "error" => %error);
+        }
+        parsed.ok()
+    }
+
+    fn connect(&self, peers: &mut BTreeMap<MemberId, Peer>, node: MemberId, urls: Vec<Url>) {
+        if peers.get(&node).is_some_and(|peer| peer.urls == urls) {
             return;
         }
-        let exchange = self.shared.traffic.with(member.node);
+        let exchange = self.shared.traffic.with(node);
         let queue = Arc::new(PeerQueue::new(self.shared.options.queue_bytes, exchange.clone()));
         let tasks = self.shared.tasks.subgroup();
         let outgoing = PeerConnection {
             shared: self.shared.clone(),
-            peer: member.node,
+            peer: node,
             urls: urls.clone(),
             queue: queue.clone(),
-            logger: self.logger.new(o!("peer" => member.node.to_string())),
+            logger: self.logger.new(o!("peer" => node.to_string())),
         };
         tasks.spawn(outgoing.run());
-        tasks.spawn(measure(self.shared.clone(), urls.clone(), exchange));
-        peers.insert(member.node, Peer { urls, queue, tasks });
+        tasks.spawn(measure(self.shared.clone(), node, urls.clone(), exchange));
+        peers.insert(node, Peer { urls, queue, tasks });
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<MemberId, Peer>> {

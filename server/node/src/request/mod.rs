@@ -352,6 +352,10 @@ pub struct MemberStatus {
     pub digest: u128,
     /// Trust in the member's state.
     pub trust: StateTrust,
+    /// Conflicts with other processes about who belongs to the cluster.
+    pub conflicts: Vec<oarlock_findings::IdentityConflict>,
+    /// The member refuses clients because of a conflict.
+    pub is_waiting: bool,
     /// The last scrub has found a record that no entry has written.
     pub has_wrong_records: bool,
     /// Entries have waited for their commit for longer than the timeout of requests.

@@ -146,9 +146,6 @@ impl CoreLoop {
 
     /// Takes all inputs and runs one round, if there is anything to do.
     pub(super) fn step(&mut self) -> StepResult {
-        if let Some(note) = self.targets.peer_events.stop_note() {
-            return self.stop_for_good(note);
-        }
         let emptied = std::mem::take(&mut self.batch);
         // The time of the next tick is close enough to the current time.
         let mut batch = self.handle.mailbox().take(emptied, self.next_tick_us);
@@ -166,7 +163,8 @@ impl CoreLoop {
         match self.core.round(self.clock.now()) {
             Ok(more) => self.more = more,
             Err(proof @ (StorageError::DataLost(_) | StorageError::Contradiction(_))) => {
-                return self.stop_for_good(&StopNote::lost_data(&proof, &self.handle.local_member().name));
+                let name = &self.handle.local_member().name;
+                return self.stop_for_good(&StopNote::lost_data(&proof, name, &self.targets.data_dir));
             }
             Err(error) => fatal::stop(&error),
         }
@@ -288,7 +286,7 @@ impl CoreLoop {
             }
             CoreOutput::Install { index } => self.install(index),
             CoreOutput::Cluster(cluster) => {
-                self.targets.transport.set_members(&cluster.members);
+                self.targets.transport.set_members(&cluster.members, &cluster.removed);
                 self.targets.transport.set_former_members(&cluster.sites.former_members);
                 self.targets.transport.set_level(cluster.level);
                 self.handle.publish_cluster(cluster);

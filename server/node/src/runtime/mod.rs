@@ -13,6 +13,7 @@ mod apply_thread;
 mod background;
 mod clock;
 mod compaction;
+mod conflicts;
 mod core_loop;
 mod core_task;
 mod moved_members;
@@ -29,6 +30,7 @@ pub use self::peer_port::{listen, open_peer_certificates};
 pub use self::sites::{FormerMemberCondition, SiteOperations};
 
 use self::background::{BackgroundJob, BackgroundQueue, BackgroundWorker};
+use self::conflicts::CallerConflicts;
 use self::core_loop::{CoreLoop, OutputTargets, StepResult};
 use self::moved_members::MemberSearch;
 use self::peer_events::MemberInbox;
@@ -36,14 +38,14 @@ use self::peer_port::PeerPort;
 use super::handle::{Handle, LocalMember};
 use super::io::CoreInput;
 use super::lifecycle::{
-    BackgroundStores, MemberIdentity, MemberStartError, MemoryFile, Stores, disk_bytes, read_failover_order,
-    rebuild,
+    BackgroundStores, IdentitySource, MemberIdentity, MemberStartError, MemoryFile, Stores, disk_bytes,
+    read_failover_order, rebuild,
 };
 use super::mailbox::MailboxLimits;
 use crate::member_core::{CoreOptions, MemberCore};
 use crate::peer::{HandshakeIdentity, PeerTransport, TransportOptions};
 use crate::peer_memory::PeerMemory;
-use crate::request::MemberRequest;
+use crate::request::{MemberReply, MemberRequest, MemberStatus};
 use crate::sites::FailoverOrder;
 use crate::storage::snapshot::SnapshotStore;
 use crossbeam::sync::Parker;
@@ -99,7 +101,9 @@ fn connect_members(
     logger: &Logger,
 ) -> PeerTransport {
     let snapshot_bytes_per_second = config.bounds.snapshot_bytes_per_second;
-    let options = TransportOptions { snapshot_bytes_per_second, ..TransportOptions::default() };
+    let admitted_hosts = config.admitted_hosts.clone();
+    let options =
+        TransportOptions { snapshot_bytes_per_second, admitted_hosts, ..TransportOptions::default() };
     PeerTransport::new(local, options, tasks.clone(), events, snapshots, logger.new(o!("part" => "peer")))
 }
 
@@ -135,10 +139,23 @@ impl MemberRuntime {
         let worker = BackgroundWorker::new(&background, jobs, handle.clone(), stores.clone(), flush, log);
         let backup = Arc::new(Backup::new(handle.clone(), stores.clone(), background.clone()));
         let sites = Arc::new(SiteOperations::new(&handle, &local, &config.data_dir, order, &logger));
-        let inbox = Arc::new(MemberInbox::new(handle.clone(), backup.clone(), sites, memory, logger.clone()));
+
+        let is_founder = matches!(identity.source, IdentitySource::Founder(_));
+        let conflicts = CallerConflicts::open(config, handle.clone(), is_founder)?;
+        // Before the first connection, which may bring the accusation.
+        upkeep::pass_overrule_order(&handle, &config.data_dir, &logger);
+        let inbox = Arc::new(MemberInbox::new(
+            handle.clone(),
+            backup.clone(),
+            sites,
+            memory,
+            conflicts,
+            logger.clone(),
+        ));
         let snapshots = stores.snapshots.clone();
         let transport = connect_members(config, local.clone(), &tasks, inbox.clone(), snapshots, &logger);
-        transport.set_members(&identity.members);
+        transport.set_members(&identity.members, &[]);
+
         let (sync_thread, syncer) = sync_thread::start(handle.clone())?;
         let (to_apply_thread, heavy) = apply_thread::start(handle.clone())?;
         let targets = OutputTargets {
@@ -158,14 +175,19 @@ impl MemberRuntime {
             ThreadLayout::Compact => core_task::spawn(core_loop, handle.clone(), &tasks, end),
             ThreadLayout::Spread => threads.push(run_on_thread(core_loop, &handle, end)?),
         }
+
+        // The first round publishes the members and the sites. Callers are identified by them, and doors need them.
+        if let Ok(MemberReply::Status(status)) = handle.call_as(&Caller::Server, MemberRequest::Status).await
+        {
+            // The conflicts are logged when they are first published.
+            handle.publish_status(MemberStatus { conflicts: Vec::new(), ..*status });
+        }
         port.serve(config, &transport, &tasks, &metrics, &logger);
         let ended = Some(ended);
         let node = Self { backup, background, handle, tasks, metrics, transport, ended, threads, inbox };
         node.spawn_upkeep(config, local, &logger);
         node.tasks.spawn(scrub::run(stores.base.clone(), node.handle.clone(), logger.clone()));
         node.tasks.spawn(scrub::run_on_log(log_dir, node.metrics.has_damaged_log.clone(), logger.clone()));
-        // The first round publishes the members and the sites, which doors need from their start.
-        drop(node.handle.call_as(&Caller::Server, MemberRequest::Status).await);
         Ok(node)
     }
 
@@ -232,7 +254,17 @@ impl MemberRuntime {
 
     fn spawn_upkeep(&self, config: &Config, local: HandshakeIdentity, logger: &Logger) {
         let data_dir = config.data_dir.clone();
-        self.tasks.spawn(upkeep::watch_status(self.handle.clone()));
+        self.tasks.spawn(upkeep::watch_status(
+            self.handle.clone(),
+            self.inbox.clone(),
+            config.shown_data_dir(),
+            logger.clone(),
+        ));
+        self.tasks.spawn(upkeep::watch_overrule_orders(
+            self.handle.clone(),
+            data_dir.clone(),
+            logger.clone(),
+        ));
         self.tasks.spawn(upkeep::watch_disk(self.handle.clone(), self.metrics.clone(), data_dir));
         self.tasks.spawn(upkeep::publish(self.handle.clone(), logger.clone()));
         self.tasks.spawn(compaction::run(self.handle.clone(), config.compaction, logger.clone()));
@@ -267,6 +299,7 @@ fn handshake_identity(config: &Config, identity: &MemberIdentity) -> HandshakeId
     HandshakeIdentity {
         cluster_id: identity.owner.cluster_id,
         node: MemberId(identity.owner.member_id),
+        process: rand::random::<u64>().max(1),
         version: VERSION,
         urls: texts(&config.addresses.advertise_peer),
         former_clusters: Vec::new(),
@@ -305,6 +338,7 @@ fn core_options(
         watch_buffer_bytes: config.bounds.watch_buffer_bytes,
         space_soft_bytes: config.bounds.warn_below_on(disk),
         state,
+        peer_urls: texts(&config.addresses.advertise_peer),
         ..CoreOptions::new(node, boot, rand::random())
     }
 }

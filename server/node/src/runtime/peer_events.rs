@@ -1,11 +1,12 @@
 //! Passes messages and events of the transport on to the core.
 
 use super::background::Backup;
+use super::conflicts::CallerConflicts;
 use super::moved_members::MovedMembers;
 use super::sites::SiteOperations;
 use crate::handle::Handle;
 use crate::io::CoreInput;
-use crate::lifecycle::{MemoryFile, StopNote};
+use crate::lifecycle::MemoryFile;
 use crate::log_format::member_to_proto;
 use crate::peer::PeerInbox;
 use crate::storage::StorageError;
@@ -13,12 +14,15 @@ use crate::storage::snapshot::SnapshotReader;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use oarlock_base::fatal;
-use oarlock_proto::internal::peer::{Envelope, ProbeReply, SiteReply, SiteRequest};
+use oarlock_findings::IdentityConflict;
+use oarlock_proto::internal::peer::{
+    CallerStanding, Envelope, ProbeReply, SiteReply, SiteRequest, envelope::Body,
+};
 use oarlock_types::{MemberId, ReleaseLevel};
 use slog::{Logger, warn};
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// Inbox of the transport, which puts messages and events of other members into the mailbox.
@@ -33,7 +37,7 @@ pub(super) struct MemberInbox {
     staged: Mutex<Option<(u64, u64)>>,
     installing: AtomicBool,
     told_removed: AtomicBool,
-    stop_note: OnceLock<StopNote>,
+    pub(super) conflicts: CallerConflicts,
 }
 
 impl MemberInbox {
@@ -42,6 +46,7 @@ impl MemberInbox {
         backup: Arc<Backup>,
         sites: Arc<SiteOperations>,
         memory: Arc<MemoryFile>,
+        conflicts: CallerConflicts,
         logger: Logger,
     ) -> Self {
         Self {
@@ -54,7 +59,7 @@ impl MemberInbox {
             staged: Mutex::default(),
             installing: AtomicBool::new(false),
             told_removed: AtomicBool::new(false),
-            stop_note: OnceLock::new(),
+            conflicts,
         }
     }
 
@@ -62,11 +67,6 @@ impl MemberInbox {
     /// member may never receive the entry, because no member sends the log to a removed one.
     pub(super) fn is_told_removed(&self) -> bool {
         self.told_removed.load(Relaxed)
-    }
-
-    /// Returns the reason to stop for good, if another member has reported that it goes on as a new cluster.
-    pub(super) fn stop_note(&self) -> Option<&StopNote> {
-        self.stop_note.get()
     }
 
     /// Stores whether a staged snapshot is replacing the state.
@@ -131,17 +131,54 @@ impl PeerInbox for MemberInbox {
         }
     }
 
-    fn left_behind(&self, own_urls: &[String]) {
-        self.stop_note.get_or_init(|| StopNote::left_behind(&self.handle.local_member().name, own_urls));
+    fn left_behind(&self, by: MemberId) {
+        self.handle.mailbox().put_own(CoreInput::LeftBehind(by));
+    }
+
+    fn caller(&self, from: MemberId, standing: CallerStanding) {
+        self.handle.mailbox().put_standing(from, Envelope { body: Some(Body::Caller(standing.into())) });
+    }
+
+    fn caller_delayed(&self) {
+        self.handle.mailbox().put_own(CoreInput::CallerDelayed);
+    }
+
+    fn conflict(&self, conflict: IdentityConflict) {
+        self.conflicts.note(conflict);
+    }
+
+    fn twin_called(&self, node: MemberId, urls: &[String]) {
+        if let Some(original) = self.handle.status_now().members.iter().find(|member| member.node == node) {
+            self.conflicts
+                .note(IdentityConflict::Twin { member: original.name.clone(), address: urls.join(",") });
+        }
+    }
+
+    fn store_twin(&self, node: MemberId, urls: &[String]) {
+        if let Err(error) = self.conflicts.store_twin(node, urls) {
+            warn!(self.logger, "cannot save the address of a member's copy"; "error" => %error);
+        }
+    }
+
+    fn is_twin(&self, node: MemberId, urls: &[String]) -> bool {
+        self.conflicts.is_twin(node, urls)
+    }
+
+    fn has_leader(&self) -> bool {
+        // A learner never campaigns, so it keeps a leader that is gone.
+        let status = self.handle.status_now();
+        let votes = status.members.iter().any(|member| member.node == status.node && !member.learner);
+        votes && status.leader != MemberId(0)
     }
 
     fn probe_reply(&self) -> ProbeReply {
         let identity = self.handle.local_member();
-        let members = &self.handle.status_now().members;
+        let status = self.handle.status_now();
         ProbeReply {
             cluster_id: identity.cluster_id,
             member_id: identity.node.get(),
-            members: members.iter().map(member_to_proto).collect(),
+            is_waiting: status.is_waiting,
+            members: status.members.iter().map(member_to_proto).collect(),
             heard: self.memory.get().peers.into_keys().collect(),
             // The transport adds the other fields.
             ..ProbeReply::default()

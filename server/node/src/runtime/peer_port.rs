@@ -1,16 +1,18 @@
 //! Listening port for connections from other members.
 
-use crate::lifecycle::{MemberIdentity, MemberStartError};
+use super::conflicts::FIRST_CALLS;
+use crate::lifecycle::{IdentitySource, MemberIdentity, MemberStartError};
 use crate::peer::PeerTransport;
-use crate::peer::empty_member::answer_probes;
+use crate::peer::empty_member::{StartingMember, answer_probes};
 use crate::storage::data_dir::DataDir;
-use oarlock_base::config::{ClusterStart, Config, Url};
+use oarlock_base::config::{ClusterStart, Config, Url, texts};
 use oarlock_base::net;
 use oarlock_base::net::listen::TransportSecurity;
 use oarlock_base::observe::Metrics;
 use oarlock_base::tasks::Tasks;
 use oarlock_base::tls::CertificateStore;
-use slog::{Logger, o};
+use oarlock_proto::internal::peer::ProbeReply;
+use slog::{Logger, o, warn};
 use std::net::IpAddr;
 use std::os::fd::AsFd;
 use std::sync::Arc;
@@ -32,8 +34,8 @@ impl PeerPort {
         Ok(Self { listeners, certificates: shelf, source })
     }
 
-    /// Finds the identity of this member. A founding member without data first probes the other founding members. It
-    /// answers their probes meanwhile, because they may be waiting for it in the same way.
+    /// Finds the identity of this member. A founding member without data, or a member with `--force-new-cluster`, first
+    /// probes the others. It answers their probes meanwhile, because they may be doing the same.
     pub(super) async fn find_identity(
         &self,
         config: &Config,
@@ -42,16 +44,42 @@ impl PeerPort {
     ) -> Result<MemberIdentity, MemberStartError> {
         let tasks = Tasks::new(tokio::runtime::Handle::current());
         let is_founder = matches!(config.start, ClusterStart::New { .. });
-        if (is_founder || config.missing_invitation.is_some()) && !DataDir::has_member(&config.data_dir) {
+        let mut starting =
+            StartingMember { urls: texts(&config.addresses.advertise_peer), ..StartingMember::default() };
+        let probes_first = match DataDir::read_marker(&config.data_dir)? {
+            Some(marker) => {
+                starting.reply = ProbeReply {
+                    cluster_id: marker.cluster_id,
+                    member_id: marker.member_id,
+                    peer_urls: starting.urls.clone(),
+                    ..ProbeReply::default()
+                };
+                config.force_new_cluster
+            }
+            None => is_founder || config.missing_invitation.is_some(),
+        };
+
+        let starting = Arc::new(starting);
+        if probes_first {
             for (listener, is_secure) in &self.listeners {
                 let copy =
                     listener.as_fd().try_clone_to_owned().and_then(|copy| TcpListener::from_std(copy.into()));
                 let copy = copy
                     .map_err(|source| MemberStartError::System { what: "cannot answer members", source })?;
-                answer_probes(copy, opening(config, self.certificates.as_ref(), *is_secure), &tasks, logger);
+                answer_probes(
+                    copy,
+                    opening(config, self.certificates.as_ref(), *is_secure),
+                    starting.clone(),
+                    &tasks,
+                    logger,
+                );
             }
         }
-        let identity = MemberIdentity::find(config, version, logger).await;
+
+        let mut identity = MemberIdentity::find(config, version, logger).await;
+        if identity.as_ref().is_ok_and(is_lone_founder) && config.wait_for_all_members {
+            identity = wait_for_callers(config, &starting, logger).await.and(identity);
+        }
         tasks.stop();
         tasks.stopped().await;
         identity
@@ -73,6 +101,32 @@ impl PeerPort {
             metrics.certificates.note("members", &shelf);
             tasks.spawn(shelf.reload_changed_files(logger.new(o!("for" => "members"))));
         }
+    }
+}
+
+fn is_lone_founder(identity: &MemberIdentity) -> bool {
+    matches!(identity.source, IdentitySource::Founder(_)) && identity.members.len() == 1
+}
+
+/// Refuses to found a cluster of one at an address that a running cluster calls. Nothing is stored, so stopping that
+/// cluster frees the address.
+async fn wait_for_callers(
+    config: &Config,
+    starting: &StartingMember,
+    logger: &Logger,
+) -> Result<(), MemberStartError> {
+    warn!(
+        logger,
+        "--wait-for-all-members has nobody to wait for, because --initial-cluster names no other member. If \
+        this member loses its data while the others are down, it founds an empty cluster"
+    );
+    if !config.addresses.has_explicit_peer_urls {
+        return Ok(());
+    }
+    tokio::time::sleep(FIRST_CALLS).await;
+    match starting.caller.get() {
+        Some(caller) => Err(MemberStartError::address_in_use(caller, &config.name)),
+        None => Ok(()),
     }
 }
 

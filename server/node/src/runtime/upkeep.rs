@@ -1,12 +1,15 @@
 //! Periodic tasks of a member. Like doors, they make their requests through the mailbox.
 
+use super::peer_events::MemberInbox;
 use crate::handle::Handle;
 use crate::io::CoreInput;
+use crate::lifecycle::take_overrule_order;
 use crate::request::{MemberReply, MemberRequest, WriteRequest};
 use oarlock_base::observe::Metrics;
 use oarlock_types::{Caller, Command};
-use slog::{Logger, info};
-use std::path::PathBuf;
+use slog::{Logger, error, info, warn};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -19,16 +22,46 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// Pause before the next attempt, after the cluster has not accepted the command.
 const PUBLISH_PAUSE: Duration = Duration::from_millis(500);
 
-/// Updates [`Handle::status_now`] once a second.
-pub(super) async fn watch_status(handle: Handle) {
+/// Updates [`Handle::status_now`] once a second, and logs the beginning and the end of each conflict.
+pub(super) async fn watch_status(handle: Handle, inbox: Arc<MemberInbox>, data_dir: String, logger: Logger) {
+    let name = &handle.local_member().name;
     loop {
-        if let Ok(MemberReply::Status(status)) = handle.call_as(&Caller::Server, MemberRequest::Status).await
+        if let Ok(MemberReply::Status(mut status)) =
+            handle.call_as(&Caller::Server, MemberRequest::Status).await
         {
             let bytes = status.state_bytes + status.overlay_bytes;
             handle.mailbox().put_own(CoreInput::StateBytes(bytes));
+
+            status.conflicts.extend(inbox.conflicts.current());
+            let before = handle.status_now();
+            for ended in before.conflicts.iter().filter(|conflict| !status.conflicts.contains(conflict)) {
+                info!(logger, "a conflict has ended"; "was" => ended.finding(name, &data_dir).says);
+            }
+            for begun in status.conflicts.iter().filter(|conflict| !before.conflicts.contains(conflict)) {
+                let finding = begun.finding(name, &data_dir);
+                error!(logger, "conflict with another process"; "what" => finding.says, "advice" => finding.remedy);
+            }
             handle.publish_status(*status);
         }
         tokio::time::sleep(STATUS_EVERY).await;
+    }
+}
+
+/// Passes an order of `oarlock member overrule` to the core, if the data directory has one.
+pub(super) fn pass_overrule_order(handle: &Handle, data_dir: &Path, logger: &Logger) {
+    if let Some(order) = take_overrule_order(data_dir) {
+        warn!(logger, "an operator overrules this member's accusers"; "order" => format!("{order:?}"));
+        handle.mailbox().put_own(CoreInput::Overrule(order));
+    }
+}
+
+/// Looks for such an order once a second.
+pub(super) async fn watch_overrule_orders(handle: Handle, data_dir: PathBuf, logger: Logger) {
+    loop {
+        tokio::time::sleep(STATUS_EVERY).await;
+        let (handle, data_dir, logger) = (handle.clone(), data_dir.clone(), logger.clone());
+        // A slow disk must not delay the sockets.
+        drop(tokio::task::spawn_blocking(move || pass_overrule_order(&handle, &data_dir, &logger)).await);
     }
 }
 

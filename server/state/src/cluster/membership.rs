@@ -99,6 +99,17 @@ pub(crate) fn all(view: &dyn View) -> Vec<ClusterMember> {
     members
 }
 
+/// Returns the ids of all members that were removed.
+pub(crate) fn removed(view: &dyn View) -> Vec<MemberId> {
+    let (from, to) = keys::REMOVED_MEMBER_SPAN;
+    let mut ids = Vec::new();
+    view.scan(from, to, false, &mut |key, _| {
+        ids.extend(key.last_chunk().map(|id| MemberId(u64::from_be_bytes(*id))));
+        ControlFlow::Continue(())
+    });
+    ids
+}
+
 /// Stores a membership change. Returns all members.
 ///
 /// The data that a member published (name, client URLs, version) is kept if the change does not contain it, for example

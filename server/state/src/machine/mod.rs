@@ -425,6 +425,11 @@ impl Machine {
         &self.sites
     }
 
+    /// Returns the ids of all members that were removed.
+    pub fn removed_members(&self, view: &dyn View) -> Vec<oarlock_types::ids::MemberId> {
+        crate::cluster::membership::removed(view)
+    }
+
     /// Returns true if a removed member had this id, which must then never be used again.
     pub fn was_removed(&self, view: &dyn View, node: oarlock_types::ids::MemberId) -> bool {
         view.get(&keys::removed_member(node)).is_some()

@@ -386,6 +386,7 @@ fn kind(envelope: &Envelope) -> &'static str {
         Some(Body::Introduction(_)) => "message: introduction",
         Some(Body::DigestWanted(_) | Body::DigestReport(_)) => "message: digest",
         Some(Body::RemovalAhead(_)) => "message: removal ahead",
+        Some(Body::Caller(_)) => "message: standing of a caller",
         Some(Body::Ping(_)) => "message: ping",
         Some(Body::Pong(_)) => "message: pong",
         Some(Body::ChosenForTerm(_)) => "message: chosen for term",

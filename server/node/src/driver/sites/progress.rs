@@ -72,7 +72,7 @@ impl RaftDriver {
         from: MemberId,
         report: pb::KnownCommitted,
     ) {
-        if report.successor != 0 {
+        if report.successor != 0 && self.introductions.is_verified(from) {
             self.hear_of_successor(Timeline(report.successor));
         }
         if !self.leads() || !self.cluster.members.iter().any(|member| member.node == from) {
