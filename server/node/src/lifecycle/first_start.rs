@@ -11,7 +11,7 @@ use crate::peer::probe::probe;
 use crate::storage::StorageError;
 use crate::storage::data_dir::{DataDir, DirectoryOwner, MEMBER};
 use futures::future::join_all;
-use oarlock_base::config::{Config, Founders, Url};
+use oarlock_base::config::{Config, Founders, Url, texts};
 use oarlock_proto::internal::peer::ProbeReply;
 use oarlock_types::ClusterId;
 use oarlock_types::command::ClusterMember;
@@ -64,6 +64,9 @@ pub(super) async fn refuse_lost_data(
         for ((name, url), answer) in urls.into_iter().zip(answers) {
             match answer.map(|reply| check_founder(config, own, url, &reply)) {
                 Ok(Ok(FounderCheck::Allowed)) => unconfirmed.retain(|(other, _)| *other != name),
+                Ok(Ok(FounderCheck::AddressInUse)) => {
+                    return Err(MemberStartError::address_in_use(&url.to_string(), &own.name));
+                }
                 Ok(Ok(FounderCheck::Unknown)) => {
                     reasons.push(format!("{name} at {url}: it has not received the state yet"))
                 }
@@ -147,6 +150,9 @@ enum FounderCheck {
     Allowed,
     /// The other member has not received the state yet.
     Unknown,
+    /// The other member is of another cluster, which has a member at this one's address. After a restore, or a change
+    /// of the founding flags, they no longer compute the id of the running cluster.
+    AddressInUse,
 }
 
 /// Checks, by the reply of another member, whether this member may be a founder.
@@ -162,12 +168,16 @@ fn check_founder(
     let (name, file) = (&own.name, config.missing_invitation.as_deref().map(Path::display));
     // A member that was started with `--force-new-cluster` belongs to another cluster now.
     if ![reply.cluster_id, reply.former_cluster].contains(&own.cluster_id) {
+        let own_urls = texts(&config.addresses.advertise_peer);
+        let is_listed =
+            reply.members.iter().flat_map(|member| &member.peer_urls).any(|url| own_urls.contains(url));
         return match file {
             Some(file) if reply.cluster_id != 0 => Err(format!(
                 "{url} is a member of the running cluster {}, and this member would found another one. To join, put \
                  the output of `oarlock member invite {name}` or `oarlock member replace {name}` into {file}",
                 ClusterId(reply.cluster_id)
             )),
+            Some(_) | None if is_listed => Ok(FounderCheck::AddressInUse),
             Some(_) | None => Ok(FounderCheck::Allowed),
         };
     }
