@@ -1,11 +1,15 @@
 //! The option `--force-new-cluster`: one member continues with its data when most others are lost for good.
 //!
-//! The member becomes the only one of a new cluster, and former members stop when they reach it. All entries of its log
+//! The member becomes the only one of a new cluster, and former members that start later wait. All entries of its log
 //! are applied: a write that was acknowledged to a client is in the log, although this member may not know that the
 //! entry was committed. Keys, sessions, and everything that sessions hold are kept. The revision, and therefore every
 //! later token, is higher than all that the old cluster has issued.
 //!
 //! The data of the new member is created beside the old data, and replaces it in the last step. The old data is kept.
+//!
+//! Only the first start with the option can force. It *spends* the option, whatever comes of it, until a start without
+//! it. Otherwise a supervisor would repeat the attempt until a few lost packets let it through. A member that is refused
+//! starts normally: if it exited, settings that all members share would stop two of them, and then force the third.
 
 use super::rebuild::is_noted_diverged;
 use super::stores::{log_options, rocks_options};
@@ -15,79 +19,134 @@ use crate::initial_cluster::InitialCluster;
 use crate::peer::HandshakeIdentity;
 use crate::peer::probe::probe;
 use crate::storage::data_dir::{DataDir, DirectoryOwner};
+use crate::storage::dir_changes::sync_parent;
 use crate::storage::disk::RealDisk;
 use crate::storage::log::{LogOptions, SegmentedLog};
 use crate::storage::rocks::RocksBase;
 use crate::storage::state::{StateOptions, StateStore};
-use crate::storage::{BaseStore, LogStore, StorageError, StorageResult};
+use crate::storage::{BaseStore, LogStore, StorageError, StorageResult, io_error};
 use futures::future::join_all;
 use oarlock_base::config::{Config, Founders, Url};
 use oarlock_base::observe::Metrics;
+use oarlock_proto::internal::peer::ProbeReply;
 use oarlock_state::Machine;
 use oarlock_types::command::{ClusterMember, QueryReply};
 use oarlock_types::{EntryBody, MemberId, Query};
 use slog::{Logger, info, warn};
+use std::collections::BTreeSet;
 use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-/// Makes this member the only one of a new cluster, if the option is set and was not carried out before.
+/// Time for which a member looks for a majority before it goes on alone, so that members that start together meet.
+const SEARCH_TIME: Duration = Duration::from_secs(5);
+/// Timeout of one probe within that time, and the pause after a round of probes.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
+const PROBE_PAUSE: Duration = Duration::from_millis(200);
+/// File in the data directory that says that the option is spent. It is outside of `member`, which gets replaced.
+const SPENT: &str = "force-spent";
+
+/// Result of the first start with the option.
+enum ForceOutcome {
+    /// The member goes on alone. Its former data is at this path.
+    Forced(PathBuf),
+    /// There is nothing to force, for this reason.
+    Needless(&'static str),
+    /// Forcing would do harm, for this reason.
+    Refused(String),
+}
+
+/// Makes this member the only one of a new cluster, if the option is set and not spent.
 ///
 /// # Errors
-/// A majority responds, or this member's data cannot be used. In both cases, nothing was changed.
+/// This member's data cannot be used. Nothing was changed then, and the option is not spent.
 pub async fn force_new_cluster(
     config: &Config,
     version: &'static str,
     logger: &Logger,
 ) -> Result<(), MemberStartError> {
+    const AGAIN: &str = "Take the flag away. To use it again, first start this member once without it";
+    let spent = config.data_dir.join(SPENT);
     if !config.force_new_cluster {
+        return Ok(rearm(&spent)?);
+    }
+    if spent.exists() || DataDir::read_marker(&config.data_dir)?.is_some_and(|marker| marker.went_alone) {
+        warn!(logger, "--force-new-cluster was spent by an earlier start, and changes nothing now"; "advice" => AGAIN);
         return Ok(());
     }
+
+    let outcome = try_to_force(config, version, logger).await?;
+    spend(&config.data_dir, &spent)?;
+    match outcome {
+        ForceOutcome::Forced(before) => {
+            warn!(logger, "this member goes on alone, as a new cluster with all its data. \
+            Take --force-new-cluster away, and add other members with empty data directories";
+            "data_of_before" => before.display().to_string())
+        }
+        ForceOutcome::Needless(why) => {
+            warn!(logger, "--force-new-cluster changes nothing: {}", why; "advice" => AGAIN)
+        }
+        ForceOutcome::Refused(why) => {
+            warn!(logger, "--force-new-cluster is refused, and this member starts as usual: {}", why; "advice" => AGAIN);
+        }
+    }
+    Ok(())
+}
+
+fn spend(data_dir: &Path, spent: &Path) -> StorageResult<()> {
+    let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(data_dir);
+    made.and_then(|()| std::fs::File::create(spent)).map_err(|error| io_error("write", spent, error))?;
+    sync_parent(spent)
+}
+
+fn rearm(spent: &Path) -> StorageResult<()> {
+    if !spent.exists() {
+        return Ok(());
+    }
+    std::fs::remove_file(spent).map_err(|error| io_error("remove", spent, error))?;
+    sync_parent(spent)
+}
+
+async fn try_to_force(
+    config: &Config,
+    version: &'static str,
+    logger: &Logger,
+) -> Result<ForceOutcome, MemberStartError> {
     let Some(marker) = DataDir::read_marker(&config.data_dir)? else {
-        warn!(logger, "--force-new-cluster changes nothing: this member has no data to go on with");
-        return Ok(());
+        return Ok(ForceOutcome::Needless("this member has no data to go on with"));
     };
-    if marker.went_alone {
-        warn!(
-            logger,
-            "--force-new-cluster was carried out before and changes nothing now; take it away. To do it \
-            again, start this member once without it"
-        );
-        return Ok(());
-    }
     if is_noted_diverged(&config.data_dir) {
-        return Err(refused(
-            "this member's state is damaged; go on with another member, or with a saved state",
-        ));
+        let why = "this member's state is damaged; go on with another member, or with a saved state";
+        return Ok(ForceOutcome::Refused(why.to_owned()));
     }
+
     let identity = MemberIdentity::returning(config, &marker)?;
     let (to_open, to_log) = (config.clone(), logger.clone());
-    let (stores, ListedMembers { in_state, in_log: members }) =
-        blocking(move || open(&to_open, &identity, &to_log)).await?;
+    let (stores, listed) = blocking(move || open(&to_open, &identity, &to_log)).await?;
     let own = MemberId(marker.member_id);
-    if members.is_empty() {
-        return Err(refused("this member has received nothing yet; go on with another one"));
+    if listed.in_log.is_empty() {
+        return Ok(ForceOutcome::Refused(
+            "this member has received nothing yet; go on with another one".to_owned(),
+        ));
     }
-    if members.iter().chain(&in_state).all(|member| member.node == own) {
-        info!(logger, "--force-new-cluster changes nothing: this member is the only one already");
-        return Ok(());
+    if listed.in_log.iter().chain(&listed.in_state).all(|member| member.node == own) {
+        return Ok(ForceOutcome::Needless("this member is the only one already"));
     }
+
+    info!(logger, "--force-new-cluster first looks for the other members"; "seconds" => SEARCH_TIME.as_secs());
     let local = HandshakeIdentity {
         cluster_id: marker.cluster_id,
         node: own,
         ..local_without_identity(config, version)
     };
-    // The last changes in the log may never be committed, so the cluster works only if both lists have a majority.
-    if let Some(why) = majority_that_responds(&local, &members).await
-        && (in_state.is_empty() || majority_that_responds(&local, &in_state).await.is_some())
-    {
-        return Err(refused(why));
+    if let Some(why) = search_for_objection(&local, &listed).await {
+        return Ok(ForceOutcome::Refused(why));
     }
+
     let to_make = config.clone();
-    let before = blocking(move || create_successor(&to_make, stores, &members)).await?;
-    warn!(logger, "this member goes on alone, as a new cluster with all its data. Take --force-new-cluster \
-        away, and add other members with empty data directories"; "data_of_before" => before.display().to_string());
-    Ok(())
+    blocking(move || create_successor(&to_make, stores, &listed.in_log)).await.map(ForceOutcome::Forced)
 }
 
 fn refused(why: impl Into<String>) -> MemberStartError {
@@ -134,30 +193,49 @@ fn open(
     Ok((stores, ListedMembers { in_state, in_log }))
 }
 
-/// Returns a reason to refuse if a majority of these members responds. The operator may not know that the other members
-/// work, and would split the cluster in two.
-async fn majority_that_responds(local: &HandshakeIdentity, members: &[ClusterMember]) -> Option<String> {
-    let voters: Vec<&ClusterMember> = members.iter().filter(|member| !member.learner).collect();
-    let answers = join_all(voters.iter().map(|member| is_reachable(local, member))).await;
-    let alive = answers.into_iter().filter(|answers| *answers).count();
-    if 2 * alive <= voters.len() {
-        return None;
+/// Asks the other members again and again. Returns a reason to refuse as soon as there is one: the operator may not know
+/// that they work, and would split the cluster in two.
+async fn search_for_objection(local: &HandshakeIdentity, listed: &ListedMembers) -> Option<String> {
+    let others = listed.in_log.iter().chain(&listed.in_state).filter(|member| member.node != local.node);
+    let urls =
+        others.flat_map(|member| &member.peer_urls).filter_map(|url| Url::parse("peer-urls", url).ok());
+    let urls: BTreeSet<Url> = urls.collect();
+
+    let deadline = Instant::now() + SEARCH_TIME;
+    loop {
+        // The last round begins after the deadline, so that it finds a member that has started meanwhile.
+        let is_last_round = Instant::now() >= deadline;
+        let probes = urls.iter().map(|url| tokio::time::timeout(PROBE_TIMEOUT, probe(local, url)));
+        let replies: Vec<ProbeReply> = join_all(probes).await.into_iter().flatten().flatten().collect();
+        let objection = objection(local, listed, &replies);
+        if objection.is_some() || is_last_round {
+            return objection;
+        }
+        tokio::time::sleep(PROBE_PAUSE).await;
     }
-    Some(format!(
-        "{alive} of {} members are there, this one included, and can go on together. Start it without the flag",
-        voters.len()
-    ))
 }
 
-async fn is_reachable(local: &HandshakeIdentity, member: &ClusterMember) -> bool {
-    if member.node == local.node {
-        return true;
+fn objection(local: &HandshakeIdentity, listed: &ListedMembers, replies: &[ProbeReply]) -> Option<String> {
+    if let Some(forced) = replies.iter().find(|reply| reply.former_cluster == local.cluster_id) {
+        return Some(format!(
+            "the member at {} has gone on as a new cluster already",
+            forced.peer_urls.join(",")
+        ));
     }
-    let urls: Vec<Url> =
-        member.peer_urls.iter().filter_map(|url| Url::parse("peer-urls", url).ok()).collect();
-    let replies = join_all(urls.iter().map(|url| probe(local, url))).await;
-    let is_it = |(cluster_id, node)| (cluster_id, MemberId(node)) == (local.cluster_id, member.node);
-    replies.into_iter().flatten().any(|reply| is_it((reply.cluster_id, reply.member_id)))
+
+    let able = replies.iter().filter(|reply| reply.cluster_id == local.cluster_id && !reply.is_waiting);
+    let able: Vec<MemberId> = able.map(|reply| MemberId(reply.member_id)).chain([local.node]).collect();
+    let count = |members: &[ClusterMember]| {
+        let voters = members.iter().filter(|member| !member.learner);
+        (voters.clone().filter(|member| able.contains(&member.node)).count(), voters.count())
+    };
+    let is_majority = |(alive, voters): (usize, usize)| 2 * alive > voters;
+
+    // The last changes in the log may never be committed, so the cluster works only if both lists have a majority.
+    let (alive, voters) = count(&listed.in_log);
+    let works =
+        is_majority((alive, voters)) && (listed.in_state.is_empty() || is_majority(count(&listed.in_state)));
+    works.then(|| format!("{alive} of {voters} members are there, this one included, and can go on together"))
 }
 
 /// Creates the new member, and replaces the old one by it. Returns the new path of the old data.
