@@ -82,6 +82,18 @@ pub enum MemberVerb {
         #[arg(long, value_delimiter = ',', required = true)]
         peer_urls: Vec<String>,
     },
+    /// Let a member go on that waits or has stopped, because another says that its data is outdated.
+    ///
+    /// Run it on the member's machine, whether the member runs or not. The member then goes on without its accusers, and
+    /// releases the other members that wait for them. First stop a member that was forced by mistake.
+    Overrule {
+        /// The member's data directory.
+        #[arg(long, value_name = "DIR")]
+        data_dir: std::path::PathBuf,
+        /// Go on although the member has proof that it lost data. Acknowledged writes can be lost, and tokens can repeat.
+        #[arg(long)]
+        accept_data_loss: bool,
+    },
 }
 
 /// Arguments of `member invite`.

@@ -280,6 +280,7 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
         ],
     ),
     ("member update", &["oarlock member update n4 --peer-urls http://127.0.0.1:52380"]),
+    ("member overrule", &["oarlock member overrule --data-dir n1.oarlock"]),
     ("member promote", &["oarlock member promote n4"]),
     ("member remove", &["oarlock member remove n4"]),
     ("member invite", &["oarlock member invite n4 --peer-urls http://127.0.0.1:42380 >n4.join"]),

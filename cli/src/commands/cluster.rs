@@ -11,8 +11,12 @@ use std::process::ExitCode;
 
 /// Runs a verb on members and prints the members after it.
 pub async fn member(common: &CommonArgs, verb: MemberVerb) -> Result<ExitCode, CommandError> {
+    if let MemberVerb::Overrule { data_dir, accept_data_loss } = verb {
+        return super::overrule::run(common, &data_dir, accept_data_loss);
+    }
     let client = common.connect().await?;
     let members = match verb {
+        MemberVerb::Overrule { .. } => unreachable!("it needs no connection"),
         MemberVerb::Ls => client.members().await?,
         MemberVerb::Add { name, peer_urls, learner, site } => {
             let peer_urls = text::list(&peer_urls.join(","));

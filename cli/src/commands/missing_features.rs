@@ -153,3 +153,18 @@ pub mod journal {
         Err(super::no_drivers("journal"))
     }
 }
+
+/// `oarlock member overrule`, which needs the server's knowledge of a data directory.
+#[cfg(not(feature = "server"))]
+pub mod overrule {
+    use crate::args::CommonArgs;
+
+    /// Reports the missing feature.
+    pub fn run(
+        _common: &CommonArgs,
+        _data_dir: &std::path::Path,
+        _accept_data_loss: bool,
+    ) -> crate::error::ExitResult {
+        Err(super::no_server("member overrule"))
+    }
+}

@@ -37,6 +37,8 @@ pub mod once;
 mod outage_reader;
 #[cfg(feature = "atomic")]
 pub mod outbox;
+#[cfg(feature = "server")]
+pub mod overrule;
 pub mod plan;
 pub mod pool;
 pub mod queue;
@@ -62,6 +64,6 @@ pub mod zookeeper;
 #[cfg(not(feature = "server"))]
 use missing_features::archived_keys;
 #[cfg(not(feature = "server"))]
-pub use missing_features::{archive, dev, snapshot_files, zookeeper};
+pub use missing_features::{archive, dev, overrule, snapshot_files, zookeeper};
 #[cfg(not(feature = "atomic"))]
 pub use missing_features::{atomic, journal, outbox};

@@ -50,6 +50,8 @@ async fn join(operator: &mut Operator, member: &mut MemberProcess, flags: &[&str
 
 /// Adds a learner at a wrong address, corrects the address, and promotes and removes the member.
 pub async fn add_by_hand(operator: &mut Operator) {
+    operator.run("member overrule --data-dir n2");
+
     let mut member = new_member(operator, "n4");
     operator.run(&format!("member add n4 --learner --peer-urls {}", unused_url()));
     operator.run(&format!("member update n4 --peer-urls {}", url(member.options.peer_port)));
