@@ -23,7 +23,7 @@ pub fn at(member: &MemberProcess) -> Oarlock {
 }
 
 /// Kills a member, and copies its directory as a disk snapshot would.
-fn copy_directory(member: &mut MemberProcess) -> PathBuf {
+pub fn copy_directory(member: &mut MemberProcess) -> PathBuf {
     member.kill();
     let copy = member.options.data_dir.with_extension("copy");
     let copied = Command::new("cp").arg("-a").arg(&member.options.data_dir).arg(&copy).status();
@@ -32,7 +32,7 @@ fn copy_directory(member: &mut MemberProcess) -> PathBuf {
 }
 
 /// Kills a member, and replaces its directory by a copy or by nothing.
-fn replace_directory(member: &mut MemberProcess, copy: Option<&Path>) {
+pub fn replace_directory(member: &mut MemberProcess, copy: Option<&Path>) {
     member.kill();
     std::fs::remove_dir_all(&member.options.data_dir).expect("it is there");
     copy.inspect(|copy| std::fs::rename(copy, &member.options.data_dir).expect("it is there"));
@@ -45,7 +45,7 @@ async fn acknowledge(member: &MemberProcess) {
 }
 
 /// Writes `/k`, and waits until the files of all `witnesses` say that each of `members` has the write.
-async fn acknowledge_before(witnesses: &[MemberProcess], members: &[MemberProcess]) {
+pub async fn acknowledge_before(witnesses: &[MemberProcess], members: &[MemberProcess]) {
     at(&members[0]).text(&["--timeout", "60s", "put", "/k", "acknowledged"]);
     for member in members {
         assert_answers(member, "acknowledged").await;

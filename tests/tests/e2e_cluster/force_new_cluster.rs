@@ -95,7 +95,7 @@ async fn a_learner_goes_on_when_all_voters_are_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_old_majority_that_returns_stops_for_good() {
+async fn an_old_majority_that_returns_waits() {
     let mut cluster = Cluster::start(3, &[]).await;
     let leader = cluster.leader().await;
     cluster.members.swap(0, leader);
@@ -113,15 +113,13 @@ async fn an_old_majority_that_returns_stops_for_good() {
 
     for _ in ["beside the new cluster", "while it is down"] {
         cluster.members[1..3].iter_mut().for_each(MemberProcess::start);
-        for old in &mut cluster.members[1..3] {
-            assert_eq!(old.wait_exit(PATIENCE).await, Some(4), "{}", old.last_words());
-            let log = old.log();
-            let message = log.lines().rfind(|line| line.contains("for good")).unwrap_or_default();
+        for old in &cluster.members[1..3] {
+            let log = crate::identity::assert_waits(old).await;
             let port = old.options.peer_port;
             let invite =
                 format!("`oarlock member invite {} --peer-urls http://127.0.0.1:{port}`", old.name());
-            assert!(message.contains(&invite), "{log}");
+            assert!(log.contains(&invite), "{log}");
         }
-        cluster.members[0].kill();
+        cluster.members.iter_mut().for_each(MemberProcess::kill);
     }
 }

@@ -12,6 +12,7 @@ mod force_new_cluster;
 mod full_disks;
 mod hanging_disks;
 mod hedging;
+mod identity;
 mod input;
 mod invite;
 mod kept;

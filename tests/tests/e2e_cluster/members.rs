@@ -192,7 +192,6 @@ async fn a_node_with_another_token_is_refused_by_name() {
     stranger.wait_for_log("see --initial-cluster and --initial-cluster-token of both").await;
     assert!(!stranger.is_ready().await, "it must not serve");
     put(&cluster.members[1], "/k", b"v", 0).await.expect("the others go on");
-    cluster.members[1].wait_for_log("connection refused").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -324,7 +323,7 @@ async fn one_member_that_is_left_goes_on_with_everything() {
         assert!(cluster.members[left].stop(PATIENCE).await);
     }
     let said = |words: &str| cluster.members[left].log().matches(words).count();
-    assert_eq!((said("goes on alone"), said("was carried out before")), (1, 1));
+    assert_eq!((said("goes on alone"), said("was spent by an earlier start")), (1, 1));
     grow_and_restart(&mut cluster, left).await;
     old_members_stay_outside(&mut cluster, others).await;
 }
@@ -351,7 +350,8 @@ async fn grow_and_restart(cluster: &mut Cluster, left: usize) {
 /// Restarts one removed member with its data, and another one with an empty directory and its old flags.
 async fn old_members_stay_outside(cluster: &mut Cluster, [with_data, without]: [usize; 2]) {
     cluster.members[with_data].start();
-    assert_eq!(cluster.members[with_data].wait_exit(PATIENCE).await, Some(4));
+    crate::identity::assert_waits(&cluster.members[with_data]).await;
+    cluster.members[with_data].kill();
     std::fs::remove_dir_all(&cluster.members[without].options.data_dir).expect("the disk is lost");
     cluster.members[without].start();
     assert_eq!(cluster.members[without].wait_exit(PATIENCE).await, Some(1));
@@ -364,10 +364,7 @@ async fn a_cluster_that_is_well_is_not_torn_apart() {
     assert!(cluster.members[2].stop(PATIENCE).await);
     cluster.members[2].options.flags = vec![ALONE.into()];
     cluster.members[2].start();
-    assert_eq!(cluster.members[2].wait_exit(PATIENCE).await, Some(1));
-    let log = cluster.members[2].log();
-    assert!(log.contains("3 of 3 members are there"), "{log}");
-    cluster.members[2].options.flags.clear();
-    cluster.members[2].start();
+    cluster.members[2].wait_for_log("of 3 members are there").await;
     cluster.wait_ready(PATIENCE).await;
+    assert_eq!(cluster.list_members(2).await.len(), 3);
 }

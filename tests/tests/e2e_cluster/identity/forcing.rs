@@ -1,0 +1,110 @@
+//! Tests `--force-new-cluster` where it was not meant.
+
+use super::{TIMEOUT, advised, assert_waits, finding, rejoin, start_with_key, wait_for_finding};
+use crate::accidents::{assert_answers, at};
+use oarlock_test_cluster::{Cluster, MemberProcess, eventually};
+
+const FORCE: &str = "--force-new-cluster";
+
+async fn force(member: &mut MemberProcess) {
+    member.kill();
+    member.options.flags.push(FORCE.to_owned());
+    member.start();
+    member.wait_for_log("goes on alone").await;
+    eventually(TIMEOUT, "the forced member serves", async || member.is_ready().await).await;
+}
+
+/// Stops the first two members, and forces the third.
+async fn recover() -> Cluster {
+    let mut cluster = start_with_key(3).await;
+    assert!(cluster.members[2].stop(TIMEOUT).await);
+    cluster.members.iter_mut().for_each(MemberProcess::kill);
+    force(&mut cluster.members[2]).await;
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_flag_on_all_members_is_refused_and_then_spent() {
+    let mut cluster = start_with_key(3).await;
+    cluster.members.iter_mut().for_each(MemberProcess::kill);
+    for member in &mut cluster.members {
+        member.options.flags.push(FORCE.to_owned());
+        member.start();
+    }
+    cluster.wait_ready(TIMEOUT).await;
+    assert_eq!(cluster.list_members(2).await.len(), 3);
+    wait_for_finding(&cluster.members[0], "force-flag-set").await;
+
+    // Now nobody would object.
+    cluster.members.iter_mut().for_each(MemberProcess::kill);
+    cluster.members[2].start();
+    cluster.members[2].wait_for_log("was spent by an earlier start").await;
+    cluster.members[0].start();
+    assert_answers(&cluster.members[0], "kept").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_majority_outlives_a_forced_member_also_through_restarts() {
+    let mut cluster = start_with_key(3).await;
+    cluster.members[..2].iter().for_each(MemberProcess::pause);
+    force(&mut cluster.members[2]).await;
+    cluster.members[..2].iter().for_each(MemberProcess::resume);
+
+    let message = wait_for_finding(&cluster.members[0], "split-brain").await;
+    wait_for_finding(&cluster.members[2], "split-brain").await;
+    for member in &mut cluster.members[..2] {
+        assert_answers(member, "kept").await;
+        member.replace(None, TIMEOUT).await;
+        assert_answers(member, "kept").await;
+    }
+
+    // The new member joins with the flag, which must not stay armed.
+    rejoin(&mut cluster, 2, 0, &advised(&message, "replace")).await;
+    eventually(TIMEOUT, "the finding ends", async || finding(&cluster.members[0], "split-brain").is_none())
+        .await;
+    cluster.members.iter_mut().for_each(MemberProcess::kill);
+    cluster.members[2].start();
+    cluster.members[2].wait_for_log("was spent by an earlier start").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_command_on_one_member_undoes_a_recovery() {
+    let mut cluster = recover().await;
+    cluster.members[..2].iter_mut().for_each(MemberProcess::start);
+    let message = assert_waits(&cluster.members[0]).await;
+    assert_waits(&cluster.members[1]).await;
+
+    cluster.members[2].kill();
+    at(&cluster.members[0]).text(&advised(&message, "overrule"));
+    assert_answers(&cluster.members[1], "kept").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_second_member_with_the_flag_waits_and_can_join_the_first() {
+    let mut cluster = recover().await;
+    cluster.members[0].options.flags.push(FORCE.to_owned());
+    cluster.members[0].start();
+    let message = assert_waits(&cluster.members[0]).await;
+    assert!(message.contains("has gone on as a new cluster already"), "{message}");
+    rejoin(&mut cluster, 0, 2, &advised(&message, "invite")).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the previous release"]
+async fn a_stop_of_release_0_4_can_be_undone() {
+    let mut cluster = Cluster::start_with(&oarlock_test_cluster::previous(), 3, &[]).await;
+    at(&cluster.members[0]).retry(&["put", "/k", "kept"]).await;
+    cluster.members.iter_mut().for_each(MemberProcess::kill);
+    force(&mut cluster.members[2]).await;
+
+    for member in &mut cluster.members[..2] {
+        for program in [member.options.program.clone(), None] {
+            member.options.program = program;
+            member.start();
+            assert_eq!(member.wait_exit(TIMEOUT).await, Some(4), "{}", member.last_words());
+        }
+        at(member).text(&advised(&member.log(), "overrule"));
+        member.start();
+    }
+    assert_answers(&cluster.members[0], "kept").await;
+}
