@@ -219,17 +219,20 @@ fn stream_over(link: Link) -> Counts {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn tcp_mends_loss() {
     assert!(stream_over(Link { loss: 0.03, ..Link::default() }).lost > 0);
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn tcp_mends_duplicates_and_reordering() {
     let counts = stream_over(Link { duplicate: 0.2, reorder: 0.1, jitter: ms(1), ..Link::default() });
     assert!(counts.duplicated > 0 && counts.reordered > 0, "{counts:?}");
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn tcp_finds_flipped_bits() {
     assert!(stream_over(Link { corrupt: 0.03, ..Link::default() }).corrupted > 0);
 }
