@@ -6,6 +6,7 @@
 # Outside of the checkout, so that every clone reuses what is compiled.
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/oarlock/target
 TARGET := $(abspath $(CARGO_TARGET_DIR))
+$(if $(word 2,$(TARGET)),$(error the target directory has a space in its path; set CARGO_TARGET_DIR to one without))
 # The folders of the unoptimized and the optimized programs, and of links to those that were built last.
 DEV_BIN := $(TARGET)/debug
 BIN := $(TARGET)/release
@@ -115,6 +116,7 @@ PYTHON_CLIENT_TESTS := python3 -B -m unittest discover -s client/python/tests -t
 ZOOKEEPER_SUITES := ./tests/conformance/zookeeper/run_suites.py
 test-rest: setup-tests test-programs previous
 	-./tests/conformance/run.sh --prepare --quick $(TEST_PROGRAMS)
+	-./tests/conformance/peers.sh etcd >/dev/null
 	-$(ZOOKEEPER_SUITES) --prepare --quick $(TEST_PROGRAMS)
 	OARLOCK_PREVIOUS=$$(./deploy/previous.sh) $(DEV_BIN)/run-tests rest $(TARGET)/dev-tests.json $(TARGET)/optimized-tests.json \
 	  --also "cargo test $(DEV_FLAGS) --workspace --doc" \
@@ -124,6 +126,14 @@ test-rest: setup-tests test-programs previous
 	  --also "$(GO_CLIENT_TESTS)" \
 	  --also "$(PYTHON_CLIENT_TESTS)" \
 	  --also "python3 -m unittest discover -s bench"
+
+# These suites run without `run-tests`, which would choose the seed for their members' `--runtime`.
+NEW_SEED := $(shell date +%s)
+SEEDED := test-clients console findings soak-clients soak-workers
+$(SEEDED): export TEST_SEED ?= $(NEW_SEED)
+$(SEEDED): seed
+seed:
+	@echo "members get their --runtime by seed $$TEST_SEED; TEST_SEED=$$TEST_SEED repeats that"
 
 test-clients: export TEST_PROGRAMS := $(DEV_BIN)
 test-clients: setup #t the client libraries' scenarios and own tests; or some scenarios: make test-clients ONLY="losses:: --driver go"
@@ -212,7 +222,7 @@ check-clone: #t the README's two commands and cargo's usual ones, in a new clone
 	./tests/new-clone.sh
 
 env: #o for cargo by hand, with what is built already: eval "$(make -s env)"
-	@for name in CARGO_TARGET_DIR ROCKSDB_LIB_DIR ROCKSDB_STATIC; do if [ -v $$name ]; then printf 'export %s=%q\n' $$name "$${!name}"; else echo "unset $$name"; fi; done
+	@CARGO_TARGET_DIR=$(TARGET); for name in CARGO_TARGET_DIR ROCKSDB_LIB_DIR ROCKSDB_STATIC; do if [ -v $$name ]; then printf 'export %s=%q\n' $$name "$${!name}"; else echo "unset $$name"; fi; done
 
 keep: KEPT = tests/kept/$(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 keep: setup-optimized #r store what this release stores, for the tests of all later ones: tests/kept/README.md

@@ -8,6 +8,10 @@
 #   --fuzz         make fuzz          --clients   make test-clients      --conformance     make conformance
 set -euo pipefail
 cd "$(dirname "$0")/.."
+if [ $# -gt 0 ] && ! grep -qE -e "^#.* $1 +make " deploy/setup.sh; then
+  sed -n '2,/^[^#]/s/^# \?//p' deploy/setup.sh >&2
+  exit 2
+fi
 
 missing=()
 need() { # command that succeeds if the package is there, package

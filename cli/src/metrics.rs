@@ -35,6 +35,10 @@ impl<N: EncodeGaugeValue> EncodeMetric for LabeledGauge<N> {
 }
 
 /// Returns the response to `GET /metrics`.
+#[cfg_attr(
+    not(any(feature = "server", feature = "atomic")),
+    expect(dead_code, reason = "only they serve metrics")
+)]
 pub fn scrape_response(registry: &Registry) -> Response {
     let mut body = String::new();
     match text::encode(&mut body, registry) {

@@ -71,7 +71,7 @@ fn in_private(
     probed: Result<(), net::MissingRequirement>,
     test: impl FnOnce(PrivateNamespaces, &Path) + Send + 'static,
 ) {
-    if let Err(lacking) = net::probe() {
+    if let Err(lacking) = net::probe().and_then(|()| net::probe_for_thread()) {
         return oarlock_skip::skip("namespaces", lacking);
     }
     if let Err(lacking) = probed {

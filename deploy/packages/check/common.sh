@@ -47,11 +47,16 @@ eventually() { # command...
   done
 }
 
-# Skips a check whose program from conda-forge is missing, by the same rule as the tests.
+# Reports a skipped check, or fails by the same rule as the tests.
+skip() { # reason
+  [[ ,$require, != *,all,* ]] || fail "$1"
+  echo "skipped: $1"
+}
+
+# Skips a check whose program from conda-forge is missing.
 lacks() { # file
   [ ! -e "$1" ] || return 1
-  [ "$require" != all ] || fail "there is no $1; deploy/setup.sh --check-packages installs it with micromamba"
-  echo "skipped: there is no $1; deploy/setup.sh --check-packages installs it with micromamba"
+  skip "there is no $1; deploy/setup.sh --check-packages installs it with micromamba"
 }
 
 # Prints the first block of commands below a heading of docs/install.md.

@@ -21,7 +21,7 @@ under_oldest_glibc() {
   version=$(awk '$1 == "glibc" { print $2 }' "$dist/REQUIREMENTS")
   case $version in
     2.28 | 2.34) ;;
-    *) echo "skipped: these programs need glibc $version, and deploy/setup.sh installs only 2.28 and 2.34" && return ;;
+    *) skip "these programs need glibc $version, and deploy/setup.sh installs only 2.28 and 2.34" && return ;;
   esac
   libraries=$servers/sysroot_linux-64-$version/x86_64-conda-linux-gnu/sysroot/lib64
   path=$libraries

@@ -84,9 +84,19 @@ fn directory_with(targets: &str) -> PathBuf {
     // With the whole workspace and an example, libraries have the features of `cargo test`, and are not compiled again.
     // `make quick` passes its own choice of features for the same reason.
     let mut cargo = in_checkout(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo.args(["build", "--quiet", "--workspace", "--example", "ask_member"]);
+    cargo.args(["build", "--workspace", "--example", "ask_member"]);
     cargo.args(env::var("TEST_CARGO_FLAGS").unwrap_or_default().split_whitespace());
-    cargo.arg("--profile").arg(profile).arg("--target-dir").arg(directory.with_file_name(""));
+    cargo.arg("--profile").arg(profile);
+
+    // With `--target`, the test is at TARGET/TRIPLE/PROFILE/deps/NAME instead.
+    let mut target = directory.parent().expect("a profile's directory is in another");
+    if let Some(triple) = target.file_name().filter(|name| name.to_string_lossy().contains("-unknown-linux-"))
+    {
+        cargo.arg("--target").arg(triple);
+        target = target.parent().expect("it has a name, so it is in another directory");
+    }
+    cargo.arg("--target-dir").arg(target);
+
     cargo.args(SERVER_AND_CLI.iter().flat_map(|name| ["--bin", name])).args(targets.split_whitespace());
     run_once(&mut cargo);
 

@@ -25,8 +25,10 @@ impl TestReport {
         let JobOutcome { name, elapsed, output, failure, passes_skipped_tests } = outcome;
         let seconds = elapsed.as_secs_f64();
 
-        let passed = count(&output, "passed;");
         let skips = output.lines().filter(|line| is_skip(line)).count();
+        // A suite that prints no counts in the format of Rust's test harness counts as one test.
+        let is_uncounted = !output.contains("test result: ") && failure.is_none() && skips == 0;
+        let passed = count(&output, "passed;") + usize::from(is_uncounted);
         if skips > 0 && passes_skipped_tests {
             // Tests of one process share their servers, and only the first reports that one is missing. So none of them
             // is known to have run.

@@ -277,11 +277,7 @@ async fn snapshots_pass_between_the_releases() {
 
 /// Waits until the log of a member contains these words.
 async fn says(member: &MemberProcess, words: &str) {
-    let deadline = Instant::now() + PATIENCE;
-    while !member.log().contains(words) {
-        assert!(Instant::now() < deadline, "it never said {words:?}; {}", member.last_words());
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    oarlock_test_cluster::eventually(PATIENCE, words, async || member.log().contains(words)).await;
 }
 
 /// Waits until a member has a vote.

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 /// Runs `test` with a disk, on a thread of its own.
 fn on_a_disk(durable: Durable, test: impl FnOnce(&MountedDisk, &Path) + Send + 'static) {
-    if let Err(lacking) = probe() {
+    if let Err(lacking) = probe().and_then(|()| crate::net::probe_for_thread()) {
         oarlock_skip::skip("fuse", lacking);
         return;
     }
@@ -361,7 +361,7 @@ fn a_stalled_disk_does_not_hold_a_killed_process() {
 #[test]
 #[ignore = "needs FUSE"]
 fn what_is_on_it_outlives_the_mount() {
-    if let Err(lacking) = probe() {
+    if let Err(lacking) = probe().and_then(|()| crate::net::probe_for_thread()) {
         return oarlock_skip::skip("fuse", lacking); // reported by the other tests
     }
     let ran = std::thread::spawn(|| {

@@ -11,7 +11,7 @@ mod proxy;
 mod shapes;
 
 pub use links::{Counts, HELD_BACK, Link, LinkEndpoint, Links};
-pub use namespaces::{MissingRequirement, PrivateNamespaces, enter_private, probe};
+pub use namespaces::{MissingRequirement, PrivateNamespaces, enter_private, probe, probe_for_thread};
 pub use shapes::{Shape, ShapeTarget};
 
 use crate::host::Host;

@@ -14,7 +14,7 @@ mod netlink;
 mod private;
 mod switch;
 
-pub use private::{MissingRequirement, PrivateNamespaces, enter_private, probe};
+pub use private::{MissingRequirement, PrivateNamespaces, enter_private, probe, probe_for_thread};
 
 use super::Layout;
 use super::links::{LinkEndpoint, Links};

@@ -67,6 +67,17 @@ pub(super) fn leave_network() -> io::Result<()> {
     netlink::up("lo")
 }
 
+/// Checks whether one of several threads, such as that of a test, can [enter](enter_private) private namespaces.
+///
+/// # Errors
+/// The user is not root.
+pub fn probe_for_thread() -> Result<(), MissingRequirement> {
+    if geteuid().is_root() {
+        return Ok(());
+    }
+    Err(MissingRequirement("only root can give namespaces to one thread of several".to_owned()))
+}
+
 /// Checks whether this machine allows a network for each node. Changes nothing.
 ///
 /// # Errors

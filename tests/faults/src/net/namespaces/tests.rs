@@ -17,7 +17,7 @@ fn ms(ms: u64) -> Duration {
 
 /// Runs `test` on a thread of its own, with a network of two nodes and two clients.
 fn on_a_network(test: impl FnOnce(&FaultyNetwork) + Send + 'static) {
-    if let Err(lacking) = probe() {
+    if let Err(lacking) = probe().and_then(|()| crate::net::probe_for_thread()) {
         oarlock_skip::skip("namespaces", lacking);
         return;
     }
@@ -240,7 +240,7 @@ fn tcp_finds_flipped_bits() {
 #[test]
 #[ignore = "needs user namespaces"]
 fn a_network_is_of_the_thread_that_entered_it() {
-    if let Err(lacking) = probe() {
+    if let Err(lacking) = probe().and_then(|()| crate::net::probe_for_thread()) {
         oarlock_skip::skip("namespaces", lacking);
         return;
     }
