@@ -3,7 +3,7 @@
 use crate::args::CommonArgs;
 use crate::error::{CommandError, ExitResult};
 use crate::output::{self, say};
-use oarlock_node::lifecycle::{OverruleError, overrule};
+use oarlock_node::lifecycle::{OverruleError, OverruledMember, overrule};
 use oarlock_node::peer_memory::OverruleOrder;
 use serde_json::json;
 use std::path::Path;
@@ -13,20 +13,28 @@ use std::process::ExitCode;
 pub fn run(common: &CommonArgs, data_dir: &Path, accept_data_loss: bool) -> ExitResult {
     let order =
         if accept_data_loss { OverruleOrder::AcceptDataLoss } else { OverruleOrder::AccusersAreWrong };
-    let had_stopped = overrule(data_dir, order).map_err(|error| match error {
+    let member = overrule(data_dir, order).map_err(|error| match error {
         OverruleError::NoMember(_) => CommandError::NotFound(error.to_string()),
         OverruleError::Proven(_) => CommandError::Usage(error.to_string()),
         OverruleError::Storage(_) => CommandError::Local(error.to_string()),
     })?;
 
+    let (was, message) = match member {
+        OverruledMember::Stopped => {
+            ("stopped", "the stop is undone; start the member now, and then run `oarlock doctor`")
+        }
+        OverruledMember::Waiting => (
+            "waiting",
+            "the member overrules its accusers within a second, or at its next start; then run `oarlock doctor`",
+        ),
+        OverruledMember::Unaffected => {
+            ("unaffected", "the member has neither stopped for good nor stored a wait; nothing was changed")
+        }
+    };
     if common.is_json() {
-        output::print_json(&json!({ "had_stopped": had_stopped }));
-    } else if had_stopped {
-        say!("the stop is undone; start the member, and then run `oarlock doctor`");
+        output::print_json(&json!({ "was": was }));
     } else {
-        say!(
-            "the member overrules its accusers within a second, or at its next start; then run `oarlock doctor`"
-        );
+        say!("{message}");
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -54,6 +54,11 @@ pub enum IdentityConflict {
         /// Peer URLs of a member of that cluster.
         caller: String,
     },
+    /// The member has gone on with `--force-new-cluster`, and a member of its former cluster runs without a leader.
+    FormerMemberRuns {
+        /// Peer URLs of that member.
+        caller: String,
+    },
     /// A member that this one does not know calls with a certificate for a host that it does not know either.
     UnknownHost {
         /// The host in the caller's peer URL.
@@ -103,6 +108,7 @@ impl IdentityConflict {
                 TWO_CLUSTERS,
                 abandon_forced(name),
             ),
+            Self::FormerMemberRuns { caller } => former_member_runs(name, caller),
             Self::UnknownHost { host } => finding(
                 Code::PeersApart,
                 name,
@@ -148,6 +154,13 @@ fn waits(name: &str, data_dir: &str, address: &str, accuser: &str, ground: Accus
     }
 
     let says = format!("{name} waits, because {accuser} remembers writes that its data directory lacks.");
+    if ground == AccusationGround::Unverified {
+        let remedy = format!(
+            "That process does not answer at {accuser}'s address. If it runs on a copy, stop it. Otherwise let {name} reach \
+             the address in `oarlock member ls`."
+        );
+        return finding(Code::DamagedData, name, says, follows, remedy);
+    }
     let remedy = format!(
         "If the directory is an old copy, stop {name}, move the directory aside, and start it with the invitation that \
          `oarlock member replace {name}` prints. If {accuser} has met a copy of the cluster instead, run `{overrule}` \
@@ -184,6 +197,20 @@ fn overrules(accuser: &str, ground: AccusationGround) -> Finding {
             finding(Code::SplitBrain, accuser, says, cut_off, remedy)
         }
     }
+}
+
+fn former_member_runs(name: &str, caller: &str) -> Finding {
+    finding(
+        Code::SplitBrain,
+        name,
+        format!(
+            "{name} has gone on with --force-new-cluster, but a member of its former cluster runs at {caller}."
+        ),
+        format!("Clients of the old members may write to {name} instead."),
+        format!(
+            "If the recovery was meant, stop the old members. Otherwise stop {name}, and run `oarlock doctor` again."
+        ),
+    )
 }
 
 fn abandon_forced(forced: &str) -> String {

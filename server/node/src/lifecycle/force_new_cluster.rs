@@ -67,7 +67,7 @@ pub async fn force_new_cluster(
     version: &'static str,
     logger: &Logger,
 ) -> Result<(), MemberStartError> {
-    const AGAIN: &str = "Take the flag away. To use it again, first start this member once without it";
+    const AGAIN: &str = "Remove the flag. To use it again, first start this member once without it";
     let spent = config.data_dir.join(SPENT);
     if !config.force_new_cluster {
         return Ok(rearm(&spent)?);

@@ -1,6 +1,6 @@
 //! The file `member/peers`, with the [`PeerMemory`].
 
-use crate::peer_memory::PeerMemory;
+use crate::peer_memory::{PeerMemory, Ruling};
 use crate::storage::data_dir::MEMBER;
 use crate::storage::{StorageResult, checked_file};
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ impl MemoryFile {
     /// # Errors
     /// The file is damaged, or cannot be written.
     pub fn open(data_dir: &Path, cluster_id: u64) -> StorageResult<Self> {
-        let path = data_dir.join(MEMBER).join("peers");
+        let path = path(data_dir);
         let saved: PeerMemory = checked_file::read(&path)?.unwrap_or_default();
         let mut newest = saved.clone();
         newest.enter_cluster(cluster_id);
@@ -31,6 +31,12 @@ impl MemoryFile {
         let file = Self { path, newest: Mutex::new(newest), saved: Mutex::new(saved) };
         file.save()?;
         Ok(file)
+    }
+
+    /// Returns whether the file has an accusation that the member obeys. The member may be running.
+    pub(super) fn says_to_wait(data_dir: &Path) -> StorageResult<bool> {
+        let saved: PeerMemory = checked_file::read(&path(data_dir))?.unwrap_or_default();
+        Ok(saved.accusations.values().any(|accusation| accusation.ruling == Ruling::Obeyed))
     }
 
     /// Returns the newest memory.
@@ -56,6 +62,10 @@ impl MemoryFile {
         }
         Ok(())
     }
+}
+
+fn path(data_dir: &Path) -> PathBuf {
+    data_dir.join(MEMBER).join("peers")
 }
 
 fn lock(memory: &Mutex<PeerMemory>) -> MutexGuard<'_, PeerMemory> {

@@ -28,7 +28,7 @@ pub use self::memory_file::MemoryFile;
 pub use self::rebuild::{note_diverged, rebuild};
 pub use self::replaceable_store::ReplaceableStore;
 pub use self::site_orders::{KEPT_UNTIL, read_failover_order, store_failover_order, store_return_order};
-pub use self::stop_note::{OverruleError, StopNote, overrule, take_overrule_order};
+pub use self::stop_note::{OverruleError, OverruledMember, StopNote, overrule, take_overrule_order};
 pub use self::stores::{BackgroundStores, Stores, disk_bytes};
 
 use crate::consensus;

@@ -5,8 +5,8 @@
 //! `oarlock member overrule` removes the note, and leaves an order for the member, which may be running. An order is an
 //! empty file, so that the member can take it even if it belongs to root.
 
-use super::MemberStartError;
 use super::planted_bugs::planted;
+use super::{MemberStartError, MemoryFile};
 use crate::peer_memory::OverruleOrder;
 use crate::storage::data_dir::{DataDir, MEMBER};
 use crate::storage::dir_changes::sync_parent;
@@ -111,11 +111,22 @@ pub enum OverruleError {
     Storage(#[from] StorageError),
 }
 
-/// Lets a member that has stopped or waits go on. Returns true if it had stopped, and must be started.
+/// Condition in which `oarlock member overrule` has found a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OverruledMember {
+    /// It had stopped for good, and must be started.
+    Stopped,
+    /// It was waiting.
+    Waiting,
+    /// Neither, so nothing was changed.
+    Unaffected,
+}
+
+/// Lets a member that has stopped or waits go on.
 ///
 /// # Errors
 /// See [`OverruleError`].
-pub fn overrule(data_dir: &Path, order: OverruleOrder) -> Result<bool, OverruleError> {
+pub fn overrule(data_dir: &Path, order: OverruleOrder) -> Result<OverruledMember, OverruleError> {
     if DataDir::read_marker(data_dir)?.is_none() {
         return Err(OverruleError::NoMember(data_dir.to_owned()));
     }
@@ -127,6 +138,11 @@ pub fn overrule(data_dir: &Path, order: OverruleOrder) -> Result<bool, OverruleE
         return Err(OverruleError::Proven(note.reason.clone()));
     }
 
+    // A needless order would stay in the directory, and overrule a later, rightful recovery.
+    if note.is_none() && !MemoryFile::says_to_wait(data_dir)? {
+        return Ok(OverruledMember::Unaffected);
+    }
+
     // The order comes first: without it, the member would start, and obey the same accuser again.
     let order_path = order_path(data_dir, order);
     std::fs::File::create(&order_path).map_err(|error| io_error("write", &order_path, error))?;
@@ -134,7 +150,7 @@ pub fn overrule(data_dir: &Path, order: OverruleOrder) -> Result<bool, OverruleE
         std::fs::remove_file(path(data_dir)).map_err(|error| io_error("remove", &path(data_dir), error))?;
     }
     sync_parent(&order_path)?;
-    Ok(note.is_some())
+    Ok(if note.is_some() { OverruledMember::Stopped } else { OverruledMember::Waiting })
 }
 
 /// Removes the orders of `oarlock member overrule`, and returns the strongest.

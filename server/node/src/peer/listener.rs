@@ -163,10 +163,11 @@ async fn admit(
 /// Reports a call from another cluster, if it shows that two clusters serve where one should.
 fn note_other_cluster(shared: &TransportContext, handshake: &Handshake) {
     if shared.local.former_clusters.contains(&handshake.cluster_id) {
+        let caller = handshake.peer_urls.join(",");
         if handshake.has_leader {
-            shared
-                .inbox
-                .conflict(IdentityConflict::FormerClusterServes { caller: handshake.peer_urls.join(",") });
+            shared.inbox.conflict(IdentityConflict::FormerClusterServes { caller });
+        } else if handshake.purpose() == Purpose::Messages {
+            shared.inbox.conflict(IdentityConflict::FormerMemberRuns { caller });
         }
     } else {
         note_use_of_address(shared, handshake);

@@ -12,8 +12,8 @@ use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-/// Time after the last call for which a conflict is reported. Release 0.4 repeats a refused call every ten seconds.
-const REPORTED_FOR: Duration = Duration::from_secs(12);
+/// Time after the last call for which a conflict is reported. A refused call is repeated every second.
+const REPORTED_FOR: Duration = Duration::from_secs(4);
 /// Limit on the reported conflicts. Anybody who reaches the port can cause one.
 const CONFLICTS_MAX: usize = 16;
 /// Limit on the stored addresses of twins. The oldest is forgotten first.

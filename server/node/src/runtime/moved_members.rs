@@ -127,7 +127,7 @@ impl MemberSearch {
             let voters = status.members.iter().filter(|member| !member.learner).count();
             // Count only searches that found a majority. Otherwise, the reason is that too many members have failed.
             silent = if 2 * (met + 1) > voters { silent + 1 } else { 0 };
-            if silent == SILENT_SEARCHES {
+            if silent == SILENT_SEARCHES && !status.is_waiting {
                 warn!(self.logger, "no leader is heard of, although enough members answer. If they cannot reach \
                     this one at the address that it tells, set --initial-advertise-peer-urls; if they are of an \
                     older release, run `oarlock member update`";

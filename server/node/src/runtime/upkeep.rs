@@ -4,6 +4,7 @@ use super::peer_events::MemberInbox;
 use crate::handle::Handle;
 use crate::io::CoreInput;
 use crate::lifecycle::take_overrule_order;
+use crate::peer_memory::OverruleOrder;
 use crate::request::{MemberReply, MemberRequest, WriteRequest};
 use oarlock_base::observe::Metrics;
 use oarlock_types::{Caller, Command};
@@ -39,7 +40,7 @@ pub(super) async fn watch_status(handle: Handle, inbox: Arc<MemberInbox>, data_d
             }
             for begun in status.conflicts.iter().filter(|conflict| !before.conflicts.contains(conflict)) {
                 let finding = begun.finding(name, &data_dir);
-                error!(logger, "conflict with another process"; "what" => finding.says, "advice" => finding.remedy);
+                error!(logger, "conflict with another process"; "advice" => finding.remedy, "what" => finding.says);
             }
             handle.publish_status(*status);
         }
@@ -50,7 +51,7 @@ pub(super) async fn watch_status(handle: Handle, inbox: Arc<MemberInbox>, data_d
 /// Passes an order of `oarlock member overrule` to the core, if the data directory has one.
 pub(super) fn pass_overrule_order(handle: &Handle, data_dir: &Path, logger: &Logger) {
     if let Some(order) = take_overrule_order(data_dir) {
-        warn!(logger, "an operator overrules this member's accusers"; "order" => format!("{order:?}"));
+        warn!(logger, "an operator overrules this member's accusers"; "accepts_data_loss" => order == OverruleOrder::AcceptDataLoss);
         handle.mailbox().put_own(CoreInput::Overrule(order));
     }
 }

@@ -70,9 +70,14 @@ async fn a_majority_outlives_a_forced_member_also_through_restarts() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_command_on_one_member_undoes_a_recovery() {
     let mut cluster = recover().await;
+    // An order that nobody needed must not count against an accuser that is heard later.
+    let directory = cluster.members[0].options.data_dir.display().to_string();
+    at(&cluster.members[0]).text(&["member", "overrule", "--data-dir", &directory]);
     cluster.members[..2].iter_mut().for_each(MemberProcess::start);
     let message = assert_waits(&cluster.members[0]).await;
     assert_waits(&cluster.members[1]).await;
+    // Doctor may get its answer from the forced member, whichever one it asks first.
+    wait_for_finding(&cluster.members[2], "split-brain").await;
 
     cluster.members[2].kill();
     at(&cluster.members[0]).text(&advised(&message, "overrule"));

@@ -65,7 +65,7 @@ pub async fn assert_waits(member: &MemberProcess) -> String {
     };
     drop(wait_for_value(TIMEOUT, async || read(member, "/k").await, is_refused).await);
     assert!(!member.is_ready().await);
-    member.wait_for_log("waits, because").await;
+    member.wait_for_log("`oarlock member overrule").await;
     member.log()
 }
 
