@@ -1,5 +1,6 @@
 //! A cluster of members that is started, watched and changed as a whole.
 
+use crate::wait::Polling;
 use crate::{MemberOptions, MemberProcess, call, free_ports, member::scheme};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use oarlock_proto::v1::{self, cluster_client::ClusterClient, maintenance_client::MaintenanceClient};
@@ -220,15 +221,27 @@ impl Cluster {
         let peer_url = format!("http://127.0.0.1:{}", ports[1]);
         request.peer_urls = vec![peer_url.clone()];
         let name = request.name.as_str();
-        let leader = self.leader().await;
-        let added = call(CALL_TIMEOUT, || async {
-            let channel = self.members[leader].channel().await?;
-            ClusterClient::new(channel).add_member(request.clone()).await
-        })
-        .await
-        .expect("a healthy cluster accepts a learner")
-        .into_inner();
-        let initial: Vec<String> = (added.members.iter())
+
+        // A change of the leader leaves the outcome unknown, and a repetition may be refused. So the list decides.
+        let mut polling = Polling::new(START_TIMEOUT);
+        let members = loop {
+            let leader = self.leader().await;
+            let added = call(CALL_TIMEOUT, || async {
+                let channel = self.members[leader].channel().await?;
+                ClusterClient::new(channel).add_member(request.clone()).await
+            });
+            let error = match added.await {
+                Ok(response) => break response.into_inner().members,
+                Err(error) => error,
+            };
+            let members = self.list_members(leader).await;
+            if members.iter().any(|member| member.peer_urls == request.peer_urls) {
+                break members;
+            }
+            tokio::time::sleep(polling.next_pause(|| format!("{name} cannot be added: {error}"))).await;
+        };
+
+        let initial: Vec<String> = (members.iter())
             .filter(|member| !member.name.is_empty() && member.name != name)
             .map(|member| format!("{}={}", member.name, member.peer_urls[0]))
             .chain([format!("{name}={peer_url}")])
