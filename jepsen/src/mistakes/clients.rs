@@ -1,6 +1,6 @@
-//! One writer and two contenders for a lock, which run during all steps, and the record of what they were told.
+//! Clients that run during all steps, a writer and two contenders for a lock, and the record of their responses.
 
-use super::violation::{Violation, ViolationKind};
+use super::violation::{SequenceViolation, ViolationKind};
 use oarlock_client::Client;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,7 +20,7 @@ pub(super) type KeySet = BTreeSet<String>;
 
 /// Time in which a client knew that it held the lock.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ObservedHold {
+pub(super) struct ContenderHold {
     pub(super) token: u64,
     pub(super) from: Instant,
     pub(super) until: Instant,
@@ -34,7 +34,7 @@ pub(super) struct ClientRecord {
     /// Keys that the true cluster must have.
     pub(super) required: KeySet,
     /// Holds in the order of their grants.
-    pub(super) holds: Vec<ObservedHold>,
+    pub(super) holds: Vec<ContenderHold>,
     /// Number of restores and forced recoveries.
     pub(super) origin: usize,
     writes_begun: u64,
@@ -107,7 +107,7 @@ impl RecordingClients {
             let index = {
                 let mut record = self.record();
                 let origin = record.origin;
-                record.holds.push(ObservedHold { token, from, until: from, origin });
+                record.holds.push(ContenderHold { token, from, until: from, origin });
                 record.holds.len() - 1
             };
 
@@ -131,7 +131,7 @@ impl RecordingClients {
 }
 
 /// Compares each hold with the one that was granted before it.
-pub(super) fn judge_holds(holds: &[ObservedHold]) -> Vec<Violation> {
+pub(super) fn judge_holds(holds: &[ContenderHold]) -> Vec<SequenceViolation> {
     let mut violations = Vec::new();
     for (earlier, later) in holds.iter().zip(holds.iter().skip(1)) {
         let (overlap, fall) = if earlier.origin == later.origin {

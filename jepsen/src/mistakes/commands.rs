@@ -1,10 +1,10 @@
 //! The operator's everyday commands, as the manual describes them.
 
 use super::machines::remove_directory;
-use super::model::Membership;
+use super::model::ModelMemberState;
 use super::script::{ClusterSetup, OperatorStep, StepKind, member_name};
 use super::sequence::{MistakeSequence, retry};
-use super::violation::{StepResult, Violation, ViolationKind};
+use super::violation::{SequenceViolation, StepResult, ViolationKind};
 use oarlock_proto::v1;
 
 impl MistakeSequence {
@@ -34,14 +34,17 @@ impl MistakeSequence {
         match kind {
             StepKind::Restart => self.machines.restart(member).await?,
             StepKind::RestartAll => {
-                let running = self.model.in_state(&[Membership::Running]);
+                let running = self.model.in_state(&[ModelMemberState::Running]);
                 self.machines.kill_all(running.clone());
                 self.machines.start_all(&running)?;
             }
             StepKind::Kill => self.machines.supervisor.kill(member),
-            StepKind::Start if self.before.members[member].state == Membership::Announced => {
-                let listed =
-                    self.model.in_state(&[Membership::Running, Membership::Down, Membership::Announced]);
+            StepKind::Start if self.before.members[member].state == ModelMemberState::Announced => {
+                let listed = self.model.in_state(&[
+                    ModelMemberState::Running,
+                    ModelMemberState::Down,
+                    ModelMemberState::Announced,
+                ]);
                 let flags = vec![
                     self.machines.initial_cluster_flag(&listed),
                     "--initial-cluster-state=existing".to_owned(),
@@ -106,7 +109,7 @@ impl MistakeSequence {
         self.machines.restart(member).await?;
         self.wait_serving(member).await?;
         if let Err(unlisted) = self.wait_listed(member).await {
-            self.report(Violation { kind: ViolationKind::MoveNotRecorded, ..unlisted });
+            self.report(SequenceViolation { kind: ViolationKind::MoveNotRecorded, ..unlisted });
         }
         Ok(())
     }

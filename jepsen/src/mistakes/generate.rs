@@ -1,6 +1,6 @@
 //! Draws scripts from seeds, and shrinks those that fail.
 
-use super::model::{ClusterModel, Membership};
+use super::model::{ClusterModel, ModelMemberState};
 use super::script::{ClusterSetup, MistakeScript, OperatorStep, StepKind};
 use clap::ValueEnum;
 use rand::rngs::StdRng;
@@ -76,7 +76,7 @@ fn draw_step(
 
 fn weight(model: &ClusterModel, kind: StepKind, factor: u32) -> u32 {
     use StepKind::*;
-    let size = model.voters().len() + model.in_state(&[Membership::Announced]).len();
+    let size = model.voters().len() + model.in_state(&[ModelMemberState::Announced]).len();
     match kind {
         // Most slips need three voters, and more than five only cost processor time.
         Add if size < 3 => 8 * FAVOURED,

@@ -38,7 +38,7 @@ pub(super) struct ServerSettings {
     pub(super) is_old: bool,
 }
 
-/// All servers of a sequence. Dropping it ends them, and removes their data.
+/// Servers of a sequence. Dropping this value ends them, and removes their data.
 pub(super) struct Machines {
     // Fields are dropped in this order: the servers end before their network and their directory.
     pub(super) supervisor: Arc<UnitSupervisor>,

@@ -1,11 +1,11 @@
 //! The true cluster as its operator means it: which steps are possible, and which members must work afterwards.
 
 use super::script::{ClusterSetup, MEMBERS_MAX, OperatorStep, StepKind};
-use super::violation::{StatedLimit, Violation, ViolationKind};
+use super::violation::{SequenceViolation, StatedLimit, ViolationKind};
 
 /// Relation of a name to the true cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Membership {
+pub(super) enum ModelMemberState {
     #[default]
     Unused,
     /// Added, but never started.
@@ -21,7 +21,7 @@ pub(super) enum Membership {
 /// Expected state of a member.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ModelMember {
-    pub(super) state: Membership,
+    pub(super) state: ModelMemberState,
     /// True at the following site.
     pub(super) follows: bool,
     /// True with the previous release.
@@ -70,24 +70,24 @@ impl ClusterModel {
         let mut model = Self::default();
         let count = setup.voters + usize::from(setup.has_second_site);
         for (number, member) in model.members.iter_mut().enumerate().take(count) {
-            member.state = Membership::Running;
+            member.state = ModelMemberState::Running;
             member.follows = number >= setup.voters;
             member.is_old = number < setup.old_members;
         }
         model
     }
 
-    pub(super) fn in_state(&self, states: &[Membership]) -> Vec<usize> {
+    pub(super) fn in_state(&self, states: &[ModelMemberState]) -> Vec<usize> {
         (0..MEMBERS_MAX).filter(|&member| states.contains(&self.members[member].state)).collect()
     }
 
     /// Returns the members that have joined, running or not.
     pub(super) fn joined(&self) -> Vec<usize> {
-        self.in_state(&[Membership::Running, Membership::Down])
+        self.in_state(&[ModelMemberState::Running, ModelMemberState::Down])
     }
 
     pub(super) fn abandoned(&self) -> Vec<usize> {
-        self.in_state(&[Membership::Retired, Membership::Stranded])
+        self.in_state(&[ModelMemberState::Retired, ModelMemberState::Stranded])
     }
 
     pub(super) fn voters(&self) -> Vec<usize> {
@@ -109,7 +109,7 @@ impl ClusterModel {
 
     /// Returns the running members that no slip has touched.
     pub(super) fn intact(&self) -> Vec<usize> {
-        self.in_state(&[Membership::Running])
+        self.in_state(&[ModelMemberState::Running])
             .into_iter()
             .filter(|&member| self.victim() != Some(member))
             .collect()
@@ -169,9 +169,9 @@ impl ClusterModel {
             Failover => {
                 let site = self.following_site();
                 let is_ready = !site.is_empty() && site.iter().all(|member| self.healthy().contains(member));
-                is_ready && self.in_state(&[Membership::Announced]).is_empty()
+                is_ready && self.in_state(&[ModelMemberState::Announced]).is_empty()
             }
-            Return => slip_is_elsewhere && !self.in_state(&[Membership::Stranded]).is_empty(),
+            Return => slip_is_elsewhere && !self.in_state(&[ModelMemberState::Stranded]).is_empty(),
             Isolate => self.isolated.is_none() && self.joined().len() > 1,
             Heal => self.isolated.is_some(),
             DropFlags => !self.has_dropped_flags,
@@ -187,15 +187,15 @@ impl ClusterModel {
         let is_intact = self.intact().contains(&member);
         let is_healthy_voter = self.healthy_voters().contains(&member);
         let other_healthy_voters = self.healthy_voters().len() - usize::from(is_healthy_voter);
-        let may_leave = (is_intact || state == Membership::Down)
+        let may_leave = (is_intact || state == ModelMemberState::Down)
             && (follows || 2 * other_healthy_voters >= self.voters().len());
 
         match kind {
-            Restart | Isolate | ForceFlag | Empty | Revert => state == Membership::Running,
+            Restart | Isolate | ForceFlag | Empty | Revert => state == ModelMemberState::Running,
             Kill => is_intact,
-            Start if state == Membership::Announced => self.has_majority(),
-            Start => state == Membership::Down,
-            Add | Announce => matches!(state, Membership::Unused | Membership::Retired),
+            Start if state == ModelMemberState::Announced => self.has_majority(),
+            Start => state == ModelMemberState::Down,
+            Add | Announce => matches!(state, ModelMemberState::Unused | ModelMemberState::Retired),
             Remove => may_leave && !follows,
             Replace => may_leave && self.isolated != Some(member),
             Move | Twin | Flip => self.healthy().contains(&member),
@@ -216,30 +216,32 @@ impl ClusterModel {
         }
 
         match kind {
-            Kill => self.members[member].state = Membership::Down,
-            Start => self.members[member].state = Membership::Running,
+            Kill => self.members[member].state = ModelMemberState::Down,
+            Start => self.members[member].state = ModelMemberState::Running,
             Add => {
-                self.members[member] = ModelMember { state: Membership::Running, ..ModelMember::default() }
+                self.members[member] =
+                    ModelMember { state: ModelMemberState::Running, ..ModelMember::default() }
             }
             Announce => {
-                self.members[member] = ModelMember { state: Membership::Announced, ..ModelMember::default() }
+                self.members[member] =
+                    ModelMember { state: ModelMemberState::Announced, ..ModelMember::default() }
             }
             Remove => {
-                self.members[member].state = Membership::Retired;
+                self.members[member].state = ModelMemberState::Retired;
                 self.isolated.take_if(|isolated| *isolated == member);
             }
             Replace | Upgrade => self.run_new_release(member),
             Save => self.has_backup = true,
             Restore => self.restore(),
-            Force | ForceTemplate => self.recover(&[member], Membership::Retired),
+            Force | ForceTemplate => self.recover(&[member], ModelMemberState::Retired),
             ForceFormer => {
-                self.recover(&[member], Membership::Retired);
+                self.recover(&[member], ModelMemberState::Retired);
                 self.members[member].has_former_data = false;
                 self.witness = None;
             }
-            Failover => self.recover(&self.following_site(), Membership::Stranded),
+            Failover => self.recover(&self.following_site(), ModelMemberState::Stranded),
             Return => {
-                for member in self.in_state(&[Membership::Stranded]) {
+                for member in self.in_state(&[ModelMemberState::Stranded]) {
                     self.run_new_release(member);
                     self.members[member].follows = true;
                 }
@@ -258,7 +260,7 @@ impl ClusterModel {
     }
 
     fn run_new_release(&mut self, member: usize) {
-        self.members[member].state = Membership::Running;
+        self.members[member].state = ModelMemberState::Running;
         self.members[member].is_old = false;
     }
 
@@ -269,23 +271,23 @@ impl ClusterModel {
             member.has_former_data = voters.len() > 1 && healthy.contains(&number);
         }
 
-        self.recover(&voters, Membership::Retired);
+        self.recover(&voters, ModelMemberState::Retired);
         voters.into_iter().for_each(|member| self.run_new_release(member));
         self.witness = None;
         self.has_dropped_flags = false;
     }
 
     /// Makes the survivors the voters of the true cluster, and gives the other members the state `others`.
-    fn recover(&mut self, survivors: &[usize], others: Membership) {
+    fn recover(&mut self, survivors: &[usize], others: ModelMemberState) {
         self.witness = self.abandoned().is_empty().then_some(survivors[0]);
         self.isolated = None;
         for (number, member) in self.members.iter_mut().enumerate() {
             member.follows = false;
             member.state = match member.state {
-                _ if survivors.contains(&number) => Membership::Running,
-                Membership::Unused | Membership::Announced => Membership::Unused,
-                Membership::Retired | Membership::Stranded => Membership::Retired,
-                Membership::Running | Membership::Down => others,
+                _ if survivors.contains(&number) => ModelMemberState::Running,
+                ModelMemberState::Unused | ModelMemberState::Announced => ModelMemberState::Unused,
+                ModelMemberState::Retired | ModelMemberState::Stranded => ModelMemberState::Retired,
+                ModelMemberState::Running | ModelMemberState::Down => others,
             };
         }
     }
@@ -299,7 +301,7 @@ impl ClusterModel {
             }
             _ => Vec::new(),
         };
-        let mut unaware = self.in_state(&[Membership::Down, Membership::Announced]);
+        let mut unaware = self.in_state(&[ModelMemberState::Down, ModelMemberState::Announced]);
         unaware.extend(self.isolated);
         let met_old_release = self.has_old_member();
         self.slip = Some(OpenSlip { step, copied, unaware, met_old_release, copy_may_count_as_move: false });
@@ -326,7 +328,7 @@ impl ClusterModel {
     }
 
     /// Returns the stated limit that allows a violation in this state.
-    pub(super) fn excuse(&self, violation: &Violation) -> Option<StatedLimit> {
+    pub(super) fn excuse(&self, violation: &SequenceViolation) -> Option<StatedLimit> {
         use ViolationKind::*;
         let is_old = violation.member.is_some_and(|member| self.members[member].is_old);
         // Even without a slip, the previous release ignores members whose addition it has missed, and records no

@@ -2,7 +2,7 @@
 
 use super::clients::{KeySet, SESSION_TIMEOUT};
 use super::machines::{move_directory, remove_directory, server_name};
-use super::model::Membership;
+use super::model::ModelMemberState;
 use super::script::{MEMBERS_MAX, StepKind, member_name};
 use super::sequence::MistakeSequence;
 use super::violation::StepResult;
@@ -96,7 +96,7 @@ impl MistakeSequence {
     }
 
     pub(super) async fn return_site(&mut self) -> StepResult {
-        let stranded = self.before.in_state(&[Membership::Stranded]);
+        let stranded = self.before.in_state(&[ModelMemberState::Stranded]);
         for &member in &stranded {
             // The release level may have risen without them.
             self.machines.settings[member].is_old = false;

@@ -126,7 +126,7 @@ impl StepKind {
     }
 }
 
-/// One line of a script.
+/// Command or slip of the operator, which is one line of a script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct OperatorStep {
     pub(super) kind: StepKind,

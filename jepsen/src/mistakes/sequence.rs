@@ -4,7 +4,7 @@ use super::clients::{KeySet, RecordingClients};
 use super::machines::Machines;
 use super::model::ClusterModel;
 use super::script::{ClusterSetup, MEMBERS_MAX, MistakeScript, OperatorStep, StepKind, name_of};
-use super::violation::{SequenceOutcome, StatedLimit, StepResult, Violation, ViolationKind};
+use super::violation::{SequenceOutcome, SequenceViolation, StatedLimit, StepResult, ViolationKind};
 use std::fmt::Display;
 use std::time::{Duration, Instant, SystemTime};
 use tokio::task::JoinSet;
@@ -145,7 +145,7 @@ impl MistakeSequence {
     }
 
     /// Records a violation, or the limit that excuses it.
-    pub(super) fn report(&mut self, mut violation: Violation) {
+    pub(super) fn report(&mut self, mut violation: SequenceViolation) {
         // A repair is judged with the slip that it repairs.
         let is_repair = self.before.slip.is_some() && self.model.slip.is_none();
         let model = if is_repair { &self.before } else { &self.model };

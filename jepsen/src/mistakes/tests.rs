@@ -1,6 +1,6 @@
 //! Tests of the parts that need no server.
 
-use super::clients::{ObservedHold, judge_holds};
+use super::clients::{ContenderHold, judge_holds};
 use super::generate::{STEPS, ScriptGenerator, possible_part, shrink};
 use super::model::ClusterModel;
 use super::repair::quoted_command;
@@ -109,7 +109,7 @@ fn overlaps_and_falling_tokens_have_other_names_across_recoveries() {
     let start = Instant::now();
     let hold = |token, second, origin| {
         let from = start + Duration::from_secs(second);
-        ObservedHold { token, from, until: from + Duration::from_secs(2), origin }
+        ContenderHold { token, from, until: from + Duration::from_secs(2), origin }
     };
     let judge =
         |later| Vec::from_iter(judge_holds(&[hold(5, 0, 0), later]).iter().map(|violation| violation.kind));

@@ -10,7 +10,7 @@ use std::fmt;
 pub(super) enum ViolationKind {
     /// A connected, intact majority does not write in time.
     NoWrites,
-    /// It grants no lock.
+    /// A connected, intact majority grants no lock.
     NoGrants,
     /// The process of an intact member has ended by itself.
     IntactMemberExits,
@@ -47,37 +47,41 @@ pub(super) enum ViolationKind {
 }
 
 impl ViolationKind {
-    pub(super) fn because(self, detail: impl Into<String>) -> Violation {
-        Violation { kind: self, member: None, detail: detail.into() }
+    pub(super) fn because(self, detail: impl Into<String>) -> SequenceViolation {
+        SequenceViolation { kind: self, member: None, detail: detail.into() }
     }
 
-    pub(super) fn at(self, member: usize, detail: impl fmt::Display) -> Violation {
-        Violation { kind: self, member: Some(member), detail: format!("{}: {detail}", member_name(member)) }
+    pub(super) fn at(self, member: usize, detail: impl fmt::Display) -> SequenceViolation {
+        SequenceViolation {
+            kind: self,
+            member: Some(member),
+            detail: format!("{}: {detail}", member_name(member)),
+        }
     }
 }
 
 /// A broken promise with its evidence.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Violation {
+pub(super) struct SequenceViolation {
     pub(super) kind: ViolationKind,
     pub(super) member: Option<usize>,
     pub(super) detail: String,
 }
 
-impl fmt::Display for Violation {
+impl fmt::Display for SequenceViolation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", name_of(&self.kind), self.detail)
     }
 }
 
-impl From<std::io::Error> for Violation {
+impl From<std::io::Error> for SequenceViolation {
     fn from(error: std::io::Error) -> Self {
         ViolationKind::TestBroken.because(error.to_string())
     }
 }
 
 /// Result of an action after whose failure the sequence cannot go on.
-pub(super) type StepResult<T = ()> = Result<T, Violation>;
+pub(super) type StepResult<T = ()> = Result<T, SequenceViolation>;
 
 /// A case in which Oarlock promises no protection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
@@ -100,8 +104,8 @@ pub(super) enum StatedLimit {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct SequenceOutcome {
     /// The first violation of each kind.
-    pub(super) violations: Vec<Violation>,
-    /// One entry for each result that a limit has excused.
+    pub(super) violations: Vec<SequenceViolation>,
+    /// Limits that have excused a result, once for each result.
     pub(super) excused: Vec<StatedLimit>,
     /// False if a violation, excused or not, has ended the sequence early.
     pub(super) is_complete: bool,

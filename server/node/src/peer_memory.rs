@@ -35,7 +35,7 @@ pub fn address_hash(urls: &[String]) -> u64 {
 pub struct Accusation {
     /// The accuser's ground.
     pub ground: AccusationGround,
-    /// This member's decision.
+    /// Decision of the accused member.
     pub ruling: Ruling,
 }
 

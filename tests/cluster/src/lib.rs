@@ -26,7 +26,7 @@ pub use member::{MemberOptions, MemberProcess};
 pub use ports::free_ports;
 pub use process::ServerProcess;
 pub use programs::{binary, previous, programs, root};
-pub use proxy::Proxy;
+pub use proxy::TestProxy;
 pub use retry::call;
 pub use runtime::runtime_of_test;
 pub use second_site::wait_for_sites;

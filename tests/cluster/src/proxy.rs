@@ -15,7 +15,7 @@ const GRACE: Duration = Duration::from_millis(300);
 
 /// A proxy that listens on a loopback port of its own and forwards to another one. Like a slow network, it also
 /// delivers the bytes of a sender that has gone.
-pub struct Proxy {
+pub struct TestProxy {
     /// Port on which the proxy listens.
     pub port: u16,
     /// The same address as a URL, with `http://`.
@@ -34,7 +34,7 @@ struct Shared {
     recorded: Option<Mutex<Vec<u8>>>,
 }
 
-impl Proxy {
+impl TestProxy {
     /// Starts a proxy in front of the port `target`.
     pub async fn start(target: u16) -> Self {
         Self::listen(target, Shared::default()).await
@@ -75,7 +75,7 @@ impl Proxy {
     }
 }
 
-impl Drop for Proxy {
+impl Drop for TestProxy {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -166,9 +166,9 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
 
     /// Returns a recording proxy, the client's and the server's end of a connection through it, and the server's listener.
-    async fn connection() -> (Proxy, TcpStream, TcpStream, TcpListener) {
+    async fn connection() -> (TestProxy, TcpStream, TcpStream, TcpListener) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let proxy = Proxy::recording(listener.local_addr().expect("it is bound").port()).await;
+        let proxy = TestProxy::recording(listener.local_addr().expect("it is bound").port()).await;
         let mut client = TcpStream::connect(("127.0.0.1", proxy.port)).await.expect("it listens");
         let (mut server, _) = listener.accept().await.expect("the proxy connects");
         assert!(arrives(b'a', &mut client, &mut server).await);

@@ -9,7 +9,7 @@ use futures::StreamExt;
 use futures::future::join_all;
 use oarlock_client::kv::Put;
 use oarlock_client::{Client, ClientBuilder, Session, WatchItem};
-use oarlock_test_cluster::{Cluster, Proxy, eventually};
+use oarlock_test_cluster::{Cluster, TestProxy, eventually};
 use std::time::{Duration, Instant};
 
 const LATE: Duration = Duration::from_millis(400);
@@ -20,7 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Cluster with a proxy in front of each of its two followers.
 struct Scene {
     cluster: Cluster,
-    proxies: Vec<Proxy>,
+    proxies: Vec<TestProxy>,
     /// Client that does not use the proxies.
     direct: Client,
 }
@@ -30,7 +30,7 @@ impl Scene {
         let cluster = Cluster::start(3, &[]).await;
         let leader = cluster.leader().await;
         let port = |step: usize| cluster.members[(leader + step) % 3].options.client_port;
-        let proxies = join_all([1, 2].map(|step| Proxy::start(port(step)))).await;
+        let proxies = join_all([1, 2].map(|step| TestProxy::start(port(step)))).await;
         let direct =
             Client::builder().deadline(PATIENCE).connect(cluster.endpoints()).await.expect("it serves");
         Self { cluster, proxies, direct }

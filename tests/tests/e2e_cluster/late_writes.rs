@@ -1,7 +1,7 @@
 //! Tests writes of which a copy is still on its way when the call ends.
 
 use oarlock_client::Client;
-use oarlock_test_cluster::{Cluster, Proxy};
+use oarlock_test_cluster::{Cluster, TestProxy};
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -12,7 +12,7 @@ async fn a_copy_that_arrives_after_its_name_was_forgotten_has_no_effect() {
     let cluster = Cluster::start(1, &[]).await;
     cluster.wait_risen(PATIENCE).await;
     let port = cluster.members[0].options.client_port;
-    let proxies = [Proxy::start(port).await, Proxy::start(port).await];
+    let proxies = [TestProxy::start(port).await, TestProxy::start(port).await];
     let builder = Client::builder().discover(false).remember_writes(Some(Duration::from_secs(1)));
     let urls = proxies.iter().map(|proxy| proxy.url.clone());
     let client = builder.deadline(Duration::from_secs(5)).connect(urls).await.expect("it serves");

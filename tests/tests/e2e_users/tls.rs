@@ -4,7 +4,7 @@ use oarlock_client::{Client, Error, Tls};
 use oarlock_proto::etcd::authpb::{Permission, permission::Type};
 use oarlock_proto::etcd::etcdserverpb::{self as pb, auth_client::AuthClient};
 use oarlock_proto::v1::{self, cluster_client::ClusterClient};
-use oarlock_test_cluster::{Certificates, Cluster, MemberProcess, Oarlock, Proxy, eventually};
+use oarlock_test_cluster::{Certificates, Cluster, MemberProcess, Oarlock, TestProxy, eventually};
 use oarlock_tests::Load;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -69,7 +69,7 @@ async fn is_overheard(flags: &[String]) -> [bool; 2] {
     let mut members = cluster.members[0].options.initial_cluster.clone();
     for member in &cluster.members {
         let port = member.options.peer_port;
-        let proxy = Proxy::recording(port).await;
+        let proxy = TestProxy::recording(port).await;
         members = members.replace(&format!(":{port}"), &format!(":{}", proxy.port));
         proxies.push(proxy);
     }
@@ -81,7 +81,7 @@ async fn is_overheard(flags: &[String]) -> [bool; 2] {
         member.start();
     }
     cluster.wait_ready(PATIENCE).await;
-    let front = Proxy::recording(cluster.members[0].options.client_port).await;
+    let front = TestProxy::recording(cluster.members[0].options.client_port).await;
     let scheme = if cluster.members[0].client_url().starts_with("https") { "https" } else { "http" };
     let tls = Tls::new().without_verification();
     let tls = match flags.iter().position(|flag| flag == "--cert-file") {
@@ -94,7 +94,7 @@ async fn is_overheard(flags: &[String]) -> [bool; 2] {
         client.put(SECRETS[0], SECRETS[1]).await.expect("written");
     }
     cluster.wait_equal_digests(PATIENCE).await;
-    let between: Vec<u8> = proxies.iter().flat_map(Proxy::recorded).collect();
+    let between: Vec<u8> = proxies.iter().flat_map(TestProxy::recorded).collect();
     assert!(between.len() > 10_000 && front.recorded().len() > 1000, "the proxies record nothing");
     [between, front.recorded()].map(|recorded| SECRETS.iter().any(|secret| holds(&recorded, secret)))
 }

@@ -60,7 +60,7 @@ const STATE_LAYERS: [(&str, &[&str]); 10] = [
 const SIMULATED: [&str; 3] =
     ["server/node/src/driver/", "server/node/src/applier/", "server/node/src/consensus/"];
 
-/// What the simulator cannot control, and the words that reveal it. The standard hash tables have a random order.
+/// Sources of nondeterminism, and the words that reveal them. The standard hash tables have a random order.
 const NONDETERMINISTIC: [(&str, &[&str]); 5] = [
     (
         "clocks",

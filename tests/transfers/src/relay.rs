@@ -2,7 +2,7 @@
 //! outcome.
 
 use crate::gate::{PointGate, RequestGate, RequestKind};
-use oarlock_test_cluster::Proxy;
+use oarlock_test_cluster::TestProxy;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,12 +11,12 @@ use std::time::Duration;
 ///
 /// # Errors
 /// If a URL is not of the form `http://127.0.0.1:PORT`.
-pub async fn start_proxies(members: &[String]) -> io::Result<Vec<Proxy>> {
+pub async fn start_proxies(members: &[String]) -> io::Result<Vec<TestProxy>> {
     let mut proxies = Vec::new();
     for member in members {
         let port = member.strip_prefix("http://127.0.0.1:").and_then(|port| port.parse().ok());
         let port = port.ok_or_else(|| io::Error::other(format!("{member} is not http://127.0.0.1:PORT")))?;
-        proxies.push(Proxy::start(port).await);
+        proxies.push(TestProxy::start(port).await);
     }
     Ok(proxies)
 }
@@ -24,13 +24,13 @@ pub async fn start_proxies(members: &[String]) -> io::Result<Vec<Proxy>> {
 /// Gate that loses the response to the decision: all responses are lost as soon as both branches are prepared.
 pub struct ResponseLoss {
     gate: Arc<PointGate>,
-    proxies: Vec<Proxy>,
+    proxies: Vec<TestProxy>,
     silence: Duration,
 }
 
 impl ResponseLoss {
     /// Creates a gate that loses responses, and then refuses connections to Oarlock for this time.
-    pub fn new(gate: Arc<PointGate>, proxies: Vec<Proxy>, silence: Duration) -> Self {
+    pub fn new(gate: Arc<PointGate>, proxies: Vec<TestProxy>, silence: Duration) -> Self {
         Self { gate, proxies, silence }
     }
 }

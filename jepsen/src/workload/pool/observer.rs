@@ -1,7 +1,7 @@
 //! Watches a pool, and notes each change of an owner in the history.
 
 use super::PoolSettings;
-use crate::check::owners::changes::{OwnerChange, OwnerChangeKind, PoolNote};
+use crate::check::owners::changes::{OwnerChangeKind, PoolNote, RecordedOwnerChange};
 use crate::workload::SharedRunSettings;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
@@ -145,7 +145,7 @@ impl PoolObserver {
         });
     }
 
-    fn owner_change(&self, event: v1::PoolEvent) -> Option<OwnerChange> {
+    fn owner_change(&self, event: v1::PoolEvent) -> Option<RecordedOwnerChange> {
         let (kind, shard, member, epoch) = match event.event? {
             Event::Granted(grant) => (OwnerChangeKind::Granted, grant.shard, grant.instance, grant.epoch),
             Event::MoveCancelled(cancelled) => {
@@ -162,6 +162,12 @@ impl PoolObserver {
             _ => return None,
         };
         let member = String::from_utf8_lossy(&member).into_owned();
-        Some(OwnerChange { revision: event.revision, shard: self.pool.key(&shard), member, epoch, kind })
+        Some(RecordedOwnerChange {
+            revision: event.revision,
+            shard: self.pool.key(&shard),
+            member,
+            epoch,
+            kind,
+        })
     }
 }

@@ -1,4 +1,4 @@
-//! One round of the driver: its steps, and the reasons for their order.
+//! Steps of the driver's round, and the reasons for their order.
 //!
 //! Between rounds, [inputs](super::input) change the replica in memory and fill queues. A round turns all of that into
 //! log writes, messages and work for the applier. Nothing leaves the member meanwhile: the caller carries out the

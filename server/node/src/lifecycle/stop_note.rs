@@ -114,11 +114,11 @@ pub enum OverruleError {
 /// Condition in which `oarlock member overrule` has found a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OverruledMember {
-    /// It had stopped for good, and must be started.
+    /// The member had stopped for good, and must be started.
     Stopped,
-    /// It was waiting.
+    /// The member was waiting.
     Waiting,
-    /// Neither, so nothing was changed.
+    /// The member had not stopped and was not waiting, so nothing was changed.
     Unaffected,
 }
 

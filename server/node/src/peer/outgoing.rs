@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 /// Pause after the first failed attempt to connect. It doubles up to the maximum, and is randomized so that members
 /// do not try at the same times.
 const PAUSE_MS: u64 = 50;
-/// It also holds after a refusal, so that an emptied member hears of its cluster in its first seconds.
+/// Longest pause, also after a refusal, so that an emptied member hears of its cluster in its first seconds.
 const PAUSE_MS_MAX: u64 = 1000;
 /// Duration after which a connection counts as stable. When a stable connection ends, the next attempt follows
 /// without a pause.

@@ -60,7 +60,10 @@ pub(super) fn pass_overrule_order(handle: &Handle, data_dir: &Path, logger: &Log
 pub(super) async fn watch_overrule_orders(handle: Handle, data_dir: PathBuf, logger: Logger) {
     loop {
         tokio::time::sleep(STATUS_EVERY).await;
-        let (handle, data_dir, logger) = (handle.clone(), data_dir.clone(), logger.clone());
+
+        let handle = handle.clone();
+        let data_dir = data_dir.clone();
+        let logger = logger.clone();
         // A slow disk must not delay the sockets.
         drop(tokio::task::spawn_blocking(move || pass_overrule_order(&handle, &data_dir, &logger)).await);
     }

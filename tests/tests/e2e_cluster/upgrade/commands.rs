@@ -9,7 +9,7 @@ mod operator;
 
 use oarlock_test_cluster::{Oarlock, previous};
 use oarlock_tests::{LEVEL, PREVIOUS_LEVEL};
-use operator::Operator;
+use operator::HeldLevelOperator;
 use std::collections::BTreeSet;
 
 /// Commands with which applications do their work.
@@ -29,7 +29,7 @@ const WITHOUT_CLUSTER: &str =
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the previous release"]
 async fn every_operators_command_works_with_tls_and_users_while_the_level_is_held() {
-    let mut operator = Operator::upgrade_with_hold(&previous()).await;
+    let mut operator = HeldLevelOperator::upgrade_with_hold(&previous()).await;
 
     maintenance::inspect(&mut operator).await;
     members::add_by_hand(&mut operator).await;

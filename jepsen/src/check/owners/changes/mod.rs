@@ -19,7 +19,7 @@ pub(super) const OBSERVE: &str = "observe";
 #[serde(rename_all = "snake_case")]
 pub(crate) enum PoolNote {
     /// The changes of some whole revisions.
-    Changes(Vec<OwnerChange>),
+    Changes(Vec<RecordedOwnerChange>),
     /// Revisions that were compacted before the watch could read them.
     Missed(Range<u64>),
     /// End of a round, which has all changes since the previous round.
@@ -34,7 +34,7 @@ impl PoolNote {
 
 /// A member gains or loses a shard.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct OwnerChange {
+pub(crate) struct RecordedOwnerChange {
     pub revision: u64,
     /// Key of the shard in the history, `POOL/SHARD`.
     pub shard: String,
@@ -57,7 +57,7 @@ pub(crate) enum OwnerChangeKind {
     MoveCancelled,
 }
 
-/// What the workload does to a member.
+/// Action of the workload on a member of the pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Disturbance {
@@ -91,14 +91,14 @@ impl Round {
 #[derive(Default)]
 pub(super) struct PoolReplay {
     /// Latest grant or loss of each shard since revisions were last missed.
-    latest: BTreeMap<String, OwnerChange>,
+    latest: BTreeMap<String, RecordedOwnerChange>,
     /// The member of each grant, by shard and epoch.
     grants: BTreeMap<String, BTreeMap<u64, String>>,
     missed: Vec<Range<u64>>,
     last_revision: u64,
     /// Time at which the last changes arrived.
     last_arrival: u64,
-    in_round: Vec<OwnerChange>,
+    in_round: Vec<RecordedOwnerChange>,
     pub rounds: u64,
     pub moves: u64,
     pub violations: Vec<String>,
@@ -146,8 +146,8 @@ impl PoolReplay {
         !is_missed && (epoch <= self.last_revision || has_caught_up)
     }
 
-    fn apply(&mut self, change: &OwnerChange) {
-        let OwnerChange { revision, shard, member, epoch, kind } = change;
+    fn apply(&mut self, change: &RecordedOwnerChange) {
+        let RecordedOwnerChange { revision, shard, member, epoch, kind } = change;
         self.last_revision = *revision;
         if *kind == OwnerChangeKind::MoveCancelled {
             return;
@@ -176,10 +176,10 @@ impl PoolReplay {
         }
     }
 
-    fn check_moves_are_atomic(&mut self, changes: &[OwnerChange]) {
+    fn check_moves_are_atomic(&mut self, changes: &[RecordedOwnerChange]) {
         let granted: BTreeSet<_> =
             of_kind(changes, OwnerChangeKind::Granted).map(|grant| (&grant.revision, &grant.shard)).collect();
-        for OwnerChange { revision, shard, .. } in of_kind(changes, OwnerChangeKind::Moved) {
+        for RecordedOwnerChange { revision, shard, .. } in of_kind(changes, OwnerChangeKind::Moved) {
             self.moves += 1;
             if !granted.contains(&(revision, shard)) {
                 self.violations
@@ -189,11 +189,14 @@ impl PoolReplay {
     }
 }
 
-fn of_kind(changes: &[OwnerChange], kind: OwnerChangeKind) -> impl Iterator<Item = &OwnerChange> {
+fn of_kind(
+    changes: &[RecordedOwnerChange],
+    kind: OwnerChangeKind,
+) -> impl Iterator<Item = &RecordedOwnerChange> {
     changes.iter().filter(move |change| change.kind == kind)
 }
 
-fn violations_of_round(round: &Round, changes: &[OwnerChange]) -> Vec<String> {
+fn violations_of_round(round: &Round, changes: &[RecordedOwnerChange]) -> Vec<String> {
     let mut violations = Vec::new();
     if !round.is_stable {
         violations.push(
@@ -213,7 +216,7 @@ fn violations_of_round(round: &Round, changes: &[OwnerChange]) -> Vec<String> {
         .filter(|change| has_gone(&change.member))
         .map(|change| &change.shard)
         .collect();
-    for OwnerChange { revision, shard, member, .. } in of_kind(changes, OwnerChangeKind::GivenUp) {
+    for RecordedOwnerChange { revision, shard, member, .. } in of_kind(changes, OwnerChangeKind::GivenUp) {
         if !without_target.contains(shard) {
             violations
                 .push(format!("{member} gave up shard {shard} in revision {revision} without a successor"));

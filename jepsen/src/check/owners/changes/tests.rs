@@ -10,13 +10,19 @@ use oarlock_faults::testing::HistoryBuilder;
 /// History of the pool `p`. A revision takes ten microseconds.
 struct PoolHistory {
     tokens: HistoryBuilder,
-    rounds: Vec<(Vec<OwnerChange>, Round)>,
+    rounds: Vec<(Vec<RecordedOwnerChange>, Round)>,
     /// Notes after the last round.
     later: Vec<PoolNote>,
 }
 
-fn change(revision: u64, shard: &str, member: &str, epoch: u64, kind: OwnerChangeKind) -> OwnerChange {
-    OwnerChange { revision, shard: format!("p/{shard}"), member: member.into(), epoch, kind }
+fn change(
+    revision: u64,
+    shard: &str,
+    member: &str,
+    epoch: u64,
+    kind: OwnerChangeKind,
+) -> RecordedOwnerChange {
+    RecordedOwnerChange { revision, shard: format!("p/{shard}"), member: member.into(), epoch, kind }
 }
 
 fn round(disturbance: Disturbance, member: &str, members: usize) -> Round {
@@ -51,7 +57,7 @@ impl PoolHistory {
         self
     }
 
-    fn then(mut self, change: OwnerChange) -> Self {
+    fn then(mut self, change: RecordedOwnerChange) -> Self {
         self.later.push(PoolNote::Changes(vec![change]));
         self
     }

@@ -1,6 +1,6 @@
 //! Commands with which an operator intervenes in the keys, locks, shards, services and work of applications.
 
-use super::Operator;
+use super::HeldLevelOperator;
 
 /// Exit code of `false`.
 const FAILED: i32 = 1;
@@ -15,7 +15,7 @@ fn has_rows(table: &str) -> bool {
     table.lines().count() > 1
 }
 
-pub fn repair_keys(operator: &mut Operator) {
+pub fn repair_keys(operator: &mut HeldLevelOperator) {
     operator.run("put /config/limit 8");
     let revision = operator.json("get /config/limit")["mod_revision"].to_string();
     let exported = operator.run("export /config/");
@@ -27,7 +27,7 @@ pub fn repair_keys(operator: &mut Operator) {
     operator.run("import config.json --prefix /copy/");
 }
 
-pub async fn end_holds(operator: &mut Operator) {
+pub async fn end_holds(operator: &mut HeldLevelOperator) {
     let _owner = operator.start("session open --ttl 60s");
     let sessions = operator.wait_for("session ls", has_rows).await;
     operator.run(&format!("session get {}", last_id(&sessions)));
@@ -44,7 +44,7 @@ pub async fn end_holds(operator: &mut Operator) {
     operator.run("elect ls billing");
 }
 
-pub async fn move_shards(operator: &mut Operator) {
+pub async fn move_shards(operator: &mut HeldLevelOperator) {
     operator.run_all(&["pool create carts", "pool add carts one two", "pool policy carts --moves-max 4"]);
     let _first = operator.start("pool join carts --instance first");
     operator.wait_for("pool routes carts", |routes| routes.matches("first").count() >= 2).await;
@@ -70,7 +70,7 @@ pub async fn move_shards(operator: &mut Operator) {
     ]);
 }
 
-pub async fn move_traffic(operator: &mut Operator) {
+pub async fn move_traffic(operator: &mut HeldLevelOperator) {
     let _instance = operator.start("service register web 1 --address 127.0.0.1");
     operator.wait_for("service resolve web", has_rows).await;
     operator.run_all(&["service ls", "service health web 1 draining", "service deregister web 1"]);
@@ -85,7 +85,7 @@ pub async fn move_traffic(operator: &mut Operator) {
     operator.run_all(&["runbook run drill.toml", "runbook status drill"]);
 }
 
-pub async fn settle_work(operator: &mut Operator) {
+pub async fn settle_work(operator: &mut HeldLevelOperator) {
     operator.run_all(&["queue put /mails hello", "queue stats /mails"]);
     for verb in ["revive", "discard"] {
         operator.run_expecting(FAILED, "queue run /mails --attempts 1 -- false");

@@ -1,18 +1,18 @@
 //! Commands that inspect the cluster, manage its users, and back it up.
 
-use super::Operator;
+use super::HeldLevelOperator;
 use std::process::Command;
 
 /// Exit code of a comparison that finds differences.
 const DIFFERENT: i32 = 4;
 
-pub async fn inspect(operator: &mut Operator) {
+pub async fn inspect(operator: &mut HeldLevelOperator) {
     operator.run_all(&["status", "upgrade hold", "monitor status"]);
     operator.retry("doctor").await;
     operator.run("bench mixed --duration 200ms --warm-up 0 --clients 2 --keys 10");
 }
 
-pub fn manage_users(operator: &mut Operator) {
+pub fn manage_users(operator: &mut HeldLevelOperator) {
     operator.run_all(&[
         "auth disable",
         "auth enable",
@@ -39,7 +39,7 @@ pub fn manage_users(operator: &mut Operator) {
     ]);
 }
 
-pub async fn back_up(operator: &mut Operator) {
+pub async fn back_up(operator: &mut HeldLevelOperator) {
     let archiver = operator.start("archive run --to archive --file-every 100ms");
     operator.run_all(&["snapshot save backup.oar", "snapshot check backup.oar"]);
     operator.retry("archive status archive").await;
@@ -53,7 +53,7 @@ pub async fn back_up(operator: &mut Operator) {
 }
 
 /// Compares the cluster with an ensemble that was never imported.
-pub fn compare_with_zookeeper(operator: &mut Operator) {
+pub fn compare_with_zookeeper(operator: &mut HeldLevelOperator) {
     let files = oarlock_tests::root().join("tests/tests/e2e_cluster/zookeeper/files/3.9.5.tar.gz");
     let mut unpack = Command::new("tar");
     unpack.arg("-xzf").arg(files).arg("--no-same-owner").current_dir(operator.cluster.directory());

@@ -1,6 +1,6 @@
 //! Commands that change the members and the sites.
 
-use super::Operator;
+use super::HeldLevelOperator;
 use crate::upgrade::PATIENCE;
 use oarlock_proto::etcd::etcdserverpb::{self as pb, cluster_client::ClusterClient};
 use oarlock_test_cluster::{MemberOptions, MemberProcess, free_ports};
@@ -8,7 +8,7 @@ use serde_json::Value;
 use std::process::Command;
 
 /// Returns a member with the certificates of the others, which is neither added nor started yet.
-fn new_member(operator: &Operator, name: &str) -> MemberProcess {
+fn new_member(operator: &HeldLevelOperator, name: &str) -> MemberProcess {
     let ports = free_ports(2);
     let founder = operator.cluster.members[1].options.clone();
     MemberProcess::new(MemberOptions {
@@ -31,7 +31,7 @@ fn unused_url() -> String {
 }
 
 /// Starts a member with these flags in place of `--initial-cluster`, and waits until it votes.
-async fn join(operator: &mut Operator, member: &mut MemberProcess, flags: &[&str]) {
+async fn join(operator: &mut HeldLevelOperator, member: &mut MemberProcess, flags: &[&str]) {
     let options = member.options.clone();
     let log = std::fs::File::create(member.log_path()).expect("the directory is writable");
     member.start_with(|usual| {
@@ -49,7 +49,7 @@ async fn join(operator: &mut Operator, member: &mut MemberProcess, flags: &[&str
 }
 
 /// Adds a learner at a wrong address, corrects the address, and promotes and removes the member.
-pub async fn add_by_hand(operator: &mut Operator) {
+pub async fn add_by_hand(operator: &mut HeldLevelOperator) {
     operator.run("member overrule --data-dir n2");
 
     let mut member = new_member(operator, "n4");
@@ -62,7 +62,7 @@ pub async fn add_by_hand(operator: &mut Operator) {
 }
 
 /// Adds, updates and removes a member as `etcdctl` does.
-pub async fn add_with_etcd_api(operator: &mut Operator) {
+pub async fn add_with_etcd_api(operator: &mut HeldLevelOperator) {
     let tls = operator.certificates.tls("root");
     let channel = operator.cluster.members[0].channel_with(Some(&tls)).await.expect("the member serves");
     let mut etcd = ClusterClient::new(channel);
@@ -79,7 +79,7 @@ pub async fn add_with_etcd_api(operator: &mut Operator) {
 }
 
 /// Lets a member join with a password, and replaces it by one with an invitation.
-pub async fn join_and_invite(operator: &mut Operator) {
+pub async fn join_and_invite(operator: &mut HeldLevelOperator) {
     let mut joined = new_member(operator, "n5");
     let endpoint = operator.cluster.members[0].client_url();
     join(operator, &mut joined, &["--join", &endpoint, "--user=root", "--password-file=password"]).await;
@@ -98,7 +98,7 @@ pub async fn join_and_invite(operator: &mut Operator) {
 }
 
 /// Adds the site `b` and lets it lead. It is then lost twice: it returns the first time, and is forgotten the second.
-pub async fn change_sites(operator: &mut Operator) {
+pub async fn change_sites(operator: &mut HeldLevelOperator) {
     let mut remote = new_member(operator, "b1");
     operator.run("site rename main a");
     operator.run(&format!("member add b1 --site b --peer-urls {}", url(remote.options.peer_port)));
@@ -118,7 +118,7 @@ pub async fn change_sites(operator: &mut Operator) {
 }
 
 /// Lets the site `b` lead, kills its only member, and lets the site `a` take over.
-async fn lead_and_fail(operator: &mut Operator, remote: &mut MemberProcess) {
+async fn lead_and_fail(operator: &mut HeldLevelOperator, remote: &mut MemberProcess) {
     operator.retry("site switchover b").await;
     // With this write, the site `a` knows that the switchover is complete.
     operator.run("put /leading b --covered");

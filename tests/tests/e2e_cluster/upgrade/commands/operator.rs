@@ -9,16 +9,16 @@ use std::path::Path;
 use std::process::Command;
 
 /// The user `root` at a command line. Commands run in the cluster's directory, and are split at spaces.
-pub struct Operator {
+pub struct HeldLevelOperator {
     pub cluster: Cluster,
     pub certificates: Certificates,
     /// Address at which the first member serves ZooKeeper's clients with TLS.
     pub zookeeper_address: String,
-    /// All commands so far.
+    /// Command lines that have been run.
     pub history: Vec<String>,
 }
 
-impl Operator {
+impl HeldLevelOperator {
     /// Starts three members of the previous release, enables authentication, holds the level, and upgrades all members.
     pub async fn upgrade_with_hold(previous: &Path) -> Self {
         let certificates = Certificates::make(&["root"]);
