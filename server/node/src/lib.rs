@@ -66,6 +66,7 @@ pub mod messages;
 pub mod options;
 pub mod peer;
 pub mod peer_memory;
+mod planted_bugs;
 pub mod request;
 pub mod restore;
 pub mod runtime;

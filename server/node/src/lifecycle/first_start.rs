@@ -5,9 +5,9 @@
 //! program version that it published in the replicated state.
 
 use super::member_identity::{MemberIdentity, PAUSE};
-use super::planted_bugs::planted;
 use super::{MemberStartError, local_without_identity};
 use crate::peer::probe::probe;
+use crate::planted_bugs::planted;
 use crate::storage::StorageError;
 use crate::storage::data_dir::{DataDir, DirectoryOwner, MEMBER};
 use futures::future::join_all;
@@ -177,7 +177,9 @@ fn check_founder(
                  the output of `oarlock member invite {name}` or `oarlock member replace {name}` into {file}",
                 ClusterId(reply.cluster_id)
             )),
-            Some(_) | None if is_listed => Ok(FounderCheck::AddressInUse),
+            Some(_) | None if is_listed && !planted("founder_ignores_address") => {
+                Ok(FounderCheck::AddressInUse)
+            }
             Some(_) | None => Ok(FounderCheck::Allowed),
         };
     }

@@ -18,6 +18,7 @@ use crate::consensus::{self, SnapshotMeta};
 use crate::initial_cluster::InitialCluster;
 use crate::peer::HandshakeIdentity;
 use crate::peer::probe::probe;
+use crate::planted_bugs::planted;
 use crate::storage::data_dir::{DataDir, DirectoryOwner};
 use crate::storage::dir_changes::sync_parent;
 use crate::storage::disk::RealDisk;
@@ -80,6 +81,8 @@ pub async fn force_new_cluster(
     let outcome = try_to_force(config, version, logger).await?;
     spend(&config.data_dir, &spent)?;
     match outcome {
+        ForceOutcome::Refused(_) if planted("refusal_not_spent") => rearm(&spent)?,
+        ForceOutcome::Needless(_) if planted("joiner_stays_armed") => rearm(&spent)?,
         ForceOutcome::Forced(before) => {
             warn!(logger, "this member goes on alone, as a new cluster with all its data. \
             Take --force-new-cluster away, and add other members with empty data directories";

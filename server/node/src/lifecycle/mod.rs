@@ -15,7 +15,6 @@ mod invitation;
 mod join_credentials;
 mod member_identity;
 mod memory_file;
-mod planted_bugs;
 mod rebuild;
 mod replaceable_store;
 mod site_orders;

@@ -5,13 +5,13 @@
 //! again. So no vote and no acknowledgement is lost. The old state is kept in `member/diverged-INDEX`.
 
 use super::member_identity::write_first_members;
-use super::planted_bugs::planted;
 use super::stores::{log_options, snapshot_meta};
 use super::{MemberIdentity, MemberStartError, MemoryFile};
 use crate::consensus;
 use crate::peer::HandshakeIdentity;
 use crate::peer::snapshot_fetch::fetch;
 use crate::peer_memory::PeerMemory;
+use crate::planted_bugs::planted;
 use crate::storage::data_dir::{DataDir, MEMBER};
 use crate::storage::dir_changes::{sync_dir, sync_parent};
 use crate::storage::disk::RealDisk;

@@ -5,9 +5,9 @@
 //! `oarlock member overrule` removes the note, and leaves an order for the member, which may be running. An order is an
 //! empty file, so that the member can take it even if it belongs to root.
 
-use super::planted_bugs::planted;
 use super::{MemberStartError, MemoryFile};
 use crate::peer_memory::OverruleOrder;
+use crate::planted_bugs::planted;
 use crate::storage::data_dir::{DataDir, MEMBER};
 use crate::storage::dir_changes::sync_parent;
 use crate::storage::{StorageError, StorageResult, io_error};

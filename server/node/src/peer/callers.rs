@@ -6,6 +6,7 @@
 use super::handshake::HANDSHAKE_TIMEOUT;
 use super::probe::ask;
 use super::transport::TransportContext;
+use crate::planted_bugs::planted;
 use oarlock_base::config::{Url, texts};
 use oarlock_proto::internal::peer::{CallerStanding, Handshake, ProbeReply, handshake::Purpose};
 use oarlock_types::MemberId;
@@ -90,6 +91,7 @@ async fn identify(
         Some(reply) if reply.process == caller.process && reply.peer_urls == caller.peer_urls => {
             return Ok(CallerStanding::Verified);
         }
+        Some(_) if planted("twin_accepted") => return Ok(CallerStanding::Unverified),
         // The address is stored, or the twin would count as a moved member while the original restarts.
         Some(reply) if is_elsewhere && reply.peer_urls != caller.peer_urls => {
             shared.inbox.store_twin(node, &caller.peer_urls);

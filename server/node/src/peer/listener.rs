@@ -6,6 +6,7 @@ use super::frame::{FRAME_BYTES_MAX, FrameError, FrameReader, HANDSHAKE_BYTES_MAX
 use super::handshake::{HandshakeError, ReleaseTooOld, bounded, receive_handshake, send};
 use super::outgoing::REMOVED;
 use super::transport::{PeerTransport, TransportContext};
+use crate::planted_bugs::planted;
 use oarlock_base::net::dial::prepare;
 use oarlock_base::net::listen::{Protocol, TransportSecurity, accept};
 use oarlock_base::net::{NetStream, ReadHalf, WriteHalf};
@@ -198,6 +199,7 @@ fn check_certificate(
     let is_reported = shared.recorded_urls(from).is_none()
         && !shared.is_removed(from)
         && shared.reported_hosts.admit(certificate, Some(from)).is_ok();
+    let is_reported = is_reported || planted("any_certificate_admitted");
     if is_reported || shared.options.admitted_hosts.iter().any(|host| certificate.is_for(host)) {
         return Ok(());
     }

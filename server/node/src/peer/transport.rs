@@ -10,6 +10,7 @@ use super::round_trips::measure;
 use super::snapshot_send::SnapshotDelivery;
 use super::traffic::Traffic;
 use crate::log_format::member_from_proto;
+use crate::planted_bugs::planted;
 use crate::storage::snapshot::SnapshotStore;
 use bytes::Bytes;
 use oarlock_base::config::{Url, texts};
@@ -97,6 +98,7 @@ pub(super) struct TransportContext {
 impl TransportContext {
     pub(super) fn is_removed(&self, node: MemberId) -> bool {
         self.removed.lock().expect("no code panics while it holds the set").contains(&node)
+            || (planted("missing_means_removed") && self.recorded_urls(node).is_none())
     }
 
     /// Returns the addresses that the state has for a member; `None` if it does not have the member.
@@ -342,6 +344,7 @@ impl PeerTransport {
         let mut peers = self.lock();
         let has_room = peers.len() < self.shared.recorded.borrow().len() + UNKNOWN_PEERS_MAX;
         if has_room
+            && !planted("unknown_dropped")
             && self.shared.recorded_urls(node).is_none()
             && let Some(urls) = self.parse(node, urls)
         {

@@ -2,6 +2,7 @@
 
 use crate::handle::Handle;
 use crate::io::{ADDRESS_IN_USE, CoreInput};
+use crate::planted_bugs::planted;
 use crate::storage::data_dir::MEMBER;
 use crate::storage::{StorageResult, checked_file};
 use oarlock_base::config::Config;
@@ -110,7 +111,7 @@ impl CallerConflicts {
     /// # Errors
     /// Errors of the file system. This process knows the URLs nevertheless.
     pub(super) fn store_twin(&self, node: MemberId, urls: &[String]) -> StorageResult<()> {
-        if urls.is_empty() || self.is_twin(node, urls) {
+        if urls.is_empty() || self.is_twin(node, urls) || planted("twin_forgotten") {
             return Ok(());
         }
         let mut twins = lock(&self.twins);

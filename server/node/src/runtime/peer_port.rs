@@ -4,6 +4,7 @@ use super::conflicts::FIRST_CALLS;
 use crate::lifecycle::{IdentitySource, MemberIdentity, MemberStartError};
 use crate::peer::PeerTransport;
 use crate::peer::empty_member::{StartingMember, answer_probes};
+use crate::planted_bugs::planted;
 use crate::storage::data_dir::DataDir;
 use oarlock_base::config::{ClusterStart, Config, Url, texts};
 use oarlock_base::net;
@@ -54,7 +55,7 @@ impl PeerPort {
                     peer_urls: starting.urls.clone(),
                     ..ProbeReply::default()
                 };
-                config.force_new_cluster
+                config.force_new_cluster && !planted("silent_while_probing")
             }
             None => is_founder || config.missing_invitation.is_some(),
         };
