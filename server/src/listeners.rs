@@ -43,13 +43,15 @@ impl Listeners {
 /// Binds the sockets for ZooKeeper's clients. Returns each with whether it speaks TLS.
 async fn listen_for_zookeeper(config: &Config) -> Result<Vec<(TcpListener, bool)>, MemberStartError> {
     let mut all = Vec::new();
+    let listed = [config.zookeeper.listen.as_slice(), &config.zookeeper.secure_listen].concat();
     for (authorities, setting, is_secure) in [
         (&config.zookeeper.listen, "--zookeeper-listen", false),
         (&config.zookeeper.secure_listen, "--zookeeper-secure-listen", true),
     ] {
         for authority in authorities {
             let refused = |source| MemberStartError::Listen { url: authority.clone(), setting, source };
-            let bound = sockets::listen(authority, config.addresses.reuse_port).await.map_err(refused)?;
+            let bound =
+                sockets::listen(authority, &listed, config.addresses.reuse_port).await.map_err(refused)?;
             all.extend(bound.into_iter().map(|socket| (socket, is_secure)));
         }
     }
@@ -60,7 +62,7 @@ async fn listen_for_zookeeper(config: &Config) -> Result<Vec<(TcpListener, bool)
 pub(crate) async fn listen_for_dns(config: &Config) -> Result<Vec<Sockets>, MemberStartError> {
     let mut all = Vec::new();
     for authority in &config.dns.listen {
-        let bound = Sockets::bind(authority).await;
+        let bound = Sockets::bind(authority, &config.dns.listen).await;
         let refused =
             |source| MemberStartError::Listen { url: authority.clone(), setting: "--dns-listen", source };
         all.extend(bound.map_err(refused)?);

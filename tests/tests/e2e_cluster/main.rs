@@ -5,6 +5,7 @@ mod archive;
 mod builds;
 mod cut_off;
 mod deploy;
+mod dual_stack;
 mod faults;
 mod figures;
 mod first_start;

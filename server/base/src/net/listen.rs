@@ -3,43 +3,58 @@
 use super::{NetStream, proxy};
 use crate::tasks::Tasks;
 use crate::tls::CertificateStore;
+use socket2::{Domain, Socket, Type};
 use std::future::{Future, ready};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
+use tokio::net::{TcpListener, TcpStream, UdpSocket, lookup_host};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
 /// Maximum number of connections that wait to be accepted. After a restart many clients connect at once, and a client
 /// that finds the queue full tries again only after a second.
-const BACKLOG: u32 = 1024;
+const BACKLOG: i32 = 1024;
 /// Pause after the system has failed to accept a connection, for example because it has no more file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Interval at which [`Protocol::full`] is called again while all connections are in use.
 const FULL_NOTICE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Listens on all addresses of a host and port. `reuse_port` allows other processes to use the same port.
+/// Listens on all addresses of a host and port, as [`bind_all`] describes. `reuse_port` allows other processes to use
+/// the same port.
 ///
 /// # Errors
 /// Returns an error of the system if no address can be used.
-pub async fn listen(authority: &str, reuse_port: bool) -> io::Result<Vec<TcpListener>> {
-    bind_all(authority, |address| ready(bind(address, reuse_port))).await
+pub async fn listen(authority: &str, listed: &[String], reuse_port: bool) -> io::Result<Vec<TcpListener>> {
+    bind_all(authority, listed, |address| address.bind_tcp(reuse_port)).await
 }
 
 /// Binds to all addresses of a host and port; `bind` is called for each.
 ///
+/// As in etcd, `0.0.0.0` and `[::]` each stand for IPv4 and IPv6. They keep to their own family if `listed`, the hosts
+/// and ports of the whole setting, has an address of the other family with the same port.
+///
 /// # Errors
 /// Returns an error of the system if no address can be used.
-pub async fn bind_all<T, F>(authority: &str, bind: impl Fn(SocketAddr) -> F) -> io::Result<Vec<T>>
-where
-    F: Future<Output = io::Result<T>>,
-{
+pub async fn bind_all<T>(
+    authority: &str,
+    listed: &[String],
+    bind: impl Fn(BindAddress) -> io::Result<T>,
+) -> io::Result<Vec<T>> {
     let mut all = Vec::new();
     let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
     for address in lookup_host(authority).await? {
-        match bind(address).await {
+        let is_dual_stack = address.ip().is_unspecified() && !lists_other_family(listed, address).await;
+        let given = BindAddress { address, is_dual_stack };
+        let bound = if is_dual_stack && address.is_ipv4() {
+            // IPv4 alone remains if the machine has no IPv6, or if the port is taken there.
+            let address = (Ipv6Addr::UNSPECIFIED, address.port()).into();
+            bind(BindAddress { address, is_dual_stack }).or_else(|_| bind(given))
+        } else {
+            bind(given)
+        };
+        match bound {
             Ok(socket) => all.push(socket),
             // A name may have an IPv6 address on a machine without IPv6.
             Err(error) => last = error,
@@ -48,14 +63,59 @@ where
     if all.is_empty() { Err(last) } else { Ok(all) }
 }
 
-fn bind(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    socket.set_reuseaddr(true)?;
-    if reuse_port {
-        socket.set_reuseport(true)?;
+async fn lists_other_family(listed: &[String], own: SocketAddr) -> bool {
+    let is_other = |other: SocketAddr| other.port() == own.port() && other.is_ipv4() != own.is_ipv4();
+    for authority in listed {
+        if lookup_host(authority).await.is_ok_and(|mut addresses| addresses.any(is_other)) {
+            return true;
+        }
     }
-    socket.bind(address)?;
-    socket.listen(BACKLOG)
+    false
+}
+
+/// Address of a listening socket.
+#[derive(Clone, Copy, Debug)]
+pub struct BindAddress {
+    /// IP address and port.
+    pub address: SocketAddr,
+    /// True if a socket at `[::]` serves IPv4, too.
+    pub is_dual_stack: bool,
+}
+
+impl BindAddress {
+    /// Creates a TCP listener. `reuse_port` allows other processes to use the same port.
+    ///
+    /// # Errors
+    /// Returns the error of the system.
+    pub fn bind_tcp(self, reuse_port: bool) -> io::Result<TcpListener> {
+        let socket = self.socket(Type::STREAM)?;
+        socket.set_reuse_address(true)?;
+        if reuse_port {
+            socket.set_reuse_port(true)?;
+        }
+        socket.bind(&self.address.into())?;
+        socket.listen(BACKLOG)?;
+        TcpListener::from_std(socket.into())
+    }
+
+    /// Creates a UDP socket.
+    ///
+    /// # Errors
+    /// Returns the error of the system.
+    pub fn bind_udp(self) -> io::Result<UdpSocket> {
+        let socket = self.socket(Type::DGRAM)?;
+        socket.bind(&self.address.into())?;
+        UdpSocket::from_std(socket.into())
+    }
+
+    fn socket(self, kind: Type) -> io::Result<Socket> {
+        let socket = Socket::new(Domain::for_address(self.address), kind, None)?;
+        socket.set_nonblocking(true)?;
+        if self.address.ip() == Ipv6Addr::UNSPECIFIED {
+            socket.set_only_v6(!self.is_dual_stack)?;
+        }
+        Ok(socket)
+    }
 }
 
 /// Time limit for each step before a protocol starts: the PROXY header, the first bytes, and the TLS handshake.
@@ -135,7 +195,9 @@ pub async fn accept(
             shelf.wait_for_turn().await;
         }
         match listener.accept().await {
-            Ok((socket, from)) => {
+            Ok((socket, mut from)) => {
+                // A dual-stack socket shows an IPv4 client as `::ffff:a.b.c.d`.
+                from.set_ip(from.ip().to_canonical());
                 let (protocol, opening) = (protocol.clone(), opening.clone());
                 tasks.spawn(async move {
                     let (stream, from) = open(socket, from, &opening, &*protocol).await;

@@ -169,9 +169,10 @@ pub async fn listen(
     reuse_port: bool,
 ) -> Result<(Vec<(TcpListener, bool)>, Option<IpAddr>), MemberStartError> {
     let mut listeners = Vec::new();
+    let listed: Vec<String> = urls.iter().map(Url::authority).collect();
     for url in urls {
         let refused = |source| MemberStartError::Listen { url: url.to_string(), setting, source };
-        let bound = net::listen::listen(&url.authority(), reuse_port).await.map_err(refused)?;
+        let bound = net::listen::listen(&url.authority(), &listed, reuse_port).await.map_err(refused)?;
         listeners.extend(bound.into_iter().map(|listener| (listener, url.is_secure())));
     }
     let mut bound = listeners.iter().filter_map(|(listener, _)| listener.local_addr().ok());

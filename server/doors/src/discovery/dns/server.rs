@@ -6,7 +6,7 @@ use super::responder::{DnsOutcome, DnsResponder};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use oarlock_base::net::NetStream;
-use oarlock_base::net::listen::{Protocol, TransportSecurity, accept, bind_all};
+use oarlock_base::net::listen::{BindAddress, Protocol, TransportSecurity, accept, bind_all};
 use oarlock_base::tasks::Tasks;
 use slog::{Logger, debug};
 use std::io;
@@ -14,7 +14,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, UdpSocket};
+use tokio::net::TcpListener;
 use tokio::time::timeout;
 
 /// Largest size of a query in bytes.
@@ -31,17 +31,17 @@ pub struct Sockets {
 }
 
 impl Sockets {
-    /// Binds sockets for all addresses of a host and port.
+    /// Binds sockets for all addresses of a host and port, as [`bind_all`] describes.
     ///
     /// # Errors
     /// The system refuses a socket.
-    pub async fn bind(authority: &str) -> io::Result<Vec<Self>> {
-        bind_all(authority, Self::bind_one).await
+    pub async fn bind(authority: &str, listed: &[String]) -> io::Result<Vec<Self>> {
+        bind_all(authority, listed, Self::bind_one).await
     }
 
-    async fn bind_one(address: SocketAddr) -> io::Result<Self> {
-        let udp = UdpSocket::bind(address).await?;
-        let tcp = TcpListener::bind(udp.local_addr()?).await?;
+    fn bind_one(address: BindAddress) -> io::Result<Self> {
+        let udp = address.bind_udp()?;
+        let tcp = BindAddress { address: udp.local_addr()?, ..address }.bind_tcp(false)?;
         Ok(Self { udp: Datagrams::new(udp)?, tcp })
     }
 
@@ -72,7 +72,7 @@ async fn datagrams(socket: Datagrams, desk: Arc<DnsResponder>) {
                     tokio::time::sleep(PAUSE).await;
                     continue;
                 };
-                match desk.answer(&buffer[..length], way.from.ip(), DnsTransport::Udp) {
+                match desk.answer(&buffer[..length], way.from.ip().to_canonical(), DnsTransport::Udp) {
                     DnsOutcome::Ready(reply) => (reply, way),
                     DnsOutcome::AfterRead(reply) => {
                         waiting.push(reply.map(move |reply| (reply, way)));
@@ -135,6 +135,7 @@ mod tests {
     use oarlock_base::observe::discovery::DiscoveryCounts;
     use oarlock_node::handle::{Handle, LocalMember};
     use oarlock_node::mailbox::MailboxLimits;
+    use tokio::net::UdpSocket;
 
     #[tokio::test]
     async fn connections_to_all_addresses_share_one_limit() {
