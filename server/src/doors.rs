@@ -28,6 +28,7 @@ use oarlock_doors::port::listener::{self, ListenerContext};
 use oarlock_doors::port::memory_budget::{self, MemoryBudget};
 use oarlock_doors::port::origin::{self, Origins};
 use oarlock_doors::port::snapshots::SnapshotSource;
+use oarlock_doors::port::waiting_calls::end_when_out_of_service;
 use oarlock_doors::{etcd, json, native};
 use oarlock_node::handle::Handle;
 use oarlock_node::lifecycle::MemberStartError;
@@ -100,7 +101,7 @@ impl RunningServer {
         let etcd_door = etcd::door::EtcdDoor::new(handle.clone(), etcd_limits, gate.clone());
         let kv = etcd::kv::EtcdKvService::new(etcd_door.clone());
         let grpc = etcd::add_to(grpc, &etcd_door, &kv, &setup);
-        let grpc = count_calls(grpc.into_axum_router(), &counts);
+        let grpc = count_calls(end_when_out_of_service(grpc.into_axum_router(), handle), &counts);
         let json_apis = [&etcd::gateway::API, &native::gateway::APPLICATION_API, &native::gateway::SITES_API];
         let gateway = json::routes(&json_apis, &grpc.clone().into(), request_bytes);
         let console =

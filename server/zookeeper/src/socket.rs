@@ -7,7 +7,7 @@ use crate::port::{ListedConnection, ZooKeeperPort, lock};
 use crate::response::LENGTH_BYTES;
 use bytes::{Bytes, BytesMut};
 use oarlock_base::net::{NetStream, WriteHalf, remote};
-use oarlock_node::handle::{Conn, ReplySink};
+use oarlock_node::handle::{Conn, ReplySink, StreamPurpose};
 use oarlock_node::request::{Refusal, RequestResult, WatchFrame};
 use oarlock_types::auth::AuthRejection;
 use oarlock_types::{Caller, Rejection};
@@ -144,6 +144,7 @@ impl<'p> ConnectionTask<'p> {
         let mut must_stop = pin!(async {
             tokio::select! {
                 () = port.setup.closing.wait_for_begin() => {}
+                _ = port.setup.handle.wait_until_out_of_service(StreamPurpose::Session) => {}
                 _ = async { Box::pin(certificate.as_ref()?.ended()).await; Some(()) }, if certificate.is_some() => {}
             }
         });

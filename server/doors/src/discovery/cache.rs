@@ -8,7 +8,7 @@ use super::roster::Instances;
 use super::table::ServiceTable;
 use oarlock_base::observe::discovery::DiscoveryCounts;
 use oarlock_base::tasks::Tasks;
-use oarlock_node::handle::Handle;
+use oarlock_node::handle::{Handle, StreamPurpose};
 use oarlock_types::{Event, Revision};
 use slog::Logger;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -131,8 +131,8 @@ impl Cache {
         fresh.map_or(AGE_UNKNOWN, |fresh| fresh.elapsed())
     }
 
-    /// Waits until the service has changed after this revision, or until the deadline. If this member has not
-    /// reached the revision yet, it must do so first.
+    /// Waits until the service has changed after this revision, until the deadline, or until the member stops
+    /// serving. If this member has not reached the revision yet, it must do so first.
     pub async fn changed_after(&self, name: &str, after: Revision, until: Instant) {
         let mut bell = self.channel(name).subscribe();
         loop {
@@ -144,6 +144,7 @@ impl Cache {
             tokio::select! {
                 rung = bell.changed() => if rung.is_err() { return },
                 () = sleep_until(until.into()) => return,
+                _ = self.source.handle.wait_until_out_of_service(StreamPurpose::Changes) => return,
             }
         }
     }

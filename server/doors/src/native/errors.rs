@@ -185,7 +185,9 @@ pub fn of_status(status: &Status) -> v1::Error {
         Code::ResourceExhausted => v1::ErrorCode::Busy,
         Code::NotFound | Code::Unimplemented => v1::ErrorCode::Unimplemented,
         Code::Cancelled => v1::ErrorCode::Unavailable,
-        // The transport uses the codes above only while it reads a request. After any other, a write may have happened.
+        // The member has stopped serving, and has ended a call that only waits.
+        Code::Unavailable => v1::ErrorCode::Unavailable,
+        // The transport uses the other codes above only while it reads a request. Otherwise a write may have happened.
         _ => return internal(status.message()),
     };
     v1::Error {

@@ -12,3 +12,4 @@ pub mod origin;
 pub mod snapshots;
 pub mod socket;
 pub mod unary;
+pub mod waiting_calls;

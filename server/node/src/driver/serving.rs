@@ -18,6 +18,7 @@ pub(super) struct WaitingEntries {
 
 impl RaftDriver {
     /// Refuses requests that this member must not answer, because its state may be wrong or was replaced by another site.
+    /// Each reason needs an [`OutOfService`](crate::handle::OutOfService), which ends the streams that are open.
     pub(super) fn check_serving(
         &self,
         now: Now,

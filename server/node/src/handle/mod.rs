@@ -5,6 +5,7 @@
 //! | `connection` | connections of doors, whose replies and watch frames go to a [`ReplySink`] |
 //! | `calls` | single requests, whose replies complete a future: [`Handle::call`] |
 //! | `published` | facts that the core publishes, to be read without a request |
+//! | `out_of_service` | notices that the member refuses clients, which end streams and long polls |
 //! | `sites` | status of the sites, and waiting until a write is covered |
 //! | `audited_sink` | records requests in the audit log |
 
@@ -12,11 +13,13 @@ mod audited_sink;
 mod calls;
 mod connection;
 mod local_member;
+mod out_of_service;
 mod published;
 mod sites;
 
 pub use self::connection::Conn;
 pub use self::local_member::LocalMember;
+pub use self::out_of_service::{OutOfService, StreamPurpose};
 pub use crate::mailbox::ReplySink;
 /// Size of a frame, as a door must count it when it returns [`credit`](Conn::credit).
 pub use crate::watch::subscription::frame_bytes;
@@ -57,6 +60,8 @@ struct HandleShared {
     sites: watch::Sender<Arc<SiteStatus>>,
     /// Time at which `sites` was current. It changes only while `sites` is locked.
     sites_time: Mutex<Instant>,
+    /// Latest notice that the member refuses clients. It stays when the member serves again.
+    out_of_service: watch::Sender<Option<OutOfService>>,
     stopping: AtomicBool,
     audit: OnceLock<Arc<Audit>>,
 }
@@ -81,6 +86,7 @@ impl Handle {
             status: Mutex::new(Arc::new(status)),
             sites: watch::Sender::default(),
             sites_time: Mutex::new(Instant::now()),
+            out_of_service: watch::Sender::default(),
             stopping: AtomicBool::new(false),
             audit: OnceLock::new(),
         };

@@ -1,7 +1,6 @@
 //! Status, revision and settings that the core publishes, so that doors can read them without a request.
 
 use super::Handle;
-use crate::agreement::StateTrust;
 use crate::cluster_view::ClusterView;
 use crate::request::{MemberStatus, RaftRole};
 use oarlock_state::auth::AuthSettings;
@@ -25,13 +24,6 @@ impl Handle {
     /// Returns this member's reading of the log time, in milliseconds; zero while the log has no time of its own.
     pub fn log_time_ms(&self) -> u64 {
         self.shared.log_time_ms.load(Relaxed)
-    }
-
-    /// Returns true if doors must not answer from their caches, because another site has taken over, or because this
-    /// member's state may be wrong.
-    pub fn is_outdated(&self) -> bool {
-        let status = self.status_now();
-        self.site_status().successor.is_some() || status.trust == StateTrust::Disputed || status.is_waiting
     }
 
     /// Returns true if authentication is on, as of the last entry that this member has applied. Costs nothing.
@@ -61,6 +53,8 @@ impl Handle {
         let MemberStatus { role, term, leader, .. } = **slot;
         let ClusterView { members, conditions, .. } = ClusterView::clone(&self.cluster_slot());
         *slot = Arc::new(MemberStatus { role, term, leader, members, conditions, ..status });
+        drop(slot);
+        self.notify_if_out_of_service();
     }
 
     /// Publishes a change of role, term or leader at once.

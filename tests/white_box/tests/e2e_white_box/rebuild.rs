@@ -48,7 +48,7 @@ fn damage(data_dir: &Path) {
 }
 
 /// Makes the state that of a member which has executed the put: the record and the digest agree, and both are wrong.
-fn diverge(data_dir: &Path) {
+pub fn diverge(data_dir: &Path) {
     let base = RocksBase::open(&data_dir.join("member").join("state"), &RocksOptions::default())
         .expect("the member is stopped");
     let Mutation { key, value, .. } = stray_record();

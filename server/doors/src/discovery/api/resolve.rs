@@ -88,7 +88,8 @@ async fn find<'a>(
     cache.changed_after(service, asked.after, until).await;
     let turn = api.answer_permit().await;
     drop(place);
-    // The permission may have been revoked while the request waited.
+    // While the request waited, the member may have stopped serving, or the permission may have been revoked.
+    let cache = api.cache().await?;
     api.check_read(caller, range()).await?;
     Ok((not_older(cache.service(service), asked.after)?, Some(turn)))
 }

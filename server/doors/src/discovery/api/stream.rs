@@ -129,7 +129,9 @@ impl ServiceEventStream {
         }
     }
 
+    /// Checks that the member still serves, and that the caller may still read.
     async fn check(&self) -> Result<(), ServiceApiError> {
+        self.api.cache().await?;
         let range = KeyRange::prefix(registry::prefix(&self.service).as_bytes());
         self.api.check_read(&self.caller, range).await
     }

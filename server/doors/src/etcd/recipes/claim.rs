@@ -132,6 +132,10 @@ impl RunningClaim {
         for _ in 0..UNDO_TRIES {
             let undone = if self.claim.lease == 0 {
                 lease::revoke(&self.door, &self.client, lease).await.map(drop)
+            } else if self.door.handle().is_outdated() {
+                // The client was sent to another member, where its repetition takes the key over. A removal after
+                // this member serves again would take the lock from it.
+                Ok(())
             } else if let Some(place) = place.as_ref().filter(|place| place.is_new) {
                 candidates::leave(&self.door, &self.client, (place.key.clone(), place.created))
                     .await

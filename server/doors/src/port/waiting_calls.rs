@@ -1,0 +1,87 @@
+//! Middleware that ends gRPC streams and long polls when the member stops serving. Calls in JSON pass through it, too.
+//!
+//! The status is `UNAVAILABLE` without details, as for a lost connection: clients resume at another member, and assume
+//! nothing about their unanswered writes.
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use http::HeaderMap;
+use hyper::body::{Body as HttpBody, Frame};
+use oarlock_node::handle::{Handle, StreamPurpose};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use tonic::Status;
+
+/// Adds the middleware to these routes.
+pub fn end_when_out_of_service(routes: Router, handle: &Handle) -> Router {
+    routes.layer(from_fn_with_state(handle.clone(), serve))
+}
+
+/// Returns the purpose of a call that waits. Other calls end by themselves, and operators need some of them for the
+/// repair, such as snapshots.
+fn purpose(path: &str) -> Option<StreamPurpose> {
+    match path {
+        "/etcdserverpb.Lease/LeaseKeepAlive" | "/oarlock.v1.Sessions/Stream" => Some(StreamPurpose::Session),
+        "/etcdserverpb.Watch/Watch"
+        | "/v3lockpb.Lock/Lock"
+        | "/v3electionpb.Election/Campaign"
+        | "/v3electionpb.Election/Observe"
+        | "/oarlock.v1.Archive/FollowLog"
+        | "/oarlock.v1.Locks/FollowSession"
+        | "/oarlock.v1.Pools/FollowMember"
+        | "/oarlock.v1.Pools/Route"
+        | "/oarlock.v1.Sites/WaitUntilCovered"
+        | "/oarlock.v1.Watch/Watch" => Some(StreamPurpose::Changes),
+        _ => None,
+    }
+}
+
+async fn serve(State(handle): State<Handle>, request: Request, next: Next) -> Response {
+    let Some(purpose) = purpose(request.uri().path()) else {
+        return next.run(request).await;
+    };
+    let reason = handle.wait_until_out_of_service(purpose);
+    let mut end = reason.map(|reason| Status::unavailable(reason.to_string())).boxed();
+    tokio::select! {
+        biased;
+        response = next.run(request) => response.map(|body| Body::new(InterruptibleBody { body, end: Some(end) })),
+        status = &mut end => status.into_http(),
+    }
+}
+
+/// Response body that ends early with the status of `end`. Frames hold whole messages, so no message is cut.
+struct InterruptibleBody {
+    body: Body,
+    /// `None` after the interruption.
+    end: Option<BoxFuture<'static, Status>>,
+}
+
+impl HttpBody for InterruptibleBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let Some(end) = &mut self.end else { return Poll::Ready(None) };
+        let Poll::Ready(status) = end.poll_unpin(context) else {
+            return Pin::new(&mut self.body).poll_frame(context);
+        };
+        self.end = None;
+
+        let mut trailers = HeaderMap::new();
+        status.add_header(&mut trailers).map_err(axum::Error::new)?;
+        Poll::Ready(Some(Ok(Frame::trailers(trailers))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+}

@@ -1,0 +1,78 @@
+//! Notices that the member refuses clients. Doors end their streams and long polls then, which would stay silent.
+
+use super::Handle;
+use crate::agreement::StateTrust;
+
+/// Reason why a member refuses clients. An election or an unconfirmed state is none: requests wait for their end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum OutOfService {
+    /// Another site has taken over.
+    #[error("another site has taken over. Use that site's members: see `oarlock site status`")]
+    TakenOver,
+    /// The member waits after a claim, or because another cluster has a member at its address.
+    #[error("this member waits, because its data may not be the cluster's; see `oarlock doctor`")]
+    Waiting,
+    /// The member's state is disputed.
+    #[error("this member's data differs from another member's; see `oarlock doctor`")]
+    Disputed,
+}
+
+/// Purpose of a stream or a long poll.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StreamPurpose {
+    /// Waits for changes of the data.
+    Changes,
+    /// Keeps a session alive, and so outlasts a dispute. No voter lets a client attach to its session during one, so
+    /// the session would expire with its locks.
+    Session,
+}
+
+impl Handle {
+    /// Returns true if doors must not answer from their caches, because another site has taken over, or because this
+    /// member's state may be wrong.
+    pub fn is_outdated(&self) -> bool {
+        self.out_of_service().is_some()
+    }
+
+    /// Returns a future that completes when a stream with this purpose must end, about a second after the cause at most.
+    pub fn wait_until_out_of_service(
+        &self,
+        purpose: StreamPurpose,
+    ) -> impl Future<Output = OutOfService> + Send + use<> {
+        // Earlier notices do not count, because the member may serve again.
+        let mut notices = self.shared.out_of_service.subscribe();
+        async move {
+            while notices.changed().await.is_ok() {
+                match *notices.borrow_and_update() {
+                    Some(OutOfService::Disputed) if purpose == StreamPurpose::Session => {}
+                    Some(reason) => return reason,
+                    None => {}
+                }
+            }
+            // The member has ended, and its connections end with it.
+            std::future::pending().await
+        }
+    }
+
+    /// Sends a notice if the member refuses clients. Each new status repeats it, for streams that have begun since.
+    pub(super) fn notify_if_out_of_service(&self) {
+        if let Some(reason) = self.out_of_service() {
+            self.shared.out_of_service.send_replace(Some(reason));
+        }
+    }
+
+    fn out_of_service(&self) -> Option<OutOfService> {
+        let status = self.status_now();
+
+        // A dispute comes last, because it ends fewer streams.
+        if self.site_status().successor.is_some() {
+            Some(OutOfService::TakenOver)
+        } else if status.is_waiting {
+            Some(OutOfService::Waiting)
+        } else if status.trust == StateTrust::Disputed {
+            Some(OutOfService::Disputed)
+        } else {
+            None
+        }
+    }
+}
