@@ -11,6 +11,7 @@
 
 use crate::peer_memory::{Accusation, OverruleOrder, Ruling};
 use oarlock_findings::AccusationGround;
+use oarlock_state::planted;
 use oarlock_types::MemberId;
 use std::collections::BTreeMap;
 
@@ -23,20 +24,27 @@ pub(super) struct Accusations {
     by_accuser: BTreeMap<u64, Accusation>,
     /// Time at which this process last saw a confirmed leader.
     led_us: Option<u64>,
-    /// An operator's order, which also covers the accusers that are heard before the next leader.
+    /// An operator's order to a member that had stopped. A stop stores no accuser, so the order covers all that are
+    /// heard before the next leader.
     order: Option<OverruleOrder>,
+    /// True if an operator has accepted a loss. Data is lost only before a start, so every proof that this process
+    /// hears later is about that same loss.
+    is_loss_accepted: bool,
 }
 
 impl Accusations {
     /// Continues with the accusations that an earlier process has stored.
     pub(super) fn new(stored: BTreeMap<u64, Accusation>) -> Self {
-        Self { by_accuser: stored, led_us: None, order: None }
+        Self { by_accuser: stored, led_us: None, order: None, is_loss_accepted: false }
     }
 
     /// Returns the accusations that must survive a restart.
     pub(super) fn to_store(&self) -> BTreeMap<u64, Accusation> {
         let mut lasting = self.by_accuser.clone();
         lasting.retain(|_, one| one.ground != AccusationGround::Unverified && one.ruling != Ruling::Doubted);
+        if planted("overruling_forgotten") {
+            lasting.retain(|_, one| one.ruling != Ruling::Overruled);
+        }
         lasting
     }
 
@@ -56,8 +64,7 @@ impl Accusations {
 
     /// Returns true if an operator has accepted the loss that this accuser can prove.
     pub(super) fn accepts_loss(&self, accuser: MemberId) -> bool {
-        self.order == Some(OverruleOrder::AcceptDataLoss)
-            || self.ruling(accuser) == Some(Ruling::LossAccepted)
+        self.is_loss_accepted || self.ruling(accuser) == Some(Ruling::LossAccepted)
     }
 
     /// Returns the accusers from which this member releases others. That includes removed members: one that was down
@@ -73,9 +80,13 @@ impl Accusations {
 
     /// Takes an accusation, which may be a repetition.
     pub(super) fn hear(&mut self, accuser: MemberId, ground: AccusationGround, now_us: u64) {
+        let is_catching_up = self.is_loss_accepted && self.led_us.is_none();
         let ruling = match self.order {
             Some(order) => order.ruling(ground),
-            None if self.is_established(now_us) => Ruling::Doubted,
+            None if is_catching_up && ground != AccusationGround::Forced => Ruling::LossAccepted,
+            None if self.is_established(now_us) && !planted("obey_claim") => Ruling::Doubted,
+            None if planted("claim_ignored") && ground != AccusationGround::Unverified => return,
+            None if planted("unverified_ignored") && ground == AccusationGround::Unverified => return,
             None => Ruling::Obeyed,
         };
         let known = self.by_accuser.entry(accuser.get()).or_insert(Accusation { ground, ruling });
@@ -84,6 +95,12 @@ impl Accusations {
         if ground != AccusationGround::Unverified {
             known.ground = ground;
         }
+    }
+
+    /// Goes on with a witness that has proven an accepted loss.
+    pub(super) fn accept_proof(&mut self, witness: MemberId) {
+        let accusation = Accusation { ground: AccusationGround::OldData, ruling: Ruling::LossAccepted };
+        self.by_accuser.insert(witness.get(), accusation);
     }
 
     /// Ends the accusation of a verified member that no longer makes it.
@@ -99,7 +116,9 @@ impl Accusations {
     /// Ends the wait for those accusers that a verified voter has overruled.
     pub(super) fn release(&mut self, overruled: &[u64]) {
         for (accuser, accusation) in &mut self.by_accuser {
-            if accusation.ruling == Ruling::Obeyed && overruled.contains(accuser) {
+            if accusation.ruling == Ruling::Obeyed
+                && (overruled.contains(accuser) || planted("anybody_releases"))
+            {
                 accusation.ruling = Ruling::Overruled;
             }
         }
@@ -107,7 +126,15 @@ impl Accusations {
 
     /// Carries out `oarlock member overrule`.
     pub(super) fn overrule(&mut self, order: OverruleOrder) {
-        self.order = Some(order);
+        if planted("overrule_only_deletes") {
+            return self.by_accuser.clear();
+        }
+
+        // A waiting member has named its accusers to the operator. A later one may be a rightful recovery.
+        if !self.must_wait() || planted("order_covers_all") {
+            self.order = Some(order);
+        }
+        self.is_loss_accepted |= order == OverruleOrder::AcceptDataLoss;
         for accusation in self.by_accuser.values_mut().filter(|one| one.ruling != Ruling::LossAccepted) {
             accusation.ruling = order.ruling(accusation.ground);
         }
@@ -138,7 +165,7 @@ impl Accusations {
     }
 
     fn is_established(&self, now_us: u64) -> bool {
-        self.led_us.is_some_and(|led_us| now_us < led_us + ESTABLISHED_US)
+        self.led_us.is_some_and(|led_us| now_us < led_us + ESTABLISHED_US || planted("established_for_ever"))
     }
 }
 
@@ -210,12 +237,40 @@ mod tests {
     }
 
     #[test]
+    fn an_order_to_a_waiting_member_does_not_cover_a_later_recovery() {
+        for order in [OverruleOrder::AccusersAreWrong, OverruleOrder::AcceptDataLoss] {
+            let mut member = started();
+            member.hear(ACCUSER, OldData, 0);
+            member.overrule(order);
+            assert!(!member.must_wait());
+
+            member.hear(OTHER, Forced, 1);
+            assert!(member.must_wait());
+        }
+    }
+
+    #[test]
     fn an_order_covers_new_accusers_only_until_there_is_a_leader() {
         let mut member = started();
         member.overrule(OverruleOrder::AcceptDataLoss);
         member.hear(ACCUSER, OldData, 0);
         member.note_leader(1);
         assert!(member.accepts_loss(ACCUSER) && !member.cuts_off(ACCUSER));
-        assert!(!member.accepts_loss(OTHER) && member.overruled().is_empty());
+
+        member.hear(OTHER, OldData, 2);
+        assert!(member.cuts_off(OTHER) && member.overruled().is_empty());
+    }
+
+    #[test]
+    fn an_accepted_loss_covers_the_proofs_of_late_witnesses_until_a_restart() {
+        let mut member = started();
+        member.overrule(OverruleOrder::AcceptDataLoss);
+        member.note_leader(0);
+        assert!(member.accepts_loss(ACCUSER));
+
+        member.accept_proof(ACCUSER);
+        let member = restarted(&member);
+        assert!(member.accepts_loss(ACCUSER) && !member.cuts_off(ACCUSER));
+        assert!(!member.accepts_loss(OTHER));
     }
 }

@@ -239,9 +239,14 @@ impl RaftDriver {
     fn judge_loss(&mut self, now: Now, accuser: MemberId, loss: ReportedLoss) {
         let is_verified = self.introductions.is_verified(accuser);
         // A member that has lost data may also have lost the addition of its witnesses, and can never verify them.
-        let is_witness = is_verified || self.introductions.is_unknown(accuser);
+        let is_witness =
+            is_verified || self.introductions.is_unknown(accuser) || planted("believe_unverified");
+        let is_proven = loss.is_proven && !planted("proof_ignored");
 
-        if loss.is_proven && is_witness && !self.introductions.accusations.accepts_loss(accuser) {
+        if is_proven && is_witness {
+            if self.introductions.accusations.accepts_loss(accuser) {
+                return self.introductions.accusations.accept_proof(accuser);
+            }
             let proof = format!("member {} {}", self.name_of(accuser), loss.what);
             self.fatal.get_or_insert(StorageError::DataLost(proof));
             return;
@@ -261,7 +266,8 @@ impl RaftDriver {
         self.introductions.accusations.withdraw(from);
 
         // A learner outlives the loss of all voters, and would release them after a rightful recovery.
-        if self.cluster.members.iter().any(|member| member.node == from && !member.learner) {
+        let is_voter = self.cluster.members.iter().any(|member| member.node == from && !member.learner);
+        if is_voter || planted("learner_releases") {
             self.introductions.accusations.release(overruled);
         }
     }
@@ -341,7 +347,8 @@ impl RaftDriver {
     }
 
     fn name_of(&self, node: MemberId) -> String {
-        let member = self.cluster.members.iter().find(|member| member.node == node);
+        let member =
+            self.cluster.members.iter().find(|member| member.node == node && !member.name.is_empty());
         member.map_or_else(|| node.to_string(), |member| member.name.clone())
     }
 
