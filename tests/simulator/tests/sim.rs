@@ -117,6 +117,28 @@ fn zookeeper_clients_get_every_guarantee() {
     assert_eq!(run(1, Profile::ZooKeeper, false).trace_hash, run(1, Profile::ZooKeeper, false).trace_hash);
 }
 
+#[test]
+#[ignore = "needs an optimized build"]
+fn only_the_right_members_wait_or_stop_after_a_mistake() {
+    let seeds: Vec<u64> = (0..100).collect();
+    let (stats, _) = check_all(Profile::Mistakes, &seeds);
+    let things = [
+        "accusation: Claim, Unverified",
+        "accusation: Claim, Verified",
+        "accusation: Proof, Unverified",
+        "accusation: Proof, Verified",
+        "mistake: accusers overruled by a voter",
+        "mistake: losses that stopped",
+        "mistake: losses that waited",
+        "mistake: members forced after an order",
+        "mistake: waits that needed the operator",
+    ];
+    for thing in things {
+        assert!(stats.get(thing) > 0, "never happened: {thing}");
+    }
+    assert_eq!(run(1, Profile::Mistakes, false).trace_hash, run(1, Profile::Mistakes, false).trace_hash);
+}
+
 /// Fails if a rare event never happened in many runs, because the simulator would then test less than it seems to.
 fn sometimes(stats: &Stats) {
     let things = [
@@ -194,7 +216,7 @@ fn new_seeds_keep_every_promise() {
         writeln!(std::io::stderr(), "simulator: fixed seeds 0..100, new seeds {first}..{}", first + 30);
     told.expect("standard error is open");
     for seed in first..first + 30 {
-        check(&run(seed, Profile::Everything, false));
+        check(&run(seed, Profile::of_seed(seed), false));
     }
 }
 

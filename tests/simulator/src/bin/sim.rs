@@ -27,9 +27,9 @@ struct Args {
     /// Stop after so many minutes, and take as many seeds as fit.
     #[arg(long)]
     minutes: Option<f64>,
-    /// What the runs are about.
-    #[arg(long, value_enum, default_value_t)]
-    only: Profile,
+    /// What the runs are about. By default, seeds that end in 9 run `mistakes`, and all others `everything`.
+    #[arg(long, value_enum)]
+    only: Option<Profile>,
     /// Print everything that happens. Meant for one seed.
     #[arg(long)]
     trace: bool,
@@ -72,6 +72,10 @@ struct Args {
 }
 
 impl Args {
+    fn profile(&self, seed: u64) -> Profile {
+        self.only.unwrap_or(Profile::of_seed(seed))
+    }
+
     fn limits(&self) -> Limits {
         Limits {
             faults: self.faults.clone(),
@@ -115,7 +119,7 @@ fn main() -> ExitCode {
     if args.coverage {
         print!("{coverage}");
     }
-    if args.only != Profile::Sites {
+    if !matches!(args.only, Some(Profile::Sites | Profile::Mistakes)) {
         println!("{}", coverage.summary());
     }
     println!("{} seeds, {} failures", stats.get("run: seeds"), failures.len());
@@ -125,7 +129,7 @@ fn main() -> ExitCode {
 /// Shortens the schedule of a seed that fails.
 fn shorten(args: &Args, seed: u64) -> ExitCode {
     std::panic::set_hook(Box::new(|_| {})); // a panic is a failure like any other
-    let found = shrink(seed, args.only, &args.limits(), |limits| eprintln!("fails with {limits}"));
+    let found = shrink(seed, args.profile(seed), &args.limits(), |limits| eprintln!("fails with {limits}"));
     let Some(found) = found else {
         println!("seed {seed} is fine: there is nothing to shorten");
         return ExitCode::SUCCESS;
@@ -245,7 +249,9 @@ fn run_all(args: &Args, first: u64, end: u64, bar: &ProgressBar) -> (Stats, Feat
             scope.spawn(move || {
                 while !stop.load(Relaxed) && deadline.is_none_or(|deadline| Instant::now() < deadline) {
                     let seed = next.fetch_add(1, Relaxed);
-                    if seed >= end || sender.send(run_within(seed, args.only, limits, args.trace)).is_err() {
+                    if seed >= end
+                        || sender.send(run_within(seed, args.profile(seed), limits, args.trace)).is_err()
+                    {
                         break;
                     }
                 }

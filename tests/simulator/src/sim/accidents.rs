@@ -37,7 +37,7 @@ pub struct DirectoryCopy {
     came_from: Option<SnapshotMeta>,
     memory: PeerMemory,
     /// Index of the last entry in the copy.
-    last_index: u64,
+    pub(super) last_index: u64,
 }
 
 /// The accidents of a run.
@@ -77,7 +77,7 @@ impl World {
     }
 
     /// Returns whether all other members remember something of this one that proves a loss.
-    fn all_can_prove(&self, victim: u64, is_proof: impl Fn(DirectoryReport) -> bool) -> bool {
+    pub(super) fn all_can_prove(&self, victim: u64, is_proof: impl Fn(DirectoryReport) -> bool) -> bool {
         let mut others = self.nodes.values().filter(|node| node.id != victim && !node.retired);
         others.all(|node| node.memory.of(MemberId(victim)).is_some_and(&is_proof))
     }

@@ -157,9 +157,16 @@ pub enum Profile {
     /// Clients that speak ZooKeeper's protocol, beside a few others.
     #[value(name = "zookeeper")]
     ZooKeeper,
+    /// Forced members, copies and old directories, which make members accuse each other.
+    Mistakes,
 }
 
 impl Profile {
+    /// Returns the subject of a seed for which none was chosen.
+    pub fn of_seed(seed: u64) -> Self {
+        if seed % 10 == 9 { Self::Mistakes } else { Self::Everything }
+    }
+
     /// Returns the maximum number of clients of each kind.
     pub(super) fn clients(self) -> Vec<(ClientKind, usize)> {
         match self {
@@ -172,7 +179,7 @@ impl Profile {
                 ]
             }
             Self::Locks => vec![(ClientKind::Claimant, 5)],
-            Self::Sites => Vec::new(),
+            Self::Sites | Self::Mistakes => Vec::new(),
             Self::ZooKeeper => vec![(ClientKind::Session, 1), (ClientKind::Raw, 2)],
         }
     }
@@ -224,6 +231,11 @@ impl RunSettings {
                 (*chance.pick(&[1, 2, 3, 3, 3, 3, 3, 3, 4, 5, 5]), chance.between(10, 30) * SECOND, 200)
             }
             Profile::Locks => (*chance.pick(&[1, 1, 3]), chance.between(3, 8) * SECOND, 60),
+            Profile::Mistakes => {
+                // These runs make their own faults, one for each second of the length.
+                enabled.clear();
+                (*chance.pick(&[3, 3, 3, 5]), chance.between(3, 12) * SECOND, 200)
+            }
             Profile::Sites => {
                 enabled.retain(|fault| super::sites::MEMBER_FAULTS.contains(fault));
                 (*chance.pick(&[1, 1, 2, 3, 3]), chance.between(10, 25) * SECOND, 200)

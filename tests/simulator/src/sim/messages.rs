@@ -1,6 +1,7 @@
 //! Sends the messages of members and clients, and delivers them.
 
 use super::coverage::Feature;
+use super::faults::Profile;
 use super::network::PacketEndpoint;
 use super::node::Checkpoint;
 use super::queue::{MS, Time};
@@ -190,7 +191,16 @@ impl World {
     }
 
     /// Delivers a message to a member.
-    pub(super) fn peer_arrives(&mut self, from: u64, to: u64, cluster_id: u64, envelope: Envelope) {
+    pub(super) fn peer_arrives(
+        &mut self,
+        from: u64,
+        to: u64,
+        cluster_id: u64,
+        envelope: Envelope,
+    ) -> Checked {
+        if self.settings.profile == Profile::Mistakes {
+            return self.deliver_over_call(from, to, envelope);
+        }
         if self.network.is_open(PacketEndpoint::Node(from), PacketEndpoint::Node(to))
             && self.runs_in(to, cluster_id)
         {
@@ -201,11 +211,16 @@ impl World {
             self.greet(from, to);
             self.input(to, CoreInput::Peer { from: MemberId(from), envelope });
         }
+        Ok(())
     }
 
     /// Connects a process to all members that it reaches, which exchanges their release levels. Returns the members
     /// whose machines refuse the connection.
     pub(super) fn greet_all(&mut self, id: u64) -> Vec<u64> {
+        if self.settings.profile == Profile::Mistakes {
+            self.update_calls(id);
+            return Vec::new();
+        }
         let others: Vec<u64> = self.nodes.keys().copied().filter(|other| *other != id).collect();
         let mut refusing = Vec::new();
         for other in others {

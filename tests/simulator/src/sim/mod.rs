@@ -17,8 +17,8 @@
 //! [`observed_log`], [`thresholds`], [`node`], [`workload`], [`objects`], [`client_context`], [`client`], [`watcher`],
 //! [`limits`], [`faults`], [`ledger`], [`coverage`], [`event`], [`world`], `connections`, `round_checks`, `messages`,
 //! `fault_events`, `compound_faults`, `process_end`, `pools`, [`run`], [`report`], [`shrink`]; then [`scenario_client`]
-//! and [`scenarios`]: directed schedules instead of random ones; [`sites`]: clusters with several sites; and
-//! [`zookeeper`]: clients that speak ZooKeeper's protocol.
+//! and [`scenarios`]: directed schedules instead of random ones; [`sites`]: clusters with several sites;
+//! [`mistakes`]: members that accuse each other; and [`zookeeper`]: clients that speak ZooKeeper's protocol.
 
 pub mod accidents;
 pub mod base;
@@ -37,6 +37,7 @@ pub mod first_numbers;
 pub mod ledger;
 pub mod limits;
 mod messages;
+pub mod mistakes;
 pub mod network;
 pub mod node;
 pub mod objects;

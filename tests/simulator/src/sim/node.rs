@@ -99,6 +99,8 @@ pub struct Node {
     pub program: ReleaseLevel,
     /// Saved record of the other members' directories.
     pub memory: PeerMemory,
+    /// Advertised peer URLs; empty in runs that do not simulate addresses.
+    pub peer_urls: Vec<String>,
     log_changes: LogObserver,
 }
 
@@ -179,6 +181,7 @@ impl Node {
             loaded: (0, 0),
             program: ReleaseLevel::KNOWN,
             memory: PeerMemory::default(),
+            peer_urls: Vec::new(),
             log_changes: LogObserver::default(),
         }
     }
@@ -258,6 +261,7 @@ impl Node {
         let mut options = CoreOptions::new(MemberId(self.id), chance.number() | 1, chance.number());
         adjust(&mut options, thresholds);
         options.level = self.program;
+        options.peer_urls.clone_from(&self.peer_urls);
         options.failover = self.order.clone();
         if self.memory.directory_id == 0 {
             self.memory.directory_id = options.boot;

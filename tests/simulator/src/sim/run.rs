@@ -67,7 +67,9 @@ impl SimulationResult {
     /// Returns the command that repeats the run and prints its trace.
     pub fn replay(&self) -> String {
         let only = match self.profile {
-            Profile::Everything => "",
+            Profile::Everything if Profile::of_seed(self.seed) == Profile::Everything => "",
+            Profile::Everything => "--only everything ",
+            Profile::Mistakes => "--only mistakes ",
             Profile::Locks => "--only locks ",
             Profile::Sites => "--only sites ",
             Profile::ZooKeeper => "--only zookeeper ",
@@ -88,7 +90,11 @@ pub fn run(seed: u64, profile: Profile, print: bool) -> SimulationResult {
 pub fn run_within(seed: u64, profile: Profile, limits: &Limits, print: bool) -> SimulationResult {
     let mut world = World::new(seed, profile, limits, print);
     let clients = world.clients.len() as u64;
-    let live = || if profile == Profile::Sites { super::sites::live(&mut world) } else { world.live() };
+    let live = || match profile {
+        Profile::Sites => super::sites::live(&mut world),
+        Profile::Mistakes => super::mistakes::live(&mut world),
+        Profile::Everything | Profile::Locks | Profile::ZooKeeper => world.live(),
+    };
     let lived = std::panic::catch_unwind(std::panic::AssertUnwindSafe(live));
     let verdict = lived.unwrap_or_else(|reason| {
         let text = reason.downcast_ref::<String>().map(String::as_str);

@@ -9,6 +9,7 @@ pub use super::event::{ClientConnection, FaultEnd, Job, ProcessId, SimEvent};
 use super::faults::{Fault, Profile, RunSettings};
 use super::ledger::Ledger;
 use super::limits::Limits;
+use super::mistakes::SimulatedTransport;
 use super::network::Network;
 use super::node::{ApplyNote, Node, StartResult};
 use super::queue::{MS, Queue, Time};
@@ -37,6 +38,8 @@ pub struct World {
     pub settings: RunSettings,
     /// Links between members and clients.
     pub network: Network,
+    /// Connections between members, which only [`Profile::Mistakes`] simulates.
+    pub transport: SimulatedTransport,
     /// Members that ever existed, including removed ones.
     pub nodes: BTreeMap<u64, Node>,
     /// Current members, according to the latest report of a member.
@@ -117,6 +120,7 @@ impl World {
         let mut world = Self {
             queue: Queue::default(),
             network: Network::default(),
+            transport: SimulatedTransport::default(),
             nodes: BTreeMap::new(),
             members: Vec::new(),
             members_at: 0,
@@ -237,7 +241,7 @@ impl World {
             SimEvent::Release(alive) => return self.release(alive),
             SimEvent::Job(alive, job) => return self.job(alive, job),
             SimEvent::Peer { from, to, cluster_id, envelope } => {
-                self.peer_arrives(from, to, cluster_id, envelope);
+                return self.peer_arrives(from, to, cluster_id, envelope);
             }
             SimEvent::Snapshot { from, to, checkpoint, message } => {
                 self.snapshot_arrives(from, to, checkpoint, message);

@@ -26,8 +26,11 @@ pub(super) const POOLS: &str = "pools";
 /// Area of the bugs that only runs with ZooKeeper's clients can find.
 pub(super) const ZOOKEEPER: &str = "zookeeper";
 
+/// Area of the bugs that only runs with accusations can find.
+pub(super) const MISTAKES: &str = "mistakes";
+
 /// List of all deliberate bugs.
-pub const ALL: [PlantedBug; 113] = [
+pub const ALL: [PlantedBug; 128] = [
     found_by_seeds("skip_sync", "storage", "the log is not synced"),
     found_by_seeds(
         "answer_before_persist",
@@ -207,6 +210,10 @@ pub const ALL: [PlantedBug; 113] = [
         "a login stays valid when the password changes",
         "write_follows_revocation",
     ),
+    found_by_scenario("restore_grants_at_once", "restore", "no pause follows it", "backup_with_held_lock"),
+    found_by_scenario("recovery_moves_anchor", "restore", "each one skips", "ten_years_of_recoveries"),
+    found_by_scenario("force_begins_lower", "restore", "forcing ignores the date", "ten_years_of_recoveries"),
+    found_by_scenario("sites_skip_nothing", "restore", "failovers are ignored", "backup_misses_failovers"),
     found_by_scenario(
         "found_without_date",
         "restore",
@@ -471,4 +478,15 @@ pub const ALL: [PlantedBug; 113] = [
         ZOOKEEPER,
         "an ephemeral znode remains after its session has ended",
     ),
+    found_by_seeds("believe_unverified", MISTAKES, "an unverified caller can stop a member"),
+    found_by_seeds("unverified_ignored", MISTAKES, "an unverified witness makes no member wait"),
+    found_by_seeds("proof_ignored", MISTAKES, "a proof of lost data counts only as a claim"),
+    found_by_seeds("obey_claim", MISTAKES, "a member with a leader waits after a claim"),
+    found_by_seeds("overruling_forgotten", MISTAKES, "an overruling is not stored"),
+    found_by_seeds("claim_ignored", MISTAKES, "a member without a leader goes on after a claim"),
+    found_by_seeds("established_for_ever", MISTAKES, "a survivor never gives way to a recovery"),
+    found_by_seeds("anybody_releases", MISTAKES, "a member that has overruled nobody ends a wait"),
+    found_by_seeds("learner_releases", MISTAKES, "a learner ends the wait of voters"),
+    found_by_seeds("overrule_only_deletes", MISTAKES, "an operator's order only deletes the accusations"),
+    found_by_seeds("order_covers_all", MISTAKES, "an order to a waiting member covers later accusers"),
 ];

@@ -12,7 +12,7 @@ use super::run::run;
 use super::scenarios::{self, ScenarioResult};
 use bytes::Bytes;
 pub use list::ALL;
-use list::{POOLS, SITES, ZOOKEEPER};
+use list::{MISTAKES, POOLS, SITES, ZOOKEEPER};
 use oarlock_state::keys::Space;
 use oarlock_state::planted_bugs;
 use std::time::Instant;
@@ -63,6 +63,7 @@ pub fn hunt(plant: &PlantedBug, first_seed: u64, seeds_max: u64, print: bool) ->
             None if plant.area == POOLS && !has_pool(seed) => return None,
             None => {
                 let profile = match plant.area {
+                    MISTAKES => Profile::Mistakes,
                     SITES => Profile::Sites,
                     ZOOKEEPER => Profile::ZooKeeper,
                     _ => Profile::Everything,
