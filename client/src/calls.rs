@@ -9,7 +9,7 @@
 
 use crate::client::Client;
 use crate::endpoints::EndpointConnection;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, wire_error};
 use crate::liveness_probe::LivenessProbe;
 use crate::rpc::CallConnection;
 use futures::StreamExt;
@@ -25,12 +25,14 @@ use tonic::{Response, Status, Streaming};
 
 /// Pause before a call is sent again.
 const PAUSE: Duration = Duration::from_millis(50);
+/// Time before a request is sent again during the pause after a failover or a recovery, which an operator may end early.
+pub(crate) const PAUSED_RETRY: Duration = Duration::from_millis(250);
 /// Divisor of a call's remaining time: after a third of it, the call is also sent to another member, because the first
 /// one may be alive but cut off from the rest of the cluster.
 const TRIES_PER_DEADLINE: u32 = 3;
 
 /// Function that sends the request over a connection, and stores the response.
-type SendRequest<'a> = dyn Fn(CallConnection) -> BoxFuture<'a, Result<()>> + Sync + 'a;
+type SendRequest<'a> = dyn Fn(CallConnection) -> BoxFuture<'a, std::result::Result<(), Status>> + Sync + 'a;
 
 /// Call with all its attempts.
 struct RetriedCall<'a> {
@@ -160,8 +162,19 @@ impl<'a> RetriedCall<'a> {
                 response.await
             }
         };
-        let outcome = responded.unwrap_or_else(|_| Err(too_late()));
+
+        let is_paused = matches!(&responded, Ok(Err(status)) if is_pause_refusal(status));
+        let outcome = match responded {
+            Ok(response) => response.map_err(|status| Error::from_status(&status)),
+            Err(_late) => Err(too_late()),
+        };
         match &outcome {
+            // Every member would refuse the request, so the client stays with this one.
+            Err(_) if is_paused => {
+                if self.retries {
+                    tokio::time::sleep(PAUSED_RETRY.min(self.time_left())).await;
+                }
+            }
             Err(error) if error.is_passing() => endpoints.give_up(generation),
             Ok(()) if !self.repeatable => endpoints.note_response(generation),
             Ok(()) | Err(_) => {}
@@ -188,10 +201,10 @@ impl Client {
     {
         let stored = Mutex::new(None);
         // Without a type parameter for the response, `RetriedCall` is compiled only once.
-        let send = |connection| -> BoxFuture<'_, Result<()>> {
+        let send = |connection| -> BoxFuture<'_, std::result::Result<(), Status>> {
             let (sent, stored) = (attempt(connection), &stored);
             Box::pin(async move {
-                let response = sent.await.map_err(|status| Error::from_status(&status))?;
+                let response = sent.await?;
                 *stored.lock().unwrap_or_else(PoisonError::into_inner) = Some(response.into_inner());
                 Ok(())
             })
@@ -248,6 +261,10 @@ impl Client {
             }
         }
     }
+}
+
+fn is_pause_refusal(status: &Status) -> bool {
+    wire_error(status).is_some_and(|error| error.pause_left_ms > 0)
 }
 
 /// The error for a request that was sent, and has no response by the deadline.

@@ -37,6 +37,7 @@ pub(crate) struct ClientInner {
 pub struct ClientBuilder {
     /// Time limit for each call, including its retries.
     pub(crate) deadline: Duration,
+    pub(crate) is_deadline_default: bool,
     pub(crate) connect: ConnectOptions,
     pub(crate) retries: bool,
     pub(crate) hedge_requests: bool,
@@ -53,6 +54,7 @@ impl ClientBuilder {
     /// Sets the time limit for each call, including its retries. Default: 10 s.
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.deadline = deadline.min(TIME_LIMIT_MAX);
+        self.is_deadline_default = false;
         self
     }
 
@@ -212,6 +214,7 @@ impl Client {
     pub fn builder() -> ClientBuilder {
         ClientBuilder {
             deadline: Duration::from_secs(10),
+            is_deadline_default: true,
             connect: ConnectOptions { timeout: Duration::from_secs(2), from: None, tls: None },
             retries: true,
             hedge_requests: true,

@@ -110,3 +110,17 @@ async fn closing_is_not_a_loss() {
     session.close().await.expect("closed");
     assert_eq!(lost.await, None);
 }
+
+#[tokio::test]
+async fn refused_writes_are_repeated_while_other_frames_keep_arriving() {
+    let cluster = FakeCluster::start(1).await;
+    let session = session(&cluster).await;
+    cluster.faults[0].refuse.store(6, SeqCst);
+    let put = session.put("a", "1").into_future();
+    tokio::pin!(put);
+    while tokio::time::timeout(Duration::from_millis(2), &mut put).await.is_err() {
+        // Each call sends a frame, as a busy watch does.
+        cluster.with_objects(|_| ());
+    }
+    assert_eq!(cluster.state.lock().expect("no panic").executed.len(), 1);
+}

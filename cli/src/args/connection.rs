@@ -79,6 +79,11 @@ impl Verb {
 }
 
 impl CommonArgs {
+    /// True if the user has set `--timeout`.
+    pub fn has_timeout_flag(&self) -> bool {
+        self.settings.is_typed("timeout")
+    }
+
     /// True if variables choose a cluster, which need not be the default of the settings file.
     pub fn has_cluster_variable(&self) -> bool {
         let is_set = |name| std::env::var(name).is_ok_and(|value| !text::list(&value).is_empty());

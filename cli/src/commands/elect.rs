@@ -88,6 +88,7 @@ impl Candidacy<'_> {
         lock_admin::warn_of_etcd_queue(session.client(), &self.name).await;
         let leadership = tokio::select! {
             elected = self.elected(session) => elected?,
+            never = lock::explain_pause(session, &self.name) => match never {},
             () = stop.requested() => return Ok(CommandEnd::Interrupted(0)),
         };
         lock::check_read_permission(session, &[leadership.guard()]).await?;
@@ -125,7 +126,13 @@ impl Candidacy<'_> {
                 CommandError::ConditionFailed(format!("{} {reason}", self.name))
             });
         }
-        let candidate = campaign.stand().await?;
+
+        // The cluster takes no candidates during a pause or an outage, so `--wait` must limit this step, too.
+        let limit =
+            self.hold.acquire.wait.map_or(Duration::MAX, |wait| wait.saturating_add(self.common.timeout));
+        let no_answer =
+            |_| Error::Unknown { message: format!("no answer within {limit:?}; the candidacy is given up") };
+        let candidate = tokio::time::timeout(limit, campaign.stand()).await.map_err(no_answer)??;
         eprintln!("you are a candidate in {}: claim {}", self.name, candidate.claim());
         let Some(patience) = self.hold.acquire.wait else { return Ok(candidate.elected().await?) };
         let late = || {

@@ -12,6 +12,7 @@ use futures::StreamExt;
 use oarlock_client::lock::{Busy, Hold, Lock, Lost, ObjectInfo, Waiting};
 use oarlock_client::wire::ErrorCode;
 use oarlock_client::{Error, Session, Token};
+use std::convert::Infallible;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -99,7 +100,10 @@ fn capacity(name: &str, word: Option<&str>) -> Result<u64, CommandError> {
 
 /// Opens the session for a hold.
 pub async fn open(common: &CommonArgs, ttl: Duration, stop: &StopSignal) -> Result<Session, CommandError> {
-    let open = async { Ok(common.connect().await?.session().timeout(ttl).open().await?) };
+    let open = async {
+        let builder = common.connect().await?.session().timeout(ttl);
+        Ok(builder.outlast_pause(!common.has_timeout_flag()).open().await?)
+    };
     stop.run_unless_stopped("opening a session", open).await
 }
 
@@ -239,7 +243,20 @@ pub async fn acquire(
     tokio::select! {
         taken = acquire_without_notice(lock, &name, args, stop) => taken,
         never = notice => never,
+        never = explain_pause(session, &name) => match never {},
     }
+}
+
+/// Says once that the pause after a failover or a recovery delays a request, if it does.
+pub async fn explain_pause(session: &Session, name: &str) -> Infallible {
+    if let Some(left) = session.paused().await {
+        let left = humantime::format_duration(Duration::from_secs(left.as_secs() + 1));
+        eprintln!(
+            "waiting for {name}: after a failover or a recovery, the cluster grants nothing for about {left} more, so \
+             that earlier holders can stop. If they have stopped, run: oarlock site resume"
+        );
+    }
+    std::future::pending().await
 }
 
 /// Acquires a lock as the options say, without a note about its holders.

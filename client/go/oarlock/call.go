@@ -20,6 +20,8 @@ const (
 	// minRetryTime is the least time that must be left for another attempt. One that is cut short would only turn a
 	// certain failure into an unknown outcome.
 	minRetryTime = 100 * time.Millisecond
+	// pausedRetry is the time between attempts during the pause after a failover or a recovery, which an operator may end early.
+	pausedRetry = 250 * time.Millisecond
 	// maxRetryingCalls limits the calls that are being repeated, and maxAcquiringCalls the requests for locks that have no
 	// response yet. Further calls wait in the client. Otherwise a thousand goroutines would send copies faster than a slow
 	// cluster can answer them.
@@ -42,6 +44,9 @@ type call struct {
 	anonymous bool          // send no login token
 	closing   bool          // continue while the client closes
 	extraTime time.Duration // added to each attempt, for a member that waits on purpose or for a large request
+
+	// outlastsPause restarts the deadline at each refusal because of a pause. The context still limits the call.
+	outlastsPause bool
 
 	// undecided is true once an attempt of a write has got no answer, or the answer "unknown".
 	undecided bool
@@ -127,6 +132,13 @@ func (c *Client) attemptUntilOutcome(ctx context.Context, call *call) *Error {
 		if !last.temporary() {
 			return last
 		}
+		if last.paused() {
+			limit /= 2 // The member has answered, so the next attempt needs no more time.
+			if call.outlastsPause {
+				call.deadline = c.callDeadline()
+				continue
+			}
+		}
 		if needsSlot && c.takeSlot(ctx, c.retrying, call.deadline) {
 			needsSlot = false
 			defer func() { <-c.retrying }()
@@ -188,6 +200,18 @@ func (c *Client) prepareRetry(ctx context.Context, retries *retryState, l *link,
 		}
 	}
 	if !err.temporary() {
+		return err
+	}
+	if err.paused() {
+		c.pausedAt.Store(int64(time.Since(processStart)))
+		wait := pausedRetry
+		if !deadline.IsZero() {
+			wait = min(wait, time.Until(deadline))
+		}
+		select {
+		case <-time.After(wait):
+		case <-ctx.Done():
+		}
 		return err
 	}
 	// The failover comes after the pause, so that links are not replaced more often than that, however many calls fail.

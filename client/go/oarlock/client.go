@@ -18,6 +18,10 @@ type Client struct {
 
 	retryLog retryLog
 
+	hasDefaultTimeout bool
+	// pausedAt is the time since processStart at which a call was last refused because of a pause.
+	pausedAt atomic.Int64
+
 	// ctx ends when Close begins. transportCtx ends when Close has ended the session, which may need a login.
 	ctx             context.Context
 	cancel          context.CancelFunc
@@ -40,6 +44,7 @@ type Client struct {
 // NewClient checks the settings and returns a client. It connects at the first call. Call [Client.Close] to release
 // its resources.
 func NewClient(config Config) (*Client, error) {
+	hasDefaultTimeout := config.Timeout == 0
 	if err := config.complete(); err != nil {
 		return nil, newError(ErrInvalid, "%v", err)
 	}
@@ -51,6 +56,7 @@ func NewClient(config Config) (*Client, error) {
 		memberships: map[membershipName]*membership{},
 		ephemerals:  map[string]*Ephemeral{},
 	}
+	c.hasDefaultTimeout = hasDefaultTimeout
 	var err error
 	if c.members, err = newMemberSet(&c.config); err != nil {
 		return nil, newError(ErrInvalid, "%v", err)

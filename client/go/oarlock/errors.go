@@ -122,6 +122,9 @@ func (e *Error) hasCode(code pb.ErrorCode) bool { return e.details.GetCode() == 
 
 func (e *Error) deadlinePassed() bool { return e.details.GetLogTimeMs() != 0 }
 
+// paused reports whether the pause after a failover or a recovery is the reason. Every member would refuse the request.
+func (e *Error) paused() bool { return e.details.GetPauseLeftMs() != 0 }
+
 // orNil converts to the interface without turning a nil pointer into an error.
 func (e *Error) orNil() error {
 	if e == nil {

@@ -37,14 +37,18 @@ func (s *session) keepAlive() {
 			s.sleepUntil(result.sent + s.timeout/3)
 			continue
 		}
+		wait := s.timeout / 20
 		switch {
 		case result.err == errKeepAliveAgain:
+		case result.err.paused():
+			// A lock that is granted after the pause is held back until the session is valid.
+			wait = min(wait, pausedRetry)
 		case result.err.temporary() && l != nil:
 			s.client.failOver(l, result.err)
 		default:
 			s.client.warnOfRetry("oarlock: cannot keep the session alive", "session", s.id, "error", result.err.Message)
 		}
-		s.sleepUntil(bootTime() + s.timeout/20)
+		s.sleepUntil(bootTime() + wait)
 	}
 }
 

@@ -59,7 +59,8 @@ type LockOption func(*lockRequest)
 
 // WithWait limits the wait in the queue. The call then fails with [ErrTaken]. With zero it tries once.
 //
-// If the cluster does not answer, the call fails after this time or the client's timeout, whichever is longer.
+// If the cluster does not answer, the call fails after this time or the client's timeout, whichever is longer. With zero and
+// the default timeout, it waits for the end of the pause after a failover or a recovery.
 func WithWait(limit time.Duration) LockOption {
 	return func(r *lockRequest) {
 		r.hasWait = true
@@ -175,7 +176,7 @@ func (c *Client) acquire(ctx context.Context, request *lockRequest, opts []LockO
 	if request.hasWait {
 		waitEnd = time.Now().Add(request.wait)
 		var cancel context.CancelFunc
-		limited, cancel = context.WithTimeout(ctx, max(request.wait, c.config.Timeout))
+		limited, cancel = c.limitWait(ctx, request.wait)
 		defer cancel()
 	}
 	var last *Error
@@ -205,6 +206,22 @@ func (c *Client) acquire(ctx context.Context, request *lockRequest, opts []LockO
 	}
 }
 
+// limitWait returns a context that ends when a call with [WithWait] stops waiting for the cluster's answer.
+func (c *Client) limitWait(ctx context.Context, wait time.Duration) (context.Context, context.CancelFunc) {
+	if wait > 0 || !c.hasDefaultTimeout {
+		return context.WithTimeout(ctx, max(wait, c.config.Timeout))
+	}
+	// The program has set no time, so each refusal because of a pause restarts the timeout.
+	limited, cancel := context.WithCancelCause(ctx)
+	c.spawn(func() {
+		for left := c.config.Timeout; left > 0 && c.sleep(limited, left); {
+			left = time.Duration(c.pausedAt.Load()) + c.config.Timeout - time.Since(processStart)
+		}
+		cancel(context.DeadlineExceeded)
+	})
+	return limited, func() { cancel(nil) }
+}
+
 // noAnswer returns the error for a limited wait in which the cluster has neither granted nor refused the lock.
 func (r *lockRequest) noAnswer(last *Error) *Error {
 	if last == nil {
@@ -226,7 +243,13 @@ func (c *Client) claimOnce(ctx context.Context, request *lockRequest, waitEnd ti
 	claim := s.addClaim([]byte(request.name))
 	encoded := request.encode(s, claim)
 	response := new(pb.ObjectResponse)
-	err = c.write(ctx, pb.Locks_Acquire_FullMethodName, encoded, encoded.Options, response)
+	err = c.invokeWrite(ctx, &call{
+		method:        pb.Locks_Acquire_FullMethodName,
+		request:       encoded,
+		write:         encoded.Options,
+		deadline:      c.callDeadline(),
+		outlastsPause: true,
+	}, response)
 	<-c.acquiring
 	switch {
 	case s.endIfGone(response.GetHeader(), err):

@@ -1466,7 +1466,10 @@ type Error struct {
 	LogTimeMs uint64 `protobuf:"varint,11,opt,name=log_time_ms,json=logTimeMs,proto3" json:"log_time_ms,omitempty"`
 	// For PERMISSION_DENIED: the caller's token is missing or no longer valid. After a new login, the same request may
 	// succeed.
-	NeedsLogin    bool `protobuf:"varint,12,opt,name=needs_login,json=needsLogin,proto3" json:"needs_login,omitempty"`
+	NeedsLogin bool `protobuf:"varint,12,opt,name=needs_login,json=needsLogin,proto3" json:"needs_login,omitempty"`
+	// For UNAVAILABLE: the rest of the pause after a failover or a recovery, or 0. All members refuse the request until
+	// then, so the client should stay with this one.
+	PauseLeftMs   uint64 `protobuf:"varint,13,opt,name=pause_left_ms,json=pauseLeftMs,proto3" json:"pause_left_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1583,6 +1586,13 @@ func (x *Error) GetNeedsLogin() bool {
 		return x.NeedsLogin
 	}
 	return false
+}
+
+func (x *Error) GetPauseLeftMs() uint64 {
+	if x != nil {
+		return x.PauseLeftMs
+	}
+	return 0
 }
 
 var File_oarlock_v1_types_proto protoreflect.FileDescriptor
@@ -1702,7 +1712,7 @@ const file_oarlock_v1_types_proto_rawDesc = "" +
 	"NOT_MEMBER\x10\v\x12\r\n" +
 	"\tNOT_OWNED\x10\f\x12\t\n" +
 	"\x05STALE\x10\r\x12\b\n" +
-	"\x04STEP\x10\x0e\"\xdb\x03\n" +
+	"\x04STEP\x10\x0e\"\xff\x03\n" +
 	"\x05Error\x12)\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x15.oarlock.v1.ErrorCodeR\x04code\x123\n" +
 	"\tcertainty\x18\x02 \x01(\x0e2\x15.oarlock.v1.CertaintyR\tcertainty\x12\x18\n" +
@@ -1718,7 +1728,8 @@ const file_oarlock_v1_types_proto_rawDesc = "" +
 	" \x01(\v2\x17.oarlock.v1.PoolRefusalR\x04pool\x12\x1e\n" +
 	"\vlog_time_ms\x18\v \x01(\x04R\tlogTimeMs\x12\x1f\n" +
 	"\vneeds_login\x18\f \x01(\bR\n" +
-	"needsLogin*H\n" +
+	"needsLogin\x12\"\n" +
+	"\rpause_left_ms\x18\r \x01(\x04R\vpauseLeftMs*H\n" +
 	"\vConsistency\x12\x10\n" +
 	"\fLINEARIZABLE\x10\x00\x12\x10\n" +
 	"\fSERIALIZABLE\x10\x01\x12\x15\n" +

@@ -107,10 +107,10 @@ impl Campaign {
         self.request.acquire.wait = false;
         let (session, name) = (self.session.clone(), self.request.acquire.parts[0].name.clone());
         let deadline = session.deadline();
-        let late = |_| Error::Unknown {
+        let late = || Error::Unknown {
             message: format!("no answer within {deadline:?}; a lead that is granted later is given up"),
         };
-        match tokio::time::timeout(deadline, self.into_future()).await.map_err(late)? {
+        match session.within_deadline(self.into_future()).await.ok_or_else(late)? {
             Ok(leadership) => Ok(Ok(leadership)),
             Err(error) if error.is_refused(Reason::Taken) => {
                 let described = session.client().locks().describe(name.clone()).await;

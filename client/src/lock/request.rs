@@ -123,7 +123,8 @@ impl Lock {
         self
     }
 
-    /// Takes the lock if it is free; otherwise returns its holders.
+    /// Takes the lock if it is free; otherwise returns its holders. With the client's default deadline, this waits for
+    /// the end of the pause after a failover or a recovery.
     ///
     /// # Errors
     /// [`Error::Rejected`] with its [`refusal`](Error::refusal) for an invalid request; [`Error::Unknown`] if the
@@ -137,7 +138,7 @@ impl Lock {
     async fn attempt(self) -> Result<std::result::Result<Hold, Busy>> {
         let deadline = self.session.deadline();
         let attempt = async { self.claim(false).await?.granted().await };
-        match tokio::time::timeout(deadline, attempt).await.map_err(|_| no_answer(deadline))? {
+        match self.session.within_deadline(attempt).await.ok_or_else(|| no_answer(deadline))? {
             Ok(hold) => Ok(Ok(hold)),
             Err(error) if error.is_refused(Reason::Taken) => {
                 let name = error.refusal().map_or_else(Bytes::new, |refusal| refusal.name.clone());

@@ -1,6 +1,7 @@
 //! Keep-alives of a session: when each was sent, and which were confirmed.
 
 use super::BootInstant;
+use crate::calls::PAUSED_RETRY;
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -11,14 +12,16 @@ pub(super) struct KeepAlives {
     /// Number and time of each keep-alive without a response.
     sent: VecDeque<(u64, BootInstant)>,
     next: u64,
-    /// Time at which the latest confirmed keep-alive was sent, or at which the stream began.
+    /// Time at which the latest confirmed keep-alive was sent, the stream began, or the member reported a pause.
     confirmed: Instant,
+    /// True if the member has reported a pause since the last confirmation.
+    is_paused: bool,
 }
 
 impl KeepAlives {
     /// Creates the keep-alives for a session with this timeout, on a stream that begins now.
     pub(super) fn new(timeout: Duration, now: Instant) -> Self {
-        Self { timeout, sent: VecDeque::new(), next: 1, confirmed: now }
+        Self { timeout, sent: VecDeque::new(), next: 1, confirmed: now, is_paused: false }
     }
 
     /// Returns the interval between two keep-alives.
@@ -28,7 +31,9 @@ impl KeepAlives {
 
     /// Returns the time to the next keep-alive if no quorum has confirmed the last one.
     pub(super) fn retry_interval(&self) -> Duration {
-        (self.timeout / 20).max(Duration::from_millis(20))
+        let interval = (self.timeout / 20).max(Duration::from_millis(20));
+        // A lock that is granted after the pause is held back until the session is confirmed.
+        if self.is_paused { interval.min(PAUSED_RETRY) } else { interval }
     }
 
     /// Records that a keep-alive is sent now, and returns its number.
@@ -57,6 +62,17 @@ impl KeepAlives {
     /// Records that a keep-alive that was sent at this time was confirmed.
     pub(super) fn confirm(&mut self, sent: Instant) {
         self.confirmed = self.confirmed.max(sent);
+        self.is_paused = false;
+    }
+
+    /// Records that the pause has rejected a write. So the member has a quorum, and no other would confirm the session.
+    pub(super) fn note_pause(&mut self, now: Instant) {
+        self.confirmed = now;
+        self.is_paused = true;
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.is_paused
     }
 
     /// Returns whether the server has confirmed nothing for too long, because it is cut off or hangs. A third

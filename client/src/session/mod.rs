@@ -23,6 +23,7 @@ mod boot_instant;
 mod expiry_warning;
 mod keep_alives;
 mod locks;
+mod pause;
 mod pipeline;
 mod pools;
 mod seen;
@@ -74,6 +75,8 @@ struct SessionInner {
     id: u64,
     timeout: Duration,
     deadline: Duration,
+    outlasts_pause: bool,
+    pause_left: watch::Receiver<Duration>,
     commands: mpsc::Sender<SessionCommand>,
     state: watch::Receiver<SessionValidity>,
     /// Sender of `state`. The session's task owns it, so that the channel closes when the task ends.
@@ -91,13 +94,19 @@ pub struct SessionBuilder {
     client: Client,
     timeout: Duration,
     is_lease: bool,
+    outlasts_pause: bool,
 }
 
 impl Client {
     /// Returns the builder of a session, with a timeout of 10 s by default:
     /// `client.session().timeout(..).open().await?`.
     pub fn session(&self) -> SessionBuilder {
-        SessionBuilder { client: self.clone(), timeout: Duration::from_secs(10), is_lease: false }
+        SessionBuilder {
+            client: self.clone(),
+            timeout: Duration::from_secs(10),
+            is_lease: false,
+            outlasts_pause: self.inner.options.is_deadline_default,
+        }
     }
 }
 
@@ -139,8 +148,10 @@ impl SessionBuilder {
         let failovers = seen.failovers.clone();
         let state = validity.subscribe();
         let state_sender = Arc::downgrade(&validity);
-        SessionTask::new(self.client, opened.session, opened.secret, timeout, seen, receiver, validity)
-            .start();
+        let task =
+            SessionTask::new(self.client, opened.session, opened.secret, timeout, seen, receiver, validity);
+        let pause_left = task.pause_left.subscribe();
+        task.start();
         let id = opened.session;
         let (next_claim, next_watch) = (AtomicU64::new(1), AtomicU64::new(1));
         let floor = RevisionFloor::default();
@@ -148,6 +159,8 @@ impl SessionBuilder {
             id,
             timeout,
             deadline,
+            outlasts_pause: self.outlasts_pause,
+            pause_left,
             commands,
             state,
             state_sender,

@@ -12,6 +12,7 @@ use super::slow_member::SlowMemberCheck;
 use super::state::{SessionState, SessionValidity};
 use super::stream::{SessionStream, StreamBroken};
 use super::watches::{NewWatches, SessionWatches};
+use crate::calls::PAUSED_RETRY;
 use crate::client::Client;
 use crate::credentials::LoginToken;
 use crate::error::{Error, Result};
@@ -56,6 +57,8 @@ pub(super) struct SessionTask {
     seen: SeenHistory,
     commands: mpsc::Receiver<SessionCommand>,
     validity: Arc<watch::Sender<SessionValidity>>,
+    /// Rest of the pause after a failover or a recovery. Each refusal because of it notifies the receivers.
+    pub(super) pause_left: watch::Sender<Duration>,
     pipeline: Pipeline,
     watches: SessionWatches,
     slow_member: SlowMemberCheck,
@@ -108,6 +111,7 @@ impl SessionTask {
             seen,
             commands,
             validity,
+            pause_left: watch::Sender::new(Duration::ZERO),
             pipeline: Pipeline::new(),
             watches: SessionWatches::default(),
             abandoned: false,
@@ -226,6 +230,8 @@ impl SessionTask {
         let mut step = self.send(&stream, repeated);
 
         let mut is_leaving = false;
+        let mut resend_at = Instant::now();
+        let mut has_refused = false;
         loop {
             if let Err(end) = step {
                 return end;
@@ -236,7 +242,12 @@ impl SessionTask {
             }
 
             let free_slots = if is_leaving { 0 } else { self.pipeline.free_slots() };
-            let has_refused = self.pipeline.has_refused();
+            // The time counts from the first refusal, or a steady flow of frames would put the repetition off for ever.
+            if !has_refused && self.pipeline.has_refused() {
+                resend_at = Instant::now() + if keep_alives.is_paused() { PAUSED_RETRY } else { PAUSE };
+            }
+            has_refused = self.pipeline.has_refused();
+
             step = tokio::select! {
                 frame = stream.receive() => match frame {
                     Ok(frame) => {
@@ -252,7 +263,7 @@ impl SessionTask {
                     }
                     self.accept(&stream, count, &mut batch)
                 }
-                () = tokio::time::sleep(PAUSE), if has_refused => {
+                () = tokio::time::sleep_until(resend_at), if has_refused => {
                     let refused = self.pipeline.take_refused();
                     self.send(&stream, refused)
                 }
@@ -328,6 +339,12 @@ impl SessionTask {
             if is_session_not_found(&item) {
                 // The missing session may be this one, or the owner that a write has named. A keep-alive shows which.
                 ticks.reset_immediately();
+            }
+            if let Some(Item::Error(error)) = &item.item
+                && error.pause_left_ms > 0
+            {
+                keep_alives.note_pause(Instant::now());
+                self.pause_left.send_replace(Duration::from_millis(error.pause_left_ms));
             }
             match self.login_refusal(&item) {
                 Some(refused) => refused_login = Some(refused),

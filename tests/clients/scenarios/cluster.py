@@ -2,11 +2,12 @@
 
 import asyncio
 import json
+import re
 from typing import Any
 
 from suite.actor import Actor
 from suite.catalog import Sharing, scenario
-from suite.clusters import Cluster, DuringUpgrade, TwoSites
+from suite.clusters import ApiError, Cluster, DuringUpgrade, SingleMember, TwoSites
 from suite.drivers import RUST
 from suite.play import Play
 from suite.trace import expect
@@ -95,6 +96,46 @@ async def covered_write_survives_a_failover(play: Play) -> None:
     # Only the Rust client keeps its session after a failover. The others let it expire, and open a new one.
     expect((other["session"] == claim["session"]) == (play.driver == RUST), "only Rust keeps its session")
     await a.put("/order", "closed", guard="other", covered=True).returns()
+
+
+async def pause_left_ms(play: Play, method: str) -> int:
+    try:
+        await play.api(method, session="1")
+    except ApiError as error:
+        if found := re.search(r'"pause_left_ms": ?"(\d+)"', str(error)):
+            return int(found[1])
+    return 0
+
+
+@scenario(SingleMember, Sharing.OWN_CLUSTER, is_slow=True)
+async def default_timeouts_outlast_the_pause_after_a_restore(play: Play) -> None:
+    founder = await play.actor("founder")
+    await founder.call("create_pool", name="/pool", slots=1).returns()
+    await play.together("is restored", lambda: play.cluster.restore("--pause=1h"))
+    left_ms = await pause_left_ms(play, "Sessions/Close")
+    expect(3_600_000 < left_ms <= 4_050_000, f"the pause lasts an eighth longer than ordered; got {left_ms} ms")
+
+    a = await play.actor("a", timeout=None, session_timeout=12)
+    calls = [a.lock("try", name="/other", wait=0), a.campaign("lead")]
+    join = a.call("join_pool", "member", pool="/pool", instance="a")
+    default_timeout = asyncio.create_task(asyncio.sleep(12))
+    hasty = await play.actor("hasty", timeout=2)
+    await hasty.reach_cluster()
+    await hasty.lock("limited", name="/third", wait=0).fails(("Unknown", "NotProposed"))
+    await hasty.call("close").answer()
+    await default_timeout
+    for call in calls:
+        await call.keeps_waiting(0)
+    # A client that leaves its member at each refusal opens hundreds.
+    expect(a.network.accepted_connections < 20, f"a keeps its connections; it opened {a.network.accepted_connections}")
+    expect(0 < await pause_left_ms(play, "Sessions/KeepAlive") < left_ms - 10_000, "the rest of the pause shrinks")
+
+    await play.together("ends its pause", lambda: play.cluster.oarlock("site", "resume"))
+    for call in calls:
+        await call.returns()
+    await a.put("/state", "1", guard="try").returns()
+    await join.returns()
+    await a.notice("started", "member/0")
 
 
 @scenario(DuringUpgrade, Sharing.OWN_CLUSTER)

@@ -116,6 +116,17 @@ class Cluster:
             member.start()
         wait_until(lambda: all(member.is_ready() for member in founders), "the members")
 
+    def restore(self, *options: str) -> None:
+        """Replaces the only member's data by a snapshot of it."""
+        (member,) = self.members.values()
+        snapshot = self.folder / "snapshot"
+        self.oarlock("snapshot", "save", snapshot)
+        member.kill()
+        member.data = self.folder / "restored"
+        flags = [f"--{name}={member.default_flags()[name]}" for name in ("name", "data-dir", "initial-cluster")]
+        self._run(self.programs / "oarlock", "snapshot", "restore", snapshot, "--initial-cluster-token=new", *flags, *options)
+        self._found([member])
+
     def _wait_for_release_level(self) -> None:
         wait_until(lambda: "the highest" in self.oarlock("upgrade"), "the release level", interval=0.3, retry_on=(ApiError,))
 

@@ -169,6 +169,7 @@ class Link:
             del self._relays[relay]
             to_client.close()
 
+        self.network.accepted_connections += 1
         relay = asyncio.create_task(serve())
         relay.add_done_callback(forget)
         self._relays[relay] = None
@@ -182,6 +183,7 @@ class Network:
     def __init__(self, trace: Trace, client: str, member_ports: dict[str, int]) -> None:
         self.trace = trace
         self.links = [Link(self, member, port) for member, port in member_ports.items()]
+        self.accepted_connections = 0
         self.response_delay = 0.0
         self.trap: Trap | None = None
         self.has_sent = asyncio.Event()

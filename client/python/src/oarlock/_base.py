@@ -12,7 +12,7 @@ class BaseClient:
         self,
         endpoints: str | Iterable[str] | None = None,
         *,
-        timeout: float = 10,
+        timeout: float | None = None,
         session_timeout: float = 10,
         discover: bool = True,
         ca_file: FilePath | None = None,
@@ -31,7 +31,8 @@ class BaseClient:
             endpoints: Members, such as ``"10.0.0.1:2379,10.0.0.2:2379"`` or a list. Without a scheme they use TLS if
                 there are TLS settings. If None, the client reads ``OARLOCK_ENDPOINTS`` and the command line's variables
                 for TLS and login, and falls back to ``127.0.0.1:2379``. It reads no settings file.
-            timeout: The limit for one call, with all its retries.
+            timeout: The limit for one call, with all its retries. The default is 10 seconds; with it, a lock with
+                ``wait=0`` and joining a pool also wait for the end of the pause after a failover or a recovery.
             session_timeout: The time after which a client that is dead or cut off loses its locks, shards and
                 ephemeral keys.
             discover: Also use the members that the cluster reports.

@@ -295,6 +295,10 @@ class LockRequest:
                 return Grant(self, claim, self._hold)
             if claim and is_answered and claim.state is _State.WAITING and now() >= self._queue_deadline:
                 raise Taken(f"{self.spec.name!r} is still taken after {self._wait:g} s", "OBJECT", "TAKEN")
+            settings = self._runtime.settings
+            if self._wait == 0 and settings.is_timeout_default:
+                # The program has set no time, so each refusal because of a pause restarts the timeout.
+                self._answer_deadline = max(self._answer_deadline, self._runtime.transport.paused_at + settings.timeout)
             if now() >= self._answer_deadline:
                 reason = (
                     self._last_failure or self._runtime.transport.last_failure or "the cluster did not answer in time"
@@ -378,8 +382,11 @@ class LockRequest:
             self._acquire_failed(None, Error(f"cannot start a thread: {error}"))
             return
         request = {**self.spec.request, "claim": claim.fields["claim"], "wait": self._wait > 0}
+        call = runtime.transport.call(cancelled=claim.unwanted)
+        # `poll` enforces the program's limits.
+        call.outlasts_pause = True
         try:
-            response = runtime.transport.call(cancelled=claim.unwanted).write("Locks/Acquire", request)
+            response = call.write("Locks/Acquire", request)
         except Error as error:
             session.check_error(error)
             self._acquire_failed(claim, error)

@@ -113,6 +113,11 @@ def is_temporary(error: Error) -> bool:
     return isinstance(error, Unknown) or (isinstance(error, NotProposed) and error.code != "NO_SPACE")
 
 
+def is_paused(error: Error) -> bool:
+    """Returns whether the pause after a failover or a recovery is the reason. Every member would refuse the request."""
+    return int(error._details.get("pause_left_ms", 0)) > 0
+
+
 def needs_login(error: Error) -> bool:
     return bool(error._details.get("needs_login"))
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Self
 
 from ._concurrency import Outcome, Signal, Workers, logger, now, retry_pause, start_thread
 from ._errors import Error, Unknown, is_temporary
-from ._transport import Call
+from ._transport import PAUSED_RETRY, Call
 from ._types import Guard
 from ._wire import Json, cluster_of, get_int, milliseconds
 
@@ -96,8 +96,10 @@ class Session:
         """
         key = os.urandom(16)
         while True:
+            call = self.runtime.transport.call(cancelled=self.ended)
+            call.outlasts_pause = self.runtime.settings.is_timeout_default
             try:
-                return self.runtime.transport.call(cancelled=self.ended).write(method, request, key)
+                return call.write(method, request, key)
             except Error as error:
                 self.check_error(error)
                 if self.ended.is_set or not is_temporary(error):
@@ -134,6 +136,9 @@ class Session:
                 self._warn("a keep-alive starts %.1f s late: %s", sent - due, reason)
             is_confirmed = self._attempt_keep_alive(senders, sent)
             due = max(sent + self._timeout / 3, now()) if is_confirmed else now() + self._timeout / 20
+            if not is_confirmed and self.runtime.transport.paused_at >= sent:
+                # A lock that is granted after the pause is held back until the session is valid.
+                due = min(due, now() + PAUSED_RETRY)
         senders.close()
 
     def _attempt_keep_alive(self, senders: Workers, sent: float) -> bool:

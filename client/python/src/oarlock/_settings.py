@@ -149,13 +149,14 @@ class Settings(NamedTuple):
     timeout: float
     session_timeout: float
     discover: bool
+    is_timeout_default: bool
 
 
 def make_settings(
     endpoints: str | Iterable[str] | None,
     tls: TlsSettings,
     login: LoginSettings,
-    timeout: float,
+    timeout: float | None,
     session_timeout: float,
     *,
     discover: bool,
@@ -165,6 +166,9 @@ def make_settings(
         endpoints = _endpoints_from_variables()
         tls = _complete_tls(tls)
         login = _complete_login(login)
+    is_timeout_default = timeout is None
+    if timeout is None:
+        timeout = 10
     for name, value in (("timeout", timeout), ("session_timeout", session_timeout)):
         if milliseconds(name, value) == "0":
             raise Invalid(f"{name} must be above 0")
@@ -177,7 +181,7 @@ def make_settings(
         raise Invalid("endpoints is empty; leave it out to use OARLOCK_ENDPOINTS")
     if any(endpoint.is_secure for endpoint in parsed):
         tls.load()
-    return Settings(parsed, tls, login, timeout, session_timeout, flag("discover", discover))
+    return Settings(parsed, tls, login, timeout, session_timeout, flag("discover", discover), is_timeout_default)
 
 
 def _split_endpoints(endpoints: str | Iterable[str]) -> list[str]:

@@ -11,7 +11,17 @@ from typing import TypeVar
 from ._attempts import LogClock, WriteAttempts
 from ._concurrency import RetryLog, Signal, Workers, logger, now, retry_pause
 from ._connections import ConnectionPool
-from ._errors import Error, Invalid, NotProposed, Unknown, closed_error, from_status, is_temporary, needs_login
+from ._errors import (
+    Error,
+    Invalid,
+    NotProposed,
+    Unknown,
+    closed_error,
+    from_status,
+    is_paused,
+    is_temporary,
+    needs_login,
+)
 from ._http import Connection, ProtocolError
 from ._login import Login
 from ._members import Choice, Members
@@ -20,6 +30,8 @@ from ._wire import Json, cluster_of, encode, get_int
 
 _Result = TypeVar("_Result")
 
+# Seconds between attempts during the pause after a failover or a recovery, which an operator may end early.
+PAUSED_RETRY = 0.25
 _FIRST_ATTEMPT = 1.0
 # The size for which a write's attempt gets another second. A write that is cut off would have an unknown outcome.
 _BYTES_PER_SECOND = 1 << 20
@@ -65,6 +77,8 @@ class Transport:
         self.retry_log = RetryLog()
         # The message of the latest failed attempt, if no call has succeeded since.
         self.last_failure = ""
+        # The time at which a call was last refused because of a pause.
+        self.paused_at = -math.inf
         self._pid = os.getpid()
         self._logins = Workers("login", 1)
         self._discovery = Workers("discovery", 1)
@@ -100,7 +114,9 @@ class Transport:
 
     def failed(self, choice: Choice, error: Error) -> None:
         self.last_failure = error.message
-        if not self.closed.is_set and self.members.failed(choice):
+        if is_paused(error):
+            self.paused_at = now()
+        elif not self.closed.is_set and self.members.failed(choice):
             self.connections.discard_idle()
             self._next_discovery = min(self._next_discovery, now() + 1)
             logger.debug("moving from %s to another member: %s", choice.endpoint.url, error)
@@ -259,6 +275,8 @@ class Call:
         self.transport = transport
         self.timeout = timeout
         self.deadline = now() + timeout
+        # Whether each refusal because of a pause restarts the timeout.
+        self.outlasts_pause = False
         self._cancelled = cancelled
         # The endpoint of the latest attempt.
         self._endpoint = transport.members.current.endpoint
@@ -412,10 +430,16 @@ class Call:
             if now() - started >= limit / 2:
                 limit *= 2
             shortest_attempt = min(_SHORTEST_ATTEMPT, self.timeout / 4)
-            transport.closed.wait(min(retry_pause(), self.deadline - now()))
+            self._wait_before_retry(failure)
         if transport.closed.is_set and is_temporary(failure):
             raise closed_error()
         raise failure
+
+    def _wait_before_retry(self, failure: Error) -> None:
+        wait = PAUSED_RETRY if is_paused(failure) else retry_pause()
+        if is_paused(failure) and self.outlasts_pause:
+            self.deadline = now() + wait + self.timeout
+        self.transport.closed.wait(min(wait, self.deadline - now()))
 
     def _has_time_for(self, seconds: float) -> bool:
         is_cancelled = self.transport.closed.is_set or (self._cancelled is not None and self._cancelled.is_set)

@@ -21,10 +21,11 @@ use tonic::{Code, Status};
 /// Name of the binary metadata that carries the encoded [`v1::Error`] of a status.
 pub const DETAILS: &str = "oarlock-error-bin";
 
-/// Converts a refusal into an error that names the leader, if it is known.
+/// Converts a refusal into an error that names the leader, if it is known, and the rest of a pause.
 pub fn error(refusal: &Refusal, door: &NativeDoor) -> v1::Error {
     let (leader_id, leader_url) = door.leader();
-    v1::Error { leader_id, leader_url, ..plain(refusal) }
+    let pause_left_ms = door.handle().pause_left_ms(refusal, door.limits().election);
+    v1::Error { leader_id, leader_url, pause_left_ms, ..plain(refusal) }
 }
 
 /// Converts a refusal into an error without the leader.

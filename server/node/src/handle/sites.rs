@@ -1,9 +1,10 @@
 //! Status of the sites for doors, and waiting until a write is covered.
 
 use super::Handle;
+use crate::request::Refusal;
 use crate::sites::{SiteStatus, WriteCoverage};
-use oarlock_types::Revision;
 use oarlock_types::site::Timeline;
+use oarlock_types::{MemberId, Rejection, Revision};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -23,6 +24,31 @@ impl Handle {
         let status = self.shared.sites.borrow();
         let age = self.shared.sites_time.lock().unwrap_or_else(PoisonError::into_inner).elapsed();
         status.aged_by(age.as_micros().div_ceil(1_000) as u64)
+    }
+
+    /// Returns the rest of the pause, at least 1 ms, if the pause is the reason for a refusal. Otherwise returns 0.
+    pub fn pause_left_ms(&self, refusal: &Refusal, election_timeout: Duration) -> u64 {
+        let is_paused = match refusal {
+            Refusal::Rejected(Rejection::Paused) => true,
+            // The member refuses keep-alives by itself. If it would miss the end of the pause, clients must leave it.
+            Refusal::NotProposed { reason } if reason == SiteStatus::KEEP_ALIVE_PAUSED => {
+                self.hears_leader(election_timeout) && self.site_status().successor.is_none()
+            }
+            _ => false,
+        };
+        if is_paused { self.aged_site_status().pause_left_ms.unwrap_or(0).max(1) } else { 0 }
+    }
+
+    fn hears_leader(&self, election_timeout: Duration) -> bool {
+        let sites = self.site_status();
+        if sites.sites.len() > 1 {
+            return sites.leader_silent_ms.is_some_and(|ms| Duration::from_millis(ms) < election_timeout);
+        }
+        // A learner never campaigns, so it keeps a leader that is gone.
+        let status = self.status_now();
+        let own = self.local_member().node;
+        let is_voter = status.members.iter().any(|member| member.node == own && !member.learner);
+        is_voter && status.leader != MemberId(0)
     }
 
     /// Waits until the write with this revision survives the loss of a site, or is known to be lost, or the time is

@@ -62,6 +62,8 @@ pub struct SiteStatus {
     pub told_timeline: Option<Timeline>,
     /// Locks and sessions wait for the end of a failover's pause.
     pub is_paused: bool,
+    /// Rest of the pause by this member's clock, once it has begun here. The leader's clock decides when it ends.
+    pub pause_left_ms: Option<u64>,
     /// True if the member cannot follow the current timeline with its data, and must be returned.
     pub is_stranded: bool,
     /// True if the member is in a joint configuration, as during a switchover.
@@ -82,9 +84,14 @@ pub enum WriteCoverage {
 }
 
 impl SiteStatus {
+    /// Reason in the refusal of a keep-alive during the pause.
+    pub(crate) const KEEP_ALIVE_PAUSED: &str =
+        "sessions get no promise during the pause after a failover or a recovery";
+
     /// Returns the status as it is after `age_ms` without news. A single site has no lag at any age.
     pub fn aged_by(&self, age_ms: u64) -> Self {
         let mut aged = self.clone();
+        aged.pause_left_ms = self.pause_left_ms.map(|left_ms| left_ms.saturating_sub(age_ms));
         if aged.sites.len() > 1 {
             let lags = aged.sites.iter_mut().map(|site| &mut site.lag_ms).chain([&mut aged.covered_lag_ms]);
             lags.flatten().for_each(|lag_ms| *lag_ms += age_ms);

@@ -7,7 +7,7 @@ use tokio::sync::{Mutex, watch};
 
 /// Pause before another attempt to open a session.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Default of both timeouts.
+/// Default timeout of sessions.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct DriverConnection {
@@ -20,8 +20,10 @@ pub struct DriverConnection {
 impl DriverConnection {
     /// Creates the client, without waiting for the network.
     pub fn new(call: &DriverCall) -> CallOutcome<Self> {
-        let timeout = call.seconds("timeout")?.unwrap_or(TIMEOUT);
-        let mut builder = Client::builder().deadline(timeout).discover(call.flag("discover"));
+        let mut builder = Client::builder().discover(call.flag("discover"));
+        if let Some(timeout) = call.seconds("timeout")? {
+            builder = builder.deadline(timeout);
+        }
         if call.has("cacert") {
             let mut tls = Tls::new().authorities(call.text("cacert")?);
             if call.has("cert") {

@@ -43,13 +43,14 @@ impl RaftDriver {
 
     /// Proposes the commands that are due. Must be called at each tick of a leader.
     pub(in crate::driver) fn do_site_duties(&mut self, now: Now) {
-        if !self.cluster.sites.has_several_sites() || self.pending_order().is_some() {
+        if self.pending_order().is_some() || !self.knows_sites() {
             return;
         }
-        if !self.knows_sites() {
-            return;
-        }
+        let is_single_site = !self.cluster.sites.has_several_sites();
         let op = match self.successor() {
+            _ if is_single_site && crate::planted_bugs::planted("single_site_never_resumes") => None,
+            // A single site has a pause after a recovery.
+            _ if is_single_site => self.end_pause(now),
             Some(by) => self.stop_for(by),
             None => self.end_pause(now).or_else(|| self.count_member()),
         };
@@ -62,17 +63,24 @@ impl RaftDriver {
         is_new.then_some(SiteOp::Succeeded { by })
     }
 
-    /// Ends the pause when its time is over, and an eighth more because clocks run at different speeds.
-    fn end_pause(&mut self, now: Now) -> Option<SiteOp> {
+    /// Returns the rest of the pause, if there is one. The pause lasts an eighth longer than its record says, because
+    /// clocks run at different speeds.
+    pub(super) fn pause_left_ms(&self, now: Now) -> Option<u64> {
         let timeline = self.cluster.sites.timeline;
         let (_, since_us) = self.sites.paused_since.filter(|(paused, _)| *paused == timeline)?;
         let pause_ms = self.cluster.sites.pause_ms;
+        let waited_ms = now.mono_us.saturating_sub(since_us) / 1_000;
+        Some(pause_ms.saturating_add(pause_ms / 8).saturating_sub(waited_ms))
+    }
+
+    /// Ends the pause when its time is over.
+    fn end_pause(&mut self, now: Now) -> Option<SiteOp> {
+        let left_ms = self.pause_left_ms(now)?;
         let duties = &mut self.sites.duties;
         if duties.has_resumed {
             return None;
         }
-        let waited_ms = (now.mono_us - since_us) / 1_000;
-        duties.has_resumed = waited_ms >= pause_ms.saturating_add(pause_ms / 8);
+        duties.has_resumed = left_ms == 0;
         duties.has_resumed.then_some(SiteOp::Resume)
     }
 

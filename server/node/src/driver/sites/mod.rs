@@ -1,4 +1,4 @@
-//! The driver's work for several sites. A cluster with one site does none of it.
+//! The driver's work for several sites. A cluster with one site only ends the pause after a recovery.
 //!
 //! ```text
 //! every 50 ms: member ──"I know up to here that the log is committed"──► leader ──lag and covered of all sites──► member
@@ -18,7 +18,7 @@ mod progress;
 use super::RaftDriver;
 use crate::io::{CoreOutput, Now};
 use crate::request::{Consistency, MemberRequest, Refusal};
-use crate::sites::{FailoverOrder, SitePosition};
+use crate::sites::{FailoverOrder, SitePosition, SiteStatus};
 use crate::storage::StorageResult;
 use duties::SiteDuties;
 use history::{AppliedPositions, CommitTimes};
@@ -92,8 +92,7 @@ impl RaftDriver {
     pub(super) fn check_timeline(&self, request: &MemberRequest) -> Result<(), Refusal> {
         let needs_quorum = match request {
             MemberRequest::KeepAlive { .. } if self.is_paused() => {
-                let reason = "sessions get no promise during the pause after a failover".to_owned();
-                return Err(Refusal::NotProposed { reason });
+                return Err(Refusal::NotProposed { reason: SiteStatus::KEEP_ALIVE_PAUSED.to_owned() });
             }
             MemberRequest::Read { consistency, .. } => *consistency != Consistency::Serializable,
             MemberRequest::Write(write) => !matches!(write.command, Command::PublishMember { .. }),

@@ -219,6 +219,7 @@ impl RaftDriver {
             successor: self.successor(),
             told_timeline: None,
             is_paused: self.is_paused(),
+            pause_left_ms: self.pause_left_ms(now),
             is_stranded: self.replica.is_stranded(),
             is_changing_voters: conf::is_joint(&self.cluster.conf_state).unwrap_or(false),
             sites,
