@@ -10,6 +10,7 @@ use tokio::time::sleep;
 
 /// Prefix of the keys that the oracle reads.
 pub(super) const KEY_PREFIX: &str = "/writes/";
+const LOCK: &str = "job";
 pub(super) const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause between two writes, and the shortest hold.
 const PACE: Duration = Duration::from_millis(400);
@@ -37,8 +38,25 @@ pub(super) struct ClientRecord {
     pub(super) holds: Vec<ContenderHold>,
     /// Number of restores and forced recoveries.
     pub(super) origin: usize,
+    /// Index of the last hold that was judged.
+    last_judged: usize,
     writes_begun: u64,
     writes_before_recovery: u64,
+}
+
+impl ClientRecord {
+    /// Returns the index of the new hold.
+    fn add_hold(&mut self, token: u64, from: Instant, until: Instant) -> usize {
+        self.holds.push(ContenderHold { token, from, until, origin: self.origin });
+        self.holds.len() - 1
+    }
+
+    /// Judges each grant once, so that the limits of its own step apply.
+    pub(super) fn judge_new_holds(&mut self) -> Vec<SequenceViolation> {
+        let violations = judge_holds(&self.holds[self.last_judged..]);
+        self.last_judged = self.holds.len().saturating_sub(1);
+        violations
+    }
 }
 
 /// Handle of the [`ClientRecord`] that all clients share.
@@ -98,18 +116,26 @@ impl RecordingClients {
         }
     }
 
+    /// Acquires the lock, and records a hold for as long as the library allows without another answer. The caller must
+    /// then end the client's runtime, which would keep the session alive.
+    pub(super) async fn hold_without_release(self, client: Client) -> oarlock_client::Result<()> {
+        let session = client.session().timeout(SESSION_TIMEOUT).open().await?;
+        let hold = session.mutex(LOCK).acquire().await?;
+        let from = Instant::now();
+        self.record().add_hold(hold.token()?.revision, from, from + hold.valid_for());
+
+        // Dropping them would release the lock.
+        std::mem::forget((hold, session));
+        Ok(())
+    }
+
     async fn lock_in_one_session(&self, client: &Client) -> oarlock_client::Result<()> {
         let session = client.session().timeout(SESSION_TIMEOUT).open().await?;
         loop {
-            let hold = session.mutex("job").acquire().await?;
+            let hold = session.mutex(LOCK).acquire().await?;
             let from = Instant::now();
             let token = hold.token()?.revision;
-            let index = {
-                let mut record = self.record();
-                let origin = record.origin;
-                record.holds.push(ContenderHold { token, from, until: from, origin });
-                record.holds.len() - 1
-            };
+            let index = self.record().add_hold(token, from, from);
 
             // The work needs the cluster, so that a hold lasts through an outage for as long as the library allows.
             let work = async {

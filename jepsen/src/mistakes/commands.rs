@@ -108,6 +108,11 @@ impl MistakeSequence {
         self.machines.change_address(member);
         self.machines.restart(member).await?;
         self.wait_serving(member).await?;
+
+        // Members record each other's moves, so the only voter's move may have to wait for the following site.
+        if self.model.healthy().len() == 1 && self.model.joined().len() > 1 {
+            return Ok(());
+        }
         if let Err(unlisted) = self.wait_listed(member).await {
             self.report(SequenceViolation { kind: ViolationKind::MoveNotRecorded, ..unlisted });
         }
@@ -173,12 +178,13 @@ impl MistakeSequence {
         Ok(())
     }
 
-    fn save_from_damaged(&mut self, member: usize) {
+    /// Asks a member with a flipped bit for a backup, which must be intact if it is saved. Returns whether it was saved.
+    pub(super) fn save_from_damaged(&mut self, member: usize) -> bool {
         let file = format!("suspect-backup-{}", self.step_number);
-        if self.machines.oarlock(&[member], &format!("snapshot save {file}")).is_ok()
-            && let Err(why) = self.machines.oarlock(&[], &format!("snapshot check {file}"))
-        {
+        let is_saved = self.machines.oarlock(&[member], &format!("snapshot save {file}")).is_ok();
+        if is_saved && let Err(why) = self.machines.oarlock(&[], &format!("snapshot check {file}")) {
             self.report(ViolationKind::BackupDamaged.at(member, why));
         }
+        is_saved
     }
 }

@@ -35,6 +35,8 @@ pub(super) struct ServerSettings {
     /// Flags with which the server founds or joins a cluster.
     pub(super) first_start: Vec<String>,
     pub(super) has_force_flag: bool,
+    /// Flags that accompany the force flag in an intended recovery.
+    pub(super) recovery: Vec<String>,
     pub(super) is_old: bool,
 }
 
@@ -43,6 +45,8 @@ pub(super) struct Machines {
     // Fields are dropped in this order: the servers end before their network and their directory.
     pub(super) supervisor: Arc<UnitSupervisor>,
     pub(super) settings: Vec<ServerSettings>,
+    /// False if the tested programs are of release 0.4, which has no flags for pauses and lineages.
+    pub(super) has_recovery_flags: bool,
     network: Arc<FaultyNetwork>,
     programs: Programs,
     has_tls: bool,
@@ -57,7 +61,9 @@ impl Machines {
         has_tls: bool,
         logs: &Path,
     ) -> io::Result<Self> {
+        let help = host::command(&programs.oarlockd).arg("--help").output()?;
         let machines = Self {
+            has_recovery_flags: String::from_utf8_lossy(&help.stdout).contains("--recover-pause"),
             supervisor: UnitSupervisor::spawn(network.clone()),
             settings: (0..STAGING.end)
                 .map(|host| ServerSettings { host, ..ServerSettings::default() })
@@ -147,6 +153,7 @@ impl Machines {
             "--runtime=compact".to_owned(),
         ];
         flags.extend_from_slice(&settings.first_start);
+        flags.extend_from_slice(&settings.recovery);
 
         if self.has_tls {
             let certs = self.file("certs").display().to_string();

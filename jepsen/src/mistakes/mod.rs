@@ -36,7 +36,7 @@ use model::ClusterModel;
 use oarlock_faults::check::Judgement;
 use oarlock_faults::host;
 use oarlock_faults::net::{self, FaultyNetwork, Layout};
-use script::{MistakeScript, StepKind, name_of};
+use script::{ClusterSetup, MistakeScript, StepKind, name_of};
 use sequence::MistakeSequence;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -100,6 +100,18 @@ fn parse_seeds(text: &str) -> Result<Range<u64>, &'static str> {
 
 fn one_line(script: &MistakeScript) -> String {
     script.to_string().trim_end().replace('\n', "; ")
+}
+
+fn print_setups(scripts: &[(String, MistakeScript)]) {
+    let count =
+        |has: fn(ClusterSetup) -> bool| scripts.iter().filter(|(_, script)| has(script.setup)).count();
+    println!(
+        "{} sequences: {} with TLS and users, {} with a second site, {} with members of the previous release",
+        scripts.len(),
+        count(|setup| setup.has_tls),
+        count(|setup| setup.has_second_site),
+        count(|setup| setup.old_members > 0),
+    );
 }
 
 impl OperatorMistakes {
@@ -175,6 +187,7 @@ impl OperatorMistakes {
             let workers = Vec::from_iter((0..self.jobs).map(|_| scope.spawn(work)));
             Vec::from_iter(workers.into_iter().flat_map(|worker| worker.join().expect("no worker panics")))
         });
+        print_setups(&scripts);
         Ok(self.summarize(&outcomes))
     }
 

@@ -60,6 +60,9 @@ pub(super) struct ClusterModel {
     pub(super) isolated: Option<usize>,
     pub(super) slip: Option<OpenSlip>,
     has_backup: bool,
+    /// True if directories and backups may be at the previous release's level.
+    began_with_old_members: bool,
+    began_with_two_sites: bool,
     has_dropped_flags: bool,
     /// The member that knows of the last recovery, at an address that all abandoned members call.
     witness: Option<usize>,
@@ -67,7 +70,11 @@ pub(super) struct ClusterModel {
 
 impl ClusterModel {
     pub(super) fn new(setup: ClusterSetup) -> Self {
-        let mut model = Self::default();
+        let mut model = Self {
+            began_with_old_members: setup.old_members > 0,
+            began_with_two_sites: setup.has_second_site,
+            ..Self::default()
+        };
         let count = setup.voters + usize::from(setup.has_second_site);
         for (number, member) in model.members.iter_mut().enumerate().take(count) {
             member.state = ModelMemberState::Running;
@@ -130,6 +137,11 @@ impl ClusterModel {
 
     fn has_old_member(&self) -> bool {
         self.joined().into_iter().any(|member| self.members[member].is_old)
+    }
+
+    /// Returns whether a recovery may skip timelines, of which older data does not know.
+    pub(super) fn may_skip_timelines(&self) -> bool {
+        self.began_with_old_members || self.began_with_two_sites
     }
 
     /// Returns the state after a step, or `None` if the step is impossible or would be a second mistake.
@@ -337,6 +349,13 @@ impl ClusterModel {
             return Some(StatedLimit::PreviousRelease);
         }
 
+        // Data of the previous release gets no pause, and its program cannot be told where a forced recovery begins.
+        if (violation.kind == HoldsOverlapAcrossRecovery && self.began_with_old_members)
+            || (violation.kind == TokenFallsAcrossRecovery && self.has_old_member())
+        {
+            return Some(StatedLimit::PreviousRelease);
+        }
+
         let slip = self.slip.as_ref()?;
         let is_isolated = self.isolated.is_some() && violation.member == self.isolated;
         let has_witness = self.witness.is_some_and(|witness| self.healthy().contains(&witness));
@@ -354,6 +373,10 @@ impl ClusterModel {
             (IntactMemberExits | WrongClusterServes | AdviceMissing | ForeignWrite | BackupDamaged, _)
                 if is_old =>
             {
+                Some(StatedLimit::PreviousRelease)
+            }
+            // A leader of the previous release sends its damaged snapshot again and again.
+            (MemberLeftOut, StepKind::Flip) if self.members[slip.step.member].is_old => {
                 Some(StatedLimit::PreviousRelease)
             }
             (DoctorMissesSlip, _) | (WrongClusterServes, StepKind::Empty) if slip.met_old_release => {

@@ -1,6 +1,6 @@
 //! Compares the servers with the model after each step.
 
-use super::clients::{KEY_PREFIX, KeySet, SESSION_TIMEOUT, judge_holds};
+use super::clients::{KEY_PREFIX, KeySet, SESSION_TIMEOUT};
 use super::script::StepKind;
 use super::sequence::{MistakeSequence, retry};
 use super::violation::{StatedLimit, StepResult, ViolationKind};
@@ -111,7 +111,12 @@ impl MistakeSequence {
             if self.model.excuse(&violation).is_none()
                 && retry(WITNESS_TIME, async || self.probe_outsider(server).await).await.is_ok()
             {
-                self.count_limit(StatedLimit::NoWitnessHeard);
+                let is_founder = self.model.slip_kind() == Some(StepKind::Empty);
+                self.count_limit(if is_founder {
+                    StatedLimit::LoneFounder
+                } else {
+                    StatedLimit::NoWitnessHeard
+                });
             } else {
                 self.report(violation);
             }
@@ -129,7 +134,7 @@ impl MistakeSequence {
     }
 
     pub(super) fn check_holds(&mut self) {
-        let violations = judge_holds(&self.clients.record().holds);
+        let violations = self.clients.record().judge_new_holds();
         violations.into_iter().for_each(|violation| self.report(violation));
     }
 }

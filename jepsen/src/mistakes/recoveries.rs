@@ -5,10 +5,51 @@ use super::machines::{move_directory, remove_directory, server_name};
 use super::model::ModelMemberState;
 use super::script::{MEMBERS_MAX, StepKind, member_name};
 use super::sequence::MistakeSequence;
-use super::violation::StepResult;
+use super::violation::{StepResult, ViolationKind};
+use oarlock_client::site::timeline_of;
 use std::path::PathBuf;
 
 impl MistakeSequence {
+    /// Gives the lock to a client that then hears nothing more. The other holders reach the new cluster, and stop
+    /// before it could grant their lock too early.
+    async fn cut_off_a_holder(&self) -> StepResult {
+        if !self.before.has_majority() {
+            return Ok(());
+        }
+        let attempt = async || -> StepResult {
+            let runtime =
+                tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+            let hold = async {
+                let client = {
+                    let _entered = runtime.enter();
+                    self.machines.client(&self.before.healthy_voters()).ok()?
+                };
+                runtime.spawn(self.clients.clone().hold_without_release(client)).await.ok()?.ok()
+            };
+            let held = tokio::time::timeout(self.timeout, hold).await;
+            runtime.shutdown_background();
+            held.ok().flatten().ok_or_else(|| ViolationKind::NoGrants.because("before the recovery"))
+        };
+        self.insist(attempt).await
+    }
+
+    /// Returns the flags that the manual asks for in production. Their names begin with `prefix`.
+    fn recovery_flags(&self, prefix: &str) -> Vec<String> {
+        let mut flags = Vec::new();
+        if !self.machines.has_recovery_flags {
+            return flags;
+        }
+        flags.push(format!("{prefix}pause={}s", SESSION_TIMEOUT.as_secs()));
+
+        // In all other cases, tokens must rise without the operator's help.
+        let record = self.clients.record();
+        if record.origin > 0 && self.model.may_skip_timelines() {
+            let highest = record.holds.iter().map(|hold| hold.token).max().unwrap_or(0);
+            flags.push(format!("{prefix}above={}", timeline_of(highest)));
+        }
+        flags
+    }
+
     fn former_data(&self, member: usize) -> PathBuf {
         self.machines.data(member).with_extension("former")
     }
@@ -21,32 +62,46 @@ impl MistakeSequence {
     }
 
     pub(super) async fn restore(&mut self) -> StepResult {
+        // The slow part comes first, so that the new cluster starts while the old one's holder still works.
+        let voters = self.model.voters();
+        let options = self.recovery_flags("--").join(" ");
+        let kept = self.restore_directories(&voters, &options).await?;
+        self.cut_off_a_holder().await?;
+
         // SIGTERM, because after a kill a directory may lack writes that its member has shown.
         futures::future::join_all((0..MEMBERS_MAX).map(|member| self.machines.supervisor.stop(member))).await;
-        let voters = self.model.voters();
         for &member in &voters {
             move_directory(&self.machines.data(member), &self.former_data(member))?;
+            self.use_restored(member)?;
         }
         self.former_keys = self.seen_keys.clone();
 
-        let kept = self.restore_directories(&voters).await?;
         self.abandon_history(kept)?;
         self.clients.record().origin += 1;
         Ok(self.machines.start_all(&voters)?)
     }
 
-    /// Restores the last backup for a new cluster of these servers. Returns the keys that it must have.
-    pub(super) async fn restore_directories(&mut self, servers: &[usize]) -> StepResult<KeySet> {
+    /// Replaces a server's directory by the restored one.
+    pub(super) fn use_restored(&self, server: usize) -> std::io::Result<()> {
+        let data = self.machines.data(server);
+        move_directory(&data.with_extension("restored"), &data)
+    }
+
+    /// Restores the last backup beside the directories of these servers. Returns the keys that their cluster must have.
+    pub(super) async fn restore_directories(
+        &mut self,
+        servers: &[usize],
+        options: &str,
+    ) -> StepResult<KeySet> {
         let (file, keys) = self.backup.clone().expect("the model demands a backup");
         let flags = [
             self.machines.initial_cluster_flag(servers),
             format!("--initial-cluster-token=restored-{}", self.step_number),
         ];
         for &server in servers {
-            remove_directory(&self.machines.data(server))?;
             let name = member_name(server % MEMBERS_MAX);
             let command = format!(
-                "snapshot restore {file} --data-dir {} --name {name} {}",
+                "snapshot restore {file} --data-dir {}.restored --name {name} {} {options}",
                 server_name(server),
                 flags.join(" ")
             );
@@ -58,6 +113,7 @@ impl MistakeSequence {
     }
 
     pub(super) async fn force(&mut self, kind: StepKind, member: usize) -> StepResult {
+        self.cut_off_a_holder().await?;
         self.machines.kill_all((0..MEMBERS_MAX).filter(|&other| other != member));
         self.machines.supervisor.stop(member).await;
         if kind == StepKind::ForceFormer {
@@ -65,9 +121,13 @@ impl MistakeSequence {
             self.seen_keys[member] = self.former_keys[member].clone();
         }
         self.abandon_history(self.seen_keys[member].clone())?;
+        if !self.machines.settings[member].is_old {
+            self.machines.settings[member].recovery = self.recovery_flags("--recover-");
+        }
         self.clients.record().origin += 1;
 
         self.start_forced(member).await?;
+        self.machines.settings[member].recovery.clear();
         if kind != StepKind::ForceTemplate {
             self.machines.settings[member].has_force_flag = false;
             self.machines.restart(member).await?;
@@ -86,6 +146,7 @@ impl MistakeSequence {
         // A covered write covers all earlier ones.
         let kept = self.clients.record().required.clone();
         self.order("put /covered yes --covered").await?;
+        self.cut_off_a_holder().await?;
         self.machines.kill_all(self.before.voters());
         self.abandon_history(kept)?;
 

@@ -94,12 +94,30 @@ impl MistakeSequence {
                 self.machines.supervisor.stop(member).await;
                 self.join_by_invitation(member, &command).await
             }
-            // A flipped bit is invisible until somebody reads it.
-            StepKind::Flip => self.join_by_invitation(member, &plain_replace).await,
+            StepKind::Flip => {
+                self.check_rebuild(member).await;
+                // Doctor advises the same, because the disk may fail again.
+                self.join_by_invitation(member, &plain_replace).await
+            }
             _ => {
                 self.machines.kill_all(STAGING.chain(self.model.abandoned()));
                 Ok(())
             }
+        }
+    }
+
+    /// Makes a member read its flipped bit. If it then refuses a backup, it must repair itself from the others.
+    async fn check_rebuild(&mut self, member: usize) {
+        if self.save_from_damaged(member) || self.before.members[member].is_old {
+            return;
+        }
+        let file = format!("rebuilt-backup-{}", self.step_number);
+        let save = async || {
+            self.machines.oarlock(&[member], &format!("snapshot save {file}"))?;
+            self.machines.oarlock(&[], &format!("snapshot check {file}"))
+        };
+        if let Err(why) = retry(2 * self.timeout, save).await {
+            self.report(ViolationKind::DamageStays.at(member, why));
         }
     }
 

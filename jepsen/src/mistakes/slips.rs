@@ -88,7 +88,9 @@ impl MistakeSequence {
     }
 
     pub(super) async fn rehearse(&mut self) -> StepResult {
-        self.restore_directories(&[STAGING.start]).await?;
+        let options = if self.machines.has_recovery_flags { "--lineage=new" } else { "" };
+        self.restore_directories(&[STAGING.start], options).await?;
+        self.use_restored(STAGING.start)?;
         self.run_staging(&[STAGING.start]).await
     }
 

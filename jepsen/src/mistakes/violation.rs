@@ -34,6 +34,8 @@ pub(super) enum ViolationKind {
     TokenFallsAcrossRecovery,
     /// A backup that was reported as saved fails its check.
     BackupDamaged,
+    /// A member that has found a damaged table does not rebuild its state.
+    DamageStays,
     /// Doctor does not name a visible slip.
     DoctorMissesSlip,
     /// A message names no command that repairs the slip.
