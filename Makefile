@@ -129,7 +129,7 @@ test-rest: setup-tests test-programs previous
 
 # These suites run without `run-tests`, which would choose the seed for their members' `--runtime`.
 NEW_SEED := $(shell date +%s)
-SEEDED := test-clients console findings soak-clients soak-workers
+SEEDED := flipped-bits test-clients console findings soak-clients soak-workers
 $(SEEDED): export TEST_SEED ?= $(NEW_SEED)
 $(SEEDED): seed
 seed:
@@ -205,7 +205,7 @@ release: #r the same as `make packages`, but compiled for speed and for glibc 2.
 
 NIGHTLY := check-clone check-packages compat console test-all test-optimized conformance findings offline recovery planted \
   fuzz "soak MINUTES=270" "long-faults MINUTES=30" zookeeper-faults "atomic MINUTES=60" "services MINUTES=60" soak-clients \
-  soak-workers "controls MINUTES=30"
+  soak-workers mistakes flipped-bits "controls MINUTES=30"
 nightly-parts:
 	@printf '%s\n' $(NIGHTLY)
 
@@ -305,6 +305,15 @@ soak-workers: setup-soak #t gunicorn and 1,000 goroutines hold locks while membe
 jepsen: setup-tests #t real servers under faults, every workload in turn: make jepsen MINUTES=20
 	$(BUILD) $(SERVED) --bin oarlock-jepsen
 	$(BIN)/oarlock-jepsen tour --total $(or $(MINUTES),20)m --nemesis swarm --store $(STORE)
+
+flipped-bits: export TEST_CARGO_FLAGS := $(DEV_FLAGS)
+flipped-bits: setup #t flip a bit in a table or log of 100 clusters, and check that none spreads: make flipped-bits FLIPS=10
+	cargo test $(DEV_FLAGS) --workspace --test e2e_cluster -- --ignored --nocapture no_flipped_bit_spreads
+
+mistakes: setup-tests previous #t fresh sequences of an operator's commands and mistakes, on real servers: make mistakes SEEDS=100
+	$(BUILD) $(SERVED) --bin oarlock-jepsen
+	base=$$(date +%s); $(BIN)/oarlock-jepsen mistakes --seeds $$base..$$((base + $(or $(SEEDS),100))) --jobs $$((2 * $$(nproc))) \
+	  --old-oarlockd "$$(./deploy/previous.sh)" --store $(STORE)
 
 # Many slow clients: a fault catches at most one write of each.
 long-faults: setup-tests #t partitions and pauses that last longer than writes are remembered: make long-faults MINUTES=10
