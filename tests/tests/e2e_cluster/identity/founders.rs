@@ -66,3 +66,12 @@ async fn a_mistyped_address_in_another_cluster_stops_no_single_member() {
     wait_for_finding(member, "split-brain").await;
     assert_answers(member, "kept").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lone_founder_that_refuses_clients_is_replaced_as_doctor_says() {
+    let mut cluster = start_with_key(3).await;
+    make_lone_founder(&mut cluster.members[2]);
+    cluster.members[2].start();
+    let message = wait_for_finding(&cluster.members[2], "split-brain").await;
+    rejoin(&mut cluster, 2, 0, &advised(&message, "replace")).await;
+}

@@ -1,8 +1,10 @@
 //! Tests that one mistake of an operator stops no healthy member, and that the command in each message repairs it.
 
+mod addresses;
 mod copies;
 mod forcing;
 mod founders;
+mod refused_starts;
 mod unknown_members;
 
 use crate::accidents::{assert_answers, at};
