@@ -3,6 +3,7 @@
 
 use super::job::{JobResult, RequestJob, RequestLookup, request_in, state};
 use super::lane::{KeyLane, LaneMessage};
+use super::lane_lease::LaneLease;
 use super::ledger::is_over;
 use super::rules::ReplicaRule;
 use super::run::HandlerFunction;
@@ -74,16 +75,16 @@ pub(crate) struct ActiveKeys {
     /// Requests that were reported as set aside.
     mismatches: BTreeSet<(String, String)>,
     /// Lanes by their keys.
-    lanes: HashMap<String, ActiveKey>,
+    pub(super) lanes: HashMap<String, ActiveKey>,
 }
 
 /// Access to the running lane of a key.
-struct ActiveKey {
-    epoch: u64,
-    inbox: UnboundedSender<LaneMessage>,
+pub(super) struct ActiveKey {
+    pub(super) epoch: u64,
+    pub(super) inbox: UnboundedSender<LaneMessage>,
     /// Number of tasks that may still send a message to the lane.
-    users: usize,
-    waiting: HashMap<String, Vec<oneshot::Sender<JobResult>>>,
+    pub(super) users: usize,
+    pub(super) waiting: HashMap<String, Vec<oneshot::Sender<JobResult>>>,
 }
 
 /// Request from a client.
@@ -93,13 +94,6 @@ pub(crate) struct ServiceRequest {
     pub(crate) key: String,
     pub(crate) id: String,
     pub(crate) body: String,
-}
-
-/// Access to the lane of a key. The lane does not end before this value is dropped.
-struct LaneLease<'a> {
-    engine: &'a ReplicaEngine,
-    key: &'a str,
-    epoch: u64,
 }
 
 /// Result of storing a request, and the open requests of its key.
@@ -115,7 +109,7 @@ enum StoreResult {
 }
 
 impl ReplicaEngine {
-    fn lock(&self) -> MutexGuard<'_, ActiveKeys> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, ActiveKeys> {
         // Nothing panics while this lock is held.
         self.active.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -166,7 +160,7 @@ impl ReplicaEngine {
             return Err(NoReply::TooLarge(length));
         }
         for attempt in 1.. {
-            let lane = self.lane(key).ok_or(NoReply::Elsewhere)?;
+            let mut lane = self.lane(key).ok_or(NoReply::Elsewhere)?;
             let result = lane.listen(id);
             let StoredRequest { what, open } = match self.store(request, lane.epoch).await {
                 Ok(stored) => stored,
@@ -393,7 +387,7 @@ impl ReplicaEngine {
         if let Some(lane_entry) = active.lanes.get_mut(key) {
             if lane_entry.epoch == epoch {
                 lane_entry.users += 1;
-                return Some(LaneLease { engine: self, key, epoch });
+                return Some(LaneLease::new(self, key, epoch));
             }
             let _ = lane_entry.inbox.send(LaneMessage::Over);
         }
@@ -403,7 +397,7 @@ impl ReplicaEngine {
         drop(active);
         let lane = KeyLane::new(self.clone(), key.to_owned(), epoch, items);
         self.runtime.spawn(Box::pin(lane.run()));
-        Some(LaneLease { engine: self, key, epoch })
+        Some(LaneLease::new(self, key, epoch))
     }
 
     /// Ends an idle lane, unless a task is about to send it a message.
@@ -441,39 +435,6 @@ impl ReplicaEngine {
             // A client that has disconnected will ask again.
             let _ = waiting.send(result.clone());
         }
-    }
-}
-
-impl LaneLease<'_> {
-    fn with<T>(&self, work: impl FnOnce(&mut ActiveKey) -> T) -> Option<T> {
-        let mut active = self.engine.lock();
-        active.lanes.get_mut(self.key).filter(|lane_entry| lane_entry.epoch == self.epoch).map(work)
-    }
-
-    /// Returns a receiver for the result of a request. If another replica gets the key, the receiver is closed without
-    /// a result.
-    fn listen(&self, id: &str) -> oneshot::Receiver<JobResult> {
-        let (sender, receiver) = oneshot::channel();
-        self.with(|lane_entry| {
-            let waiting = lane_entry.waiting.entry(id.to_owned()).or_default();
-            waiting.retain(|other| !other.is_closed());
-            waiting.push(sender);
-        });
-        receiver
-    }
-
-    fn send(&self, item: LaneMessage) {
-        // A lane that has ended does not need the message, and waiting clients notice its end.
-        self.with(|lane_entry| drop(lane_entry.inbox.send(item)));
-    }
-}
-
-impl Drop for LaneLease<'_> {
-    fn drop(&mut self) {
-        self.with(|lane_entry| {
-            lane_entry.users -= 1;
-            drop(lane_entry.inbox.send(LaneMessage::Left));
-        });
     }
 }
 

@@ -14,7 +14,7 @@ use crate::records::{HandlerMismatch, ReplyRecord, StateValues};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use oarlock_steps::KeySpan;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -36,8 +36,10 @@ pub(crate) enum LaneMessage {
         fresh: Option<Box<(RequestJob, StateValues, u64)>>,
         wanted: Option<String>,
     },
-    /// A client has stopped waiting.
-    Left,
+    /// A client is about to store the request with this id.
+    Storing(String),
+    /// A task has stopped using the lane. A client names the request that it has waited for.
+    Left(Option<String>),
     /// The key belongs to another replica now.
     Over,
 }
@@ -49,6 +51,9 @@ pub(crate) struct KeyLane {
     inbox: UnboundedReceiver<LaneMessage>,
     /// Requests that have not begun, in their order.
     queue: BTreeMap<u64, Arc<QueuedRequest>>,
+    /// Ids of the requests that clients are storing. The lane may hear of one from another task first, and would then
+    /// take it for an interrupted request, whose first call may have been sent.
+    storing: BTreeSet<String>,
     /// Requests that have begun and are not completed in the log.
     begun: BTreeMap<u64, Arc<QueuedRequest>>,
     /// Revision of the last request that has begun. Earlier open requests are running, or have been completed since.
@@ -96,6 +101,7 @@ impl KeyLane {
             epoch,
             inbox,
             queue,
+            storing: BTreeSet::new(),
             begun,
             last: 0,
             state: None,
@@ -166,9 +172,17 @@ impl KeyLane {
     fn take(&mut self, item: LaneMessage) -> Option<()> {
         let (open, fresh, wanted) = match item {
             LaneMessage::Open { open, fresh, wanted } => (open, fresh, wanted),
-            LaneMessage::Left => return Some(()),
+            LaneMessage::Storing(id) => {
+                self.storing.insert(id);
+                return Some(());
+            }
+            LaneMessage::Left(wanted) => (Vec::new(), None, wanted),
             LaneMessage::Over => return None,
         };
+        if let Some(id) = &wanted {
+            self.storing.remove(id);
+        }
+
         for (revision, id) in open {
             let is_known = self.begun.contains_key(&revision) || self.queue.contains_key(&revision);
             let is_past = revision <= self.last && wanted.as_ref() != Some(&id);
@@ -177,6 +191,7 @@ impl KeyLane {
                 self.queue.insert(revision, Arc::new(turn));
             }
         }
+
         if let Some(fresh) = fresh {
             let (job, values, revision) = *fresh;
             if !self.has_begun {
@@ -218,6 +233,10 @@ impl KeyLane {
 
     fn begin_turns(&mut self, ledger: &Arc<KeyLedger>, turns: &RunningRequests) {
         loop {
+            if self.queue.values().next().is_some_and(|first| self.storing.contains(&first.id)) {
+                return;
+            }
+
             let is_careful = self.non_speculative_turns > 0 || !self.engine.is_speculative;
             let has_room = match self.engine.is_interleaved {
                 true => self.begun.len() < INTERLEAVED_MAX,

@@ -15,6 +15,7 @@ mod completion;
 mod engine;
 mod job;
 mod lane;
+mod lane_lease;
 mod ledger;
 pub(crate) mod operator;
 mod rules;

@@ -172,8 +172,6 @@ async fn programs_are_given_whatever_services_answer() {
                 "/pdf",
                 r#""body":{"base64":"JVBERi0xLjcK4uPP0w=="},"headers":[["content-type","application/pdf"],["x-from","Zürich"]],"status":200"#,
             ),
-            // Not the first request: a replica that is just starting may take it for a resumed one, and then does not
-            // accept 409 as the answer.
             ("/sold-out", r#""body":"","headers":[],"status":409"#),
         ] {
             let id = format!("{path} of {}", shop.address());
@@ -254,4 +252,27 @@ async fn a_shim_that_is_not_there_is_noticed_before_anything_is_paid_twice() {
     let (status, said) = HttpClient::new().reply(&[second.address()], "/buy/anna", "1", "").await;
     assert!(status == 200 && said.contains("unknown"), "{status} {said}");
     assert!(bank.executions().values().all(|count| *count == 1), "{:?}", bank.executions());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
+async fn new_requests_that_arrive_together_are_not_taken_for_interrupted_ones() {
+    let cluster = ServerCluster::start().await;
+    // Without its shim, an interrupted call is not sent again.
+    let bank = serve(Router::new().route("/pay", post(async || "paid"))).await;
+    let shop = shop(&cluster, Backend::shim(bank)).await;
+    let at = shop.address();
+    let client = HttpClient::new();
+
+    for key in 0..60 {
+        let mut orders = tokio::task::JoinSet::new();
+        for id in 0..6 {
+            let client = client.clone();
+            orders
+                .spawn(async move { client.reply(&[at], &format!("/buy/{key}"), &id.to_string(), "").await });
+        }
+        for reply in orders.join_all().await {
+            assert_eq!(reply, (200, r#"[200,"paid"]"#.to_owned()), "key {key}");
+        }
+    }
 }
