@@ -30,7 +30,10 @@ pub fn run(config: &Config, logger: &Logger) -> Result<ExitReason, MemberStartEr
         };
         member.node.tasks().spawn(systemd::notify_when_ready(member.node.handle().clone(), logger.clone()));
         tokio::select! {
-            ending = member.node.ended() => return Ok(member.close(ending).await),
+            ending = serve(&mut member, logger) => {
+                member.node.note_repair(logger);
+                return Ok(member.close(ending).await);
+            }
             () = either(&mut terminate, &mut interrupt) => {}
         }
         info!(logger, "asked to stop; clients are told to go elsewhere, then leadership is handed over");
@@ -47,6 +50,20 @@ pub fn run(config: &Config, logger: &Logger) -> Result<ExitReason, MemberStartEr
         note_graceful_shutdown(&config.data_dir.join(MEMBER));
     }
     ending
+}
+
+/// Waits until the member has ended by itself. For a repair of its tables, it stops as gracefully as at SIGTERM.
+async fn serve(member: &mut RunningServer, logger: &Logger) -> ExitReason {
+    let alarm = member.node.damage_alarm();
+    tokio::select! {
+        ending = member.node.ended() => return ending,
+        () = alarm.restart_demanded() => {}
+    }
+    warn!(logger, "stopping to replace damaged tables");
+    match member.stop().await {
+        ExitReason::Stopped => ExitReason::Diverged,
+        other => other,
+    }
 }
 
 async fn either(one: &mut Signal, other: &mut Signal) {

@@ -95,7 +95,13 @@ fn saved(dir: &Path) -> Vec<u8> {
 
 fn plan(data_dir: PathBuf, name: &str) -> RestoreOptions {
     let (initial_cluster, initial_cluster_token) = (MEMBERS.to_owned(), "new".to_owned());
-    RestoreOptions { data_dir, name: name.to_owned(), initial_cluster, initial_cluster_token, above: None }
+    RestoreOptions {
+        data_dir,
+        name: name.to_owned(),
+        initial_cluster,
+        initial_cluster_token,
+        ..RestoreOptions::default()
+    }
 }
 
 fn names(dir: &Path) -> Vec<String> {

@@ -181,10 +181,18 @@ pub struct RestoreArgs {
     /// With an archive: restore the state at this revision.
     #[arg(long, value_name = "N", conflicts_with = "at")]
     pub revision: Option<u64>,
-    /// The highest timeline that the old cluster has begun, if that is later than the backup. The new cluster's
-    /// revisions begin far above it.
+    /// The last timeline that any cluster with this data has used, as `site status` showed it. The new cluster's
+    /// revisions begin above it.
     #[arg(long, value_name = "TIMELINE")]
     pub above: Option<u64>,
+    /// Grant no lock or shard for this long after the start: your clients' longest session timeout plus lock delay.
+    ///
+    /// Default: as long as the holders in the backup need, at most 5m. The backup does not know later holders.
+    #[arg(long, value_name = "TIME", value_parser = crate::text::time)]
+    pub pause: Option<std::time::Duration>,
+    /// `new` for a rehearsal or a staging copy; or production's lineage, for a backup that is older than that.
+    #[arg(long, value_name = "new|ID")]
+    pub lineage: Option<String>,
     /// The data directory to fill; must be empty, or not exist.
     #[arg(long, value_name = "DIR")]
     pub data_dir: PathBuf,

@@ -21,7 +21,7 @@ pub enum SiteVerb {
     ///
     /// `failover ordered:` (ordered_timeline) Members have taken an order, and wait for a majority of their site.
     ///
-    /// `paused:` (paused) The pause after a failover is not over.
+    /// `paused:` (paused) The pause after a failover or a recovery is not over.
     ///
     /// `succeeded:` (successor) Another site has taken over, so this one takes no writes.
     ///
@@ -48,7 +48,7 @@ pub enum SiteVerb {
     /// what was kept. If two operators order a failover at the same time, one timeline goes on, and both are told
     /// which.
     Failover(FailoverArgs),
-    /// End the pause after a failover now. Use it only if the clients of the lost site are certainly dead.
+    /// End the pause after a failover or a recovery now. Use it only if the old holders of locks are certainly dead.
     Resume,
     /// Let a site follow again after a failover. Its members start empty, and keep their old data aside.
     Return {

@@ -28,7 +28,7 @@ pub fn run(common: &CommonArgs, data_dir: &Path, accept_data_loss: bool) -> Exit
             "the member overrules its accusers within a second, or at its next start; then run `oarlock doctor`",
         ),
         OverruledMember::Unaffected => {
-            ("unaffected", "the member has neither stopped for good nor stored a wait; nothing was changed")
+            ("unaffected", "the member has not stopped, and needs no further order; nothing was changed")
         }
     };
     if common.is_json() {

@@ -9,6 +9,7 @@ use crate::stop::StopSignal;
 use crate::text::shell_word;
 use oarlock_node::restore::{self, RestoreError, RestoreOptions, SnapshotSummary};
 use oarlock_node::storage::stream::StreamError;
+use oarlock_state::LineageChoice;
 use oarlock_types::site::Timeline;
 use oarlock_types::{ClusterId, Revision};
 use serde_json::json;
@@ -35,7 +36,10 @@ pub fn restore(common: &CommonArgs, args: RestoreArgs) -> Result<(), CommandErro
     let RestoreArgs {
         file, at, revision, above, data_dir, name, initial_cluster, initial_cluster_token, ..
     } = args;
-    let plan = RestoreOptions { data_dir, name, initial_cluster, initial_cluster_token, above };
+    let pause_ms = args.pause.map(|pause| u64::try_from(pause.as_millis()).unwrap_or(u64::MAX));
+    let lineage = lineage_choice(args.lineage.as_deref())?;
+    let plan =
+        RestoreOptions { data_dir, name, initial_cluster, initial_cluster_token, above, pause_ms, lineage };
     if let Some(urls) = args.initial_advertise_peer_urls {
         check_peer_urls(&plan, &urls)?;
     }
@@ -46,6 +50,7 @@ pub fn restore(common: &CommonArgs, args: RestoreArgs) -> Result<(), CommandErro
             format!("--at and --revision need the directory of an archive, and {file} is a single snapshot");
         return Err(CommandError::Usage(message));
     }
+
     let restored = if has_target || file.is_dir() {
         super::archive::restore(common, &file, at.as_ref(), revision, &plan)?
     } else {
@@ -54,6 +59,7 @@ pub fn restore(common: &CommonArgs, args: RestoreArgs) -> Result<(), CommandErro
         print(common, &summary, &plan.data_dir, "restored the snapshot");
         restored
     };
+
     if restored.dropped_keys > 0 {
         eprintln!(
             "keys that have ended with their sessions: {}. Their owners must write them again",
@@ -63,8 +69,21 @@ pub fn restore(common: &CommonArgs, args: RestoreArgs) -> Result<(), CommandErro
     if !restored.is_dated {
         warn_of_other_restores(&plan, Timeline::of(Revision(restored.revision)));
     }
+    restored.notes.iter().for_each(|note| eprintln!("{note}"));
     print_next_steps(&plan, at.as_ref(), restored.cluster_id);
     Ok(())
+}
+
+fn lineage_choice(flag: Option<&str>) -> Result<LineageChoice, CommandError> {
+    match flag {
+        None => Ok(LineageChoice::Keep),
+        Some("new") => Ok(LineageChoice::New),
+        Some(text) => text.parse().map(LineageChoice::Given).map_err(|why| {
+            CommandError::Usage(format!(
+                "--lineage takes `new`, or the lineage from `oarlock status -o json`: {why}"
+            ))
+        }),
+    }
 }
 
 /// Checks that etcd's flag for the member's own peer URLs agrees with `--initial-cluster`, which alone counts.

@@ -247,6 +247,7 @@ fn as_json((endpoint, status): &StatusAnswer) -> Value {
         "sessions": status.sessions,
         "watches": status.watches,
         "digest": status.digest,
+        "lineage": status.lineage,
         "version": status.version,
         "unoptimized": status.unoptimized,
         "uptime_ms": status.uptime_ms,

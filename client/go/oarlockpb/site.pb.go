@@ -138,7 +138,7 @@ type SiteStatusResponse struct {
 	CoveredLagMs *uint64 `protobuf:"varint,14,opt,name=covered_lag_ms,json=coveredLagMs,proto3,oneof" json:"covered_lag_ms,omitempty"`
 	// The ends of earlier timelines, oldest first.
 	Breaks []*TimelineBreak `protobuf:"bytes,15,rep,name=breaks,proto3" json:"breaks,omitempty"`
-	// Length of the pause after a failover, while it lasts; otherwise 0.
+	// Length of the pause after a failover or a recovery, while it lasts; otherwise 0.
 	PauseMs uint64 `protobuf:"varint,16,opt,name=pause_ms,json=pauseMs,proto3" json:"pause_ms,omitempty"`
 	// The order that this member has taken, until its timeline begins.
 	Order *FailoverOrder `protobuf:"bytes,17,opt,name=order,proto3" json:"order,omitempty"`

@@ -48,7 +48,7 @@ type SitesClient interface {
 	// Lets the site of this member take over from a site that is gone. Returns when the order is on the members'
 	// disks. They then restart, which ends their connections. Call `Status` until the timeline has begun.
 	Failover(ctx context.Context, in *FailoverRequest, opts ...grpc.CallOption) (*FailoverResponse, error)
-	// Ends the pause after a failover at once. Only safe if the clients of the lost site are certainly dead.
+	// Ends the pause after a failover or a recovery at once. Only safe if the clients of the lost site are certainly dead.
 	Resume(ctx context.Context, in *ResumeSiteRequest, opts ...grpc.CallOption) (*ResumeSiteResponse, error)
 	// Lets the members that a failover has removed join again, empty, as a site that follows.
 	Return(ctx context.Context, in *ReturnSiteRequest, opts ...grpc.CallOption) (*ReturnSiteResponse, error)
@@ -174,7 +174,7 @@ type SitesServer interface {
 	// Lets the site of this member take over from a site that is gone. Returns when the order is on the members'
 	// disks. They then restart, which ends their connections. Call `Status` until the timeline has begun.
 	Failover(context.Context, *FailoverRequest) (*FailoverResponse, error)
-	// Ends the pause after a failover at once. Only safe if the clients of the lost site are certainly dead.
+	// Ends the pause after a failover or a recovery at once. Only safe if the clients of the lost site are certainly dead.
 	Resume(context.Context, *ResumeSiteRequest) (*ResumeSiteResponse, error)
 	// Lets the members that a failover has removed join again, empty, as a site that follows.
 	Return(context.Context, *ReturnSiteRequest) (*ReturnSiteResponse, error)

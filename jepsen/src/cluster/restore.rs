@@ -25,7 +25,7 @@ impl ClusterUnderTest {
             let mut command = host::command(&self.plan.programs.oarlock);
             command.args(["snapshot", "restore"]).arg(backup).arg("--data-dir").arg(&node.data);
             command.args(["--name", &node.name, "--initial-cluster", &all.join(",")]);
-            command.args(["--initial-cluster-token", "restored"]);
+            command.args(["--initial-cluster-token", "restored", "--pause", "0"]);
             let output = command.output().map_err(|error| format!("oarlock cannot be run: {error}"))?;
             if !output.status.success() {
                 return Err(format!("{}: {}", node.name, String::from_utf8_lossy(&output.stderr)));

@@ -119,6 +119,8 @@ pub struct MemberFacts {
     pub has_wrong_records: bool,
     /// A file of the member's log does not match its checksums.
     pub has_damaged_log: bool,
+    /// A table of the member's state does not match its checksums.
+    pub has_damaged_table: bool,
     /// The member's conflicts with other processes.
     pub conflicts: Vec<IdentityConflict>,
     /// Path of the data directory, for the commands that end a conflict.

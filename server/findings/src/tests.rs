@@ -189,6 +189,7 @@ rules! {
         let twin = crate::IdentityConflict::Twin { member: "n3".into(), address: "http://staging:2380".into() };
         member(c, id).conflicts.push(twin);
     } => ["split-brain n3"];
+    a_table_is_damaged: 3, |c| member(c, 2).has_damaged_table = true => ["damaged-data n2"];
     a_log_is_damaged: 3, |c| member(c, 2).has_damaged_log = true => ["damaged-data n2"];
     a_scrub_has_found_damage: 3, |c| member(c, 2).has_wrong_records = true => ["damaged-data n2"];
     no_write_is_committed: 3, |c| member(c, 1).are_commits_stalled = true => ["no-majority cluster"];

@@ -45,6 +45,6 @@ pub use cluster::sites::next_timeline;
 pub use entry::counters::LoadError;
 pub use kv::count_index::CountIndexOptions;
 pub use kv::removal_scan::RemovalScan;
-pub use machine::{AppliedEntry, DigestCheck, Machine};
+pub use machine::{AppliedEntry, DigestCheck, LineageChoice, Machine, RecoveryKind, RecoveryPlan};
 pub use planted_bugs::planted;
 pub use view::{ClearedSpan, MemoryView, Mutation, View};

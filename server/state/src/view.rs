@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 
 /// A consistent, ordered view of the state. Keys begin with the byte of their [space](crate::keys::Space).
 ///
-/// A view cannot fail: a store that cannot read its disk stops the member instead of answering.
+/// A view cannot fail: if a store cannot read its disk, the call does not return.
 pub trait View {
     /// Returns the value of `key`.
     fn get(&self, key: &[u8]) -> Option<Bytes>;

@@ -341,7 +341,7 @@ impl Story {
 impl Story {
     /// Checks that no lock is held or waited for in a new cluster that is founded from this state.
     fn refound(mut self) {
-        self.world.refound(&[], oarlock_types::Timeline(0));
+        self.world.refound(&[], &oarlock_state::RecoveryPlan { pause_ms: Some(0), ..Default::default() });
         let listed = self.ask(LockQuery::List { prefix: Bytes::new(), after: Bytes::new(), limit: 100 });
         let LockReply::Listed { locks, more: false } = listed else { panic!("{listed:?}") };
         assert!(locks.iter().all(|lock| lock.holders + lock.waiters == 0), "{locks:?}");

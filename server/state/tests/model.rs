@@ -546,6 +546,6 @@ fn a_refounded_state_forgets_its_digests() {
         world.apply(oarlock_types::EntryBody::Empty);
     }
     assert_eq!(world.replica.machine.recent_digests().len(), 1);
-    world.refound(&[], oarlock_types::Timeline(0));
+    world.refound(&[], &oarlock_state::RecoveryPlan { pause_ms: Some(0), ..Default::default() });
     assert!(world.replica.machine.recent_digests().is_empty());
 }

@@ -438,7 +438,7 @@ fn timeless(mut state: PoolState) -> PoolState {
 impl Story {
     /// Checks that no shard is owned in a new cluster that is founded from this state.
     fn refound(mut self) {
-        self.world.refound(&[], oarlock_types::Timeline(0));
+        self.world.refound(&[], &oarlock_state::RecoveryPlan { pause_ms: Some(0), ..Default::default() });
         for name in ["p", "q"].map(Bytes::from) {
             let Some(state) = self.state(&name) else { continue };
             assert!(state.members.iter().all(|member| member.session == SessionId(0)), "{state:?}");

@@ -30,7 +30,7 @@
 
 mod script;
 
-use oarlock_state::{AppliedEntry, Machine, View};
+use oarlock_state::{AppliedEntry, Machine, RecoveryKind, RecoveryPlan, View};
 use oarlock_types::command::{
     ClusterMember, Guard, IdempotencyKey, InvitationEffect, KvTxn, MembershipChange, OpenSession, OutcomeKey,
     Query, QueryReply, TokenScope,
@@ -308,7 +308,10 @@ impl Story {
         };
         match verb {
             "found" | "refound" | "go-on" => {
-                let above = Timeline(words.option_value("above")?.unwrap_or(0));
+                let plan = RecoveryPlan {
+                    above: words.option_value("above")?.map(Timeline),
+                    ..RecoveryPlan::default()
+                };
                 while let Some(word) = words.next() {
                     change.put.push(member(text(&word)?.parse()?, "http://first", false));
                 }
@@ -317,9 +320,15 @@ impl Story {
                         let records = Machine::bootstrap(&change.put, change.conf_state, 99);
                         self.world.found(&records);
                     }
-                    "refound" => self.world.refound(&change.put, above),
+                    "refound" => self.world.refound(&change.put, &plan),
                     _ => self.world.refound_with(|machine, view| {
-                        machine.refound_keeping_sessions(view, &change.put, "alone".into(), 100)
+                        machine.refound(
+                            view,
+                            &change.put,
+                            "alone".into(),
+                            100,
+                            &RecoveryPlan { kind: RecoveryKind::Force, ..plan },
+                        )
                     }),
                 }
                 return Ok(self.status());

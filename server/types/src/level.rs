@@ -105,6 +105,10 @@ pub enum Gate {
     ZooKeeper,
     /// Former members that an operator can forget.
     ForgottenMembers,
+    /// A name of the data that all recoveries keep.
+    Lineage,
+    /// Recoveries that count their revisions from an anchor, and begin with a pause.
+    AnchoredRecovery,
 }
 
 impl Gate {
@@ -131,6 +135,7 @@ impl Gate {
             | Self::RevokedDelay
             | Self::ZooKeeper
             | Self::ForgottenMembers => ReleaseLevel(4),
+            Self::Lineage | Self::AnchoredRecovery => ReleaseLevel(5),
         }
     }
 
@@ -158,6 +163,8 @@ impl Gate {
             Self::RevokedDelay => "an early end of a lock delay",
             Self::ZooKeeper => "ZooKeeper's protocol",
             Self::ForgottenMembers => "the forgetting of a lost site",
+            Self::Lineage => "a lineage",
+            Self::AnchoredRecovery => "a recovery that begins with a pause",
         }
     }
 }

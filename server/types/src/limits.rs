@@ -77,7 +77,7 @@ pub const SITES_MAX: usize = 16;
 pub const SITE_NAME_BYTES_MAX: usize = 63;
 /// Members that the site record lists as removed by a failover. The oldest are dropped.
 pub const FORMER_MEMBERS_MAX: usize = 64;
-/// Timelines that a restore skips, because the old cluster may have begun them since the save.
+/// Timelines that a recovery skips if the old cluster may have begun some that the recovered state does not know.
 pub const RESTORE_TIMELINE_GAP: u64 = 256;
 /// Interval of indexes at which the state's digest is remembered.
 pub const DIGEST_EVERY: u64 = 1024;

@@ -196,9 +196,9 @@ async fn the_chain_survives_a_killed_archiver_a_killed_member_and_a_new_member()
     }
     let (keys, revision) = archive.restored(&["--revision", &(early - 20).to_string()], None).await;
     assert_eq!(keys, model.at(early - 20));
-    // The date adds further timelines.
+    // The timeline depends on the date.
     let timeline = revision >> 40;
-    assert!(timeline >= 256, "{timeline}");
+    assert!(timeline >= 1, "{timeline}");
     let newest = status["ranges"][0]["to"]["time"].as_str().expect("a time");
     let (keys, revision) = archive.restored(&["--at", newest, "--above", "32"], None).await;
     assert_eq!(keys, model.at(last));

@@ -308,7 +308,7 @@ async fn one_member_that_is_left_goes_on_with_everything() {
         client.put(format!("/k/{number}"), "v").await.expect("written");
     }
     cluster.members.iter_mut().for_each(MemberProcess::kill);
-    cluster.members[left].options.flags = vec![ALONE.into()];
+    cluster.members[left].options.flags = vec![ALONE.into(), "--recover-pause=0".into()];
     for start in 0..2 {
         cluster.members[left].start();
         cluster.wait_ready(PATIENCE).await;

@@ -6,24 +6,24 @@ use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, TwoSites, wait_for_v
 use std::time::{Duration, Instant, SystemTime};
 
 const PATIENCE: Duration = Duration::from_secs(60);
-const YEAR_MS: i64 = 365 * 86_400_000;
+pub const YEAR_MS: i64 = 365 * 86_400_000;
 
 /// Returns a wall clock for members that is a year ahead; `None` if the test must be skipped.
-fn clock_a_year_ahead(cluster: &Cluster) -> Option<Clock> {
+pub fn clock_a_year_ahead(cluster: &Cluster) -> Option<Clock> {
     let clock = Clock::wall(&cluster.directory().join("clock"));
     let clock = clock.inspect_err(|lacking| oarlock_skip::skip("libfaketime", lacking.to_string())).ok()?;
     clock.set_offset(YEAR_MS).expect("written");
     Some(clock)
 }
 
-fn start_with_clock(member: &mut MemberProcess, clock: &Clock) {
+pub fn start_with_clock(member: &mut MemberProcess, clock: &Clock) {
     member.start_with(|mut command| {
         clock.give(&mut command);
         command
     });
 }
 
-fn kill_with_clock(member: &mut MemberProcess) {
+pub fn kill_with_clock(member: &mut MemberProcess) {
     let process = member.pid().expect("it runs");
     member.kill();
     Clock::forget(process);
@@ -149,7 +149,7 @@ async fn the_pause_after_a_failover_ends_although_the_leader_changes() {
 }
 
 /// Makes a new directory for the only member from a snapshot, and returns the command's notices.
-fn restore(cluster: &mut Cluster, snapshot: &str, token: &str, flags: &[&str]) -> String {
+pub fn restore(cluster: &mut Cluster, snapshot: &str, token: &str, flags: &[&str]) -> String {
     let member = &mut cluster.members[0];
     member.kill();
     member.options.data_dir.set_extension(token);
@@ -164,7 +164,7 @@ fn restore(cluster: &mut Cluster, snapshot: &str, token: &str, flags: &[&str]) -
 }
 
 /// Starts the only member, and returns the revision of a write.
-async fn start_and_write(cluster: &mut Cluster) -> u64 {
+pub async fn start_and_write(cluster: &mut Cluster) -> u64 {
     cluster.members[0].start();
     cluster.wait_ready(PATIENCE).await;
     Oarlock::new(&cluster.endpoints()).json(&["put", "/k", "1"])["revision"].as_u64().expect("a revision")
@@ -223,10 +223,9 @@ async fn a_wrong_clock_at_a_restore_is_made_up_for_by_the_advice_of_later_ones()
     kill_with_clock(&mut cluster.members[0]);
 
     let notices = restore(&mut cluster, &after, "first", &[]);
-    let advice =
-        notices.split_once("next restore --above ").unwrap_or_else(|| panic!("no advice: {notices}")).1;
+    let advice = notices.split_once("skips to timeline ").unwrap_or_else(|| panic!("no advice: {notices}")).1;
     let above = advice.split(',').next().expect("a number");
     let first = start_and_write(&mut cluster).await;
-    restore(&mut cluster, &after, "second", &["--above", above]);
+    restore(&mut cluster, &before, "second", &["--above", above]);
     assert!(start_and_write(&mut cluster).await > first);
 }

@@ -19,6 +19,7 @@ pub mod fuzzing;
 mod in_effect;
 mod join_token;
 mod joiner;
+mod recovery;
 mod setting_lines;
 mod setting_sources;
 mod settings;
@@ -39,6 +40,7 @@ pub use self::dns::Dns;
 pub use self::emulation::{Emulation, EtcdVersion};
 pub use self::join_token::{JoinSecret, JoinToken, sha256};
 pub use self::joiner::{Joiner, SecretSource};
+pub use self::recovery::RecoverySettings;
 pub use self::setting_lines::SettingLines;
 pub use self::settings::Settings;
 pub use self::tls::{CertificatePair, ConnectionTls, ServedCertificate, TlsRestrictions, TlsSettings};
@@ -147,6 +149,8 @@ pub struct Config {
     pub wait_for_all_members: bool,
     /// Continue as the only member of a new cluster, with the data of this member.
     pub force_new_cluster: bool,
+    /// Choices for that recovery.
+    pub recovery: RecoverySettings,
     /// Hosts whose certificates are admitted for members that this one does not know yet.
     pub admitted_hosts: Vec<String>,
     /// Intervals of heartbeats and elections.
@@ -284,6 +288,7 @@ impl Config {
             missing_invitation,
             wait_for_all_members: settings.wait_for_all_members.unwrap_or(false),
             force_new_cluster: settings.force_new_cluster.unwrap_or(false),
+            recovery: RecoverySettings::from_settings(&settings)?,
             admitted_hosts: setting_sources::split_list(&settings.admit_peer),
             timing: Timing::from_settings(&settings)?,
             bounds,

@@ -72,6 +72,10 @@ settings! {
     wait_for_all_members: bool, "true|false";
     /// Go on alone, as a new cluster with this member's data: when most of the others are lost for good. It acts only at the first start that has it [default: false]
     force_new_cluster: bool, "true|false";
+    /// With --force-new-cluster: grant no lock or shard for this long [default: as long as the holders in this member's data need, at most 5m]
+    recover_pause: String, "TIME";
+    /// With --force-new-cluster: the last timeline that any cluster with this data has used
+    recover_above: u64, "TIMELINE";
     /// With TLS, also admit members at these hosts: for a member that has missed their addition, while no member that it knows runs
     admit_peer: String, "HOSTS";
     /// As whom to ask for --join, if authentication is on: NAME:PASSWORD, or NAME and one of the flags below

@@ -57,6 +57,8 @@ pub struct Metrics {
     pub disk_left: Arc<AtomicU64>,
     /// True while a file of the log is known to be damaged.
     pub has_damaged_log: Arc<AtomicBool>,
+    /// True while a table of the state is known to be damaged.
+    pub has_damaged_table: Arc<AtomicBool>,
     /// Counters of service discovery.
     pub discovery: DiscoveryCounts,
     /// Counters of ZooKeeper's connections.
@@ -88,6 +90,7 @@ impl Default for Metrics {
             client_bytes: ClientBytes::default(),
             disk_left: Arc::default(),
             has_damaged_log: Arc::default(),
+            has_damaged_table: Arc::default(),
             discovery: DiscoveryCounts::default(),
             zookeeper: Arc::default(),
             certificates: CertificateMetrics::default(),

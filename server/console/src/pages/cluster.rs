@@ -204,6 +204,7 @@ fn member_row(cluster: &ClusterFacts, member: &ObservedMember) -> Markup {
         MemberAnswer::Facts { facts, .. }
             if facts.has_wrong_records
                 || facts.has_damaged_log
+                || facts.has_damaged_table
                 || cluster.damage_alarms.contains(&member.id) =>
         {
             state(Tone::Bad, "damaged")

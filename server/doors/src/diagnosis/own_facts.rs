@@ -194,6 +194,7 @@ impl OwnFacts {
             conflicts: self.handle.status_now().conflicts.clone(),
             has_wrong_records: status.has_wrong_records,
             has_damaged_log: self.metrics.has_damaged_log.load(Relaxed),
+            has_damaged_table: self.metrics.has_damaged_table.load(Relaxed),
             connections: total.saturating_sub(free) as u64,
             connections_max: total as u64,
             late_heartbeats: now.late_heartbeats.saturating_sub(recent.late_heartbeats),

@@ -4,6 +4,7 @@ use super::{CLUSTER, finding};
 use crate::code::FindingCode as Code;
 use crate::diagnosis::Finding;
 use crate::facts::{ClusterFacts, MemberAnswer, ObservedMember};
+use crate::identity::IdentityConflict;
 use crate::wording::{counted, duration, listed};
 
 /// Difference from the other members' clocks above which a clock is off.
@@ -36,7 +37,12 @@ fn availability(facts: &ClusterFacts) -> Option<Finding> {
     }
     if facts.leader().is_none() {
         let says = "A majority of the members runs, but has elected no leader.";
-        let remedy = "Look in the members' logs for refused connections and slow disks.";
+        let waits = |conflict: &IdentityConflict| matches!(conflict, IdentityConflict::Waits { .. });
+        let remedy = if facts.reporting().any(|(_, own)| own.conflicts.iter().any(waits)) {
+            "Follow the findings about the members that wait."
+        } else {
+            "Look in the members' logs for refused connections and slow disks."
+        };
         return Some(finding(Code::NoLeader, CLUSTER, says, STOPPED, remedy));
     }
     if facts.reporting().any(|(member, own)| own.leader == member.id && own.are_commits_stalled) {

@@ -72,6 +72,13 @@ fn damage(name: &str, facts: &MemberFacts) -> Option<Finding> {
         let remedy = format!("Check its disk and memory, and run `oarlock member replace {name}`.");
         return Some(finding(Code::DamagedData, name, says, "It may return wrong data.", remedy));
     }
+    if facts.has_damaged_table {
+        let says = format!("A table of {name}'s data is damaged.");
+        let effect = "Some reads fail there, and it gives no backup or snapshot.";
+        let remedy = "Check its disk. It repairs itself from an intact member. If there is none, keep its directory, \
+            copy the keys that `oarlock export` can still read, and run `oarlock snapshot restore` with the last backup.";
+        return Some(finding(Code::DamagedData, name, says, effect, remedy));
+    }
     if facts.has_damaged_log {
         let says = format!("A file of {name}'s log is damaged.");
         let remedy = format!("Check its disk, and run `oarlock member replace {name}`.");

@@ -3,6 +3,7 @@
 
 use super::Applier;
 use crate::io::Now;
+use crate::storage::table_damage::catch_damage;
 use oarlock_state::keys::Space;
 
 /// Microseconds between two steps. No request waits for the index, so writes go first.
@@ -43,8 +44,10 @@ impl Applier {
         let budget = most.div_ceil(STEP_DIVISOR) + self.count_index_pace.new_events.min(most);
         self.count_index_pace = CountIndexPace { next_us: now.mono_us + STEP_EVERY_US, new_events: 0 };
         // A scan would first sort all keys that were written since the last one, which can take many milliseconds.
-        if self.store.sort_step(Space::Kv, SORTED_PER_READ * budget) {
-            self.machine.maintain_count_index(&self.store, budget);
+        if self.store.sort_step(Space::Kv, SORTED_PER_READ * budget)
+            && catch_damage(|| self.machine.maintain_count_index(&self.store, budget)).is_err()
+        {
+            self.count_index_pace.next_us = now.mono_us + super::AFTER_DAMAGE_US;
         }
     }
 }

@@ -2,6 +2,7 @@
 //! members need not wait for them.
 
 use crate::request::{MemberReply, Origin, Refusal, RequestResult};
+use crate::storage::table_damage::catch_damage;
 use oarlock_state::machine::stepped_read::{RangeCounts, ReadResult, SteppedRead};
 use oarlock_state::{Machine, View};
 use oarlock_types::command::{KeyRange, RangeQuery};
@@ -44,7 +45,7 @@ impl LongReads {
         waiting_max: usize,
     ) -> Option<RequestResult> {
         if *left > 0
-            && let Some(result) = answer(machine.continue_read(view, &mut reading, &mut self.counts, left))
+            && let Some(result) = answer(|| machine.continue_read(view, &mut reading, &mut self.counts, left))
         {
             return Some(result);
         }
@@ -78,7 +79,7 @@ impl LongReads {
             let Some((origin, mut reading)) = self.active.pop_front() else { break };
             let share = left.min(most);
             let mut rest = share;
-            match answer(machine.continue_read(view, &mut reading, &mut self.counts, &mut rest)) {
+            match answer(|| machine.continue_read(view, &mut reading, &mut self.counts, &mut rest)) {
                 Some(result) => answers.push((origin, result)),
                 None => self.active.push_back((origin, reading)),
             }
@@ -95,7 +96,9 @@ impl LongReads {
     }
 }
 
-fn answer(step: std::result::Result<Option<ReadResult>, Rejection>) -> Option<RequestResult> {
+/// Does one step of a read, and returns its result if that was the last one.
+fn answer(step: impl FnOnce() -> Result<Option<ReadResult>, Rejection>) -> Option<RequestResult> {
+    let Ok(step) = catch_damage(step) else { return Some(Err(Refusal::damaged_table())) };
     match step {
         Ok(None) => None,
         Ok(Some(ReadResult { reply: answer, revision, index })) => {

@@ -27,6 +27,7 @@ use crate::request::RaftRole;
 use crate::session::tracker::{TrackedSessionInfo, Tracker, TrackerOptions};
 use crate::storage::StorageResult;
 use crate::storage::state::{FlushJob, StateStore};
+use crate::storage::table_damage::catch_damage;
 use crate::watch::hub::{AddressedFrame, Hub, HubOptions};
 use comparison::StateComparison;
 use heavy_entry::HeavyEntry;
@@ -45,6 +46,9 @@ use znodes::ZnodeClients;
 /// at the same time. So the steps are spread, and writes go first, including those of other processes on a busy
 /// machine.
 const RECLAIM_EVERY_US: u64 = 4_000;
+/// Microseconds for which upkeep rests after it has met a damaged table. All members may have the same damage, and
+/// reach it together, so that must not end them.
+const AFTER_DAMAGE_US: u64 = 10_000_000;
 /// Number of sessions that are read at once when a state is loaded.
 const SESSIONS_PAGE: u64 = 4_096;
 
@@ -270,7 +274,11 @@ impl Applier {
         self.unreclaimed_events -= extra_events;
 
         // Reclaiming is local to this member and belongs to no entry, so the applied index stays the same.
-        let mutations = self.machine.reclaim(&self.store, self.options.reclaim_events + extra_events);
+        let budget = self.options.reclaim_events + extra_events;
+        let Ok(mutations) = catch_damage(|| self.machine.reclaim(&self.store, budget)) else {
+            self.next_reclaim_us = now.mono_us + AFTER_DAMAGE_US;
+            return;
+        };
         let applied = self.store.applied();
         self.store.write(mutations, applied);
     }

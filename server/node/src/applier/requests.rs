@@ -13,6 +13,7 @@ use crate::request::{
 };
 use crate::session::acks::{KeepAliveReplies, QueuedKeepAlive};
 use crate::storage::StorageResult;
+use crate::storage::table_damage::catch_damage;
 use crate::watch::MachineReader;
 use crate::writes::PendingWrites;
 use oarlock_state::auth::RequiredAccess;
@@ -269,7 +270,8 @@ impl Applier {
     }
 
     fn read(&self, caller: &Caller, query: &Query) -> RequestResult {
-        let answer: QueryReply = self.machine.read_as(&self.store, caller, query)?;
+        let read = catch_damage(|| self.machine.read_as(&self.store, caller, query));
+        let answer: QueryReply = read.map_err(|_| Refusal::damaged_table())??;
         let (revision, index) = (self.machine.revision(), self.machine.applied().get());
         Ok(MemberReply::Answer { answer, revision, index })
     }
@@ -293,7 +295,14 @@ impl Applier {
         if std::mem::replace(&mut self.were_deadlines_suspended, is_suspended) && !is_suspended {
             self.tracker.restart_timeouts();
         }
-        if is_suspended || self.comparison.trust() != StateTrust::Trusted {
+        if self.comparison.trust() != StateTrust::Trusted {
+            return false;
+        }
+        if is_suspended {
+            // Reads wait for the first revision, which must not wait for the end of the pause.
+            if self.machine.is_recovering() {
+                self.store_log_time(now);
+            }
             return false;
         }
         self.to_driver.extend(self.tracker.take_due(now.mono_us).map(ToDriver::Propose));

@@ -12,7 +12,7 @@ const ENTRY_OVERHEAD_BYTES: usize = 256;
 /// Adapts a [`LogStore`] to [`raft::Storage`], and holds the snapshot that followers can get.
 ///
 /// Errors of the store cause a panic in the raft crate, which has no other way to report them. The panic ends the
-/// process: a member must not continue with a log that it cannot read.
+/// process: a member must not continue without entries that it needs itself.
 pub(super) struct LogView {
     pub(super) log: Box<dyn LogStore>,
     /// Hard state and configuration at the start. `RawNode::new` reads them once.
@@ -20,6 +20,8 @@ pub(super) struct LogView {
     offered_snapshot: Option<Snapshot>,
     /// A follower needs a newer snapshot than `offered_snapshot`.
     snapshot_wanted: Cell<bool>,
+    /// Highest index from which a read for a follower has met damage. A snapshot must include that entry.
+    unreadable: Cell<u64>,
     /// Limit on reads for followers in one round, in bytes.
     round_bytes: u64,
     /// Remainder of `round_bytes`.
@@ -40,6 +42,7 @@ impl LogView {
             initial: RaftState::new(hard_state, conf),
             offered_snapshot: None,
             snapshot_wanted: Cell::new(false),
+            unreadable: Cell::new(0),
             round_bytes,
             bytes_left: Cell::new(round_bytes),
             has_waiting_followers: Cell::new(false),
@@ -81,7 +84,8 @@ impl LogView {
     /// it would discard the snapshot; and the log must continue where the snapshot ends.
     fn is_usable(&self, offered: &Snapshot, least_index: u64, to: u64) -> bool {
         let meta = offered.get_metadata();
-        meta.index >= least_index.max(self.log.base().0) && conf::contains_id(meta.get_conf_state(), to)
+        meta.index >= least_index.max(self.log.base().0).max(self.unreadable.get())
+            && conf::contains_id(meta.get_conf_state(), to)
     }
 }
 
@@ -109,7 +113,15 @@ impl Storage for LogView {
             self.has_waiting_followers.set(true);
             return Err(Error::Store(raft::StorageError::LogTemporarilyUnavailable));
         }
-        let entries = self.log.entries(low, high, bytes_max.min(left)).map_err(fatal)?;
+
+        let entries = match self.log.entries(low, high, bytes_max.min(left)) {
+            // The follower can have a snapshot instead. Until then, the cluster may need this member for its majority.
+            Err(StorageError::Damaged { .. }) if low <= self.log.hard_state().commit => {
+                self.unreadable.set(self.unreadable.get().max(low));
+                return Err(Error::Store(raft::StorageError::Compacted));
+            }
+            read => read.map_err(fatal)?,
+        };
         let bytes: usize = entries.iter().map(|entry| entry.data.len() + ENTRY_OVERHEAD_BYTES).sum();
         self.bytes_left.set(left.saturating_sub(bytes as u64));
         Ok(entries)

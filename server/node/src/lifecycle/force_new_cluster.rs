@@ -19,23 +19,25 @@ use crate::initial_cluster::InitialCluster;
 use crate::peer::HandshakeIdentity;
 use crate::peer::probe::probe;
 use crate::planted_bugs::planted;
+use crate::restore::recovery_notes;
 use crate::storage::data_dir::{DataDir, DirectoryOwner};
 use crate::storage::dir_changes::sync_parent;
 use crate::storage::disk::RealDisk;
 use crate::storage::log::{LogOptions, SegmentedLog};
-use crate::storage::rocks::RocksBase;
+use crate::storage::rocks::{RocksBase, verify_tables};
 use crate::storage::state::{StateOptions, StateStore};
 use crate::storage::{BaseStore, LogStore, StorageError, StorageResult, io_error};
 use futures::future::join_all;
 use oarlock_base::config::{Config, Founders, Url};
 use oarlock_base::observe::Metrics;
 use oarlock_proto::internal::peer::ProbeReply;
-use oarlock_state::Machine;
+use oarlock_state::{Machine, RecoveryKind, RecoveryPlan};
 use oarlock_types::command::{ClusterMember, QueryReply};
 use oarlock_types::{EntryBody, MemberId, Query};
 use slog::{Logger, info, warn};
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::ControlFlow;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -85,7 +87,7 @@ pub async fn force_new_cluster(
         ForceOutcome::Needless(_) if planted("joiner_stays_armed") => rearm(&spent)?,
         ForceOutcome::Forced(before) => {
             warn!(logger, "this member goes on alone, as a new cluster with all its data. \
-            Take --force-new-cluster away, and add other members with empty data directories";
+            Remove --force-new-cluster, and add other members with empty data directories";
             "data_of_before" => before.display().to_string())
         }
         ForceOutcome::Needless(why) => {
@@ -149,7 +151,10 @@ async fn try_to_force(
     }
 
     let to_make = config.clone();
-    blocking(move || create_successor(&to_make, stores, &listed.in_log)).await.map(ForceOutcome::Forced)
+    let to_log = logger.clone();
+    blocking(move || create_successor(&to_make, stores, &listed.in_log, &to_log))
+        .await
+        .map(ForceOutcome::Forced)
 }
 
 fn refused(why: impl Into<String>) -> MemberStartError {
@@ -246,6 +251,7 @@ fn create_successor(
     config: &Config,
     stores: Stores,
     members: &[ClusterMember],
+    logger: &Logger,
 ) -> Result<PathBuf, MemberStartError> {
     let Stores { dir, log, base, snapshots, state_options } = stores;
     let founding = new_cluster(config, &dir, members);
@@ -254,9 +260,15 @@ fn create_successor(
         member_id: founding.members[0].node.get(),
         name: config.name.clone(),
     };
+
     let mut successor = dir.begin_successor(&identity)?;
     base.checkpoint(&successor.state())?;
-    let meta = copy_state(config, &successor.state(), &*log, &founding, state_options)?;
+    if let Err(error) = verify_tables(&successor.state(), &mut |_| ControlFlow::Continue(())) {
+        // This member may have the last copy of the data.
+        warn!(logger, "the data is damaged, so the new cluster can neither grow nor save a backup"; "error" => %error);
+    }
+    let meta = copy_state(config, &successor.state(), &*log, &founding, state_options, logger)?;
+
     let options = LogOptions { window_bytes: 0, ..log_options(config) };
     let (mut new_log, _) = SegmentedLog::open(Box::new(RealDisk::default()), &successor.log(), options)?;
     consensus::finish_install(&mut new_log, &meta)?;
@@ -286,6 +298,7 @@ fn copy_state(
     log: &dyn LogStore,
     founding: &InitialCluster,
     options: StateOptions,
+    logger: &Logger,
 ) -> Result<SnapshotMeta, MemberStartError> {
     let base: Arc<dyn BaseStore> = Arc::new(RocksBase::open(path, &rocks_options(config))?);
     let mut state = StateStore::open(base, options)?;
@@ -300,10 +313,23 @@ fn copy_state(
         state.write_with_events(applied.events, applied.mutations, entry.index.get());
         flush(&mut state, false)
     })?;
+
     let InitialCluster { cluster_id, members, conf_state } = founding;
-    let (index, term) = (machine.applied().get(), machine.applied_term().get());
-    state.write(machine.refound_keeping_sessions(&state, members, conf_state.clone(), *cluster_id), index);
+    let index = machine.applied().get();
+    let term = machine.applied_term().get();
+    let plan = RecoveryPlan {
+        kind: RecoveryKind::Force,
+        above: config.recovery.above,
+        pause_ms: config.recovery.pause_ms,
+        ..RecoveryPlan::default()
+    };
+    let needed_pause_ms = Machine::needed_pause_ms(&state);
+    state.write(machine.refound(&state, members, conf_state.clone(), *cluster_id, &plan), index);
     flush(&mut state, true)?;
+
+    for note in recovery_notes(&Machine::load(&state)?, &plan, needed_pause_ms) {
+        warn!(logger, "about this recovery"; "note" => note);
+    }
     Ok(SnapshotMeta { index, term, conf_state: conf_state.clone() })
 }
 

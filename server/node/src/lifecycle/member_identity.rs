@@ -23,6 +23,7 @@ use oarlock_types::command::ClusterMember;
 use oarlock_types::site::SiteId;
 use prost::Message;
 use slog::{Logger, info, warn};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tonic::transport::Channel;
@@ -279,11 +280,25 @@ pub(super) fn write_first_members(members: &[ClusterMember], data_dir: &Path) ->
     written.map_err(|source| StorageError::Io { action: "write", path, source })
 }
 
+/// Replaces that list if ids or peer addresses have changed. A member without a state knows none, and keeps its list.
+///
+/// # Errors
+/// Errors of the file system.
+pub fn update_first_members(members: &[ClusterMember], data_dir: &Path) -> Result<(), StorageError> {
+    let addresses = |all: &[ClusterMember]| -> BTreeMap<_, _> {
+        all.iter().map(|member| (member.node, member.peer_urls.clone())).collect()
+    };
+    if members.is_empty() || addresses(members) == addresses(&read_first_members(data_dir)?) {
+        return Ok(());
+    }
+    write_first_members(members, data_dir)
+}
+
 fn read_first_members(data_dir: &Path) -> Result<Vec<ClusterMember>, StorageError> {
     let path = first_members_path(data_dir);
     match std::fs::read(&path) {
         // The list is only used for the first connections, because the state contains the members, too. A member that
-        // was restored from a saved state has no such file.
+        // was restored from a saved state has no such file at first.
         Ok(bytes) => {
             let seats = Membership::decode(&*bytes).unwrap_or_default();
             Ok(seats.put.into_iter().map(member_from_proto).collect())

@@ -20,19 +20,21 @@ mod replaceable_store;
 mod site_orders;
 mod stop_note;
 mod stores;
+mod table_repair;
 
 pub use self::first_start::refuse_etcd_directory;
-pub use self::member_identity::{IdentitySource, MemberIdentity};
+pub use self::member_identity::{IdentitySource, MemberIdentity, update_first_members};
 pub use self::memory_file::MemoryFile;
-pub use self::rebuild::{note_diverged, rebuild};
+pub use self::rebuild::{fetch_snapshot, note_diverged, rebuild};
 pub use self::replaceable_store::ReplaceableStore;
 pub use self::site_orders::{KEPT_UNTIL, read_failover_order, store_failover_order, store_return_order};
 pub use self::stop_note::{OverruleError, OverruledMember, StopNote, overrule, take_overrule_order};
 pub use self::stores::{BackgroundStores, Stores, disk_bytes};
+pub use self::table_repair::{note_damaged_tables, repair_dir, repair_tables};
 
 use crate::consensus;
 use crate::peer::HandshakeIdentity;
-use crate::storage::StorageError;
+use crate::storage::{REPLACE_MEMBER, StorageError};
 use oarlock_base::config::Config;
 use oarlock_base::net::dial::Dialer;
 use oarlock_state::LoadError;
@@ -46,6 +48,9 @@ pub enum MemberStartError {
     /// The data directory cannot be used.
     #[error(transparent)]
     Storage(#[from] StorageError),
+    /// The state cannot be opened, and no other member has replaced it.
+    #[error("{0}. Start this member again while an intact one runs. Otherwise: {REPLACE_MEMBER}")]
+    Unrepaired(StorageError),
     /// Consensus refuses the data on disk.
     #[error(transparent)]
     Consensus(#[from] consensus::ReplicaStartError),

@@ -49,6 +49,7 @@ pub async fn rebuild(
     let kept = config.data_dir.join(MEMBER).join(format!("diverged-{index}"));
     warn!(logger, "the state is damaged, and is replaced by another member's";
         "noticed_at" => index, "kept_in" => kept.display().to_string());
+
     let dir = DataDir::open(&config.data_dir, &identity.owner)?;
     let options = LogOptions { window_bytes: 0, ..log_options(config) };
     let (mut log, _) = SegmentedLog::open(Box::new(RealDisk::default()), &dir.log(), options)?;
@@ -61,17 +62,20 @@ pub async fn rebuild(
             if !planted("rebuild_deletes") {
                 keep_state(&dir.state(), &kept)?;
             }
-            let memory = MemoryFile::open(&config.data_dir, local.cluster_id)?;
-            memory.set(PeerMemory { is_copy: true, ..memory.get() });
-            memory.save()?;
-            let is_source = |member: &&ClusterMember| {
-                member.node != local.node && (sources.is_empty() || sources.contains(&member.node))
+            remember_copy(&config.data_dir, local.cluster_id)?;
+
+            let mut members = identity.members.clone();
+            members.retain(|member| sources.is_empty() || sources.contains(&member.node));
+            let manifest = loop {
+                match fetch_snapshot(&members, local, log.base().0, &snapshots, logger).await {
+                    Some(manifest) => break manifest,
+                    None => tokio::time::sleep(PAUSE).await,
+                }
             };
-            let members: Vec<&ClusterMember> = identity.members.iter().filter(is_source).collect();
-            let manifest = fetch_snapshot(&members, local, log.base().0, &snapshots, logger).await;
             snapshots.install(manifest.meta.index, manifest.meta.term)?
         }
     };
+
     consensus::finish_install(&mut log, &snapshot_meta(&installed))?;
     snapshots.install_done()?;
     forget_note(&config.data_dir)?;
@@ -98,26 +102,34 @@ fn keep_state(state: &Path, kept: &Path) -> StorageResult<()> {
     sync_parent(kept)
 }
 
-/// Fetches a verified snapshot from one of these members. The snapshot must be recent enough for the log.
-async fn fetch_snapshot(
-    members: &[&ClusterMember],
+/// Stores that the state is another member's copy, which proves nothing about that member's state.
+pub(super) fn remember_copy(data_dir: &Path, cluster_id: u64) -> Result<(), MemberStartError> {
+    let memory = MemoryFile::open(data_dir, cluster_id)?;
+    memory.set(PeerMemory { is_copy: true, ..memory.get() });
+    Ok(memory.save()?)
+}
+
+/// Asks each of the other members once for a verified snapshot that includes entry `least`. Voters come first, because
+/// learners may be at another site.
+pub async fn fetch_snapshot(
+    members: &[ClusterMember],
     local: &HandshakeIdentity,
     least: u64,
     snapshots: &Arc<SnapshotStore>,
     logger: &Logger,
-) -> Manifest {
+) -> Option<Manifest> {
     let tasks = Tasks::new(tokio::runtime::Handle::current());
-    loop {
-        for member in members {
-            match fetch(local, member.node, &peer_urls(member), least, snapshots, &tasks).await {
-                Ok(manifest) => return manifest,
-                Err(error) => {
-                    warn!(logger, "no snapshot from this member"; "member" => &member.name, "error" => %error);
-                }
+    let mut others: Vec<_> = members.iter().filter(|member| member.node != local.node).collect();
+    others.sort_by_key(|member| member.learner);
+    for member in others {
+        match fetch(local, member.node, &peer_urls(member), least, snapshots, &tasks).await {
+            Ok(manifest) => return Some(manifest),
+            Err(error) => {
+                warn!(logger, "no snapshot from this member"; "source" => &member.name, "error" => %error)
             }
         }
-        tokio::time::sleep(PAUSE).await;
     }
+    None
 }
 
 fn peer_urls(member: &ClusterMember) -> Vec<Url> {

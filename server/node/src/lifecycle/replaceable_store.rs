@@ -1,12 +1,13 @@
 //! Store whose database can be replaced while other threads use the store.
 
 use crate::storage::rocks::{RocksBase, RocksOptions};
+use crate::storage::table_damage::DamageAlarm;
 use crate::storage::{BaseStore, StorageError, StorageResult, VisitRecord, WriteBatch};
 use bytes::Bytes;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
-use std::sync::{PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use tokio::sync::Notify;
 
 /// Store of the state, in a directory that is replaced when a snapshot is installed. The database must be closed for
@@ -19,17 +20,19 @@ pub struct ReplaceableStore {
     /// Number of the times that a long scan was asked to end.
     interruptions: AtomicU64,
     replaced: Notify,
+    alarm: Arc<DamageAlarm>,
 }
 
 impl ReplaceableStore {
     /// Creates a store for this database, which is in `path`.
-    pub fn new(store: RocksBase, path: &Path, options: RocksOptions) -> Self {
+    pub fn new(store: RocksBase, path: &Path, options: RocksOptions, alarm: Arc<DamageAlarm>) -> Self {
         Self {
             path: path.to_path_buf(),
             options,
             store: RwLock::new(Some(store)),
             interruptions: AtomicU64::new(0),
             replaced: Notify::new(),
+            alarm,
         }
     }
 
@@ -43,6 +46,7 @@ impl ReplaceableStore {
         drop(store.take());
         let result = exchange()?;
         *store = Some(RocksBase::open(&self.path, &self.options)?);
+        self.alarm.set_confirmed(false);
         self.replaced.notify_one();
         Ok(result)
     }
@@ -58,8 +62,7 @@ impl ReplaceableStore {
     /// # Errors
     /// The state cannot be read.
     pub fn scan_slowly(&self, mut visit: impl FnMut(&[u8], &[u8])) -> StorageResult<bool> {
-        let before = self.interruptions.load(SeqCst);
-        let is_whole = || self.interruptions.load(SeqCst) == before;
+        let is_whole = self.watch_interruptions();
         self.with(|store| {
             store.scan_without_history(&mut |key, value| {
                 visit(key, value);
@@ -69,6 +72,17 @@ impl ReplaceableStore {
         Ok(is_whole())
     }
 
+    /// Returns a function that is true until the next [interruption](Self::interrupt_scan).
+    pub fn watch_interruptions(&self) -> impl Fn() -> bool {
+        let before = self.interruptions.load(SeqCst);
+        move || self.interruptions.load(SeqCst) == before
+    }
+
+    /// The alarm that hears of this store's damaged tables.
+    pub fn alarm(&self) -> &Arc<DamageAlarm> {
+        &self.alarm
+    }
+
     /// Ends a slow scan, which keeps the database open and its old tables on the disk.
     pub fn interrupt_scan(&self) {
         self.interruptions.fetch_add(1, SeqCst);
@@ -76,7 +90,7 @@ impl ReplaceableStore {
 
     fn with<T>(&self, act: impl FnOnce(&RocksBase) -> StorageResult<T>) -> StorageResult<T> {
         match &*self.lock() {
-            Some(store) => act(store),
+            Some(store) => act(store).inspect_err(|error| self.alarm.note(error)),
             None => Err(StorageError::State("the store was lost while a snapshot was installed".into())),
         }
     }
@@ -122,10 +136,11 @@ mod tests {
             store.write(&mut std::iter::once((Bytes::from("key"), Some(Bytes::from(value)))))
         };
         let other = root.path().join("other");
-        let base = ReplaceableStore::new(RocksBase::create(&other, &options)?, &other, options);
+        let base =
+            ReplaceableStore::new(RocksBase::create(&other, &options)?, &other, options, Arc::default());
         put(&base, b"new")?;
         drop(base);
-        let base = ReplaceableStore::new(RocksBase::create(&path, &options)?, &path, options);
+        let base = ReplaceableStore::new(RocksBase::create(&path, &options)?, &path, options, Arc::default());
         put(&base, b"old")?;
         base.replace(|| {
             std::fs::remove_dir_all(&path).expect("removed");

@@ -11,6 +11,7 @@ use crate::storage::records::StateMeta;
 use crate::storage::rocks::{RocksBase, RocksOptions};
 use crate::storage::snapshot::SnapshotStore;
 use crate::storage::state::{StateOptions, StateStore};
+use crate::storage::table_damage::DamageAlarm;
 use crate::storage::timed_disk::TimedDisk;
 use crate::storage::{BaseStore, LogStore, StorageError, StorageResult};
 use oarlock_base::config::{Config, ResourceLimits};
@@ -61,24 +62,28 @@ impl Stores {
         let rocks = rocks_options(config);
         let (log_path, state_path) = (dir.log(), dir.state());
         let disk = TimedDisk::new(RealDisk::with_background_runner(helper), metrics.sync_times.clone());
-        let snapshots = SnapshotStore::open(&dir.snapshots(), &state_path, identity.owner.cluster_id)?;
+        let alarm = Arc::new(DamageAlarm::new(metrics.has_damaged_table.clone()));
+        let snapshots = SnapshotStore::open(&dir.snapshots(), &state_path, identity.owner.cluster_id)?
+            .with_alarm(alarm.clone());
         let interrupted = if dir.is_new() { None } else { snapshots.recover_install()? };
         let (mut log, torn) = SegmentedLog::open(Box::new(disk), &log_path, log_options(config))?;
         if let Some(torn) = torn {
             info!(logger, "cut off the log's unfinished end"; "tail" => format!("{torn:?}"));
         }
+
         let state_options = state_options(config);
         let store = if dir.is_new() {
             RocksBase::create(&state_path, &rocks)?
         } else {
             RocksBase::open(&state_path, &rocks)?
         };
-        let base = Arc::new(ReplaceableStore::new(store, &state_path, rocks));
+        let base = Arc::new(ReplaceableStore::new(store, &state_path, rocks, alarm));
         if let Some(meta) = interrupted {
             warn!(logger, "completing the installation of a snapshot"; "index" => meta.index);
             consensus::finish_install(&mut log, &snapshot_meta(&meta))?;
             snapshots.install_done()?;
         }
+
         if dir.is_new() {
             assert!(
                 identity.source != IdentitySource::Newcomer || !identity.has_published(),
@@ -127,7 +132,7 @@ impl Stores {
             base: self.base,
             snapshots: self.snapshots,
             options: self.state_options,
-            _dir: self.dir,
+            dir: self.dir,
         };
         Ok((replica, state, kept))
     }
@@ -140,8 +145,8 @@ pub struct BackgroundStores {
     /// Snapshots taken and received.
     pub snapshots: Arc<SnapshotStore>,
     options: StateOptions,
-    /// Keeps the lock of the data directory.
-    _dir: DataDir,
+    /// Data directory, locked as long as this value exists.
+    pub dir: DataDir,
 }
 
 impl BackgroundStores {

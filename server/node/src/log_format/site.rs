@@ -54,7 +54,7 @@ pub fn site_id_from_proto(number: u32) -> SiteId {
     SiteId(u8::try_from(number).unwrap_or(u8::MAX))
 }
 
-/// Converts the site record for messages between members.
+/// Converts the site record for messages between members, which need neither the anchor nor the lineage.
 pub fn sites_to_proto(sites: &SiteRecord) -> pb::SiteRecord {
     let breaks = sites.breaks.iter().map(|one| pb::TimelineBreak {
         timeline: one.timeline.get(),
@@ -97,6 +97,7 @@ pub fn sites_from_proto(sites: pb::SiteRecord) -> SiteRecord {
         breaks: breaks.collect(),
         pause_ms: sites.pause_ms,
         succeeded_by: sites.succeeded_by.map(Timeline),
+        ..SiteRecord::default()
     }
 }
 

@@ -122,6 +122,7 @@ fn the_site_record_is_read_back() {
         breaks: vec![ended],
         pause_ms: 8,
         succeeded_by: Some(Timeline(32)),
+        ..SiteRecord::default()
     };
     assert_eq!(sites_from_proto(sites_to_proto(&sites)), sites);
     assert_eq!(sites_from_proto(pb::SiteRecord::default()), SiteRecord::default());

@@ -1,4 +1,4 @@
-//! Requests a snapshot from another member, for a member whose own state is damaged and which has not started yet.
+//! Requests a snapshot from another member, for a member whose own state is damaged.
 
 use super::frame::{FRAME_BYTES_MAX, FrameReader, HANDSHAKE_BYTES_MAX};
 use super::handshake::{HandshakeError, HandshakeIdentity};

@@ -55,7 +55,7 @@ pub(super) async fn run(
         }
         Err(TransferError::Storage(error)) => shared.inbox.storage_failed(&error),
         Err(error) => {
-            warn!(logger, "snapshot not received"; "index" => index, "error" => %error);
+            warn!(logger, "snapshot not received"; "index" => index, "sender" => %from, "error" => %error);
             refuse(write, error.to_string()).await
         }
     }

@@ -6,6 +6,7 @@ use super::handshake::{self, HandshakeError};
 use super::throttle::Throttle;
 use super::traffic::PeerTraffic;
 use super::transport::TransportContext;
+use crate::storage::StorageResult;
 use crate::storage::snapshot::{Chunk, Position, SnapshotReader, TransferError};
 use bytes::Bytes;
 use oarlock_base::config::Url;
@@ -18,13 +19,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use thiserror::Error;
+use tokio::sync::oneshot;
 
 /// Size of the file data in one frame, in bytes. It is small enough that messages are not delayed on the network.
 const CHUNK_BYTES: usize = 256 << 10;
 /// Number of attempts. Each resumes where the previous one ended.
 const ATTEMPTS: u32 = 5;
 const ATTEMPT_PAUSE: Duration = Duration::from_secs(1);
-/// Timeout for one chunk, and for the receiver's final check.
+/// Least speed of the receiver's final check.
+const CHECKED_BYTES_PER_SECOND: u64 = 4 << 20;
+/// Timeout for one chunk.
 pub(super) const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A snapshot was not delivered.
@@ -34,8 +38,10 @@ enum SendError {
     Connection(#[from] HandshakeError),
     #[error("receiver refuses: {0}")]
     Refused(String),
-    #[error("receiver is silent for {} s", CHUNK_TIMEOUT.as_secs())]
+    #[error("receiver is silent for {} s or more", CHUNK_TIMEOUT.as_secs())]
     Silent,
+    #[error("the snapshot does not pass its verification: {0}")]
+    Unverified(String),
     #[error(transparent)]
     Transfer(#[from] TransferError),
 }
@@ -79,7 +85,7 @@ impl SnapshotDelivery {
                 Err(error) => {
                     warn!(self.logger, "snapshot not delivered"; "index" => self.index,
                         "attempt" => attempt, "of" => ATTEMPTS, "error" => %error);
-                    if matches!(error, SendError::Transfer(_)) {
+                    if matches!(error, SendError::Transfer(TransferError::Gone(_))) {
                         break;
                     }
                 }
@@ -159,15 +165,22 @@ impl SnapshotUpload<'_> {
         send(write, &manifest).await?;
         let mut sent = 0;
         let mut throttle = Throttle::new(self.shared.options.snapshot_bytes_per_second);
-        let mut progress = read_progress(replies).await?;
+
+        let check = Duration::from_secs(self.reader.manifest().size_bytes() / CHECKED_BYTES_PER_SECOND);
+        let mut progress = read_progress(replies, CHUNK_TIMEOUT).await?;
         if !progress.complete {
             let from = Position { file: progress.file, offset: progress.offset };
             sent = self.stream_files(from, write, &mut throttle).await?;
-            progress = read_progress(replies).await?;
+            let verdict = read_progress(replies, CHUNK_TIMEOUT + check).await;
+            if matches!(verdict, Err(SendError::Refused(_))) {
+                self.reader.report_refusal();
+            }
+            progress = verdict?;
         }
         if progress.complete { Ok(sent) } else { Err(SendError::Refused("it is not complete".into())) }
     }
 
+    /// Sends the files from this position on, but the last chunk only after all blocks are verified.
     async fn stream_files(
         &self,
         mut position: Position,
@@ -175,15 +188,30 @@ impl SnapshotUpload<'_> {
         throttle: &mut Throttle,
     ) -> Result<u64, SendError> {
         let reader = &self.reader;
+        let mut verification = Some(self.begin_verification());
+        let last_file = reader.manifest().files.iter().rposition(|file| file.size > 0);
+
         let mut sent = 0;
         while let Some(size) = reader.manifest().files.get(position.file as usize).map(|file| file.size) {
             if position.offset >= size {
                 position = Position { file: position.file + 1, offset: 0 };
                 continue;
             }
+
+            let mut most = CHUNK_BYTES;
+            let is_last = Some(position.file as usize) == last_file && position.offset + most as u64 >= size;
+            if let Some(result) = verification.as_mut().filter(|result| is_last || !result.is_empty()) {
+                match tokio::time::timeout(CHUNK_TIMEOUT / 4, result).await {
+                    Ok(Ok(Ok(()))) => verification = None,
+                    Ok(Ok(Err(error))) => return Err(SendError::Unverified(error.to_string())),
+                    // A single byte keeps the receiver from timing out.
+                    Err(_) if position.offset + 1 < size => most = 1,
+                    Ok(Err(_)) | Err(_) => return Err(SendError::Unverified("it has no result".into())),
+                }
+            }
+
             let source = reader.clone();
-            let chunk: Chunk =
-                self.shared.tasks.blocking(move || source.chunk(position, CHUNK_BYTES)).await?;
+            let chunk: Chunk = self.shared.tasks.blocking(move || source.chunk(position, most)).await?;
             throttle.admit(chunk.data.len()).await;
             let length = chunk.data.len() as u64;
             let body = ChunkFrame {
@@ -198,6 +226,17 @@ impl SnapshotUpload<'_> {
             sent += length;
         }
         Ok(sent)
+    }
+
+    /// Verifies the snapshot on another thread, until the result is dropped.
+    fn begin_verification(&self) -> oneshot::Receiver<StorageResult<()>> {
+        let (sender, result) = oneshot::channel();
+        let reader = self.reader.clone();
+        tokio::task::spawn_blocking(move || {
+            let verified = reader.verify(|| !sender.is_closed());
+            drop(sender.send(verified));
+        });
+        result
     }
 
     fn manifest(&self) -> SnapshotManifest {
@@ -225,8 +264,11 @@ async fn send(write: &mut WriteHalf<'_>, frame: &SnapshotFrame) -> Result<(), Se
     Ok(written.map_err(|_| SendError::Silent)??)
 }
 
-async fn read_progress(replies: &mut FrameReader<ReadHalf<'_>>) -> Result<Progress, SendError> {
-    let frame = tokio::time::timeout(CHUNK_TIMEOUT, replies.message::<SnapshotFrame>()).await;
+async fn read_progress(
+    replies: &mut FrameReader<ReadHalf<'_>>,
+    timeout: Duration,
+) -> Result<Progress, SendError> {
+    let frame = tokio::time::timeout(timeout, replies.message::<SnapshotFrame>()).await;
     match frame.map_err(|_| SendError::Silent)?? {
         Some(SnapshotFrame { body: Some(Body::Progress(progress)) }) if progress.refused.is_empty() => {
             Ok(progress)

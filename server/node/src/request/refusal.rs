@@ -146,6 +146,11 @@ fn quota_text(mib: u64) -> String {
 }
 
 impl Refusal {
+    /// Refuses a read that has met a damaged table. Clients repeat it, also at other members.
+    pub fn damaged_table() -> Self {
+        Self::NotProposed { reason: "a table of this member is damaged (see `oarlock doctor`)".to_owned() }
+    }
+
     /// Returns whether the refused request may have been executed.
     pub const fn certainty(&self) -> Certainty {
         match self {

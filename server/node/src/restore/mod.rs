@@ -6,11 +6,13 @@
 
 mod check;
 mod lost_writes;
+mod outlook;
 mod temporary_dir;
 
 pub use check::check;
 pub(crate) use check::load_verified;
 pub use lost_writes::{LostAccessChange, LostChange, LostWrite, LostWrites, LostWritesError, lost_writes};
+pub(crate) use outlook::recovery_notes;
 pub(crate) use temporary_dir::TemporaryDir;
 
 use crate::initial_cluster::InitialCluster;
@@ -26,8 +28,8 @@ use crate::storage::state::{StateOptions, StateStore};
 use crate::storage::stream::StreamError;
 use crate::storage::{LogStore, StorageError};
 use oarlock_base::config::{self, ConfigError, Founders, ResourceLimits};
-use oarlock_state::{LoadError, Machine};
-use oarlock_types::{Gate, Revision, Timeline};
+use oarlock_state::{LineageChoice, LoadError, Machine, RecoveryKind, RecoveryPlan};
+use oarlock_types::{Gate, ReleaseLevel, Revision, Timeline};
 use raft::eraftpb::HardState;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -35,7 +37,7 @@ use std::sync::Arc;
 use thiserror::Error;
 
 /// Settings for a member of a new cluster that begins with a saved state.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RestoreOptions {
     /// Path of the new data directory, which must not exist or be empty.
     pub data_dir: PathBuf,
@@ -45,8 +47,12 @@ pub struct RestoreOptions {
     pub initial_cluster: String,
     /// Distinguishes clusters with the same addresses.
     pub initial_cluster_token: String,
-    /// Highest timeline that the old cluster is known to have begun. The new one begins far above it.
+    /// Last timeline that any cluster with this data has used. The new one begins above it.
     pub above: Option<u64>,
+    /// Length of the pause in milliseconds; `None` for as long as the holders in the state need.
+    pub pause_ms: Option<u64>,
+    /// Lineage of the new cluster.
+    pub lineage: LineageChoice,
 }
 
 /// Information about a snapshot.
@@ -61,17 +67,19 @@ pub struct SnapshotSummary {
 }
 
 /// The state with which a restored cluster begins.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestoredState {
     /// Its revision. From release level 4 on, the cluster raises it further when it starts.
     pub revision: u64,
     /// True if the date raises that revision, so that a later restore of the same data begins higher. False below
-    /// release level 4, and if the data was last recovered at a date that lies in the future.
+    /// release level 4, and if this clock is behind the date from which the data counts.
     pub is_dated: bool,
     /// Number of keys that have ended with their sessions.
     pub dropped_keys: u64,
     /// Id of the new cluster. All of its members must have the same one.
     pub cluster_id: u64,
+    /// Notes and warnings for the operator.
+    pub notes: Vec<String>,
 }
 
 /// A snapshot cannot be verified or restored.
@@ -173,25 +181,53 @@ impl<'a> PendingRestore<'a> {
         meta: &StateMeta,
         replayed: Option<(Revision, Timeline)>,
     ) -> Result<RestoredState, RestoreError> {
-        let RestoreOptions { initial_cluster_token, name, above, .. } = self.plan;
-        let above = above.map(Timeline).max(replayed.map(|(_, highest)| highest)).unwrap_or(Timeline(0));
+        let recovery = RecoveryPlan {
+            kind: RecoveryKind::Restore,
+            above: self.plan.above.map(Timeline),
+            archived: replayed.map(|(_, highest)| highest).unwrap_or_default(),
+            pause_ms: self.plan.pause_ms,
+            lineage: self.plan.lineage,
+        };
+        let base = Arc::new(RocksBase::open(&self.import_dir().join("state"), &RocksOptions::default())?);
+        let machine = load_verified(base.clone(), meta)?;
+
         // Everything that changes the founding state is part of the token.
         let mut token = format!(
-            "{initial_cluster_token} restored from {:016x} at {}.{}",
-            meta.cluster_id, meta.term, meta.index
+            "{} restored from {:016x} at {}.{}",
+            self.plan.initial_cluster_token, meta.cluster_id, meta.term, meta.index
         );
         if let Some((revision, _)) = replayed {
             token += &format!(" revision {}", revision.get());
         }
-        if above > Timeline(0) {
-            token += &format!(" above {}", above.get());
-        }
+        token += &token_suffix(&recovery, machine.level());
+
         let founding = InitialCluster::new(&token, &self.founders);
-        let state = self.import_dir().join("state");
-        let restored = write_initial_state(&state, meta, &founding, above, self.plan.above.is_some())?;
-        set_up_member(&self.work_dir, &self.import_dir(), meta, &founding, name)?;
+        let restored = write_initial_state(base, &machine, &founding, &recovery)?;
+        set_up_member(&self.work_dir, &self.import_dir(), meta, &founding, &self.plan.name)?;
         self.work_dir.move_to_target("member")?;
         Ok(restored)
+    }
+}
+
+/// Describes the choices of a restore for the cluster's token. A restore that release 0.4 can do gets the same id as
+/// there.
+fn token_suffix(recovery: &RecoveryPlan, level: ReleaseLevel) -> String {
+    let mut suffix = String::new();
+    let highest = recovery.archived.max(recovery.above.unwrap_or_default());
+    if highest > Timeline(0) {
+        suffix += &format!(" above {}", highest.get());
+    }
+    if recovery.above.is_some() && level.allows(Gate::AnchoredRecovery) {
+        suffix += " named";
+    }
+
+    if let Some(pause_ms) = recovery.pause_ms {
+        suffix += &format!(" pause {pause_ms}");
+    }
+    match recovery.lineage {
+        LineageChoice::Keep => suffix,
+        LineageChoice::New => suffix + " lineage new",
+        LineageChoice::Given(lineage) => format!("{suffix} lineage {lineage}"),
     }
 }
 
@@ -217,28 +253,33 @@ fn set_up_member(
     Ok(dir.finish_setup()?)
 }
 
-/// Converts the state in `path` durably into the initial state of the new cluster.
+/// Converts the state in `base` durably into the initial state of the new cluster, and closes it.
 fn write_initial_state(
-    path: &Path,
-    meta: &StateMeta,
+    base: Arc<RocksBase>,
+    machine: &Machine,
     founding: &InitialCluster,
-    above: Timeline,
-    needs_timeline: bool,
+    recovery: &RecoveryPlan,
 ) -> Result<RestoredState, RestoreError> {
-    let base = Arc::new(RocksBase::open(path, &RocksOptions::default())?);
-    let machine = load_verified(base.clone(), meta)?;
-    if needs_timeline && !machine.level().allows(Gate::Sites) {
+    if recovery.above.is_some() && !machine.level().allows(Gate::Sites) {
         return Err(RestoreError::NoTimelines);
     }
+
     let mut store = StateStore::open(base, StateOptions::default())?;
     let InitialCluster { cluster_id, members, conf_state } = founding;
     let dropped_keys = Machine::count_keys_lost_in_restore(&store);
-    let mutations = machine.refound(&store, members, conf_state.clone(), *cluster_id, above);
-    store.write(mutations, meta.index);
+    let needed_pause_ms = Machine::needed_pause_ms(&store);
+    let mutations = machine.refound(&store, members, conf_state.clone(), *cluster_id, recovery);
+    store.write(mutations, machine.applied().get());
     if let Some(job) = store.freeze_now() {
         drop(store.flushed(job.run()?));
     }
+
     let restored = Machine::load(&store)?;
-    let is_dated = restored.is_recovering() && restored.recovered_ms() <= oarlock_base::wall_clock::now_ms();
-    Ok(RestoredState { revision: restored.revision().get(), is_dated, dropped_keys, cluster_id: *cluster_id })
+    Ok(RestoredState {
+        revision: restored.revision().get(),
+        is_dated: restored.recovery_start_at(oarlock_base::wall_clock::now_ms()).is_dated,
+        dropped_keys,
+        cluster_id: *cluster_id,
+        notes: recovery_notes(&restored, recovery, needed_pause_ms),
+    })
 }

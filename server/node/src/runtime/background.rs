@@ -9,7 +9,8 @@ use crate::storage::disk::BackgroundRunner;
 use crate::storage::records::StateMeta;
 use crate::storage::snapshot::SnapshotReader;
 use crate::storage::state::FlushJob;
-use crate::storage::{BaseStore, StorageResult};
+use crate::storage::table_damage::catch_damage;
+use crate::storage::{BaseStore, StorageError, StorageResult};
 use bytes::Bytes;
 use crossbeam::channel::{Receiver, Sender, bounded};
 use oarlock_base::fatal;
@@ -115,6 +116,8 @@ impl BackgroundWorker {
             match self.perform(job) {
                 Ok(ControlFlow::Continue(())) => {}
                 Ok(ControlFlow::Break(())) => return,
+                // RocksDB takes no more writes after a merge has met the damage.
+                Err(StorageError::DamagedTable(_)) => self.stores.base.alarm().demand_restart(),
                 Err(error) => fatal::stop(&error),
             }
         }
@@ -156,7 +159,7 @@ impl BackgroundWorker {
     /// Creates a snapshot. If that fails, for example because the disk is full, only the requests for a snapshot fail.
     fn checkpoint(&self) -> CoreInput {
         let begun = Instant::now();
-        let taken = self.stores.checkpoint();
+        let taken = catch_damage(|| self.stores.checkpoint()).and_then(|taken| taken);
         for caller in lock(&self.snapshot_callers).drain(..) {
             let result = taken.as_ref().map(Clone::clone).map_err(ToString::to_string);
             // The receiver is gone if the caller has given up.

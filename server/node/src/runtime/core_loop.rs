@@ -30,6 +30,7 @@ use crate::peer::PeerTransport;
 use crate::peer_memory::PeerMemory;
 use crate::request::{MemberRequest, Origin, RaftRole, Refusal};
 use crate::storage::StorageError;
+use crate::storage::table_damage::{DamageAlarm, catch_damage};
 use crossbeam::channel::Sender;
 use foldhash::fast::RandomState;
 use oarlock_base::fatal;
@@ -79,6 +80,7 @@ pub(super) struct OutputTargets {
     pub(super) peer_events: Arc<MemberInbox>,
     pub(super) metrics: Metrics,
     pub(super) data_dir: PathBuf,
+    pub(super) alarm: Arc<DamageAlarm>,
 }
 
 /// The sink of one connection.
@@ -146,6 +148,20 @@ impl CoreLoop {
 
     /// Takes all inputs and runs one round, if there is anything to do.
     pub(super) fn step(&mut self) -> StepResult {
+        match catch_damage(|| self.run_round()) {
+            Ok(next) => next,
+            Err(damage) => self.end_at_damage(&damage),
+        }
+    }
+
+    /// Ends the member without the outputs of its last round, as in a crash: the core may be in the middle of an entry.
+    fn end_at_damage(&self, damage: &StorageError) -> StepResult {
+        crit!(self.logger, "this member cannot go on with its tables"; "error" => %damage);
+        self.targets.alarm.demand_restart();
+        StepResult::Ended(ExitReason::Diverged)
+    }
+
+    fn run_round(&mut self) -> StepResult {
         let emptied = std::mem::take(&mut self.batch);
         // The time of the next tick is close enough to the current time.
         let mut batch = self.handle.mailbox().take(emptied, self.next_tick_us);
@@ -156,6 +172,7 @@ impl CoreLoop {
             self.batch = batch;
             return StepResult::Idle;
         }
+
         self.round_began_us = now.mono_us;
         self.feed_core(now, &mut batch, ticked);
         self.batch = batch;
@@ -166,8 +183,10 @@ impl CoreLoop {
                 let name = &self.handle.local_member().name;
                 return self.stop_for_good(&StopNote::lost_data(&proof, name, &self.targets.data_dir));
             }
+            Err(damage @ StorageError::DamagedTable(_)) => return self.end_at_damage(&damage),
             Err(error) => fatal::stop(&error),
         }
+
         self.handle.publish_revision(self.core.revision());
         self.handle.publish_log_time(self.core.log_time_ms());
         self.dispatch_outputs();
@@ -179,6 +198,7 @@ impl CoreLoop {
         if self.targets.peer_events.sites.must_restart() {
             self.end(ExitReason::SiteOrder);
         }
+
         let seconds = (self.clock.now().mono_us - now.mono_us) as f64 / 1e6;
         self.targets.metrics.round_seconds.observe(seconds);
         if seconds > SLOW_ROUND {

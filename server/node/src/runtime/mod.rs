@@ -17,11 +17,13 @@ mod conflicts;
 mod core_loop;
 mod core_task;
 mod moved_members;
+mod opened_core;
 mod peer_events;
 mod peer_port;
 mod scrub;
 mod sites;
 mod sync_thread;
+mod table_check;
 mod upkeep;
 
 pub use self::background::Backup;
@@ -33,29 +35,30 @@ use self::background::{BackgroundJob, BackgroundQueue, BackgroundWorker};
 use self::conflicts::CallerConflicts;
 use self::core_loop::{CoreLoop, OutputTargets, StepResult};
 use self::moved_members::MemberSearch;
+use self::opened_core::OpenedCore;
 use self::peer_events::MemberInbox;
 use self::peer_port::PeerPort;
+use self::table_check::TableCheck;
 use super::handle::{Handle, LocalMember};
 use super::io::CoreInput;
 use super::lifecycle::{
-    BackgroundStores, IdentitySource, MemberIdentity, MemberStartError, MemoryFile, Stores, disk_bytes,
-    read_failover_order, rebuild,
+    BackgroundStores, IdentitySource, MemberIdentity, MemberStartError, disk_bytes, note_damaged_tables,
+    repair_dir,
 };
 use super::mailbox::MailboxLimits;
-use crate::member_core::{CoreOptions, MemberCore};
 use crate::peer::{HandshakeIdentity, PeerTransport, TransportOptions};
-use crate::peer_memory::PeerMemory;
 use crate::request::{MemberReply, MemberRequest, MemberStatus};
-use crate::sites::FailoverOrder;
 use crate::storage::snapshot::SnapshotStore;
+use crate::storage::table_damage::DamageAlarm;
 use crossbeam::sync::Parker;
 use oarlock_base::config::{Config, ThreadLayout, texts};
 use oarlock_base::net::dial::Dialer;
 use oarlock_base::observe::Metrics;
 use oarlock_base::tasks::Tasks;
-use oarlock_types::{Caller, ClusterId, MemberId};
-use slog::{Logger, info, o};
+use oarlock_types::{Caller, MemberId};
+use slog::{Logger, o, warn};
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
@@ -89,6 +92,8 @@ pub struct MemberRuntime {
     ended: Option<oneshot::Receiver<ExitReason>>,
     threads: Vec<thread::JoinHandle<()>>,
     inbox: Arc<MemberInbox>,
+    alarm: Arc<DamageAlarm>,
+    data_dir: PathBuf,
 }
 
 /// Creates the transport, which connects to the other members.
@@ -119,17 +124,12 @@ impl MemberRuntime {
         let logger = logger.new(o!("member" => config.name.clone()));
         let metrics = Metrics::default();
         let mut local = handshake_identity(config, &identity);
-        rebuild(config, &identity, &local, &logger).await?;
         let (background, jobs) = BackgroundQueue::new();
-        let stores = Stores::open(config, &identity, &metrics, background.helper(), &logger)?;
-        let log_dir = stores.dir.log();
+        let OpenedCore { core, stores, order, memory } =
+            opened_core::open(config, &identity, &local, &metrics, &background, &logger).await?;
+        let alarm = stores.base.alarm().clone();
         local.former_clusters = stores.dir.marker().former_clusters();
         local.dialer = local.dialer.from(port.source);
-        info!(logger, "starting"; "version" => VERSION, "cluster" => %ClusterId(local.cluster_id),
-            "id" => %local.node, "runtime" => format!("{:?}", config.arrangement));
-        let order = read_failover_order(&config.data_dir)?;
-        let memory = Arc::new(MemoryFile::open(&config.data_dir, local.cluster_id)?);
-        let (core, stores) = start_core(config, stores, order.clone(), memory.get(), &logger)?;
 
         let limits = MailboxLimits { rate: config.bounds.request_rate, ..MailboxLimits::default() };
         let handle = Handle::new(local_member(config, local.node, local.cluster_id), limits);
@@ -157,7 +157,7 @@ impl MemberRuntime {
         transport.set_members(&identity.members, &[]);
 
         let (sync_thread, syncer) = sync_thread::start(handle.clone())?;
-        let (to_apply_thread, heavy) = apply_thread::start(handle.clone())?;
+        let (to_apply_thread, heavy) = apply_thread::start(handle.clone(), alarm.clone())?;
         let targets = OutputTargets {
             transport: transport.clone(),
             background: background.clone(),
@@ -166,6 +166,7 @@ impl MemberRuntime {
             peer_events: inbox.clone(),
             metrics: metrics.clone(),
             data_dir: config.data_dir.clone(),
+            alarm: alarm.clone(),
         };
         let tick = Duration::from_millis(config.timing.heartbeat_ms);
         let core_loop = CoreLoop::new(core, handle.clone(), targets, tick, logger.clone());
@@ -184,10 +185,22 @@ impl MemberRuntime {
         }
         port.serve(config, &transport, &tasks, &metrics, &logger);
         let ended = Some(ended);
-        let node = Self { backup, background, handle, tasks, metrics, transport, ended, threads, inbox };
+        let data_dir = config.data_dir.clone();
+        let node = Self {
+            backup,
+            background,
+            handle,
+            tasks,
+            metrics,
+            transport,
+            ended,
+            threads,
+            inbox,
+            alarm,
+            data_dir,
+        };
+        node.spawn_scrubs(config, stores, local.clone(), &logger);
         node.spawn_upkeep(config, local, &logger);
-        node.tasks.spawn(scrub::run(stores.base.clone(), node.handle.clone(), logger.clone()));
-        node.tasks.spawn(scrub::run_on_log(log_dir, node.metrics.has_damaged_log.clone(), logger.clone()));
         Ok(node)
     }
 
@@ -237,6 +250,20 @@ impl MemberRuntime {
         exit_reason
     }
 
+    /// The alarm that says when this member must stop, and start again with other tables.
+    pub fn damage_alarm(&self) -> Arc<DamageAlarm> {
+        self.alarm.clone()
+    }
+
+    /// Makes the next start replace the tables, if the alarm demands that.
+    pub fn note_repair(&self, logger: &Logger) {
+        if self.alarm.needs_restart()
+            && let Err(error) = note_damaged_tables(&self.data_dir, &self.handle.status_now().members)
+        {
+            warn!(logger, "cannot leave a note of the damaged tables"; "error" => %error);
+        }
+    }
+
     /// Ends all remaining tasks and threads, and unlocks the data directory.
     pub async fn close(self) {
         let Self { tasks, threads, background, .. } = self;
@@ -252,6 +279,27 @@ impl MemberRuntime {
         let _ = joined.await;
     }
 
+    fn spawn_scrubs(
+        &self,
+        config: &Config,
+        stores: Arc<BackgroundStores>,
+        local: HandshakeIdentity,
+        logger: &Logger,
+    ) {
+        let handle = self.handle.clone();
+        self.tasks.spawn(scrub::run(stores.base.clone(), handle.clone(), logger.clone()));
+        self.tasks.spawn(scrub::run_on_log(
+            stores.dir.log(),
+            self.metrics.has_damaged_log.clone(),
+            logger.clone(),
+        ));
+        let reserve_bytes = config.bounds.reserve_on(disk_bytes(&self.data_dir));
+        let repair_dir = repair_dir(&self.data_dir);
+        self.tasks.spawn(
+            TableCheck { stores, handle, local, repair_dir, reserve_bytes, logger: logger.clone() }.run(),
+        );
+    }
+
     fn spawn_upkeep(&self, config: &Config, local: HandshakeIdentity, logger: &Logger) {
         let data_dir = config.data_dir.clone();
         self.tasks.spawn(upkeep::watch_status(
@@ -265,6 +313,7 @@ impl MemberRuntime {
             data_dir.clone(),
             logger.clone(),
         ));
+        self.tasks.spawn(upkeep::save_members(self.handle.clone(), data_dir.clone()));
         self.tasks.spawn(upkeep::watch_disk(self.handle.clone(), self.metrics.clone(), data_dir));
         self.tasks.spawn(upkeep::publish(self.handle.clone(), logger.clone()));
         self.tasks.spawn(compaction::run(self.handle.clone(), config.compaction, logger.clone()));
@@ -275,6 +324,8 @@ impl MemberRuntime {
             handle: self.handle.clone(),
             transport: self.transport.clone(),
             local,
+            moved_members: self.inbox.moved_members.clone(),
+            has_explicit_address: config.addresses.has_explicit_peer_urls,
             others: config.addresses.other_founders.clone(),
             search_after: Duration::from_millis(SEARCH_ELECTIONS * config.timing.election_ms),
             logger: logger.clone(),
@@ -304,42 +355,6 @@ fn handshake_identity(config: &Config, identity: &MemberIdentity) -> HandshakeId
         urls: texts(&config.addresses.advertise_peer),
         former_clusters: Vec::new(),
         dialer: Dialer::new(config.tls.outgoing_to_members()),
-    }
-}
-
-/// Starts the core from the data on disk.
-fn start_core(
-    config: &Config,
-    stores: Stores,
-    failover: Option<FailoverOrder>,
-    memory: PeerMemory,
-    logger: &Logger,
-) -> Result<(MemberCore, BackgroundStores), MemberStartError> {
-    let (node, boot) = (MemberId(stores.dir.marker().member_id), rand::random::<u64>().max(1));
-    let (replica, state, stores) = stores.into_replica(config, boot, failover.as_ref(), logger)?;
-    let options =
-        CoreOptions { failover, memory, ..core_options(config, node, boot, stores.state_options()) };
-    Ok((MemberCore::new(options, replica, state, logger.clone())?, stores))
-}
-
-fn core_options(
-    config: &Config,
-    node: MemberId,
-    boot: u64,
-    state: crate::storage::state::StateOptions,
-) -> CoreOptions {
-    let disk = disk_bytes(&config.data_dir);
-    CoreOptions {
-        tick_ms: config.timing.heartbeat_ms,
-        election_ticks: config.timing.election_ticks(),
-        watch_progress_ms: config.emulation.watch_progress_ms,
-        space_hard_bytes: config.bounds.reserve_on(disk),
-        quota_bytes: config.emulation.quota_bytes.unwrap_or(u64::MAX),
-        watch_buffer_bytes: config.bounds.watch_buffer_bytes,
-        space_soft_bytes: config.bounds.warn_below_on(disk),
-        state,
-        peer_urls: texts(&config.addresses.advertise_peer),
-        ..CoreOptions::new(node, boot, rand::random())
     }
 }
 

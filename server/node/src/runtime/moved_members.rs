@@ -8,14 +8,14 @@
 use crate::handle::Handle;
 use crate::peer::probe::probe;
 use crate::peer::{HandshakeIdentity, PeerTransport};
-use crate::request::{MemberRequest, MemberStatus, WriteRequest};
+use crate::request::{MemberReply, MemberRequest, MemberStatus, WriteRequest};
 use futures::future::join_all;
 use oarlock_base::config::{Url, texts};
 use oarlock_types::command::ClusterMember;
 use oarlock_types::{Caller, Command, MemberId};
 use slog::{Logger, info, warn};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -104,6 +104,9 @@ pub(super) struct MemberSearch {
     pub(super) handle: Handle,
     pub(super) transport: PeerTransport,
     pub(super) local: HandshakeIdentity,
+    pub(super) moved_members: Arc<MovedMembers>,
+    /// True if the operator has set this member's peer URLs.
+    pub(super) has_explicit_address: bool,
     /// Addresses of the other members, from the settings.
     pub(super) others: Vec<Url>,
     /// Time without a leader after which the search begins.
@@ -114,7 +117,14 @@ pub(super) struct MemberSearch {
 impl MemberSearch {
     /// Searches whenever no leader was known for a while, until its task ends.
     pub(super) async fn run(self) {
-        self.log_if_moved().await;
+        if self.log_if_moved().await && self.has_explicit_address {
+            tokio::join!(self.record_move_if_alone(), self.search());
+        } else {
+            self.search().await;
+        }
+    }
+
+    async fn search(&self) {
         let mut silent = 0;
         loop {
             tokio::time::sleep(self.search_after).await;
@@ -136,8 +146,8 @@ impl MemberSearch {
         }
     }
 
-    /// Logs whether this member has moved, which explains why the others may take a moment to find it.
-    async fn log_if_moved(&self) {
+    /// Logs and returns whether this member has moved, which explains why the others may take a moment to find it.
+    async fn log_if_moved(&self) -> bool {
         let status = loop {
             let status = self.handle.status_now();
             if status.members.iter().any(|member| member.node == self.local.node) {
@@ -146,10 +156,39 @@ impl MemberSearch {
             tokio::time::sleep(CHECK_INTERVAL).await;
         };
         let known = self.known_urls(&status);
-        if !is_same(&known, &self.local.urls) {
+        let has_moved = !is_same(&known, &self.local.urls);
+        if has_moved {
             info!(self.logger, "this member was at another address before, and tells the others where it is";
                 "before" => known.join(","), "now" => self.local.urls.join(","));
         }
+        has_moved
+    }
+
+    /// Has this member's new address recorded, if no other member has ever started that could find it there.
+    async fn record_move_if_alone(&self) {
+        // The state on disk may lack members that the log has.
+        let status = loop {
+            if self.handle.is_ready()
+                && let Ok(MemberReply::Status(status)) =
+                    self.handle.call_as(&Caller::Server, MemberRequest::Status).await
+            {
+                break status;
+            }
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        };
+        if status.members.iter().any(|member| member.node != self.local.node && !member.version.is_empty()) {
+            return;
+        }
+
+        // An address that still works stays: `oarlock member update` may have set it, for example to a proxy.
+        for url in self.known_urls(&status) {
+            if let Ok(url) = Url::parse("peer-urls", &url)
+                && probe(&self.local, &url).await.is_ok_and(|reply| reply.process == self.local.process)
+            {
+                return;
+            }
+        }
+        self.moved_members.note(self.local.node, self.local.urls.clone());
     }
 
     fn known_urls(&self, status: &MemberStatus) -> Vec<String> {

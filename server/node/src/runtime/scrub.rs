@@ -3,6 +3,7 @@
 //!
 //! The digest follows only the changes, so it misses a wrong record that nobody writes again. The scrub computes it anew.
 //! If the result differs, the member reports that one to the others, who outvote it like any other damaged member.
+//! The [table check](super::table_check) finds wrong checksums, also in the history.
 //!
 //! A running member seldom reads its log, so damage there would first show when it cannot start again.
 
@@ -11,18 +12,17 @@ use crate::io::CoreInput;
 use crate::lifecycle::ReplaceableStore;
 use crate::storage::disk::RealDisk;
 use crate::storage::{StorageError, StorageResult, log};
-use oarlock_base::fatal;
 use oarlock_state::digest::SumCheck;
-use slog::{Logger, crit, debug};
+use slog::{Logger, crit, debug, warn};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-const FIRST_AFTER: Duration = Duration::from_secs(10);
-const EVERY: Duration = Duration::from_secs(24 * 3600);
+pub(super) const FIRST_AFTER: Duration = Duration::from_secs(10);
+pub(super) const EVERY: Duration = Duration::from_secs(24 * 3600);
 /// Pause before the next attempt, after a full disk has interrupted the scrub.
-const AGAIN_AFTER: Duration = Duration::from_secs(600);
+pub(super) const AGAIN_AFTER: Duration = Duration::from_secs(600);
 /// The scrub reads this many bytes and then pauses, which makes 4 MiB/s at most.
 const STEP_BYTES: usize = 40 << 10;
 const STEP_PAUSE: Duration = Duration::from_millis(10);
@@ -51,7 +51,9 @@ pub(super) async fn run(store: Arc<ReplaceableStore>, handle: Handle, logger: Lo
         }
         let store = store.clone();
         let Ok(found) = tokio::task::spawn_blocking(move || sum_error(&store)).await else { return };
-        let Some(error) = found.unwrap_or_else(|error| fatal::stop(&error)) else {
+        let found =
+            found.inspect_err(|error| warn!(logger, "cannot read the whole state"; "error" => %error));
+        let Ok(Some(error)) = found else {
             pause = AGAIN_AFTER;
             continue;
         };
@@ -107,10 +109,14 @@ fn sum_error(store: &ReplaceableStore) -> StorageResult<Option<u128>> {
         check.take(key, value);
         step_bytes += RECORD_BYTES + key.len() + value.len();
         if step_bytes >= STEP_BYTES {
-            // A pause that delays the installation of a snapshot must be short, also after a large value.
-            std::thread::sleep(STEP_PAUSE * (step_bytes / STEP_BYTES).min(10) as u32);
-            step_bytes = 0;
+            pause_after(std::mem::take(&mut step_bytes));
         }
     })?;
     Ok(is_whole.then(|| check.error()))
+}
+
+/// Pauses after this many bytes. A pause that delays the installation of a snapshot must be short, also after a large
+/// value.
+pub(super) fn pause_after(bytes: usize) {
+    std::thread::sleep(STEP_PAUSE * (bytes / STEP_BYTES).min(10) as u32);
 }

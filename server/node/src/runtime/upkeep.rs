@@ -3,7 +3,7 @@
 use super::peer_events::MemberInbox;
 use crate::handle::Handle;
 use crate::io::CoreInput;
-use crate::lifecycle::take_overrule_order;
+use crate::lifecycle::{take_overrule_order, update_first_members};
 use crate::peer_memory::OverruleOrder;
 use crate::request::{MemberReply, MemberRequest, WriteRequest};
 use oarlock_base::observe::Metrics;
@@ -66,6 +66,25 @@ pub(super) async fn watch_overrule_orders(handle: Handle, data_dir: PathBuf, log
         let logger = logger.clone();
         // A slow disk must not delay the sockets.
         drop(tokio::task::spawn_blocking(move || pass_overrule_order(&handle, &data_dir, &logger)).await);
+    }
+}
+
+/// Keeps a list of the members outside of the state, for a start at which the state cannot be read.
+pub(super) async fn save_members(handle: Handle, data_dir: PathBuf) {
+    let mut saved = Vec::new();
+    loop {
+        tokio::time::sleep(STATUS_EVERY).await;
+        let members = handle.status_now().members.clone();
+        if members == saved {
+            continue;
+        }
+
+        // A failure, as on a full disk, is made up for later.
+        let data_dir = data_dir.clone();
+        let update = move || update_first_members(&members, &data_dir).map(|()| members);
+        if let Ok(Ok(members)) = tokio::task::spawn_blocking(update).await {
+            saved = members;
+        }
     }
 }
 

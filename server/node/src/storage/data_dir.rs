@@ -9,6 +9,7 @@
 //! <data>/member/peers            ids of this directory and of those of the other members
 //! <data>/member/twins            addresses at which copies of other members have run
 //! <data>/member/stopped          the reason why this directory must not be used any more
+//! <data>/member/repair/           a snapshot that is to replace damaged tables
 //! <data>/member/diverged-<index>/ a damaged state, after it was replaced
 //! <data>/member/*-order          orders of operators for the member's site
 //! <data>/force-spent             the last start had --force-new-cluster

@@ -10,8 +10,8 @@
 //! large batches. The state machine reads it as its [`View`](oarlock_state::View).
 //!
 //! **Failure model.** An `Err` from anything here means that the member cannot keep its promises and must stop.
-//! Nothing is retried or guessed. The only damage that is repaired is a torn write at the end of the log: such a
-//! write was never acknowledged.
+//! Nothing is retried or guessed. There are two exceptions: a torn write at the end of the log, which was never
+//! acknowledged, and a [damaged table](table_damage), which another member can replace.
 
 use bytes::Bytes;
 use raft::eraftpb::{Entry, HardState};
@@ -38,6 +38,7 @@ pub mod rocks;
 pub mod snapshot;
 pub mod state;
 pub mod stream;
+pub mod table_damage;
 pub mod timed_disk;
 
 /// An error of the local storage. The member must stop.
@@ -95,6 +96,9 @@ pub enum StorageError {
     /// The state's database failed.
     #[error("state store: {0}")]
     State(String),
+    /// A file of the state's database does not match its checksums.
+    #[error("a table is damaged: {0}")]
+    DamagedTable(String),
     /// The state's database found no free disk space, and is unchanged.
     #[error("state store: {0}")]
     Full(String),
@@ -110,6 +114,7 @@ impl StorageError {
             | Self::WrongDirectory { .. }
             | Self::Unreadable { .. }
             | Self::State(_)
+            | Self::DamagedTable(_)
             | Self::DataLost(_)
             | Self::Contradiction(_) => false,
         }
@@ -124,7 +129,7 @@ pub(crate) const COUNTER_MAX: u64 = u64::MAX / 4 * 3;
 pub type StorageResult<T> = Result<T, StorageError>;
 
 /// Advice for a member whose data is damaged or missing. The other members have the data.
-const REPLACE_MEMBER: &str = "This copy cannot be trusted and nothing was changed. Keep the directory for \
+pub(crate) const REPLACE_MEMBER: &str = "This copy cannot be trusted and nothing was changed. Keep the directory for \
     analysis, remove this member from the cluster, and add it anew with an empty data directory; if it is \
     the only member, restore a saved snapshot";
 

@@ -5,6 +5,7 @@ use super::hub::{AddressedFrame, DELIVERIES_PER_ENTRY, Hub};
 use super::subscription::{WatchState, event_bytes, frame_bytes};
 use super::{StateReader, WatchId};
 use crate::request::{Refusal, WatchFrame, WatchSpec};
+use crate::storage::table_damage::catch_damage;
 use bytes::Bytes;
 use oarlock_types::command::{KeyRange, QueryReply, RangeQuery, RangeReply, successor};
 use oarlock_types::event::{Keyspace, next_history_position};
@@ -49,8 +50,12 @@ impl Hub {
             let Some(id) = self.queue.pop_front() else {
                 return has_gone;
             };
+            let read = catch_damage(|| self.advance_watch(id, source, out)).unwrap_or_else(|_| {
+                self.end(id, Refusal::damaged_table(), out);
+                0
+            });
             // An empty page costs work, too.
-            left = left.saturating_sub(self.advance_watch(id, source, out).max(256));
+            left = left.saturating_sub(read.max(256));
         }
         has_gone || !self.queue.is_empty()
     }

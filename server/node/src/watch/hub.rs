@@ -9,6 +9,7 @@ use super::recent::RecentEvents;
 use super::subscription::{Subscription, WatchState, frame_bytes};
 use super::{StateReader, WatchId};
 use crate::request::{Origin, Refusal, WatchFrame, WatchSpec};
+use crate::storage::table_damage::catch_damage;
 use oarlock_types::{Event, Rejection, Revision, Timeline};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -228,8 +229,12 @@ impl Hub {
         source: &dyn StateReader,
         out: &mut Vec<AddressedFrame>,
     ) {
-        if Timeline::of(through) != Timeline::of(self.through) {
-            // A watch may have come from another member with revisions that the failover has lost. It is waiting for
+        // The first entry of a recovery skips revisions, but may stay within the timeline.
+        let compacted = source.compacted();
+        let has_skipped =
+            compacted > self.through && events.first().is_none_or(|first| first.revision > compacted);
+        if has_skipped || Timeline::of(through) != Timeline::of(self.through) {
+            // A watch may have come from another member with revisions that are lost now. It is waiting for
             // later ones, and must learn that its history is gone.
             return self.state_replaced(source);
         }
@@ -241,7 +246,10 @@ impl Hub {
         for run in matches.chunk_by(|(first, _), (second, _)| first == second) {
             let id = run[0].0;
             let concerned = run.iter().map(|(_, at)| &events[*at]);
-            self.deliver(id, concerned, &mut previous, source, out);
+            // Previous records come from the history.
+            if catch_damage(|| self.deliver(id, concerned, &mut previous, source, out)).is_err() {
+                self.end(id, Refusal::damaged_table(), out);
+            }
         }
     }
 

@@ -123,7 +123,8 @@ impl Hub {
 
     /// Handles the end of a watch. If it was only waiting, it is skipped later.
     pub(super) fn leave_large_revisions(&mut self, watch: WatchId) {
-        if self.large_revisions.is_for(watch) {
+        // A read that has met a damaged table has dropped the collector.
+        if self.large_revisions.is_for(watch) || self.large_revisions.collector.is_none() {
             self.large_revisions.collector = None;
             self.start_next_collector();
         }

@@ -12,19 +12,24 @@ use bytes::Bytes;
 use oarlock_types::command::{ClusterMember, Command, MembershipObstacle, Rejection};
 use oarlock_types::ids::{MemberId, Revision};
 use oarlock_types::limits::SITES_MAX;
-use oarlock_types::site::{SiteId, SiteRecord, Timeline, TimelineBreak, check_site_name};
+use oarlock_types::site::{Lineage, SiteId, SiteRecord, Timeline, TimelineBreak, check_site_name};
 
 const FORMAT: u8 = 1;
 /// Format of a record in which a break has an offset. The offsets of all breaks follow the other fields.
 const FORMAT_WITH_OFFSETS: u8 = 2;
+/// Format of a record with an anchor or a lineage, which follow the offsets.
+const FORMAT_WITH_ANCHOR: u8 = 3;
 
 impl_codec! { struct SiteRecord {
     names, leading, timeline, counted, former_members, breaks, pause_ms, succeeded_by,
+    anchor as NotStored, lineage as NotStored,
 } }
 
 impl_codec! { struct TimelineBreak { timeline, next, index, revision, stamp_ms, cluster_id, offset as NotStored } }
 
 impl_codec! { struct Timeline(number) }
+
+impl_codec! { struct Lineage(bits) }
 
 impl Codec for SiteId {
     fn write(&self, writer: &mut RecordWriter) {
@@ -42,23 +47,36 @@ pub(crate) fn load(view: &dyn View) -> SiteRecord {
 }
 
 fn decode(record: &Bytes) -> SiteRecord {
-    if record.first() != Some(&FORMAT_WITH_OFFSETS) {
+    let Some(&format @ (FORMAT_WITH_OFFSETS | FORMAT_WITH_ANCHOR)) = record.first() else {
         return SiteRecord::of_record("sites", FORMAT, record);
-    }
-    let mut reader = RecordReader::new("sites", FORMAT_WITH_OFFSETS, record);
+    };
+    let mut reader = RecordReader::new("sites", format, record);
     let mut sites = SiteRecord::read(&mut reader);
     sites.breaks.iter_mut().for_each(|one| one.offset = reader.number());
+    if format == FORMAT_WITH_ANCHOR {
+        sites.anchor = Codec::read(&mut reader);
+        sites.lineage = Codec::read(&mut reader);
+    }
     reader.end();
     sites
 }
 
 fn encode(sites: &SiteRecord) -> Bytes {
-    if sites.breaks.iter().all(|one| one.offset == 0) {
+    let format = if sites.anchor > Timeline(0) || sites.lineage.is_some() {
+        FORMAT_WITH_ANCHOR
+    } else if sites.breaks.iter().any(|one| one.offset != 0) {
+        FORMAT_WITH_OFFSETS
+    } else {
         return sites.to_record(FORMAT, 128);
-    }
-    let mut writer = RecordWriter::new(FORMAT_WITH_OFFSETS, 128);
+    };
+
+    let mut writer = RecordWriter::new(format, 128);
     sites.write(&mut writer);
     sites.breaks.iter().for_each(|one| writer.number(one.offset));
+    if format == FORMAT_WITH_ANCHOR {
+        sites.anchor.write(&mut writer);
+        sites.lineage.write(&mut writer);
+    }
     writer.finish()
 }
 
@@ -78,7 +96,7 @@ pub fn next_timeline(site: SiteId, above: Timeline, revision: Revision) -> Timel
     Timeline::next_for(site, above, revision)
 }
 
-/// Rejects a command that the pause after a failover, or a later timeline of another site, forbids.
+/// Rejects a command that a pause, or a later timeline of another site, forbids.
 pub(crate) fn admit(sites: &SiteRecord, command: &Command) -> Result<(), Rejection> {
     if let Some(by) = sites.succeeded_by {
         let keeps_members_running =
@@ -239,6 +257,8 @@ mod tests {
             }],
             pause_ms: 300,
             succeeded_by: Some(Timeline(32)),
+            anchor: Timeline(0),
+            lineage: None,
         };
         let view = MemoryView::default();
         let mut overlay = EntryOverlay::new(&view, Counters::FRESH);
@@ -255,6 +275,14 @@ mod tests {
         store(&mut overlay, &sites);
         assert_eq!(overlay.get(b"ms"), Some([b"\x02", &expected.concat()[1..], b"\x09"].concat().into()));
         assert_eq!(load(&overlay), sites);
+
+        sites.anchor = Timeline(10);
+        sites.lineage = Some(Lineage(11));
+        store(&mut overlay, &sites);
+        let with_anchor = [b"\x03", &expected.concat()[1..], b"\x09\x0a\x01\x0b", &[0; 15]].concat();
+        assert_eq!(overlay.get(b"ms"), Some(with_anchor.into()));
+        assert_eq!(load(&overlay), sites);
+
         store(&mut overlay, &SiteRecord::default());
         assert_eq!(overlay.finish().mutations, [], "the default is not stored");
     }

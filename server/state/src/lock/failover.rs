@@ -35,3 +35,16 @@ pub(crate) fn sessions_with_claims(view: &dyn View) -> BTreeSet<SessionId> {
     });
     sessions
 }
+
+/// Returns the session and the lock delay, in milliseconds, of each holder and waiter.
+pub(crate) fn delays_of_claims(view: &dyn View) -> Vec<(SessionId, u64)> {
+    let mut delays = Vec::new();
+    for (from, to) in [layout::HOLDER_SPAN, layout::WAITER_SPAN] {
+        view.scan(from, to, false, &mut |_, record| {
+            let record = ClaimRecord::decode(record);
+            delays.push((record.claim.session, record.lock_delay_ms));
+            ControlFlow::Continue(())
+        });
+    }
+    delays
+}

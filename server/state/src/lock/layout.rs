@@ -48,6 +48,8 @@ pub(super) fn holder(name: &[u8], token: Revision, ticket: Revision) -> Bytes {
 
 /// Span of the holders of all locks.
 pub(crate) const HOLDER_SPAN: (&[u8], &[u8]) = (b"oh", b"oi");
+/// Span of the waiters of all locks.
+pub(super) const WAITER_SPAN: (&[u8], &[u8]) = (b"oq", b"or");
 
 /// Span of the holders of a lock.
 pub(super) fn holders(name: &[u8]) -> StoredSpan {

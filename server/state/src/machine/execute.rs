@@ -21,6 +21,7 @@ use oarlock_types::ids::{RequestId, SessionId};
 use oarlock_types::level::{Gate, ReleaseLevel};
 use oarlock_types::limits::REVISION_JUMP;
 use oarlock_types::match_command;
+use oarlock_types::site::{SiteRecord, Timeline};
 
 /// The way in which a proposal is kept from being executed twice. It decides both how the proposal is admitted, and
 /// where its outcome is remembered.
@@ -205,6 +206,11 @@ fn raise_release_level(execution: &mut EntryExecution<'_>, level: ReleaseLevel) 
     // The level never falls, because the state may already hold records of the higher one.
     let before = execution.overlay.counters.level;
     execution.overlay.counters.level = before.max(level);
+
+    if level.allows(Gate::AnchoredRecovery) && !before.allows(Gate::AnchoredRecovery) {
+        let anchor = Timeline::clear_of(execution.overlay.revision());
+        execution.set_sites(SiteRecord { anchor, ..SiteRecord::clone(&execution.sites) });
+    }
 
     // A cluster founded from a saved state of release 0.1 still has the token key of another cluster. Its
     // revision shows that. A cluster that reached such a revision by itself also gets a new key, and all users log in

@@ -1,6 +1,6 @@
 //! The execution of one entry: what its proposals share, and what they leave for the machine.
 
-use super::{execute, refound};
+use super::{execute, first_revision, lineage};
 use crate::auth;
 use crate::cluster::{invitations, membership, sites};
 use crate::entry::clock;
@@ -13,6 +13,7 @@ use oarlock_types::command::{
     ClusterConditions, ClusterMember, CommandResult, Invitation, MembershipChange, Proposal, ReplyBody,
 };
 use oarlock_types::ids::{Index, ProposalId};
+use oarlock_types::level::Gate;
 use oarlock_types::site::SiteRecord;
 use oarlock_types::time::EntryStamp;
 use std::sync::Arc;
@@ -74,7 +75,7 @@ impl<'v> EntryExecution<'v> {
     pub(super) fn proposals(&mut self, stamp: EntryStamp, proposals: &[Proposal]) {
         clock::advance(&mut self.overlay, stamp);
         if self.overlay.counters.is_recovering {
-            refound::end_recovery(self);
+            first_revision::end_recovery(self);
         }
         exactly_once::forget_due(&mut self.overlay);
         self.outcomes.reserve(proposals.len());
@@ -83,6 +84,13 @@ impl<'v> EntryExecution<'v> {
             self.outcomes.push((proposal.id, outcome));
         }
         self.window_cache.close(&mut self.overlay);
+
+        if self.sites.lineage.is_none()
+            && self.overlay.counters.level.allows(Gate::Lineage)
+            && let Some(first) = proposals.first()
+        {
+            lineage::choose(self, first.id);
+        }
     }
 
     pub(super) fn membership(&mut self, change: &MembershipChange) {

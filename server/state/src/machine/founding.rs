@@ -1,7 +1,8 @@
 //! First states of new clusters: an empty one, and those that continue a saved state.
 
 use super::Machine;
-use super::refound::{self, RefoundKind};
+use super::first_revision::{self, RecoveryStart};
+use super::refound::{self, RecoveryPlan};
 use crate::cluster::membership;
 use crate::entry::counters::Counters;
 use crate::entry::overlay::EntryOverlay;
@@ -10,7 +11,6 @@ use crate::view::{MemoryView, Mutation, View};
 use bytes::Bytes;
 use oarlock_types::command::ClusterMember;
 use oarlock_types::ids::{Index, Term};
-use oarlock_types::site::Timeline;
 
 impl Machine {
     /// Returns the first records of a new cluster: applied index 1, term 1, revision 1. Equal arguments give equal
@@ -27,20 +27,17 @@ impl Machine {
     }
 
     /// Returns the mutations that turn the state in `view` into the founding state of a new cluster, at the same
-    /// applied index and term: other members, no sessions but leases, a much higher revision, no history. Load the machine anew
+    /// applied index and term: other members, a much higher revision, no history. Load the machine anew
     /// afterwards. Equal states and arguments give equal mutations, so every founding member computes its own.
-    ///
-    /// `above` is the highest timeline that the old cluster is known to have begun since the save, at most
-    /// [`Timeline::NAMED_MAX`]; zero for none.
     pub fn refound(
         &self,
         view: &dyn View,
         members: &[ClusterMember],
         conf_state: Bytes,
         cluster_id: u64,
-        above: Timeline,
+        plan: &RecoveryPlan,
     ) -> Vec<Mutation> {
-        refound::refound(view, self.counters, members, conf_state, cluster_id, RefoundKind::Restore { above })
+        refound::refound(view, self.counters, members, conf_state, cluster_id, plan)
     }
 
     /// Counts the keys that [`refound`](Self::refound) removes with their sessions.
@@ -48,16 +45,14 @@ impl Machine {
         crate::session::count_keys_lost_in_restore(view)
     }
 
-    /// Returns the founding state like [`refound`](Self::refound), but keeps the sessions, with everything that they
-    /// hold: for a member that continues alone after all others are lost.
-    pub fn refound_keeping_sessions(
-        &self,
-        view: &dyn View,
-        members: &[ClusterMember],
-        conf_state: Bytes,
-        cluster_id: u64,
-    ) -> Vec<Mutation> {
-        refound::refound(view, self.counters, members, conf_state, cluster_id, RefoundKind::KeepSessions)
+    /// Returns the pause, in milliseconds, that the holders and waiters in a state need after its recovery.
+    pub fn needed_pause_ms(view: &dyn View) -> u64 {
+        refound::needed_pause_ms(view)
+    }
+
+    /// Returns how this founding state begins if its first entry has this date, in milliseconds since 1970.
+    pub fn recovery_start_at(&self, wall_ms: u64) -> RecoveryStart {
+        first_revision::start_at(&self.counters, &self.sites, wall_ms)
     }
 
     /// Returns the mutations that remove secrets from a copy of the state that leaves the cluster: the key that signs

@@ -29,6 +29,7 @@ use crate::quota::Quotas;
 use crate::view::{MemoryView, Mutation, View, history_records};
 use bytes::Bytes;
 use execution::EntryExecution;
+pub use first_revision::RecoveryStart;
 use oarlock_types::auth::{AuthRejection, Caller};
 use oarlock_types::command::{
     ClusterConditions, ClusterMember, CommandResult, EntryBody, Invitation, LogEntry, Query, QueryReply,
@@ -40,6 +41,7 @@ use oarlock_types::level::ReleaseLevel;
 use oarlock_types::quota::QuotaUsage;
 use oarlock_types::site::SiteRecord;
 use oarlock_types::tree::TreeTotals;
+pub use refound::{LineageChoice, RecoveryKind, RecoveryPlan};
 use std::sync::Arc;
 pub use subjects::DEADLINES;
 
@@ -48,8 +50,10 @@ mod execute;
 mod execution;
 mod failover;
 mod first_change;
+mod first_revision;
 mod founding;
 mod guard;
+mod lineage;
 mod query;
 pub mod range_delete;
 mod refound;
@@ -393,11 +397,6 @@ impl Machine {
     /// Returns true from a restore or `--force-new-cluster` until the first entry with a time, which raises the revision.
     pub fn is_recovering(&self) -> bool {
         self.counters.is_recovering
-    }
-
-    /// Wall time at which this state last began as a restored or forced new cluster; zero if it never did.
-    pub fn recovered_ms(&self) -> u64 {
-        self.counters.recovered_ms
     }
 
     /// Size of the tree.

@@ -3,8 +3,8 @@
 //! The saved state is older than the last state of the old cluster. The new cluster does not know the changes in
 //! between, so nothing that the old cluster granted may be valid in the new one:
 //!
-//! * the revision rises beyond any revision that the old cluster may have reached since, so that no revision is used
-//!   twice: to the first of a new timeline, or by [`REVISION_JUMP`] at release levels without timelines;
+//! * the revision [rises](super::first_revision) beyond any that the old cluster may have reached since;
+//! * a pause keeps locks and shards from being granted while their old holders may still trust them;
 //! * everything up to the founding revision is compacted, so that clients with an older watch learn that they must read
 //!   everything anew;
 //! * sessions end, and their keys and locks are removed: their owners may hold the same ones in the old cluster. Only
@@ -15,46 +15,63 @@
 //!
 //! Equal states and equal arguments give equal mutations, so each founding member computes its own.
 //!
-//! A second recovery of the same state must not use the revisions of the first one. Only the date tells them apart, and
-//! the members agree on it through the log: the first entry of the new cluster [raises the revision](end_recovery).
-//!
 //! A member that continues alone after the others are lost does the same with its latest state, but keeps the sessions:
 //! their owners know no other cluster and return to this one. The member may have missed the last entries of the old
 //! cluster, so the revision rises and history is removed here, too, and ZooKeeper's sessions end.
 
+use super::first_revision::lowest_revision;
 use crate::auth;
 use crate::cluster::{conditions, invitations, membership, sites};
 use crate::entry::counters::Counters;
 use crate::entry::overlay::EntryOverlay;
 use crate::keys;
-use crate::machine::EntryExecution;
-use crate::quota;
-use crate::session;
 use crate::view::{self, Mutation, View};
+use crate::{lock, planted, pool, quota, session};
 use bytes::Bytes;
 use oarlock_types::command::ClusterMember;
 use oarlock_types::event::Cause;
-use oarlock_types::ids::{Revision, SessionId};
 use oarlock_types::level::Gate;
-use oarlock_types::limits::{RESTORE_TIMELINE_GAP, REVISION_JUMP};
-use oarlock_types::site::{SiteRecord, Timeline};
+use oarlock_types::site::{Lineage, SiteRecord, Timeline};
 
-/// Date from which the first recovery of a state counts: 1 January 2026, in milliseconds since 1970.
-const FIRST_RECOVERY_MS: u64 = 1_767_225_600_000;
-/// Revisions that a recovery skips for each millisecond. Revisions then stay below 2^53, where Lua and Prometheus count
-/// exactly, for 30 years with 24 restores.
-const REVISIONS_PER_MS: u64 = 1 << 10;
+/// Longest pause that a recovery chooses by itself, in milliseconds.
+const PAUSE_MS_MAX: u64 = 300_000;
 
 /// Occasion on which a cluster is founded anew.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RefoundKind {
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RecoveryKind {
     /// A saved state is restored, and all sessions but leases end.
-    Restore {
-        /// Highest timeline that the old cluster is known to have begun since the save.
-        above: Timeline,
-    },
+    #[default]
+    Restore,
     /// A member continues alone, and all sessions stay but ZooKeeper's.
-    KeepSessions,
+    Force,
+}
+
+/// Lineage of a recovered cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LineageChoice {
+    /// The cluster takes the place of the old one.
+    #[default]
+    Keep,
+    /// The cluster is a copy, and chooses its own.
+    New,
+    /// The cluster takes the place of one that chose this lineage after the save.
+    Given(Lineage),
+}
+
+/// Choices for a recovery. All founding members must make the same ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RecoveryPlan {
+    /// The occasion.
+    pub kind: RecoveryKind,
+    /// Last timeline that any cluster with this data has used, according to the operator. At most
+    /// [`Timeline::NAMED_MAX`].
+    pub above: Option<Timeline>,
+    /// Highest timeline in the archive from which the state comes; zero without an archive.
+    pub archived: Timeline,
+    /// Length of the pause in milliseconds; `None` for as long as the holders in the state need.
+    pub pause_ms: Option<u64>,
+    /// The lineage.
+    pub lineage: LineageChoice,
 }
 
 /// The mutations that turn the state of `view` into the founding state of a cluster of these members.
@@ -64,81 +81,93 @@ pub(super) fn refound(
     members: &[ClusterMember],
     conf_state: Bytes,
     cluster_id: u64,
-    kind: RefoundKind,
+    plan: &RecoveryPlan,
 ) -> Vec<Mutation> {
     let mut overlay = EntryOverlay::new(view, counters);
-    let site = sites::load(view).leading;
-    let members: &[_] =
-        &Vec::from_iter(members.iter().map(|member| ClusterMember { site, ..member.clone() }));
-    if counters.level.allows(Gate::Sites) {
-        begin_timeline(&mut overlay, members, kind);
-    } else {
-        overlay.counters.revision = Revision(counters.revision.get().saturating_add(REVISION_JUMP));
-    }
-    match kind {
-        RefoundKind::Restore { .. } => {
-            for session in session::ids(view) {
-                if !session::survives_restore(view, session) && !crate::planted("restore_keeps_sessions") {
-                    session::end(&mut overlay, session, Cause::Admin);
-                }
-            }
-            quota::restart_counting(&mut overlay);
-        }
-        RefoundKind::KeepSessions => {
-            if session::zookeeper::end_all(&mut overlay) {
-                quota::restart_counting(&mut overlay);
-            }
-        }
-    }
+    let old = sites::load(view);
+    let members =
+        Vec::from_iter(members.iter().map(|member| ClusterMember { site: old.leading, ..member.clone() }));
+
+    // The revision rises first, because the ends of sessions take revisions.
+    overlay.counters.revision = lowest_revision(&counters, &old, plan);
+    let new = new_site_record(view, &overlay.counters, old, &members, plan);
+    sites::store(&mut overlay, &new);
+    end_sessions(&mut overlay, view, plan.kind);
+
     if counters.level.allows(Gate::TokenKey) {
         auth::forget_key(&mut overlay);
     }
-    replace_members(&mut overlay, members);
+    replace_members(&mut overlay, &members);
     invitations::clear(&mut overlay);
-    membership::store_founding_records(&mut overlay, members, conf_state, cluster_id);
+    membership::store_founding_records(&mut overlay, &members, conf_state, cluster_id);
+
     // The digests describe the state before.
     overlay.delete(Bytes::from_static(keys::DIGESTS));
     overlay.counters.compacted = overlay.counters.revision;
-    overlay.counters.is_recovering = counters.level.allows(Gate::DatedRecovery);
+    let ignores_date = plan.kind == RecoveryKind::Force && planted("force_begins_lower");
+    overlay.counters.is_recovering = counters.level.allows(Gate::DatedRecovery) && !ignores_date;
     into_mutations(overlay)
 }
 
-/// Begins a timeline of the leading site. It has no break, because the new cluster is no successor of the old one:
+/// Returns the site record of the new cluster. It has no break, because the new cluster is no successor of the old one:
 /// it accepts none of its tokens, and its members do not stop the old ones.
-fn begin_timeline(overlay: &mut EntryOverlay<'_>, members: &[ClusterMember], kind: RefoundKind) {
-    let old = sites::load(overlay);
-    let known = old.succeeded_by.unwrap_or(old.timeline).max(Timeline::of(overlay.revision()));
-    let above = match kind {
-        RefoundKind::Restore { above } => {
-            assert!(above <= Timeline::NAMED_MAX, "timeline {above} leaves no room for later ones");
-            Timeline(known.max(above).get() + RESTORE_TIMELINE_GAP - 1)
-        }
-        RefoundKind::KeepSessions => known,
+fn new_site_record(
+    view: &dyn View,
+    counters: &Counters,
+    old: SiteRecord,
+    members: &[ClusterMember],
+    plan: &RecoveryPlan,
+) -> SiteRecord {
+    let mut new = SiteRecord { leading: old.leading, anchor: old.anchor, ..SiteRecord::default() };
+    new.lineage = match plan.lineage {
+        LineageChoice::Keep => old.lineage,
+        LineageChoice::New => None,
+        LineageChoice::Given(lineage) => Some(lineage),
     };
-    let timeline = Timeline::next_for(old.leading, above, overlay.revision());
-    let counted = if old.has_several_sites() { sites::voter_ids(members) } else { Vec::new() };
-    let new =
-        SiteRecord { names: old.names, leading: old.leading, timeline, counted, ..SiteRecord::default() };
-    sites::store(overlay, &new);
-    overlay.counters.revision = timeline.first_revision();
+    if counters.level.allows(Gate::Sites) {
+        new.timeline = Timeline::of(counters.revision);
+    }
+    if counters.level.allows(Gate::AnchoredRecovery) && plan.above.is_some() {
+        // If the date decided about this skip, the same command would one day begin lower than before.
+        new.anchor = new.anchor.max(new.timeline);
+    }
+    if old.has_several_sites() {
+        new.counted = sites::voter_ids(members);
+    }
+
+    // A leader of an earlier release would never end the pause of a single site.
+    if counters.level.allows(Gate::AnchoredRecovery) && !planted("restore_grants_at_once") {
+        new.pause_ms = plan.pause_ms.unwrap_or_else(|| needed_pause_ms(view).min(PAUSE_MS_MAX));
+    }
+    SiteRecord { names: old.names, ..new }
 }
 
-/// Raises the revision of a recovered cluster by about a million for each second since the last recovery of its data.
-/// No cluster writes that fast, so a later recovery begins above all revisions of an earlier one.
-pub(super) fn end_recovery(execution: &mut EntryExecution<'_>) {
-    let overlay = &mut execution.overlay;
-    let since_ms = overlay.counters.recovered_ms.max(FIRST_RECOVERY_MS);
-    let distance = overlay.wall_ms().saturating_sub(since_ms).saturating_mul(REVISIONS_PER_MS);
-    overlay.counters.recovered_ms = since_ms.max(overlay.wall_ms());
-    overlay.counters.is_recovering = false;
-    let first = execution.sites.timeline.revision_after(distance);
-    if first <= overlay.revision() || crate::planted("found_without_date") {
-        return;
+/// Returns the time for which a holder or waiter in this state may go on working after it has lost the cluster.
+pub(super) fn needed_pause_ms(view: &dyn View) -> u64 {
+    let claims = lock::delays_of_claims(view).into_iter().chain(pool::delays_of_members(view));
+    let timeout_ms = |session| session::timeout_ms(view, session);
+    let holders_ms = claims.map(|(session, delay_ms)| timeout_ms(session).saturating_add(delay_ms));
+
+    // ZooKeeper's sessions have no claims, and an earlier pause protects holders that the state no longer has.
+    holders_ms.chain([session::longest_hold_ms(view), sites::load(view).pause_ms]).fold(0, u64::max)
+}
+
+fn end_sessions(overlay: &mut EntryOverlay<'_>, view: &dyn View, kind: RecoveryKind) {
+    match kind {
+        RecoveryKind::Restore => {
+            for session in session::ids(view) {
+                if !session::survives_restore(view, session) && !planted("restore_keeps_sessions") {
+                    session::end(overlay, session, Cause::Admin);
+                }
+            }
+            quota::restart_counting(overlay);
+        }
+        RecoveryKind::Force => {
+            if session::zookeeper::end_all(overlay) {
+                quota::restart_counting(overlay);
+            }
+        }
     }
-    overlay.counters.revision = Revision(first.get() - 1);
-    overlay.open_transaction(Cause::Admin, SessionId(0));
-    overlay.counters.compacted = overlay.change_silently();
-    execution.set_sites(SiteRecord { timeline: Timeline::of(first), ..SiteRecord::clone(&execution.sites) });
 }
 
 /// Returns the mutations that remove secrets from a copy of the state, and change nothing else.

@@ -2,7 +2,7 @@
 
 use crate::codec::damaged;
 use crate::entry::overlay::EntryOverlay;
-use crate::pool::editor::PoolEditor;
+use crate::pool::editor::{self, PoolEditor};
 use crate::pool::layout;
 use crate::view::View;
 use oarlock_types::ids::SessionId;
@@ -26,4 +26,12 @@ pub(crate) fn sessions_of_members(view: &dyn View) -> Vec<SessionId> {
     layout::all(view, layout::MEMBER_OF_SESSION_SPAN, usize::MAX, |key| {
         layout::parse_member_of_session(key).map(|(_, session, _)| session)
     })
+}
+
+/// Returns the session of each member of a pool, and that pool's lock delay in milliseconds.
+pub(crate) fn delays_of_members(view: &dyn View) -> Vec<(SessionId, u64)> {
+    let members =
+        layout::all(view, layout::MEMBER_OF_SESSION_SPAN, usize::MAX, layout::parse_member_of_session);
+    let delay_ms = |name: &[u8]| editor::pool(view, name).map_or(0, |pool| pool.policy.lock_delay_ms);
+    members.into_iter().map(|(pool, session, _)| (session, delay_ms(&pool))).collect()
 }

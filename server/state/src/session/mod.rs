@@ -224,8 +224,12 @@ pub(crate) fn longest_hold_ms(view: &dyn View) -> u64 {
     let mut sessions = lock::sessions_with_claims(view);
     sessions.extend(pool::sessions_of_members(view));
     sessions.extend(zookeeper::ids(view));
-    let records = sessions.into_iter().filter_map(|session| get(view, session));
-    records.map(|record| record.timeout_ms).max().unwrap_or(0)
+    sessions.into_iter().map(|session| timeout_ms(view, session)).max().unwrap_or(0)
+}
+
+/// Returns the timeout of a session; zero if it has ended.
+pub(crate) fn timeout_ms(view: &dyn View, session: SessionId) -> u64 {
+    get(view, session).map_or(0, |record| record.timeout_ms)
 }
 
 /// Returns the ids of all sessions, in order.

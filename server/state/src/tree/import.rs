@@ -1,6 +1,6 @@
 //! Builds a state from the znodes of a ZooKeeper ensemble, with their versions, counters, times and zxids.
 
-use crate::cluster::membership;
+use crate::cluster::{membership, sites};
 use crate::entry::counters::Counters;
 use crate::entry::overlay::EntryOverlay;
 use crate::keys;
@@ -11,6 +11,7 @@ use bytes::Bytes;
 use oarlock_types::command::ClusterMember;
 use oarlock_types::ids::{Index, Revision, Term};
 use oarlock_types::level::Gate;
+use oarlock_types::site::{SiteRecord, Timeline};
 use oarlock_types::tree::{ZnodeKind, path};
 
 /// A znode as ZooKeeper has stored it.
@@ -52,7 +53,7 @@ pub struct TreeImport {
 impl TreeImport {
     /// Begins a state without history. `revision` must not be below any zxid, and times to live go on from `time_ms`.
     pub fn new(revision: Revision, time_ms: u64) -> Self {
-        let level = Gate::ZooKeeper.level();
+        let level = Gate::AnchoredRecovery.level();
         let counters = Counters { revision, compacted: revision, log_ms: time_ms, level, ..Counters::FRESH };
         Self { counters }
     }
@@ -112,6 +113,9 @@ impl TreeImport {
         let empty = MemoryView::default();
         let mut overlay = EntryOverlay::new(&empty, Counters { applied, term: Term(1), ..self.counters });
         membership::store_founding_records(&mut overlay, members, conf_state, cluster_id);
+        let anchor = Timeline::clear_of(self.counters.revision);
+        sites::store(&mut overlay, &SiteRecord { anchor, ..SiteRecord::default() });
+
         let mut finished = overlay.finish();
         let record = finished.counters.encode();
         finished.mutations.push(Mutation::new(Bytes::from_static(keys::COUNTERS), Some(record)));

@@ -3,11 +3,11 @@
 //! The second machine shows that clients cannot see how far a replica has reclaimed its compacted history. After every
 //! entry, both must return the same and satisfy their invariants.
 
-use oarlock_state::{AppliedEntry, Machine, MemoryView};
+use oarlock_state::{AppliedEntry, Machine, MemoryView, RecoveryPlan};
 use oarlock_types::command::{Query, QueryReply};
 use oarlock_types::event::Keyspace;
 use oarlock_types::{
-    Caller, Command, EntryBody, EntryStamp, Index, LogEntry, Proposal, ProposalId, Rejection, Term, Timeline,
+    Caller, Command, EntryBody, EntryStamp, Index, LogEntry, Proposal, ProposalId, Rejection, Term,
 };
 
 /// A state with its machine.
@@ -77,8 +77,8 @@ impl World {
     }
 
     /// Founds a new cluster from the state of both replicas.
-    pub fn refound(&mut self, members: &[oarlock_types::command::ClusterMember], above: Timeline) {
-        self.refound_with(|machine, view| machine.refound(view, members, "refounded".into(), 100, above));
+    pub fn refound(&mut self, members: &[oarlock_types::command::ClusterMember], plan: &RecoveryPlan) {
+        self.refound_with(|machine, view| machine.refound(view, members, "refounded".into(), 100, plan));
     }
 
     /// Founds a new cluster from both replicas, with the records that `begin` returns.

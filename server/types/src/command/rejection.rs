@@ -136,10 +136,10 @@ pub enum Rejection {
         /// Reason and remedy, for people.
         reason: String,
     },
-    /// The pause after a failover forbids the command. A later retry succeeds.
+    /// The pause after a failover or a recovery forbids the command. A later retry succeeds.
     #[error(
-        "locks, elections, pools and the ends of sessions are paused after a failover; nothing was done. Retry after \
-         a pause"
+        "locks, elections, pools and the ends of sessions are paused after a failover or a recovery; nothing was \
+         done. Retry after a pause"
     )]
     Paused,
     /// Another site has taken over, so this one accepts no more writes.

@@ -1,6 +1,6 @@
 //! The site record: the sites of a cluster, its timeline, and the breaks that failovers have left.
 
-use super::{SiteId, Timeline};
+use super::{Lineage, SiteId, Timeline};
 use crate::command::ClusterMember;
 use crate::ids::{Index, MemberId, Revision};
 use crate::size::{list_bytes, records_bytes};
@@ -23,10 +23,14 @@ pub struct SiteRecord {
     pub former_members: Vec<ClusterMember>,
     /// Ends of the earlier timelines, oldest first.
     pub breaks: Vec<TimelineBreak>,
-    /// Length of the pause after a failover, in milliseconds; zero once the pause is over.
+    /// Length of the pause after a failover or a recovery, in milliseconds; zero once the pause is over.
     pub pause_ms: u64,
     /// Later timeline with which another site has taken over. The state then accepts no more writes.
     pub succeeded_by: Option<Timeline>,
+    /// Timeline from which recoveries count their first revision; zero below release level 5.
+    pub anchor: Timeline,
+    /// Name of the data; `None` until an entry of release level 5 has chosen one.
+    pub lineage: Option<Lineage>,
 }
 
 /// The end of a timeline. Later revisions of that timeline are lost.
@@ -71,6 +75,8 @@ impl Default for SiteRecord {
             breaks: Vec::new(),
             pause_ms: 0,
             succeeded_by: None,
+            anchor: Timeline(0),
+            lineage: None,
         }
     }
 }
@@ -96,7 +102,7 @@ impl SiteRecord {
         self.names.len() > 1
     }
 
-    /// Returns whether the pause after a failover still lasts.
+    /// Returns whether the pause after a failover or a recovery still lasts.
     pub fn is_paused(&self) -> bool {
         self.pause_ms != 0
     }

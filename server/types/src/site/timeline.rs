@@ -63,10 +63,14 @@ impl Timeline {
         SiteId((self.0 % SITES_MAX as u64) as u8)
     }
 
+    /// Returns the lowest timeline that begins far above `revision`.
+    pub const fn clear_of(revision: Revision) -> Self {
+        Self(revision.get().saturating_add(REVISION_GAP).div_ceil(1 << REVISION_BITS))
+    }
+
     /// Returns the lowest timeline of `site` that is higher than `above` and begins far above `revision`.
     pub fn next_for(site: SiteId, above: Self, revision: Revision) -> Self {
-        let clear = revision.get().saturating_add(REVISION_GAP).div_ceil(1 << REVISION_BITS);
-        let lowest = clear.max(above.0.saturating_add(1));
+        let lowest = Self::clear_of(revision).0.max(above.0.saturating_add(1));
         let sites = SITES_MAX as u64;
         Self(lowest.saturating_add((sites + u64::from(site.0) - lowest % sites) % sites))
     }

@@ -186,13 +186,27 @@ impl EffectHasher {
     }
 
     fn sites(&mut self, sites: &SiteRecord) {
-        let SiteRecord { names, leading, timeline, counted, former_members, breaks, pause_ms, succeeded_by } =
-            sites;
+        let SiteRecord {
+            names,
+            leading,
+            timeline,
+            counted,
+            former_members,
+            breaks,
+            pause_ms,
+            succeeded_by,
+            anchor,
+            lineage,
+        } = sites;
         self.word("sites");
         names.iter().for_each(|name| self.word(name));
         self.numbers([leading.0.into(), timeline.get(), *pause_ms, succeeded_by.unwrap_or_default().get()]);
         counted.iter().for_each(|node| self.numbers([node.get()]));
         self.members(former_members);
+        if let Some(lineage) = lineage {
+            self.word(&lineage.to_string());
+            self.numbers([anchor.get()]);
+        }
         for TimelineBreak { timeline, next, index, revision, stamp_ms, cluster_id, offset } in breaks {
             self.numbers([timeline.get(), next.get(), index.get(), revision.get(), *stamp_ms, *cluster_id]);
             // Logs of earlier releases have no offsets, and must give the same words as then.

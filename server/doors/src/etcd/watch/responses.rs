@@ -79,6 +79,12 @@ impl EtcdWatchResponses {
             } if remote::report_unknown_user().is_none() => {
                 return Err(Status::unavailable("etcdserver: the token has ended; log in again"));
             }
+            // The watch has met a damaged table. Clients resume it after the repair, or at another member.
+            OutboxItem::Watch { frame: WatchFrame::Cancelled(refusal), .. }
+                if refusal == Refusal::damaged_table() =>
+            {
+                return Err(Status::unavailable(refusal.to_string()));
+            }
             OutboxItem::Watch { tag, frame } => self.frame(tag, frame),
             OutboxItem::Reply { tag, result } => self.reply(tag, result)?,
             OutboxItem::Door(reason) => return Err(reason),

@@ -12,6 +12,7 @@ use crate::request::{
     MemberReply, Origin, Refusal, RequestResult, WatchFrame, ZnodeChange, ZnodeEvent, ZnodeRequest,
     ZnodeStatus,
 };
+use crate::storage::table_damage::catch_damage;
 use crate::watch::MachineReader;
 use crate::watch::hub::AddressedFrame;
 use crate::watch::znodes::ZnodeWatchTable;
@@ -157,7 +158,8 @@ impl ZnodeClients {
         let watches_max = self.watches_max;
         let table = &mut self.table;
         let mut context = ReadContext { state, conn: origin.conn, client, table, watches_max, budget, out };
-        let result = reading.advance(&mut context).transpose();
+        let result = catch_damage(|| reading.advance(&mut context));
+        let result = result.unwrap_or_else(|_| Err(Refusal::damaged_table())).transpose();
         self.records_left -= budget - context.budget;
         Some(result?.map(|reply| answer(state.machine, reply)))
     }

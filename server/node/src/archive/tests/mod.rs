@@ -422,13 +422,14 @@ fn of_each_timeline_only_what_the_next_one_kept_is_restored() {
     assert_eq!(refusal(&archive, lost), (OutOfReach::LostInFailover, Some(kept), None));
     assert_eq!(refusal(&archive, RestoreTarget::Revision(3 << 40)).0, OutOfReach::Skipped);
 
-    for (above, lowest) in [(None, 16 + 256), (Some(1_000), 1_256)] {
+    for (above, lowest) in [(None, 16 + 256), (Some(1_000), 1_001)] {
         let options = RestoreOptions {
             data_dir: new.dir.path().join(format!("restored-{lowest}")),
             name: "n1".into(),
             initial_cluster: "n1=http://127.0.0.1:1".into(),
             initial_cluster_token: "test".into(),
             above,
+            ..RestoreOptions::default()
         };
         let (_, crate::restore::RestoredState { revision, .. }) =
             archive.restore(RestoreTarget::Revision(3), &options, NEVER).expect("restored");

@@ -2,11 +2,14 @@
 //!
 //! * Each batch is written as [`tables`], which the database ingests in one atomic step. There is no memtable and no
 //!   write-ahead log: the Raft log has the same purpose, and entries that were not written are replayed from there.
-//! * Every error stops the member, including those in the background, after which RocksDB refuses writes and flushes.
+//! * After an error in the background, RocksDB refuses all writes, so the next flush reports it.
 
 mod range_removals;
 mod scrub;
 mod tables;
+mod verify;
+
+pub use self::verify::{VerifyPace, verify_tables, yield_to_writes};
 
 use self::tables::{TABLE_BYTES, TableBuilder};
 use super::{
@@ -176,11 +179,13 @@ fn state_error(path: &Path, error: &Error) -> StorageError {
     if error.as_ref().contains("No space left on device") {
         return StorageError::Full(format!("{}: {error}", path.display()));
     }
-    let advice = match error.kind() {
-        ErrorKind::Corruption => format!(". {REPLACE_MEMBER}"),
-        _ => String::new(),
-    };
-    StorageError::State(format!("{}: {error}{advice}", path.display()))
+    let what = format!("{}: {error}", path.display());
+    let is_bad_sector = what.contains("While pread") && what.contains("Input/output error");
+    if error.kind() == ErrorKind::Corruption || is_bad_sector {
+        StorageError::DamagedTable(what)
+    } else {
+        StorageError::State(what)
+    }
 }
 
 fn database_options(options: &RocksOptions) -> Options {
@@ -466,27 +471,5 @@ mod tests {
             std::thread::sleep(Duration::from_millis(100));
         }
         panic!("{} of {full} bytes are still there", base.size_bytes());
-    }
-
-    #[test]
-    fn a_damaged_table_is_reported_with_advice() -> StorageResult<()> {
-        let dir = tempfile::tempdir().expect("a temporary directory");
-        let path = dir.path().join("state");
-        let base = RocksBase::create(&path, &RocksOptions::default())?;
-        let record = |key: u32| (Bytes::copy_from_slice(&key.to_be_bytes()), Some(Bytes::from(vec![7; 100])));
-        base.write(&mut (0..2000).map(record))?;
-        drop(base);
-        for entry in std::fs::read_dir(&path).expect("list") {
-            let file = entry.expect("entry").path();
-            if file.extension().is_some_and(|extension| extension == "sst") {
-                let mut bytes = std::fs::read(&file).expect("read");
-                bytes[100] ^= 1;
-                std::fs::write(&file, bytes).expect("write");
-            }
-        }
-        let base = RocksBase::open(&path, &RocksOptions::default())?;
-        let error = base.get(&0_u32.to_be_bytes()).expect_err("damage").to_string();
-        assert!(error.contains("Corruption") && error.contains("empty data directory"), "{error}");
-        Ok(())
     }
 }

@@ -6,41 +6,86 @@ use super::{CHUNK_BYTES_MAX, Manifest, Position, SnapshotReader, SnapshotReceive
 use crate::storage::StorageError;
 use crate::storage::dir_changes::remove_dir;
 use crate::storage::stream::{StreamError, StreamReader, StreamWriter};
+use crate::storage::table_damage::catch_damage;
 use std::io::{Read, Write};
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 const MAGIC: &[u8; 8] = b"OARLOCKS";
 const MANIFEST: u8 = b'M';
 const DATA: u8 = b'D';
+/// Time between two chunks while the snapshot is verified, so that the client does not time out.
+const SILENCE_MAX: Duration = Duration::from_millis(200);
 
 impl SnapshotReader {
     /// Writes the whole snapshot to `out`.
     ///
     /// # Errors
-    /// Writing to `out` failed, or the snapshot cannot be read.
+    /// Writing to `out` failed, or the snapshot is damaged. The output then lacks its end.
     pub fn export(&self, out: &mut dyn Write) -> Result<(), StreamError> {
-        let clean = CopyWithoutSecrets::of(self)?;
-        clean.reader().unwrap_or(self).write(out)
-    }
+        let clean = catch_damage(|| CopyWithoutSecrets::of(self)).and_then(|made| made);
+        let clean = clean.inspect_err(|error| self.alarm.note(error))?;
+        let source = clean.reader().unwrap_or(self);
 
-    fn write(&self, out: &mut dyn Write) -> Result<(), StreamError> {
+        let mut export = SnapshotExport::begin(source, out)?;
+        let mut written = Ok(true);
+        let mut last_write = Instant::now();
+        source.verify(|| {
+            if last_write.elapsed() >= SILENCE_MAX {
+                written = export.write_chunk();
+                last_write = Instant::now();
+            }
+            written.is_ok()
+        })?;
+
+        while written? {
+            written = export.write_chunk();
+        }
+        export.writer.end()
+    }
+}
+
+/// An export that has written its manifest.
+struct SnapshotExport<'a> {
+    source: &'a SnapshotReader,
+    writer: StreamWriter<'a>,
+    position: Position,
+    /// Checksum of the present file, up to the position.
+    checksum: crc32fast::Hasher,
+}
+
+impl<'a> SnapshotExport<'a> {
+    fn begin(source: &'a SnapshotReader, out: &'a mut dyn Write) -> Result<Self, StreamError> {
         let mut writer = StreamWriter::new(out, MAGIC)?;
         let mut payload = vec![MANIFEST];
-        serde_json::to_writer(&mut payload, self.manifest())
+        serde_json::to_writer(&mut payload, source.manifest())
             .expect("numbers, strings and lists always encode");
         writer.frame(&payload)?;
-        for (place, file) in self.manifest().files.iter().enumerate() {
-            let mut position = Position { file: place as u32, offset: 0 };
-            while position.offset < file.size {
-                let chunk = self.chunk(position, CHUNK_BYTES_MAX).map_err(stream_error)?;
-                payload.clear();
-                payload.push(DATA);
-                payload.extend_from_slice(&chunk.data);
-                writer.frame(&payload)?;
-                position.offset += chunk.data.len() as u64;
-            }
+        Ok(Self { source, writer, position: Position::default(), checksum: crc32fast::Hasher::new() })
+    }
+
+    /// Writes the next chunk. Returns false if there is none.
+    fn write_chunk(&mut self) -> Result<bool, StreamError> {
+        let Some(file) = self.source.manifest().files.get(self.position.file as usize) else {
+            return Ok(false);
+        };
+        let chunk = self.source.chunk(self.position, CHUNK_BYTES_MAX).map_err(stream_error)?;
+        if !chunk.data.is_empty() {
+            self.writer.frame(&[&[DATA], &chunk.data[..]].concat())?;
         }
-        writer.end()
+        self.checksum.update(&chunk.data);
+        self.position.offset += chunk.data.len() as u64;
+        if self.position.offset < file.size {
+            return Ok(true);
+        }
+
+        // The file may have changed after its blocks were verified, or may be one without blocks.
+        if std::mem::take(&mut self.checksum).finalize() != file.crc {
+            self.source.alarm.suspect();
+            return Err(StorageError::DamagedTable(format!("{} has changed on the disk", file.name)).into());
+        }
+        self.position = Position { file: self.position.file + 1, offset: 0 };
+        Ok(true)
     }
 }
 

@@ -9,6 +9,7 @@
 //! snapshot/complete-<index>-<term>/…                   received and verified, not yet installed
 //! snapshot/install.json                                an installation has begun
 //! snapshot/old-state/                                  the state before the last installation
+//! snapshot/scrub.tmp/                                  links to the state's tables, while they are verified
 //! ```
 
 mod export;
@@ -17,6 +18,7 @@ mod manifest;
 mod receive;
 #[cfg(test)]
 mod tests;
+mod verify;
 mod without_secrets;
 
 pub use export::import;
@@ -27,6 +29,7 @@ use super::checked_file;
 use super::dir_changes::{remove_dir, rename, sync_dir};
 use super::records::StateMeta;
 use super::state::read_applied;
+use super::table_damage::DamageAlarm;
 use super::{BaseStore, StorageError, StorageResult, io_error};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -82,6 +85,7 @@ pub struct SnapshotStore {
     cluster_id: u64,
     /// Number of readers of each snapshot. Snapshots with readers are not removed.
     readers: Arc<Mutex<BTreeMap<u64, usize>>>,
+    alarm: Arc<DamageAlarm>,
 }
 
 impl SnapshotStore {
@@ -98,9 +102,35 @@ impl SnapshotStore {
             state_dir: state_dir.to_path_buf(),
             cluster_id,
             readers: Arc::default(),
+            alarm: Arc::default(),
         };
         store.remove_all(|name| name.ends_with(".tmp"))?;
         Ok(store)
+    }
+
+    /// Reports damaged snapshots to this alarm.
+    #[must_use]
+    pub fn with_alarm(self, alarm: Arc<DamageAlarm>) -> Self {
+        Self { alarm, ..self }
+    }
+
+    /// Opens a second store for the same state. A transfer into it disturbs none of consensus.
+    ///
+    /// # Errors
+    /// Errors of the file system.
+    pub fn beside(&self, dir: &Path) -> StorageResult<Self> {
+        Self::open(dir, &self.state_dir, self.cluster_id)
+    }
+
+    /// The snapshot that was received completely, and not installed yet.
+    ///
+    /// # Errors
+    /// The manifest is damaged, or the file system returned an error.
+    pub fn staged(&self) -> StorageResult<Option<Manifest>> {
+        match self.names()?.iter().find(|name| name.starts_with("complete-")) {
+            Some(name) => checked_file::read(&self.dir.join(name).join(MANIFEST)),
+            None => Ok(None),
+        }
     }
 
     /// Creates a snapshot. The caller must have flushed the state exactly up to `meta.index`, and must not flush
@@ -145,14 +175,19 @@ impl SnapshotStore {
     /// Opens a snapshot for reading. It is not removed as long as the reader exists.
     ///
     /// # Errors
-    /// [`TransferError::Gone`] if the snapshot no longer exists.
+    /// [`TransferError::Gone`] if the snapshot no longer exists, and a refusal while the state is damaged.
     pub fn reader(&self, index: u64) -> Result<SnapshotReader, TransferError> {
+        if self.alarm.is_confirmed() {
+            let what = "a table of this member is damaged; ask another member, and see `oarlock doctor`";
+            return Err(TransferError::Refused(what.to_owned()));
+        }
         *self.lock_readers().entry(index).or_default() += 1;
         let dir = self.out_dir(index);
         let mut reader = SnapshotReader {
             state: dir.join(STATE),
             manifest: Manifest { meta: StateMeta { index, ..StateMeta::default() }, files: Vec::new() },
             read: Arc::clone(&self.readers),
+            alarm: self.alarm.clone(),
         };
         reader.manifest = checked_file::read(&dir.join(MANIFEST))?.ok_or(TransferError::Gone(index))?;
         Ok(reader)
@@ -261,6 +296,7 @@ pub struct SnapshotReader {
     state: PathBuf,
     manifest: Manifest,
     read: Arc<Mutex<BTreeMap<u64, usize>>>,
+    alarm: Arc<DamageAlarm>,
 }
 
 impl SnapshotReader {

@@ -4,7 +4,8 @@ use super::manifest::size_and_crc;
 use super::{CHUNK_BYTES_MAX, MANIFEST, Manifest, Position, STATE, TransferError};
 use crate::storage::checked_file;
 use crate::storage::dir_changes::{remove_dir, rename, sync_dir};
-use crate::storage::{SYNC_BYTES, StorageResult, io_error};
+use crate::storage::rocks::{verify_tables, yield_to_writes};
+use crate::storage::{SYNC_BYTES, StorageError, StorageResult, io_error};
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -89,7 +90,7 @@ impl SnapshotReceiver {
         Ok(())
     }
 
-    /// Reads all files, compares them with the manifest, and makes them durable. Then the snapshot can be installed.
+    /// Reads all files, verifies them by the manifest and by their own checksums, and makes them durable.
     ///
     /// # Errors
     /// [`TransferError::Refused`] if something is missing or a file differs. Differing files are removed, so that a
@@ -101,6 +102,7 @@ impl SnapshotReceiver {
         if self.holds_same(&self.complete)? {
             return Ok(self.manifest);
         }
+
         self.current = None;
         let mut differing = Vec::new();
         for (place, file) in self.manifest.files.iter().enumerate() {
@@ -115,6 +117,19 @@ impl SnapshotReceiver {
             let what = format!("{} arrived with other content than announced", differing.join(", "));
             return Err(TransferError::Refused(what));
         }
+
+        // A sender of release 0.4 does not verify its tables.
+        match verify_tables(&self.unfinished.join(STATE), &mut yield_to_writes) {
+            Ok(_) => {}
+            Err(damage @ StorageError::DamagedTable(_)) => {
+                remove_dir(&self.unfinished)?;
+                return Err(TransferError::Refused(format!(
+                    "its source has given tables that cannot be read: {damage}"
+                )));
+            }
+            Err(error) => return Err(TransferError::Refused(format!("it cannot be verified: {error}"))),
+        }
+
         sync_dir(&self.unfinished.join(STATE))?;
         rename(&self.unfinished, &self.complete)?;
         Ok(self.manifest)

@@ -38,7 +38,8 @@ impl CopyWithoutSecrets {
         if remove_secrets(&linked, &state)? {
             let before = Some((original.state.as_path(), &original.manifest));
             let manifest = Manifest::of_dir(&state, original.manifest.meta.clone(), before)?;
-            clean.reader = Some(SnapshotReader { state, manifest, read: Arc::default() });
+            clean.reader =
+                Some(SnapshotReader { state, manifest, read: Arc::default(), alarm: original.alarm.clone() });
         }
         remove_dir(&linked)?;
         Ok(clean)

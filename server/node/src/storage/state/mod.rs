@@ -24,6 +24,7 @@ use self::empty_spans::EmptySpans;
 use self::merge::LayerMerge;
 use self::overlay::{KeyOrder, Overlay};
 use self::tombstone_spans::TombstoneSpans;
+use super::table_damage::give_up_if_caught;
 use super::{BaseStore, StorageError, StorageResult};
 use bytes::Bytes;
 use oarlock_state::keys::{self, Space};
@@ -303,7 +304,7 @@ impl StateStore {
     fn value_or_stop<T>(&self, result: StorageResult<T>) -> T {
         match result {
             Ok(value) => value,
-            Err(error) => (self.options.on_failure)(&error),
+            Err(error) => (self.options.on_failure)(&give_up_if_caught(error)),
         }
     }
 

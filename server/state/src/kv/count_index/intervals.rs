@@ -104,7 +104,7 @@ impl Intervals {
         while budget > 0 {
             if let Some(start) = self.to_split.pop_first() {
                 self.split(view, start, &mut budget);
-            } else if let Some(start) = self.uncounted.take() {
+            } else if let Some(start) = self.uncounted.clone() {
                 let (count, next) = self.first_interval(view, &start, &mut budget);
                 self.counts.insert(start, count);
                 self.uncounted = next;

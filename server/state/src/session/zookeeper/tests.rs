@@ -180,7 +180,8 @@ fn totals_follow_every_change_and_a_lone_survivor_ends_the_sessions() {
         world.machine.tree_totals(),
         TreeTotals { znodes: 2_049, ephemerals: 2_048, bytes: 5 + 2_048 * 13 }
     );
-    let mutations = world.machine.refound_keeping_sessions(&world.view, &[], Bytes::new(), 1);
+    let plan = crate::RecoveryPlan { kind: crate::RecoveryKind::Force, ..Default::default() };
+    let mutations = world.machine.refound(&world.view, &[], Bytes::new(), 1, &plan);
     world.view.write(&mutations);
     let survivor = Machine::load(&world.view).unwrap();
     assert_eq!(survivor.tree_totals(), TreeTotals { znodes: 1, ephemerals: 0, bytes: 5 });

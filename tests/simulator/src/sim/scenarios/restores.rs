@@ -6,15 +6,33 @@ use super::{ALONE, Scenario, ScenarioSetup};
 use crate::history::{put, swap, value_of};
 use crate::sim::workload;
 use bytes::Bytes;
+use oarlock_state::{RecoveryKind, RecoveryPlan};
 use oarlock_types::command::{Guard, KeyRange, OpenSession, QueryReply, ReplyBody, TokenScope};
 use oarlock_types::lock::{Acquire, LockClaim, LockKind, LockMode, LockOp, LockReply, LockSpec};
-use oarlock_types::{Caller, Command, Proposal, Query, Rejection, Revision, SessionId};
+use oarlock_types::site::{SiteId, SiteOp, Timeline};
+use oarlock_types::{Caller, Command, MemberId, Proposal, Query, Rejection, Revision, SessionId};
 
 /// Name of the lock, and of the ephemeral key.
 const NAME: Bytes = Bytes::from_static(b"name");
 
 /// Scenarios of this file.
-pub(super) const ALL: [Scenario; 3] = [
+pub(super) const ALL: [Scenario; 5] = [
+    Scenario {
+        name: "ten_years_of_recoveries",
+        source: "Oarlock 0.4.0",
+        recreates: "any earlier state is restored or forced, ten times in ten years",
+        judged_by: "restore_raises_revisions",
+        participants: ScenarioSetup { members: 1, ..ALONE },
+        script: ten_years_of_recoveries,
+    },
+    Scenario {
+        name: "backup_misses_failovers",
+        source: "docs/guides/restore.md",
+        recreates: "two sites take over from each other after a backup, which is then restored twice",
+        judged_by: "restore_raises_revisions",
+        participants: ScenarioSetup { members: 1, ..ALONE },
+        script: backup_misses_failovers,
+    },
     Scenario {
         name: "backup_restored_twice",
         source: "docs/guarantees.md",
@@ -58,6 +76,62 @@ fn backup_restored_twice(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
     Ok(())
 }
 
+fn ten_years_of_recoveries(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
+    const YEAR_MS: u64 = 365 * 86_400_000;
+    let mut cluster = SingleReplica::found()?;
+    let end_ms = cluster.wall_ms + 10 * YEAR_MS;
+    let mut states = Vec::new();
+
+    for left in (0..10).rev() {
+        states.push(cluster.save());
+        let highest = write_keys(scenario, &mut cluster)?.1;
+        let kind = *scenario.chance.pick(&[RecoveryKind::Restore, RecoveryKind::Force]);
+        let follows_at_once = left > 0 && scenario.chance.one_in(3);
+        let wall_ms = if follows_at_once { cluster.wall_ms + 1_000 } else { end_ms - left * YEAR_MS };
+        let plan = RecoveryPlan { kind, ..RecoveryPlan::default() };
+        cluster = SingleReplica::recover(scenario.chance.pick(&states), wall_ms, &plan)?;
+
+        let first = write_keys(scenario, &mut cluster)?.0;
+        let what = format!("{kind:?} begins at {first}, which is above {highest} and below 10^14");
+        scenario.promised(
+            "restore_raises_revisions",
+            &what,
+            highest < first && first.get() < 10_u64.pow(14),
+        )?;
+    }
+    Ok(())
+}
+
+fn backup_misses_failovers(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
+    let mut cluster = SingleReplica::found()?;
+    cluster.execute(Command::Site(SiteOp::Add { name: "b".to_owned() }))?;
+    let backup = cluster.save();
+
+    for number in 1..=scenario.chance.between(2, 20) {
+        let site = SiteId((number % 2) as u8);
+        let machine = cluster.machine();
+        cluster.execute(Command::Site(SiteOp::Failover {
+            timeline: Timeline::next_for(site, machine.sites().timeline, machine.revision()),
+            site,
+            cluster_id: machine.cluster_id() + 1,
+            conf_state: machine.conf_state().clone(),
+            voters: vec![MemberId(1)],
+            learners: Vec::new(),
+            pause_ms: 0,
+        }))?;
+    }
+
+    for _ in 0..2 {
+        let highest = cluster.machine().revision();
+        cluster = SingleReplica::restore(&backup, cluster.wall_ms + 1_000)?;
+        let first = write_keys(scenario, &mut cluster)?.0;
+        let what =
+            format!("a restored cluster, which begins at {first}, is above the earlier revision {highest}");
+        scenario.promised("restore_raises_revisions", &what, first > highest)?;
+    }
+    Ok(())
+}
+
 /// Makes some writes. Returns the revisions of the first and of the last one.
 fn write_keys(
     scenario: &mut ScenarioWorld,
@@ -87,6 +161,14 @@ fn backup_with_held_lock(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
     scenario.promised(CHECK, "a token of the old cluster is refused", is_fenced)?;
 
     let successor = open_session(&mut restored)?;
+    let is_paused =
+        restored.machine().sites().pause_ms == 60_000 && try_lock(&mut restored, successor).is_none();
+    scenario.promised(
+        CHECK,
+        "no lock is granted for as long as the old holder's session lasts",
+        is_paused,
+    )?;
+    restored.execute(Command::Site(SiteOp::Resume))?;
     let is_granted = try_lock(&mut restored, successor).is_some_and(|token| token > old_token);
     scenario.promised(CHECK, "the lock is free, and its next token is higher", is_granted)?;
 

@@ -6,11 +6,11 @@ use crate::kept::replica::ReplayedState;
 use crate::sim::node::member;
 use bytes::Bytes;
 use oarlock_node::consensus::conf;
-use oarlock_state::{Machine, MemoryView};
+use oarlock_state::{Machine, MemoryView, RecoveryPlan};
 use oarlock_types::command::QueryReply;
 use oarlock_types::{
     Caller, Command, CommandReply, CommandResult, EntryBody, EntryStamp, MemberId, Proposal, ProposalId,
-    Query, Rejection, ReleaseLevel, Term, Timeline,
+    Query, Rejection, ReleaseLevel, Term,
 };
 
 /// Date at which the first cluster is founded: 1 June 2026, in milliseconds since 1970.
@@ -37,9 +37,18 @@ impl SingleReplica {
 
     /// Founds a new cluster from a backup, at this date.
     pub(super) fn restore(backup: &MemoryView, wall_ms: u64) -> ScenarioStepResult<Self> {
+        Self::recover(backup, wall_ms, &RecoveryPlan::default())
+    }
+
+    /// Founds a new cluster from a state, at this date and with these choices.
+    pub(super) fn recover(
+        backup: &MemoryView,
+        wall_ms: u64,
+        plan: &RecoveryPlan,
+    ) -> ScenarioStepResult<Self> {
         let Self { state: ReplayedState { mut view, machine }, .. } = Self::load(backup.clone(), wall_ms)?;
         let cluster_id = machine.cluster_id() + 1;
-        view.write(&machine.refound(backup, &[member(1)], conf_state(), cluster_id, Timeline(0)));
+        view.write(&machine.refound(backup, &[member(1)], conf_state(), cluster_id, plan));
         Self::load(view, wall_ms)
     }
 

@@ -1,0 +1,58 @@
+//! The beginning of a recovered cluster, as far as its operator must know it.
+
+use oarlock_state::{LineageChoice, Machine, RecoveryKind, RecoveryPlan};
+use oarlock_types::{Gate, Timeline};
+
+/// First revision that Lua does not print exactly.
+const LONG_REVISION: u64 = 100_000_000_000_000;
+
+/// Returns the notes and warnings about a recovery, if the founding state starts now. `needed_ms` is the pause that the
+/// holders in the old state need.
+pub(crate) fn recovery_notes(founding: &Machine, plan: &RecoveryPlan, needed_ms: u64) -> Vec<String> {
+    let mut notes = pause_notes(founding, plan, needed_ms);
+    let start = founding.recovery_start_at(oarlock_base::wall_clock::now_ms());
+
+    let is_anchored = founding.level().allows(Gate::AnchoredRecovery)
+        && start.anchor == founding.sites().anchor
+        && plan.above.is_none();
+    if start.is_dated && !is_anchored && plan.lineage != LineageChoice::New {
+        notes.push(format!(
+            "warning: this recovery skips to timeline {}, which older backups do not know. Save a new backup soon. To \
+             recover older data after all, give --above or --recover-above with this cluster's timeline by then",
+            Timeline::of(start.revision)
+        ));
+    }
+    if start.revision.get() >= LONG_REVISION {
+        notes.push(
+            "warning: revisions will have more than 14 digits, so clients in Lua must keep them as strings"
+                .into(),
+        );
+    }
+    notes
+}
+
+fn pause_notes(founding: &Machine, plan: &RecoveryPlan, needed_ms: u64) -> Vec<String> {
+    let pause_s = founding.sites().pause_ms.div_ceil(1_000);
+    let needed_s = needed_ms.max(plan.pause_ms.unwrap_or(0)).div_ceil(1_000);
+    let mut notes = Vec::new();
+    if pause_s > 0 {
+        notes.push(format!(
+            "for about {pause_s} s after its start, the cluster grants no lock or shard, and ZooKeeper's clients wait. \
+             If the old holders are certainly dead, `oarlock site resume` ends that pause"
+        ));
+    }
+
+    // The clients of a copy share no locks with those of the original.
+    if needed_s > pause_s && plan.lineage != LineageChoice::New {
+        let why = match (founding.level().allows(Gate::AnchoredRecovery), plan.kind) {
+            (false, _) => "data of this release level gets no pause",
+            (true, RecoveryKind::Restore) => "that is longer than --pause",
+            (true, RecoveryKind::Force) => "that is longer than --recover-pause",
+        };
+        notes.push(format!(
+            "warning: holders of locks may work for {needed_s} s after the old cluster has stopped, and {why}. Keep \
+             other clients away until then"
+        ));
+    }
+    notes
+}

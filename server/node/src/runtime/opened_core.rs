@@ -1,0 +1,97 @@
+//! Starts a member's core from the data on disk, after any repair that the state needs.
+
+use super::VERSION;
+use super::background::BackgroundQueue;
+use crate::lifecycle::{
+    BackgroundStores, MemberIdentity, MemberStartError, MemoryFile, Stores, disk_bytes, read_failover_order,
+    rebuild, repair_dir, repair_tables,
+};
+use crate::member_core::{CoreOptions, MemberCore};
+use crate::peer::HandshakeIdentity;
+use crate::sites::FailoverOrder;
+use crate::storage::StorageError;
+use crate::storage::state::StateOptions;
+use crate::storage::table_damage::catch_damage;
+use oarlock_base::config::{Config, texts};
+use oarlock_base::observe::Metrics;
+use oarlock_types::{ClusterId, MemberId};
+use slog::{Logger, crit, info};
+use std::sync::Arc;
+
+/// A core that has not run a round yet, and the files that belong to it.
+pub(super) struct OpenedCore {
+    pub(super) core: MemberCore,
+    pub(super) stores: BackgroundStores,
+    pub(super) order: Option<FailoverOrder>,
+    pub(super) memory: Arc<MemoryFile>,
+}
+
+/// Repairs the state if necessary, and opens it.
+pub(super) async fn open(
+    config: &Config,
+    identity: &MemberIdentity,
+    local: &HandshakeIdentity,
+    metrics: &Metrics,
+    background: &BackgroundQueue,
+    logger: &Logger,
+) -> Result<OpenedCore, MemberStartError> {
+    // The rebuild comes second, because only it knows which members have the right state.
+    if repair_dir(&config.data_dir).exists() {
+        repair_tables(config, identity, local, logger).await?;
+    }
+    rebuild(config, identity, local, logger).await?;
+
+    let attempt = || catch_damage(|| open_as_it_is(config, identity, metrics, background, logger))?;
+    match attempt() {
+        Err(MemberStartError::Storage(damage @ StorageError::DamagedTable(_))) => {
+            crit!(logger, "this member cannot start with its tables"; "error" => %damage);
+        }
+        opened => return opened,
+    }
+
+    repair_tables(config, identity, local, logger).await?;
+    attempt().map_err(|error| match error {
+        MemberStartError::Storage(damage @ StorageError::DamagedTable(_)) => {
+            MemberStartError::Unrepaired(damage)
+        }
+        other => other,
+    })
+}
+
+fn open_as_it_is(
+    config: &Config,
+    identity: &MemberIdentity,
+    metrics: &Metrics,
+    background: &BackgroundQueue,
+    logger: &Logger,
+) -> Result<OpenedCore, MemberStartError> {
+    let stores = Stores::open(config, identity, metrics, background.helper(), logger)?;
+    let node = MemberId(identity.owner.member_id);
+    info!(logger, "starting"; "version" => VERSION, "cluster" => %ClusterId(identity.owner.cluster_id),
+        "id" => %node, "runtime" => format!("{:?}", config.arrangement));
+    let order = read_failover_order(&config.data_dir)?;
+    let memory = Arc::new(MemoryFile::open(&config.data_dir, identity.owner.cluster_id)?);
+
+    let boot = rand::random::<u64>().max(1);
+    let (replica, state, stores) = stores.into_replica(config, boot, order.as_ref(), logger)?;
+    let options = core_options(config, node, boot, stores.state_options());
+    let options = CoreOptions { failover: order.clone(), memory: memory.get(), ..options };
+    let core = MemberCore::new(options, replica, state, logger.clone())?;
+    Ok(OpenedCore { core, stores, order, memory })
+}
+
+fn core_options(config: &Config, node: MemberId, boot: u64, state: StateOptions) -> CoreOptions {
+    let disk = disk_bytes(&config.data_dir);
+    CoreOptions {
+        tick_ms: config.timing.heartbeat_ms,
+        election_ticks: config.timing.election_ticks(),
+        watch_progress_ms: config.emulation.watch_progress_ms,
+        space_hard_bytes: config.bounds.reserve_on(disk),
+        quota_bytes: config.emulation.quota_bytes.unwrap_or(u64::MAX),
+        watch_buffer_bytes: config.bounds.watch_buffer_bytes,
+        space_soft_bytes: config.bounds.warn_below_on(disk),
+        state,
+        peer_urls: texts(&config.addresses.advertise_peer),
+        ..CoreOptions::new(node, boot, rand::random())
+    }
+}
