@@ -174,8 +174,9 @@ fn check_founder(
         return match file {
             Some(file) if reply.cluster_id != 0 => Err(format!(
                 "{url} is a member of the running cluster {}, and this member would found another one. To join, put \
-                 the output of `oarlock member invite {name}` or `oarlock member replace {name}` into {file}",
-                ClusterId(reply.cluster_id)
+                 the output of `oarlock member invite {name} --peer-urls {}` or `oarlock member replace {name}` into {file}",
+                ClusterId(reply.cluster_id),
+                own_urls.join(",")
             )),
             Some(_) | None if is_listed && !planted("founder_ignores_address") => {
                 Ok(FounderCheck::AddressInUse)
@@ -186,19 +187,20 @@ fn check_founder(
     if reply.members.is_empty() {
         return Ok(FounderCheck::Unknown);
     }
-    let (what, verb) = if reply.members.iter().all(|member| member.node != own.member_id) {
-        ("was removed from the cluster", "invite")
+    let (what, command) = if reply.members.iter().all(|member| member.node != own.member_id) {
+        let urls = texts(&config.addresses.advertise_peer).join(",");
+        ("was removed from the cluster", format!("invite {name} --peer-urls {urls}"))
     } else if has_taken_part(own, reply) {
-        (LOST_DATA, "replace")
+        (LOST_DATA, format!("replace {name}"))
     } else {
         return Ok(FounderCheck::Allowed);
     };
     Err(match file {
         Some(file) => format!(
-            "{name:?} {what}. Its member id cannot be reused: put the output of `oarlock member {verb} {name}` into {file}"
+            "{name:?} {what}. Its member id cannot be reused: put the output of `oarlock member {command}` into {file}"
         ),
         None => format!(
-            "{name:?} {what}. Its member id cannot be reused: run `oarlock member {verb} {name}`, and start this member with the \
+            "{name:?} {what}. Its member id cannot be reused: run `oarlock member {command}`, and start this member with the \
              invitation that it prints. Or remove the member if it is still listed, and add it anew (`oarlock member \
              add`, then --initial-cluster-state existing)"
         ),

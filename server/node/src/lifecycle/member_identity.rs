@@ -156,7 +156,9 @@ impl MemberIdentity {
         let own = texts(&config.addresses.advertise_peer).join(",");
         Err(MemberStartError::not_joined(match heard {
             Some(url) => format!(
-                "the cluster at {url} has no member with the peer addresses {own}; run `oarlock member add {own}` first"
+                "the cluster at {url} has no member with the peer addresses {own}; run `oarlock member add {} \
+                 --peer-urls {own}` first",
+                config.name
             ),
             None => format!(
                 "none of {} answers: {last}",

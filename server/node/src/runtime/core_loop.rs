@@ -386,8 +386,9 @@ impl CoreLoop {
         if self.exit_reason.is_none() {
             error!(
                 self.logger,
-                "this member was removed from the cluster and stops for good; its data \
-                directory is of no further use"
+                "this member was removed from the cluster and stops for good. To add it again, move its data directory \
+                aside, and start it with the invitation that `oarlock member invite {} --peer-urls URLS` prints",
+                self.handle.local_member().name
             );
             self.end(ExitReason::Removed);
         }
