@@ -2,6 +2,7 @@
 
 use crate::start::RunningServer;
 use crate::systemd;
+use futures::FutureExt;
 use oarlock_base::config::Config;
 use oarlock_doors::diagnosis::note_graceful_shutdown;
 use oarlock_node::lifecycle::MemberStartError;
@@ -23,6 +24,7 @@ pub fn run(config: &Config, logger: &Logger) -> Result<ExitReason, MemberStartEr
         let mut interrupt = signal(SignalKind::interrupt()).map_err(system("cannot wait for SIGINT"))?;
         // `systemctl reload` sends SIGHUP. Without a handler it ends the process, also one that has nothing to reload.
         let _reload = signal(SignalKind::hangup()).map_err(system("cannot wait for SIGHUP"))?;
+
         let mut member = tokio::select! {
             started = RunningServer::start(config, logger) => started?,
             // A member that joins may wait long for its cluster.
@@ -32,20 +34,24 @@ pub fn run(config: &Config, logger: &Logger) -> Result<ExitReason, MemberStartEr
         tokio::select! {
             ending = serve(&mut member, logger) => {
                 member.node.note_repair(logger);
-                return Ok(member.close(ending).await);
+                let ending = member.close(ending).await;
+                let is_asked_to_stop = either(&mut terminate, &mut interrupt).now_or_never().is_some();
+                return Ok(if is_asked_to_stop { without_restart(ending) } else { ending });
             }
             () = either(&mut terminate, &mut interrupt) => {}
         }
+
         info!(logger, "asked to stop; clients are told to go elsewhere, then leadership is handed over");
         systemd::notify(systemd::ServiceState::Stopping, logger);
         tokio::select! {
-            ending = member.stop() => Ok(member.close(ending).await),
+            ending = member.stop() => Ok(without_restart(member.close(ending).await)),
             () = either(&mut terminate, &mut interrupt) => {
                 warn!(logger, "asked again; stopping at once");
                 Ok(ExitReason::Stopped)
             }
         }
     });
+
     if ending.is_ok() {
         note_graceful_shutdown(&config.data_dir.join(MEMBER));
     }
@@ -63,6 +69,14 @@ async fn serve(member: &mut RunningServer, logger: &Logger) -> ExitReason {
     match member.stop().await {
         ExitReason::Stopped => ExitReason::Diverged,
         other => other,
+    }
+}
+
+/// Turns a restart into a stop, for a member that was asked to stop. Its next start does what the restart was for.
+fn without_restart(ending: ExitReason) -> ExitReason {
+    match ending {
+        ExitReason::Diverged | ExitReason::SiteOrder => ExitReason::Stopped,
+        ExitReason::Stopped | ExitReason::Removed | ExitReason::Untrusted => ending,
     }
 }
 

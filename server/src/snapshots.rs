@@ -2,7 +2,9 @@
 
 use oarlock_doors::port::snapshots::{SnapshotSource, StateSnapshot};
 use oarlock_node::runtime::Backup;
+use oarlock_node::storage::StorageError;
 use oarlock_node::storage::snapshot::SnapshotReader;
+use oarlock_node::storage::stream::StreamError;
 use oarlock_types::Revision;
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -40,6 +42,11 @@ impl StateSnapshot for TakenSnapshot {
         self.reader.manifest().size_bytes()
     }
     fn write_to(&self, out: &mut dyn Write) -> io::Result<()> {
-        self.reader.export(out).map_err(|error| io::Error::other(error.to_string()))
+        self.reader.export(out).map_err(|error| match error {
+            StreamError::Storage(StorageError::DamagedTable(_)) => {
+                io::Error::new(io::ErrorKind::InvalidData, error.to_string())
+            }
+            _ => io::Error::other(error.to_string()),
+        })
     }
 }

@@ -161,7 +161,7 @@ pub enum SnapshotVerb {
     #[command(
         override_usage = "oarlock snapshot restore <FILE> --data-dir <DIR> --name <NAME> --initial-cluster <NAME=URL>"
     )]
-    Restore(RestoreArgs),
+    Restore(Box<RestoreArgs>),
     /// Verify a backup, and print its revision and size.
     Check {
         /// The file; `-` reads standard input.

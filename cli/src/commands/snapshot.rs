@@ -15,6 +15,7 @@ use std::fs::File;
 use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::path::Path;
 use std::process::ExitCode;
+use std::slice;
 use std::time::Duration;
 use tempfile::NamedTempFile;
 
@@ -60,7 +61,7 @@ pub async fn run(common: &CommonArgs, verb: SnapshotVerb) -> Result<ExitCode, Co
         SnapshotVerb::Save { file } if file.as_os_str() == "-" => save_to_stdout(common).await?,
         SnapshotVerb::Save { file } => save(common, &file).await?,
         SnapshotVerb::Check { file } => snapshot_files::check(common, &file)?,
-        SnapshotVerb::Restore(args) => snapshot_files::restore(common, args)?,
+        SnapshotVerb::Restore(args) => snapshot_files::restore(common, *args)?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -71,12 +72,24 @@ async fn save(common: &CommonArgs, file: &Path) -> Result<(), CommandError> {
         return Err(exists(file));
     }
     let stop = StopSignal::listen_without_exit()?;
-    let mut unfinished = UnfinishedSnapshot::beside(file)?;
-    let saved = tokio::select! {
-        saved = receive(common, |data| unfinished.write(data)) => saved?,
-        () = stop.requested() => return Err(stopped(file)),
+
+    // A member may fail in the middle, for example at a damaged table.
+    let mut untried = common.endpoints.iter();
+    let saved = loop {
+        let mut unfinished = UnfinishedSnapshot::beside(file)?;
+        let received = tokio::select! {
+            received = receive(common, &mut untried, |data| unfinished.write(data)) => received,
+            () = stop.requested() => return Err(stopped(file)),
+        };
+        match received {
+            Ok(saved) => break unfinished.finish(file).map(|()| saved)?,
+            Err(CommandError::Client(error)) if error.is_passing() && untried.len() > 0 => {
+                eprintln!("warning: trying the next endpoint after this error: {error}");
+            }
+            Err(error) => return Err(error),
+        }
     };
-    unfinished.finish(file)?;
+
     let size = std::fs::metadata(file).map_or(0, |meta| meta.len());
     if common.is_json() {
         output::print_json(&saved.to_json(&file.display().to_string(), size));
@@ -103,7 +116,7 @@ async fn save_to_stdout(common: &CommonArgs) -> Result<(), CommandError> {
             CommandError::Local(format!("the snapshot is incomplete: cannot write it: {error}"))
         })
     };
-    let saved = receive(common, write).await?;
+    let saved = receive(common, &mut common.endpoints.iter(), write).await?;
     // Scripts read the last line.
     saved.warn_unless_current();
     if common.is_json() {
@@ -121,15 +134,17 @@ async fn save_to_stdout(common: &CommonArgs) -> Result<(), CommandError> {
 /// Receives the snapshot, and passes each checked chunk to `write`.
 async fn receive(
     common: &CommonArgs,
+    untried: &mut slice::Iter<'_, String>,
     mut write: impl FnMut(&[u8]) -> Result<(), CommandError>,
 ) -> Result<ReceivedSnapshot, CommandError> {
-    let current = current_member(common).await?;
+    let current = current_member(common, untried).await?;
     let is_current = current.is_some();
     // Without a majority, a backup is needed all the more.
     let client = match current {
         Some(client) => client,
         None => common.connect().await?,
     };
+
     let mut chunks = std::pin::pin!(client.snapshot().await?);
     let bar = progress_bar(0);
     let mut info = None;
@@ -149,9 +164,12 @@ async fn receive(
     Ok(ReceivedSnapshot { info: info.unwrap_or_default(), is_current })
 }
 
-/// Connects to the first endpoint that has all acknowledged writes. Without a majority none can show that.
-async fn current_member(common: &CommonArgs) -> Result<Option<Client>, CommandError> {
-    for endpoint in &common.endpoints {
+/// Connects to the next endpoint that has all acknowledged writes. Without a majority none can show that.
+async fn current_member(
+    common: &CommonArgs,
+    untried: &mut slice::Iter<'_, String>,
+) -> Result<Option<Client>, CommandError> {
+    for endpoint in untried {
         let client = common.builder()?.discover(false).connect_lazy([endpoint])?;
         // A linearizable read waits until the member has applied all that was committed.
         match client.with_deadline(CONFIRM_TIME).members().await {

@@ -57,6 +57,9 @@ pub fn restore(common: &CommonArgs, args: RestoreArgs) -> Result<(), CommandErro
         let (summary, restored) =
             read(&file, &StopSignal::listen()?, |input| restore::restore(input, &plan))?;
         print(common, &summary, &plan.data_dir, "restored the snapshot");
+        if restored.is_dated {
+            eprintln!("the date of the start will raise that revision");
+        }
         restored
     };
 

@@ -294,3 +294,39 @@ async fn a_damaged_snapshot_of_the_previous_release_is_refused() {
     new.wait_for_log("its source has given tables that cannot be read").await;
     assert!(!new.log().contains("installing a snapshot"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
+async fn a_lone_member_that_cannot_apply_an_entry_gives_advice_and_can_be_stopped() {
+    let mut cluster = start_filled(1).await;
+    let member = &mut cluster.members[0];
+    damage_value(member, "state", 7);
+    restart(member).await;
+    drop(put(member, "/d/7", b"later", 0).await);
+
+    let has_tried_twice = async || member.log().matches("no member has given intact tables").count() >= 2;
+    eventually(TIMEOUT, "each restart looks for intact tables", has_tried_twice).await;
+    assert!(member.stop(TIMEOUT).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
+async fn a_backup_with_users_comes_from_the_next_member_if_the_first_is_damaged() {
+    let cluster = Cluster::start(3, &FLAGS).await;
+    cluster.wait_risen(TIMEOUT).await;
+    write(&cluster.members[0], 7).await;
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    let password = cluster.directory().join("password");
+    std::fs::write(&password, "secret").expect("it can be written");
+    oarlock.text(&["auth", "add", "root", "--role=root", "--new-password-file", &password.to_string_lossy()]);
+    oarlock.retry(&["auth", "enable"]).await;
+    let first = &cluster.members[0];
+    at(first).retry(&["--user=root:secret", "snapshot", "save", &backup_path(first)]).await;
+
+    // The key that signs tokens is in the damaged table, which the backup must therefore rewrite.
+    damage_value(first, "state", 7);
+    let path = backup_path(first);
+    oarlock.text(&["--user=root:secret", "snapshot", "save", &path]);
+    oarlock.text(&["snapshot", "check", &path]);
+    first.wait_for_log(REPAIRED).await;
+}

@@ -3,6 +3,7 @@
 use super::errors::{self, status};
 use crate::port::snapshots::{self, Messages, SnapshotSource};
 use bytes::Bytes;
+use oarlock_node::request::Refusal;
 use oarlock_proto::v1::{SnapshotChunk, SnapshotInfo};
 use std::io;
 use std::sync::Arc;
@@ -44,6 +45,9 @@ fn checked(data: Bytes) -> SnapshotChunk {
 }
 
 fn unreadable(error: &io::Error) -> Status {
+    if error.kind() == io::ErrorKind::InvalidData {
+        return status(errors::plain(&Refusal::damaged_table()));
+    }
     status(errors::internal(format!("the snapshot could not be read: {error}")))
 }
 

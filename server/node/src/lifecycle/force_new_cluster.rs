@@ -13,13 +13,12 @@
 
 use super::rebuild::is_noted_diverged;
 use super::stores::{log_options, rocks_options};
-use super::{MemberIdentity, MemberStartError, Stores, local_without_identity};
+use super::{MemberIdentity, MemberStartError, Stores, local_without_identity, recovery_notes};
 use crate::consensus::{self, SnapshotMeta};
 use crate::initial_cluster::InitialCluster;
 use crate::peer::HandshakeIdentity;
 use crate::peer::probe::probe;
 use crate::planted_bugs::planted;
-use crate::restore::recovery_notes;
 use crate::storage::data_dir::{DataDir, DirectoryOwner};
 use crate::storage::dir_changes::sync_parent;
 use crate::storage::disk::RealDisk;

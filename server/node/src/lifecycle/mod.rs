@@ -16,6 +16,7 @@ mod join_credentials;
 mod member_identity;
 mod memory_file;
 mod rebuild;
+mod recovery_notes;
 mod replaceable_store;
 mod site_orders;
 mod stop_note;
@@ -26,6 +27,7 @@ pub use self::first_start::refuse_etcd_directory;
 pub use self::member_identity::{IdentitySource, MemberIdentity, update_first_members};
 pub use self::memory_file::MemoryFile;
 pub use self::rebuild::{fetch_snapshot, note_diverged, rebuild};
+pub(crate) use self::recovery_notes::recovery_notes;
 pub use self::replaceable_store::ReplaceableStore;
 pub use self::site_orders::{KEPT_UNTIL, read_failover_order, store_failover_order, store_return_order};
 pub use self::stop_note::{OverruleError, OverruledMember, StopNote, overrule, take_overrule_order};
@@ -34,7 +36,7 @@ pub use self::table_repair::{note_damaged_tables, repair_dir, repair_tables};
 
 use crate::consensus;
 use crate::peer::HandshakeIdentity;
-use crate::storage::{REPLACE_MEMBER, StorageError};
+use crate::storage::StorageError;
 use oarlock_base::config::Config;
 use oarlock_base::net::dial::Dialer;
 use oarlock_state::LoadError;
@@ -49,7 +51,10 @@ pub enum MemberStartError {
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// The state cannot be opened, and no other member has replaced it.
-    #[error("{0}. Start this member again while an intact one runs. Otherwise: {REPLACE_MEMBER}")]
+    #[error(
+        "{0}. Start this member again while an intact one runs, and it repairs itself. If there is none, keep this \
+         data directory, and run `oarlock snapshot restore` with the last backup"
+    )]
     Unrepaired(StorageError),
     /// Consensus refuses the data on disk.
     #[error(transparent)]

@@ -6,17 +6,15 @@
 
 mod check;
 mod lost_writes;
-mod outlook;
 mod temporary_dir;
 
 pub use check::check;
 pub(crate) use check::load_verified;
 pub use lost_writes::{LostAccessChange, LostChange, LostWrite, LostWrites, LostWritesError, lost_writes};
-pub(crate) use outlook::recovery_notes;
 pub(crate) use temporary_dir::TemporaryDir;
 
 use crate::initial_cluster::InitialCluster;
-use crate::lifecycle::disk_bytes;
+use crate::lifecycle::{disk_bytes, recovery_notes};
 use crate::storage::data_dir::{DataDir, DirectoryOwner};
 use crate::storage::dir_changes::{remove_dir, rename};
 use crate::storage::disk::RealDisk;

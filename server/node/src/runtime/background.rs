@@ -9,7 +9,7 @@ use crate::storage::disk::BackgroundRunner;
 use crate::storage::records::StateMeta;
 use crate::storage::snapshot::SnapshotReader;
 use crate::storage::state::FlushJob;
-use crate::storage::table_damage::catch_damage;
+use crate::storage::table_damage::{TABLE_DAMAGED, catch_damage};
 use crate::storage::{BaseStore, StorageError, StorageResult};
 use bytes::Bytes;
 use crossbeam::channel::{Receiver, Sender, bounded};
@@ -199,14 +199,19 @@ impl Backup {
     /// the time of its last write in milliseconds since 1970.
     ///
     /// # Errors
-    /// The disk failed, or the member is stopping.
+    /// The disk failed, or the member is stopping. A damaged table gives [`io::ErrorKind::InvalidData`].
     pub fn take(&self) -> io::Result<(SnapshotReader, Revision, u64)> {
+        if self.stores.base.alarm().is_confirmed() {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, TABLE_DAMAGED));
+        }
+
         let applied =
             match futures::executor::block_on(self.handle.call_as(&Caller::Server, MemberRequest::Status)) {
                 Ok(MemberReply::Status(status)) => status.applied,
                 Ok(_) => return Err(io::Error::other("the member does not tell its status")),
                 Err(refusal) => return Err(io::Error::other(refusal.to_string())),
             };
+
         let begun = Instant::now();
         loop {
             let (meta, revision, stamp_ms) = self.take_next()?;

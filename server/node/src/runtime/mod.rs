@@ -122,28 +122,49 @@ impl MemberRuntime {
         let port = PeerPort::open(config, logger).await?;
         let identity = port.find_identity(config, VERSION, logger).await?;
         let logger = logger.new(o!("member" => config.name.clone()));
-        let metrics = Metrics::default();
         let mut local = handshake_identity(config, &identity);
-        let (background, jobs) = BackgroundQueue::new();
-        let OpenedCore { core, stores, order, memory } =
-            opened_core::open(config, &identity, &local, &metrics, &background, &logger).await?;
-        let alarm = stores.base.alarm().clone();
-        local.former_clusters = stores.dir.marker().former_clusters();
+        let opened = opened_core::open(config, &identity, &local, &logger).await?;
+        local.former_clusters = opened.stores.dir.marker().former_clusters();
         local.dialer = local.dialer.from(port.source);
 
+        let stores = opened.stores.clone();
+        let node = Self::run_core(config, &identity, &local, opened, &logger)?;
+
+        // The first round publishes the members and the sites. Callers are identified by them, and doors need them.
+        if let Ok(MemberReply::Status(status)) =
+            node.handle.call_as(&Caller::Server, MemberRequest::Status).await
+        {
+            // The conflicts are logged when they are first published.
+            node.handle.publish_status(MemberStatus { conflicts: Vec::new(), ..*status });
+        }
+        port.serve(config, &node.transport, &node.tasks, &node.metrics, &logger);
+        node.spawn_scrubs(config, stores, local.clone(), &logger);
+        node.spawn_upkeep(config, local, &logger);
+        Ok(node)
+    }
+
+    /// Starts the core, its threads, and its connections to the other members.
+    fn run_core(
+        config: &Config,
+        identity: &MemberIdentity,
+        local: &HandshakeIdentity,
+        opened: OpenedCore,
+        logger: &Logger,
+    ) -> Result<Self, MemberStartError> {
+        let OpenedCore { core, stores, order, memory, metrics, background, jobs } = opened;
+        let alarm = stores.base.alarm().clone();
         let limits = MailboxLimits { rate: config.bounds.request_rate, ..MailboxLimits::default() };
         let handle = Handle::new(local_member(config, local.node, local.cluster_id), limits);
         let tasks = Tasks::new(tokio::runtime::Handle::current());
-        let stores = Arc::new(stores);
         let (flush, log) = (metrics.flush_seconds.clone(), logger.clone());
         let worker = BackgroundWorker::new(&background, jobs, handle.clone(), stores.clone(), flush, log);
         let backup = Arc::new(Backup::new(handle.clone(), stores.clone(), background.clone()));
-        let sites = Arc::new(SiteOperations::new(&handle, &local, &config.data_dir, order, &logger));
+        let sites = Arc::new(SiteOperations::new(&handle, local, &config.data_dir, order, logger));
 
         let is_founder = matches!(identity.source, IdentitySource::Founder(_));
         let conflicts = CallerConflicts::open(config, handle.clone(), is_founder)?;
         // Before the first connection, which may bring the accusation.
-        upkeep::pass_overrule_order(&handle, &config.data_dir, &logger);
+        upkeep::pass_overrule_order(&handle, &config.data_dir, logger);
         let inbox = Arc::new(MemberInbox::new(
             handle.clone(),
             backup.clone(),
@@ -153,7 +174,7 @@ impl MemberRuntime {
             logger.clone(),
         ));
         let snapshots = stores.snapshots.clone();
-        let transport = connect_members(config, local.clone(), &tasks, inbox.clone(), snapshots, &logger);
+        let transport = connect_members(config, local.clone(), &tasks, inbox.clone(), snapshots, logger);
         transport.set_members(&identity.members, &[]);
 
         let (sync_thread, syncer) = sync_thread::start(handle.clone())?;
@@ -177,16 +198,9 @@ impl MemberRuntime {
             ThreadLayout::Spread => threads.push(run_on_thread(core_loop, &handle, end)?),
         }
 
-        // The first round publishes the members and the sites. Callers are identified by them, and doors need them.
-        if let Ok(MemberReply::Status(status)) = handle.call_as(&Caller::Server, MemberRequest::Status).await
-        {
-            // The conflicts are logged when they are first published.
-            handle.publish_status(MemberStatus { conflicts: Vec::new(), ..*status });
-        }
-        port.serve(config, &transport, &tasks, &metrics, &logger);
         let ended = Some(ended);
         let data_dir = config.data_dir.clone();
-        let node = Self {
+        Ok(Self {
             backup,
             background,
             handle,
@@ -198,10 +212,7 @@ impl MemberRuntime {
             inbox,
             alarm,
             data_dir,
-        };
-        node.spawn_scrubs(config, stores, local.clone(), &logger);
-        node.spawn_upkeep(config, local, &logger);
-        Ok(node)
+        })
     }
 
     /// Access to the member, for doors.

@@ -1,7 +1,7 @@
 //! Starts a member's core from the data on disk, after any repair that the state needs.
 
 use super::VERSION;
-use super::background::BackgroundQueue;
+use super::background::{BackgroundJob, BackgroundQueue};
 use crate::lifecycle::{
     BackgroundStores, MemberIdentity, MemberStartError, MemoryFile, Stores, disk_bytes, read_failover_order,
     rebuild, repair_dir, repair_tables,
@@ -12,6 +12,7 @@ use crate::sites::FailoverOrder;
 use crate::storage::StorageError;
 use crate::storage::state::StateOptions;
 use crate::storage::table_damage::catch_damage;
+use crossbeam::channel::Receiver;
 use oarlock_base::config::{Config, texts};
 use oarlock_base::observe::Metrics;
 use oarlock_types::{ClusterId, MemberId};
@@ -21,9 +22,13 @@ use std::sync::Arc;
 /// A core that has not run a round yet, and the files that belong to it.
 pub(super) struct OpenedCore {
     pub(super) core: MemberCore,
-    pub(super) stores: BackgroundStores,
+    pub(super) stores: Arc<BackgroundStores>,
     pub(super) order: Option<FailoverOrder>,
     pub(super) memory: Arc<MemoryFile>,
+    pub(super) metrics: Metrics,
+    pub(super) background: BackgroundQueue,
+    /// Jobs in that queue, which no thread takes yet.
+    pub(super) jobs: Receiver<BackgroundJob>,
 }
 
 /// Repairs the state if necessary, and opens it.
@@ -31,8 +36,6 @@ pub(super) async fn open(
     config: &Config,
     identity: &MemberIdentity,
     local: &HandshakeIdentity,
-    metrics: &Metrics,
-    background: &BackgroundQueue,
     logger: &Logger,
 ) -> Result<OpenedCore, MemberStartError> {
     // The rebuild comes second, because only it knows which members have the right state.
@@ -41,7 +44,7 @@ pub(super) async fn open(
     }
     rebuild(config, identity, local, logger).await?;
 
-    let attempt = || catch_damage(|| open_as_it_is(config, identity, metrics, background, logger))?;
+    let attempt = || catch_damage(|| open_as_it_is(config, identity, logger))?;
     match attempt() {
         Err(MemberStartError::Storage(damage @ StorageError::DamagedTable(_))) => {
             crit!(logger, "this member cannot start with its tables"; "error" => %damage);
@@ -61,11 +64,11 @@ pub(super) async fn open(
 fn open_as_it_is(
     config: &Config,
     identity: &MemberIdentity,
-    metrics: &Metrics,
-    background: &BackgroundQueue,
     logger: &Logger,
 ) -> Result<OpenedCore, MemberStartError> {
-    let stores = Stores::open(config, identity, metrics, background.helper(), logger)?;
+    let metrics = Metrics::default();
+    let (background, jobs) = BackgroundQueue::new();
+    let stores = Stores::open(config, identity, &metrics, background.helper(), logger)?;
     let node = MemberId(identity.owner.member_id);
     info!(logger, "starting"; "version" => VERSION, "cluster" => %ClusterId(identity.owner.cluster_id),
         "id" => %node, "runtime" => format!("{:?}", config.arrangement));
@@ -77,7 +80,7 @@ fn open_as_it_is(
     let options = core_options(config, node, boot, stores.state_options());
     let options = CoreOptions { failover: order.clone(), memory: memory.get(), ..options };
     let core = MemberCore::new(options, replica, state, logger.clone())?;
-    Ok(OpenedCore { core, stores, order, memory })
+    Ok(OpenedCore { core, stores: Arc::new(stores), order, memory, metrics, background, jobs })
 }
 
 fn core_options(config: &Config, node: MemberId, boot: u64, state: StateOptions) -> CoreOptions {

@@ -119,20 +119,22 @@ impl TableCheck {
             return false;
         }
 
-        match self.stores.snapshots.beside(&self.repair_dir).map(Arc::new) {
-            Ok(staging) => {
-                if fetch_snapshot(&status.members, &self.local, status.durable, &staging, &self.logger)
-                    .await
-                    .is_some()
-                {
-                    return true;
-                }
+        let staging = match self.stores.snapshots.beside(&self.repair_dir) {
+            Ok(staging) => Arc::new(staging),
+            Err(error) => {
+                warn!(self.logger, "cannot store intact tables"; "error" => %error);
+                return false;
             }
-            Err(error) => warn!(self.logger, "cannot store intact tables"; "error" => %error),
+        };
+        if fetch_snapshot(&status.members, &self.local, status.durable, &staging, &self.logger)
+            .await
+            .is_some()
+        {
+            return true;
         }
 
-        // The next attempt gets a newer snapshot, and also removes any rest of this one.
-        drop(tokio::fs::remove_dir_all(&self.repair_dir).await);
+        // The next attempt gets a newer snapshot. The directory stays, because it tells the next start of the damage.
+        drop(tokio::task::spawn_blocking(move || staging.remove_unfinished_transfers()).await);
         false
     }
 

@@ -129,7 +129,7 @@ pub(crate) const COUNTER_MAX: u64 = u64::MAX / 4 * 3;
 pub type StorageResult<T> = Result<T, StorageError>;
 
 /// Advice for a member whose data is damaged or missing. The other members have the data.
-pub(crate) const REPLACE_MEMBER: &str = "This copy cannot be trusted and nothing was changed. Keep the directory for \
+const REPLACE_MEMBER: &str = "This copy cannot be trusted and nothing was changed. Keep the directory for \
     analysis, remove this member from the cluster, and add it anew with an empty data directory; if it is \
     the only member, restore a saved snapshot";
 

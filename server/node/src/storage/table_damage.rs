@@ -10,6 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use tokio::sync::Notify;
 
+/// Reason why a member gives no snapshot.
+pub(crate) const TABLE_DAMAGED: &str =
+    "a table of this member is damaged; ask another member, and see `oarlock doctor`";
+
 thread_local! {
     /// True within [`catch_damage`].
     static IS_CAUGHT: Cell<bool> = const { Cell::new(false) };

@@ -15,7 +15,8 @@ async fn restore(file: &str) -> Cluster {
         let options = &member.options;
         let directory = options.data_dir.to_string_lossy();
         let place = ["snapshot", "restore", file, "--data-dir", &directory, "--name", member.name()];
-        let founders = ["--initial-cluster", &options.initial_cluster, "--initial-cluster-token", "restored"];
+        let founders =
+            ["--initial-cluster", &options.initial_cluster, "--initial-cluster-token=restored", "--pause=1s"];
         Oarlock::new(&[]).text(&[place.as_slice(), &founders].concat());
     }
     start(cluster).await

@@ -24,7 +24,8 @@ impl SnapshotReader {
     /// Writing to `out` failed, or the snapshot is damaged. The output then lacks its end.
     pub fn export(&self, out: &mut dyn Write) -> Result<(), StreamError> {
         let clean = catch_damage(|| CopyWithoutSecrets::of(self)).and_then(|made| made);
-        let clean = clean.inspect_err(|error| self.alarm.note(error))?;
+        // RocksDB does not say why it cannot rewrite a table, so the verification looks for the cause.
+        let clean = clean.map_err(|error| self.verify(|| true).err().unwrap_or(error))?;
         let source = clean.reader().unwrap_or(self);
 
         let mut export = SnapshotExport::begin(source, out)?;

@@ -29,7 +29,7 @@ use super::checked_file;
 use super::dir_changes::{remove_dir, rename, sync_dir};
 use super::records::StateMeta;
 use super::state::read_applied;
-use super::table_damage::DamageAlarm;
+use super::table_damage::{DamageAlarm, TABLE_DAMAGED};
 use super::{BaseStore, StorageError, StorageResult, io_error};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -178,8 +178,7 @@ impl SnapshotStore {
     /// [`TransferError::Gone`] if the snapshot no longer exists, and a refusal while the state is damaged.
     pub fn reader(&self, index: u64) -> Result<SnapshotReader, TransferError> {
         if self.alarm.is_confirmed() {
-            let what = "a table of this member is damaged; ask another member, and see `oarlock doctor`";
-            return Err(TransferError::Refused(what.to_owned()));
+            return Err(TransferError::Refused(TABLE_DAMAGED.to_owned()));
         }
         *self.lock_readers().entry(index).or_default() += 1;
         let dir = self.out_dir(index);
@@ -216,6 +215,14 @@ impl SnapshotStore {
     /// Errors of the file system.
     pub fn remove_own_snapshots(&self) -> StorageResult<()> {
         self.remove_all(|name| name.starts_with(OUT))
+    }
+
+    /// Removes the snapshots that were received in part.
+    ///
+    /// # Errors
+    /// Errors of the file system.
+    pub fn remove_unfinished_transfers(&self) -> StorageResult<()> {
+        self.remove_all(|name| name.starts_with("in-"))
     }
 
     /// Removes the own snapshots that have no readers. A member that needs one gets a newer one.

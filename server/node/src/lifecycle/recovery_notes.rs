@@ -27,6 +27,13 @@ pub(crate) fn recovery_notes(founding: &Machine, plan: &RecoveryPlan, needed_ms:
             "warning: revisions will have more than 14 digits, so clients in Lua must keep them as strings"
                 .into(),
         );
+        let is_avoidable = founding.level().allows(Gate::AnchoredRecovery) && plan.above.is_none();
+        if is_avoidable && founding.sites().has_several_sites() {
+            notes.push(
+                "this data has had several sites, and may have missed failovers. With the last timeline in use as \
+                 --above or --recover-above, a recovery skips less".into(),
+            );
+        }
     }
     notes
 }
