@@ -1,5 +1,6 @@
 //! Runs the command line as a user does.
 
+use crate::wait::Polling;
 use crate::{binary, wait_for_value};
 use serde_json::Value;
 use std::io::Write;
@@ -8,6 +9,8 @@ use std::time::Duration;
 
 /// Time for which [`Oarlock::retry`] repeats a command.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(90);
+/// Exit code of a command that has done nothing, and may be repeated.
+const NOT_DONE: i32 = 6;
 
 /// `oarlock` with the endpoints of a cluster.
 #[derive(Clone, Debug)]
@@ -63,9 +66,20 @@ impl Oarlock {
 
     /// Runs a command that must succeed, and returns its output without the end of the last line.
     pub fn text(&self, arguments: &[&str]) -> String {
-        let output = self.run(arguments);
-        assert_eq!(output.code, 0, "{arguments:?}: {output:?}");
-        output.out.trim_end_matches('\n').to_owned()
+        self.succeed(arguments).out.trim_end_matches('\n').to_owned()
+    }
+
+    /// Runs a command that must succeed. A member that was just started may not listen yet, so this waits for that.
+    fn succeed(&self, arguments: &[&str]) -> CommandOutput {
+        let mut polling = Polling::new(RETRY_TIMEOUT);
+        loop {
+            let output = self.run(arguments);
+            if output.code != NOT_DONE || !output.err.contains("Is the server running there?") {
+                assert_eq!(output.code, 0, "{arguments:?}: {output:?}");
+                return output;
+            }
+            std::thread::sleep(polling.next_pause(|| format!("{arguments:?}: {output:?}")));
+        }
     }
 
     /// Repeats a command until it succeeds, and returns its output without the end of the last line.
@@ -78,8 +92,7 @@ impl Oarlock {
 
     /// Runs a command with `--output json`, which must succeed, and returns the document of each line.
     pub fn json_lines(&self, arguments: &[&str]) -> Vec<Value> {
-        let output = self.run(&[&["--output", "json"], arguments].concat());
-        assert_eq!(output.code, 0, "{arguments:?}: {output:?}");
+        let output = self.succeed(&[&["--output", "json"], arguments].concat());
         let parse = |line: &str| {
             serde_json::from_str(line).unwrap_or_else(|error| panic!("{arguments:?}: {line:?}: {error}"))
         };
