@@ -267,7 +267,9 @@ impl RaftDriver {
 
         // A learner outlives the loss of all voters, and would release them after a rightful recovery.
         let is_voter = self.cluster.members.iter().any(|member| member.node == from && !member.learner);
-        if is_voter || planted("learner_releases") {
+        // A new member knows no voters before its first snapshot, and has no old data to serve.
+        let is_new = self.cluster.members.is_empty();
+        if is_voter || is_new || planted("learner_releases") {
             self.introductions.accusations.release(overruled);
         }
     }

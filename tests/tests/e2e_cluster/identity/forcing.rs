@@ -68,6 +68,23 @@ async fn a_majority_outlives_a_forced_member_also_through_restarts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
+async fn a_new_member_joins_a_majority_that_has_overruled_a_forced_one() {
+    let mut cluster = start_with_key(3).await;
+    cluster.members[..2].iter().for_each(MemberProcess::pause);
+    force(&mut cluster.members[2]).await;
+    cluster.members[..2].iter().for_each(MemberProcess::resume);
+    wait_for_finding(&cluster.members[0], "split-brain").await;
+
+    let _forced = cluster.members.remove(2);
+    let new = cluster.admit("n4").await;
+    let listed = &mut cluster.members[new].options.initial_cluster;
+    *listed = Vec::from_iter(listed.split(',').filter(|member| !member.starts_with("n3="))).join(",");
+    cluster.members[new].start();
+    assert_answers(&cluster.members[new], "kept").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_command_on_one_member_undoes_a_recovery() {
     let mut cluster = recover().await;
     // An order that nobody needed must not count against an accuser that is heard later.

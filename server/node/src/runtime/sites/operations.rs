@@ -170,6 +170,37 @@ impl SiteOperations {
     pub async fn return_site(&self, name: &str) -> Result<Vec<String>, Refusal> {
         let own = self.own_report().await?;
         let others = self.survey(&own).await;
+
+        // With TLS, former members refuse one that was added after the failover. They may know another one.
+        let site = own.record.find(name);
+        let mut former = own.record.former_members.iter().filter(|member| Some(member.site) == site);
+        let has_tls = former.any(|member| member.peer_urls.iter().any(|url| url.starts_with("https:")));
+        if has_tls && others.iter().all(|other| other.cluster_id == own.cluster_id) {
+            let request = SiteRequest { body: Some(Body::ReturnSite(name.to_owned())) };
+            for member in others.iter().filter_map(SiteReport::member) {
+                match self.ask(&member.peer_urls, &request, RETURN_TIMEOUT).await {
+                    Some(reply) if reply.refused.is_empty() => return Ok(reply.returned),
+                    Some(_) => {}
+                    None => return Err(Refusal::Unknown { after_ms: RETURN_TIMEOUT.as_millis() as u64 }),
+                }
+            }
+        }
+        self.return_surveyed(name, own, others).await
+    }
+
+    /// Carries out a `site return` that another member has passed on. Only a later timeline gets it from here.
+    pub(super) async fn return_site_for_peer(&self, name: &str) -> Result<Vec<String>, Refusal> {
+        let own = self.own_report().await?;
+        let others = self.survey(&own).await;
+        self.return_surveyed(name, own, others).await
+    }
+
+    async fn return_surveyed(
+        &self,
+        name: &str,
+        own: SiteReport,
+        others: Vec<SiteReport>,
+    ) -> Result<Vec<String>, Refusal> {
         let newest = others.iter().filter(|other| other.outranks(&own));
         if let Some(member) = newest.max_by_key(|other| other.record.timeline).and_then(SiteReport::member) {
             let request = SiteRequest { body: Some(Body::ReturnSite(name.to_owned())) };
@@ -179,6 +210,7 @@ impl SiteOperations {
                 None => Err(Refusal::Unknown { after_ms: RETURN_TIMEOUT.as_millis() as u64 }),
             };
         }
+
         let site = find_site(&own.record, name).map_err(refused)?;
         let returning = returning_members(site, &own, &others);
         if returning.is_empty() {
@@ -194,6 +226,7 @@ impl SiteOperations {
                 )
             }));
         }
+
         let mut names = Vec::new();
         for report in returning {
             let Some(member) = report.member() else { continue };

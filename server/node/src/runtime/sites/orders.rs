@@ -28,7 +28,7 @@ impl SiteOperations {
                 longest.map(|longest_ms| reply.longest_hold_ms = longest_ms)
             }
             Some(Body::ReturnSite(site)) => {
-                let returned = self.return_site(&site).await.map_err(|refusal| refusal.to_string());
+                let returned = self.return_site_for_peer(&site).await.map_err(|refusal| refusal.to_string());
                 returned.map(|names| reply.returned = names)
             }
         };
