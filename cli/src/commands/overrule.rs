@@ -20,6 +20,11 @@ pub fn run(common: &CommonArgs, data_dir: &Path, accept_data_loss: bool) -> Exit
     })?;
 
     let (was, message) = match member {
+        OverruledMember::Stopped if accept_data_loss => (
+            "stopped",
+            "the stop is undone; start the member now. Keep the members that remember the lost writes off, and replace \
+             them, or they can stop this one again",
+        ),
         OverruledMember::Stopped => {
             ("stopped", "the stop is undone; start the member now, and then run `oarlock doctor`")
         }

@@ -83,10 +83,7 @@ async fn save(common: &CommonArgs, file: &Path) -> Result<(), CommandError> {
         };
         match received {
             Ok(saved) => break unfinished.finish(file).map(|()| saved)?,
-            Err(CommandError::Client(error)) if error.is_passing() && untried.len() > 0 => {
-                eprintln!("warning: trying the next endpoint after this error: {error}");
-            }
-            Err(error) => return Err(error),
+            Err(error) => allow_next_endpoint(error, &untried)?,
         }
     };
 
@@ -108,15 +105,25 @@ async fn save_to_stdout(common: &CommonArgs) -> Result<(), CommandError> {
         let message = "a snapshot cannot be written to a terminal; redirect the output, or name a file";
         return Err(CommandError::Usage(message.into()));
     }
+
     let mut size = 0;
-    let write = |data: &[u8]| {
-        size += data.len() as u64;
-        let written = out.write_all(data).and_then(|()| out.flush());
-        written.map_err(|error| {
-            CommandError::Local(format!("the snapshot is incomplete: cannot write it: {error}"))
-        })
+    let mut untried = common.endpoints.iter();
+    let saved = loop {
+        let write = |data: &[u8]| {
+            size += data.len() as u64;
+            let written = out.write_all(data).and_then(|()| out.flush());
+            written.map_err(|error| {
+                CommandError::Local(format!("the snapshot is incomplete: cannot write it: {error}"))
+            })
+        };
+        match receive(common, &mut untried, write).await {
+            Ok(saved) => break saved,
+            Err(error) if size == 0 => allow_next_endpoint(error, &untried)?,
+            // The reader has a part of this snapshot already.
+            Err(error) => return Err(error),
+        }
     };
-    let saved = receive(common, &mut common.endpoints.iter(), write).await?;
+
     // Scripts read the last line.
     saved.warn_unless_current();
     if common.is_json() {
@@ -129,6 +136,17 @@ async fn save_to_stdout(common: &CommonArgs) -> Result<(), CommandError> {
         );
     }
     Ok(())
+}
+
+/// Turns an error into a warning if another endpoint may succeed.
+fn allow_next_endpoint(error: CommandError, untried: &slice::Iter<'_, String>) -> Result<(), CommandError> {
+    match error {
+        CommandError::Client(error) if error.is_passing() && untried.len() > 0 => {
+            eprintln!("warning: trying the next endpoint after this error: {error}");
+            Ok(())
+        }
+        other => Err(other),
+    }
 }
 
 /// Receives the snapshot, and passes each checked chunk to `write`.

@@ -181,6 +181,9 @@ async fn restart(member: &mut MemberProcess) {
     let moment = Duration::from_millis(10);
     let is_settled = async || member.is_ready().await || member.wait_exit(moment).await.is_some();
     eventually(TIMEOUT, "the member serves or ends", is_settled).await;
+    if member.wait_exit(moment).await.is_some() {
+        member.kill();
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -218,7 +221,7 @@ async fn a_damaged_leader_gives_no_backup_and_repairs_itself() {
 async fn damage_in_the_history_of_all_members_is_found_and_stops_none() {
     let mut cluster = start_filled(3).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
-    // This value is overwritten before a flush, so only the history has it.
+    // The value is overwritten before a flush, so only the history has it.
     write(&cluster.members[0], KEYS).await;
     oarlock.retry(&["put", &format!("/d/{KEYS}"), "later"]).await;
     fill(&cluster).await;

@@ -13,7 +13,7 @@ pub enum ReplicaStartError {
     /// The state is ahead of the log.
     #[error(
         "the state holds everything up to entry {applied}, but the log ends at {last}: entries that this \
-         member acknowledged are lost. Remove the member and add it anew with an empty data directory"
+         member acknowledged are lost. Move the data directory aside, and run `oarlock member replace NAME`"
     )]
     LogLost {
         /// Last entry whose effects are durable in the state.
@@ -24,7 +24,7 @@ pub enum ReplicaStartError {
     /// The log begins after the first entry that the state needs.
     #[error(
         "the state holds everything up to entry {applied}, but the log begins at {first}: entries between \
-         them are missing. Remove the member and add it anew with an empty data directory"
+         them are missing. Move the data directory aside, and run `oarlock member replace NAME`"
     )]
     Gap {
         /// Last entry whose effects are durable in the state.
@@ -34,7 +34,7 @@ pub enum ReplicaStartError {
     },
     /// The log's indexes and terms contradict each other.
     #[error(
-        "the log contradicts itself: {what}. Remove the member and add it anew with an empty data directory"
+        "the log contradicts itself: {what}. Move the data directory aside, and run `oarlock member replace NAME`"
     )]
     Inconsistent {
         /// Description of the contradiction.

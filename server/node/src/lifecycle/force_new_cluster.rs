@@ -263,7 +263,7 @@ fn create_successor(
     let mut successor = dir.begin_successor(&identity)?;
     base.checkpoint(&successor.state())?;
     if let Err(error) = verify_tables(&successor.state(), &mut |_| ControlFlow::Continue(())) {
-        // This member may have the last copy of the data.
+        // Forcing goes on, because this member may have the last copy of the data.
         warn!(logger, "the data is damaged, so the new cluster can neither grow nor save a backup"; "error" => %error);
     }
     let meta = copy_state(config, &successor.state(), &*log, &founding, state_options, logger)?;

@@ -61,7 +61,7 @@ pub async fn repair_tables(
     let repair_dir = repair_dir(&config.data_dir);
     let repair = Arc::new(own.beside(&repair_dir)?);
     sync_parent(&repair_dir)?;
-    // These snapshots share the damaged tables.
+    // The own snapshots share the damaged tables.
     own.remove_own_snapshots()?;
 
     if let Some(interrupted) = own.recover_install()? {

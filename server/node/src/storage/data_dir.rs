@@ -257,8 +257,8 @@ impl DataDir {
             let mut content = fs::read_dir(&dir).map_err(|error| io_error("list", &dir, error))?;
             if content.next().is_some() {
                 let what = "holds data but no marker.json that says whose it is".into();
-                let advice = "If the marker was lost, this copy must not be used: remove the member from the \
-                    cluster and add it anew with an empty data directory";
+                let advice = "If the marker was lost, this copy must not be used: move it aside, and run \
+                    `oarlock member replace NAME`";
                 return Err(wrong_directory(path, what, advice));
             }
         }
@@ -449,7 +449,7 @@ mod tests {
             set_up(root.path())?;
             fs::remove_dir_all(root.path().join("member").join(lost)).expect("remove");
             let refused = refusal(root.path(), &identity());
-            assert!(refused.contains(message) && refused.contains("add it anew"), "{refused}");
+            assert!(refused.contains(message) && refused.contains("member replace"), "{refused}");
         }
         let root = tempfile::tempdir().expect("a temporary directory");
         set_up(root.path())?;

@@ -129,8 +129,8 @@ pub(crate) const COUNTER_MAX: u64 = u64::MAX / 4 * 3;
 pub type StorageResult<T> = Result<T, StorageError>;
 
 /// Advice for a member whose data is damaged or missing. The other members have the data.
-const REPLACE_MEMBER: &str = "This copy cannot be trusted and nothing was changed. Keep the directory for \
-    analysis, remove this member from the cluster, and add it anew with an empty data directory; if it is \
+const REPLACE_MEMBER: &str = "This copy cannot be trusted and nothing was changed. Keep the directory, run \
+    `oarlock member replace NAME`, and start the member with that invitation and an empty data directory; if it is \
     the only member, restore a saved snapshot";
 
 pub(crate) fn io_error(action: &'static str, path: &Path, source: std::io::Error) -> StorageError {

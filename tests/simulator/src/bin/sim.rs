@@ -27,7 +27,7 @@ struct Args {
     /// Stop after so many minutes, and take as many seeds as fit.
     #[arg(long)]
     minutes: Option<f64>,
-    /// What the runs are about. By default, seeds that end in 9 run `mistakes`, and all others `everything`.
+    /// Subject of the runs. By default, seeds that end in 9 run `mistakes`, and all others `everything`.
     #[arg(long, value_enum)]
     only: Option<Profile>,
     /// Print everything that happens. Meant for one seed.

@@ -56,3 +56,16 @@ async fn a_joiner_that_is_not_listed_is_added() {
     cluster.members[2].start();
     assert_answers(&cluster.members[2], "kept").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_lacks_a_file_is_replaced() {
+    let mut cluster = start_with_key(3).await;
+    let member = &mut cluster.members[2];
+    member.kill();
+    std::fs::remove_file(member.options.data_dir.join("member/state/CURRENT")).expect("it exists");
+    member.start();
+    assert_eq!(member.wait_exit(TIMEOUT).await, Some(1), "{}", member.last_words());
+
+    let message = member.log_since_start().replace("NAME", "n3");
+    rejoin(&mut cluster, 2, 0, &advised(&message, "replace")).await;
+}

@@ -67,7 +67,7 @@ const WITH_DATA: &[WaitingMethod] = &[
     ),
 ];
 
-/// All gRPC methods, by `SERVICE/METHOD`.
+/// The gRPC methods, by `SERVICE/METHOD`.
 static METHODS: LazyLock<BTreeMap<String, MethodDescriptor>> = LazyLock::new(|| {
     let pool = DescriptorPool::decode(oarlock_proto::DESCRIPTORS).expect("the schemas can be read");
     let methods = pool.services().flat_map(|service| service.methods().collect::<Vec<_>>());
