@@ -3,12 +3,13 @@
 use oarlock_test_cluster::{binary, previous};
 use std::process::Command;
 
-const SCRIPTS: [&str; 5] = [
+const SCRIPTS: [&str; 6] = [
     "voters 3; tls; drop-flags; empty n3; repair; flip n1",
     "voters 1; second-site; copy; repair; failover",
     "voters 3; save; restore; force-former n2",
     "voters 3; old-members 1; isolate n3; upgrade n1; force-flag n3",
     "voters 1; second-site; tls; failover; add n3; lead n3; return",
+    "voters 1; tls; add n4; restart-all; add n8; revert n1",
 ];
 
 #[test]

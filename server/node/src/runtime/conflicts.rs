@@ -21,6 +21,8 @@ const CONFLICTS_MAX: usize = 16;
 const TWINS_MAX: usize = 64;
 /// Time in which every running member of another cluster calls an address that it lists.
 pub(super) const FIRST_CALLS: Duration = Duration::from_secs(2);
+/// Time after a start in which a call from an unknown member suggests an old directory.
+const JUST_STARTED: Duration = Duration::from_secs(10);
 
 /// Recent conflicts with callers, and the file `member/twins`.
 pub(super) struct CallerConflicts {
@@ -33,6 +35,7 @@ pub(super) struct CallerConflicts {
     has_explicit_address: bool,
     /// Time until which this member counts as just founded.
     new_until: Mutex<Instant>,
+    started: Instant,
 }
 
 impl CallerConflicts {
@@ -50,6 +53,7 @@ impl CallerConflicts {
             twins_path,
             has_explicit_address: config.addresses.has_explicit_peer_urls,
             new_until: Mutex::new(Instant::now() + new_for),
+            started: Instant::now(),
         })
     }
 
@@ -62,6 +66,12 @@ impl CallerConflicts {
 
     /// Records a refused call, if it means something for this member.
     pub(super) fn note(&self, conflict: IdentityConflict) {
+        // With TLS, a founder whose directory went back to when it was alone refuses all its witnesses. Their calls must
+        // count as they do for an emptied one.
+        if matches!(conflict, IdentityConflict::UnknownHost { .. }) && self.started.elapsed() < JUST_STARTED {
+            *lock(&self.new_until) = Instant::now() + FIRST_CALLS;
+        }
+
         let status = self.handle.status_now();
         match conflict {
             // Founders that know each other have asked each other. In their cluster, the caller is a leftover.
