@@ -123,7 +123,17 @@ impl MistakeSequence {
     pub(super) async fn join_by_invitation(&mut self, member: usize, command: &str) -> StepResult {
         let mut others = self.contacts();
         others.retain(|&other| other != member);
-        let invitation = self.insist(async || self.machines.oarlock(&others, command)).await;
+        let invite =
+            format!("member invite {} --peer-urls {}", member_name(member), self.machines.peer_url(member));
+        let attempt = async || match self.machines.oarlock(&others, command) {
+            // An attempt with an unknown outcome has removed the member, and printed no invitation.
+            Err(why) if why.contains("there is no member") && self.model.voters().contains(&member) => {
+                self.machines.oarlock(&others, &invite)
+            }
+            result => result,
+        };
+
+        let invitation = self.insist(attempt).await;
         // A replaced member exits, and that is no violation.
         self.machines.supervisor.kill(member);
 
