@@ -1,10 +1,11 @@
 //! Limits the share of a thread that TLS handshakes take. If the node shares its thread with the connections, thousands
 //! of handshakes at once would delay its heartbeats for seconds, and another member would stand for election.
 
+use nix::time::ClockId;
 use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::sleep;
 
@@ -47,9 +48,9 @@ impl HandshakePace {
         let mut handshake = pin!(handshake);
         let mut spent = Duration::ZERO;
         let done = poll_fn(|context| {
-            let begun = Instant::now();
+            let before = processor_time();
             let polled = handshake.as_mut().poll(context);
-            spent += begun.elapsed();
+            spent += processor_time() - before;
             polled
         })
         .await;
@@ -59,9 +60,16 @@ impl HandshakePace {
     }
 }
 
+/// Returns the processor time of this thread. Elapsed time would lengthen the pauses on a busy machine, until every
+/// caller gives up before its turn.
+fn processor_time() -> Duration {
+    ClockId::CLOCK_THREAD_CPUTIME_ID.now().expect("every thread has this clock").into()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::time::Instant;
 
     #[tokio::test]
     async fn many_at_once_leave_half_of_the_thread() {
@@ -72,7 +80,16 @@ mod tests {
         }
         let least = COST * 2 * 100 - PAUSE * 2;
         assert!(begun.elapsed() >= least, "{:?}", begun.elapsed());
-        pace.measure(async { std::thread::sleep(Duration::from_millis(8)) }).await;
+    }
+
+    #[tokio::test]
+    async fn only_processor_time_counts_as_cost() {
+        let pace = HandshakePace::default();
+        pace.measure(async { std::thread::sleep(Duration::from_millis(200)) }).await;
+        assert!(pace.cost.load(Relaxed) < 10_000_000, "the thread only waited");
+
+        let end = processor_time() + Duration::from_millis(8);
+        pace.measure(async { while processor_time() < end {} }).await;
         assert!(pace.cost.load(Relaxed) > 1_000_000, "it was slower than expected");
     }
 }
