@@ -200,7 +200,7 @@ fn check_certificate(
         && !shared.is_removed(from)
         && shared.reported_hosts.admit(certificate, Some(from)).is_ok();
     let is_reported = is_reported || planted("any_certificate_admitted");
-    if is_reported || shared.options.admitted_hosts.iter().any(|host| certificate.is_for(host)) {
+    if is_reported || is_admitted_by_operator(shared, certificate) {
         return Ok(());
     }
     let admitted = shared.hosts.admit(certificate, None);
@@ -215,6 +215,10 @@ fn check_certificate(
     admitted
 }
 
+fn is_admitted_by_operator(shared: &TransportContext, certificate: &Certificate) -> bool {
+    shared.options.admitted_hosts.iter().any(|host| certificate.is_for(host))
+}
+
 /// Returns the reason to refuse a handshake, if any. A request for the list of members is accepted from any program
 /// version: a founding member that lost its data needs it to find out.
 fn refusal_reason(
@@ -224,10 +228,12 @@ fn refusal_reason(
 ) -> Option<String> {
     let (from, level) = (MemberId(handshake.from), ReleaseLevel(handshake.level));
     if handshake.purpose() == Purpose::Sites {
-        let admit = |certificate| {
-            shared.hosts.admit(certificate, None).or_else(|_| shared.former_hosts.admit(certificate, None))
-        };
-        return certificate.and_then(|certificate| admit(certificate).err());
+        let certificate = certificate.filter(|certificate| !is_admitted_by_operator(shared, certificate))?;
+        return shared
+            .hosts
+            .admit(certificate, None)
+            .or_else(|_| shared.former_hosts.admit(certificate, None))
+            .err();
     }
     let is_probe = handshake.purpose() == Purpose::Probe;
     if !is_probe && shared.is_removed(from) {

@@ -1,5 +1,6 @@
 //! Members that a failover has removed: their condition, and the order to forget them.
 
+use super::survey::SURVEY_TIMEOUT;
 use super::{SiteOperations, refused};
 use crate::request::{MemberRequest, Refusal, WriteRequest};
 use crate::sites::{SiteReport, find_site};
@@ -61,7 +62,7 @@ impl SiteOperations {
             return Err(refused(format!("site {name} has no members that a failover has removed")));
         }
         // A forgotten member that runs could take writes or take over, and no finding would tell.
-        let others = self.survey(&own).await;
+        let others = self.survey(&own, SURVEY_TIMEOUT).await;
         let answering = former().filter(|member| others.iter().any(|other| other.node == member.node));
         let answering: Vec<&str> = answering.map(|member| member.name.as_str()).collect();
         if !answering.is_empty() {

@@ -1,5 +1,6 @@
 //! Switchover, failover and return, on the member that an operator has asked.
 
+use super::survey::{FAILOVER_SURVEY_TIMEOUT, SURVEY_TIMEOUT};
 use super::{SiteOperations, refused};
 use crate::io::CoreInput;
 use crate::log_format::member_to_proto;
@@ -115,7 +116,7 @@ impl SiteOperations {
     async fn plan(&self, request: &FailoverRequest) -> Result<(FailoverOrder, Vec<ClusterMember>), Refusal> {
         let began = Instant::now();
         loop {
-            let others = self.survey(&self.own_report().await?).await;
+            let others = self.survey(&self.own_report().await?, FAILOVER_SURVEY_TIMEOUT).await;
             let own = self.own_report().await?;
             match plan_failover(request, &own, &others, self.longest_hold_at_site_ms(&own, &others).await?) {
                 Ok(FailoverPlan::Order(order)) => {
@@ -169,7 +170,7 @@ impl SiteOperations {
     /// No member of the site needs to return or answers, or the newest timeline has no leader.
     pub async fn return_site(&self, name: &str) -> Result<Vec<String>, Refusal> {
         let own = self.own_report().await?;
-        let others = self.survey(&own).await;
+        let others = self.survey(&own, SURVEY_TIMEOUT).await;
 
         // With TLS, former members refuse one that was added after the failover. They may know another one.
         let site = own.record.find(name);
@@ -191,7 +192,7 @@ impl SiteOperations {
     /// Carries out a `site return` that another member has passed on. Only a later timeline gets it from here.
     pub(super) async fn return_site_for_peer(&self, name: &str) -> Result<Vec<String>, Refusal> {
         let own = self.own_report().await?;
-        let others = self.survey(&own).await;
+        let others = self.survey(&own, SURVEY_TIMEOUT).await;
         self.return_surveyed(name, own, others).await
     }
 
@@ -220,8 +221,9 @@ impl SiteOperations {
                 format!("no member of site {name} that answers is in an older timeline; nothing was done")
             } else {
                 format!(
-                    "{} of site {name} did not answer; start them and repeat the command. If they are lost for \
-                    good, run `oarlock site forget {name}`",
+                    "{} of site {name} did not answer; start them and repeat the command. If their logs say that they \
+                    refuse a certificate, start them with `--admit-peer` and its host. If they are lost for good, \
+                    run `oarlock site forget {name}`",
                     away.join(", ")
                 )
             }));

@@ -16,8 +16,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time in which a member must answer an operator's survey. A failover waits that long for a site without a network.
-const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time in which a member must answer before a failover, which waits that long for a site without a network.
+pub(super) const FAILOVER_SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time in which a member must answer for a command that is in no hurry.
+pub(super) const SURVEY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause between two questions to a member that may be in a later timeline, and their timeout.
 const SEARCH_EVERY: Duration = Duration::from_millis(250);
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,10 +41,10 @@ impl SiteOperations {
     }
 
     /// Collects the reports of the other members, including those that a failover has removed.
-    pub(super) async fn survey(&self, own: &SiteReport) -> Vec<SiteReport> {
+    pub(super) async fn survey(&self, own: &SiteReport, timeout: Duration) -> Vec<SiteReport> {
         let others =
             own.members.iter().chain(&own.record.former_members).filter(|member| member.node != own.node);
-        let reports = join_all(others.map(|member| self.report_of(member, SURVEY_TIMEOUT))).await;
+        let reports = join_all(others.map(|member| self.report_of(member, timeout))).await;
         let mut seen = BTreeSet::from([own.node]);
         reports
             .into_iter()
