@@ -358,6 +358,7 @@ impl ClusterModel {
 
         let slip = self.slip.as_ref()?;
         let is_isolated = self.isolated.is_some() && violation.member == self.isolated;
+        let is_copied = violation.member.is_some_and(|member| slip.copied.contains(&member));
         let has_witness = self.witness.is_some_and(|witness| self.healthy().contains(&witness));
 
         match (violation.kind, slip.step.kind) {
@@ -379,6 +380,8 @@ impl ClusterModel {
             (MemberLeftOut, StepKind::Flip) if self.members[slip.step.member].is_old => {
                 Some(StatedLimit::PreviousRelease)
             }
+            // A leader of the previous release takes every copy for a move.
+            (MemberLeftOut, _) if slip.met_old_release && is_copied => Some(StatedLimit::PreviousRelease),
             (DoctorMissesSlip, _) | (WrongClusterServes, StepKind::Empty) if slip.met_old_release => {
                 Some(StatedLimit::PreviousRelease)
             }

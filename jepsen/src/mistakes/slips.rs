@@ -66,6 +66,12 @@ impl MistakeSequence {
         for (&original, &copy) in originals.iter().zip(&copies) {
             self.machines.settings[copy].first_start = vec![self.machines.initial_cluster_flag(&copies)];
             self.machines.settings[copy].is_old = self.machines.settings[original].is_old;
+
+            // Production may remember these addresses from an earlier copy. Then the copies would refuse each other.
+            let twins = self.machines.data(copy).join("member/twins");
+            if twins.exists() {
+                std::fs::remove_file(twins)?;
+            }
         }
 
         if kind == StepKind::Twin {
