@@ -38,6 +38,8 @@ pub(super) struct ServerSettings {
     /// Flags that accompany the force flag in an intended recovery.
     pub(super) recovery: Vec<String>,
     pub(super) is_old: bool,
+    /// Servers whose hosts are named in `--admit-peer`.
+    pub(super) admitted: Vec<usize>,
 }
 
 /// Servers of a sequence. Dropping this value ends them, and removes their data.
@@ -154,6 +156,13 @@ impl Machines {
         ];
         flags.extend_from_slice(&settings.first_start);
         flags.extend_from_slice(&settings.recovery);
+        if !settings.admitted.is_empty() {
+            let host = |&other: &usize| self.network.reached_at(self.settings[other].host).to_string();
+            flags.push(format!(
+                "--admit-peer={}",
+                Vec::from_iter(settings.admitted.iter().map(host)).join(",")
+            ));
+        }
 
         if self.has_tls {
             let certs = self.file("certs").display().to_string();

@@ -135,6 +135,11 @@ impl ClusterModel {
         2 * self.healthy_voters().len() > self.voters().len()
     }
 
+    /// Returns whether the abandoned members can reach one that knows of the last recovery.
+    pub(super) fn has_witness(&self) -> bool {
+        self.witness.is_some_and(|witness| self.healthy().contains(&witness))
+    }
+
     fn has_old_member(&self) -> bool {
         self.joined().into_iter().any(|member| self.members[member].is_old)
     }
@@ -359,13 +364,14 @@ impl ClusterModel {
         let slip = self.slip.as_ref()?;
         let is_isolated = self.isolated.is_some() && violation.member == self.isolated;
         let is_copied = violation.member.is_some_and(|member| slip.copied.contains(&member));
-        let has_witness = self.witness.is_some_and(|witness| self.healthy().contains(&witness));
 
         match (violation.kind, slip.step.kind) {
             (WrongClusterServes, _) if slip.has_split() => Some(StatedLimit::ForcedBesideMajority),
             (WrongClusterServes, StepKind::Empty) if is_isolated => Some(StatedLimit::LoneFounder),
             (WrongClusterServes, StepKind::Revert) if is_isolated => Some(StatedLimit::NoWitnessHeard),
-            (WrongClusterServes, StepKind::Revive) if !has_witness => Some(StatedLimit::NoWitnessHeard),
+            (WrongClusterServes, StepKind::Revive) if !self.has_witness() => {
+                Some(StatedLimit::NoWitnessHeard)
+            }
             (MemberLeftOut | NoWrites | ForeignWrite | WriteLost | IntactMemberExits, _)
                 if slip.copy_may_count_as_move =>
             {

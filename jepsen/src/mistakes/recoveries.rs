@@ -161,8 +161,13 @@ impl MistakeSequence {
         for &member in &stranded {
             // The release level may have risen without them.
             self.machines.settings[member].is_old = false;
+            // Without a member that they know, they refuse every certificate, and `site return` advises this.
+            if !self.before.has_witness() {
+                self.machines.settings[member].admitted = self.before.healthy();
+            }
         }
         self.machines.start_all(&stranded)?;
+        stranded.iter().for_each(|&member| self.machines.settings[member].admitted.clear());
 
         // An order leaves out the members that answer too late, and fails once all have returned.
         let required = self.clients.record().required.clone();
