@@ -57,9 +57,10 @@ impl<'a> TestPlan<'a> {
             let reason = test.ignored.as_deref().unwrap_or_default();
             let own_job = TestJob::Tests { program, tests: vec![test] };
             match (set, sets.schedule(test)?) {
-                (TestSet::Rest, TestSchedule::Quick) => {}
+                (TestSet::Bounds, TestSchedule::Bounds) => self.alone.push(own_job),
+                (TestSet::Bounds, _) | (TestSet::Rest, TestSchedule::Quick) => {}
                 (TestSet::Quick, TestSchedule::Together | TestSchedule::Alone)
-                | (_, TestSchedule::OwnTarget) => {
+                | (_, TestSchedule::Bounds | TestSchedule::OwnTarget) => {
                     *self.left_out.entry(reason).or_default() += 1;
                 }
                 (_, TestSchedule::Alone) => self.alone.push(own_job),
@@ -98,7 +99,7 @@ mod tests {
                 "e2e_a",
                 &["db::one databases", "db::timed time", "put", "long", "soak hours: make soak"],
             ),
-            program("unit", &["x", "slow databases", "y"]),
+            program("unit", &["x", "slow databases", "y", "huge make bounds"]),
         ]
     }
 
@@ -113,12 +114,17 @@ mod tests {
         let quick = TestPlan::new(&sets, TestSet::Quick, &programs, &[]).unwrap();
         assert_eq!(names(&quick.together), ["e2e_a long", "unit (2 tests)", "e2e_a put"]);
         assert!(quick.alone.is_empty());
-        assert_eq!(quick.left_out, BTreeMap::from([("databases", 2), ("time", 1), ("hours: make soak", 1)]));
+        let left_out = [("databases", 2), ("time", 1), ("hours: make soak", 1), ("make bounds", 1)];
+        assert_eq!(quick.left_out, BTreeMap::from(left_out));
 
         let commands = ["true".to_owned()];
         let rest = TestPlan::new(&sets, TestSet::Rest, &programs, &commands).unwrap();
         assert_eq!(names(&rest.together), ["true", "unit slow", "e2e_a db::one"]);
         assert_eq!(names(&rest.alone), ["e2e_a db::timed"]);
+
+        let bounds = TestPlan::new(&sets, TestSet::Bounds, &programs, &[]).unwrap();
+        assert!(bounds.together.is_empty());
+        assert_eq!(names(&bounds.alone), ["unit huge"]);
     }
 
     #[test]

@@ -14,6 +14,8 @@ pub enum TestSet {
     Rest,
     /// Both sets, for `make quick`, which builds only some of the programs.
     Both,
+    /// The tests of `make bounds`.
+    Bounds,
 }
 
 /// The way in which a test runs.
@@ -25,6 +27,8 @@ pub enum TestSchedule {
     Together,
     /// In the other set, while nothing else runs.
     Alone,
+    /// In the set of `make bounds`, while nothing else runs.
+    Bounds,
     /// Only by the target of make that its reason names.
     OwnTarget,
 }
@@ -67,6 +71,7 @@ impl Sets {
             None => Ok(TestSchedule::Quick),
             Some(reason) if self.together.contains(reason) => Ok(TestSchedule::Together),
             Some(reason) if self.alone.contains(reason) => Ok(TestSchedule::Alone),
+            Some(reason) if reason.ends_with("make bounds") => Ok(TestSchedule::Bounds),
             Some(reason) if reason.contains(": make ") => Ok(TestSchedule::OwnTarget),
             Some(reason) => {
                 Err(format!("{} is ignored for {reason:?}, which tests/sets.toml lacks", test.name))
