@@ -25,10 +25,12 @@ use std::ops::ControlFlow;
 /// Builds the graph of all claims for which the queue of a lock waits, directly or not.
 pub(super) fn wait_for_graph(view: &dyn View, name: &Bytes) -> WaitForGraph {
     let mut walk =
-        WaitForWalk { view, graph: WaitForGraph::default(), seen: BTreeSet::new(), open: Vec::new() };
+        WaitForWalk { view, graph: WaitForGraph::default(), walked: BTreeMap::new(), open: Vec::new() };
     walk.queue(name, None);
     let mut known = BTreeSet::new();
-    while let Some(session) = walk.open.pop() {
+    while let Some(session) = walk.open.pop()
+        && !walk.graph.more
+    {
         if !known.insert(session) {
             continue;
         }
@@ -49,38 +51,40 @@ pub(super) fn wait_for_graph(view: &dyn View, name: &Bytes) -> WaitForGraph {
 struct WaitForWalk<'v> {
     view: &'v dyn View,
     graph: WaitForGraph,
-    /// The claims whose edges were added, each with its lock.
-    seen: BTreeSet<(Bytes, LockClaim)>,
+    /// For each lock, the last claim whose edges were added, and its position in the queue.
+    walked: BTreeMap<Bytes, (ClaimRecord, u64)>,
     /// Blocking sessions that are still to be searched.
     open: Vec<SessionId>,
 }
 
 impl WaitForWalk<'_> {
-    /// Adds the edges of a queue, from its head to `last` (or its end).
+    /// Adds the edges of a queue, up to `last` (or its end). No claim is visited twice.
     fn queue(&mut self, name: &Bytes, last: Option<ClaimRecord>) {
-        let (from, end) = layout::queue(name);
-        let to = last.as_ref().map_or(end, |last| {
-            let key = layout::queued(name, last.priority, last.ticket);
-            successor(&key)
-        });
+        let behind = |claim: &ClaimRecord| successor(&layout::queued(name, claim.priority, claim.ticket));
+        let (start, end) = layout::queue(name);
+        let from = self.walked.get(name).map_or(start, |(claim, _)| behind(claim));
+        let to = last.as_ref().map_or(end, behind);
+        if from >= to {
+            return;
+        }
+
+        // A claim more than there is room for shows that the graph is incomplete.
         let mut claims = Vec::new();
-        let room = WAITS_MAX.saturating_sub(self.graph.edges.len());
+        let room = WAITS_MAX.saturating_sub(self.graph.edges.len()) + 1;
         self.view.scan(&from, &to, false, &mut |_, record| {
             claims.push(ClaimRecord::decode(record));
-            if claims.len() < room { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            if claims.len() <= room { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
-        let mut before: Option<LockClaim> = None;
-        for (position, record) in (0_u64..).zip(claims) {
-            if self.seen.insert((name.clone(), record.claim)) {
-                match before {
-                    Some(blocker) => {
-                        let state = ClaimState::Waiting { position: position - 1 };
-                        self.edge(name, record.claim, blocker, state);
-                    }
-                    None => self.head(name, &record),
+
+        for record in claims {
+            let before = self.walked.get(name).map(|(before, position)| (before.claim, *position));
+            match before {
+                Some((blocker, position)) => {
+                    self.edge(name, record.claim, blocker, ClaimState::Waiting { position })
                 }
+                None => self.head(name, &record),
             }
-            before = Some(record.claim);
+            self.walked.insert(name.clone(), (record, before.map_or(0, |(_, position)| position + 1)));
         }
     }
 
@@ -125,35 +129,42 @@ fn cycles(edges: &[WaitForEdge]) -> Vec<Vec<SessionId>> {
             back.entry(blocker.session).or_default().insert(waiter.session);
         }
     }
-    let mut left: BTreeSet<SessionId> = onwards.keys().copied().collect();
+
+    // Kosaraju's algorithm: a search against the edges, from the session that was finished last, stays in its component.
+    let mut seen = BTreeSet::new();
+    let finished = Vec::from_iter(onwards.keys().flat_map(|first| search(&onwards, *first, &mut seen)));
+    seen.clear();
     let mut cycles = Vec::new();
-    while let Some(first) = left.pop_first() {
-        let (after, before) = (reachable(&onwards, first), reachable(&back, first));
-        let cycle: Vec<SessionId> = after.intersection(&before).copied().collect();
-        if !cycle.is_empty() {
-            cycle.iter().for_each(|session| {
-                left.remove(session);
-            });
-            cycles.push(cycle);
+    for first in finished.into_iter().rev() {
+        let mut component = search(&back, first, &mut seen);
+        if onwards
+            .get(&first)
+            .is_some_and(|blockers| component.iter().any(|session| blockers.contains(session)))
+        {
+            component.sort_unstable();
+            cycles.push(component);
         }
     }
+    cycles.sort_unstable();
     cycles
 }
 
 type Neighbours = BTreeMap<SessionId, BTreeSet<SessionId>>;
 
-/// Returns the sessions that one or more edges lead to.
-fn reachable(neighbours: &Neighbours, from: SessionId) -> BTreeSet<SessionId> {
-    let mut reached = BTreeSet::new();
-    let mut open = vec![from];
-    while let Some(session) = open.pop() {
-        for next in neighbours.get(&session).into_iter().flatten() {
-            if reached.insert(*next) {
-                open.push(*next);
-            }
+/// Searches depth first among the sessions that were not seen yet. Returns them in the order in which they are finished.
+fn search(neighbours: &Neighbours, from: SessionId, seen: &mut BTreeSet<SessionId>) -> Vec<SessionId> {
+    let enter = |session: SessionId| (session, neighbours.get(&session).into_iter().flatten());
+    let mut finished = Vec::new();
+    let mut path = Vec::from_iter(seen.insert(from).then(|| enter(from)));
+    while let Some((session, rest)) = path.last_mut() {
+        if let Some(&next) = rest.find(|next| seen.insert(**next)) {
+            path.push(enter(next));
+        } else {
+            finished.push(*session);
+            path.pop();
         }
     }
-    reached
+    finished
 }
 
 #[cfg(test)]
@@ -169,6 +180,12 @@ mod tests {
     fn found(edges: &[(u64, u64)]) -> Vec<Vec<u64>> {
         let edges: Vec<WaitForEdge> = edges.iter().map(|(waiter, blocker)| wait(*waiter, *blocker)).collect();
         cycles(&edges).iter().map(|cycle| cycle.iter().map(|session| session.get()).collect()).collect()
+    }
+
+    #[test]
+    fn a_long_queue_is_searched_once() {
+        let chain = Vec::from_iter((1..50_000).map(|waiter| (waiter + 1, waiter)));
+        assert!(found(&chain).is_empty());
     }
 
     #[test]
