@@ -1,7 +1,8 @@
-//! Foundations of the server's other crates: settings, sockets, certificates, logs and counters.
+//! Foundations of the server's other crates: settings, sockets, certificates, memory, logs and counters.
 
 pub mod config;
 pub mod fatal;
+pub mod ledger;
 pub mod net;
 pub mod observe;
 pub mod open_files;
