@@ -102,7 +102,7 @@ test-all: test ## the quick tests and all others that belong in CI: databases, f
 
 # Tests and programs look for each other in one folder. This one has hard links to the unoptimized programs, and to the
 # optimized server.
-test-programs test-rest test-optimized: export TEST_PROGRAMS := $(TARGET)/tested
+test-programs test-rest test-optimized bounds: export TEST_PROGRAMS := $(TARGET)/tested
 test-programs: dev-tests optimized-tests
 	@rm -rf $(TEST_PROGRAMS) && mkdir -p $(TEST_PROGRAMS) && cp -al $(DEV_BIN)/examples $(TEST_PROGRAMS)/
 	@find $(DEV_BIN) -maxdepth 1 -type f -executable -exec ln -t $(TEST_PROGRAMS) {} + && ln -f $(BIN)/oarlockd $(TEST_PROGRAMS)/
@@ -114,6 +114,7 @@ test-optimized: test-programs #t the quick tests, with the optimized server
 GO_CLIENT_TESTS := ./client/go/internal/test.sh
 PYTHON_CLIENT_TESTS := python3 -B -m unittest discover -s client/python/tests -t client/python
 ZOOKEEPER_SUITES := ./tests/conformance/zookeeper/run_suites.py
+BOUNDS = ./tests/bounds/run.sh --server $(TEST_PROGRAMS)/oarlockd
 test-rest: setup-tests test-programs previous
 	-./tests/conformance/run.sh --prepare --quick $(TEST_PROGRAMS)
 	-./tests/conformance/peers.sh etcd >/dev/null
@@ -123,9 +124,21 @@ test-rest: setup-tests test-programs previous
 	  --also "./tests/conformance/run.sh --quick $(TEST_PROGRAMS)" \
 	  --also "$(ZOOKEEPER_SUITES) --quick $(TEST_PROGRAMS)" \
 	  --also "./tests/clients/run.py $(TEST_PROGRAMS)" \
+	  --also "$(BOUNDS) --sample ci --seed 3 --untimed" \
 	  --also "$(GO_CLIENT_TESTS)" \
 	  --also "$(PYTHON_CLIENT_TESTS)" \
 	  --also "python3 -m unittest discover -s bench"
+
+bounds: setup-tests test-programs previous #t careless clients against members with little memory; or some: make bounds ONLY=etcd/KV
+	@./deploy/setup.sh --clients
+ifdef ONLY
+	$(BOUNDS) --only '$(ONLY)'
+else
+	failed=0; for part in "--combinations 30" "--scenario gibibyte" "--scenario large-list"; do $(BOUNDS) $$part || failed=1; done; \
+	./tests/clients/old_tokens.py $(TEST_PROGRAMS) || failed=1; \
+	OARLOCK_PREVIOUS=$$(./deploy/previous.sh) $(DEV_BIN)/run-tests bounds $(TARGET)/dev-tests.json $(TARGET)/optimized-tests.json && \
+	  exit $$failed
+endif
 
 # These suites run without `run-tests`, which would choose the seed for their members' `--runtime`.
 NEW_SEED := $(shell date +%s)
@@ -205,7 +218,7 @@ release: #r the same as `make packages`, but compiled for speed and for glibc 2.
 
 NIGHTLY := check-clone check-packages compat console test-all test-optimized conformance findings offline recovery planted \
   fuzz "soak MINUTES=270" "long-faults MINUTES=30" zookeeper-faults "atomic MINUTES=60" "services MINUTES=60" soak-clients \
-  soak-workers mistakes flipped-bits "controls MINUTES=30"
+  soak-workers mistakes flipped-bits bounds "controls MINUTES=30"
 nightly-parts:
 	@printf '%s\n' $(NIGHTLY)
 

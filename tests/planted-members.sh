@@ -15,9 +15,11 @@ cargo_flags=("$@")
 failed=0
 
 # Prints the verdict of Rust's test harness: `ok. 1 passed`, or `FAILED. 0 passed`.
-verdict() { # bug, test program, test
-  PLANTED_BUG=$1 cargo test "${cargo_flags[@]}" --workspace --test "$2" -- --include-ignored --exact "$3" 2>&1 |
-    sed -nE 's/^test result: ([^;]*);.*/\1/p' || true
+verdict() { # bug, test program or `lib` for unit tests, test
+  local target=--test=$2
+  [ "$2" != lib ] || target=--lib
+  PLANTED_BUG=$1 cargo test "${cargo_flags[@]}" --workspace "$target" -- --include-ignored --exact "$3" 2>&1 |
+    sed -nE 's/^test result: ([^;]*);.*/\1/p' | grep -vx 'ok. 0 passed' || true
 }
 
 check() { # bug, test program, test
@@ -70,6 +72,35 @@ check send_unverified e2e_cluster damaged_files::a_damaged_leader_gives_no_backu
 check scrub_skips_history e2e_cluster damaged_files::damage_in_the_history_of_all_members_is_found_and_stops_none
 # A damaged member stops although no other one has intact tables.
 check rebuild_without_source e2e_cluster damaged_files::damage_in_the_history_of_all_members_is_found_and_stops_none
+# A salvage applies the entry that it must drop.
+check salvage_includes_entry e2e_cluster fatal_entries::a_salvage_drops_the_named_entry_and_changes_no_file
+
+# The age of history counts from the start of the process.
+check age_from_start e2e_cluster space::idle_history_ages_through_restarts
+# A jump of the wall clock counts as age.
+check clock_jump_ages_history e2e_cluster space::a_clock_jump_erases_no_history
+# Only further writes start the merges that free disk space.
+check merging_needs_write e2e_cluster space::a_quiet_member_returns_nine_tenths_of_its_space
+# A client with few watches is disconnected, and the largest holder stays.
+check newcomer_evicted e2e_cluster zookeeper::limits::the_largest_holder_of_watches_loses_its_connection
+
+# A remembered login outlasts a change of the password.
+check login_survives_password e2e_users tokens::a_fleet_logs_in_at_once_until_its_password_changes
+# A restarted member forgets which tokens were in use.
+check token_uses_forgotten e2e_users tokens::a_token_in_use_is_valid_at_all_members_and_after_restarts
+# A token stays valid after its lifetime.
+check expired_token_renews e2e_users tokens::an_expired_token_renews_nothing_and_the_client_has_replaced_it
+
+# A response is no longer charged while it waits for the socket.
+check charge_ends_early lib port::h2::tests::a_response_is_charged_while_its_client_does_not_read
+# Two lists wait for room while they hold their pages.
+check lists_hold_pages lib etcd::kv::tests::only_one_large_response_grows_and_the_others_wait_without_their_pages
+# The memory of an entry's writes is not added up.
+check weights_not_added lib writes::tests::heavy_writes_go_one_by_one_and_another_connection_overtakes_them
+# Clients take turns by number, and not by cost.
+check every_turn_costs_one lib mailbox::fair_queue::tests::tenants_and_connections_share_the_cost_and_not_the_turns
+# A cancelled read is executed.
+check reset_ignored lib tests::careless_clients::cancelled_requests_are_not_executed
 
 for bug in "${!named[@]}"; do
   if [ "${named[$bug]}" = unknown ]; then

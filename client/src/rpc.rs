@@ -159,6 +159,7 @@ services! {
     }
     sessions {
         open(OpenSessionRequest) -> v1::OpenSessionResponse;
+        keep_alive(KeepAliveRequest) -> v1::KeepAliveResponse;
         close(CloseSessionRequest) -> v1::CloseSessionResponse;
         get(GetSessionRequest) -> v1::GetSessionResponse;
         list(ListSessionsRequest) -> v1::ListSessionsResponse;

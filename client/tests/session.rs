@@ -124,3 +124,19 @@ async fn refused_writes_are_repeated_while_other_frames_keep_arriving() {
     }
     assert_eq!(cluster.state.lock().expect("no panic").executed.len(), 1);
 }
+
+#[tokio::test]
+async fn a_session_is_kept_alive_while_it_attaches_but_not_in_another_timeline() {
+    let cluster = FakeCluster::start(1).await;
+    cluster.faults[0].lags.store(true, SeqCst);
+    cluster.faults[0].cluster_id.store(2, SeqCst);
+    let session = session(&cluster).await;
+    for expected in [SessionState::Jeopardy, SessionState::Healthy] {
+        let deadline = std::time::Instant::now() + 15 * TIMEOUT;
+        while session.state() != expected {
+            assert!(std::time::Instant::now() < deadline, "the session is never {expected:?}");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        cluster.faults[0].cluster_id.store(0, SeqCst);
+    }
+}

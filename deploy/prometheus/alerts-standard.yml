@@ -258,6 +258,14 @@ groups:
           description: Run `oarlock doctor` for the cause and the remedy.
           runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#late-heartbeats
 
+      - alert: OarlockMemoryLow
+        expr: oarlock_standard:findings{code="memory-low"} > 0
+        labels: {severity: warning, finding: memory-low}
+        annotations:
+          summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: Clients of {{ or $labels.member \"the cluster\" }} wait for memory, or are refused"
+          description: Run `oarlock doctor` for the cause and the remedy.
+          runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#memory-low
+
       - alert: OarlockLogLost
         expr: oarlock_standard:findings{code="log-lost"} > 0
         labels: {severity: warning, finding: log-lost}
@@ -353,6 +361,14 @@ groups:
           summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: Member {{ or $labels.member \"the cluster\" }} still has --force-new-cluster"
           description: Run `oarlock doctor` for the cause and the remedy.
           runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#force-flag-set
+
+      - alert: OarlockMemoryUnequal
+        expr: oarlock_standard:findings{code="memory-unequal"} > 0
+        labels: {severity: info, finding: memory-unequal}
+        annotations:
+          summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: Member {{ or $labels.member \"the cluster\" }} has much less memory than the others"
+          description: Run `oarlock doctor` for the cause and the remedy.
+          runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#memory-unequal
 
       - alert: OarlockOneMachine
         expr: oarlock_standard:findings{code="one-machine"} > 0

@@ -291,6 +291,17 @@ tests:
       - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="late-heartbeats", severity="at-risk"}', value: 1}]}
       - *silent
 
+  - name: memory-low
+    interval: 1m
+    input_series:
+      - *n1
+      - *n2
+      - {series: 'oarlock_findings{instance="n1", code="memory-low"}', values: 0 0 0 1 0}
+      - {series: 'oarlock_findings{instance="n2", code="memory-low"}', values: 0 0 0 1 0}
+    promql_expr_test:
+      - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="memory-low", severity="at-risk"}', value: 1}]}
+      - *silent
+
   - name: log-lost
     interval: 1m
     input_series:
@@ -421,6 +432,17 @@ tests:
       - {series: 'oarlock_findings{instance="n2", code="force-flag-set"}', values: 0 0 0 1 0}
     promql_expr_test:
       - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="force-flag-set", severity="advice"}', value: 1}]}
+      - *silent
+
+  - name: memory-unequal
+    interval: 1m
+    input_series:
+      - *n1
+      - *n2
+      - {series: 'oarlock_findings{instance="n1", code="memory-unequal"}', values: 0 0 0 1 0}
+      - {series: 'oarlock_findings{instance="n2", code="memory-unequal"}', values: 0 0 0 1 0}
+    promql_expr_test:
+      - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="memory-unequal", severity="advice"}', value: 1}]}
       - *silent
 
   - name: one-machine

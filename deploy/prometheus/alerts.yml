@@ -234,6 +234,13 @@ groups:
           summary: The leader {{ or $labels.member "the cluster" }} sends its heartbeats late
           manual: docs/findings.md#late-heartbeats
 
+      - alert: memory-low
+        expr: oarlock:findings{code="memory-low"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: Clients of {{ or $labels.member "the cluster" }} wait for memory, or are refused
+          manual: docs/findings.md#memory-low
+
       - alert: log-lost
         expr: oarlock:findings{code="log-lost"} > 0
         labels: {severity: at-risk}
@@ -317,6 +324,13 @@ groups:
         annotations:
           summary: Member {{ or $labels.member "the cluster" }} still has --force-new-cluster
           manual: docs/findings.md#force-flag-set
+
+      - alert: memory-unequal
+        expr: oarlock:findings{code="memory-unequal"} > 0
+        labels: {severity: advice}
+        annotations:
+          summary: Member {{ or $labels.member "the cluster" }} has much less memory than the others
+          manual: docs/findings.md#memory-unequal
 
       - alert: one-machine
         expr: oarlock:findings{code="one-machine"} > 0

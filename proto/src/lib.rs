@@ -65,3 +65,6 @@ pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descrip
 /// The token of a client that names a user, and has not logged in yet. It proves nothing, and keeps the member from
 /// using the name in the client's certificate.
 pub const LOGIN_PENDING: &str = "login-pending";
+
+/// Metadata of the response to etcd's `Authenticate`, with the value of [`v1::LoginResponse::lifetime_ms`].
+pub const TOKEN_LIFETIME_HEADER: &str = "oarlock-token-lifetime-ms";

@@ -6,6 +6,7 @@ use crate::start::RunningServer;
 use axum::Router;
 use axum::middleware::from_fn_with_state;
 use oarlock_base::config::{Config, Url};
+use oarlock_base::net::connection_limit::ConnectionLimit;
 use oarlock_base::net::listen::TransportSecurity;
 use oarlock_base::observe::calls::Calls;
 use oarlock_base::observe::log_rate_limit::LogRateLimit;
@@ -28,6 +29,7 @@ use oarlock_doors::port::listener::{self, ListenerContext};
 use oarlock_doors::port::memory_budget::{self, MemoryBudget};
 use oarlock_doors::port::origin::{self, Origins};
 use oarlock_doors::port::snapshots::SnapshotSource;
+use oarlock_doors::port::spare;
 use oarlock_doors::port::waiting_calls::end_when_out_of_service;
 use oarlock_doors::{etcd, json, native};
 use oarlock_node::handle::Handle;
@@ -40,7 +42,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
@@ -51,6 +52,8 @@ const FRAME_ROOM: usize = 64 << 10;
 /// Maximum number of connections to the ports for metrics and health checks. Clients' connections do not count towards
 /// it.
 const MONITORING_CONNECTIONS: usize = 16;
+/// Open files for these connections, and for spare ones.
+const MONITORING_FILES: usize = 32;
 
 impl RunningServer {
     /// Notes this start, and begins to collect the facts for the findings.
@@ -62,11 +65,12 @@ impl RunningServer {
     /// Opens all doors and begins to serve clients.
     ///
     /// # Errors
-    /// The key for tokens cannot be used, or the descriptions of the APIs cannot be read.
+    /// The descriptions of the APIs cannot be read.
     pub(crate) fn open_doors(
         &self,
         (listeners, dns): (Listeners, Vec<Sockets>),
         authorities: Option<Authorities>,
+        gate: Arc<Authenticator>,
         config: &Config,
         logger: &Logger,
     ) -> Result<(), MemberStartError> {
@@ -75,11 +79,8 @@ impl RunningServer {
         let frame_bytes = NativeLimits::default().frame_bytes.max(request_bytes + FRAME_ROOM);
         let election = Duration::from_millis(config.timing.election_ms);
         let limits = NativeLimits { request_bytes, frame_bytes, election, ..NativeLimits::default() };
-        let snapshots: Arc<dyn SnapshotSource> = Arc::new(MemberSnapshots(self.node.backup()));
-        let gate =
-            Authenticator::new(handle.clone(), &config.authentication, logger.clone()).map_err(|error| {
-                MemberStartError::System { what: "cannot sign tokens", source: io::Error::other(error) }
-            })?;
+        let snapshots: Arc<dyn SnapshotSource> =
+            Arc::new(MemberSnapshots::new(self.node.backup(), config.memory.limit_bytes));
         let doctor = self.doctor(gate.clone(), config);
         let door = NativeDoor::new(handle.clone(), limits, Some(snapshots.clone()), gate.clone())
             .certified(authorities)
@@ -97,7 +98,8 @@ impl RunningServer {
             txn_ops: config.bounds.txn_ops,
             ..etcd::door::EtcdLimits::default()
         };
-        let setup = etcd::EtcdSetup { emulation: config.emulation, snapshots };
+        let defragmenter = self.node.defragmenter();
+        let setup = etcd::EtcdSetup { emulation: config.emulation, snapshots, defragmenter };
         let etcd_door = etcd::door::EtcdDoor::new(handle.clone(), etcd_limits, gate.clone());
         let kv = etcd::kv::EtcdKvService::new(etcd_door.clone());
         let grpc = etcd::add_to(grpc, &etcd_door, &kv, &setup);
@@ -142,12 +144,13 @@ impl RunningServer {
         logger: &Logger,
     ) {
         let tasks = self.node.tasks();
-        let connections = config.bounds.connections.min(OpenFileLimits::now().connections);
-        let room = MemoryBudget::new(memory_budget::MemoryLimits::default());
-        let port = |services: Services, connections: usize| {
+        let ledger = self.node.handle().ledger();
+        let room = MemoryBudget::new(memory_budget::MemoryLimits::of(ledger));
+        let port = |services: Services, connections: usize, files: usize| {
             Arc::new(ListenerContext {
                 services: Arc::new(services),
-                places: Arc::new(Semaphore::new(connections)),
+                connections: ConnectionLimit::new(connections, files, ledger.clone(), logger.clone()),
+                spare_refusal: native::errors::unavailable(spare::REFUSAL),
                 streams: config.bounds.streams,
                 room: room.clone(),
                 bytes: self.node.metrics().client_bytes.clone(),
@@ -159,9 +162,10 @@ impl RunningServer {
             })
         };
         let plain = Services { calls: CallTable::default(), router: plain, node: all.node.clone() };
-        let (all, plain) = (port(all, connections), port(plain, MONITORING_CONNECTIONS));
-        doctor.count_connections(all.places.clone());
-        self.serve_zookeeper(listeners.zookeeper, all.places.clone(), config, logger);
+        let all = port(all, config.bounds.connections, OpenFileLimits::now().connections);
+        let plain = port(plain, MONITORING_CONNECTIONS, MONITORING_FILES);
+        doctor.count_connections(all.connections.clone());
+        self.serve_zookeeper(listeners.zookeeper, all.connections.clone(), config, logger);
         for (sockets, port) in [(listeners.client, all), (listeners.metrics, plain)] {
             for (socket, opening) in sockets {
                 tasks.spawn(listener::run(socket, opening, port.clone()));
@@ -169,11 +173,11 @@ impl RunningServer {
         }
     }
 
-    /// Accepts ZooKeeper's clients. They share the limit on connections, `places`, with all other clients.
+    /// Accepts ZooKeeper's clients. They share the limit on connections with all other clients.
     fn serve_zookeeper(
         &self,
         sockets: Vec<(TcpListener, TransportSecurity)>,
-        places: Arc<Semaphore>,
+        connections: Arc<ConnectionLimit>,
         config: &Config,
         logger: &Logger,
     ) {
@@ -186,7 +190,7 @@ impl RunningServer {
             settings: config.zookeeper.clone(),
             data_dir: config.data_dir.clone(),
             counts: self.node.metrics().zookeeper.clone(),
-            places,
+            connections,
             closing: self.closing.clone(),
             tasks: tasks.clone(),
             proxies: config.web.proxies.clone(),

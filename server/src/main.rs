@@ -58,6 +58,7 @@ fn run(config: &Config, logger: &Logger) -> u8 {
             // The next start replaces this member's state, which differs from that of the others, by another member's.
             Ok(ExitReason::Diverged) => warn!(logger, "starting again with another state"),
             Ok(ExitReason::SiteOrder) => warn!(logger, "starting again to carry out an order for this site"),
+            Ok(ExitReason::Halted) => warn!(logger, "starting again to get past the entry"),
             Ok(ending) => {
                 info!(logger, "ended"; "because" => format!("{ending:?}"));
                 return match ending {

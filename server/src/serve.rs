@@ -75,7 +75,7 @@ async fn serve(member: &mut RunningServer, logger: &Logger) -> ExitReason {
 /// Turns a restart into a stop, for a member that was asked to stop. Its next start does what the restart was for.
 fn without_restart(ending: ExitReason) -> ExitReason {
     match ending {
-        ExitReason::Diverged | ExitReason::SiteOrder => ExitReason::Stopped,
+        ExitReason::Diverged | ExitReason::SiteOrder | ExitReason::Halted => ExitReason::Stopped,
         ExitReason::Stopped | ExitReason::Removed | ExitReason::Untrusted => ending,
     }
 }

@@ -8,20 +8,39 @@ use oarlock_node::storage::stream::StreamError;
 use oarlock_types::Revision;
 use std::io::{self, Write};
 use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// Part of the memory limit for each backup that may run. A backup opens a database of its own, and buffers some MiB.
+const LIMIT_BYTES_PER_BACKUP: usize = 96 << 20;
 
 /// Takes a snapshot whenever a door asks for one.
-pub(crate) struct MemberSnapshots(pub(crate) Arc<Backup>);
+pub(crate) struct MemberSnapshots {
+    backup: Arc<Backup>,
+    permits: Arc<Semaphore>,
+}
+
+impl MemberSnapshots {
+    pub(crate) fn new(backup: Arc<Backup>, memory_limit_bytes: usize) -> Self {
+        Self { backup, permits: Arc::new(Semaphore::new(memory_limit_bytes / LIMIT_BYTES_PER_BACKUP)) }
+    }
+}
 
 struct TakenSnapshot {
     reader: SnapshotReader,
     revision: Revision,
     stamp_ms: u64,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl SnapshotSource for MemberSnapshots {
     fn snapshot(&self) -> io::Result<Box<dyn StateSnapshot>> {
-        let (reader, revision, stamp_ms) = self.0.take()?;
-        Ok(Box::new(TakenSnapshot { reader, revision, stamp_ms }))
+        let Ok(permit) = self.permits.clone().try_acquire_owned() else {
+            return Err(io::Error::other(
+                "--memory-limit-bytes has no room for another backup; try again later",
+            ));
+        };
+        let (reader, revision, stamp_ms) = self.backup.take()?;
+        Ok(Box::new(TakenSnapshot { reader, revision, stamp_ms, _permit: permit }))
     }
 }
 

@@ -6,6 +6,7 @@ use oarlock_base::config::Config;
 use oarlock_base::net::shutdown::ConnectionShutdown;
 use oarlock_base::open_files;
 use oarlock_base::tls::Authorities;
+use oarlock_doors::auth::Authenticator;
 use oarlock_node::audit::Audit;
 use oarlock_node::lifecycle::MemberStartError;
 use oarlock_node::runtime::{ExitReason, MemberRuntime};
@@ -67,7 +68,10 @@ impl RunningServer {
         // Invitations name the authority of the client port, which a certificate for ZooKeeper's port alone is not.
         let https_store = if serves_https(config) { shelf.as_ref() } else { None };
         let authorities = https_store.map(|store| Authorities::new(store.clone(), &config.tls));
-        member.open_doors((listeners, dns), authorities, config, logger)?;
+        let gate = Authenticator::start(&member.node, config, logger).await.map_err(|error| {
+            MemberStartError::System { what: "cannot sign tokens", source: std::io::Error::other(error) }
+        })?;
+        member.open_doors((listeners, dns), authorities, gate, config, logger)?;
         if let Some(shelf) = shelf {
             member.node.metrics().certificates.note("clients", &shelf);
             member.node.tasks().spawn(shelf.reload_changed_files(logger.new(o!("for" => "clients"))));

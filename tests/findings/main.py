@@ -1,7 +1,10 @@
 #!/usr/bin/env python3
 """Runs run.py with the scenarios that fit this release. Takes the same arguments."""
 
+import base64
+import contextlib
 import importlib
+import socket
 import sys
 from typing import Any
 
@@ -28,6 +31,38 @@ def force_flag(stage: Any) -> None:
     stage.silent("force-flag-set")
 
 
+def memory_unequal(stage: Any) -> None:
+    *_, member = stage.prepare(3)
+    member.flags["memory-limit-bytes"] = "256MiB"
+    stage.start()
+    stage.named("memory-unequal", subject=member.name)
+
+    del member.flags["memory-limit-bytes"]
+    member.restart()
+    stage.silent("memory-unequal")
+
+
+def memory_low(stage: Any) -> None:
+    (member,) = stage.prepare(1)
+    member.flags["memory-limit-bytes"] = "256MiB"
+    stage.start()
+    scenarios.http(f"{member.url}/v3/kv/put", {"key": "YQ==", "value": base64.b64encode(bytes(1 << 20)).decode()})
+
+    with contextlib.ExitStack() as connections:
+
+        def ask_without_reading() -> None:
+            connection = connections.enter_context(socket.create_connection(("127.0.0.1", member.port)))
+            request = b'POST /v3/kv/range HTTP/1.1\r\nhost: localhost\r\ncontent-length: 14\r\n\r\n{"key":"YQ=="}'
+            connection.sendall(request * 10)
+
+        asking = stage.repeat(ask_without_reading, 0.1)
+        stage.named("memory-low", subject=member.name)
+        asking.set()
+    stage.silent("memory-low")
+
+
+scenarios.causes("memory-unequal")(memory_unequal)
+scenarios.causes("memory-low")(memory_low)
 scenarios.causes("force-flag-set")(force_flag)
 
 if __name__ == "__main__":

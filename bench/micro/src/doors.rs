@@ -60,7 +60,6 @@ const READER: u64 = 0;
 fn hub(untaken_bytes: usize, revision: Revision) -> Hub {
     let options = HubOptions {
         recent_bytes: 1 << 20,
-        watches_max: usize::MAX,
         first_credit: 1 << 30,
         unread_bytes: untaken_bytes,
         page_bytes: 1 << 20,

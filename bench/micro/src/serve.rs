@@ -71,7 +71,6 @@ pub(super) fn watches() -> Run {
     let events = state.machine.clone().apply(&state.view, &entry).events;
     let options = HubOptions {
         recent_bytes: 1 << 20,
-        watches_max: WATCHES as usize,
         first_credit: usize::MAX,
         unread_bytes: usize::MAX,
         page_bytes: 1 << 20,

@@ -167,6 +167,28 @@ pub enum SnapshotVerb {
         /// The file; `-` reads standard input.
         file: PathBuf,
     },
+    /// Make a backup from a stopped member, without a log entry that kills all members.
+    ///
+    /// Drops that entry and all later ones, and lists their commands. If the entry ends sessions with over 100 keys,
+    /// deletes those keys in steps. Works on a copy in $TMPDIR.
+    Salvage(SalvageArgs),
+}
+
+/// Arguments of `snapshot salvage`.
+#[derive(Debug, Args)]
+#[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the server can salvage"))]
+pub struct SalvageArgs {
+    /// The data directory, which stays unchanged.
+    pub dir: PathBuf,
+    /// The entry that `oarlock doctor` names.
+    #[arg(long, value_name = "N")]
+    pub before_index: u64,
+    /// The backup, which must not exist.
+    #[arg(long, value_name = "FILE", default_value = "salvaged.oar")]
+    pub to: PathBuf,
+    /// Accept earlier entries that this member does not know to be committed.
+    #[arg(long)]
+    pub include_uncommitted: bool,
 }
 
 /// Arguments of `snapshot restore`.

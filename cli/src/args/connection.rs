@@ -72,7 +72,9 @@ impl Verb {
                 | Self::Completions { .. }
                 | Self::Version
                 | Self::History(super::HistoryArgs { archive: Some(_), .. })
-                | Self::Snapshot(SnapshotVerb::Check { .. } | SnapshotVerb::Restore(_))
+                | Self::Snapshot(
+                    SnapshotVerb::Check { .. } | SnapshotVerb::Restore(_) | SnapshotVerb::Salvage(_)
+                )
                 | Self::Archive(super::ArchiveVerb::Status { .. } | super::ArchiveVerb::Check { .. })
         )
     }

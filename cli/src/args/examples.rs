@@ -397,6 +397,7 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
     --initial-cluster n1=http://127.0.0.1:2380",
         ],
     ),
+    ("snapshot salvage", &["oarlock snapshot salvage n1.oarlock --before-index 4711"]),
     (
         "bench",
         &[

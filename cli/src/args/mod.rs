@@ -48,8 +48,8 @@ pub use call_outcome::CallOutcomeArgs;
 pub use certs::{CertsMakeArgs, CertsVerb};
 pub use check_tls::CheckTlsArgs;
 pub use cluster::{
-    CompactArgs, DevArgs, InviteArgs, MemberVerb, MoveLeaderArgs, ReplaceArgs, RestoreArgs, SnapshotVerb,
-    StatusArgs, UpgradeArgs, UpgradeVerb,
+    CompactArgs, DevArgs, InviteArgs, MemberVerb, MoveLeaderArgs, ReplaceArgs, RestoreArgs, SalvageArgs,
+    SnapshotVerb, StatusArgs, UpgradeArgs, UpgradeVerb,
 };
 pub use connection::{ChildVariable, SettingsFileArgs};
 pub use doctor::DoctorArgs;

@@ -60,7 +60,7 @@ pub mod zookeeper {
 #[cfg(not(feature = "server"))]
 pub mod snapshot_files {
     use super::no_server;
-    use crate::args::{CommonArgs, RestoreArgs};
+    use crate::args::{CommonArgs, RestoreArgs, SalvageArgs};
     use crate::error::CommandError;
     use std::path::Path;
 
@@ -72,6 +72,11 @@ pub mod snapshot_files {
     /// Reports the missing feature.
     pub fn restore(_common: &CommonArgs, _args: RestoreArgs) -> Result<(), CommandError> {
         Err(no_server("snapshot restore"))
+    }
+
+    /// Reports the missing feature.
+    pub fn salvage(_common: &CommonArgs, _args: &SalvageArgs) -> Result<(), CommandError> {
+        Err(no_server("snapshot salvage"))
     }
 }
 

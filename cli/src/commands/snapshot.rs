@@ -62,6 +62,7 @@ pub async fn run(common: &CommonArgs, verb: SnapshotVerb) -> Result<ExitCode, Co
         SnapshotVerb::Save { file } => save(common, &file).await?,
         SnapshotVerb::Check { file } => snapshot_files::check(common, &file)?,
         SnapshotVerb::Restore(args) => snapshot_files::restore(common, *args)?,
+        SnapshotVerb::Salvage(args) => snapshot_files::salvage(common, &args)?,
     }
     Ok(ExitCode::SUCCESS)
 }

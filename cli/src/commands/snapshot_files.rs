@@ -1,13 +1,15 @@
-//! snapshot check, restore: read snapshot files with the server's code.
+//! snapshot check, restore, salvage: read and make snapshot files with the server's code.
 
-use super::snapshot::progress_bar;
-use crate::args::{CommonArgs, RestoreArgs};
+use super::snapshot::{UnfinishedSnapshot, exists, progress_bar};
+use crate::args::{CommonArgs, RestoreArgs, SalvageArgs};
 use crate::error::CommandError;
 use crate::moment::Moment;
 use crate::output::{self, say};
 use crate::stop::StopSignal;
 use crate::text::shell_word;
-use oarlock_node::restore::{self, RestoreError, RestoreOptions, SnapshotSummary};
+use oarlock_node::restore::{
+    self, RestoreError, RestoreOptions, SalvageError, SalvageOptions, SalvageReport, SnapshotSummary,
+};
 use oarlock_node::storage::stream::StreamError;
 use oarlock_state::LineageChoice;
 use oarlock_types::site::Timeline;
@@ -75,6 +77,60 @@ pub fn restore(common: &CommonArgs, args: RestoreArgs) -> Result<(), CommandErro
     restored.notes.iter().for_each(|note| eprintln!("{note}"));
     print_next_steps(&plan, at.as_ref(), restored.cluster_id);
     Ok(())
+}
+
+/// Makes a backup from a stopped member's directory, and prints what the backup lacks.
+pub fn salvage(common: &CommonArgs, args: &SalvageArgs) -> Result<(), CommandError> {
+    if args.to.symlink_metadata().is_ok() {
+        return Err(exists(&args.to));
+    }
+    let stop = StopSignal::listen()?;
+    let options = SalvageOptions {
+        data_dir: &args.dir,
+        before_index: args.before_index,
+        include_uncommitted: args.include_uncommitted,
+        is_stopped: &|| stop.is_requested(),
+    };
+
+    let mut unfinished = UnfinishedSnapshot::beside(&args.to)?;
+    let report = restore::salvage(options, &mut unfinished.0).map_err(|error| match error {
+        SalvageError::Unusable(why) => CommandError::Usage(format!("{}: {why}", args.dir.display())),
+        other => CommandError::Local(other.to_string()),
+    })?;
+    unfinished.finish(&args.to)?;
+
+    print_salvaged(common, &report, &args.to);
+    if report.uncommitted > 0 {
+        eprintln!("warning: included entries that may never have been committed: {}", report.uncommitted);
+    }
+    eprintln!(
+        "Next, run `oarlock snapshot restore` with this file for every member. Give it --pause, because dropped \
+         commands may have granted locks"
+    );
+    Ok(())
+}
+
+fn print_salvaged(common: &CommonArgs, report: &SalvageReport, file: &Path) {
+    let SalvageReport { summary, uncommitted, dropped, emptied } = report;
+    if common.is_json() {
+        let emptied =
+            emptied.iter().map(|one| json!({ "session": output::session_id(one.session), "keys": one.keys }));
+        return output::print_json(&json!({
+            "path": file.display().to_string(), "revision": summary.revision, "index": summary.index,
+            "bytes": summary.bytes, "uncommitted": uncommitted, "dropped": dropped, "emptied": Vec::from_iter(emptied),
+        }));
+    }
+
+    for one in dropped {
+        let user = one.user.as_ref().map(|user| format!(" by user {user}")).unwrap_or_default();
+        let doubt = if one.committed { "" } else { " (perhaps not committed)" };
+        let what = format!("{}{user} {}{doubt}", one.command, json!(one.names));
+        say!("dropped from entry {}: {}", one.index, output::escaped_line(what.as_bytes()));
+    }
+    for one in emptied {
+        say!("deleted {} keys of session {}, which the entry ends", one.keys, one.session);
+    }
+    print(common, summary, file, "salvaged");
 }
 
 fn lineage_choice(flag: Option<&str>) -> Result<LineageChoice, CommandError> {

@@ -1,11 +1,12 @@
-//! Login of a client: gets a token, and replaces it when the cluster refuses it.
+//! Login of a client: gets a token, and replaces it before it expires, or when the cluster refuses it.
 
 use super::{CredentialSource, Credentials, read_secret, token_header};
 use crate::error::{Error, NOBODY_TO_ETCD, Result, asks_for_login};
 use crate::liveness_probe::LivenessProbe;
 use oarlock_proto::etcd::etcdserverpb::{AuthenticateRequest, auth_client::AuthClient};
-use oarlock_proto::{LOGIN_PENDING, v1};
+use oarlock_proto::{LOGIN_PENDING, TOKEN_LIFETIME_HEADER, v1};
 use prost::Message;
+use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -24,6 +25,9 @@ const SHORT_LIVED: Duration = Duration::from_secs(1);
 /// First delay of a login after a short-lived token, and the maximum number of times that it doubles.
 const DELAY: Duration = Duration::from_millis(10);
 const DOUBLINGS_MAX: u32 = 8;
+/// Pause after a member was too busy for a login. It doubles with each further refusal, up to the maximum.
+const BUSY_PAUSE: Duration = Duration::from_millis(200);
+const BUSY_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Time after which all members check tokens, when authentication was just turned on.
 const TURNED_ON: Duration = Duration::from_millis(20);
 /// Maximum silence of a member that checks a password, before it is probed.
@@ -36,13 +40,34 @@ pub(crate) struct LoginToken {
     number: u64,
     /// `None` for a client without credentials, and [`LOGIN_PENDING`] until the cluster requires a login.
     header: Option<AsciiMetadataValue>,
+    /// `None` if the token's lifetime is unknown.
+    renewal: Option<EarlyRenewal>,
+}
+
+/// Schedule for replacing a token that is still valid.
+#[derive(Clone, Copy)]
+struct EarlyRenewal {
+    due: Instant,
+    /// Time between attempts.
+    interval: Duration,
+}
+
+impl EarlyRenewal {
+    /// Chooses a random moment, so that clients that have started together do not log in together again.
+    fn from_response(metadata: &MetadataMap) -> Option<Self> {
+        let lifetime_ms: NonZeroU64 = metadata.get(TOKEN_LIFETIME_HEADER)?.to_str().ok()?.parse().ok()?;
+        let lifetime = Duration::from_millis(lifetime_ms.get());
+        let due = Instant::now().checked_add(lifetime.mul_f64(rand::random_range(0.5..0.75)))?;
+        Some(Self { due, interval: lifetime / 16 })
+    }
 }
 
 impl LoginToken {
     /// Creates a token of a client with credentials. Such a client always sends one, because the member would
     /// otherwise take it for the user of its certificate.
-    fn new(number: u64, header: Option<AsciiMetadataValue>) -> Self {
-        Self { number, header: header.or(Some(AsciiMetadataValue::from_static(LOGIN_PENDING))) }
+    fn new(header: Option<AsciiMetadataValue>) -> Self {
+        let header = header.or(Some(AsciiMetadataValue::from_static(LOGIN_PENDING)));
+        Self { number: 0, header, renewal: None }
     }
 
     /// Creates a request that carries the token, under the name that etcd uses.
@@ -83,6 +108,8 @@ struct LastLogin {
     failed: Option<(Instant, Error)>,
     /// Number of short-lived tokens in a row.
     short_lived: u32,
+    /// Longest pause before the next login; zero unless a member was too busy for the latest one.
+    busy_pause: Duration,
 }
 
 impl Login {
@@ -97,13 +124,27 @@ impl Login {
             }
             CredentialSource::Password { .. } | CredentialSource::PasswordFile { .. } => None,
         };
-        let token = Mutex::new(LoginToken::new(0, header));
+        let token = Mutex::new(LoginToken::new(header));
         let (renewing, needs_password) = (tokio::sync::Mutex::default(), AtomicBool::new(false));
         Ok(Self { credentials, token, renewing, needs_password })
     }
 
     pub(crate) fn token(&self) -> LoginToken {
         self.token.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Begins a login in the background if the token is near its end. Calls use the old token meanwhile.
+    pub(crate) fn renew_if_due(self: &Arc<Self>, channel: &Channel) {
+        let mut token = self.token.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
+        let Some(renewal) = token.renewal.as_mut().filter(|renewal| renewal.due <= now) else { return };
+        renewal.due = now + renewal.interval;
+
+        let old = token.clone();
+        let login = self.clone();
+        let channel = channel.clone();
+        // A failure matters only once the token is refused, and that call then reports its own.
+        tokio::spawn(async move { login.replace(now, channel, &old, false).await });
     }
 
     /// Replaces a token that was refused. `unseen` means that the member says that the request had no token.
@@ -141,28 +182,31 @@ impl Login {
         if last.short_lived > 0 {
             tokio::time::sleep(DELAY * 2_u32.pow(last.short_lived.min(DOUBLINGS_MAX))).await;
         }
-        match self.next_header(channel, refused, unseen).await {
-            Ok(header) => {
-                let token = LoginToken::new(refused.number + 1, header);
+        let busy_pause = std::mem::take(&mut last.busy_pause);
+        if !busy_pause.is_zero() {
+            tokio::time::sleep(busy_pause.mul_f64(rand::random_range(0.5..1.0))).await;
+        }
+
+        match self.next_token(channel, refused, unseen).await {
+            Ok(token) => {
+                let token = LoginToken { number: refused.number + 1, ..token };
                 *self.token.lock().unwrap_or_else(PoisonError::into_inner) = token;
                 self.needs_password.store(false, Relaxed);
                 (last.succeeded, last.failed) = (Some(Instant::now()), None);
                 Ok(())
             }
             Err(error) => {
+                if error.code() == Some(v1::ErrorCode::Busy) {
+                    last.busy_pause = (2 * busy_pause).clamp(BUSY_PAUSE, BUSY_PAUSE_MAX);
+                }
                 last.failed = Some((Instant::now(), error.clone()));
                 Err(error)
             }
         }
     }
 
-    /// Gets the next token; `None` if the cluster does not require a login.
-    async fn next_header(
-        &self,
-        channel: Channel,
-        refused: &LoginToken,
-        unseen: bool,
-    ) -> Result<Option<AsciiMetadataValue>> {
+    /// Gets the next token, which is empty if the cluster does not require a login.
+    async fn next_token(&self, channel: Channel, refused: &LoginToken, unseen: bool) -> Result<LoginToken> {
         let (token, place) = match &self.credentials.source {
             CredentialSource::Password { user, password } => {
                 return log_in(channel, user, password.clone()).await;
@@ -187,12 +231,12 @@ impl Login {
             // Authentication was turned on while the call was running.
             tokio::time::sleep(TURNED_ON).await;
         }
-        Ok(Some(token))
+        Ok(LoginToken::new(Some(token)))
     }
 }
 
 /// Exchanges a password for a token. Uses etcd's API, because members of every release support that.
-async fn log_in(channel: Channel, user: &str, password: String) -> Result<Option<AsciiMetadataValue>> {
+async fn log_in(channel: Channel, user: &str, password: String) -> Result<LoginToken> {
     let request = AuthenticateRequest { name: user.to_owned(), password };
     // Other calls wait for this login, so it must not wait for a silent member.
     let mut probe = LivenessProbe::new(channel.clone(), SILENCE_MAX);
@@ -202,11 +246,21 @@ async fn log_in(channel: Channel, user: &str, password: String) -> Result<Option
         () = probe.silence() => Err(Status::unavailable("the member gives no sign of life")),
     };
     match answer {
-        Ok(answer) => token_header(&answer.into_inner().token).map(Some).map_err(Error::denied),
+        Ok(answer) => {
+            let header = token_header(&answer.get_ref().token).map_err(Error::denied)?;
+            let renewal = EarlyRenewal::from_response(answer.metadata());
+            Ok(LoginToken { renewal, ..LoginToken::new(Some(header)) })
+        }
         Err(status) => match (status.code(), status.message()) {
-            (Code::FailedPrecondition, text) if text.ends_with("authentication is not enabled") => Ok(None),
+            (Code::FailedPrecondition, text) if text.ends_with("authentication is not enabled") => {
+                Ok(LoginToken::new(None))
+            }
             (Code::InvalidArgument, text) if text.contains("authentication failed") => {
                 Err(Error::denied(format!("the cluster does not know the user {user:?} with this password")))
+            }
+            (Code::ResourceExhausted, text) => {
+                let message = format!("cannot log in as {user:?}: {text}");
+                Err(Error::NotProposed { code: v1::ErrorCode::Busy, message })
             }
             (_, text) => Err(unavailable(format!("cannot log in as {user:?}: {text}"))),
         },
@@ -257,6 +311,7 @@ pub(crate) struct AuthenticatedCall {
 
 impl AuthenticatedCall {
     pub(crate) fn new(login: Arc<Login>, channel: Channel) -> Self {
+        login.renew_if_due(&channel);
         let token = login.token();
         Self { login, channel, token, refused: 0, password_use: PasswordUse::Never, password: None }
     }

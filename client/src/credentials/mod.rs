@@ -11,9 +11,10 @@
 //! # }
 //! ```
 //!
-//! The client exchanges a password for a token, and sends the token with every call. When the token expires, the client
-//! gets a new one and repeats the refused call. While authentication is off, credentials have no effect, so programs
-//! can have them before it is turned on. A client with credentials never acts as the user of its client certificate.
+//! The client exchanges a password for a token, and sends the token with every call. It gets a new one before the
+//! token's lifetime ends. If a token is refused, the client logs in and repeats the call. While authentication is off,
+//! credentials have no effect, so programs can have them before it is turned on. A client with credentials never acts
+//! as the user of its client certificate.
 
 mod login;
 

@@ -14,9 +14,9 @@ const PAGE_KEYS: u64 = 10_000;
 
 /// Delete that was not sent yet.
 ///
-/// If there are more than 10,000 keys, they are removed in pages. Each page is atomic, but other clients may see a
-/// state in which only a part of them is removed. [`op::delete`](crate::txn::op::delete) in a transaction removes up to
-/// a million keys at once.
+/// If there are more than 10,000 keys, or too many for the members' memory, they are removed in pages. Each page is
+/// atomic, but other clients may see a state in which only a part of them is removed.
+/// [`op::delete`](crate::txn::op::delete) in a transaction removes all keys at once, or none.
 #[must_use = "nothing happens until it is awaited"]
 pub struct Delete {
     pub(super) target: OperationTarget,
@@ -148,17 +148,13 @@ impl DeletePages {
         let is_first = self.so_far.deleted == 0;
         let Deleted { revision, deleted, previous } = match answer {
             Ok(response) => response.into(),
-            Err(Error::Invalid { .. }) if is_first && request.first_keys.is_none() => {
-                return Ok(AfterPage::AllAtOnce);
-            }
-            // The removed records do not fit into one response.
-            Err(error)
-                if request.want_previous
-                    && self.page > 1
-                    && error.code() == Some(v1::ErrorCode::TooLarge) =>
-            {
+            // The removed records do not fit into one response, or their removal into the members' memory.
+            Err(error) if self.page > 1 && is_too_large(&error) => {
                 self.page = (self.page / 8).max(1);
                 return Ok(AfterPage::Next);
+            }
+            Err(Error::Invalid { .. }) if is_first && request.first_keys.is_none() => {
+                return Ok(AfterPage::AllAtOnce);
             }
             Err(error) if !is_first && error.had_no_effect() => {
                 let message = format!("{} keys were removed, but not all: {error}", self.so_far.deleted);
@@ -172,6 +168,15 @@ impl DeletePages {
         self.so_far.previous.extend(previous);
         let is_last = deleted < self.page || self.left == 0;
         Ok(if is_last { AfterPage::Done(std::mem::take(&mut self.so_far)) } else { AfterPage::Next })
+    }
+}
+
+/// Returns true if a smaller page may succeed.
+fn is_too_large(error: &Error) -> bool {
+    match error {
+        // A refusal before the log has no code.
+        Error::Invalid { message } => message.contains("--memory-limit-bytes"),
+        _ => error.code() == Some(v1::ErrorCode::TooLarge),
     }
 }
 
@@ -241,8 +246,8 @@ mod tests {
     }
 
     #[test]
-    fn pages_become_smaller_until_what_they_held_fits() {
-        let all = v1::DeleteRequest { want_previous: true, ..request(0) };
+    fn pages_become_smaller_until_they_fit() {
+        let all = request(0);
         let mut pages = DeletePages::of(&all).expect("it may be too much for one");
         let mut limits = Vec::new();
         let last = loop {

@@ -19,6 +19,7 @@
 //! # }
 //! ```
 
+mod attaching;
 mod boot_instant;
 mod expiry_warning;
 mod keep_alives;

@@ -38,6 +38,11 @@ impl SeenHistory {
         timeline_of(self.revision)
     }
 
+    /// Returns whether no failover lies between a response and the session's latest stream.
+    pub(super) fn is_same_timeline(&self, header: &v1::Header) -> bool {
+        header.cluster_id == self.cluster_id && timeline_of(header.revision) == self.timeline()
+    }
+
     /// Creates the message that attaches the session to a stream.
     pub(super) fn hello(&self, session: u64, secret: bytes::Bytes) -> v1::Hello {
         v1::Hello { attach: session, secret, open: None, seen_revision: self.revision, origin: self.origin }

@@ -1,11 +1,14 @@
 //! Stream between a session and one member.
 
-use crate::client::Client;
+use super::attaching::AttachingSession;
 use crate::credentials::LoginToken;
 use crate::endpoints::MESSAGE_BYTES_MAX;
 use crate::error::{Error, Result};
 use crate::liveness_probe::LivenessProbe;
+use futures::FutureExt;
 use oarlock_proto::v1::{self, sessions_client::SessionsClient};
+use std::convert::Infallible;
+use std::future::pending;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
@@ -32,16 +35,18 @@ impl SessionStream {
     /// Attaches a session to an endpoint, with this token. The member counts as silent if it sends nothing
     /// for `silence_limit`. Also returns the probe that watches for silence from then on.
     pub(super) async fn attach(
-        client: &Client,
+        session: AttachingSession<'_>,
         (url, silence_limit): (&str, Duration),
         hello: v1::Hello,
         token: &LoginToken,
     ) -> Result<(Self, LivenessProbe, v1::Welcome)> {
+        let client = session.client;
         let channel = client.inner.endpoints.connect_stream(url).await?;
         let mut probe = LivenessProbe::new(channel.clone(), silence_limit);
         let attached = Self::attach_over(channel.clone(), hello, token);
         let (frames, incoming, welcome) = tokio::select! {
             attached = attached => attached?,
+            never = session.keep_alive(channel.clone()).then(|()| pending::<Infallible>()) => match never {},
             () = probe.silence() => {
                 client.inner.endpoints.silent.note_silence();
                 return Err(Error::Unknown { message: format!("{url} gives no sign of life") });

@@ -3,6 +3,7 @@
 //! **Invariants:** the validity that the program sees ends before the servers let the session expire. A write keeps its
 //! sequence number on every stream, so it is executed once. Silence never counts as the loss of the session.
 
+use super::attaching::AttachingSession;
 use super::boot_instant::BootInstant;
 use super::expiry_warning;
 use super::keep_alives::KeepAlives;
@@ -202,7 +203,9 @@ impl SessionTask {
         self.token = self.client.login_token();
         let silence_limit = self.client.inner.endpoints.silent.limit(self.timeout);
         let hello = self.seen.hello(self.session, self.secret.clone());
-        let attached = SessionStream::attach(&self.client, (url, silence_limit), hello, &self.token);
+        let Self { client, seen, validity, .. } = &*self;
+        let session = AttachingSession { client, session: self.session, seen, validity, timeout };
+        let attached = SessionStream::attach(session, (url, silence_limit), hello, &self.token);
 
         match tokio::time::timeout(timeout, attached).await {
             Ok(Ok((stream, probe, welcome))) => {
@@ -442,6 +445,10 @@ impl SessionTask {
         // The member may be cut off from the quorum. Leave it while there is time to reach another one.
         if keep_alives.is_overdue(Instant::now()) {
             return Err(StreamEnd::Disconnected);
+        }
+        // This stream outlives its token, but the next one needs a valid token at once.
+        if let Some(login) = &self.client.inner.login {
+            login.renew_if_due(&stream.channel);
         }
         let keep_alive = keep_alives.send(BootInstant::now());
         let acked_up_to = self.pipeline.acked_up_to();

@@ -6,7 +6,7 @@ pub mod objects;
 use oarlock_proto::v1::{self, client_op::Op, server_item::Item, sessions_server::Sessions};
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::{Request, Response, Status, Streaming};
@@ -41,6 +41,10 @@ pub struct Faults {
     pub refuse: AtomicUsize,
     /// True if keep-alives are not confirmed, as if there were no quorum.
     pub cut_off: AtomicBool,
+    /// True if new streams get no response, as if applying lagged. Only then are unary keep-alives confirmed.
+    pub lags: AtomicBool,
+    /// Id of the cluster in the responses to unary keep-alives. A failover changes it.
+    pub cluster_id: AtomicU64,
     /// Breaks a stream when notified.
     pub cut: tokio::sync::Notify,
     /// Number of streams to which a session was attached.
@@ -238,6 +242,9 @@ impl Sessions for FakeMember {
         &self,
         request: Request<Streaming<v1::ClientFrame>>,
     ) -> Result<Response<Self::StreamStream>, Status> {
+        if self.faults.lags.load(SeqCst) {
+            return std::future::pending().await;
+        }
         let member = self.clone();
         let mut incoming = request.into_inner();
         let (sender, receiver) = tokio::sync::mpsc::channel(16);
@@ -276,7 +283,10 @@ impl Sessions for FakeMember {
         &self,
         _: Request<v1::KeepAliveRequest>,
     ) -> Result<Response<v1::KeepAliveResponse>, Status> {
-        Err(Status::unimplemented("not in this cluster"))
+        let timeout_ms = self.state.lock().expect("no panic").timeout_ms;
+        let valid_for_ms = if self.faults.lags.load(SeqCst) { timeout_ms } else { 0 };
+        let header = v1::Header { cluster_id: self.faults.cluster_id.load(SeqCst), ..Default::default() };
+        Ok(Response::new(v1::KeepAliveResponse { header: Some(header), session: 7, valid_for_ms }))
     }
     async fn get(
         &self,

@@ -56,6 +56,8 @@ use visit::Visit;
 
 /// Size of the largest form, in bytes.
 const FORM_BYTES_MAX: usize = 256 << 10;
+/// Number of pages that are rendered at once. Each may hold many replies.
+const RENDERINGS_MAX: usize = 4;
 
 /// The console of one member.
 pub struct Console {
@@ -70,6 +72,7 @@ pub struct Console {
     title: Option<String>,
     closing: ConnectionShutdown,
     streams: Arc<Semaphore>,
+    renderings: Semaphore,
     leader_contact: LeaderContact,
 }
 
@@ -97,6 +100,7 @@ impl Console {
             leader_contact,
             closing,
             streams,
+            renderings: Semaphore::new(RENDERINGS_MAX),
         }
     }
 

@@ -97,6 +97,7 @@ codes! {
     FilesLow = "files-low", AtRisk, "Member {member} is near its limit of connections";
     QuotaFull = "quota-full", AtRisk, "A quota is used up";
     LateHeartbeats = "late-heartbeats", AtRisk, "The leader {member} sends its heartbeats late";
+    MemoryLow = "memory-low", AtRisk, "Clients of {member} wait for memory, or are refused";
     LogLost = "log-lost", AtRisk, "Member {member} loses lines of its log or audit log";
     TransactionInDoubt = "transaction-in-doubt", AtRisk, "A branch of a transaction stays in doubt";
     UnknownCalls = "unknown-calls", AtRisk, "Calls with an unknown outcome wait for an operator";
@@ -109,6 +110,7 @@ codes! {
     UpgradeWaits = "upgrade-waits", Advice, "The release level cannot rise";
     VersionsDiffer = "versions-differ", Advice, "The members run different versions";
     ForceFlagSet = "force-flag-set", Advice, "Member {member} still has --force-new-cluster";
+    MemoryUnequal = "memory-unequal", Advice, "Member {member} has much less memory than the others";
     OneMachine = "one-machine", Advice, "The cluster stops if one machine fails";
     EvenMembers = "even-members", Advice, "The number of voting members is even";
     OpenAccess = "open-access", Advice, "Clients can connect without authentication";

@@ -1,5 +1,6 @@
 //! Facts about a cluster and its members: the input of the rules.
 
+use crate::halt::HaltFacts;
 use crate::identity::IdentityConflict;
 use serde::{Deserialize, Serialize};
 
@@ -121,6 +122,12 @@ pub struct MemberFacts {
     pub has_damaged_log: bool,
     /// A table of the member's state does not match its checksums.
     pub has_damaged_table: bool,
+    /// The log entry before which the member has halted.
+    pub halt: Option<HaltFacts>,
+    /// The member's memory limit; zero if its release has none.
+    pub memory_limit_bytes: u64,
+    /// Name and bytes of the client that uses most, while clients find no memory.
+    pub largest_client: Option<(String, u64)>,
     /// The member's conflicts with other processes.
     pub conflicts: Vec<IdentityConflict>,
     /// Path of the data directory, for the commands that end a conflict.
@@ -145,10 +152,20 @@ pub struct MemberFacts {
     pub disk_low_bytes: u64,
     /// True if the member refuses writes for lack of space.
     pub is_full: bool,
+    /// The member has shortened the retention within the last hour, because disks were nearly full.
+    pub has_compacted_for_disk: bool,
+    /// The member has shortened the retention within the last hour, because the storage quota was nearly used up.
+    pub has_compacted_for_quota: bool,
     /// Number of clients' connections.
     pub connections: u64,
-    /// Limit of clients' connections, which follows from the limit of open files; zero if it is unknown.
+    /// Limit of clients' connections, which also follows from open files and memory; zero if it is unknown.
     pub connections_max: u64,
+    /// Address with the most connections, and their number.
+    pub most_connections: Option<(String, u64)>,
+    /// Memory of clients' connections, streams and watches.
+    pub standing_bytes: u64,
+    /// Limit of that memory; zero if it is unknown.
+    pub standing_bytes_max: u64,
     /// Heartbeats that the member has sent late in the last seconds.
     pub late_heartbeats: u64,
     /// Lines of the log that were lost in the last minute.

@@ -16,6 +16,7 @@
 mod code;
 mod diagnosis;
 mod facts;
+mod halt;
 mod identity;
 mod quorum;
 mod rules;
@@ -30,6 +31,7 @@ pub use facts::{
     ArchiveFacts, CertificateFacts, ClusterFacts, FormerMemberFacts, HISTORY_MS, MemberAnswer, MemberFacts,
     ObservedMember, RecordFacts, SiteFacts, StuckKind, StuckWork, UncheckedPart,
 };
+pub use halt::HaltFacts;
 pub use identity::{AccusationGround, IdentityConflict, overrule_command};
 pub use rules::split_brain_finding;
 pub use verdict::{ClusterHealth, ClusterVerdict};

@@ -25,7 +25,9 @@ fn healthy(count: u64) -> ClusterFacts {
             sync_us: Some(99_999),
             disk_left_bytes: 1 << 30,
             disk_low_bytes: 1 << 30,
-            connections: 79,
+            connections: 60,
+            standing_bytes: 60,
+            standing_bytes_max: 100,
             connections_max: 100,
             late_heartbeats: 1,
             state_bytes: 79 << 20,
@@ -147,6 +149,8 @@ rules! {
     one_of_three_is_dead: 3, |c| kill(c, 3) => ["majority-at-risk n3", "member-silent n3"];
     one_of_five_is_dead: 5, |c| kill(c, 3) => ["member-silent n3"];
     a_member_lacks_old_entries: 5, |c| member(c, 2).applied = 99 => ["member-behind n2"];
+    the_leader_has_halted: 3, |c| member(c, 1).halt = Some(crate::HaltFacts::default())
+        => ["no-leader cluster", "member-behind n1"];
     a_member_that_is_behind_is_no_spare: 3, |c| member(c, 2).applied = 99
         => ["majority-at-risk n2", "member-behind n2"];
     new_entries_may_be_on_their_way: 3, |c| member(c, 1).committed = 90_000 => [];
@@ -167,6 +171,11 @@ rules! {
         (member(c, 2).disk_left_bytes, member(c, 2).is_full) = (0, true);
         c.space_alarms = vec![2];
     } => ["disk-full n2"];
+    history_was_compacted_early: 3, |c| member(c, 2).has_compacted_for_disk = true => ["disk-low n2"];
+    an_early_compaction_replaces_the_warning: 3, |c| {
+        member(c, 2).state_bytes = 80 << 20;
+        member(c, 2).has_compacted_for_quota = true;
+    } => ["backend-quota-low n2"];
     a_state_is_near_its_quota: 3, |c| member(c, 2).state_bytes = 80 << 20 => ["backend-quota-low n2"];
     a_state_is_over_its_quota: 3, |c| {
         member(c, 2).state_bytes = 101 << 20;
@@ -198,7 +207,14 @@ rules! {
     a_certificate_lacks_a_host: 3, |c| member(c, 2).certificates[0].missing_hosts = vec!["h".into()]
         => ["certificate-name n2"];
     few_connections_are_left: 3, |c| member(c, 3).connections = 80 => ["files-low n3"];
+    enough_connections_are_left: 3, |c| member(c, 3).connections = 79 => [];
+    little_memory_for_watches_is_left: 3, |c| member(c, 3).standing_bytes = 80 => ["files-low n3"];
+    connections_would_not_fit_elsewhere: 3, |c| member(c, 3).connections_max = 79 => ["files-low n1", "files-low n2"];
+    watches_would_not_fit_elsewhere: 3, |c| member(c, 3).standing_bytes_max = 79 => ["files-low n1", "files-low n2"];
     an_unknown_limit_is_no_finding: 3, |c| member(c, 3).connections_max = 0 => [];
+    clients_find_no_memory: 3, |c| member(c, 2).largest_client = Some(("jobs".into(), 1)) => ["memory-low n2"];
+    a_member_has_half_the_memory: 3, |c| (1..=3).for_each(|id| member(c, id).memory_limit_bytes = 256 << id)
+        => ["memory-unequal n1"];
     heartbeats_are_late: 3, |c| member(c, 1).late_heartbeats = 2 => ["late-heartbeats n1"];
     log_lines_are_lost: 3, |c| member(c, 1).lost_log_lines = 1 => ["log-lost n1"];
     audit_lines_are_lost: 3, |c| member(c, 1).lost_audit_lines = 1 => ["log-lost n1"];

@@ -4,7 +4,7 @@ use super::applier::heavy_entry::{ApplyDone, ApplyJob};
 use crate::cluster_view::ClusterView;
 use crate::consensus::{SyncDone, SyncJob};
 use crate::peer_memory::{OverruleOrder, PeerMemory};
-use crate::request::{MemberRequest, Origin, RaftRole, RequestResult, WatchFrame, request_bytes};
+use crate::request::{MemberRequest, Origin, RaftRole, RequestResult, SpaceUse, WatchFrame, request_bytes};
 use crate::sites::SiteStatus;
 use crate::storage::state::{DeferredDrop, FlushDone, FlushJob};
 use oarlock_proto::internal::peer::Envelope;
@@ -147,8 +147,10 @@ pub enum CoreInput {
         /// Difference between the two; zero if the state is intact.
         sum_error: u128,
     },
-    /// The size of the state was measured, in bytes.
+    /// The size of the state was measured, in bytes, as the quota counts it.
     StateBytes(u64),
+    /// The upkeep of disk space has a report or a request.
+    Space(SpaceInput),
     /// The free disk space was measured.
     DiskSpace {
         /// Free disk space, in bytes.
@@ -157,6 +159,23 @@ pub enum CoreInput {
     /// The member must stop: transfer leadership, refuse new requests, and finish old ones. [`CoreOutput::Stopped`]
     /// follows.
     Shutdown,
+}
+
+/// Report or request of the tasks that keep a member within its disk and its quota.
+#[derive(Clone, Copy, Debug)]
+pub enum SpaceInput {
+    /// The use of the disk was measured; `None` if the disk has room, or the measurement has failed.
+    DiskUse(Option<SpaceUse>),
+    /// The use of the quota was measured.
+    QuotaUse(SpaceUse),
+    /// History was compacted early because of this shortage.
+    CompactedEarly(SpaceUse),
+    /// Write the recent changes to disk, unless a flush is running.
+    Flush,
+    /// The newest checkpoint is being removed.
+    SnapshotExpired,
+    /// Remove the entries that the log keeps only for absent members.
+    ReleaseLog,
 }
 
 impl CoreInput {

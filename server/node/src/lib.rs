@@ -33,11 +33,13 @@
 //! | [`handle`], [`request`], [`time_limit`] | access for doors, which are the APIs; requests and replies; deadlines |
 //! | [`mailbox`] | the queue of requests and messages for the core, with limits for each tenant |
 //! | [`member_core`], [`io`], [`options`] | the core, its inputs and outputs, its settings |
+//! | [`client_room`] | the core's questions about memory for its clients |
 //! | [`driver`], [`applier`] | the two halves of the core |
 //! | [`messages`], [`writes`], [`cluster_view`] | shared by both halves: messages, writes, facts about the cluster |
 //! | [`consensus`], [`storage`], [`log_format`] | agreement on the log; data on disk; entries as bytes |
 //! | [`session`], [`watch`] | lifetimes of sessions; events for watchers |
 //! | [`agreement`] | the decision whether a member's state is right |
+//! | [`fatal_entry`] | the way out of an entry that kills members |
 //! | [`sites`] | status of sites; switchover, failover and return |
 //! | [`peer`], [`peer_memory`] | connections between members; what they remember of each other |
 //! | [`runtime`] | the threads and tasks of a running member |
@@ -49,9 +51,11 @@ pub mod agreement;
 pub mod applier;
 pub mod archive;
 pub mod audit;
+pub mod client_room;
 pub mod cluster_view;
 pub mod consensus;
 pub mod driver;
+pub mod fatal_entry;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 pub mod handle;
@@ -66,7 +70,7 @@ pub mod messages;
 pub mod options;
 pub mod peer;
 pub mod peer_memory;
-mod planted_bugs;
+pub mod planted_bugs;
 pub mod request;
 pub mod restore;
 pub mod runtime;

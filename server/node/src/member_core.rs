@@ -55,11 +55,14 @@ impl MemberCore {
         let Self { driver, applier } = self;
         driver.take_messages(now, applier.to_driver.drain(..));
         applier.advance_clocks(now);
+        // Writes get turns before the driver proposes, and again when applied ones have made room.
+        applier.give_writes_turns(now, &mut driver.writes);
         let mut has_more = driver.round(now, applier.stamp(now), &mut applier.outputs)?;
         has_more |= applier.round(now, driver.to_applier.drain(..), &mut driver.writes)?;
         applier.start_flush(driver.durable_index());
         driver.note_state_waits(now, applier.waits_for_disk());
         has_more |= driver.take_messages(now, applier.to_driver.drain(..));
+        has_more |= applier.give_writes_turns(now, &mut driver.writes);
         Ok(has_more || !driver.to_applier.is_empty())
     }
 
@@ -82,6 +85,11 @@ impl MemberCore {
     /// Calls `observer` for every entry that is applied from now on. Tests compare replicas with it.
     pub fn observe(&mut self, observer: ApplyObserver) {
         self.applier.observe(observer);
+    }
+
+    /// Sets whether committed entries stay in the log. Tests make applying lag with it.
+    pub fn withhold_entries(&mut self, is_withheld: bool) {
+        self.driver.replica.withhold_entries(is_withheld);
     }
 
     /// Revision of the state.

@@ -5,6 +5,7 @@ use super::cluster_view::ClusterView;
 use super::io::CoreInput;
 use crate::agreement::{StateReport, StateTrust};
 use crate::request::{AdminRequest, Origin, RaftRole, RequestResult, WriteRequest};
+use crate::session::unapplied::LogNotice;
 use crate::time_limit::TimeLimit;
 use oarlock_types::auth::AuthRejection;
 use oarlock_types::command::KeyRange;
@@ -40,6 +41,8 @@ pub enum ToApplier {
         index: u64,
         /// Connection and tag for the reply.
         origin: Origin,
+        /// The client's address, if known.
+        from: Option<IpAddr>,
         /// The question.
         question: LocalRead,
         /// Time after which the read is refused.
@@ -47,6 +50,8 @@ pub enum ToApplier {
     },
     /// Apply these committed entries, in order.
     Committed(Vec<LogEntry>),
+    /// Inform the session tracker of a proposal or a commit of this leader.
+    Log(LogNotice),
     /// Handle a change of this member's role, of the term or of the leader.
     Leader(LeaderTerm),
     /// Answer these keep-alives, once a quorum has confirmed that this member leads.
@@ -96,20 +101,15 @@ pub enum DigestMessage {
     },
 }
 
-/// Request that must be checked against the state. The driver sends it to the applier, which returns it.
+/// Administrative request whose caller may lack the permission. The driver sends it to the applier, which returns it.
 #[derive(Debug)]
-pub enum RequestToCheck {
-    /// A write that removes ranges, which may contain too many keys.
-    RangeDelete(Box<IncomingWrite>),
-    /// An administrative request, whose caller may lack the permission.
-    Admin {
-        /// Connection and tag for the reply.
-        origin: Origin,
-        /// The user or server on whose behalf the request is made.
-        caller: Caller,
-        /// The request.
-        admin: AdminRequest,
-    },
+pub struct RequestToCheck {
+    /// Connection and tag for the reply.
+    pub origin: Origin,
+    /// The user or server on whose behalf the request is made.
+    pub caller: Caller,
+    /// The request.
+    pub admin: AdminRequest,
 }
 
 /// Question that is answered from this member's state.

@@ -1,10 +1,13 @@
 //! Settings of a core, fixed at its start.
 
+use crate::client_room::{ClientRoom, UnlimitedRoom};
 use crate::consensus::FailoverOrder;
+use crate::fatal_entry::EntryTrace;
 use crate::peer_memory::PeerMemory;
 use crate::storage::state::StateOptions;
 use oarlock_state::CountIndexOptions;
 use oarlock_types::{MemberId, ReleaseLevel};
+use std::sync::Arc;
 
 /// Limits and intervals of a [`MemberCore`](crate::member_core::MemberCore), including the limits of all its queues.
 #[derive(Clone, Debug)]
@@ -24,6 +27,10 @@ pub struct CoreOptions {
     pub election_ticks: usize,
     /// Timeout in milliseconds of requests that do not set one.
     pub request_timeout_ms: u64,
+    /// Memory for clients.
+    pub room: Arc<dyn ClientRoom>,
+    /// Memory for applying one entry, in bytes.
+    pub applying_bytes: usize,
     /// Number of requests of each kind that may wait.
     pub pending_requests_max: usize,
     /// Size of the writes that may wait, in bytes.
@@ -71,6 +78,10 @@ pub struct CoreOptions {
     pub memory: PeerMemory,
     /// Peer URLs of this process, from its settings.
     pub peer_urls: Vec<String>,
+    /// Record of the entry that is being applied.
+    pub entry_trace: Option<Arc<dyn EntryTrace>>,
+    /// Index of a [fatal entry](crate::fatal_entry), from which on nothing is applied.
+    pub halt_before: Option<u64>,
 }
 
 impl CoreOptions {
@@ -84,6 +95,8 @@ impl CoreOptions {
             tick_ms: 100,
             election_ticks: 10,
             request_timeout_ms: 5_000,
+            room: Arc::new(UnlimitedRoom),
+            applying_bytes: usize::MAX,
             pending_requests_max: 100_000,
             pending_bytes_max: 64 << 20,
             writes_each_ms: 32,
@@ -105,6 +118,8 @@ impl CoreOptions {
             failover: None,
             memory: PeerMemory::default(),
             peer_urls: Vec::new(),
+            entry_trace: None,
+            halt_before: None,
         }
     }
 

@@ -2,6 +2,6 @@
 //! them.
 
 /// Returns true if the environment names this bug. Always false without the feature `plant`, which no release has.
-pub(crate) fn planted(name: &str) -> bool {
+pub fn planted(name: &str) -> bool {
     cfg!(feature = "plant") && std::env::var("PLANTED_BUG").is_ok_and(|bug| bug == name)
 }

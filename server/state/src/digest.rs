@@ -23,6 +23,11 @@ impl DigestSum {
         self.0 = self.0.wrapping_add(digest_of(key, value));
     }
 
+    /// Replaces the hash of a record by another. An absent record has the hash zero.
+    pub(crate) fn replace(&mut self, old: u128, new: u128) {
+        self.0 = self.0.wrapping_sub(old).wrapping_add(new);
+    }
+
     /// Subtracts all records of another sum.
     pub fn remove_all(&mut self, records: Self) {
         self.0 = self.0.wrapping_sub(records.0);

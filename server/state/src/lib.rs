@@ -36,6 +36,7 @@ pub mod machine;
 pub mod planted_bugs;
 pub mod pool;
 pub mod quota;
+mod read_cost;
 mod session;
 pub mod test_assertions;
 pub mod tree;

@@ -109,6 +109,10 @@ pub enum Gate {
     Lineage,
     /// Recoveries that count their revisions from an anchor, and begin with a pause.
     AnchoredRecovery,
+    /// Reads in transactions that are sorted and cut before their size is checked.
+    SortedReads,
+    /// Sessions without an owner whose end needs the permission for their znodes.
+    GuardedEphemerals,
 }
 
 impl Gate {
@@ -135,7 +139,9 @@ impl Gate {
             | Self::RevokedDelay
             | Self::ZooKeeper
             | Self::ForgottenMembers => ReleaseLevel(4),
-            Self::Lineage | Self::AnchoredRecovery => ReleaseLevel(5),
+            Self::Lineage | Self::AnchoredRecovery | Self::SortedReads | Self::GuardedEphemerals => {
+                ReleaseLevel(5)
+            }
         }
     }
 
@@ -164,6 +170,8 @@ impl Gate {
             Self::ZooKeeper => "ZooKeeper's protocol",
             Self::ForgottenMembers => "the forgetting of a lost site",
             Self::Lineage => "a lineage",
+            Self::SortedReads => "a sorted read of a large range in a transaction",
+            Self::GuardedEphemerals => "a permission for the znodes of a session without an owner",
             Self::AnchoredRecovery => "a recovery that begins with a pause",
         }
     }

@@ -9,7 +9,7 @@
 //! | `login`, `sasl` | identities that a connection proves |
 //! | `liveness` | keep-alives, and the time for which a client may be told that its session lives |
 //! | [`connection`] | the order of requests, and what happens after a refusal |
-//! | `port`, `socket` | listeners, and the task of a connection |
+//! | `port`, `socket`, `memory` | listeners, the task of a connection, and its charges |
 //! | `four_letter` | `ruok`, `mntr` and the other words for monitoring |
 //!
 //! Only the last two rows use sockets, clocks or random numbers. The simulator runs the rest.
@@ -21,6 +21,7 @@ pub mod fuzzing;
 mod handshake;
 mod liveness;
 mod login;
+mod memory;
 mod port;
 mod request;
 mod response;

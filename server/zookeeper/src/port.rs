@@ -4,7 +4,8 @@ use crate::connection::ConnectionReport;
 use crate::socket;
 use oarlock_base::config::{IpNetwork, ZooKeeperSettings};
 use oarlock_base::net::NetStream;
-use oarlock_base::net::listen::{Protocol, TransportSecurity, accept};
+use oarlock_base::net::connection_limit::{ConnectionLimit, ConnectionPlace};
+use oarlock_base::net::listen::{Protocol, TransportSecurity, accept, prepare_client};
 use oarlock_base::net::remote::Remote;
 use oarlock_base::net::shutdown::ConnectionShutdown;
 use oarlock_base::observe::log_rate_limit::LogRateLimit;
@@ -17,14 +18,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-/// Bytes for the large frames of all connections that have arrived only in part.
-const INCOMPLETE_BYTES_MAX: usize = 256 << 20;
+/// Memory of an idle connection with its session and a few watches, in bytes.
+const CONNECTION_BYTES: usize = 12 << 10;
 
 /// Everything that the ports need from the member.
 pub struct ZooKeeperPortSetup {
@@ -36,8 +35,8 @@ pub struct ZooKeeperPortSetup {
     pub data_dir: PathBuf,
     /// Counters for metrics and findings.
     pub counts: Arc<ZooKeeperCounts>,
-    /// Permits for connections. Each connection holds one.
-    pub places: Arc<Semaphore>,
+    /// Limit on the connections.
+    pub connections: Arc<ConnectionLimit>,
     /// Signal that closes the connections.
     pub closing: ConnectionShutdown,
     /// Spawner for the tasks of the connections.
@@ -63,10 +62,6 @@ pub struct ZooKeeperPort {
     pub(crate) settings: Arc<ZooKeeperSettings>,
     /// Start of the connections' clock.
     pub(crate) started: Instant,
-    /// Permits for the bytes of large frames that have arrived only in part.
-    pub(crate) incomplete_bytes: Semaphore,
-    /// Bytes of output for clients that do not read fast enough.
-    pub(crate) unread_bytes: AtomicUsize,
     pub(crate) warnings: LogRateLimit,
     connections: Mutex<BTreeMap<u64, Arc<Mutex<ListedConnection>>>>,
 }
@@ -78,8 +73,6 @@ impl ZooKeeperPort {
             settings: Arc::new(setup.settings.clone()),
             setup,
             started: Instant::now(),
-            incomplete_bytes: Semaphore::new(INCOMPLETE_BYTES_MAX),
-            unread_bytes: AtomicUsize::new(0),
             warnings: LogRateLimit::default(),
             connections: Mutex::default(),
         })
@@ -87,9 +80,9 @@ impl ZooKeeperPort {
 
     /// Accepts clients on a socket until the shutdown of client connections begins.
     pub async fn run(self: Arc<Self>, listener: TcpListener, security: TransportSecurity) {
-        let ZooKeeperPortSetup { places, tasks, closing, .. } = &self.setup;
+        let ZooKeeperPortSetup { connections, tasks, closing, .. } = &self.setup;
         tokio::select! {
-            () = accept(listener, security, places.clone(), tasks.clone(), self.clone()) => {}
+            () = accept(listener, security, connections.files(), tasks.clone(), self.clone()) => {}
             () = closing.wait_for_begin() => {}
         }
     }
@@ -131,7 +124,11 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Protocol for ZooKeeperPort {
     fn prepare(&self, socket: &TcpStream) -> io::Result<()> {
-        socket.set_nodelay(true)
+        prepare_client(socket)
+    }
+
+    fn client_limit(&self) -> Option<(&Arc<ConnectionLimit>, usize)> {
+        Some((&self.setup.connections, CONNECTION_BYTES))
     }
 
     fn is_proxy(&self, from: SocketAddr) -> bool {
@@ -142,7 +139,9 @@ impl Protocol for ZooKeeperPort {
         match stream {
             Ok(stream) => {
                 let certificate = stream.certificate().cloned();
-                let remote = Remote { address: from.ip(), is_secure: stream.is_secure(), certificate };
+                let account = ConnectionPlace::current().account.clone();
+                let remote =
+                    Remote { address: from.ip(), is_secure: stream.is_secure(), certificate, account };
                 remote.serve(socket::serve(self, stream, from)).await;
             }
             Err(error) if self.warnings.is_time_for_refusal(&error, from) => {
@@ -154,9 +153,5 @@ impl Protocol for ZooKeeperPort {
 
     fn refused(&self, error: &io::Error) {
         warn!(self.setup.logger, "cannot accept a ZooKeeper client's connection"; "error" => %error);
-    }
-
-    fn full(&self) {
-        warn!(self.setup.logger, "the limit on connections is reached; further ZooKeeper clients wait");
     }
 }

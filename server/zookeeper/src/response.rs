@@ -66,6 +66,8 @@ pub(crate) fn put_reply(out: &mut BytesMut, opcode: i32, reply: &TreeReply) {
         }
         TreeReply::DataSet(stat) | TreeReply::AclSet(stat) | TreeReply::Exists(stat) => put_stat(out, stat),
         TreeReply::Data { data, is_null, stat } => {
+            // Otherwise the stat would double a large buffer.
+            out.reserve(LENGTH_BYTES + data.len() + size_of::<ZnodeStat>());
             put_nullable(out, (!is_null).then_some(data));
             put_stat(out, stat);
         }

@@ -3,19 +3,22 @@
 
 use crate::connection::{ConnectionEnd, ConnectionStart, ZooKeeperClientConnection};
 use crate::four_letter;
+use crate::handshake::{ConnectRequest, HANDSHAKE_BYTES_MAX};
+use crate::memory::{SMALL_READ_BYTES, ZooKeeperCharges};
 use crate::port::{ListedConnection, ZooKeeperPort, lock};
 use crate::response::LENGTH_BYTES;
-use bytes::{Bytes, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
+use oarlock_base::ledger::{Charge, ClientAccount, MemoryUse};
+use oarlock_base::net::connection_limit::{ConnectionPlace, ConnectionPurpose};
 use oarlock_base::net::{NetStream, WriteHalf, remote};
 use oarlock_node::handle::{Conn, ReplySink, StreamPurpose};
-use oarlock_node::request::{Refusal, RequestResult, WatchFrame};
+use oarlock_node::request::{Refusal, RequestResult, WatchFrame, reply_bytes};
 use oarlock_types::auth::AuthRejection;
-use oarlock_types::{Caller, Rejection};
+use oarlock_types::{Caller, Rejection, SessionId};
 use slog::{debug, warn};
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -28,14 +31,6 @@ const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for sending the answer to a four-letter word, which may be long.
 const WORD_TIMEOUT: Duration = Duration::from_secs(10);
-/// Free bytes in the input buffer of a quiet connection, and of a busy one. Frames above the second need a permit.
-const SMALL_READ_BYTES: usize = 512;
-const LARGE_READ_BYTES: usize = 64 << 10;
-/// Bytes of unread output that all connections may have together. Above it, those that are behind are closed.
-/// Growing buffers take up to twice as much memory.
-const UNREAD_BYTES_MAX: usize = 128 << 20;
-/// Time after which a connection with unread output counts as stalled, in microseconds.
-const STALL_US: u64 = 1_000_000;
 
 /// Serves a connection until it ends.
 pub(crate) async fn serve(port: &ZooKeeperPort, mut stream: NetStream, from: SocketAddr) {
@@ -45,17 +40,37 @@ pub(crate) async fn serve(port: &ZooKeeperPort, mut stream: NetStream, from: Soc
         let _ = timeout(WORD_TIMEOUT, farewell(&mut stream, answer.into())).await;
         return;
     }
+    let Some(input) = admit(&mut stream, first).await else { return };
+
     let mut task = ConnectionTask::new(port, &stream, from);
     let guard = port.setup.closing.guard();
-    let ended = task.run(&mut stream, BytesMut::from(&first[..])).await;
+    let ended = task.run(&mut stream, input).await;
     task.log_end();
     // The member frees the watches now, however long the client takes.
     drop(task);
     if let Ok(last_output) = ended {
-        let _ = timeout(FAREWELL_TIMEOUT, send(&mut stream.split().1, &mut last_output.clone())).await;
+        let account = remote::account();
+        let mut last_output = account.until_sent(last_output);
+        let _ = timeout(FAREWELL_TIMEOUT, send(&mut stream.split().1, &mut last_output, &account)).await;
         drop(guard);
         let _ = timeout(FAREWELL_TIMEOUT, farewell(&mut stream, Bytes::new())).await;
     }
+}
+
+/// Returns the bytes that were read, if the limit on connections admits the client. Beyond the limit, its first frame
+/// decides. The time on a spare place limits the wait for that.
+async fn admit(stream: &mut NetStream, first: [u8; LENGTH_BYTES]) -> Option<BytesMut> {
+    let place = ConnectionPlace::current();
+    let mut input = BytesMut::from(&first[..]);
+    if place.admit(ConnectionPurpose::NewWork) {
+        return Some(input);
+    }
+
+    let mut frame = vec![0; HANDSHAKE_BYTES_MAX.min(u32::from_be_bytes(first) as usize)];
+    stream.read_exact(&mut frame).await.ok()?;
+    input.put_slice(&frame);
+    let has_session = ConnectRequest::decode(frame.into()).ok()?.session != SessionId(0);
+    (has_session && place.admit(ConnectionPurpose::Reconnect)).then_some(input)
 }
 
 /// Sends the last bytes, and reads until the client closes. With unread bytes, the system would reset the connection, and
@@ -69,8 +84,15 @@ async fn farewell(stream: &mut NetStream, last: Bytes) -> io::Result<()> {
 }
 
 /// Sends all bytes. If the future is dropped, `output` has those that are left.
-async fn send(writer: &mut WriteHalf<'_>, output: &mut Bytes) -> io::Result<()> {
-    writer.write_all_buf(output).await?;
+async fn send(writer: &mut WriteHalf<'_>, output: &mut Bytes, account: &ClientAccount) -> io::Result<()> {
+    while !output.is_empty() {
+        match writer.write_buf(output).await? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            bytes => account.note_sent(bytes),
+        }
+    }
+    // An empty rest would keep the buffer.
+    *output = Bytes::new();
     writer.flush().await
 }
 
@@ -81,19 +103,27 @@ enum MemberMessage {
 }
 
 /// Messages of the member that the task has not taken yet. It takes them even while the socket is full.
-#[derive(Default)]
 struct ConnectionInbox {
-    messages: Mutex<Vec<MemberMessage>>,
+    messages: Mutex<Vec<(MemberMessage, Charge)>>,
     arrived: Notify,
+    account: ClientAccount,
+}
+
+impl ConnectionInbox {
+    fn push(&self, content_bytes: usize, message: MemberMessage) {
+        let charge = self.account.charge(MemoryUse::Responses, size_of::<MemberMessage>() + content_bytes);
+        lock(&self.messages).push((message, charge));
+    }
 }
 
 impl ReplySink for ConnectionInbox {
     fn reply(&self, tag: u64, result: RequestResult) {
-        lock(&self.messages).push(MemberMessage::Reply(tag, result));
+        self.push(reply_bytes(&result), MemberMessage::Reply(tag, result));
     }
 
     fn watch(&self, _tag: u64, frame: WatchFrame) {
-        lock(&self.messages).push(MemberMessage::Frame(frame));
+        // The watchers of an event share its path.
+        self.push(0, MemberMessage::Frame(frame));
     }
 
     fn flush(&self) {
@@ -109,8 +139,7 @@ struct ConnectionTask<'p> {
     member: Conn,
     inbox: Arc<ConnectionInbox>,
     listed: Arc<Mutex<ListedConnection>>,
-    /// Unread bytes that this connection has added to the port's total.
-    unread_bytes: usize,
+    charges: ZooKeeperCharges,
 }
 
 impl<'p> ConnectionTask<'p> {
@@ -130,10 +159,15 @@ impl<'p> ConnectionTask<'p> {
             revision: handle.revision_now(),
         };
         let connection = ZooKeeperClientConnection::new(port.settings.clone(), &start, port.now_us());
-        let inbox = Arc::new(ConnectionInbox::default());
+        let account = remote::account();
+        if let Some(name) = caller.name() {
+            account.note_user(name);
+        }
+        let charges = ZooKeeperCharges::new(account.clone());
+        let inbox = Arc::new(ConnectionInbox { messages: Mutex::default(), arrived: Notify::new(), account });
         let member = handle.open_conn_as(caller.clone(), inbox.clone());
         let listed = port.list(member.id(), from);
-        Self { port, from, caller, connection, member, inbox, listed, unread_bytes: 0 }
+        Self { port, from, caller, connection, member, inbox, listed, charges }
     }
 
     /// Serves the client until the connection ends, and returns the last bytes to send.
@@ -152,44 +186,52 @@ impl<'p> ConnectionTask<'p> {
         let mut alarm = pin!(sleep_until(port.started));
         let (mut reader, mut writer) = stream.split();
         let mut output = Bytes::new();
-        // Time at which the output was taken that is not sent yet.
-        let mut sending_us = None;
-        let mut permit = None;
-        let mut read_bytes = SMALL_READ_BYTES;
+        let mut stalled = pin!(inbox.account.stalled());
         loop {
             let now_us = port.now_us();
-            let incomplete = self.exchange(&mut input, now_us).filter(|length| *length > LARGE_READ_BYTES);
+            let incomplete = self.exchange(&mut input, now_us);
             match self.connection.end() {
                 None => {}
                 Some(ConnectionEnd::SlowReader) => return Ok(Bytes::new()),
                 Some(_) => return Ok([output, self.connection.take_output(now_us)].concat().into()),
             }
-            if sending_us.is_none() {
+            if self.charges.sending_bytes == 0 {
                 output = self.connection.take_output(now_us);
-                sending_us = (!output.is_empty()).then_some(now_us);
+                self.charges.sending_bytes = output.len();
+                // Requests that have waited for room in the output may begin.
+                if !output.is_empty() && self.connection.has_waiting_requests() {
+                    continue;
+                }
             }
-            self.limit_unread(output.len(), sending_us.is_some_and(|since_us| since_us + STALL_US < now_us));
-            permit.take_if(|(length, _)| Some(*length) != incomplete);
-            let needs_permit = incomplete.is_some() && permit.is_none();
-            if input.capacity() - input.len() < read_bytes / 2 {
-                input.reserve(read_bytes);
-            }
+
+            self.charges.settle(&self.connection);
+            let missing = self.charges.missing_for_frame(incomplete);
+            let read_limit = if missing.is_none() { self.prepare_read(&mut input) } else { 0 };
+            let mut free_input = (&mut input).limit(read_limit);
+
             // An alarm that comes too early costs less than setting it after each request.
             let wake = port.started + Duration::from_micros(self.connection.wake_us());
             if alarm.is_elapsed() || wake < alarm.deadline() {
                 alarm.as_mut().reset(wake);
             }
             tokio::select! {
-                sent = send(&mut writer, &mut output), if sending_us.is_some() => sending_us = sent.map(|()| None)?,
-                read = reader.read_buf(&mut input), if self.connection.wants_input() && !needs_permit => match read {
+                sent = send(&mut writer, &mut output, &inbox.account), if self.charges.sending_bytes > 0 => {
+                    sent?;
+                    self.charges.sending_bytes = 0;
+                    if read_limit == 0 {
+                        self.connection.note_reading(now_us);
+                    }
+                }
+                read = reader.read_buf(&mut free_input), if read_limit > 0 => match read {
                     Ok(0) | Err(_) => self.connection.finish(),
-                    Ok(bytes) => read_bytes = (4 * bytes).clamp(SMALL_READ_BYTES, LARGE_READ_BYTES),
+                    Ok(bytes) => self.charges.note_read(bytes),
                 },
-                bytes = port.incomplete_bytes.acquire_many(incomplete.unwrap_or(0) as u32), if needs_permit => {
-                    permit = incomplete.zip(bytes.ok());
+                charge = inbox.account.wait_for_room(MemoryUse::Requests, missing.unwrap_or(0)), if missing.is_some() => {
+                    self.charges.frame = Some(charge);
                 }
                 () = inbox.arrived.notified() => {}
-                () = &mut alarm => release_if_empty(&mut input),
+                () = &mut stalled => self.connection.close(ConnectionEnd::SlowReader),
+                () = &mut alarm => self.release_buffers(&mut input),
                 () = &mut must_stop, if !is_stopping => {
                     is_stopping = true;
                     self.connection.stop();
@@ -202,11 +244,13 @@ impl<'p> ConnectionTask<'p> {
     /// has arrived in part.
     fn exchange(&mut self, input: &mut BytesMut, now_us: u64) -> Option<usize> {
         let messages = std::mem::take(&mut *lock(&self.inbox.messages));
-        for message in messages {
+        for (message, _charge) in messages {
             match message {
                 MemberMessage::Reply(tag, result) => self.connection.reply(tag, result, now_us),
-                MemberMessage::Frame(frame) => self.connection.frame(frame),
+                MemberMessage::Frame(frame) => self.take_frame(frame),
             }
+            // The output is charged before the message's charge ends.
+            self.charges.settle(&self.connection);
         }
         let incomplete = loop {
             let incomplete = self.connection.receive(input, now_us);
@@ -252,20 +296,36 @@ impl<'p> ConnectionTask<'p> {
         }
     }
 
-    /// Counts the output that the client has not read. If all connections have too much together, ends this one if it
-    /// has stalled, or if its output grows faster than it is sent.
-    fn limit_unread(&mut self, sending_bytes: usize, is_stalled: bool) {
-        let all_output = sending_bytes + self.connection.output_bytes();
-        let own = if all_output > LARGE_READ_BYTES { all_output } else { 0 };
-        if own != self.unread_bytes {
-            self.port.unread_bytes.fetch_add(own, Relaxed);
-            self.port.unread_bytes.fetch_sub(self.unread_bytes, Relaxed);
-            self.unread_bytes = own;
-        }
-        let is_behind = is_stalled || self.connection.output_bytes() > LARGE_READ_BYTES;
-        if is_behind && own > 0 && self.port.unread_bytes.load(Relaxed) > UNREAD_BYTES_MAX {
+    fn take_frame(&mut self, frame: WatchFrame) {
+        let before = self.connection.output_bytes();
+        self.connection.frame(frame);
+        if !self.charges.keeps_event(&self.connection, self.connection.output_bytes() - before) {
             self.connection.close(ConnectionEnd::SlowReader);
-            self.inbox.arrived.notify_one();
+        }
+    }
+
+    /// Makes room in `input` for the next read, and returns its limit in bytes.
+    fn prepare_read(&self, input: &mut BytesMut) -> usize {
+        // Without this, an idle connection would keep the buffer of its last large frame.
+        if input.capacity() == 0 {
+            *input = BytesMut::new();
+        }
+        if !self.connection.wants_input() {
+            return 0;
+        }
+        let limit = self.charges.read_limit(&self.connection, input.len());
+        if self.charges.frame.is_some() || input.capacity() - input.len() < limit / 2 {
+            input.reserve(limit);
+        }
+        limit
+    }
+
+    /// Frees the buffers that a burst has left behind.
+    fn release_buffers(&mut self, input: &mut BytesMut) {
+        self.connection.shrink();
+        if input.is_empty() {
+            *input = BytesMut::new();
+            self.charges.note_read(0);
         }
     }
 
@@ -291,7 +351,7 @@ impl<'p> ConnectionTask<'p> {
                 seen.get()
             ),
             ConnectionEnd::Unconfirmed => "no majority has confirmed its session in time".to_owned(),
-            ConnectionEnd::SlowReader => "it does not read its replies and events".to_owned(),
+            ConnectionEnd::SlowReader => "it does not read its replies and events, and their memory is needed".to_owned(),
             ConnectionEnd::Refused(Refusal::Rejected(Rejection::Auth(AuthRejection::NoToken))) => {
                 "authentication is on, and it has no user. Give it a client certificate, or set --zookeeper-user".to_owned()
             }
@@ -316,14 +376,6 @@ impl<'p> ConnectionTask<'p> {
 
 impl Drop for ConnectionTask<'_> {
     fn drop(&mut self) {
-        self.port.unread_bytes.fetch_sub(self.unread_bytes, Relaxed);
         self.port.unlist(self.member.id());
-    }
-}
-
-/// Frees a buffer that a large frame may have left behind.
-fn release_if_empty(input: &mut BytesMut) {
-    if input.is_empty() {
-        *input = BytesMut::new();
     }
 }

@@ -62,6 +62,8 @@ class Settings:
     min_session_timeout_ms: int = 4000
     max_session_timeout_ms: int = 40000
     max_request_bytes: int | None = None
+    # Only for Oarlock.
+    memory_limit_bytes: int | None = None
 
 
 @dataclass
@@ -304,6 +306,7 @@ class Ensemble:
             "zookeeper-min-session-timeout": f"{settings.min_session_timeout_ms}ms",
             "zookeeper-max-session-timeout": f"{settings.max_session_timeout_ms}ms",
             "zookeeper-max-request-bytes": settings.max_request_bytes,
+            "memory-limit-bytes": settings.memory_limit_bytes,
             "zookeeper-4lw-whitelist": "*",
             "zookeeper-super-digest-file": self._write("super-digest", digest("super", settings.super_password) + "\n"),
         }

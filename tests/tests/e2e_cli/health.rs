@@ -152,7 +152,7 @@ async fn the_quota_is_named_before_and_after_it_stops_the_writes() {
         warning = warning.or(sentence(&result, "backend-quota-low").map(str::to_owned));
         assert!(Instant::now() < deadline, "{result:#}");
         // Random bytes keep their size on disk. The last writes are refused.
-        let value: Vec<u8> = (0..40_000).map(|_| rand::random()).collect();
+        let value: Vec<u8> = (0..80_000).map(|_| rand::random()).collect();
         let _ = client.put(format!("/{number}"), value).await;
         number += 1;
         // A member answers with the same facts for 250 ms.

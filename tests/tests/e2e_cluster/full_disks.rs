@@ -1,6 +1,7 @@
 //! Tests that a cluster whose disks are all full starts again, and lets its clients delete keys.
 
 use crate::accidents::assert_answers;
+use crate::space::{compacted, put_noise};
 use crate::system::{has_mounts, on_disk};
 use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, ServerProcess, eventually};
 use std::fs::File;
@@ -122,4 +123,23 @@ async fn members_without_any_free_space_say_so_and_lose_nothing() {
     for member in &cluster.members {
         assert_answers(member, "kept").await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "make bounds"]
+async fn a_retention_that_does_not_fit_the_disk_is_shortened() {
+    if !has_mounts() {
+        return;
+    }
+    let mut cluster = Cluster::prepare(1, &["--auto-compaction-retention=24h", "--log-segment-bytes=1MiB"]);
+    let disk = LastingDisk::mount(&mut cluster.members[0]).await;
+    disk.start(&mut cluster.members[0]);
+    cluster.wait_risen(PATIENCE).await;
+
+    let member = &cluster.members[0];
+    for _ in 0..260 {
+        eventually(PATIENCE, "there is room", async || put_noise(member, 0).await.is_ok()).await;
+    }
+    let revision = compacted(member).await;
+    assert!((1..160).contains(&revision), "compacted up to {revision}");
 }

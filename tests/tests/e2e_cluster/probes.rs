@@ -5,7 +5,6 @@ use oarlock_proto::etcd::etcdserverpb::alarm_request::AlarmAction;
 use oarlock_proto::etcd::etcdserverpb::lease_client::LeaseClient;
 use oarlock_proto::etcd::etcdserverpb::maintenance_client::MaintenanceClient;
 use oarlock_test_cluster::{Cluster, MemberProcess, wait_for_value};
-use oarlock_tests::put;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use tonic::Code;
@@ -81,24 +80,25 @@ async fn probes_learn_what_stops_writes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_over_its_quota_says_so() {
-    let cluster = Cluster::start(1, &["--quota-backend-bytes", "2000000"]).await;
+    let cluster = Cluster::start(1, &["--quota-backend-bytes", "500000"]).await;
     let member = &cluster.members[0];
     let deadline = Instant::now() + PATIENCE;
     let mut number = 0;
-    while put(member, &format!("/large{number}"), &[b'v'; 300_000], 0).await.is_ok() {
+    while crate::space::put_noise(member, number).await.is_ok() {
         assert!(Instant::now() < deadline, "the quota has no effect");
         number += 1;
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     let (status, body) = get(member, "/health").await;
     assert!(status == 503 && body.contains("ALARM NOSPACE"), "{status} {body}");
-    // etcd's alert compares these two metrics, and fires above 95 %.
-    let (_, metrics) = get(member, "/metrics").await;
-    let figure = |name: &str| {
-        let value = metrics.lines().find_map(|line| line.strip_prefix(name)).expect("it is served");
-        value.trim().parse::<f64>().expect("a number")
+    // etcd's alert compares these two metrics, and fires above 95 %. They are up to a second old.
+    let used_part = async || {
+        let (_, metrics) = get(member, "/metrics").await;
+        let figure = |name: &str| {
+            let value = metrics.lines().find_map(|line| line.strip_prefix(name)).expect("it is served");
+            value.trim().parse::<f64>().expect("a number")
+        };
+        figure("etcd_mvcc_db_total_size_in_bytes ") / figure("etcd_server_quota_backend_bytes ")
     };
-    let (size, quota) =
-        (figure("etcd_mvcc_db_total_size_in_bytes "), figure("etcd_server_quota_backend_bytes "));
-    assert!(size / quota > 0.95, "{size} of {quota}");
+    oarlock_test_cluster::wait_for_value(PATIENCE, used_part, |part| *part > 0.95).await;
 }

@@ -17,9 +17,8 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Number of idle connections: more than the default limit of open files, and those that may wait to be accepted in
-/// addition.
-const IDLE: usize = 1_700;
+/// Number of idle connections: more than the default limit of open files.
+const IDLE: usize = 1_100;
 
 /// Returns a command that runs `command` with these limits of open files, a soft and a hard one.
 fn limited(limits: &str, command: &Command) -> Command {
@@ -51,16 +50,18 @@ async fn connections_leave_the_files_that_storage_needs() {
         cluster.wait_ready(PATIENCE).await;
         let mut kv = KvClient::new(cluster.members[0].channel().await.expect("the member serves"));
         let others = idle(cluster.members[0].options.client_port).await;
-        assert_eq!(others.len() == IDLE, has_room, "{limits}: {} were let in", others.len());
-        assert_eq!(cluster.members[0].is_ready().await, has_room, "{limits}: one more waits, or is served");
+        let member = &cluster.members[0];
+        // The member answers its health check also at the limit, once it has turned the others away.
+        wait_for_value(PATIENCE, async || member.is_ready().await, |is_ready| *is_ready).await;
+        let takes_newcomer = async || put(member, "/new", b"v", 0).await.is_ok();
+        assert_eq!(takes_newcomer().await, has_room, "{limits}");
         for number in 0..60 {
             let (key, value) = (format!("/large/{number}").into(), vec![number; 1_000_000].into());
             let large = v1::PutRequest { key, value, ..Default::default() };
             kv.put(large).await.unwrap_or_else(|status| panic!("{limits}, write {number}: {status:?}"));
         }
         drop(others);
-        let freed = async { while !cluster.members[0].is_ready().await {} };
-        timeout(PATIENCE, freed).await.expect("places come back");
+        wait_for_value(PATIENCE, takes_newcomer, |is_taken| *is_taken).await;
     }
 }
 

@@ -201,7 +201,8 @@ async fn alarms_are_shared_have_effect_and_are_lowered() {
 async fn a_state_over_its_quota_takes_only_what_frees_space() {
     let cluster = Cluster::start(1, &["--quota-backend-bytes", "2000000"]).await;
     let member = &cluster.members[0];
-    let value = vec![b'v'; 300_000];
+    // The quota counts compressed bytes.
+    let value: Vec<u8> = (0..300_000).map(|_| rand::random()).collect();
     let deadline = Instant::now() + PATIENCE;
     let mut number = 0;
     while put(member, &format!("/large{number}"), &value, 0).await.is_ok() {

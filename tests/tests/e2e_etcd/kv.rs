@@ -466,3 +466,21 @@ async fn compactions(kv: &mut Kv) {
     refused(kv.txn(then(vec![range_op(read_old(old))])).await, Code::OutOfRange, compacted);
     assert_eq!(read(kv, read_old(now)).await.2, 1);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_finds_the_oldest_key_of_a_large_range() {
+    let cluster = Cluster::start(1, &[]).await;
+    let mut kv = kv(&cluster, 0).await;
+    for key in ["b3", "b1", "b2", "b4"] {
+        put(&mut kv, key, vec![0; 1_100_000]).await;
+    }
+
+    let mut oldest = pb::RangeRequest { limit: 1, ..span("b", "c") };
+    oldest.set_sort_target(SortTarget::Create);
+    oldest.set_sort_order(SortOrder::Ascend);
+    let done = kv.txn(then(vec![put_op("b0", ""), range_op(oldest)])).await.expect("one record fits");
+    let Some(response_op::Response::ResponseRange(found)) = &done.get_ref().responses[1].response else {
+        panic!("the second result is not a range")
+    };
+    assert_eq!((keys(&found.kvs).as_str(), found.more, found.count), ("b3", true, 5));
+}

@@ -147,3 +147,45 @@ async fn a_lease_that_is_kept_alive_outlives_its_leader() {
     }
     assert!(read(&cluster.members[at], "held").await.expect("reads go on").is_some());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lease_lists_more_keys_than_fit_into_a_page() {
+    let cluster = Cluster::start(1, &[]).await;
+    let member = &cluster.members[0];
+    grant(member, 9, 600).await.expect("granted");
+    let keys: Vec<_> = (0..280).map(|number| format!("{number:04}").repeat(4_000)).collect();
+    for batch in keys.chunks(20) {
+        futures::future::try_join_all(batch.iter().map(|key| put(member, key, b"", 9)))
+            .await
+            .expect("written");
+    }
+
+    let mut client = leases(member).await.max_decoding_message_size(usize::MAX);
+    let found =
+        client.lease_time_to_live(LeaseTimeToLiveRequest { id: 9, keys: true }).await.expect("it lives");
+    let found = found.into_inner().keys;
+    assert!(found == keys, "{} keys", found.len());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lease_takes_no_more_keys_than_its_end_has_memory_for() {
+    let cluster = Cluster::start(1, &["--memory-limit-bytes=268435456"]).await;
+    let member = &cluster.members[0];
+    grant(member, 9, 600).await.expect("granted");
+    let key = |number: usize| format!("{number:04}").repeat(4_000);
+    let mut written = 0;
+    let status = loop {
+        match put(member, &key(written), b"", 9).await {
+            Ok(_) => written += 1,
+            Err(status) => break status,
+        }
+        assert!(written < 600, "the lease is never full");
+    };
+
+    assert!(
+        status.code() == Code::InvalidArgument && status.message().contains("--memory-limit-bytes"),
+        "{status}"
+    );
+    put(member, &key(0), b"again", 9).await.expect("the lease has this key already");
+    leases(member).await.lease_revoke(LeaseRevokeRequest { id: 9 }).await.expect("an end is never refused");
+}

@@ -7,3 +7,4 @@ mod lease;
 mod recipes;
 mod watch;
 mod watch_load;
+mod watch_memory;

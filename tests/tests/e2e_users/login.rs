@@ -12,18 +12,18 @@ use std::time::{Duration, Instant};
 use tonic::Request;
 use tonic::transport::Channel;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 /// Exit code of `oarlock` if a request is refused.
 const REFUSED: i32 = 5;
 
 /// Enables and disables authentication through etcd's API.
-struct Operator {
+pub(super) struct Operator {
     auth: AuthClient<Channel>,
 }
 
 impl Operator {
     /// Creates the users `root` and `app`. `app` has all permissions below `/app/`.
-    async fn of(member: &MemberProcess) -> Self {
+    pub(super) async fn of(member: &MemberProcess) -> Self {
         let mut auth = AuthClient::new(member.channel().await.expect("it listens"));
         for (name, password) in [("root", "secret"), ("app", "wonder")] {
             let user =
@@ -42,7 +42,7 @@ impl Operator {
         Self { auth }
     }
 
-    async fn enable(&mut self) {
+    pub(super) async fn enable(&mut self) {
         self.auth.auth_enable(pb::AuthEnableRequest {}).await.expect("there is a root");
     }
 
@@ -59,7 +59,7 @@ impl Operator {
         self.auth.auth_disable(disable).await.expect("root may");
     }
 
-    async fn change_password(&mut self, name: &str, password: &str) {
+    pub(super) async fn change_password(&mut self, name: &str, password: &str) {
         let (name, password) = (name.to_owned(), password.to_owned());
         let change = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
         let change = self.as_root(change).await;
@@ -67,11 +67,11 @@ impl Operator {
     }
 }
 
-fn app() -> Credentials {
+pub(super) fn app() -> Credentials {
     Credentials::password("app", "wonder")
 }
 
-async fn connect(cluster: &Cluster, credentials: Credentials) -> oarlock_client::Result<Client> {
+pub(super) async fn connect(cluster: &Cluster, credentials: Credentials) -> oarlock_client::Result<Client> {
     Client::builder().credentials(credentials).connect(cluster.endpoints()).await
 }
 
@@ -147,30 +147,31 @@ async fn authentication_is_switched_on_and_off_while_clients_go_on() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_that_ended_is_renewed_once_for_all_who_wait() {
-    // A hash of this cost takes about a quarter of a second. With a higher cost, clients would time out on a busy
-    // machine.
-    let cluster = Cluster::start(1, &["--bcrypt-cost=12", "--auth-token-ttl=2"]).await;
+    let cluster = Cluster::start(1, &["--bcrypt-cost=4", "--auth-token-lifetime=3"]).await;
     let mut operator = Operator::of(&cluster.members[0]).await;
     operator.enable().await;
-    let begun = Instant::now();
     let client = connect(&cluster, app()).await.expect("the right password");
-    let once = begun.elapsed();
-    let session = client.session().open().await.expect("any user may");
-    tokio::time::sleep(Duration::from_millis(4_200)).await;
-    let begun = Instant::now();
+    // The keep-alives are too rare to replace the token early.
+    let session = client.session().timeout(PATIENCE).open().await.expect("any user may");
+    tokio::time::sleep(Duration::from_millis(3_100)).await;
+
     let gets = (0..40).map(|_| async { client.get("/app/x").await });
     for got in futures::future::join_all(gets).await {
         got.expect("the token is renewed");
     }
-    let all = begun.elapsed();
-    assert!(all < once * 5, "{all:?} for all, and {once:?} for one");
+    let metrics = cluster.members[0].http_get("/metrics").await.expect("it answers");
+    let is_count =
+        |line: &&str| line.starts_with("grpc_server_handled_total") && line.contains("Authenticate");
+    let counts = metrics.lines().filter(is_count).filter_map(|line| line.rsplit(' ').next());
+    let logins: u32 = counts.map(|count| count.parse::<u32>().expect("a number")).sum();
+    assert!((2..10).contains(&logins), "{logins} logins");
     session.put("/app/x", "1").await.expect("a stream outlives the token that began it");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a quiet machine"]
 async fn whoever_leaves_a_silent_member_is_known_to_the_next() {
-    let cluster = Cluster::start(3, &["--bcrypt-cost=4", "--auth-token-ttl=2"]).await;
+    let cluster = Cluster::start(3, &["--bcrypt-cost=4", "--auth-token-lifetime=2"]).await;
     let follower = cluster.follower().await;
     let mut operator = Operator::of(&cluster.members[0]).await;
     operator.enable().await;

@@ -15,5 +15,6 @@ mod scene;
 mod sites;
 mod tenants;
 mod tls;
+mod tokens;
 mod znodes;
 mod zookeeper_setup;

@@ -1,4 +1,4 @@
-//! Tests what operators see of ZooKeeper's port: its start, TLS, limit on connections, metrics and findings.
+//! Tests what operators see of ZooKeeper's port: its start, TLS, metrics and findings.
 
 use oarlock_test_cluster::{
     Certificates, Cluster, MemberProcess, Oarlock, ServerProcess, free_ports, wait_for_line, wait_for_value,
@@ -152,18 +152,6 @@ async fn the_secure_port_uses_the_certificates_for_clients() {
     assert!(identities.contains("x509") && identities.contains("CN=app"), "{identities:?}");
     let log = cluster.members[0].wait_for_log("serving clients").await;
     assert!(!log.contains("served in clear text") && !log.contains("is not for a host"), "{log}");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_clients_share_the_limit_on_connections() {
-    let address = free_address();
-    let _cluster = start(&["--zookeeper-listen", &address, "--max-connections", "4"]).await;
-    // The client port holds the fourth permit for its next connection.
-    let mut clients = vec![connect(&address).await, connect(&address).await, connect(&address).await];
-    let mut answer = std::pin::pin!(ask(&address, "ruok"));
-    assert!(timeout(Duration::from_secs(1), &mut answer).await.is_err(), "a connection above the limit");
-    clients.pop();
-    assert_eq!(timeout(PATIENCE, answer).await.expect("a connection has ended"), "imok");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

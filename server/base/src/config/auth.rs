@@ -8,6 +8,10 @@ use std::time::Duration;
 const TOKEN: &str = "auth-token";
 const COST: &str = "bcrypt-cost";
 const TTL: &str = "auth-token-ttl";
+const LIFETIME: &str = "auth-token-lifetime";
+
+/// Default of `--auth-token-lifetime` in seconds, unless the time to live is longer.
+const DEFAULT_LIFETIME: u64 = 24 * 60 * 60;
 
 /// Settings of client authentication. They take effect once authentication is turned on, and must be the same on all
 /// members.
@@ -29,6 +33,8 @@ pub enum TokenKind {
     Simple {
         /// Time without use after which a token expires.
         ttl: Duration,
+        /// Time after which a token expires even if it is in use, so that a stolen token does not work for ever.
+        lifetime: Duration,
     },
     /// JSON web tokens, signed with keys that the operator gives.
     Jwt(JwtOptions),
@@ -54,14 +60,20 @@ impl Authentication {
             return Err(ConfigError::bad(COST, format!("is {bcrypt_cost}; it must be between 4 and 31")));
         }
         let ttl = settings.auth_token_ttl.unwrap_or(300);
-        if ttl == 0 {
-            return Err(ConfigError::bad(TTL, "is 0 s; at least 1 is needed".into()));
+        let lifetime = settings.auth_token_lifetime.unwrap_or(DEFAULT_LIFETIME.max(ttl));
+        for (flag, seconds) in [(TTL, ttl), (LIFETIME, lifetime)] {
+            if seconds == 0 {
+                return Err(ConfigError::bad(flag, "is 0 s; at least 1 is needed".into()));
+            }
         }
+
         let text = settings.auth_token.as_deref().unwrap_or("simple");
         let (kind, options) = text.split_once(',').unwrap_or((text, ""));
         let tokens = match kind {
             // Options after the comma are ignored, as in etcd.
-            "simple" => TokenKind::Simple { ttl: Duration::from_secs(ttl) },
+            "simple" => {
+                TokenKind::Simple { ttl: Duration::from_secs(ttl), lifetime: Duration::from_secs(lifetime) }
+            }
             "jwt" => TokenKind::Jwt(JwtOptions::parse(options)?),
             other => {
                 return Err(ConfigError::bad(
@@ -123,7 +135,8 @@ mod tests {
     #[test]
     fn tokens_are_simple_unless_told_otherwise() {
         let default = Authentication::from_settings(&Settings::default()).expect("good");
-        assert_eq!(default.tokens, TokenKind::Simple { ttl: Duration::from_secs(300) });
+        let lifetime = Duration::from_secs(86_400);
+        assert_eq!(default.tokens, TokenKind::Simple { ttl: Duration::from_secs(300), lifetime });
         assert_eq!(default.bcrypt_cost, 10);
     }
 

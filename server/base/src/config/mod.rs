@@ -19,6 +19,7 @@ pub mod fuzzing;
 mod in_effect;
 mod join_token;
 mod joiner;
+mod memory;
 mod recovery;
 mod setting_lines;
 mod setting_sources;
@@ -40,6 +41,7 @@ pub use self::dns::Dns;
 pub use self::emulation::{Emulation, EtcdVersion};
 pub use self::join_token::{JoinSecret, JoinToken, sha256};
 pub use self::joiner::{Joiner, SecretSource};
+pub use self::memory::MemoryPlan;
 pub use self::recovery::RecoverySettings;
 pub use self::setting_lines::SettingLines;
 pub use self::settings::Settings;
@@ -157,8 +159,12 @@ pub struct Config {
     pub timing: Timing,
     /// Limits on memory, disk space, requests and connections.
     pub bounds: ResourceLimits,
+    /// Memory limit, and its parts.
+    pub memory: MemoryPlan,
     /// Automatic compaction of the history.
     pub compaction: AutoCompaction,
+    /// A shortage of space may shorten the retention.
+    pub may_compact_early: bool,
     /// Authentication of clients: tokens and password hashing.
     pub authentication: Authentication,
     /// Version and limits that clients of the etcd API see.
@@ -279,8 +285,10 @@ impl Config {
             }
             Ok(start) => start,
         };
-        let bounds = ResourceLimits::from_settings(&settings, &mut remarks)?;
+        let mut memory = MemoryPlan::from_settings(&settings, &mut remarks)?;
+        let bounds = ResourceLimits::from_settings(&settings, &memory, &mut remarks)?;
         let zookeeper = ZooKeeperSettings::from_settings(&settings, &addresses, &mut remarks)?;
+        memory.fit_request(bounds.request_bytes.max(zookeeper.max_request_bytes));
         let tls = TlsSettings::from_settings(&settings, &addresses, &mut remarks)?;
         Ok(Self {
             data_dir,
@@ -292,7 +300,9 @@ impl Config {
             admitted_hosts: setting_sources::split_list(&settings.admit_peer),
             timing: Timing::from_settings(&settings)?,
             bounds,
+            memory,
             compaction: AutoCompaction::from_settings(&settings)?,
+            may_compact_early: settings.early_compaction.unwrap_or(true),
             authentication: Authentication::from_settings(&settings)?,
             emulation: Emulation::from_settings(&settings)?,
             dns: Dns::from_settings(&settings)?,

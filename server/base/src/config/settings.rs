@@ -112,6 +112,8 @@ settings! {
     auto_compaction_mode: String, "MODE";
     /// What compaction keeps: a time (72h, 30m; a bare number is hours) or a number of revisions; 0 is off [default: 0]
     auto_compaction_retention: String, "AMOUNT";
+    /// Shorten the retention if that ends a majority's shortage of disk space or quota [default: true]
+    early_compaction: bool, "true|false";
     /// Bytes of the largest request [default: 1572864]
     #[arg(value_parser = units::bytes)]
     max_request_bytes: u64, "BYTES";
@@ -126,16 +128,19 @@ settings! {
     max_concurrent_streams: u32, "COUNT";
     /// Client connections at once [default: 50000]
     max_connections: u64, "COUNT";
-    /// Memory for the cache of what is on disk, in bytes [default: 67108864]
+    /// Memory that this member may use, in bytes [default: the limit of its container or service, or all memory]
+    #[arg(value_parser = units::bytes)]
+    memory_limit_bytes: u64, "BYTES";
+    /// Memory for the cache of what is on disk, in bytes [default: 67108864, less below 1 GiB of memory]
     #[arg(value_parser = units::bytes)]
     cache_bytes: u64, "BYTES";
-    /// Memory for recent changes before they are written to disk, in bytes [default: 16777216]
+    /// Memory for recent changes before they are written to disk, in bytes [default: 16777216, less below 512 MiB of memory]
     #[arg(value_parser = units::bytes)]
     overlay_bytes: u64, "BYTES";
     /// Memory for changes that watchers have not read yet, in bytes, for all of them together [default: 67108864]
     #[arg(value_parser = units::bytes)]
     watch_buffer_bytes: u64, "BYTES";
-    /// Size of the log's files, in bytes; whole files are forgotten [default: 67108864, less on disks below 2 GiB]
+    /// Size of the log's files, in bytes; whole files are forgotten [default: 16777216, less on disks below 512 MiB]
     #[arg(value_parser = units::bytes)]
     log_segment_bytes: u64, "BYTES";
     /// Threads: compact (all on one), spread, or auto (compact on up to two cores) [default: auto]
@@ -162,6 +167,9 @@ settings! {
     /// Seconds without use after which a simple token ends [default: 300]
     #[arg(value_parser = units::seconds)]
     auth_token_ttl: u64, "SECONDS";
+    /// Seconds after which a simple token ends even if it is in use [default: 86400]
+    #[arg(value_parser = units::seconds)]
+    auth_token_lifetime: u64, "SECONDS";
     /// How much work hashing a password is, from 4 to 31; each step doubles it [default: 10]
     bcrypt_cost: u32, "COST";
     /// The certificate that clients are shown at https:// addresses, with those that signed it (PEM)

@@ -1,7 +1,7 @@
 //! Timing, resource limits, threads and logging of a member. Each setting says what goes wrong when it is too low or
 //! too high.
 
-use super::{ConfigError, Settings};
+use super::{ConfigError, MemoryPlan, Settings};
 use oarlock_types::limits::{PROPOSAL_BYTES_MAX, TXN_OPS_MAX};
 
 /// Intervals of heartbeats and elections. They must be the same on all members.
@@ -52,7 +52,7 @@ const RESERVE_MAX: u64 = 256 << 20;
 /// Size of the log that a large disk keeps for members that are behind, in bytes.
 const CATCH_UP_MAX: u64 = 256 << 20;
 /// Default size of a log file on a large disk, in bytes.
-const SEGMENT_MAX: u64 = 64 << 20;
+const SEGMENT_MAX: u64 = 16 << 20;
 
 /// Limits on memory, disk space, requests and connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,7 +93,11 @@ pub struct ResourceLimits {
 }
 
 impl ResourceLimits {
-    pub(super) fn from_settings(settings: &Settings, remarks: &mut Vec<String>) -> Result<Self, ConfigError> {
+    pub(super) fn from_settings(
+        settings: &Settings,
+        memory: &MemoryPlan,
+        remarks: &mut Vec<String>,
+    ) -> Result<Self, ConfigError> {
         let within = |setting, value: u64, low: u64, high: u64| {
             if (low..=high).contains(&value) {
                 return Ok(value);
@@ -117,8 +121,8 @@ impl ResourceLimits {
         let rate_limit = settings.request_rate_limit.unwrap_or(0);
         let streams = settings.max_concurrent_streams.unwrap_or(65_536);
         let connections = settings.max_connections.unwrap_or(50_000);
-        let cache = settings.cache_bytes.unwrap_or(64 << 20);
-        let overlay = settings.overlay_bytes.unwrap_or(16 << 20);
+        let cache = settings.cache_bytes.unwrap_or(memory.cache_bytes as u64);
+        let overlay = settings.overlay_bytes.unwrap_or(memory.overlay_bytes as u64);
         let watches = settings.watch_buffer_bytes.unwrap_or(64 << 20);
         let segment = settings.log_segment_bytes;
         let segment =
@@ -262,13 +266,14 @@ mod tests {
 
     #[test]
     fn what_is_kept_free_fits_the_disk() {
-        let read =
-            |settings: &Settings| ResourceLimits::from_settings(settings, &mut Vec::new()).expect("good");
+        let read = |settings: &Settings| {
+            ResourceLimits::from_settings(settings, &MemoryPlan::of(1 << 30), &mut Vec::new()).expect("good")
+        };
         let bounds = read(&Settings::default());
         let of = |disk: u64| (bounds.reserve_on(disk) >> 20, bounds.segment_on(disk) >> 20);
         assert_eq!(of(200 << 20), (100, 6));
-        assert_eq!(of(1 << 40), (256, 64));
-        assert_eq!(of(u64::MAX), (256, 64), "a disk that does not say");
+        assert_eq!(of(1 << 40), (256, 16));
+        assert_eq!(of(u64::MAX), (256, 16), "a disk that does not say");
         assert_eq!(of(1 << 20), (0, 1));
         let rest = |disk: u64| (bounds.overlay_on(disk) >> 20, ResourceLimits::catch_up_bytes_on(disk) >> 20);
         assert_eq!((rest(200 << 20), rest(u64::MAX)), ((3, 12), (16, 256)));

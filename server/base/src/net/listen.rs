@@ -1,9 +1,10 @@
 //! Binds listening sockets and accepts connections.
 
+use super::connection_limit::ConnectionLimit;
 use super::{NetStream, proxy};
 use crate::tasks::Tasks;
 use crate::tls::CertificateStore;
-use socket2::{Domain, Socket, Type};
+use socket2::{Domain, SockRef, Socket, Type};
 use std::future::{Future, ready};
 use std::io;
 use std::net::{Ipv6Addr, SocketAddr};
@@ -11,15 +12,27 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream, UdpSocket, lookup_host};
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 /// Maximum number of connections that wait to be accepted. After a restart many clients connect at once, and a client
 /// that finds the queue full tries again only after a second.
 const BACKLOG: i32 = 1024;
 /// Pause after the system has failed to accept a connection, for example because it has no more file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Interval at which [`Protocol::full`] is called again while all connections are in use.
-const FULL_NOTICE_INTERVAL: Duration = Duration::from_secs(60);
+/// Bytes that the system holds for a client beside those on the wire. They count towards a container's memory.
+const UNSENT_BYTES_MAX: u32 = 64 << 10;
+/// Memory that TLS adds to an idle connection, in bytes.
+const TLS_BYTES: usize = 12 << 10;
+
+/// Sets the options that the sockets of all clients have.
+///
+/// # Errors
+/// Returns the error of the system.
+pub fn prepare_client(socket: &TcpStream) -> io::Result<()> {
+    // Some sandboxes lack this option, which only saves memory.
+    let _ = SockRef::from(socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
+    socket.set_nodelay(true)
+}
 
 /// Listens on all addresses of a host and port, as [`bind_all`] describes. `reuse_port` allows other processes to use
 /// the same port.
@@ -159,6 +172,11 @@ pub trait Protocol: Send + Sync + 'static {
         false
     }
 
+    /// Returns the limit for clients if it applies, and the memory of an idle connection without TLS, in bytes.
+    fn client_limit(&self) -> Option<(&Arc<ConnectionLimit>, usize)> {
+        None
+    }
+
     /// Sends an error message to a client that uses clear text on a port for TLS.
     fn refuse_clear(&self, _socket: TcpStream) -> impl Future<Output = ()> + Send {
         ready(())
@@ -170,9 +188,6 @@ pub trait Protocol: Send + Sync + 'static {
 
     /// Called when the system has failed to accept a connection.
     fn refused(&self, _error: &io::Error) {}
-
-    /// Called when the limit on connections is reached and further ones have to wait; not more than once a minute.
-    fn full(&self) {}
 }
 
 /// Accepts connections until its task ends, and serves each in a task of its own. Each connection holds one permit of
@@ -184,12 +199,7 @@ pub async fn accept(
     tasks: Tasks,
     protocol: Arc<impl Protocol>,
 ) {
-    let mut told: Option<Instant> = None;
     loop {
-        if places.available_permits() == 0 && told.is_none_or(|at| at.elapsed() > FULL_NOTICE_INTERVAL) {
-            told = Some(Instant::now());
-            protocol.full();
-        }
         let place = places.clone().acquire_owned().await.expect("the semaphore is never closed");
         if let Some(shelf) = opening.certificate_store() {
             shelf.wait_for_turn().await;
@@ -200,8 +210,7 @@ pub async fn accept(
                 from.set_ip(from.ip().to_canonical());
                 let (protocol, opening) = (protocol.clone(), opening.clone());
                 tasks.spawn(async move {
-                    let (stream, from) = open(socket, from, &opening, &*protocol).await;
-                    protocol.serve(stream, from).await;
+                    open(socket, from, &opening, &*protocol).await;
                     drop(place);
                 });
             }
@@ -213,22 +222,32 @@ pub async fn accept(
     }
 }
 
-/// Sets up an accepted connection: reads the PROXY header and runs the TLS handshake. Also returns the client's
-/// address.
+/// Sets up an accepted connection, and serves it. The PROXY header comes first, because the limit for clients needs
+/// their address.
 async fn open(
     mut socket: TcpStream,
     mut from: SocketAddr,
     opening: &TransportSecurity,
     protocol: &impl Protocol,
-) -> (io::Result<NetStream>, SocketAddr) {
+) {
     if protocol.is_proxy(from) {
         let late = |_| Err(io::ErrorKind::TimedOut.into());
         match timeout(HANDSHAKE_TIME, proxy::client(&mut socket, from)).await.unwrap_or_else(late) {
             Ok(client) => from = client,
-            Err(error) => return (Err(error), from),
+            Err(error) => return Box::pin(protocol.serve(Err(error), from)).await,
         }
     }
-    (secure(socket, opening, protocol).await, from)
+
+    let start = move || async move {
+        // The box frees the state of the TLS handshake afterwards.
+        let stream = Box::pin(secure(socket, opening, protocol)).await;
+        protocol.serve(stream, from).await;
+    };
+    let tls_bytes = if opening.certificate_store().is_some() { TLS_BYTES } else { 0 };
+    match protocol.client_limit() {
+        Some((limit, bytes)) => limit.serve(from.ip(), bytes + tls_bytes, start).await,
+        None => Box::pin(start()).await,
+    }
 }
 
 async fn secure(

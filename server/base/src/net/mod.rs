@@ -3,6 +3,7 @@
 //! What happens between a socket and its protocol is in one function for each direction: `open` in [`listen`] for
 //! incoming connections, and `Dialer::open` in [`dial`] for outgoing ones.
 
+pub mod connection_limit;
 pub mod dial;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;

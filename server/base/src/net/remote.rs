@@ -3,6 +3,7 @@
 //! They are stored with the task, not with the request. So headers cannot forge them, and functions need not pass them
 //! on.
 
+use crate::ledger::ClientAccount;
 use crate::tls::Certificate;
 use std::future::Future;
 use std::net::{IpAddr, Ipv6Addr};
@@ -21,6 +22,8 @@ pub struct Remote {
     pub is_secure: bool,
     /// Certificate of the client, if it was asked for one.
     pub certificate: Option<Arc<Certificate>>,
+    /// Account for the memory that the connection takes.
+    pub account: ClientAccount,
 }
 
 impl Remote {
@@ -44,6 +47,11 @@ pub fn inherit_remote<F: Future>(work: F) -> impl Future<Output = F::Output> {
 /// Returns the IP address of the current client.
 pub fn address() -> Option<IpAddr> {
     REMOTE.try_with(|remote| remote.address).ok()
+}
+
+/// Returns the account of the current client, or the server's own.
+pub fn account() -> ClientAccount {
+    REMOTE.try_with(|remote| remote.account.clone()).unwrap_or_default()
 }
 
 /// Returns the network that counts as one customer: the /64 of an IPv6 address, because a customer can use all of its

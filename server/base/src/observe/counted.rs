@@ -1,5 +1,7 @@
 //! Counts the bytes of client connections.
 
+use crate::ledger::ClientAccount;
+use crate::net::remote;
 use prometheus_client::metrics::counter::Counter;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -19,16 +21,18 @@ pub struct ClientBytes {
 pub struct CountedStream<S> {
     stream: S,
     bytes: ClientBytes,
+    account: ClientAccount,
 }
 
 impl<S> CountedStream<S> {
-    /// Wraps a connection and counts its bytes.
+    /// Wraps the current client's connection and counts its bytes.
     pub fn new(stream: S, bytes: ClientBytes) -> Self {
-        Self { stream, bytes }
+        Self { stream, bytes, account: remote::account() }
     }
 
     fn sent(&self, count: usize) -> usize {
         self.bytes.sent.inc_by(count as u64);
+        self.account.note_sent(count);
         count
     }
 }

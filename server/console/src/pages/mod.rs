@@ -33,6 +33,9 @@ const SUGGESTIONS_MAX: usize = 20;
 
 /// Renders the page at a path. An error becomes a page that explains it.
 pub async fn render(visit: &Visit, path: &str) -> (StatusCode, PageContent) {
+    // The first page must also show an overload, and reads little.
+    let _turn = if path.is_empty() { None } else { visit.console.renderings.acquire().await.ok() };
+
     let has = |field| visit.query.get(field).is_some();
     let content = match path {
         "" => cluster::overview(visit).await,

@@ -47,13 +47,13 @@ pub async fn may_end(visit: &Visit, info: &SessionInfo) -> bool {
     if visit.is_unrestricted() {
         return true;
     }
-    if !info.principal.is_empty()
-        && visit.console.handle.status_now().upgrade.level.allows(Gate::SessionOwner)
-    {
+    let level = visit.console.handle.status_now().upgrade.level;
+    if !info.principal.is_empty() && level.allows(Gate::SessionOwner) {
         return visit.caller.name() == Some(info.principal.as_str());
     }
     for (keyspace, attached) in &info.attached {
         let kind = match keyspace {
+            Keyspace::Tree if level.allows(Gate::GuardedEphemerals) => ResourceKind::Znode,
             Keyspace::Tree => continue,
             Keyspace::Kv => ResourceKind::Key,
             Keyspace::Pool => ResourceKind::Pool,
@@ -66,7 +66,7 @@ pub async fn may_end(visit: &Visit, info: &SessionInfo) -> bool {
             return false;
         }
     }
-    true
+    !info.has_more_attached
 }
 
 fn attached_link((keyspace, attached): &(Keyspace, Bytes)) -> Markup {
@@ -191,7 +191,10 @@ async fn list_row(visit: &Visit, info: &SessionInfo, whole: Option<&SessionInfo>
         td {
             @if whole.is_none() { span.muted { "not read" } } @else if attached.is_empty() { (none()) }
             (commas(attached.iter().take(NAMES_IN_ROW).map(item)))
-            @if attached.len() > NAMES_IN_ROW { " and " (number((attached.len() - NAMES_IN_ROW) as u64)) " more" }
+            @if attached.len() > NAMES_IN_ROW {
+                " and " @if whole.is_some_and(|whole| whole.has_more_attached) { "over " }
+                (number((attached.len() - NAMES_IN_ROW) as u64)) " more"
+            }
         }
         td { (optional(&info.principal)) }
         td { (relative(info.opened_ms)) }
@@ -285,5 +288,13 @@ pub async fn effects_of_end(visit: &Visit, info: &SessionInfo) -> PageResult<Mar
     if rows.is_empty() {
         return Ok(empty("Nothing else ends with this session: it has no locks, keys or pool members.", ""));
     }
-    Ok(short_table("Effects", &[Text("Kind"), Text("Name"), Text("Effect")], &rows, total))
+    Ok(html! {
+        @if info.has_more_attached {
+            (notice(Tone::Plain, "Incomplete", html! {
+                "More ends with this session than is counted here. To list everything, run: "
+                code { "oarlock session get " (info.session.0) }
+            }))
+        }
+        (short_table("Effects", &[Text("Kind"), Text("Name"), Text("Effect")], &rows, total))
+    })
 }

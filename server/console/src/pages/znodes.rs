@@ -49,8 +49,8 @@ pub async fn detail(visit: &Visit) -> PageResult<PageContent> {
     let body = match read(visit, &path).await {
         Ok(znode) => html! {
             (stat(&znode.stat))
-            (section("Children", Ok(children(&path, &znode))))
-            (section("Data", Ok(data(visit, &path, &znode))))
+            (section("Children", Ok(hidden(visit, &znode, "children").unwrap_or_else(|| children(&path, &znode)))))
+            (section("Data", Ok(hidden(visit, &znode, "data").unwrap_or_else(|| data(visit, &path, &znode)))))
             (section("Access list", Ok(access_list(&znode.acl))))
         },
         Err(error) if error.is_denied() && path == path::ROOT => {
@@ -138,6 +138,16 @@ fn stat(stat: &ZnodeStat) -> Markup {
     ])
 }
 
+/// Returns the notice that replaces a part of the page, if the access list hides that part from the caller.
+fn hidden(visit: &Visit, znode: &ShownZnode, part: &str) -> Option<Markup> {
+    if visit.is_root() || acl::permits(&znode.acl, acl::READ, &Identities::default()) {
+        return None;
+    }
+    let reason =
+        format!("The access list does not let world read this znode, so only root sees its {part} here.");
+    Some(notice(Tone::Plain, "Hidden", html! { (reason) }))
+}
+
 fn children(path: &[u8], znode: &ShownZnode) -> Markup {
     if znode.children.is_empty() {
         let text = if znode.stat.num_children == 0 { "It has no children." } else { "No further children." };
@@ -155,10 +165,6 @@ fn children(path: &[u8], znode: &ShownZnode) -> Markup {
 }
 
 fn data(visit: &Visit, path: &[u8], znode: &ShownZnode) -> Markup {
-    if !visit.is_root() && !acl::permits(&znode.acl, acl::READ, &Identities::default()) {
-        let reason = "The access list does not let world read this znode, so only root sees its data here.";
-        return notice(Tone::Plain, "Hidden", html! { (reason) });
-    }
     match &znode.data {
         Some(data) => key::value_views(visit, data, &znode_address(path), None),
         None => empty("The data is null.", ""),

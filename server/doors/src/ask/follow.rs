@@ -80,10 +80,11 @@ impl Feed {
         if !self.items.is_empty() {
             return;
         }
+        self.items = VecDeque::new();
         match poll_fn(|context| self.outbox.poll_take(context, BATCH_BYTES)).await {
             Some(batch) => {
                 self.conn.credit(batch.watch_bytes);
-                self.items.extend(batch.items);
+                self.items = batch.items.into();
             }
             // Only `finish` and `close` end an outbox, and a feed calls neither.
             None => pending().await,

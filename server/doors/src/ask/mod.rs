@@ -3,17 +3,18 @@
 //!
 //! | file | holds |
 //! | --- | --- |
-//! | [`outbox`], [`reply_size`] | messages that wait to be sent on a stream, their sizes and limits |
+//! | [`outbox`] | messages that wait to be sent on a stream, their sizes and limits |
 //! | [`offer`] | submits a stream's requests in order, and waits while the member is busy |
 //! | [`pages`] | reads a range of any size in pages, at one revision |
+//! | [`attached`] | reads all keys of a session in pages |
 //! | [`follow`] | a watch for code that reads the state and then follows its changes |
 //! | [`leader_loss`] | tells streams that the member has been without a leader for a while |
 //!
 //! Nothing here knows a protocol. Refusals are returned unchanged, and each door converts them to its own errors.
 
+pub mod attached;
 pub mod follow;
 pub mod leader_loss;
 pub mod offer;
 pub mod outbox;
 pub mod pages;
-pub mod reply_size;

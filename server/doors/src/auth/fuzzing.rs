@@ -30,7 +30,7 @@ static RS256_CHECKER: LazyLock<Jwt> = LazyLock::new(|| jwt("RS256", include_byte
 /// Checks that no token but the issued one is accepted, also when that one is in the cache. Then signs the input, so
 /// that it reaches the parsers behind the signatures.
 pub fn check(input: &[u8]) {
-    let tokens = SimpleTokens::new(TTL);
+    let tokens = SimpleTokens::new(TTL, TTL);
     let settings =
         AuthSettings { enabled: true, revision: 9, secret: AuthSecret(Bytes::from_static(SECRET)) };
     let simple = |token: &str| tokens.check(token, &settings, CLUSTER_ID, NOW_MS);

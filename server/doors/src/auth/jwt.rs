@@ -64,6 +64,11 @@ impl Jwt {
         Ok(Self { key, method: options.method.clone(), ttl: options.ttl, verified })
     }
 
+    /// Time for which a new token is valid at least. Its end is rounded down to a whole second.
+    pub fn lifetime_ms(&self) -> u64 {
+        self.ttl.as_secs().saturating_sub(1).saturating_mul(1_000)
+    }
+
     /// Issues a token. Returns `None` without a private key.
     pub fn issue(&self, name: &str, proven_at: u64, now_ms: u64) -> Option<String> {
         let header = Header { alg: self.method.clone(), typ: "JWT".to_owned() };

@@ -7,14 +7,14 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Maximum number of logins of one address that wait or run. Further ones are refused, so that a flood ends soon.
-const WAITING_MAX: usize = 64;
 /// Maximum number of addresses with a queue.
 const LINES_MAX: usize = 4096;
 
 /// Login queues of all addresses, with a limit for the logins that run at once.
 pub struct LoginQueue {
     at_once: usize,
+    /// Maximum number of logins of one address that wait or run. Further ones are refused, so that a flood ends soon.
+    waiting_max: usize,
     places: Arc<Semaphore>,
     lines: Arc<Mutex<HashMap<Option<IpAddr>, AddressQueue>>>,
 }
@@ -27,7 +27,7 @@ struct AddressQueue {
     first: Arc<Semaphore>,
 }
 
-/// Permission to check a password, until it is dropped.
+/// Permission for a login to run, until it is dropped.
 pub struct LoginPermit {
     _place: OwnedSemaphorePermit,
     _first: OwnedSemaphorePermit,
@@ -51,8 +51,8 @@ const BUSY: Refusal = Refusal::Busy { queue: "passwords to check" };
 
 impl LoginQueue {
     /// Creates queues from which `at_once` logins may run at the same time.
-    pub fn new(at_once: usize) -> Self {
-        Self { at_once, places: Arc::new(Semaphore::new(at_once)), lines: Arc::default() }
+    pub fn new(at_once: usize, waiting_max: usize) -> Self {
+        Self { at_once, waiting_max, places: Arc::new(Semaphore::new(at_once)), lines: Arc::default() }
     }
 
     /// Adds a login to the queue of its address. All IPv6 addresses of a network share a queue.
@@ -71,7 +71,7 @@ impl LoginQueue {
         }
         let fresh = || AddressQueue { length: 0, first: Arc::new(Semaphore::new(self.at_once)) };
         let line = lines.entry(address).or_insert_with(fresh);
-        if line.length >= WAITING_MAX {
+        if line.length >= self.waiting_max {
             return None;
         }
         line.length += 1;
@@ -114,6 +114,8 @@ mod tests {
     use futures::FutureExt;
     use std::pin::pin;
 
+    const WAITING_MAX: usize = 64;
+
     fn address(last: u8) -> Option<IpAddr> {
         Some(IpAddr::from([10, 0, 0, last]))
     }
@@ -124,7 +126,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_crowd_of_one_address_holds_up_nobody_else() {
-        let turns = LoginQueue::new(1);
+        let turns = LoginQueue::new(1, WAITING_MAX);
         let at_work = take(&turns, address(1)).await.expect("nobody waits");
         let mut crowd: Vec<_> = (1..WAITING_MAX).map(|_| Box::pin(take(&turns, address(1)))).collect();
         assert!(crowd.iter_mut().all(|one| one.now_or_never().is_none()));

@@ -5,11 +5,14 @@
 //! [`oarlock_state::auth::access`].
 //!
 //! [`passwords`] hashes and compares passwords on threads of their own, in the order of the queues in `login_queue`.
+//! `equal_logins` saves the comparisons that would repeat another one.
 //! [`tokens`] issues and checks tokens of two kinds, `simple` and `jwt`. `jwt_key` reads the keys of the second kind.
-//! `token_cache` keeps tokens that were checked. `lockout` refuses changes that would lock all administrators out.
+//! `token_cache` keeps tokens that were checked. `token_exchange` spreads `token_uses` to all members.
+//! `lockout` refuses changes that would lock all administrators out.
 //! `site_login` checks passwords while no leader exists, and `console_login` issues tokens then.
 
 mod console_login;
+mod equal_logins;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 mod jwt;
@@ -21,30 +24,41 @@ pub mod secrets;
 mod simple;
 mod site_login;
 mod token_cache;
+mod token_exchange;
+mod token_uses;
 pub mod tokens;
 
 pub use jwt_key::KeyError;
 pub use login_queue::QueuedLogin;
 
 use bytes::Bytes;
-use oarlock_base::config::Authentication;
+use login_queue::LoginQueue;
+use oarlock_base::config::{Authentication, Config};
 use oarlock_base::net::remote;
 use oarlock_node::handle::Handle;
 use oarlock_node::request::{Consistency, MemberReply, MemberRequest, Refusal, WriteRequest};
+use oarlock_node::runtime::MemberRuntime;
+use oarlock_node::storage::data_dir::MEMBER;
 use oarlock_state::auth::AuthSettings;
 use oarlock_types::auth::{AuthOp, AuthQuery, AuthRejection, AuthReply, AuthSecret, Duty, Password};
 use oarlock_types::command::QueryReply;
+use oarlock_types::limits::AUTH_NAME_BYTES_MAX;
 use oarlock_types::{Caller, Command, Query, Rejection};
-use passwords::Passwords;
+use passwords::{PASSWORD_BYTES_MAX, Passwords};
 use slog::{Logger, warn};
 use std::net::IpAddr;
 use std::sync::Arc;
 use thiserror::Error;
+use token_exchange::TokenExchange;
 use tokens::Tokens;
 use tonic::metadata::MetadataMap;
 
 /// Length of the key that the cluster signs tokens with.
 const KEY_BYTES: usize = 32;
+/// Number of logins that may ask the node for their user at once.
+const LOOKUPS_AT_ONCE: usize = 256;
+/// Maximum number of logins of one address that wait for that. A whole fleet can have one address.
+const LOOKUPS_WAITING_MAX: usize = 4096;
 
 /// Draws a new key for the cluster's tokens.
 pub fn draw_key() -> AuthSecret {
@@ -135,27 +149,54 @@ impl AdminAction {
 pub struct Authenticator {
     handle: Handle,
     tokens: Tokens,
+    /// Queue for the linearizable reads of passwords' hashes.
+    lookups: LoginQueue,
     passwords: Passwords,
     has_certificate_login: bool,
     logger: Logger,
 }
 
 impl Authenticator {
-    /// Creates an authenticator for the node behind `handle`.
+    /// Starts the authenticator of a member. Completes when it knows which tokens are in use.
     ///
     /// # Errors
     /// Fails if a key for tokens cannot be used.
-    pub fn new(handle: Handle, options: &Authentication, logger: Logger) -> Result<Arc<Self>, KeyError> {
-        let tokens = Tokens::new(&options.tokens)?;
-        let (passwords, has_certificate_login) =
-            (Passwords::new(options.bcrypt_cost), options.has_certificate_login);
-        Ok(Arc::new(Self { handle, tokens, passwords, has_certificate_login, logger }))
+    pub async fn start(
+        node: &MemberRuntime,
+        config: &Config,
+        logger: &Logger,
+    ) -> Result<Arc<Self>, KeyError> {
+        let authenticator = Self::new(node.handle().clone(), &config.authentication, logger.clone())?;
+        if let Tokens::Simple(tokens) = &authenticator.tokens {
+            TokenExchange::start(tokens.clone(), node, &config.data_dir.join(MEMBER)).await;
+        }
+
+        let shared = authenticator.clone();
+        node.tasks().spawn(async move { shared.passwords.forget_old_logins().await });
+        Ok(authenticator)
+    }
+
+    fn new(handle: Handle, options: &Authentication, logger: Logger) -> Result<Arc<Self>, KeyError> {
+        Ok(Arc::new(Self {
+            handle,
+            tokens: Tokens::new(&options.tokens)?,
+            lookups: LoginQueue::new(LOOKUPS_AT_ONCE, LOOKUPS_WAITING_MAX),
+            passwords: Passwords::new(options.bcrypt_cost),
+            has_certificate_login: options.has_certificate_login,
+            logger,
+        }))
+    }
+
+    /// Time after which a new token expires even if it is in use.
+    pub fn token_lifetime_ms(&self) -> u64 {
+        self.tokens.lifetime_ms()
     }
 
     /// Creates an authenticator with simple tokens and the cheapest hashes.
     #[cfg(test)]
     pub(crate) fn for_tests(handle: Handle) -> Arc<Self> {
-        let kind = oarlock_base::config::TokenKind::Simple { ttl: std::time::Duration::from_secs(300) };
+        let ttl = std::time::Duration::from_secs(300);
+        let kind = oarlock_base::config::TokenKind::Simple { ttl, lifetime: ttl };
         let options = Authentication { tokens: kind, bcrypt_cost: 4, has_certificate_login: false };
         let logger = Logger::root(slog::Discard, slog::o!());
         Self::new(handle, &options, logger).expect("simple tokens need no key")
@@ -238,6 +279,7 @@ impl Authenticator {
         name: String,
         password: String,
     ) -> Result<String, Refusal> {
+        let name = without_excess(name, AUTH_NAME_BYTES_MAX);
         let mut is_user = false;
         let token = self.check(from, &name, password, &mut is_user).await;
         if let Some(audit) = self.handle.audit_log() {
@@ -269,15 +311,27 @@ impl Authenticator {
         consistency: Consistency,
         is_user: &mut bool,
     ) -> Result<u64, Refusal> {
+        let password = without_excess(password, PASSWORD_BYTES_MAX);
+
         // The login queues before it asks the node. Otherwise a flood of logins would keep the node from other work.
-        let waiting = self.queue_login(from)?;
-        let (known, revision) = self.password_hash(name.to_owned(), consistency).await?;
+        let (known, revision) = if matches!(consistency, Consistency::Linearizable) {
+            let _turn = self.lookups.queue_login(from)?.wait_for_turn().await?;
+            self.password_hash(name.to_owned(), consistency).await?
+        } else {
+            // This login needs no leader, so it must not wait behind those that do.
+            let _place = self.queue_login(from)?;
+            self.password_hash(name.to_owned(), consistency).await?
+        };
         *is_user = known.is_some();
-        if !self.passwords.verify(waiting, password, known).await? {
-            // A name that is not a user's may be a password in the wrong field, and must not get into the log.
-            let user = if *is_user { name } else { "(unknown)" };
+
+        // A name that is not a user's may be a password in the wrong field, and must not get into the log.
+        let user = if *is_user { name } else { "(unknown)" }.to_owned();
+        let logger = self.logger.clone();
+        let log_refusal = move || {
             let from = from.map_or_else(|| "(unknown)".to_owned(), |from| from.to_string());
-            warn!(self.logger, "login refused"; "user" => user, "address" => from);
+            warn!(logger, "login refused"; "user" => user, "address" => from);
+        };
+        if !self.passwords.verify(from, name, password, known, log_refusal).await? {
             return Err(Refusal::Rejected(AuthRejection::Failed.into()));
         }
         Ok(revision)
@@ -341,6 +395,11 @@ pub fn unknown_certificate_user(rejection: &Rejection) -> Option<String> {
              adds one); log in first"
         )
     })
+}
+
+/// Shortens a text that is too long, so that waiting logins take little memory. The result is still too long.
+fn without_excess(text: String, bytes_max: usize) -> String {
+    if text.len() > bytes_max { text.chars().take(bytes_max + 1).collect() } else { text }
 }
 
 /// Token of a request, from etcd's header `token` or from HTTP's `authorization`.

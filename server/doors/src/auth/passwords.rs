@@ -1,27 +1,35 @@
 //! Password hashing with bcrypt, as in etcd, on threads of its own and for few passwords at a time.
 
+use super::equal_logins::EqualLogins;
 use super::login_queue::{LoginQueue, QueuedLogin};
 use bytes::Bytes;
 use oarlock_node::request::Refusal;
 use oarlock_types::auth::AuthSecret;
 use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 /// Maximum length of a password. bcrypt ignores further bytes.
 pub const PASSWORD_BYTES_MAX: usize = 72;
 /// Number of passwords that are hashed at once. Each takes a core for tens of milliseconds, and the server needs the
 /// others.
 const AT_ONCE: usize = 2;
+/// Maximum number of different passwords of one address that wait or are being hashed.
+const WAITING_MAX: usize = 64;
+/// Time between two searches for remembered logins that are too old.
+const FORGET_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Hashes and compares passwords.
 pub struct Passwords {
     cost: u32,
     turns: LoginQueue,
+    equal: Arc<EqualLogins>,
 }
 
 impl Passwords {
     /// Creates a hasher whose number of rounds is two to the power of `cost`.
     pub fn new(cost: u32) -> Self {
-        Self { cost, turns: LoginQueue::new(AT_ONCE) }
+        Self { cost, turns: LoginQueue::new(AT_ONCE, WAITING_MAX), equal: Arc::new(EqualLogins::new()) }
     }
 
     /// Hashes a password with a new salt.
@@ -52,24 +60,46 @@ impl Passwords {
     /// result is false, and takes as long as with a hash of the current cost. A hash of another cost takes more or less
     /// time until its user's password is set again.
     ///
+    /// Equal logins of one address share a turn, and only the first one's `on_refusal` is called. A login that is
+    /// dropped before its turn costs nothing.
+    ///
     /// # Errors
-    /// Fails if the server is stopping.
+    /// Fails if too many different logins from this address wait, or if the server is stopping.
     pub async fn verify(
         &self,
-        waiting: QueuedLogin,
+        from: Option<IpAddr>,
+        name: &str,
         password: String,
         known: Option<AuthSecret>,
+        on_refusal: impl FnOnce() + Send + 'static,
     ) -> Result<bool, Refusal> {
-        let cost = self.cost;
-        work(waiting, move || {
-            let exists = known.is_some() && password.len() <= PASSWORD_BYTES_MAX;
-            let known = known.and_then(|hash| String::from_utf8(hash.0.to_vec()).ok());
-            let hash = known.unwrap_or_else(|| unknown_user_hash(cost));
+        let exists = known.is_some() && password.len() <= PASSWORD_BYTES_MAX;
+        let known = known.and_then(|hash| String::from_utf8(hash.0.to_vec()).ok());
+        let hash = known.unwrap_or_else(|| unknown_user_hash(self.cost));
+        let digest = self.equal.digest(name, &hash, &password);
+
+        // A full queue refuses equal logins, too, and remembered ones wait for their turn. Otherwise a quick answer
+        // would tell whether a guess is right, without the cost of bcrypt.
+        let waiting = self.queue_login(from)?;
+        let equal = self.equal.clone();
+        let check = work(waiting, move || {
             // The comparison takes the same time wherever the hashes differ.
-            let same = bcrypt::verify(password.as_bytes(), &hash).unwrap_or(false);
-            same && exists
-        })
-        .await
+            let compare = || bcrypt::verify(password.as_bytes(), &hash).unwrap_or(false) && exists;
+            let is_right = equal.recall_or(digest, compare);
+            if !is_right {
+                on_refusal();
+            }
+            is_right
+        });
+        self.equal.share((from, digest), Box::pin(check)).await
+    }
+
+    /// Forgets remembered logins when their time is over. Never completes.
+    pub async fn forget_old_logins(&self) {
+        loop {
+            tokio::time::sleep(FORGET_INTERVAL).await;
+            self.equal.forget_old(Instant::now());
+        }
     }
 }
 
@@ -110,9 +140,7 @@ mod tests {
         let hash = passwords.hash("right".into()).await.expect("short enough");
         assert!(hash.0.starts_with(b"$2a$04$"));
         assert_ne!(passwords.hash("right".into()).await.expect("short enough"), hash);
-        let verify = |password: &str, hash| {
-            passwords.verify(passwords.queue_login(None).expect("nobody waits"), password.to_owned(), hash)
-        };
+        let verify = |password: &str, hash| passwords.verify(None, "app", password.to_owned(), hash, || ());
         assert_eq!(verify("right", Some(hash.clone())).await, Ok(true));
         assert_eq!(verify("wrong", Some(hash.clone())).await, Ok(false));
         assert_eq!(verify("", Some(hash)).await, Ok(false));
@@ -137,8 +165,8 @@ mod tests {
         let passwords = Passwords::new(4);
         let known = Some(AuthSecret(Bytes::from_static(hash.as_bytes())));
         for (password, is_right) in [("abc", true), ("wrong", false)] {
-            let waiting = passwords.queue_login(None).expect("nobody waits");
-            assert_eq!(passwords.verify(waiting, password.into(), known.clone()).await, Ok(is_right));
+            let verified = passwords.verify(None, "app", password.into(), known.clone(), || ());
+            assert_eq!(verified.await, Ok(is_right));
         }
     }
 }

@@ -1,21 +1,23 @@
 //! Tokens that are signed with a secret of the cluster. The secret is drawn when authentication is turned on, or later.
 //!
 //! A token contains the user, the auth revision and the time of its issue, so any member can check it without having
-//! heard of it. A token expires when it has not been used for its time to live. Each member notes the uses that it sees
-//! itself; for a token that is new to the member, the time of issue counts. Every token expires after a day, or after
-//! its time to live if that is longer.
+//! heard of it. A token expires when it has not been used for its time to live, and at the end of its lifetime in any
+//! case. Members report uses to each other, see `token_exchange`. A token is in use while a call or stream has a clone
+//! of its [`Caller`], so nothing else may keep one for long.
 //!
 //! Format before base64: version 1 in one byte, auth revision, milliseconds since 1970, eight random bytes, and the
 //! name; then the HMAC-SHA256 of these and the cluster's id. Numbers are big-endian.
 
 use super::token_cache::TokenCache;
+use super::token_uses::ReportedUses;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
+use oarlock_node::planted_bugs::planted;
 use oarlock_state::auth::AuthSettings;
 use oarlock_types::Caller;
 use ring::hmac;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 const VERSION: u8 = 1;
@@ -23,13 +25,14 @@ const TAG_BYTES: usize = 32;
 /// Maximum number of tokens whose last use is noted. Further tokens expire as if they had never been used.
 const NOTED_MAX: usize = 100_000;
 
-/// Time after which a token expires even if it is in use, so that a stolen token does not work for ever. A longer time
-/// to live extends it for all tokens.
-const LIFE_MS: u64 = 24 * 60 * 60 * 1000;
+/// Longest time between two reports of the uses.
+const REPORT_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
 /// Issues and checks simple tokens.
 pub struct SimpleTokens {
     ttl_ms: u64,
+    lifetime_ms: u64,
+    report_interval: Duration,
     seen: Mutex<SeenTokens>,
 }
 
@@ -37,21 +40,43 @@ pub struct SimpleTokens {
 struct SeenTokens {
     secret: Bytes,
     tokens: TokenCache<TokenUse>,
+    reported: ReportedUses,
 }
 
-/// User of a token, with the times of its issue and its last use.
+/// User of a token, with the times of its issue and its last use at this member.
 struct TokenUse {
+    id: u64,
     caller: Caller,
     issued_ms: u64,
     last_ms: u64,
 }
 
+impl TokenUse {
+    /// Returns whether a call or stream that began with this token is still open.
+    fn has_open_call(&self) -> bool {
+        matches!(&self.caller, Caller::User(principal) if Arc::strong_count(principal) > 1)
+    }
+}
+
 impl SimpleTokens {
-    /// Creates tokens that expire when they are not used for `ttl`.
-    pub fn new(ttl: Duration) -> Self {
-        let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-        let seen = SeenTokens { secret: Bytes::new(), tokens: TokenCache::new(NOTED_MAX) };
-        Self { ttl_ms, seen: Mutex::new(seen) }
+    /// Creates tokens that expire when they are not used for `ttl`, and after `lifetime` at the latest.
+    pub fn new(ttl: Duration, lifetime: Duration) -> Self {
+        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let report_interval = (ttl / 4).min(REPORT_INTERVAL_MAX);
+        // A reported use counts for longer, because the report of the next use may still be due.
+        let reported = ReportedUses::new(ms(ttl.saturating_add(report_interval)));
+        let seen = SeenTokens { secret: Bytes::new(), tokens: TokenCache::new(NOTED_MAX), reported };
+        Self { ttl_ms: ms(ttl), lifetime_ms: ms(lifetime), report_interval, seen: Mutex::new(seen) }
+    }
+
+    /// Time after which a token expires even if it is in use.
+    pub fn lifetime_ms(&self) -> u64 {
+        self.lifetime_ms
+    }
+
+    /// Time after which other members need a new report of the uses.
+    pub fn report_interval(&self) -> Duration {
+        self.report_interval
     }
 
     /// Issues a token for a user who has proved a password at the auth revision `proven_at`.
@@ -82,31 +107,61 @@ impl SimpleTokens {
         cluster_id: u64,
         now_ms: u64,
     ) -> Option<Caller> {
-        let mut seen = self.seen.lock().expect("no code panics while it holds the tokens");
-        if seen.secret != settings.secret.0 {
-            seen.secret = settings.secret.0.clone();
-            seen.tokens.clear();
+        let mut seen = self.seen();
+        let SeenTokens { secret, tokens, reported } = &mut *seen;
+        if *secret != settings.secret.0 {
+            *secret = settings.secret.0.clone();
+            tokens.clear();
         }
-        if let Some(used) = seen.tokens.get_mut(token) {
-            if !self.is_fresh(used.last_ms, now_ms) || self.is_old(used.issued_ms, now_ms) {
-                seen.tokens.remove(token);
+
+        if let Some(used) = tokens.get_mut(token) {
+            if !self.is_valid(used, reported, now_ms) {
+                tokens.remove(token);
                 return None;
             }
             used.last_ms = now_ms;
             return Some(used.caller.clone());
         }
-        let SimpleToken { name, proven_at, issued_ms } = decode(token, settings, cluster_id)?;
-        if !self.is_fresh(issued_ms, now_ms) {
+
+        let SimpleToken { id, name, proven_at, issued_ms } = decode(token, settings, cluster_id)?;
+        let mut first = TokenUse { id, caller: Caller::user(name, proven_at), issued_ms, last_ms: issued_ms };
+        if !self.is_valid(&first, reported, now_ms) {
             return None;
         }
-        let caller = Caller::user(name, proven_at);
-        let first = TokenUse { caller: caller.clone(), issued_ms, last_ms: now_ms };
-        seen.tokens.insert(token, first, now_ms, |used| self.is_fresh(used.last_ms, now_ms));
+        first.last_ms = now_ms;
+        let caller = first.caller.clone();
+        tokens.insert(token, first, now_ms, |used| self.is_valid(used, reported, now_ms));
         Some(caller)
     }
 
-    fn is_old(&self, issued_ms: u64, now_ms: u64) -> bool {
-        now_ms.saturating_sub(issued_ms) > LIFE_MS.max(self.ttl_ms)
+    /// Encodes the latest uses that this member has seen or learned. Also forgets the tokens that have expired.
+    pub fn report_uses(&self, now_ms: u64) -> Bytes {
+        let mut seen = self.seen();
+        let SeenTokens { tokens, reported, .. } = &mut *seen;
+        tokens.retain(|used| {
+            if used.has_open_call() {
+                used.last_ms = now_ms;
+            }
+            reported.note(used.id, used.last_ms, now_ms);
+            self.is_valid(used, reported, now_ms)
+        });
+        reported.report(now_ms)
+    }
+
+    /// Adds the uses that another member has reported, or this member before its restart.
+    pub fn learn_uses(&self, report: &[u8], now_ms: u64) {
+        self.seen().reported.merge(report, now_ms);
+    }
+
+    fn seen(&self) -> MutexGuard<'_, SeenTokens> {
+        self.seen.lock().expect("no code panics while it holds the tokens")
+    }
+
+    fn is_valid(&self, used: &TokenUse, reported: &ReportedUses, now_ms: u64) -> bool {
+        if now_ms.saturating_sub(used.issued_ms) > self.lifetime_ms && !planted("expired_token_renews") {
+            return false;
+        }
+        self.is_fresh(used.last_ms, now_ms) || used.has_open_call() || reported.is_recent(used.id, now_ms)
     }
 
     /// Returns true if `at_ms` is no more than the time to live away from now. Members' clocks differ, so a time in the
@@ -118,6 +173,8 @@ impl SimpleTokens {
 
 /// Content of a token.
 struct SimpleToken {
+    /// The random bytes.
+    id: u64,
     name: String,
     proven_at: u64,
     issued_ms: u64,
@@ -134,9 +191,10 @@ fn decode(token: &str, settings: &AuthSettings, cluster_id: u64) -> Option<Simpl
     let (version, rest) = bytes.split_first()?;
     let (proven_at, rest) = rest.split_first_chunk::<8>()?;
     let (issued_ms, rest) = rest.split_first_chunk::<8>()?;
-    let (_random, name) = rest.split_first_chunk::<8>()?;
+    let (random, name) = rest.split_first_chunk::<8>()?;
     let name = String::from_utf8(name.to_vec()).ok().filter(|_| *version == VERSION)?;
     Some(SimpleToken {
+        id: u64::from_be_bytes(*random),
         name,
         proven_at: u64::from_be_bytes(*proven_at),
         issued_ms: u64::from_be_bytes(*issued_ms),
@@ -159,13 +217,14 @@ mod tests {
     use oarlock_types::auth::AuthSecret;
 
     const TTL_MS: u64 = 300_000;
+    const LIFE_MS: u64 = 24 * 60 * 60 * 1000;
 
     fn settings(secret: &'static str) -> AuthSettings {
         AuthSettings { enabled: true, revision: 9, secret: AuthSecret(Bytes::from_static(secret.as_bytes())) }
     }
 
     fn tokens() -> SimpleTokens {
-        SimpleTokens::new(Duration::from_millis(TTL_MS))
+        SimpleTokens::new(Duration::from_millis(TTL_MS), Duration::from_millis(LIFE_MS))
     }
 
     #[test]
@@ -218,6 +277,25 @@ mod tests {
             .step_by(TTL_MS as usize)
             .find(|now_ms| member.check(&token, &own, 1, *now_ms).is_none());
         assert_eq!(ends, Some(begun + LIFE_MS + TTL_MS));
+    }
+
+    #[test]
+    fn reports_extend_a_token_while_it_is_used_but_not_beyond_its_lifetime() {
+        let own = settings("secret");
+        let member = tokens();
+        let token = member.issue("alice", 7, &own, 1, 0);
+        let is_valid_elsewhere = |reported_ms, now_ms| {
+            let other = tokens();
+            other.learn_uses(&member.report_uses(reported_ms), reported_ms);
+            member.learn_uses(&other.report_uses(now_ms), now_ms);
+            other.check(&token, &own, 1, now_ms).is_some()
+        };
+
+        let _stream = member.check(&token, &own, 1, 0);
+        assert!(is_valid_elsewhere(5 * TTL_MS, 6 * TTL_MS + 10_000));
+        assert!(!is_valid_elsewhere(7 * TTL_MS, 8 * TTL_MS + 10_001));
+        assert!(is_valid_elsewhere(LIFE_MS, LIFE_MS));
+        assert!(!is_valid_elsewhere(LIFE_MS, LIFE_MS + 1));
     }
 
     #[test]

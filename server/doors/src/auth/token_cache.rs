@@ -43,6 +43,11 @@ impl<T> TokenCache<T> {
         self.tokens.remove(token);
     }
 
+    /// Keeps only the tokens for which `keep` returns true.
+    pub fn retain(&mut self, mut keep: impl FnMut(&mut T) -> bool) {
+        self.tokens.retain(|_, known| keep(known));
+    }
+
     /// Forgets all tokens.
     pub fn clear(&mut self) {
         self.tokens.clear();

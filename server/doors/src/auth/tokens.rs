@@ -7,11 +7,12 @@ use oarlock_base::config::TokenKind;
 use oarlock_base::wall_clock::now_ms;
 use oarlock_state::auth::AuthSettings;
 use oarlock_types::Caller;
+use std::sync::Arc;
 
 /// Issues and checks tokens. They expire by the wall clock, and live for much longer than members' clocks may differ.
 pub enum Tokens {
     /// Tokens that are signed with the cluster's own secret.
-    Simple(SimpleTokens),
+    Simple(Arc<SimpleTokens>),
     /// JSON web tokens.
     Jwt(Box<Jwt>),
 }
@@ -23,7 +24,7 @@ impl Tokens {
     /// Fails if a key cannot be used.
     pub fn new(kind: &TokenKind) -> Result<Self, KeyError> {
         Ok(match kind {
-            TokenKind::Simple { ttl } => Self::Simple(SimpleTokens::new(*ttl)),
+            TokenKind::Simple { ttl, lifetime } => Self::Simple(Arc::new(SimpleTokens::new(*ttl, *lifetime))),
             TokenKind::Jwt(options) => Self::Jwt(Box::new(Jwt::new(options)?)),
         })
     }
@@ -31,6 +32,14 @@ impl Tokens {
     /// Returns true if tokens are signed with the cluster's own secret.
     pub fn need_key(&self) -> bool {
         matches!(self, Self::Simple(_))
+    }
+
+    /// Time after which a new token expires even if it is in use.
+    pub fn lifetime_ms(&self) -> u64 {
+        match self {
+            Self::Simple(simple) => simple.lifetime_ms(),
+            Self::Jwt(jwt) => jwt.lifetime_ms(),
+        }
     }
 
     /// Issues a token for a user who has proved a password at the auth revision `proven_at`. Returns `None` if this

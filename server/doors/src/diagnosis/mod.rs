@@ -25,6 +25,7 @@ pub use crashes::{CrashHistory, note_graceful_shutdown};
 
 use crate::auth::{AdminAction, Authenticator};
 use oarlock_base::config::Config;
+use oarlock_base::net::connection_limit::ConnectionLimit;
 use oarlock_base::net::shutdown::ConnectionShutdown;
 use oarlock_findings::{ArchiveFacts, ClusterFacts, Diagnosis, FindingTimer, RecordFacts};
 use oarlock_node::handle::Handle;
@@ -37,7 +38,6 @@ use own_facts::OwnFacts;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use survey::MemberSurvey;
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, MissedTickBehavior};
 
 /// Interval between two surveys, and between two reads of the records.
@@ -93,9 +93,9 @@ impl ClusterDoctor {
         doctor
     }
 
-    /// Sets the semaphore that limits the connections of clients. No connection may have a permit yet.
-    pub fn count_connections(&self, permits: Arc<Semaphore>) {
-        self.own.count_connections(permits);
+    /// Sets the limit on the connections of clients.
+    pub fn count_connections(&self, limit: Arc<ConnectionLimit>) {
+        self.own.count_connections(limit);
     }
 
     /// Stores the report of an archiver.

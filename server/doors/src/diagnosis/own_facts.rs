@@ -7,6 +7,8 @@ use super::{lock, millis};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use oarlock_base::config::{AutoCompaction, Config, Url};
+use oarlock_base::ledger::MemoryUse;
+use oarlock_base::net::connection_limit::ConnectionLimit;
 use oarlock_base::net::shutdown::ConnectionShutdown;
 use oarlock_base::observe::Metrics;
 use oarlock_base::observe::log::lost_lines;
@@ -25,7 +27,6 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
-use tokio::sync::Semaphore;
 
 /// Time for the core's status. A core that takes longer is described by the status that it has published last.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(150);
@@ -56,8 +57,8 @@ pub(super) struct OwnFacts {
     published: Mutex<(Arc<MemberStatus>, Instant)>,
     /// The latest samples, the oldest first.
     samples: Mutex<VecDeque<CounterSample>>,
-    /// Permits for the connections of clients, and their total number.
-    connections: OnceLock<(Arc<Semaphore>, usize)>,
+    /// Limit on the connections of clients.
+    connections: OnceLock<Arc<ConnectionLimit>>,
     /// Members that have answered the last survey.
     answering: Mutex<BTreeSet<MemberId>>,
     pub(super) archives: ArchiveReports,
@@ -68,6 +69,7 @@ pub(super) struct OwnFacts {
 struct CounterSample {
     syncs: SyncTotals,
     late_heartbeats: u64,
+    memory_shortages: u64,
     lost_log_lines: u64,
     lost_audit_lines: u64,
 }
@@ -98,6 +100,7 @@ impl OwnFacts {
             clear_text_zookeeper: config.zookeeper.clear_text_addresses(),
             anonymous_zookeeper_user: anonymous_zookeeper_user(config),
             data_dir: config.shown_data_dir(),
+            memory_limit_bytes: config.memory.limit_bytes as u64,
             has_force_flag: config.force_new_cluster,
             lacks_retention: config.compaction == AutoCompaction::Off,
             ..MemberFacts::default()
@@ -119,9 +122,8 @@ impl OwnFacts {
         }
     }
 
-    pub(super) fn count_connections(&self, permits: Arc<Semaphore>) {
-        let total = permits.available_permits();
-        self.connections.get_or_init(|| (permits, total));
+    pub(super) fn count_connections(&self, limit: Arc<ConnectionLimit>) {
+        self.connections.get_or_init(|| limit);
     }
 
     pub(super) fn set_answering(&self, members: BTreeSet<MemberId>) {
@@ -141,6 +143,7 @@ impl OwnFacts {
         CounterSample {
             syncs: self.metrics.sync_times.totals(),
             late_heartbeats: self.metrics.late_heartbeats.get(),
+            memory_shortages: self.handle.ledger().refusals(),
             lost_log_lines: lost_lines(),
             lost_audit_lines: self.handle.audit_log().map_or(0, |audit| audit.lost_lines()),
         }
@@ -150,6 +153,15 @@ impl OwnFacts {
     fn counters_before(&self, count: usize) -> CounterSample {
         let samples = lock(&self.samples);
         samples.len().checked_sub(count).map(|index| samples[index]).unwrap_or_default()
+    }
+
+    fn largest_client(&self) -> Option<(String, u64)> {
+        let client = self.handle.ledger().largest_client()?;
+        let name = match client.user.as_str() {
+            "" => format!("The client at {}", client.address),
+            user => format!("User {user:?} at {}", client.address),
+        };
+        Some((name, client.bytes as u64))
     }
 
     pub(super) async fn status(&self) -> Arc<MemberStatus> {
@@ -163,8 +175,7 @@ impl OwnFacts {
     pub(super) fn facts(&self, status: &MemberStatus) -> MemberFacts {
         let (recent, kept) = (self.counters_before(RECENT_SAMPLES), self.counters_before(KEPT_SAMPLES));
         let now = self.counters();
-        let (free, total) =
-            self.connections.get().map_or((0, 0), |(permits, total)| (permits.available_permits(), *total));
+        let connections = self.connections.get().map(|limit| limit.usage()).unwrap_or_default();
         let answering = lock(&self.answering).clone();
         let reached = answering.into_iter().filter(|member| self.transport.is_connected(*member));
         let faults = lock(&self.faults);
@@ -184,19 +195,30 @@ impl OwnFacts {
             reaches: reached.map(MemberId::get).collect(),
             sync_us: sync_us(recent.syncs, now.syncs, self.metrics.sync_times.running_for()),
             data_bytes: status.state_bytes + status.overlay_bytes + status.log_bytes,
-            state_bytes: status.state_bytes + status.overlay_bytes,
+            state_bytes: status.space.counted_bytes,
+            has_compacted_for_disk: status.space.compacted_early.is_some_and(|shortage| !shortage.is_quota),
+            has_compacted_for_quota: status.space.compacted_early.is_some_and(|shortage| shortage.is_quota),
             log_bytes: status.log_bytes,
             disk_left_bytes: self.metrics.disk_left.load(Relaxed),
+            largest_client: if now.memory_shortages > recent.memory_shortages {
+                self.largest_client()
+            } else {
+                None
+            },
             is_full: status.is_full,
             are_commits_stalled: status.are_commits_stalled,
             is_disputed: status.trust == StateTrust::Disputed,
             // Only the published status has the conflicts with callers that never reach the core.
             conflicts: self.handle.status_now().conflicts.clone(),
+            halt: status.halt.clone(),
             has_wrong_records: status.has_wrong_records,
             has_damaged_log: self.metrics.has_damaged_log.load(Relaxed),
             has_damaged_table: self.metrics.has_damaged_table.load(Relaxed),
-            connections: total.saturating_sub(free) as u64,
-            connections_max: total as u64,
+            connections: connections.open,
+            connections_max: connections.limit,
+            most_connections: connections.largest.map(|(address, count)| (address.to_string(), count)),
+            standing_bytes: self.handle.ledger().used(MemoryUse::Standing) as u64,
+            standing_bytes_max: self.handle.ledger().capacity(MemoryUse::Standing) as u64,
             late_heartbeats: now.late_heartbeats.saturating_sub(recent.late_heartbeats),
             lost_log_lines: now.lost_log_lines.saturating_sub(kept.lost_log_lines),
             lost_audit_lines: now.lost_audit_lines.saturating_sub(kept.lost_audit_lines),

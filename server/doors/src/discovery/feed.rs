@@ -47,12 +47,19 @@ async fn follow(cache: &Cache, handle: &Handle) -> Result<(), Refusal> {
     let confirmed = tokio::time::timeout(FIRST_PROBE, probe(handle)).await.ok().flatten();
     // A serializable read from this member's own state, which needs no leader.
     let whole = KeyRange::prefix(registry::PREFIX.as_bytes());
-    let pages = PagedRead::of(RangeQuery::of(whole.clone()), Consistency::Serializable).within(READ_MS);
-    let (records, revision) = pages.all(handle, &Caller::Server).await?;
+    let mut pages =
+        PagedRead::of(RangeQuery::of(whole.clone()), Consistency::Serializable).within(READ_MS).restartable();
+    let mut table = ServiceTable::default();
+    while let Some(page) = pages.next(handle, &Caller::Server).await? {
+        table.add_page(page);
+    }
+
+    let revision = table.through();
     if let Some((asked, _)) = confirmed.filter(|(_, known)| revision >= *known) {
         cache.confirm(asked);
     }
-    cache.replace(ServiceTable::of(revision, records));
+    cache.replace(table);
+
     let mut feed = Feed::open(handle, Caller::Server, WatchSpec::of(Keyspace::Kv, whole, revision.next()))?;
     // The last answer of a quorum that the cache has not reached yet: when it was asked, and its revision then.
     let mut confirmed: Option<(Instant, Revision)> = None;

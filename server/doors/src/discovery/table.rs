@@ -2,6 +2,7 @@
 //! effects.
 
 use super::roster::Instances;
+use crate::ask::pages::ReadPage;
 use oarlock_proto::registry::{self, Instance};
 use oarlock_types::command::KeyValue;
 use oarlock_types::{Event, Revision};
@@ -23,6 +24,16 @@ pub struct InstanceEntry {
     pub instance: Instance,
     /// Revision of the last change of the record.
     pub revision: Revision,
+}
+
+impl InstanceEntry {
+    /// Estimates the size of the instance in a response, in bytes.
+    pub fn response_bytes(&self) -> usize {
+        let Instance { address, ports, zone, tags, metadata, health_reason, .. } = &self.instance;
+        let lists = ports.keys().chain(tags).chain(metadata.keys()).chain(metadata.values());
+        let texts = [&self.name, address, zone, health_reason].into_iter().chain(lists);
+        texts.map(|text| size_of::<String>() + text.len()).sum()
+    }
 }
 
 /// All services at one revision.
@@ -47,14 +58,26 @@ impl ServiceTable {
     /// Builds the table from all records at one revision.
     pub fn of(revision: Revision, records: impl IntoIterator<Item = KeyValue>) -> Self {
         let mut table = Self { through: revision, floor: revision, ..Self::default() };
+        table.add_records(records);
+        table
+    }
+
+    /// Adds a page of a read, so that the records need not all be in memory beside the table.
+    pub fn add_page(&mut self, page: ReadPage) {
+        if page.is_first {
+            *self = Self::of(page.revision, []);
+        }
+        self.add_records(page.reply.records);
+    }
+
+    fn add_records(&mut self, records: impl IntoIterator<Item = KeyValue>) {
         for record in records {
             if let Some((service, entry)) = entry(&record.key, &record.value, record.mod_revision) {
-                let service = table.services.entry(service).or_default();
+                let service = self.services.entry(service).or_default();
                 Arc::make_mut(&mut service.instances).put(Arc::new(entry));
-                table.instances += 1;
+                self.instances += 1;
             }
         }
-        table
     }
 
     /// Applies the events of whole revisions. Returns the names of the services that changed.

@@ -114,7 +114,11 @@ impl Auth for EtcdAuthService {
         let pb::AuthenticateRequest { name, password } = request.into_inner();
         let token = self.door.authenticator().log_in(remote::address(), name, password).await;
         let token = token.map_err(|refusal| errors::refusal_to_status(&refusal))?;
-        Ok(Response::new(pb::AuthenticateResponse { header: Some(self.door.header_now()), token }))
+        let header = Some(self.door.header_now());
+        let mut response = Response::new(pb::AuthenticateResponse { header, token });
+        let lifetime_ms = self.door.authenticator().token_lifetime_ms();
+        response.metadata_mut().insert(oarlock_proto::TOKEN_LIFETIME_HEADER, lifetime_ms.into());
+        Ok(response)
     }
 
     async fn user_add(

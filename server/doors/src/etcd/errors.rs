@@ -146,6 +146,7 @@ pub fn refusal_to_status(refusal: &Refusal) -> Status {
         Refusal::ShuttingDown => STOPPED,
         Refusal::NoSpace { .. }
         | Refusal::OverQuota { .. }
+        | Refusal::MajorityFull
         | Refusal::Alarmed { kind: AlarmKind::NoSpace, .. } => NO_SPACE,
         Refusal::Alarmed { kind: AlarmKind::Corrupt, .. } => CORRUPT,
         Refusal::Lagging { .. } => return Status::resource_exhausted(format!("etcdserver: {refusal}")),
@@ -188,7 +189,7 @@ pub fn rejection_to_status(rejection: &Rejection) -> Status {
     };
     let known = match_rejection!(rejection, _ => return other(), {
         Rejection::KeyEmpty => EMPTY_KEY,
-        Rejection::TooLarge { limit, .. } if is_large_answer(*limit) => {
+        Rejection::TooLarge { limit, .. } if is_large_answer(*limit) || rejection.exceeds_memory() => {
             let mut status = Status::resource_exhausted(format!("etcdserver: {rejection}"));
             status.set_source(Arc::new(rejection.clone()));
             return status;

@@ -2,7 +2,9 @@
 
 use super::convert::{lease, session};
 use super::door::{EtcdCaller, EtcdDoor};
+use super::keep_alive_order::overtake_late;
 use super::{errors, leader};
+use crate::ask::attached;
 use futures::stream::BoxStream;
 use futures::{Future, StreamExt};
 use oarlock_node::request::{Consistency, MemberReply, MemberRequest, MemberStatus, WriteRequest};
@@ -75,8 +77,8 @@ impl Lease for LeaseService {
         let client = self.door.identify_caller(request.metadata())?;
         let (metadata, _, asked) = request.into_parts();
         let door = self.door.clone();
-        let answers =
-            asked.map(move |asked| keep_alive(door.clone(), client.clone(), asked)).buffered(KEEP_ALIVES);
+        let answers = asked.map(move |asked| keep_alive(door.clone(), client.clone(), asked));
+        let answers = overtake_late(answers, KEEP_ALIVES);
         Ok(Response::new(leader::guard(&self.door, &metadata, answers).boxed()))
     }
 
@@ -241,20 +243,23 @@ async fn time_to_live(
         MemberReply::TimeLeft { left_ms } => left_ms,
         other => return Err(errors::unexpected(&other)),
     };
-    let (info, revision) = match known? {
+    let (mut info, revision) = match known? {
         MemberReply::Answer { answer: QueryReply::Session(info), revision, .. } => (info, revision),
         other => return Err(errors::unexpected(&other)),
     };
+    let completed = attached::complete(door.handle(), client.caller(), &mut info).await;
+    completed.map_err(|refusal| client.refusal_to_status(&refusal))?;
+
     Ok(LeaseTimeToLiveResponse {
         header: Some(door.header(revision)),
         id,
         ttl: i64::try_from(left_ms / 1_000).unwrap_or(TTL_MAX),
         granted_ttl: seconds_of(info.timeout_ms),
-        keys: attached(info),
+        keys: attached_keys(info),
     })
 }
 
-fn attached(info: SessionInfo) -> Vec<bytes::Bytes> {
+fn attached_keys(info: SessionInfo) -> Vec<bytes::Bytes> {
     let of_kv = |(keyspace, key)| (keyspace == Keyspace::Kv).then_some(key);
     info.attached.into_iter().filter_map(of_kv).collect()
 }

@@ -13,7 +13,11 @@ use oarlock_proto::etcd::etcdserverpb::maintenance_server::Maintenance;
 use oarlock_types::MemberId;
 use oarlock_types::command::ClusterMember;
 use std::sync::Arc;
+use std::time::Duration;
 use tonic::{Request, Response, Status};
+
+/// Time after which `Defragment` returns, and its work continues in the background. etcdctl gives up after 5 s.
+const DEFRAGMENT_WAIT: Duration = Duration::from_secs(3);
 
 /// The `Maintenance` service of one member.
 pub struct EtcdMaintenanceService {
@@ -36,7 +40,8 @@ impl EtcdMaintenanceService {
         }
         errors.extend(alarms::texts(node));
         let target_version = node.conditions.downgrade_to.clone();
-        let bytes = to_i64(node.state_bytes + node.overlay_bytes);
+        // etcdctl divides by the size.
+        let bytes = to_i64(node.space.counted_bytes.max(1));
         pb::StatusResponse {
             header: Some(self.door.header(node.revision)),
             version: self.setup.emulation.version.to_string(),
@@ -78,13 +83,14 @@ impl Maintenance for EtcdMaintenanceService {
         Ok(Response::new(self.shown(&node)))
     }
 
-    /// Does nothing, because the state needs no defragmentation. The call is accepted for scripts that make it.
+    /// Frees disk space at once. Other requests go on meanwhile.
     async fn defragment(
         &self,
         request: Request<pb::DefragmentRequest>,
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
         let client = self.door.identify_caller(request.metadata())?;
         self.door.check(&client, AdminAction::Defragment).await?;
+        let _ = tokio::time::timeout(DEFRAGMENT_WAIT, self.setup.defragmenter.run()).await;
         Ok(Response::new(pb::DefragmentResponse::default()))
     }
 

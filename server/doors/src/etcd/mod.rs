@@ -14,6 +14,7 @@ pub mod door;
 pub mod errors;
 pub mod gateway;
 mod hash;
+mod keep_alive_order;
 pub mod kv;
 pub mod leader;
 pub mod lease;
@@ -57,6 +58,8 @@ pub struct EtcdSetup {
     pub emulation: Emulation,
     /// Source of snapshots for backups.
     pub snapshots: Arc<dyn SnapshotSource>,
+    /// Frees disk space.
+    pub defragmenter: oarlock_node::runtime::Defragmenter,
 }
 
 /// Adds etcd's services to those of the port.

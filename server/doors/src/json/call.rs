@@ -1,13 +1,13 @@
 //! Calls to the port's own gRPC services, within the process and with messages that stay encoded.
 
+use crate::port::stream_codec::{put_prefix, split_response};
 use bytes::Bytes;
-use futures::Stream;
+use futures::{Stream, StreamExt, stream};
 use http::uri::PathAndQuery;
-use oarlock_proto::methods::RawCodec;
-use tonic::client::Grpc;
-use tonic::metadata::MetadataMap;
+use tonic::metadata::{GRPC_CONTENT_TYPE, MetadataMap};
 use tonic::service::Routes;
-use tonic::{Extensions, Request, Status, Streaming};
+use tonic::{Code, Status, Streaming};
+use tower::Service;
 
 /// A gRPC client of the services in this process.
 #[derive(Clone)]
@@ -26,9 +26,10 @@ impl ServiceChannel {
         metadata: MetadataMap,
         message: Bytes,
     ) -> Result<Bytes, Status> {
-        let request = Request::from_parts(metadata, Extensions::default(), message);
-        let replied = self.ready().await?.unary(request, path, RawCodec).await?;
-        Ok(replied.into_inner())
+        let mut replies = self.server_stream(path, metadata, message).await?;
+        let reply = replies.message().await?;
+        replies.trailers().await?;
+        reply.ok_or_else(|| Status::internal("the response has no message"))
     }
 
     pub(super) async fn server_stream(
@@ -37,9 +38,7 @@ impl ServiceChannel {
         metadata: MetadataMap,
         message: Bytes,
     ) -> Result<Streaming<Bytes>, Status> {
-        let request = Request::from_parts(metadata, Extensions::default(), message);
-        let replied = self.ready().await?.server_streaming(request, path, RawCodec).await?;
-        Ok(replied.into_inner())
+        self.both_streams(path, metadata, stream::iter([message])).await
     }
 
     pub(super) async fn both_streams(
@@ -48,15 +47,22 @@ impl ServiceChannel {
         metadata: MetadataMap,
         messages: impl Stream<Item = Bytes> + Send + 'static,
     ) -> Result<Streaming<Bytes>, Status> {
-        let request = Request::from_parts(metadata, Extensions::default(), messages);
-        let replied = self.ready().await?.streaming(request, path, RawCodec).await?;
-        Ok(replied.into_inner())
-    }
+        let chunks = messages.map(|message| {
+            let mut chunk = Vec::new();
+            put_prefix(&mut chunk, message.len())?;
+            chunk.extend_from_slice(&message);
+            Ok::<_, Status>(chunk)
+        });
+        let mut request = http::Request::new(axum::body::Body::from_stream(chunks));
+        *request.method_mut() = http::Method::POST;
+        *request.uri_mut() = path.into();
+        *request.headers_mut() = metadata.into_headers();
+        request.headers_mut().insert(http::header::CONTENT_TYPE, GRPC_CONTENT_TYPE);
 
-    async fn ready(&self) -> Result<Grpc<Routes>, Status> {
-        // The services limit the size of requests. The size of responses is up to them.
-        let mut grpc = Grpc::new(self.services.clone()).max_decoding_message_size(usize::MAX);
-        let Ok(()) = grpc.ready().await;
-        Ok(grpc)
+        let Ok(response) = self.services.clone().call(request).await;
+        match Status::from_header_map(response.headers()) {
+            Some(status) if status.code() != Code::Ok => Err(status),
+            Some(_) | None => Ok(split_response(response)),
+        }
     }
 }

@@ -1,14 +1,16 @@
 //! Streams as text: request messages one after another in the HTTP body, each passed on while the body is still open,
 //! and one line of JSON for each reply.
 
+use super::WHOLE_REPLY_BYTES;
 use super::refusal::last_line;
 use super::schema::CallSchema;
 use crate::port::meter::{self, BufferedBytes};
+use axum::BoxError;
 use axum::body::{Body, BodyDataStream};
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
+use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, stream};
-use std::convert::Infallible;
 use tokio::sync::oneshot;
 use tonic::{Status, Streaming};
 
@@ -99,6 +101,10 @@ impl JsonMessageReader {
         let (message, taken) = self.call.request_from_json(allowed)?;
         if message.is_some() {
             let _ = self.left.split_to(taken);
+            if self.left.len() < taken {
+                // The buffer would otherwise stay as large as the stream's largest message.
+                self.left = BytesMut::from(&self.left[..]);
+            }
             self.scan = MessageScan::default();
             self.kept.set(self.left.len());
         }
@@ -179,13 +185,20 @@ pub(super) async fn reply_lines(
             Ok(line) => line?,
             Err(status) => {
                 replies.ended = true;
-                format!("{}\n", last_line(&status, replies.call.error_details(&status))).into()
+                one_piece(format!("{}\n", last_line(&status, replies.call.error_details(&status))))
             }
         };
         Some((line, replies))
     });
     let lines = stream::once(std::future::ready(first)).chain(rest);
-    Ok(Body::from_stream(lines.map(Ok::<_, Infallible>)))
+    Ok(Body::from_stream(lines.flatten()))
+}
+
+/// The pieces of a line.
+type JsonLine = BoxStream<'static, Result<Bytes, BoxError>>;
+
+fn one_piece(text: impl Into<Bytes>) -> JsonLine {
+    stream::iter([Ok(text.into())]).boxed()
 }
 
 struct JsonReplies {
@@ -197,7 +210,7 @@ struct JsonReplies {
 
 impl JsonReplies {
     /// Returns the next line; `None` at the end.
-    async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+    async fn next(&mut self) -> Result<Option<JsonLine>, Status> {
         if self.ended {
             return Ok(None);
         }
@@ -212,9 +225,14 @@ impl JsonReplies {
         let Some(reply) = reply else {
             return Ok(None);
         };
+
+        if reply.len() > WHOLE_REPLY_BYTES {
+            let line = one_piece("{\"result\":").chain(self.call.reply_to_pieces(reply));
+            return Ok(Some(line.chain(one_piece("}\n")).boxed()));
+        }
         let mut line = b"{\"result\":".to_vec();
         line.extend(self.call.reply_to_json(reply)?);
         line.extend(b"}\n");
-        Ok(Some(line.into()))
+        Ok(Some(one_piece(line)))
     }
 }

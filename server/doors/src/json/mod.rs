@@ -9,6 +9,7 @@ mod call;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 mod lines;
+mod pieces;
 mod refusal;
 mod schema;
 #[cfg(test)]
@@ -35,6 +36,8 @@ use tonic::service::Routes;
 
 /// Prefix of HTTP headers that become metadata of the call.
 const METADATA_PREFIX: &str = "grpc-metadata-";
+/// Size of the largest encoded reply that is converted at once.
+const WHOLE_REPLY_BYTES: usize = 4 * pieces::PIECE_BYTES;
 /// Time limit for reading the rest of a body that is too large.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -172,6 +175,13 @@ impl JsonCall<'_> {
     async fn unary(&self, metadata: MetadataMap, body: (Body, BufferedBytes)) -> Result<Response, Status> {
         let message = self.only_message(body).await?;
         let reply = self.route.channel.unary(self.call.path(), metadata, message).await?;
+        if reply.len() > WHOLE_REPLY_BYTES {
+            // Simple clients cannot read a response without a length.
+            let length = self.call.json_length(reply.clone()).await?;
+            let mut response = as_json(Body::from_stream(self.call.reply_to_pieces(reply)));
+            response.headers_mut().insert(header::CONTENT_LENGTH, length.into());
+            return Ok(response);
+        }
         let text = self.call.reply_to_json(reply)?;
         Ok(as_json(Body::from(text)))
     }

@@ -4,15 +4,19 @@
 //! enumerations are names, and fields with their default value are left out. Requests may use everything that
 //! Protobuf's JSON mapping allows, and their unknown fields are ignored.
 
+use super::pieces::JsonPieces;
 use super::{JsonApi, JsonMethod, SchemaError};
+use axum::BoxError;
 use bytes::Bytes;
+use futures::{FutureExt, Stream, StreamExt, stream};
 use http::uri::PathAndQuery;
+use oarlock_base::ledger::MemoryUse;
+use oarlock_base::net::remote;
 use prost::Message;
 use prost_reflect::{
     DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor, MethodDescriptor, SerializeOptions,
 };
 use serde_json::Value;
-use std::fmt::Display;
 use tonic::Status;
 
 const REPLY_FORM: SerializeOptions = SerializeOptions::new().use_proto_field_name(true);
@@ -91,13 +95,33 @@ impl CallSchema {
     /// # Errors
     /// The service's reply does not fit the schema.
     pub(super) fn reply_to_json(&self, reply: Bytes) -> Result<Vec<u8>, Status> {
-        let fault = |error: &dyn Display| (self.api.internal_error)(error.to_string());
-        let message = DynamicMessage::decode(self.method.output(), reply).map_err(|error| fault(&error))?;
-        let mut text = Vec::new();
-        message
-            .serialize_with_options(&mut serde_json::Serializer::new(&mut text), &REPLY_FORM)
-            .map_err(|error| fault(&error))?;
-        Ok(text)
+        to_json(self.method.output(), reply).map_err(|error| (self.api.internal_error)(error.to_string()))
+    }
+
+    /// Returns the length of a large reply in JSON, without keeping the text.
+    ///
+    /// # Errors
+    /// The service's reply does not fit the schema.
+    pub(super) async fn json_length(&self, reply: Bytes) -> Result<usize, Status> {
+        // The charge includes the text that follows, or many replies would be admitted before any has grown.
+        let _reply = remote::account().charge(MemoryUse::Responses, 3 * reply.len());
+        let mut length = 0;
+        for piece in JsonPieces::new(self.method.output(), reply) {
+            length += piece.map_err(|error| (self.api.internal_error)(error.to_string()))?.len();
+            tokio::task::yield_now().await;
+        }
+        Ok(length)
+    }
+
+    /// Converts a large reply piece by piece. The current client is charged for the reply meanwhile.
+    pub(super) fn reply_to_pieces(
+        &self,
+        reply: Bytes,
+    ) -> impl Stream<Item = Result<Bytes, BoxError>> + use<> {
+        let mut text = remote::account().charge(MemoryUse::Responses, 2 * reply.len());
+        let pieces = JsonPieces::new(self.method.output(), remote::account().until_sent(reply));
+        let pieces = stream::iter(pieces).then(|piece| tokio::task::yield_now().map(|()| piece));
+        pieces.inspect(move |piece| text.release(piece.as_ref().map_or(0, Bytes::len)))
     }
 
     /// Returns the `details` of an error in JSON, if the errors of the API have them.
@@ -120,6 +144,14 @@ fn ends_within_number(text: &[u8]) -> bool {
     }
     let continued = serde_json::from_slice::<serde::de::IgnoredAny>(&[text, b"0"].concat());
     continued.err().is_none_or(|error| error.is_eof())
+}
+
+/// Converts an encoded message to JSON.
+pub(super) fn to_json(kind: MessageDescriptor, message: Bytes) -> Result<Vec<u8>, BoxError> {
+    let message = DynamicMessage::decode(kind, message)?;
+    let mut text = Vec::new();
+    message.serialize_with_options(&mut serde_json::Serializer::new(&mut text), &REPLY_FORM)?;
+    Ok(text)
 }
 
 fn from_json(kind: MessageDescriptor, text: &[u8]) -> Result<Bytes, Status> {

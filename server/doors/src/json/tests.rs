@@ -26,6 +26,23 @@ fn shown(service: &'static str, method: &'static str, reply: &impl Message) -> S
     String::from_utf8(text).expect("JSON")
 }
 
+#[tokio::test]
+async fn a_large_reply_has_the_same_text_in_small_pieces() {
+    let record = |bytes| KeyValue { key: "k".into(), value: vec![7; bytes].into(), ..KeyValue::default() };
+    let range = |sizes: Vec<usize>| {
+        let kvs = sizes.into_iter().map(record).collect();
+        let range = pb::RangeResponse { header: Some(Default::default()), kvs, more: true, count: 9 };
+        pb::ResponseOp { response: Some(pb::response_op::Response::ResponseRange(range)) }
+    };
+    let responses = [vec![], vec![200; 3_000], vec![1], vec![1, 70_000, 70_000, 0]].map(range).to_vec();
+    let reply = pb::TxnResponse { header: None, succeeded: true, responses };
+
+    let pieces = call("etcdserverpb.KV", "Txn").reply_to_pieces(reply.encode_to_vec().into());
+    let pieces: Vec<_> = pieces.map(|piece| piece.expect("fits")).collect().await;
+    assert!(pieces.iter().all(|piece| piece.len() < WHOLE_REPLY_BYTES));
+    assert!(pieces.concat() == shown("etcdserverpb.KV", "Txn", &reply).as_bytes());
+}
+
 #[test]
 fn every_path_is_described_and_named_once() {
     let schemas = Schemas::compiled_in().expect("readable");

@@ -72,7 +72,7 @@ impl Collector for EtcdNames {
 impl EtcdNames {
     fn encode_status(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         let status = self.observed.handle.status_now();
-        let bytes = status.state_bytes + status.overlay_bytes;
+        let bytes = status.space.counted_bytes;
         for (name, help, value) in [
             ("etcd_server_has_leader", "1 if a leader is known", u64::from(status.leader.get() != 0)),
             ("etcd_server_is_leader", "1 if this member leads", u64::from(status.role == RaftRole::Leader)),

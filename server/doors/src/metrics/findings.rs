@@ -69,6 +69,6 @@ fn counts(diagnosis: &Diagnosis) -> BTreeMap<(FindingCode, &str), i64> {
 }
 
 /// Escapes the value of a label, which the encoder does not do.
-fn escaped(value: &str) -> String {
+pub(super) fn escaped(value: &str) -> String {
     value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }

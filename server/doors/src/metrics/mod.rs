@@ -1,6 +1,7 @@
 //! The page `/metrics`, with the names of all metrics in one list. The counters of the hot path are in
 //! `oarlock_base::observe`; all other values are read at each scrape.
 
+mod clients;
 mod etcd_names;
 mod findings;
 mod sites;
@@ -119,6 +120,7 @@ impl Collector for MemberMetrics {
         self.encode_upgrade(&mut encoder)?;
         sites::encode(&self.handle.aged_site_status(), &mut encoder)?;
         zookeeper::encode(&self.handle.status_now().znodes, &self.zookeeper, &mut encoder)?;
+        clients::encode(self.handle.ledger(), &mut encoder)?;
         self.encode_traffic(&mut encoder)?;
         self.encode_process(&mut encoder)
     }
@@ -296,7 +298,7 @@ mod tests {
             |line: &str| ["oarlock_", "etcd_", "process_"].iter().any(|name| line.starts_with(name));
         assert!(samples.clone().count() > 60 && samples.clone().all(is_known));
         let mut names: Vec<&str> = samples.filter(|line| !line.contains("_bucket")).collect();
-        names.iter_mut().for_each(|line| *line = line.split([' ', '{']).next().unwrap_or_default());
+        names.iter_mut().for_each(|line| *line = line.split(' ').next().unwrap_or_default());
         names.sort_unstable();
         assert!(names.windows(2).all(|pair| pair[0] != pair[1]), "a name is given twice: {names:?}");
         assert_eq!(text.matches("# EOF").count(), 1);

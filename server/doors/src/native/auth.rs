@@ -84,8 +84,8 @@ impl Auth for AuthService {
     async fn login(&self, request: Request<v1::LoginRequest>) -> AuthServiceResult<v1::LoginResponse> {
         // A token in the request is ignored: it is usually the one that has ended.
         let v1::LoginRequest { name, password } = request.into_inner();
-        let token = self.door.log_in(name, password).await.map_err(status)?;
-        Ok(Response::new(v1::LoginResponse { header: Some(self.door.header_now()), token }))
+        let (token, lifetime_ms) = self.door.log_in(name, password).await.map_err(status)?;
+        Ok(Response::new(v1::LoginResponse { header: Some(self.door.header_now()), token, lifetime_ms }))
     }
 
     async fn status(

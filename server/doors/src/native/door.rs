@@ -36,10 +36,6 @@ pub struct NativeLimits {
     pub frame_bytes: usize,
     /// Unanswered operations on a stream. At this limit, the server stops reading from the stream.
     pub window: usize,
-    /// Range reads over several keys and queries about objects among them. Each response may have 4 MiB.
-    pub spans: usize,
-    /// Bytes of responses that wait for a slow client. At this limit, the server stops reading from the stream.
-    pub waiting_bytes: usize,
     /// Watches on a stream.
     pub watches: usize,
     /// Election timeout. Streams of watches end after several of them without a leader.
@@ -52,8 +48,6 @@ impl Default for NativeLimits {
             request_bytes: PROPOSAL_BYTES_MAX,
             frame_bytes: 8 << 20,
             window: SESSION_WINDOW as usize,
-            spans: 16,
-            waiting_bytes: 8 << 20,
             watches: 100_000,
             election: Duration::from_secs(1),
         }
@@ -63,7 +57,7 @@ impl Default for NativeLimits {
 impl NativeLimits {
     /// Limits for the queue of one stream.
     pub fn of_stream(&self) -> StreamLimits {
-        StreamLimits { open: self.window, large: self.spans, waiting_bytes: self.waiting_bytes }
+        StreamLimits { open: self.window }
     }
 }
 
@@ -155,11 +149,11 @@ impl NativeDoor {
         self.gate.caller(metadata).map_err(|invalid| errors::status(errors::invalid_token(invalid)))
     }
 
-    /// Checks a user's password, and returns a token. The token is empty while authentication is off.
-    pub async fn log_in(&self, name: String, password: String) -> Result<String, v1::Error> {
+    /// Checks a user's password, and returns a token with its lifetime in ms. The token is empty while authentication is off.
+    pub async fn log_in(&self, name: String, password: String) -> Result<(String, u64), v1::Error> {
         match self.gate.log_in(remote::address(), name, password).await {
-            Ok(token) => Ok(token),
-            Err(Refusal::Rejected(Rejection::Auth(AuthRejection::NotEnabled))) => Ok(String::new()),
+            Ok(token) => Ok((token, self.gate.token_lifetime_ms())),
+            Err(Refusal::Rejected(Rejection::Auth(AuthRejection::NotEnabled))) => Ok((String::new(), 0)),
             Err(refusal) => Err(self.error(&refusal)),
         }
     }

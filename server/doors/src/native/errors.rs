@@ -31,6 +31,7 @@ pub fn error(refusal: &Refusal, door: &NativeDoor) -> v1::Error {
 /// Converts a refusal into an error without the leader.
 pub fn plain(refusal: &Refusal) -> v1::Error {
     let code = match refusal {
+        Refusal::Rejected(reason) if reason.exceeds_memory() => v1::ErrorCode::TooLarge,
         Refusal::Rejected(reason) => return rejection(reason),
         Refusal::NoLeader => v1::ErrorCode::NoLeader,
         Refusal::Busy { .. } | Refusal::OverShare { .. } | Refusal::OverRate { .. } => v1::ErrorCode::Busy,
@@ -39,6 +40,7 @@ pub fn plain(refusal: &Refusal) -> v1::Error {
         Refusal::ShuttingDown => v1::ErrorCode::ShuttingDown,
         Refusal::NoSpace { .. }
         | Refusal::OverQuota { .. }
+        | Refusal::MajorityFull
         | Refusal::Alarmed { kind: AlarmKind::NoSpace, .. } => v1::ErrorCode::NoSpace,
         Refusal::Alarmed { kind: AlarmKind::Corrupt, .. } => v1::ErrorCode::Unavailable,
         Refusal::Lagging { .. } => v1::ErrorCode::Lagging,
@@ -197,6 +199,11 @@ pub fn of_status(status: &Status) -> v1::Error {
         message: status.message().to_owned(),
         ..v1::Error::default()
     }
+}
+
+/// Creates the status of a call that this member has not begun, and another one may serve.
+pub fn unavailable(reason: &str) -> Status {
+    status(of_status(&Status::unavailable(reason)))
 }
 
 /// Creates the status of a unary call, with the error as its details.

@@ -9,6 +9,8 @@ use super::door::{NativeDoor, Signed};
 use super::errors::{self, status};
 use crate::ask::follow::{Feed, FeedMessage};
 use futures::Stream;
+use oarlock_base::ledger::{Charge, MemoryUse};
+use oarlock_base::net::remote;
 use oarlock_node::request::{Consistency, MemberRequest, Refusal};
 use oarlock_proto::v1;
 use oarlock_types::{Cause, Event, Query, Rejection, Revision, SessionId};
@@ -24,6 +26,8 @@ pub const HEARTBEAT: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Size of the largest message: gRPC's clients refuse larger ones by default.
 pub const MESSAGE_BYTES_MAX: u64 = 4 << 20;
+/// Memory of a followed state, as a multiple of its message.
+const STATE_MEMORY_FACTOR: usize = 12;
 
 /// A stream of states, for the transport.
 pub type StateStream<M> = Pin<Box<dyn Stream<Item = Result<M, Status>> + Send>>;
@@ -52,7 +56,7 @@ pub fn begin<F: FollowedState>(
     session: SessionId,
     state: F,
 ) -> StateStream<F::Message> {
-    let follower = StateFollower { door, session, state, feed: None, check_at: Instant::now() };
+    let follower = StateFollower { door, session, state, feed: None, charge: None, check_at: Instant::now() };
     Box::pin(futures::stream::try_unfold(follower, |mut follower| async move {
         let message = follower.next().await.map_err(status)?;
         Ok(Some((message, follower)))
@@ -65,6 +69,8 @@ struct StateFollower<F> {
     state: F,
     /// Watch of the changes since the last message; `None` if the client needs the whole state.
     feed: Option<Feed>,
+    /// Memory of `state` when it was last read.
+    charge: Option<Charge>,
     /// Time of the next check that the session lives and the majority is in reach.
     check_at: Instant,
 }
@@ -108,6 +114,15 @@ impl<F: FollowedState> StateFollower<F> {
             let what = "the state that the stream must send, in bytes,";
             return Err(errors::rejection(&Rejection::TooLarge { what, size, limit: MESSAGE_BYTES_MAX }));
         }
+
+        self.charge = None;
+        let account = remote::account();
+        let bytes = STATE_MEMORY_FACTOR * size as usize;
+        if !account.has_room_for_stream(bytes) {
+            return Err(self.door.error(&Refusal::Busy { queue: "the memory for streams" }));
+        }
+        self.charge = Some(account.charge(MemoryUse::Standing, bytes));
+
         let feed = self.state.watch(&self.door, revision.next());
         self.feed = Some(feed.map_err(|refusal| self.door.error(&refusal))?);
         self.check_at = Instant::now() + HEARTBEAT;

@@ -7,6 +7,7 @@ use super::door::{NativeDoor, Signed};
 use super::errors::{self, status};
 use super::frames::SessionFrames;
 use super::stream;
+use crate::ask::attached;
 use crate::auth::secrets::secrets_match;
 use crate::port::unary;
 use bytes::Bytes;
@@ -79,7 +80,8 @@ impl Sessions for SessionService {
             read::read(query, request.options.as_ref())
         });
         let ask = ask.map_err(|refusal| door.refuse(refusal))?;
-        let (header, info) = door.ask(ask).await.and_then(convert::info).map_err(status)?;
+        let (header, mut info) = door.ask(ask).await.and_then(convert::info).map_err(status)?;
+        attached::complete(door.handle(), door.who(), &mut info).await.map_err(|error| door.refuse(error))?;
         Ok(Response::new(v1::GetSessionResponse {
             header: Some(door.sign(header)),
             session: Some(convert::record(info)),

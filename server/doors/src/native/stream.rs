@@ -1,8 +1,8 @@
 //! Receiving half of a session stream.
 //!
 //! The first frame opens a session or attaches to one, or neither. Operations go to the node in the order in
-//! which they were sent. The server stops reading while too many operations are unanswered, or too many bytes
-//! of responses wait for the client. Flow control then stops the client, too.
+//! which they were sent. The server stops reading while too many operations are unanswered.
+//! Flow control then stops the client, too.
 
 use super::attach::attach;
 use super::convert::invalid;
@@ -21,6 +21,9 @@ use oarlock_proto::v1::{self, server_item::Item as Body};
 use oarlock_types::SessionId;
 use std::sync::Arc;
 use tonic::{Code, Status, Streaming};
+
+/// Number of requests for which a stream keeps memory between its frames.
+const IDLE_PENDING: usize = 32;
 
 /// Starts to serve a stream.
 pub fn begin(door: Arc<NativeDoor>, incoming: Streaming<v1::ClientFrame>) -> SessionFrames {
@@ -119,10 +122,13 @@ impl SessionStreamReader {
         if frame.keep_alive != 0 {
             self.keep_alive(frame.keep_alive).await?;
         }
+        self.pending.reserve(frame.ops.len().min(self.door.limits().window));
         for op in frame.ops {
             self.op(op).await?;
         }
-        self.hand_over().await
+        self.hand_over().await?;
+        self.pending.shrink_to(IDLE_PENDING);
+        Ok(())
     }
 
     async fn keep_alive(&mut self, number: u64) -> Result<(), v1::Error> {

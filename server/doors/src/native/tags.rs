@@ -42,7 +42,7 @@ impl ReplyKind {
     pub fn open(self) -> OpenRequestKind {
         match self {
             Self::Watch => OpenRequestKind::Uncounted,
-            Self::Span | Self::SubjectQuery => OpenRequestKind::Large,
+            Self::KeepAlive => OpenRequestKind::KeepAlive,
             Self::Point
             | Self::Put
             | Self::Delete
@@ -50,8 +50,9 @@ impl ReplyKind {
             | Self::CheckToken
             | Self::GetOutcome
             | Self::Close
-            | Self::KeepAlive
-            | Self::SubjectOp => OpenRequestKind::Small,
+            | Self::Span
+            | Self::SubjectQuery
+            | Self::SubjectOp => OpenRequestKind::Counted,
         }
     }
 }

@@ -228,13 +228,14 @@ impl Stream for WatchResponses {
                 }
             }
             // The transport asks for more, so it has sent what it took last.
+            self.ready = VecDeque::new();
             let owed = std::mem::take(&mut self.owed);
             self.conn.credit(owed);
             let Some(batch) = std::task::ready!(self.outbox.poll_take(context, BATCH_BYTES)) else {
                 return Poll::Ready(None);
             };
             self.owed = batch.watch_bytes;
-            self.ready.extend(batch.items);
+            self.ready = batch.items.into();
         }
     }
 }

@@ -6,6 +6,7 @@
 #![allow(clippy::result_large_err, reason = "tonic's services return `Status`, which is large, by value")]
 
 use super::h2::Limit;
+use super::stream_codec::{decode_requests, encode_stream};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, Stream};
@@ -15,10 +16,10 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use tonic::body::Body;
+use tonic::metadata::{GRPC_CONTENT_TYPE, MetadataValue};
 use tonic::server::Grpc;
 use tonic::service::Routes;
 use tonic::{Code, Request, Response, Status, Streaming};
-use tonic_prost::ProstCodec;
 use tower::service_fn;
 
 /// Largest message of a service that receives no users' data. It is gRPC's usual limit.
@@ -125,9 +126,16 @@ impl<S: Send + Sync + 'static> MethodVisitor<S> for TableBuilder<S> {
         let service = self.service.clone();
         let limit = self.table.limit.bytes;
         let handler: Handler = Box::new(move |request| {
-            let method = bind(service.clone(), method);
-            let mut grpc = Grpc::new(ProstCodec::<Out, In>::default()).max_decoding_message_size(limit);
-            Box::pin(async move { grpc.server_streaming(method, request).await })
+            let service = service.clone();
+            Box::pin(respond_with_stream(async move {
+                let (metadata, extensions, mut messages) = streamed_request(request, limit)?.into_parts();
+                let message = messages
+                    .message()
+                    .await?
+                    .ok_or_else(|| Status::internal("the request has no message"))?;
+                messages.trailers().await?;
+                method(&service, Request::from_parts(metadata, extensions, message)).await
+            }))
         });
         self.table.handlers.insert(path, handler);
     }
@@ -144,23 +152,39 @@ impl<S: Send + Sync + 'static> MethodVisitor<S> for TableBuilder<S> {
         let service = self.service.clone();
         let limit = self.table.limit.bytes;
         let handler: Handler = Box::new(move |request| {
-            let method = bind(service.clone(), method);
-            let mut grpc = Grpc::new(ProstCodec::<Out, In>::default()).max_decoding_message_size(limit);
-            Box::pin(async move { grpc.streaming(method, request).await })
+            let service = service.clone();
+            let call = async move { method(&service, streamed_request(request, limit)?).await };
+            Box::pin(respond_with_stream(call))
         });
         self.table.handlers.insert(path, handler);
     }
 }
 
-/// Returns a method of `service` in the form that tonic calls.
-fn bind<S: Send + Sync + 'static, In: Send + 'static, Out: 'static>(
-    service: Arc<S>,
-    method: ServiceMethod<S, In, Out>,
-) -> impl tower::Service<Request<In>, Response = Response<Out>, Error = Status, Future: Send> + Send {
-    service_fn(move |request| {
-        let service = service.clone();
-        async move { method(&service, request).await }
-    })
+/// Returns a request with its messages, or refuses it if they are compressed.
+fn streamed_request<In: Message + Default + 'static>(
+    request: HttpRequest,
+    limit: usize,
+) -> Result<Request<Streaming<In>>, Status> {
+    if let Some(encoding) = request.headers().get("grpc-encoding").filter(|name| *name != "identity") {
+        let mut status = Status::unimplemented(format!("compression with {encoding:?} is not supported"));
+        status.metadata_mut().insert("grpc-accept-encoding", MetadataValue::from_static("identity"));
+        return Err(status);
+    }
+    Ok(Request::from_http(request.map(|body| decode_requests(Body::new(body), limit))))
+}
+
+async fn respond_with_stream<Out: Message + 'static>(
+    call: impl Future<Output = Result<Response<impl Stream<Item = Result<Out, Status>> + Send + 'static>, Status>>,
+) -> http::Response<Body> {
+    let (metadata, messages, extensions) = match call.await {
+        Ok(response) => response.into_parts(),
+        Err(status) => return status.into_http(),
+    };
+    let mut response = http::Response::new(encode_stream(messages));
+    *response.extensions_mut() = extensions;
+    *response.headers_mut() = metadata.into_headers();
+    response.headers_mut().insert(http::header::CONTENT_TYPE, GRPC_CONTENT_TYPE);
+    response
 }
 
 #[cfg(test)]

@@ -1,9 +1,12 @@
 //! Listener for client connections. Each is served with the version of HTTP that the client begins with.
 
+use super::charged_body::ChargedBody;
 use super::h2::{self, Services};
 use super::memory_budget::MemoryBudget;
 use super::meter::Metered;
 use super::socket::{HttpVersion, Socket};
+use super::spare;
+use futures::TryFutureExt;
 use http::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1::Builder;
@@ -11,7 +14,8 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use oarlock_base::config::IpNetwork;
 use oarlock_base::net::NetStream;
-use oarlock_base::net::listen::{Protocol, TransportSecurity, accept};
+use oarlock_base::net::connection_limit::{ConnectionLimit, ConnectionPlace};
+use oarlock_base::net::listen::{Protocol, TransportSecurity, accept, prepare_client};
 use oarlock_base::net::remote::Remote;
 use oarlock_base::net::shutdown::ConnectionShutdown;
 use oarlock_base::observe::counted::{ClientBytes, CountedStream};
@@ -27,7 +31,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tower::Service;
 
@@ -38,13 +41,17 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const TCP_KEEP_ALIVE: Duration = Duration::from_secs(30);
 /// Unanswered probes after which the system closes the connection.
 const TCP_KEEP_ALIVE_TRIES: u32 = 4;
+/// Memory of an idle connection, in bytes.
+const CONNECTION_BYTES: usize = 24 << 10;
 
 /// Context that all listeners for clients share.
 pub struct ListenerContext {
     /// Services that handle the requests.
     pub services: Arc<Services>,
-    /// Permits for connections. Each connection holds one, and further connections wait to be accepted.
-    pub places: Arc<Semaphore>,
+    /// Limit on the connections.
+    pub connections: Arc<ConnectionLimit>,
+    /// Status with [`spare::REFUSAL`], whose details tell clients that nothing was done.
+    pub spare_refusal: tonic::Status,
     /// Maximum number of concurrent streams on an HTTP/2 connection.
     pub streams: u32,
     /// Memory budget for requests that arrive in pieces.
@@ -80,16 +87,20 @@ const CERTIFICATE_GRACE: Duration = Duration::from_secs(2);
 /// Accepts clients on this socket until its task ends or the shutdown of client connections begins.
 pub async fn run(listener: TcpListener, opening: TransportSecurity, port: Arc<ListenerContext>) {
     tokio::select! {
-        () = accept(listener, opening, port.places.clone(), port.tasks.clone(), port.clone()) => {}
+        () = accept(listener, opening, port.connections.files(), port.tasks.clone(), port.clone()) => {}
         () = port.closing.wait_for_begin() => {}
     }
 }
 
 impl Protocol for ListenerContext {
     fn prepare(&self, socket: &TcpStream) -> io::Result<()> {
-        socket.set_nodelay(true)?;
+        prepare_client(socket)?;
         let keep_alive = TcpKeepalive::new().with_time(TCP_KEEP_ALIVE).with_interval(TCP_KEEP_ALIVE);
         SockRef::from(socket).set_tcp_keepalive(&keep_alive.with_retries(TCP_KEEP_ALIVE_TRIES))
+    }
+
+    fn client_limit(&self) -> Option<(&Arc<ConnectionLimit>, usize)> {
+        Some((&self.connections, CONNECTION_BYTES))
     }
 
     fn is_proxy(&self, from: SocketAddr) -> bool {
@@ -127,7 +138,9 @@ impl Protocol for ListenerContext {
             }
         };
         let (address, is_secure) = (from.ip(), stream.is_secure());
-        let remote = Remote { address, is_secure, certificate: certificate.clone() };
+        let account = ConnectionPlace::current().account.clone();
+        let remote =
+            Remote { address, is_secure, certificate: certificate.clone(), account: account.clone() };
         let closing = self.closing.for_connection();
         let mut serving = pin!(remote.serve(serve(stream, from, self, &closing)));
         tokio::select! {
@@ -135,6 +148,10 @@ impl Protocol for ListenerContext {
                 if let Err(error) = served {
                     debug!(self.logger, "client connection ended"; "address" => %from, "error" => %error);
                 }
+            }
+            () = account.stalled() => {
+                let why = "it does not read its responses, and other clients wait for their memory";
+                warn!(self.logger, "client disconnected"; "address" => %from, "because" => why);
             }
             why = ended => {
                 info!(self.logger, "client disconnected"; "address" => %from, "because" => why);
@@ -147,14 +164,6 @@ impl Protocol for ListenerContext {
 
     fn refused(&self, error: &io::Error) {
         warn!(self.logger, "cannot accept a client's connection"; "error" => %error);
-    }
-
-    fn full(&self) {
-        warn!(
-            self.logger,
-            "there are as many client connections as may be, and further ones wait; \
-            see --max-connections, and the system's limit of open files (ulimit -n, LimitNOFILE=)"
-        );
     }
 }
 
@@ -183,12 +192,19 @@ async fn serve(
     port: &ListenerContext,
     closing: &ConnectionShutdown,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
+    let place = ConnectionPlace::current();
+    let services = if place.is_admitted() {
+        port.services.clone()
+    } else {
+        Arc::new(spare::services(&port.services, place, port.spare_refusal.clone()))
+    };
+
     let is_http2 = stream.is_http2();
     let stream = CountedStream::new(stream, port.bytes.clone());
     if is_http2 {
         // The server sends its SETTINGS frame at once. It shows the client that its certificate was accepted.
         let socket = Socket::new(stream);
-        return Ok(h2::serve(socket, &port.services, port.streams, &port.room, closing).await?);
+        return Ok(h2::serve(socket, &services, port.streams, &port.room, closing).await?);
     }
     let begun = tokio::select! {
         begun = timeout(PATIENCE, Socket::detect(stream)) => begun??,
@@ -203,22 +219,23 @@ async fn serve(
                 warn!(port.logger, "a client cannot be served"; "address" => %from, "because" => why);
             }
             // Bytes that are not HTTP get an HTTP/1 error in plain text, which shows clients of TLS what is wrong.
-            serve_http1(socket, port, closing).await
+            serve_http1(socket, &services, port, closing).await
         }
         Some((socket, HttpVersion::Http2)) => {
-            Ok(h2::serve(socket, &port.services, port.streams, &port.room, closing).await?)
+            Ok(h2::serve(socket, &services, port.streams, &port.room, closing).await?)
         }
     }
 }
 
 async fn serve_http1(
     socket: Socket<CountedStream<NetStream>>,
+    services: &Services,
     port: &ListenerContext,
     closing: &ConnectionShutdown,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
-    let (router, share) = (port.services.router.clone(), port.room.connection_budget(|| {}));
+    let (router, share) = (services.router.clone(), port.room.connection_budget(|| {}));
     let service = service_fn(move |request: Request<Incoming>| {
-        router.clone().call(Metered::request(request, share.clone()))
+        router.clone().call(Metered::request(request, share.clone())).map_ok(ChargedBody::response)
     });
     let busy = closing.guard();
     let mut builder = Builder::new();

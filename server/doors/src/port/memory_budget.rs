@@ -2,14 +2,14 @@
 //! waits.
 //!
 //! ```text
-//! part of a message arrives ─► budget of its connection ─► budget of the member ─► the rest may arrive
+//! part of a message arrives ─► charge on its socket's account ─► the rest may arrive
 //! ```
 //!
 //! Messages that arrive in one piece, as nearly all do, are not counted.
 //!
 //! **No message waits for ever.** Each message reserves memory once, for its whole length. After that, only its own
 //! client can delay it. If the client is too slow while other messages wait, the server refuses the request and
-//! releases the memory. Messages get their memory in the order in which they asked for it.
+//! releases the memory. The messages of a socket get their memory in the order in which they asked for it.
 //!
 //! HTTP/2 lets clients send data before the server asks for it: up to [`STREAM_WINDOW`] bytes on each stream, and up to
 //! its [`SendWindow`] on each connection. The windows of all connections have a common limit. While a stream waits for
@@ -19,13 +19,14 @@
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use oarlock_base::ledger::{Charge, ClientAccount, Ledger, MemoryUse};
+use oarlock_base::net::remote;
 use oarlock_types::limits::PROPOSAL_BYTES_MAX;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep};
 use tonic::Status;
 
@@ -47,10 +48,8 @@ const MESSAGE_BYTES_MAX: usize = 4 * PROPOSAL_BYTES_MAX;
 /// Limits of the memory budget.
 #[derive(Clone, Copy, Debug)]
 pub struct MemoryLimits {
-    /// Bytes for all incomplete messages of a member. Too low: large requests wait for each other. Too high: memory.
-    pub bytes: usize,
-    /// Bytes for the incomplete messages of one connection. A message that is larger reserves all of them.
-    pub bytes_each: usize,
+    /// Largest reservation for one message, in bytes.
+    pub message_bytes: usize,
     /// Number of messages that may wait for memory. Further ones are refused.
     pub waiting: usize,
     /// Number of messages that may wait on one connection.
@@ -65,8 +64,7 @@ pub struct MemoryLimits {
 impl Default for MemoryLimits {
     fn default() -> Self {
         Self {
-            bytes: 256 << 20,
-            bytes_each: 64 << 20,
+            message_bytes: MESSAGE_BYTES_MAX,
             waiting: 2048,
             waiting_each: 1024,
             windows: 256 << 20,
@@ -75,10 +73,25 @@ impl Default for MemoryLimits {
     }
 }
 
+impl MemoryLimits {
+    /// Returns the limits for a member with this ledger.
+    pub fn of(ledger: &Ledger) -> Self {
+        let ample = Self::default();
+        let bytes = ledger.capacity(MemoryUse::Requests);
+        let waiting = ample.waiting.min(2 * bytes / STREAM_WINDOW as usize);
+        Self {
+            message_bytes: ample.message_bytes.min(bytes / 4),
+            waiting,
+            waiting_each: waiting / 2,
+            windows: ample.windows.min(bytes),
+            ..ample
+        }
+    }
+}
+
 /// Memory budget of a member.
 pub struct MemoryBudget {
     limits: MemoryLimits,
-    free: Arc<Semaphore>,
     waiting: AtomicUsize,
     /// Bytes that are free for the flow-control windows of new connections.
     windows: AtomicUsize,
@@ -87,22 +100,17 @@ pub struct MemoryBudget {
 impl MemoryBudget {
     /// Creates a budget of which nothing is reserved.
     pub fn new(limits: MemoryLimits) -> Arc<Self> {
-        Arc::new(Self {
-            limits,
-            free: Arc::new(Semaphore::new(limits.bytes)),
-            waiting: AtomicUsize::new(0),
-            windows: AtomicUsize::new(limits.windows),
-        })
+        Arc::new(Self { limits, waiting: AtomicUsize::new(0), windows: AtomicUsize::new(limits.windows) })
     }
 
-    /// Creates the budget of a new connection. `changed` is called whenever the number of its waiting messages changes.
+    /// Creates the budget of the current client. `changed` is called whenever the number of its waiting messages changes.
     pub fn connection_budget(
         self: &Arc<Self>,
         changed: impl Fn() + Send + Sync + 'static,
     ) -> Arc<ConnectionBudget> {
         Arc::new(ConnectionBudget {
             room: self.clone(),
-            free: Arc::new(Semaphore::new(self.limits.bytes_each)),
+            account: remote::account(),
             waiting: AtomicUsize::new(0),
             changed: Box::new(changed),
         })
@@ -141,7 +149,7 @@ impl Drop for SendWindow {
 /// Memory budget of one connection, within that of the member.
 pub struct ConnectionBudget {
     room: Arc<MemoryBudget>,
-    free: Arc<Semaphore>,
+    account: ClientAccount,
     waiting: AtomicUsize,
     changed: Box<dyn Fn() + Send + Sync>,
 }
@@ -152,30 +160,32 @@ impl ConnectionBudget {
         self.waiting.load(Relaxed)
     }
 
-    fn try_take(&self, bytes: u32) -> Option<HeldMemory> {
-        let own = self.free.clone().try_acquire_many_owned(bytes).ok()?;
-        let all = self.room.free.clone().try_acquire_many_owned(bytes).ok()?;
-        Some(HeldMemory::new(own, all))
+    fn try_take(&self, bytes: usize) -> Option<HeldMemory> {
+        if self.waiting() > 0 {
+            return None;
+        }
+        self.account.try_charge(MemoryUse::Requests, bytes).map(HeldMemory::new)
     }
 
-    fn wait(self: &Arc<Self>, bytes: u32) -> Result<BoxFuture<'static, HeldMemory>, Status> {
+    fn wait(self: &Arc<Self>, bytes: usize) -> Result<BoxFuture<'static, HeldMemory>, Status> {
         let turn = WaitingMessage::new(self)?;
-        let (own, all) = (self.free.clone(), self.room.free.clone());
-        let held = async move {
-            let own = own.acquire_many_owned(bytes).await.expect("the semaphore is never closed");
-            let all = all.acquire_many_owned(bytes).await.expect("the semaphore is never closed");
-            drop(turn);
-            HeldMemory::new(own, all)
-        };
+        let held =
+            async move { HeldMemory::new(turn.0.account.wait_for_room(MemoryUse::Requests, bytes).await) };
         Ok(held.boxed())
     }
 
     /// Returns true if messages wait for memory that this connection may hold.
     fn is_short(&self) -> bool {
-        let is_short = |free: &Semaphore, waiting: &AtomicUsize| {
-            waiting.load(Relaxed) > 0 && free.available_permits() == 0
-        };
-        is_short(&self.free, &self.waiting) || is_short(&self.room.free, &self.room.waiting)
+        self.room.waiting.load(Relaxed) > 0
+    }
+}
+
+#[cfg(test)]
+impl MemoryBudget {
+    /// Creates the budget of a new socket in this ledger.
+    pub(super) fn of_socket(self: &Arc<Self>, ledger: &Arc<Ledger>) -> Arc<ConnectionBudget> {
+        let budget = Arc::into_inner(self.connection_budget(|| {})).expect("it is new");
+        Arc::new(ConnectionBudget { account: ledger.open_account([127, 0, 0, 1].into()), ..budget })
     }
 }
 
@@ -206,10 +216,9 @@ impl Drop for WaitingMessage {
     }
 }
 
-/// Memory that is reserved for one message, in the budgets of its connection and of the member.
+/// Memory that is reserved for one message.
 struct HeldMemory {
-    own: OwnedSemaphorePermit,
-    _all: OwnedSemaphorePermit,
+    charge: Charge,
     /// Time of the next check whether the client is fast enough.
     alarm: Option<Pin<Box<Sleep>>>,
     /// Bytes that have arrived since the last check.
@@ -217,8 +226,8 @@ struct HeldMemory {
 }
 
 impl HeldMemory {
-    fn new(own: OwnedSemaphorePermit, all: OwnedSemaphorePermit) -> Self {
-        Self { own, _all: all, alarm: None, came: 0 }
+    fn new(charge: Charge) -> Self {
+        Self { charge, alarm: None, came: 0 }
     }
 }
 
@@ -250,8 +259,7 @@ impl MessageMemory {
                     MessageMemoryState::Held(ready!(turn.as_mut().poll(context)))
                 }
                 MessageMemoryState::None => {
-                    let most = MESSAGE_BYTES_MAX.min(share.room.limits.bytes_each);
-                    let bytes = bytes.min(most) as u32;
+                    let bytes = bytes.min(share.room.limits.message_bytes);
                     match share.try_take(bytes) {
                         Some(held) => MessageMemoryState::Held(held),
                         None => MessageMemoryState::Waiting(share.wait(bytes)?),
@@ -281,7 +289,7 @@ impl MessageMemory {
         let alarm = held.alarm.get_or_insert_with(|| Box::pin(tokio::time::sleep(patience)));
         while alarm.as_mut().poll(context).is_ready() {
             let came = std::mem::take(&mut held.came);
-            if share.is_short() && 10 * came < held.own.num_permits() {
+            if share.is_short() && 10 * came < held.charge.bytes() {
                 return Poll::Ready(Status::resource_exhausted(format!(
                     "less than a tenth of the request came within {patience:?}, and others wait for the memory that \
                      it takes; nothing was done"
@@ -305,8 +313,7 @@ mod tests {
     use std::future::poll_fn;
 
     const SHORT: MemoryLimits = MemoryLimits {
-        bytes: 100,
-        bytes_each: 60,
+        message_bytes: 60,
         waiting: 3,
         waiting_each: 2,
         windows: 0,
@@ -318,32 +325,12 @@ mod tests {
         poll_fn(|context| place.poll_take(share, bytes, context)).await.map(|()| place)
     }
 
-    fn try_take(share: &Arc<ConnectionBudget>, bytes: usize) -> Option<Result<MessageMemory, Status>> {
-        take(share, bytes).now_or_never()
-    }
-
-    #[tokio::test]
-    async fn a_connection_has_its_share_and_all_of_them_the_room() {
-        let room = MemoryBudget::new(SHORT);
-        let [one, other, third] = [(); 3].map(|()| room.connection_budget(|| {}));
-        let first = take(&one, 40).await.expect("free");
-        assert!(try_take(&one, 21).is_none(), "more than its share");
-        let second = take(&other, 60).await.expect("free");
-        assert!(try_take(&third, 1).is_none(), "nothing is left");
-        drop(first);
-        take(&third, 40).await.expect("free again");
-        drop(second);
-        take(&third, 1 << 30)
-            .await
-            .expect("whatever is larger than the share has all of it, and gets through");
-        assert_eq!((room.free.available_permits(), room.waiting.load(Relaxed)), (100, 0));
-    }
-
     #[tokio::test]
     async fn turns_come_in_order_and_few_may_wait() {
         let room = MemoryBudget::new(SHORT);
-        let share = room.connection_budget(|| {});
-        let held = take(&share, 50).await.expect("free");
+        let ledger = Ledger::new(600);
+        let share = room.of_socket(&ledger);
+        let held = take(&share, 40).await.expect("free");
         let mut large = Box::pin(take(&share, 60));
         assert!(large.as_mut().now_or_never().is_none());
         let mut small = Box::pin(take(&share, 5));
@@ -362,14 +349,15 @@ mod tests {
     #[tokio::test]
     async fn whoever_does_not_go_on_loses_its_place_when_others_wait() {
         let room = MemoryBudget::new(SHORT);
-        let [idle, other] = [(); 2].map(|()| room.connection_budget(|| {}));
-        let mut places = vec![take(&idle, 60).await.expect("free"), take(&other, 40).await.expect("free")];
+        let ledger = Ledger::new(600);
+        let [idle, other] = [(); 2].map(|()| room.of_socket(&ledger));
+        let mut places = vec![take(&idle, 60).await.expect("free"), take(&other, 20).await.expect("free")];
         let mut lost = Box::pin(poll_fn(|context| places[0].poll_too_slow(&idle, context)));
         let begun = Instant::now();
         let alone = tokio::time::timeout(2 * SHORT.patience, lost.as_mut()).await;
         assert!(alone.is_err(), "nobody wants it");
-        let third = room.connection_budget(|| {});
-        let next = tokio::spawn(async move { take(&third, 10).await.is_ok() });
+        let third = room.of_socket(&ledger);
+        let next = tokio::spawn(async move { take(&third, 20).await.is_ok() });
         let status = lost.await;
         assert!(status.message().contains("came within 100ms"), "{status:?}");
         assert!(begun.elapsed() < 20 * SHORT.patience);
@@ -393,7 +381,8 @@ mod tests {
     #[tokio::test]
     async fn everybody_gets_through() {
         let room = MemoryBudget::new(MemoryLimits { waiting: 1000, waiting_each: 1000, ..SHORT });
-        let shares: Vec<_> = (0..4).map(|_| room.connection_budget(|| {})).collect();
+        let ledger = Ledger::new(600);
+        let shares: Vec<_> = (0..4).map(|_| room.of_socket(&ledger)).collect();
         let all = (0..400_usize).map(|number| {
             let share = shares[number % 4].clone();
             async move {
@@ -403,6 +392,6 @@ mod tests {
             }
         });
         tokio::time::timeout(Duration::from_secs(10), join_all(all)).await.expect("none is forgotten");
-        assert_eq!(room.free.available_permits(), SHORT.bytes);
+        assert_eq!(ledger.used(MemoryUse::Requests), 0);
     }
 }

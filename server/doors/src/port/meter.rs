@@ -227,6 +227,7 @@ mod tests {
     use super::super::memory_budget::{MemoryBudget, MemoryLimits};
     use super::*;
     use futures::FutureExt;
+    use oarlock_base::ledger::Ledger;
     use std::future::poll_fn;
 
     const LARGE: usize = 10 * SMALL_BYTES;
@@ -236,9 +237,8 @@ mod tests {
         headers: &[(header::HeaderName, &str)],
         is_stream: bool,
     ) -> (Meter, Arc<ConnectionBudget>, BufferedBytes) {
-        let share =
-            MemoryBudget::new(MemoryLimits { bytes: LARGE, bytes_each: LARGE, ..MemoryLimits::default() })
-                .connection_budget(|| {});
+        let limits = MemoryLimits { message_bytes: LARGE, ..MemoryLimits::default() };
+        let share = MemoryBudget::new(limits).of_socket(&Ledger::new(6 * LARGE));
         let mut request = Request::new(());
         for (name, value) in headers {
             request.headers_mut().insert(name, value.parse().expect("printable"));
@@ -261,8 +261,8 @@ mod tests {
         [&[0][..], &(length as u32).to_be_bytes(), &vec![7; length]].concat()
     }
 
-    #[test]
-    fn of_a_stream_only_what_is_not_whole_counts_however_it_is_cut() {
+    #[tokio::test]
+    async fn of_a_stream_only_what_is_not_whole_counts_however_it_is_cut() {
         let lengths = [0, 3, 300, 0, LARGE, LARGE, 2];
         let sent: Vec<u8> = lengths.into_iter().flat_map(message).collect();
         for size in [1, 2, 3, 4, 5, 6, 7, 300, SMALL_BYTES, LARGE, sent.len()] {
@@ -290,7 +290,7 @@ mod tests {
     async fn of_http1_no_more_is_read_until_there_is_room() {
         let (_, share, _) = meter(&[], false);
         let mut other = MessageMemory::default();
-        assert!(poll_fn(|context| other.poll_take(&share, 1, context)).await.is_ok());
+        assert!(poll_fn(|context| other.poll_take(&share, LARGE, context)).await.is_ok());
         let parts =
             [STREAM_WINDOW as usize, 1, 1].map(|length| Ok::<_, BoxError>(Bytes::from(vec![7; length])));
         let request = Request::new(axum::body::Body::from_stream(futures::stream::iter(parts)));
@@ -302,8 +302,8 @@ mod tests {
         assert!(next().is_some_and(|part| part.is_some()) && next().is_some_and(|part| part.is_none()));
     }
 
-    #[test]
-    fn anything_else_counts_until_its_reader_has_done_with_it() {
+    #[tokio::test]
+    async fn anything_else_counts_until_its_reader_has_done_with_it() {
         let (mut known, share, kept) = meter(&[(header::CONTENT_LENGTH, "8192")], false);
         assert!(known.pass(&[1; SMALL_BYTES]) && has_room(&mut known) && is_all_free(&share));
         assert!(!known.pass(&[1]) && has_room(&mut known) && !is_all_free(&share));

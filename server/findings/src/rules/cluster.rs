@@ -50,6 +50,10 @@ fn availability(facts: &ClusterFacts) -> Option<Finding> {
         let remedy = "Repair the disks that `slow-disk` names, or the storage that the members share.";
         return Some(finding(Code::NoMajority, CLUSTER, says, "Writes fail.", remedy));
     }
+    if let Some(halt) = facts.leader().and_then(|leader| leader.facts()?.halt.as_ref()) {
+        let says = format!("The leader has halted before entry {}, and no member takes over.", halt.index);
+        return Some(finding(Code::NoLeader, CLUSTER, says, STOPPED, halt.remedy()));
+    }
     let missing: Vec<&str> =
         facts.voters().filter(|member| !facts.agrees(member)).map(|member| member.name.as_str()).collect();
     // With the names as subject, the restarts of a rolling upgrade do not add up to one long finding.
@@ -86,6 +90,17 @@ fn silent(facts: &ClusterFacts, member: &ObservedMember) -> Option<Finding> {
 }
 
 fn behind(facts: &ClusterFacts, member: &ObservedMember) -> Option<Finding> {
+    if let Some(halt) = &member.facts()?.halt {
+        let name = &member.name;
+        let says = format!("{name} keeps dying at entry {} ({}), and has halted.", halt.index, halt.commands);
+        return Some(finding(
+            Code::MemberBehind,
+            name,
+            says,
+            "It votes, but refuses clients.",
+            halt.remedy(),
+        ));
+    }
     let entries = facts.entries_behind(member).filter(|_| facts.is_behind(member))?;
     Some(finding(
         Code::MemberBehind,

@@ -14,8 +14,6 @@ const CERTIFICATE_SOON_MS: u64 = 14 * 86_400_000;
 const CERTIFICATE_LAST_PART: u64 = 4;
 /// Part of `--quota-backend-bytes` from which little is left, in percent.
 const QUOTA_PERCENT: u64 = 80;
-/// Part of the allowed connections from which few are left, in percent.
-const CONNECTIONS_PERCENT: u64 = 80;
 /// Number of late heartbeats in the last seconds from which they are no accident.
 const LATE_HEARTBEATS: u64 = 2;
 
@@ -25,9 +23,9 @@ const QUOTA_REMEDY: &str = "Delete keys and run `oarlock compact`, or raise --qu
 pub(super) fn findings(cluster: &ClusterFacts) -> Vec<Finding> {
     let mut all = Vec::new();
     for (member, facts) in cluster.reporting() {
-        let rules =
-            [damage, disk_space, backend_quota, slow_disk, connections, heartbeats, lost_lines, force_flag];
+        let rules = [damage, disk_space, backend_quota, slow_disk, heartbeats, lost_lines, force_flag];
         all.extend(rules.into_iter().filter_map(|rule| rule(&member.name, facts)));
+        add_early_compaction(&member.name, facts, &mut all);
         for certificate in &facts.certificates {
             all.extend(certificate_end(&member.name, certificate, facts.now_ms));
             all.extend(certificate_name(&member.name, certificate));
@@ -144,6 +142,25 @@ fn backend_quota(name: &str, facts: &MemberFacts) -> Option<Finding> {
     })
 }
 
+/// Reports an early compaction, in place of the member's plain warning about the same limit.
+fn add_early_compaction(name: &str, facts: &MemberFacts, all: &mut Vec<Finding>) {
+    let (code, limit, warning) = if facts.has_compacted_for_quota {
+        (Code::BackendQuotaLow, "--quota-backend-bytes", backend_quota(name, facts))
+    } else if facts.has_compacted_for_disk {
+        (Code::DiskLow, "the disks", disk_space(name, facts))
+    } else {
+        return;
+    };
+    all.retain(|found| found.code != code || Some(found) != warning.as_ref());
+    all.push(finding(
+        code,
+        name,
+        format!("{name} has compacted history early within the last hour, to stay within {limit}."),
+        "Watches and restores reach back less far than --auto-compaction-retention says.",
+        "Add space, or shorten the retention. With --early-compaction=false, writes are refused instead.",
+    ));
+}
+
 fn slow_disk(name: &str, facts: &MemberFacts) -> Option<Finding> {
     let sync_us = facts.sync_us.filter(|sync_us| *sync_us >= SLOW_SYNC_US)?;
     Some(finding(
@@ -153,19 +170,6 @@ fn slow_disk(name: &str, facts: &MemberFacts) -> Option<Finding> {
         "Writes wait that long whenever the majority needs this member.",
         "Give it an SSD that no other busy program uses.",
     ))
-}
-
-fn connections(name: &str, facts: &MemberFacts) -> Option<Finding> {
-    let (open, limit) = (facts.connections, facts.connections_max);
-    (limit > 0 && open.saturating_mul(100) / limit >= CONNECTIONS_PERCENT).then(|| {
-        finding(
-            Code::FilesLow,
-            name,
-            format!("{name} has {open} connections of clients, and room for {limit}."),
-            "At the limit, new clients cannot connect.",
-            "Raise its limit of open files and --max-connections, or find the client that leaks connections.",
-        )
-    })
 }
 
 fn heartbeats(name: &str, facts: &MemberFacts) -> Option<Finding> {

@@ -1,7 +1,9 @@
 //! The rules. Each looks at the facts of one moment; [`crate::FindingTimer`] adds the time.
 
 mod cluster;
+mod connections;
 mod member;
+mod memory;
 mod recurring;
 mod setup;
 mod sites;
@@ -21,7 +23,9 @@ const CLUSTER: &str = "cluster";
 pub(crate) fn findings(facts: &ClusterFacts) -> Vec<Finding> {
     let groups = [
         cluster::findings,
+        connections::findings,
         member::findings,
+        memory::findings,
         recurring::findings,
         sites::findings,
         work::findings,

@@ -37,6 +37,9 @@ impl Applier {
             if entry.index <= self.machine.applied() {
                 continue;
             }
+            if let Some(trace) = &self.options.entry_trace {
+                trace.begin(entry.index.get());
+            }
 
             // An entry is applied as a whole. One that needs more than a round goes to another thread, so that this
             // one can go on with heartbeats and keep-alives.
@@ -49,6 +52,9 @@ impl Applier {
             self.apply(now, &entry, writes);
         }
 
+        if self.heavy_entry.is_none() {
+            self.options.entry_trace.take_if(|trace| !trace.end(self.machine.applied().get()));
+        }
         if self.machine.applied() != applied_before {
             self.propose_digest();
         }

@@ -139,6 +139,7 @@ impl Applier {
             self.reads.postpone(passed_us);
             writes.postpone(passed_us);
         }
+        writes.postpone_for_checks(now.mono_us);
         self.heavy_entry_tick_us = stands.then_some(now.mono_us);
     }
 

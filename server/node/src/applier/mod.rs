@@ -10,12 +10,12 @@ mod comparison;
 mod count_index;
 pub mod heavy_entry;
 mod log_clock;
-mod long_reads;
 mod planted_bugs;
-mod range_counts;
+mod read_turns;
 mod requests;
 mod timed_work;
 mod waiting;
+mod write_checks;
 mod znodes;
 
 use super::cluster_view::ClusterView;
@@ -32,11 +32,11 @@ use crate::watch::hub::{AddressedFrame, Hub, HubOptions};
 use comparison::StateComparison;
 use heavy_entry::HeavyEntry;
 use log_clock::LogClock;
-use long_reads::LongReads;
 use oarlock_state::test_assert;
 use oarlock_state::{LoadError, Machine};
 use oarlock_types::command::QueryReply;
 use oarlock_types::{Caller, LogEntry, Query, Revision, SessionId};
+use read_turns::ReadTurns;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use waiting::PendingReads;
@@ -65,13 +65,11 @@ pub struct Applier {
     log_clock: LogClock,
     comparison: StateComparison,
     reads: PendingReads,
-    long_reads: LongReads,
-    /// Writes whose keys are being counted, oldest first. The driver limits their number when it admits them.
-    counted_writes: VecDeque<range_counts::CountedWrite>,
-    scan_ahead: Option<range_counts::ScanAhead>,
+    read_turns: ReadTurns,
+    scan_ahead: Option<write_checks::ScanAhead>,
     hub: Hub,
     znode_clients: ZnodeClients,
-    /// Committed entries that are not applied yet.
+    /// Committed entries that are not applied yet. The replica limits their size, and leaves further ones in the log.
     backlog: VecDeque<LogEntry>,
     heavy_entry: HeavyEntry,
     /// A staged snapshot is replacing the state.
@@ -120,16 +118,15 @@ impl Applier {
     pub fn new(options: &CoreOptions, store: StateStore, logger: slog::Logger) -> Result<Self, LoadError> {
         let machine = load_machine(&store, options)?;
         let tracker = Tracker::new(tracker_options(options), sessions(&machine, &store).into_iter());
-        let hub = Hub::new(hub_options(options), machine.revision());
+        let hub = Hub::new(hub_options(options), machine.revision()).with_room(options.room.clone());
         let mut applier = Self {
             log_clock: LogClock::new(machine.log_ms(), tracker.fair_us()),
             comparison: StateComparison::new(&machine, options.memory.is_copy),
             tracker,
             hub,
-            znode_clients: ZnodeClients::new(options.watches_max, options.round_records),
+            znode_clients: ZnodeClients::new(options.room.clone(), options.round_records),
             reads: PendingReads::default(),
-            long_reads: LongReads::default(),
-            counted_writes: VecDeque::new(),
+            read_turns: ReadTurns::default(),
             scan_ahead: None,
             backlog: VecDeque::new(),
             heavy_entry: HeavyEntry::None,
@@ -194,9 +191,9 @@ impl Applier {
         self.compare_state(now);
 
         // These four calls may be swapped. None of them changes the replicated state.
-        let reads_left = self.serve_reads();
+        let reads_left = self.serve_reads(now);
         let znode_reads_left = self.serve_znode_reads();
-        let removals_left = self.continue_counting(now);
+        let removals_left = !self.installing && self.continue_scan_ahead(now);
         let sessions_left = self.serve_sessions(now);
         // `serve_watches` comes last, because it sends all remaining watch frames.
         let watches_left = self.serve_watches();
@@ -380,7 +377,6 @@ fn tracker_options(options: &CoreOptions) -> TrackerOptions {
 fn hub_options(options: &CoreOptions) -> HubOptions {
     HubOptions {
         recent_bytes: options.watch_recent_bytes,
-        watches_max: options.watches_max,
         first_credit: options.watch_credit_bytes,
         unread_bytes: options.watch_buffer_bytes,
         page_bytes: options.watch_page_bytes,

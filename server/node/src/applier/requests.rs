@@ -1,7 +1,7 @@
 //! Processes the driver's messages, except for committed entries: reads, keep-alives, watches and results of jobs.
 
 use super::Applier;
-use super::long_reads::may_be_long;
+use super::read_turns::ReadRound;
 use crate::agreement::StateTrust;
 use crate::io::{CoreInput, CoreOutput, Now};
 use crate::messages::{
@@ -13,15 +13,11 @@ use crate::request::{
 };
 use crate::session::acks::{KeepAliveReplies, QueuedKeepAlive};
 use crate::storage::StorageResult;
-use crate::storage::table_damage::catch_damage;
 use crate::watch::MachineReader;
 use crate::writes::PendingWrites;
 use oarlock_state::auth::RequiredAccess;
-use oarlock_state::machine::stepped_read::SteppedRead;
-use oarlock_state::{Machine, View};
+use oarlock_types::Caller;
 use oarlock_types::auth::{AuthRejection, Duty};
-use oarlock_types::command::QueryReply;
-use oarlock_types::{Caller, Query};
 
 impl Applier {
     pub(super) fn take(
@@ -44,10 +40,11 @@ impl Applier {
             {
                 self.answer(origin, Err(Refusal::Busy { queue: "reads that wait for the log" }));
             }
-            ToApplier::Read { index, origin, question, limit } => {
-                self.reads.add(index, origin, question, limit);
+            ToApplier::Read { index, origin, from, question, limit } => {
+                self.reads.add(index, origin, from, question, limit);
             }
             ToApplier::Committed(entries) => self.backlog.extend(entries),
+            ToApplier::Log(notice) => self.tracker.note_log(notice),
             ToApplier::Leader(leader_term) => self.leader_changed(now, leader_term),
             ToApplier::KeepAlives(batch) => self.track_keep_alives(now, batch),
             ToApplier::Confirmed { round, index, began_us } => {
@@ -71,18 +68,12 @@ impl Applier {
 
     /// Checks a request against the state, and reports the result to the driver.
     fn check(&mut self, request: RequestToCheck) {
-        let verdict = match &request {
-            RequestToCheck::RangeDelete(_) => None,
+        let verdict = match &request.admin {
             // The secret in the invitation proves that the request is permitted.
-            RequestToCheck::Admin { admin: AdminRequest::Join(_), .. } => Some(Ok(())),
-            RequestToCheck::Admin { caller, .. } => {
-                Some(self.machine.permits(&self.store, caller, RequiredAccess::Duty(Duty::Operation)))
-            }
+            AdminRequest::Join(_) => Ok(()),
+            _ => self.machine.permits(&self.store, &request.caller, RequiredAccess::Duty(Duty::Operation)),
         };
-        match (verdict, request) {
-            (None, RequestToCheck::RangeDelete(write)) => self.count_range(write),
-            (verdict, request) => self.to_driver.push(ToDriver::Checked(request, verdict.unwrap_or(Ok(())))),
-        }
+        self.to_driver.push(ToDriver::Checked(request, verdict));
     }
 
     /// Processes an input that the driver has passed on.
@@ -93,7 +84,6 @@ impl Applier {
             }
             CoreInput::Disconnected { conn } => {
                 self.watch_callers.remove(&conn);
-                self.long_reads.disconnected(conn);
                 self.hub.close_connection(conn);
                 self.znode_clients.disconnected(conn);
             }
@@ -120,6 +110,7 @@ impl Applier {
             | CoreInput::Synced(_)
             | CoreInput::Checkpointed { .. }
             | CoreInput::StateBytes(_)
+            | CoreInput::Space(_)
             | CoreInput::DiskSpace { .. }
             | CoreInput::Shutdown => unreachable!("the driver keeps these to itself"),
         }
@@ -181,7 +172,7 @@ impl Applier {
         }
     }
 
-    fn answer(&mut self, origin: Origin, result: RequestResult) {
+    pub(super) fn answer(&mut self, origin: Origin, result: RequestResult) {
         self.flush_frames();
         self.outputs.push(CoreOutput::Reply { origin, result });
     }
@@ -209,40 +200,36 @@ impl Applier {
     }
 
     /// Answers the reads whose index is applied. Returns true if some of them continue in the next round.
-    pub(super) fn serve_reads(&mut self) -> bool {
+    pub(super) fn serve_reads(&mut self, now: Now) -> bool {
         if self.installing {
             return false;
         }
-        let round_records = self.options.round_records;
-        let mut left = round_records;
+        self.flush_frames();
+
         // A recovered cluster has not chosen its revision yet.
         let holds_data = self.comparison.trust() != StateTrust::Trusted || self.machine.is_recovering();
-        for (origin, question) in self.reads.due(self.machine.applied().get(), holds_data) {
-            let result = match question {
-                LocalRead::State(caller, query) if may_be_long(&query) => {
-                    let state: (&Machine, &dyn View) = (&self.machine, &self.store);
-                    let reading = (origin, SteppedRead::new(caller, query));
-                    let waiting_max = self.options.pending_requests_max;
-                    self.long_reads.begin(state, reading, &mut left, waiting_max)
-                }
+        let mut round = ReadRound {
+            machine: &self.machine,
+            view: &self.store,
+            options: &self.options,
+            now_us: now.mono_us,
+            left: self.options.round_records,
+            answer: &mut |origin, result| self.outputs.push(CoreOutput::Reply { origin, result }),
+        };
+        for (origin, from, question) in self.reads.due(self.machine.applied().get(), holds_data) {
+            match question {
                 LocalRead::State(caller, query) => {
-                    left = left.saturating_sub(1);
-                    Some(self.read(&caller, &query))
+                    self.read_turns.begin(&mut round, origin, from, caller, query)
                 }
                 LocalRead::Members { added } => {
-                    Some(Ok(MemberReply::Members { added, members: self.cluster.members.clone() }))
+                    (round.answer)(
+                        origin,
+                        Ok(MemberReply::Members { added, members: self.cluster.members.clone() }),
+                    );
                 }
-            };
-            if let Some(result) = result {
-                self.answer(origin, result);
             }
         }
-        for (origin, result) in
-            self.long_reads.continue_reads(&self.machine, &self.store, left, round_records)
-        {
-            self.answer(origin, result);
-        }
-        !self.long_reads.is_empty()
+        self.read_turns.serve(&mut round)
     }
 
     /// Continues the long reads of ZooKeeper's clients. Returns true if there is more to do at once.
@@ -267,13 +254,6 @@ impl Applier {
         for (origin, refusal) in self.reads.expire(now.mono_us) {
             self.answer(origin, Err(refusal));
         }
-    }
-
-    fn read(&self, caller: &Caller, query: &Query) -> RequestResult {
-        let read = catch_damage(|| self.machine.read_as(&self.store, caller, query));
-        let answer: QueryReply = read.map_err(|_| Refusal::damaged_table())??;
-        let (revision, index) = (self.machine.revision(), self.machine.applied().get());
-        Ok(MemberReply::Answer { answer, revision, index })
     }
 
     /// Replies to keep-alives, and proposes touches and expiries of sessions. After a tick, also does the [timed
@@ -368,6 +348,11 @@ impl Applier {
         status.reclaimed = self.machine.is_reclaimed();
         status.state_bytes = self.store.base().size_bytes();
         status.overlay_bytes = self.store.overlay_bytes() as u64;
+        status.space.has_unflushed_removals = self.store.has_unflushed_history_removals();
+        status.space.counted_bytes = match self.options.quota_bytes {
+            u64::MAX => status.state_bytes + status.overlay_bytes,
+            _ => self.store.history_bytes(),
+        };
         status.members = self.cluster.members.clone();
         status.conditions = self.cluster.conditions.clone();
         status

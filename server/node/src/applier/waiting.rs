@@ -4,11 +4,13 @@ use crate::messages::LocalRead;
 use crate::request::{Origin, Refusal};
 use crate::time_limit::TimeLimit;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 /// A read, and the data to answer or refuse it.
 #[derive(Debug)]
 struct PendingRead {
     origin: Origin,
+    from: Option<IpAddr>,
     question: LocalRead,
     limit: TimeLimit,
 }
@@ -27,15 +29,22 @@ impl PendingReads {
     }
 
     /// Adds a read, which is answered once `index` is applied.
-    pub fn add(&mut self, index: u64, origin: Origin, question: LocalRead, limit: TimeLimit) {
-        let read = PendingRead { origin, question, limit };
+    pub fn add(
+        &mut self,
+        index: u64,
+        origin: Origin,
+        from: Option<IpAddr>,
+        question: LocalRead,
+        limit: TimeLimit,
+    ) {
+        let read = PendingRead { origin, from, question, limit };
         self.bytes += read.bytes();
         self.waiting.entry(index).or_default().push(read);
     }
 
     /// Removes and returns the reads whose index is at most `applied`, in order of their indexes. With `holds_data`,
     /// linearizable reads of the users' data stay.
-    pub fn due(&mut self, applied: u64, holds_data: bool) -> Vec<(Origin, LocalRead)> {
+    pub fn due(&mut self, applied: u64, holds_data: bool) -> Vec<(Origin, Option<IpAddr>, LocalRead)> {
         let is_held = |read: &mut PendingRead| matches!(&read.question, LocalRead::State(_, query) if query.reads_data());
         let mut held = Vec::new();
         let mut due = Vec::new();
@@ -46,7 +55,7 @@ impl PendingReads {
             }
             due.extend(reads.into_iter().map(|read| {
                 self.bytes -= read.bytes();
-                (read.origin, read.question)
+                (read.origin, read.from, read.question)
             }));
         }
         self.waiting.extend(held.into_iter().filter(|(_, reads): &(u64, Vec<_>)| !reads.is_empty()));
@@ -103,9 +112,9 @@ mod tests {
         let members = || LocalRead::Members { added: MemberId(0) };
         let mut reads = PendingReads::default();
         let query = Query::Sessions { after: oarlock_types::SessionId(0), limit: 1 };
-        reads.add(7, origin(1), LocalRead::State(Caller::Anonymous, query), limit(100));
-        reads.add(7, origin(2), members(), limit(200));
-        reads.add(8, origin(3), members(), limit(100));
+        reads.add(7, origin(1), None, LocalRead::State(Caller::Anonymous, query), limit(100));
+        reads.add(7, origin(2), None, members(), limit(200));
+        reads.add(8, origin(3), None, members(), limit(100));
         assert!(reads.expire(99).is_empty());
         assert_eq!(reads.bytes(), 3 * size_of::<PendingRead>());
         let late = reads.expire(100);
@@ -113,7 +122,7 @@ mod tests {
         assert_eq!(told, [1, 3]);
         assert!(matches!(late[0].1, Refusal::TimedOut { after_ms: 5_000 }), "{late:?}");
         assert!(matches!(late[1].1, Refusal::Unknown { .. }), "{late:?}");
-        let due: Vec<u64> = reads.due(9, false).iter().map(|(origin, _)| origin.tag).collect();
+        let due: Vec<u64> = reads.due(9, false).iter().map(|(origin, ..)| origin.tag).collect();
         assert_eq!(due, [2], "an answer comes once");
         assert_eq!(reads.bytes(), 0);
     }

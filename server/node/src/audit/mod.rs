@@ -13,7 +13,7 @@
 //! | [`file`] | output file |
 
 mod file;
-mod names;
+pub(crate) mod names;
 mod operation;
 mod record;
 

@@ -80,7 +80,7 @@ pub(super) fn of_joining_member(joining: &InvitedMember) -> AuditedNames {
 }
 
 /// Converts names into JSON values.
-pub(super) fn as_json(names: &AuditedNames) -> Vec<Value> {
+pub(crate) fn as_json(names: &AuditedNames) -> Vec<Value> {
     let mut values: Vec<Value> = names.all().iter().map(name_as_json).collect();
     if names.more() > 0 {
         values.push(serde_json::json!({ "more": names.more() }));

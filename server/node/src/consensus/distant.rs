@@ -5,6 +5,7 @@
 //! window that is always open.
 
 use super::Replica;
+use super::options::INFLIGHT_MAX;
 use oarlock_types::MemberId;
 use raft::ProgressState;
 
@@ -67,10 +68,11 @@ impl Replica {
 
     fn open_distant_windows(&mut self) {
         self.distant.is_open = true;
+        let narrow = self.narrow_window().min(CATCH_UP_MESSAGES);
         for node in &self.distant.nodes {
             if let Some(progress) = self.raw.raft.mut_prs().get_mut(*node) {
                 let is_close = self.recent_entries.include_all_after(progress.matched);
-                progress.ins.set_cap(if is_close { self.options.max_inflight } else { CATCH_UP_MESSAGES });
+                progress.ins.set_cap(if is_close { INFLIGHT_MAX } else { narrow });
             }
         }
     }

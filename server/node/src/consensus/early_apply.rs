@@ -45,7 +45,7 @@ impl Replica {
 
         let first = self.handed_out + 1;
         let end = self.early_limit() + 1;
-        let mut early = self.log().entries(first, end, self.options.max_committed_bytes)?;
+        let mut early = self.log().entries(first, end, self.options.ready_bytes())?;
 
         // Remember where a configuration change waits. Otherwise `has_early_entries` would stay true, and the caller
         // would run empty rounds until the sync ends.

@@ -28,6 +28,8 @@ pub(super) struct LogView {
     bytes_left: Cell<u64>,
     /// A follower has exceeded the limit, and gets its entries in a later round.
     has_waiting_followers: Cell<bool>,
+    /// Size of the largest entry that was recently sent, in bytes.
+    entry_bytes: Cell<usize>,
 }
 
 impl LogView {
@@ -46,6 +48,7 @@ impl LogView {
             round_bytes,
             bytes_left: Cell::new(round_bytes),
             has_waiting_followers: Cell::new(false),
+            entry_bytes: Cell::new(0),
         }
     }
 
@@ -60,6 +63,30 @@ impl LogView {
     /// Returns whether followers wait for the next round.
     pub(super) fn has_waiting_followers(&self) -> bool {
         self.has_waiting_followers.get()
+    }
+
+    pub(super) fn entry_bytes(&self) -> usize {
+        self.entry_bytes.get()
+    }
+
+    /// Records the size of an entry for the followers.
+    pub(super) fn note_entry_bytes(&self, bytes: usize) {
+        self.entry_bytes.set(self.entry_bytes.get().max(bytes));
+    }
+
+    /// Forgets large entries gradually. Must be called at each tick of a leader.
+    pub(super) fn decay_entry_bytes(&self) {
+        self.entry_bytes.set(self.entry_bytes.get() / 16 * 15);
+    }
+
+    /// Reads the entries of `[low, high)` in steps, and drops their data.
+    fn entries_without_data(&self, low: u64, high: u64) -> Result<Vec<Entry>> {
+        let mut entries = Vec::new();
+        while low + (entries.len() as u64) < high {
+            let step = self.log.entries(low + entries.len() as u64, high, self.round_bytes).map_err(fatal)?;
+            entries.extend(step.into_iter().map(|entry| Entry { data: Vec::new(), ..entry }));
+        }
+        Ok(entries)
     }
 
     /// Offers a snapshot to followers, unless a newer one is on offer.
@@ -104,7 +131,9 @@ impl Storage for LogView {
         if low < self.log.first_index() {
             return Err(Error::Store(raft::StorageError::Compacted));
         }
-        let bytes_max = max_size.into().unwrap_or(u64::MAX);
+        // The raft crate reads without a limit only in elections, to look for configuration changes among all unapplied
+        // entries. Those may not fit into memory, and it needs only their types.
+        let Some(bytes_max) = max_size.into() else { return self.entries_without_data(low, high) };
         if !context.can_async() {
             return self.log.entries(low, high, bytes_max).map_err(fatal);
         }
@@ -122,6 +151,7 @@ impl Storage for LogView {
             }
             read => read.map_err(fatal)?,
         };
+        entries.iter().for_each(|entry| self.note_entry_bytes(entry.data.len()));
         let bytes: usize = entries.iter().map(|entry| entry.data.len() + ENTRY_OVERHEAD_BYTES).sum();
         self.bytes_left.set(left.saturating_sub(bytes as u64));
         Ok(entries)

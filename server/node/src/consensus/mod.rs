@@ -25,11 +25,12 @@
 //! **Architecture invariant:** only this module and `storage` use the `raft` crate, and this module uses no types of
 //! `driver`, `applier` or the client APIs.
 //!
-//! Modules in reading order: [`options`], [`errors`], `status`, `replica`, `inbound`, `ready`, `sync`,
+//! Modules in reading order: [`options`], [`errors`], `status`, `replica`, `inbound`, `ready`, `backlog`, `sync`,
 //! `early_apply`, `send_window`, `commit_notice`, `entries`, `proposal_cache`, `membership`, `transfer`, `takeover`,
 //! `reads`, `log_view`, `snapshot`, `truncate`, `election_timeout`, `early_election`, [`conf`], `start`, `distant`,
 //! `failover`, `raw_entries`.
 
+mod backlog;
 mod commit_notice;
 pub mod conf;
 mod distant;

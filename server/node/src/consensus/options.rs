@@ -8,6 +8,9 @@ use oarlock_types::MemberId;
 /// large proposal of this member with a large one from another member.
 pub const ENTRY_BYTES_MAX: usize = 2 * oarlock_types::limits::PROPOSAL_BYTES_MAX + (4 << 20);
 
+/// Limit on unacknowledged messages with entries, for a peer without the wide send window.
+pub(super) const INFLIGHT_MAX: usize = 256;
+
 /// A learner or transfer target counts as caught up when it lacks at most this number of entries.
 pub const CAUGHT_UP_ENTRIES: u64 = 1000;
 
@@ -34,12 +37,9 @@ pub struct ReplicaOptions {
     /// round reads for slow peers, in bytes. Too low: slow peers need long to catch up. Too high: reading for them
     /// delays all other work.
     pub max_message_bytes: u64,
-    /// Limit on unacknowledged messages with entries, per peer.
-    pub max_inflight: usize,
-    /// Limit on proposed but uncommitted entries, in bytes. Proposals beyond it are refused.
-    pub max_uncommitted_bytes: u64,
-    /// Limit on committed entries that are handed out at once, in bytes. One entry is always handed out.
-    pub max_committed_bytes: u64,
+    /// Size of the uncommitted entries from which a leader takes no writes of clients, in bytes. The other limits on
+    /// entries in memory are parts of it.
+    pub queue_bytes: usize,
     /// Index of the last entry whose effects are durable in the state. The first entry handed out is the next one.
     pub applied: u64,
     /// Configuration at `applied`, encoded by [`conf`](super::conf). Empty for a member that joins.
@@ -65,9 +65,7 @@ impl ReplicaOptions {
             seed: 0,
             boot: 0,
             max_message_bytes: 256 << 10,
-            max_inflight: 256,
-            max_uncommitted_bytes: 64 << 20,
-            max_committed_bytes: 4 << 20,
+            queue_bytes: 64 << 20,
             applied: 0,
             conf_state: Bytes::new(),
             catch_up_entries: 10_000,
@@ -75,5 +73,21 @@ impl ReplicaOptions {
             site_log_bytes: 4 << 30,
             failover: None,
         }
+    }
+
+    /// Memory of the unapplied entries above which further ones stay in the log, in bytes.
+    pub(super) fn backlog_bytes(&self) -> usize {
+        self.queue_bytes / 2
+    }
+
+    /// Limit on the committed entries that are read at once, in bytes. One entry is always read.
+    pub(super) fn ready_bytes(&self) -> u64 {
+        self.queue_bytes as u64 / 16
+    }
+
+    /// Limit on the unacknowledged messages to one peer, if no entry is larger than `entry_bytes`.
+    pub(super) fn inflight_messages(&self, entry_bytes: usize) -> usize {
+        let message_bytes = entry_bytes.max(self.max_message_bytes as usize).max(1);
+        (self.queue_bytes / 2 / message_bytes).clamp(2, INFLIGHT_MAX)
     }
 }

@@ -4,6 +4,7 @@
 //! log, and gives it back. In between, the crate must not be driven. An ordinary round does not wait for the disk:
 //! *promises*, the messages that rely on the write being durable, wait in [`sync`](super::sync).
 
+use super::backlog::ApplyBacklog;
 use super::snapshot::{SendSnapshot, SnapshotMeta, meta_of};
 use super::{Replica, entries};
 use crate::storage::StorageResult;
@@ -44,12 +45,8 @@ pub(super) struct PendingInstall {
 }
 
 impl Replica {
-    /// Returns the work to do now, or `None` if there is none or the replica must wait for the disk. Entries and hard
-    /// state are already written to the log then, and need a [sync](Self::begin_sync).
-    ///
-    /// # Errors
-    /// The disk failed, or this program cannot read a committed entry. The member must stop.
-    pub fn ready(&mut self) -> StorageResult<Option<Ready>> {
+    /// Does one round for [`ready`](Self::ready), which decides whether the caller gets the committed entries now.
+    pub(super) fn consensus_round(&mut self) -> StorageResult<Option<Ready>> {
         self.assert_not_installing();
 
         // A configuration change waits for the disk. No new round is written meanwhile, so that the wait ends.
@@ -104,6 +101,9 @@ impl Replica {
     pub fn has_ready(&self) -> bool {
         if self.is_installing() {
             return false;
+        }
+        if self.can_deliver_from_log() {
+            return true;
         }
         if !self.held_back.is_empty() {
             return !self.awaits_disk();
@@ -201,6 +201,7 @@ impl Replica {
         // The snapshot has brought its own members, and stands for all entries up to its index.
         self.forget_removed_members();
         self.handed_out = index;
+        self.backlog = ApplyBacklog::after(index);
         self.written = number;
         self.durable_commit = self.log().hard_state().commit;
         self.applied_to(index);

@@ -1,5 +1,6 @@
 //! The Raft replica of one member: ticks, proposals, campaigns.
 
+use super::backlog::ApplyBacklog;
 use super::distant::DistantLearners;
 use super::early_election::{DeadLeader, FirstElection};
 use super::failover::TimelineStart;
@@ -34,8 +35,9 @@ pub struct Replica {
     /// Proposals in this leader's uncommitted entries, in decoded form.
     pub(super) proposal_cache: ProposalCache,
     pub(super) recent_entries: RecentEntries,
-    /// Index of the last entry that was handed out, or of the installed snapshot.
+    /// Index of the last entry that was handed out to `backlog`, or of the installed snapshot.
     pub(super) handed_out: u64,
+    pub(super) backlog: ApplyBacklog,
     /// Index of the last committed configuration change that was found before it was durable.
     pub(super) conf_change_index: u64,
     pub(super) installing: Option<PendingInstall>,
@@ -116,6 +118,7 @@ impl Replica {
         let mut replica = Self {
             applied: options.applied,
             handed_out: options.applied,
+            backlog: ApplyBacklog::after(options.applied),
             conf_change_index: 0,
             recent_entries: RecentEntries::default(),
             durable_commit: hard_state.commit,
@@ -190,7 +193,8 @@ impl Replica {
             let bytes = data.len();
             // With the size checked, the raft crate refuses a proposal only for the limit on uncommitted bytes.
             self.raw.propose(Vec::new(), data.into()).map_err(|_| NotProposed::Full)?;
-            self.recent_entries.add(self.raw.raft.raft_log.last_index(), bytes);
+            self.recent_entries.add(self.last_index(), bytes, self.options.queue_bytes / 4);
+            self.raw.store().note_entry_bytes(bytes);
             self.commit_announced = self.raw.raft.raft_log.committed;
             Ok(())
         });
@@ -203,6 +207,21 @@ impl Replica {
             }
             Err(reason) => Err((proposals, reason)),
         }
+    }
+
+    /// Returns whether this leader has room for writes of clients. Its own commands have a reserve beyond that.
+    pub fn has_room_for_writes(&self) -> bool {
+        self.raw.raft.uncommitted_size() < self.options.queue_bytes
+    }
+
+    /// Last index in the log, durable or not.
+    pub fn last_index(&self) -> u64 {
+        self.raw.raft.raft_log.last_index()
+    }
+
+    /// Highest index that is known to be committed.
+    pub fn committed_index(&self) -> u64 {
+        self.raw.raft.raft_log.committed
     }
 
     /// Returns whether all entries in the log are committed.
@@ -248,6 +267,7 @@ impl Replica {
     /// [`durable_to`](Self::durable_to) for the disk). An index lower than an earlier one is ignored.
     pub fn applied_to(&mut self, index: u64) {
         self.applied = self.applied.max(index);
+        self.backlog.applied_to(index);
         if !self.is_installing() {
             self.advance_applied();
         }

@@ -11,8 +11,6 @@ use std::collections::VecDeque;
 
 /// Limit on unacknowledged messages in the wide window.
 const WIDE_MESSAGES: usize = 8192;
-/// Size of the entries that a follower with the wide window may lack, in bytes.
-const WIDE_BYTES: usize = 16 << 20;
 
 /// The newest entries of this leader, as many as fit into the wide window.
 #[derive(Debug, Default)]
@@ -23,11 +21,11 @@ pub(super) struct RecentEntries {
 }
 
 impl RecentEntries {
-    /// Adds the entry that was just proposed.
-    pub(super) fn add(&mut self, index: u64, bytes: usize) {
+    /// Adds the entry that was just proposed. A follower with the wide window may lack `bytes_max` bytes.
+    pub(super) fn add(&mut self, index: u64, bytes: usize, bytes_max: usize) {
         self.sizes.push_back((index, bytes));
         self.bytes += bytes;
-        while self.sizes.len() > WIDE_MESSAGES || self.bytes > WIDE_BYTES {
+        while self.sizes.len() > WIDE_MESSAGES || self.bytes > bytes_max {
             self.bytes -= self.sizes.pop_front().map_or(0, |(_, bytes)| bytes);
         }
     }
@@ -45,11 +43,17 @@ impl Replica {
             self.recent_entries = RecentEntries::default();
             return;
         }
-        let narrow = self.options.max_inflight;
+        let narrow = self.narrow_window();
+        self.raw.store().decay_entry_bytes();
         for (_, progress) in self.raw.raft.mut_prs().iter_mut() {
             let is_close = self.recent_entries.include_all_after(progress.matched);
-            progress.ins.set_cap(if is_close { WIDE_MESSAGES.max(narrow) } else { narrow });
+            progress.ins.set_cap(if is_close { WIDE_MESSAGES } else { narrow });
         }
+    }
+
+    /// Limit on unacknowledged messages to a follower that lacks much. It shrinks while entries are large.
+    pub(super) fn narrow_window(&self) -> usize {
+        self.options.inflight_messages(self.raw.store().entry_bytes())
     }
 
     /// Begins a round of reads from the log, and serves the followers that exceeded the limit of the last one. Voters
@@ -93,10 +97,10 @@ mod tests {
     fn the_wide_window_is_limited_in_entries_and_in_bytes() {
         let mut recent = RecentEntries::default();
         assert!(!recent.include_all_after(5), "the sizes of earlier entries are unknown");
-        (1..=10_000).for_each(|index| recent.add(index, 100));
+        (1..=10_000).for_each(|index| recent.add(index, 100, 16 << 20));
         assert!(recent.include_all_after(10_000 - 8192));
         assert!(!recent.include_all_after(10_000 - 8193));
-        (10_001..=10_020).for_each(|index| recent.add(index, 1 << 20));
+        (10_001..=10_020).for_each(|index| recent.add(index, 1 << 20, 16 << 20));
         assert!(recent.include_all_after(10_004));
         assert!(!recent.include_all_after(10_003));
     }

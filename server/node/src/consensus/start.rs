@@ -3,10 +3,14 @@
 //! The raft crate panics on inconsistent indexes, or does not notice them at all. This module checks every relation
 //! that the crate relies on, and names the violation in its error.
 
+use super::options::{ENTRY_BYTES_MAX, INFLIGHT_MAX};
 use super::{ReplicaOptions, ReplicaStartError, SnapshotMeta, conf, failover};
 use crate::storage::{LogStore, StorageResult};
 use raft::eraftpb::{ConfState, HardState};
 use raft::{Config, ReadOnlyOption};
+
+/// Room among the uncommitted entries that only the leader's own commands can use, in bytes.
+const OWN_COMMANDS_BYTES: usize = 4 << 20;
 
 /// Completes the installation of a snapshot after a crash between replacing the state and resetting the log. Call it
 /// before [`Replica::new`](super::Replica::new), and only with the snapshot whose installation is known to be
@@ -85,9 +89,10 @@ pub(super) fn config(options: &ReplicaOptions) -> Result<Config, ReplicaStartErr
         heartbeat_tick: options.heartbeat_ticks,
         applied: options.applied,
         max_size_per_msg: options.max_message_bytes,
-        max_inflight_msgs: options.max_inflight,
-        max_uncommitted_size: options.max_uncommitted_bytes,
-        max_committed_size_per_ready: options.max_committed_bytes,
+        max_inflight_msgs: INFLIGHT_MAX,
+        // The last entry with writes may exceed `queue_bytes`, and touches must still find room.
+        max_uncommitted_size: (options.queue_bytes + ENTRY_BYTES_MAX + OWN_COMMANDS_BYTES) as u64,
+        max_committed_size_per_ready: options.ready_bytes(),
         // Pre-votes keep a member that was cut off from disturbing the others when it returns. The quorum check makes
         // a leader notice that it was cut off.
         pre_vote: true,

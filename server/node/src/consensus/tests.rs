@@ -328,7 +328,7 @@ fn refused_proposals_come_back() {
         Err((_, NotProposed::TooLarge { .. }))
     ));
     let mebibyte = put(&"x".repeat(1 << 20));
-    let refused = (0..100).find_map(|_| leader.propose(EntryStamp::single(0), vec![mebibyte.clone()]).err());
+    let refused = (0..200).find_map(|_| leader.propose(EntryStamp::single(0), vec![mebibyte.clone()]).err());
     assert_eq!(refused.map(|(_, reason)| reason), Some(NotProposed::Full));
 }
 

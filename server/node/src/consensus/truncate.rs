@@ -65,6 +65,17 @@ impl Replica {
         Ok(())
     }
 
+    /// Like [`durable_to`](Self::durable_to), but keeps no entries for followers that are absent.
+    ///
+    /// # Errors
+    /// The disk failed. The member must stop.
+    pub fn release_log(&mut self, durable: u64) -> StorageResult<()> {
+        let kept = std::mem::take(&mut self.options.catch_up_entries);
+        let truncated = self.durable_to(durable.min(self.held_by_followers()));
+        self.options.catch_up_entries = kept;
+        truncated
+    }
+
     /// Sets whether truncation keeps only entries that active followers lack.
     pub fn keep_minimal_log(&mut self, keeps_little: bool) {
         self.keeps_minimal_log = keeps_little;

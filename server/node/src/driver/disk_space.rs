@@ -1,10 +1,11 @@
-//! Recovery of disk space when it is low.
+//! Recovery of disk space while this member refuses writes. Before that, `runtime::space` uses milder means.
 //!
 //! Removing keys frees disk space only after three more steps: the removals are written from memory to the database,
 //! the log before them is truncated, and the database merges its tables. Normally, further writes cause these steps.
 //! While disk space is low, writes are refused, so the driver starts the steps itself.
 
 use super::RaftDriver;
+use super::space_reports::SpaceReports;
 use crate::io::{CoreOutput, Now};
 use crate::messages::ToApplier;
 
@@ -24,6 +25,7 @@ pub(super) struct DiskSpaceRecovery {
     pub(super) durable: u64,
     /// Upper bound on the disk space that writes have used since the last measurement, in bytes.
     pub(super) written_bytes: u64,
+    pub(super) reports: SpaceReports,
 }
 
 impl RaftDriver {

@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     fn forward(term: u64, boot: u64, sequence: u64) -> pb::Forward {
-        pb::Forward { term, boot, sequence, proposals: Vec::new() }
+        pb::Forward { term, boot, sequence, ..pb::Forward::default() }
     }
 
     #[test]

@@ -23,7 +23,8 @@ pub(super) struct ForwardedWrites {
 /// Queue with the forwards of one member. Never empty.
 #[derive(Debug, Default)]
 struct MemberForwards {
-    forwards: VecDeque<ForwardedBatch>,
+    /// Forwards, each with the memory for applying it.
+    forwards: VecDeque<(ForwardedBatch, usize)>,
     bytes: usize,
 }
 
@@ -37,10 +38,11 @@ impl ForwardedWrites {
         self.members.is_empty() && self.returned.is_none()
     }
 
-    pub(super) fn add(&mut self, from: MemberId, forward: Vec<Proposal>, bytes: usize) {
+    /// Adds a forward. Its memory for applying fills an entry like its bytes, so no two heavy forwards share one.
+    pub(super) fn add(&mut self, from: MemberId, forward: Vec<Proposal>, bytes: usize, memory_bytes: usize) {
         let queue = self.members.entry(from).or_default();
         queue.bytes += bytes;
-        queue.forwards.push_back((forward, bytes));
+        queue.forwards.push_back(((forward, bytes), memory_bytes));
     }
 
     /// Removes and returns the next forwards: at least one, and more up to about `bytes_max` bytes.
@@ -48,13 +50,13 @@ impl ForwardedWrites {
         let (mut taken, mut bytes) = self.returned.take().unwrap_or_default();
         while let Some(from) = self.next() {
             let Some(queue) = self.members.get_mut(&from) else { break };
-            let size = queue.forwards.front().map_or(0, |(_, size)| *size);
-            if !taken.is_empty() && bytes + size > bytes_max {
+            let weight = queue.forwards.front().map_or(0, |((_, size), memory_bytes)| size + memory_bytes);
+            if !taken.is_empty() && bytes + weight > bytes_max {
                 break;
             }
-            if let Some((forward, size)) = queue.forwards.pop_front() {
+            if let Some(((forward, size), _)) = queue.forwards.pop_front() {
                 taken.extend(forward);
-                bytes += size;
+                bytes += weight;
                 queue.bytes -= size;
             }
             if queue.forwards.is_empty() {
@@ -104,20 +106,28 @@ mod tests {
     #[test]
     fn members_take_turns_and_keep_their_order() {
         let mut relay = ForwardedWrites::default();
-        (1..=5).for_each(|count| relay.add(MemberId(2), forward(2, count), 10));
+        (1..=5).for_each(|count| relay.add(MemberId(2), forward(2, count), 10, 0));
         assert!(!relay.has_room(MemberId(2), 10, 50) && relay.has_room(MemberId(3), 60, 50));
-        relay.add(MemberId(3), forward(3, 1), 10);
+        relay.add(MemberId(3), forward(3, 1), 10, 0);
         assert_eq!(take(&mut relay, 30), [(2, 1), (3, 1), (2, 2)]);
         assert_eq!(take(&mut relay, 0), [(2, 3)], "at least one");
-        relay.add(MemberId(3), forward(3, 2), 10);
+        relay.add(MemberId(3), forward(3, 2), 10, 0);
         assert_eq!(take(&mut relay, 100), [(3, 2), (2, 4), (2, 5)]);
         assert!(relay.is_empty());
     }
 
     #[test]
+    fn heavy_forwards_get_an_entry_each_but_do_not_fill_the_queue() {
+        let mut relay = ForwardedWrites::default();
+        (1..=3).for_each(|count| relay.add(MemberId(2), forward(2, count), 10, 1_000));
+        assert!(relay.has_room(MemberId(2), 10, 50));
+        assert_eq!(take(&mut relay, 1_500), [(2, 1)]);
+    }
+
+    #[test]
     fn what_comes_back_goes_first() {
         let mut relay = ForwardedWrites::default();
-        (1..=3).for_each(|count| relay.add(MemberId(2), forward(2, count), 10));
+        (1..=3).for_each(|count| relay.add(MemberId(2), forward(2, count), 10, 0));
         let (taken, bytes) = relay.take(20);
         relay.put_back(taken, bytes);
         assert!(!relay.is_empty());

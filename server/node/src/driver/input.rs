@@ -11,7 +11,6 @@ use crate::consensus::options::ENTRY_BYTES_MAX;
 use crate::consensus::{NotProposed, SnapshotMeta, StepError};
 use crate::io::{ADDRESS_IN_USE, CoreInput, Now};
 use crate::log_format::encode_batch;
-use crate::mailbox::queue_budget::QueueLoad;
 use crate::messages::{IncomingWrite, LocalRead, RequestToCheck, ToApplier};
 use crate::request::{
     AdminRequest, Consistency, MemberReply, MemberRequest, MemberStatus, Origin, Refusal, WriteRequest,
@@ -94,6 +93,7 @@ impl RaftDriver {
             CoreInput::Synced(done) => self.synced(done),
             CoreInput::Checkpointed { index, term, conf_state } => self.checkpointed(index, term, conf_state),
             CoreInput::DiskSpace { left } => self.disk_space(left),
+            CoreInput::Space(input) => self.take_space_input(now, input),
             CoreInput::StateBytes(bytes) => self.state_size(bytes),
             CoreInput::Shutdown => self.stop(now),
         }
@@ -197,7 +197,7 @@ impl RaftDriver {
             }
             _ if self.stopping.is_some() && !is_about_open_watch(&request) => Err(Refusal::ShuttingDown),
             MemberRequest::Write(write) => {
-                self.admit_write(now, IncomingWrite { origin, caller, from, write, bytes })
+                self.queue_write(now, IncomingWrite { origin, caller, from, write, bytes })
             }
             MemberRequest::Read { query, consistency, timeout_ms } => {
                 let caller = ReadIndexCaller::Own { origin, from, question: LocalRead::State(caller, query) };
@@ -213,7 +213,7 @@ impl RaftDriver {
             }
             // Permissions are in the state. The request returns with the verdict, as `ToDriver::Checked`.
             MemberRequest::Admin(admin) => {
-                self.to_applier.push(ToApplier::Check(RequestToCheck::Admin { origin, caller, admin }));
+                self.to_applier.push(ToApplier::Check(RequestToCheck { origin, caller, admin }));
                 Ok(())
             }
             // These need neither the log nor the leader.
@@ -234,15 +234,9 @@ impl RaftDriver {
     }
 
     /// Refuses a write of this size if too many writes wait.
-    pub(super) fn check_queue(&self, command: &Command, bytes: usize) -> Result<(), Refusal> {
+    fn check_queue(&self, command: &Command, bytes: usize) -> Result<(), Refusal> {
         // Writes that only release something have their own limit, so a flood of others cannot keep a lock held.
-        let being_counted =
-            QueueLoad { requests: self.range_deletes.len(), bytes: self.range_deletes.bytes() };
-        let waiting = if command.only_releases() {
-            self.writes.vital()
-        } else {
-            self.writes.ordinary().plus(being_counted)
-        };
+        let waiting = if command.only_releases() { self.writes.vital() } else { self.writes.ordinary() };
 
         if waiting.requests >= self.options.pending_requests_max {
             return Err(Refusal::Busy { queue: "writes" });
@@ -254,7 +248,7 @@ impl RaftDriver {
     }
 
     /// Adds a write to the queue for the log.
-    pub(super) fn queue_write(&mut self, now: Now, request: IncomingWrite) -> Result<(), Refusal> {
+    fn queue_write(&mut self, now: Now, request: IncomingWrite) -> Result<(), Refusal> {
         let IncomingWrite { origin, caller, from, write, bytes } = request;
 
         // These checks cannot wait until the write is applied: an older program could not read the entry, and disks
@@ -270,9 +264,7 @@ impl RaftDriver {
         check_size(&proposal, bytes)?;
 
         let limit = self.time_limit(now, timeout_ms);
-        let origin = Some(origin);
-        let write = PendingWrite { origin, proposal, from, limit, bytes, may_be_in_snapshot: false };
-        self.writes.add(write, now.mono_us)?;
+        self.writes.add(PendingWrite::new(origin, proposal, from, limit, bytes), now.mono_us)?;
 
         // Count the write at once, or a burst could fill the disk between two measurements.
         self.disk_space.written_bytes += COPIES_PER_WRITE * bytes as u64;
@@ -288,7 +280,10 @@ impl RaftDriver {
         ) {
             return Ok(());
         }
-        if self.cluster.conditions.alarms.is_empty() && !self.is_full() {
+        if self.cluster.conditions.alarms.is_empty()
+            && !self.is_full()
+            && !self.disk_space.reports.is_majority_full
+        {
             return Ok(());
         }
 
@@ -305,7 +300,10 @@ impl RaftDriver {
             return Ok(());
         }
 
-        // No alarm forbids the command, so this member is full: either its disk, or its quota.
+        // No alarm forbids the command, so the others are full, or this member's disk, or its quota.
+        if !self.is_full() {
+            return Err(Refusal::MajorityFull);
+        }
         if self.disk_left_now() < self.options.space_hard_bytes {
             let reserve_mib = self.options.space_hard_bytes.div_ceil(1 << 20);
             return Err(Refusal::NoSpace { left_mib: self.disk_left_now() >> 20, reserve_mib });
@@ -340,9 +338,9 @@ impl RaftDriver {
                 })
             }
         };
-        if is_fresh && let ReadIndexCaller::Own { origin, question, .. } = caller {
+        if is_fresh && let ReadIndexCaller::Own { origin, from, question } = caller {
             // Index 0 is always applied, so the read waits for no entry.
-            self.to_applier.push(ToApplier::Read { index: 0, origin, question, limit });
+            self.to_applier.push(ToApplier::Read { index: 0, origin, from, question, limit });
             return Ok(());
         }
 
@@ -411,8 +409,10 @@ impl RaftDriver {
             log_bytes: log.bytes,
             peers: self.replica.progress(),
             is_full: self.is_full(),
+            space: self.space_status(),
             are_commits_stalled: self.are_commits_stalled(now),
             conflicts: self.conflicts(),
+            halt: self.reached_halt(),
             is_waiting: self.introductions.accusations.must_wait() || self.is_address_in_use(now),
             upgrade: self.upgrade_status(),
             sites: self.site_status(now),

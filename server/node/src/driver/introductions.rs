@@ -156,6 +156,7 @@ impl RaftDriver {
             remembered: remembered.map(to_proto),
             wants_reply,
             overruled: self.introductions.accusations.overruled(),
+            applying_bytes: self.options.applying_bytes as u64,
         };
         self.outgoing.push((to, Body::Introduction(introduction)));
     }

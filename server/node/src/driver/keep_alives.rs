@@ -43,7 +43,7 @@ impl PendingKeepAlive {
     }
 
     fn tenant(&self) -> Tenant<'_> {
-        Tenant { caller: &self.caller, from: self.from }
+        Tenant { caller: &self.caller, from: self.from, client: self.origin.client() }
     }
 }
 

@@ -12,21 +12,23 @@
 //! | [`propose`] | log entries, made of collected writes |
 //! | [`ticks`], [`leadership`], [`snapshot_install`], [`shutdown`] | reactions to these events |
 //! | [`takeover`] | replacement of a slow leader |
-//! | [`range_deletes`] | writes that wait until the keys that they remove are counted |
+//! | [`allowance`] | memory that applying one write may take |
 //! | [`forwarded_writes`] | followers' writes that wait for the leader's next entry |
 //! | [`forward`] | forwarding to the leader, exactly once in each term |
 //! | [`latency`] | network latency, which determines how many writes should be in progress |
 //! | [`read_index`] | confirmation of leadership, for reads and keep-alives |
 //! | [`keep_alives`] | keep-alives that wait for the leader |
+//! | [`log_notices`] | notices of proposals and commits for the session tracker |
 //! | [`admin_requests`], [`admin_queue`] | administrative requests on the receiving member, and on the leader |
 //! | [`invitations`] | invitations for new members |
 //! | [`release_level`] | the release level that all members support |
 //! | [`sites`] | lag of other sites, covered writes, and the start and end of a timeline |
-//! | [`disk_space`] | recovery of disk space |
+//! | [`disk_space`], [`space_reports`] | recovery of disk space; shortages of a majority |
 
 mod accusations;
 mod admin_queue;
 mod admin_requests;
+mod allowance;
 mod disk_space;
 mod forward;
 mod forwarded_writes;
@@ -36,9 +38,9 @@ mod invitations;
 mod keep_alives;
 mod latency;
 mod leadership;
+mod log_notices;
 mod peer_messages;
 mod propose;
-mod range_deletes;
 mod read_index;
 mod release_level;
 mod round;
@@ -46,6 +48,7 @@ mod serving;
 mod shutdown;
 mod sites;
 mod snapshot_install;
+mod space_reports;
 mod takeover;
 mod ticks;
 
@@ -72,14 +75,13 @@ use oarlock_proto::internal::peer::envelope::Body;
 use oarlock_state::test_assert;
 use oarlock_types::{Command, EntryStamp, MemberId};
 use propose::RunningSync;
-use range_deletes::RangeDeleteQueue;
 use read_index::ReadIndexRounds;
 use release_level::ReleaseLevels;
 use serving::WaitingEntries;
 use shutdown::PendingShutdown;
 use sites::SiteTracker;
 use snapshot_install::SnapshotInstall;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use takeover::Takeover;
 
@@ -106,7 +108,8 @@ pub struct RaftDriver {
     applied_term: u64,
     /// Stamp for the entries of this round.
     stamp: EntryStamp,
-    range_deletes: RangeDeleteQueue,
+    /// Memory that the other members have for applying, in bytes.
+    applying_bytes: BTreeMap<MemberId, usize>,
     /// Writes of this member. The applier uses them, too, during its round.
     pub(super) writes: PendingWrites,
     latencies: MemberLatencies,
@@ -130,6 +133,8 @@ pub struct RaftDriver {
     /// Time until which clients are refused because of [`CoreInput::AddressInUse`].
     address_in_use_until_us: u64,
     trust: StateTrust,
+    /// The fatal entry, once it is known to be committed.
+    halt: Option<oarlock_findings::HaltFacts>,
     waiting_entries: Option<WaitingEntries>,
     /// Index of the last entry that this leader proposed and that may change an invitation.
     invitation_proposed: u64,
@@ -172,8 +177,8 @@ impl RaftDriver {
             applied: 0,
             applied_term: 0,
             stamp: EntryStamp::default(),
-            range_deletes: RangeDeleteQueue::default(),
-            writes: PendingWrites::new((options.node, options.boot), capacity, options.writes_each_ms),
+            applying_bytes: BTreeMap::new(),
+            writes: PendingWrites::new(&options),
             latencies: MemberLatencies::default(),
             sender: ForwardSender::default(),
             receiver: ForwardReceiver::default(),
@@ -190,6 +195,7 @@ impl RaftDriver {
             introductions: Introductions::new(&options),
             address_in_use_until_us: 0,
             trust: StateTrust::default(),
+            halt: None,
             waiting_entries: None,
             invitation_proposed: 0,
             outgoing: Vec::new(),
@@ -240,10 +246,7 @@ impl RaftDriver {
             ToDriver::StateProven if self.is_installing() => {}
             ToDriver::StateProven => self.introductions.note_proven(),
             ToDriver::Cluster(cluster) => self.cluster_changed(cluster),
-            ToDriver::Checked(RequestToCheck::RangeDelete(write), verdict) => {
-                self.range_counted(now, *write, verdict);
-            }
-            ToDriver::Checked(RequestToCheck::Admin { origin, caller: _, admin }, verdict) => {
+            ToDriver::Checked(RequestToCheck { origin, caller: _, admin }, verdict) => {
                 let admitted = verdict.map_err(Refusal::Rejected);
                 let admitted = admitted.and_then(|()| self.add_admin_request(now, origin, admin));
                 if let Err(refusal) = admitted {
@@ -295,6 +298,7 @@ impl RaftDriver {
         self.cluster = cluster;
         self.sites_changed();
         self.update_write_latency();
+        self.update_allowance();
     }
 
     /// Sends refusals to the clients of these requests.

@@ -20,7 +20,7 @@ use oarlock_proto::internal::peer::envelope::Body;
 use oarlock_types::auth::AuthRejection;
 use oarlock_types::command::{KeyRange, MembershipObstacle};
 use oarlock_types::limits::SESSIONS_PER_ENTRY_MAX;
-use oarlock_types::{Caller, MemberId, Proposal, SessionId};
+use oarlock_types::{Caller, Gate, MemberId, Proposal, SessionId};
 use prost::Message;
 
 impl RaftDriver {
@@ -39,6 +39,7 @@ impl RaftDriver {
             Body::Ping(_)
                 | Body::Caller(_)
                 | Body::Pong(_)
+                | Body::Space(_)
                 | Body::SitesProgress(_)
                 | Body::Introduction(_)
                 | Body::DigestWanted(_)
@@ -48,7 +49,10 @@ impl RaftDriver {
         }
         match body {
             Body::Raft(message) => self.receive_raft(now, from, message),
-            Body::Introduction(introduction) => self.receive_introduction(now, from, introduction),
+            Body::Introduction(introduction) => {
+                self.note_applying_bytes(from, introduction.applying_bytes);
+                self.receive_introduction(now, from, introduction);
+            }
             Body::Caller(standing) => self.note_standing(now, from, standing),
             Body::DigestWanted(index) => {
                 self.to_applier.push(ToApplier::Digest { from, message: DigestMessage::Wanted { index } })
@@ -67,6 +71,7 @@ impl RaftDriver {
                 let batch = reply.batch;
                 self.send_keep_alive_reply(self.options.node, batch, reply_from_proto(reply));
             }
+            Body::Space(report) => self.disk_space.reports.note(now, from, report),
             Body::Ping(ping) => self.receive_ping(now, from, ping),
             Body::Pong(pong) => self.receive_pong(now, from, pong),
             Body::ChosenForTerm(term) => self.takeover.chosen_for(term),
@@ -82,6 +87,15 @@ impl RaftDriver {
                 let outcomes = self.admin_requests.answered(reply.request, result);
                 self.finish_admin_requests(outcomes);
             }
+        }
+    }
+
+    /// Lets the other members scan a range while this one does.
+    pub(super) fn announce_removal(&mut self, range: KeyRange) {
+        let KeyRange::Span { start, end } = range else { return };
+        for member in self.connected_with(Gate::MemberChecks) {
+            let removal = pb::RemovalAhead { start: start.clone(), end: end.clone() };
+            self.outgoing.push((member, Body::RemovalAhead(removal)));
         }
     }
 
@@ -113,19 +127,27 @@ impl RaftDriver {
     fn queue_forward(&mut self, from: MemberId, forward: &pb::Forward) -> bool {
         let bytes: usize = forward.proposals.iter().map(Message::encoded_len).sum();
         let others = self.cluster.members.len().saturating_sub(1).max(1);
-        if !self.forwarded_writes.has_room(from, bytes, self.options.pending_bytes_max / others) {
+        // A refused forward stalls its member, so there is room for the writes that a member has in progress.
+        let in_progress_bytes = self.options.pending_bytes_max.min(12 << 20);
+        if !self.forwarded_writes.has_room(
+            from,
+            bytes,
+            in_progress_bytes.max(self.options.pending_bytes_max / others),
+        ) {
             return false;
         }
+
+        let memory_bytes = self.options.batch_bytes_max.min(forward.memory_bytes as usize);
         let read: Result<Vec<Proposal>, _> =
             forward.proposals.iter().cloned().map(proposal_from_proto).collect();
         match read {
             // Members of the previous release send more in one message than an entry holds.
             Ok(proposals) if bytes > self.options.batch_bytes_max => {
                 for (proposal, sent) in proposals.into_iter().zip(&forward.proposals) {
-                    self.forwarded_writes.add(from, vec![proposal], sent.encoded_len());
+                    self.forwarded_writes.add(from, vec![proposal], sent.encoded_len(), memory_bytes);
                 }
             }
-            Ok(proposals) => self.forwarded_writes.add(from, proposals, bytes),
+            Ok(proposals) => self.forwarded_writes.add(from, proposals, bytes, memory_bytes),
             // The forward counts as accepted, because it would be unreadable again if it were repeated. Its writes time
             // out.
             Err(error) => {
@@ -158,6 +180,7 @@ impl RaftDriver {
             term: self.leader_term.term,
             boot: self.options.boot,
             sequence,
+            memory_bytes: self.writes.memory_bytes(proposals) as u64,
             proposals: proposals.iter().map(proposal_to_proto).collect(),
         };
         self.outgoing.push((self.leader_term.leader, Body::Forward(forward)));

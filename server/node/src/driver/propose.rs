@@ -87,7 +87,7 @@ impl RaftDriver {
     fn begin_timeline(&mut self, now: Now) {
         let Some(command) = self.take_failover_command() else { return };
         let id = ProposalId { node: self.options.node, boot: LEADER_PROPOSAL, count: now.mono_us };
-        if self.replica.propose(self.stamp, vec![leader_proposal(id, command)]).is_err() {
+        if self.propose_entry(now, vec![leader_proposal(id, command)]).is_err() {
             // Forget that the command was taken, so that a later round proposes it again.
             self.reset_site_duties(now);
         }
@@ -137,7 +137,7 @@ impl RaftDriver {
         // The replica consumes the batch, so it is examined first.
         let may_hold = self.may_hold(&batch);
         let may_invite = Self::may_invite(&batch);
-        match self.replica.propose(self.stamp, batch) {
+        match self.propose_entry(now, batch) {
             Ok(()) => {
                 assert_eq!(
                     self.replica.leadership().term,
@@ -181,6 +181,11 @@ impl RaftDriver {
         let mut batch: Vec<Proposal> =
             self.own_commands.drain(..own).map(|command| leader_proposal(id, command)).collect();
 
+        // Touches go on while the writes of clients wait.
+        if !self.takes_client_writes() {
+            return (batch, EntryParts { own, forwarded: 0, forwarded_bytes: 0, local: 0 });
+        }
+
         let mut forwarded = Vec::new();
         let mut forwarded_bytes = 0;
         if !self.proposes_one_by_one || batch.is_empty() {
@@ -205,6 +210,10 @@ impl RaftDriver {
         }
 
         (batch, EntryParts { own, forwarded: forwarded_count, forwarded_bytes, local })
+    }
+
+    fn takes_client_writes(&self) -> bool {
+        self.replica.has_room_for_writes() && !self.waits_for_successor()
     }
 
     /// Returns the next writes of this member's clients. They wait while the state, from which they would get their
@@ -265,8 +274,8 @@ impl RaftDriver {
 
         // The leader accepts forwards only in this term and in sequence, so the message may be lost or repeated.
         let sequence = self.sender.send(self.leader_term.term, first.id.count, last.id.count, now.mono_us);
-        self.post_forward(sequence, &batch);
         self.writes.mark_handed_out(self.leader_term.term, batch.len());
+        self.post_forward(sequence, &batch);
         true
     }
 }

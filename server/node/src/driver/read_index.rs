@@ -39,8 +39,8 @@ impl ReadIndexCaller {
     /// Returns the tenant, if the request is a client's read.
     fn reader(&self) -> Option<Tenant<'_>> {
         match self {
-            Self::Own { question: LocalRead::State(caller, _), from, .. } => {
-                Some(Tenant { caller, from: *from })
+            Self::Own { question: LocalRead::State(caller, _), from, origin } => {
+                Some(Tenant { caller, from: *from, client: origin.client() })
             }
             Self::Own { question: LocalRead::Members { .. }, .. } | Self::Peer { .. } => None,
         }

@@ -114,6 +114,9 @@ impl RaftDriver {
             // Latency: after `advance`, in which a leader steps down if it has lost its vote. The applier and
             // `report_stopped` then know that in this round. Free with `begin_sync`.
             self.follow_leader_changes(now);
+            // Required: after `follow_leader_changes`. The commit index of a later term says nothing about this
+            // member's touches, which another leader may have replaced.
+            self.report_log();
         }
 
         // 5. Finish, also during an installation. Free among these three calls.
@@ -154,9 +157,10 @@ impl RaftDriver {
     /// Carries out the work that the replica requests, after the replica has written to its log. Returns true if
     /// another round at once would have something to do.
     fn advance(&mut self, now: Now, outputs: &mut Vec<CoreOutput>) -> StorageResult<bool> {
-        let Some(ready) = self.replica.ready()? else {
+        let Some(mut ready) = self.replica.ready()? else {
             return Ok(false);
         };
+        self.withhold_fatal_entries(&mut ready.committed);
         let Ready { send, send_snapshots, reads, failed_reads, want_snapshot, install, committed } = ready;
 
         // None of these messages promises anything that is not durable, so they need not wait for the sync.
@@ -271,8 +275,8 @@ impl RaftDriver {
         self.to_applier.push(ToApplier::Confirmed { round, index, began_us });
         for PendingReadIndex { caller, limit } in callers {
             match caller {
-                ReadIndexCaller::Own { origin, from: _, question } => {
-                    self.to_applier.push(ToApplier::Read { index, origin, question, limit });
+                ReadIndexCaller::Own { origin, from, question } => {
+                    self.to_applier.push(ToApplier::Read { index, origin, from, question, limit });
                 }
                 ReadIndexCaller::Peer { node, context } => self.answer_read_index(node, context, Some(index)),
             }

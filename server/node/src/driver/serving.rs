@@ -2,6 +2,7 @@
 
 use super::RaftDriver;
 use crate::agreement::{StateReport, StateTrust};
+use crate::handle::OutOfService;
 use crate::io::Now;
 use crate::messages::{DigestMessage, ToApplier};
 use crate::request::{MemberRequest, Refusal};
@@ -18,7 +19,7 @@ pub(super) struct WaitingEntries {
 
 impl RaftDriver {
     /// Refuses requests that this member must not answer, because its state may be wrong or was replaced by another site.
-    /// Each reason needs an [`OutOfService`](crate::handle::OutOfService), which ends the streams that are open.
+    /// Each reason needs an [`OutOfService`], which ends the streams that are open.
     pub(super) fn check_serving(
         &self,
         now: Now,
@@ -60,6 +61,9 @@ impl RaftDriver {
             let reason =
                 "this member waits, because another says that its data is outdated; see `oarlock doctor`";
             return Err(Refusal::NotProposed { reason: reason.to_owned() });
+        }
+        if self.halt.is_some() {
+            return Err(Refusal::NotProposed { reason: OutOfService::Halted.to_string() });
         }
         self.check_successor()
     }

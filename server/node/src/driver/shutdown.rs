@@ -5,11 +5,15 @@ use crate::io::{CoreOutput, Now};
 
 /// Number of election timeouts for which a shutdown waits until another member leads and pending requests are done.
 const STOP_ELECTIONS: u64 = 2;
+/// Number of election timeouts for which a leader waits before that, while applying lags on all its successors.
+const LAG_ELECTIONS: u64 = 15;
 
 /// State of a shutdown that has begun.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PendingShutdown {
     deadline_us: u64,
+    /// Time from which any successor will do; `None` once the transfer of the leadership was tried.
+    hand_over_by_us: Option<u64>,
     /// Index that was applied when the last request was answered.
     answered_index: Option<u64>,
     is_reported: bool,
@@ -21,14 +25,54 @@ impl RaftDriver {
         if self.stopping.is_some() {
             return;
         }
-        let deadline_us = now.mono_us + STOP_ELECTIONS * self.options.election_us();
-        self.stopping = Some(PendingShutdown { deadline_us, answered_index: None, is_reported: false });
-        if self.leads() && !self.is_installing() {
-            match self.replica.abdicate() {
-                Ok(to) => slog::info!(self.logger, "stopping, leadership is handed over"; "to" => %to),
-                Err(reason) => slog::info!(self.logger, "stopping as leader"; "reason" => %reason),
-            }
+        self.stopping = Some(PendingShutdown {
+            deadline_us: now.mono_us + STOP_ELECTIONS * self.options.election_us(),
+            hand_over_by_us: Some(now.mono_us + LAG_ELECTIONS * self.options.election_us()),
+            answered_index: None,
+            is_reported: false,
+        });
+        self.hand_over_for_shutdown(now);
+    }
+
+    /// Returns true while a stopping leader waits for a follower whose applying does not lag. It proposes no writes of
+    /// clients meanwhile, so that the lag ends.
+    pub(super) fn waits_for_successor(&self) -> bool {
+        self.stopping.is_some_and(|stopping| stopping.hand_over_by_us.is_some())
+    }
+
+    /// Transfers the leadership of a stopping member, once. Must be called at each tick.
+    pub(super) fn hand_over_for_shutdown(&mut self, now: Now) {
+        let Some(mut stopping) = self.stopping else { return };
+        let Some(latest_us) = stopping.hand_over_by_us else { return };
+
+        if !self.leads() || self.is_installing() || self.try_hand_over(now, latest_us) {
+            stopping.hand_over_by_us = None;
         }
+        stopping.deadline_us = now.mono_us + STOP_ELECTIONS * self.options.election_us();
+        self.stopping = Some(stopping);
+    }
+
+    /// Returns false if the leader should try again later, because no successor could answer keep-alives now.
+    fn try_hand_over(&mut self, now: Now, latest_us: u64) -> bool {
+        let voters = self.replica.successors_of(self.options.node).into_iter();
+        let (lagging, others): (Vec<_>, Vec<_>) =
+            voters.partition(|voter| self.has_reported_lag(now, *voter));
+        let successor = if lagging.is_empty() || now.mono_us >= latest_us {
+            self.replica.abdicate()
+        } else if let Some(to) = others.into_iter().find(|to| self.replica.transfer_leader(*to).is_ok()) {
+            Ok(to)
+        } else if self.options.halt_before.is_some() {
+            // A halted leader answers no keep-alives either, so waiting saves no session.
+            self.replica.abdicate()
+        } else {
+            return false;
+        };
+
+        match successor {
+            Ok(to) => slog::info!(self.logger, "stopping, leadership is handed over"; "to" => %to),
+            Err(reason) => slog::info!(self.logger, "stopping as leader"; "reason" => %reason),
+        }
+        true
     }
 
     /// Reports, once, that the member may stop: it has no pending requests, does not lead, and has synced the entries
@@ -36,8 +80,7 @@ impl RaftDriver {
     pub(super) fn report_stopped(&mut self, now: Now, outputs: &mut Vec<CoreOutput>) {
         let voters = self.cluster.members.iter().filter(|member| !member.learner).count();
         let is_free = !self.leads() || voters <= 1;
-        let is_done =
-            is_free && self.writes.is_empty() && self.range_deletes.len() == 0 && self.read_index.len() == 0;
+        let is_done = is_free && self.writes.is_empty() && self.read_index.len() == 0;
         let Some(stopping) = self.stopping.as_mut().filter(|stopping| !stopping.is_reported) else {
             return;
         };

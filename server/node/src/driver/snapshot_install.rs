@@ -8,7 +8,7 @@
 //! the other order, it would be left with an old state and without the entries that follow it.
 
 use super::RaftDriver;
-use crate::io::{CoreInput, Now};
+use crate::io::{CoreInput, Now, SpaceInput};
 use crate::messages::ToApplier;
 use crate::request::{self, MemberRequest, Refusal, RequestClass};
 use crate::storage::StorageResult;
@@ -95,6 +95,8 @@ impl RaftDriver {
             }
             // These results arrive only once. If they were dropped, their jobs would seem to run for ever.
             CoreInput::SnapshotSent { .. } | CoreInput::Checkpointed { .. } => self.deferred.push_back(input),
+            // A checkpoint must not be withdrawn before it is offered.
+            CoreInput::Space(SpaceInput::SnapshotExpired) => self.deferred.push_back(input),
             // These do not drive the replica.
             CoreInput::WatchCredit { .. }
             | CoreInput::Handshake { .. }
@@ -111,6 +113,7 @@ impl RaftDriver {
             | CoreInput::Installed { .. }
             | CoreInput::DiskSpace { .. }
             | CoreInput::StateBytes(_)
+            | CoreInput::Space(_)
             | CoreInput::Shutdown => self.take_input(now, input),
         }
     }
@@ -131,6 +134,7 @@ impl RaftDriver {
             return Ok(());
         };
         self.snapshot_install = SnapshotInstall::Idle;
+        self.end_halt_at_snapshot(index);
         slog::info!(self.logger, "snapshot installed"; "index" => index, "expected" => expected);
 
         // The replica resets and syncs its log here. So no earlier sync matters any more, and the snapshot may be

@@ -17,6 +17,9 @@ impl RaftDriver {
         self.follow_leader_changes(now);
         self.watch_leader(now);
         self.reset_message_count();
+        self.exchange_space_reports(now);
+        self.note_commit_index(now);
+        self.hand_over_for_shutdown(now);
         self.expire_requests(now);
         if self.leads() {
             // Sessions expire only while a quorum responds, so the leader requests a confirmation at every tick.
@@ -24,6 +27,7 @@ impl RaftDriver {
             let answer = self.admin_queue.tick(now.mono_us);
             self.send_admin_responses(answer);
             self.do_site_duties(now);
+            self.seek_successor_if_halted(now);
             if !self.is_between_timelines() {
                 self.promote_learners();
                 self.forget_invitations(now);

@@ -62,6 +62,14 @@ impl ReplySink for AuditedSink {
     fn flush(&self) {
         self.sink.flush();
     }
+
+    fn is_full(&self) -> bool {
+        self.sink.is_full()
+    }
+
+    fn is_cancelled(&self, tag: u64) -> bool {
+        self.sink.is_cancelled(tag)
+    }
 }
 
 /// Completes the records of requests whose client has disconnected. These requests continue, so their outcome is

@@ -1,15 +1,22 @@
 //! Single calls: requests without a connection. The reply completes a future.
 
-use super::{Handle, ReplySink};
+use super::{Handle, ReplySink, note_user};
 use crate::audit::PendingRecord;
 use crate::mailbox::BundleLoad;
 use crate::mailbox::tenants::Tenant;
-use crate::request::{MemberRequest, Refusal, RequestResult, SINGLE_CALLS, TaggedRequest, WatchFrame};
+use crate::request::{
+    MemberRequest, Origin, Refusal, RequestResult, SINGLE_CALLS, SOCKET_SHIFT, TaggedRequest, WatchFrame,
+    reply_bytes,
+};
+use oarlock_base::ledger::{Charge, ClientAccount, MemoryUse};
 use oarlock_base::net::remote;
 use oarlock_types::Caller;
 use std::future::Future;
 use std::sync::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
+
+/// Bits of a tag that name the slot. The queues bound the number of calls far below that.
+const SLOT_BITS: u32 = 24;
 
 impl Handle {
     /// Makes a single request as an anonymous caller; see [`call_as`](Self::call_as).
@@ -21,7 +28,7 @@ impl Handle {
     }
 
     /// Makes a single request on behalf of `caller`. The request is submitted at once, not when the future is first
-    /// polled. Dropping the future drops the reply, but does not cancel the request.
+    /// polled. Dropping the future cancels a read, but no other request.
     ///
     /// # Errors
     /// Any refusal of the member. Watches need a connection, and are refused with [`Refusal::Invalid`].
@@ -48,7 +55,7 @@ impl Handle {
         let waiting = self.begin_call(caller, request, record);
         async move {
             // The sender is dropped without a reply only when the member has ended.
-            waiting?.await.unwrap_or(Err(Refusal::ShuttingDown))
+            waiting?.await.map_or(Err(Refusal::ShuttingDown), |(result, _charge)| result)
         }
     }
 
@@ -57,7 +64,7 @@ impl Handle {
         caller: &Caller,
         request: MemberRequest,
         record: Option<PendingRecord>,
-    ) -> Result<oneshot::Receiver<RequestResult>, Refusal> {
+    ) -> Result<oneshot::Receiver<(RequestResult, Charge)>, Refusal> {
         let needs_conn = matches!(
             request,
             MemberRequest::Watch(_)
@@ -71,9 +78,13 @@ impl Handle {
             });
         }
         let (sender, receiver) = oneshot::channel();
-        let tag = self.shared.calls.insert(PendingCall { sender, record });
+        let account = remote::account();
+        note_user(&account, caller);
+        let tag = self.shared.calls.insert(PendingCall { sender, account, record });
         let request = TaggedRequest::new(tag, request);
-        let (tenant, bundle) = (Tenant { caller, from: remote::address() }, BundleLoad::of([&request]));
+        let tenant =
+            Tenant { caller, from: remote::address(), client: Origin { conn: SINGLE_CALLS, tag }.client() };
+        let bundle = BundleLoad::of([&request]);
         let put = self.shared.mailbox.put_requests(SINGLE_CALLS, tenant, bundle, std::iter::once(request));
         if let Err(refusal) = put {
             if let Some(record) = self.shared.calls.remove(tag).and_then(|call| call.record) {
@@ -85,8 +96,8 @@ impl Handle {
     }
 }
 
-/// Single calls that wait for their replies. The low 32 bits of a tag are the slot, and the high 32 bits count its
-/// uses.
+/// Single calls that wait for their replies. From its low bits up, a tag has the slot, a running number, and the
+/// socket.
 #[derive(Default)]
 pub(super) struct PendingCalls {
     slots: Mutex<CallSlots>,
@@ -94,48 +105,53 @@ pub(super) struct PendingCalls {
 
 /// A single call that waits for its reply.
 struct PendingCall {
-    sender: oneshot::Sender<RequestResult>,
+    sender: oneshot::Sender<(RequestResult, Charge)>,
+    account: ClientAccount,
     /// Unfinished record for the audit log, if the call is recorded.
     record: Option<PendingRecord>,
 }
 
 #[derive(Default)]
 struct CallSlots {
-    slots: Vec<(u32, Option<PendingCall>)>,
-    free: Vec<u32>,
+    slots: Vec<Option<(u64, PendingCall)>>,
+    free: Vec<usize>,
+    count: u16,
+}
+
+impl CallSlots {
+    fn get(&self, tag: u64) -> Option<&PendingCall> {
+        let (current, call) = self.slots.get(slot_of(tag))?.as_ref()?;
+        (*current == tag).then_some(call)
+    }
+}
+
+fn slot_of(tag: u64) -> usize {
+    (tag % (1 << SLOT_BITS)) as usize
 }
 
 impl PendingCalls {
     fn insert(&self, call: PendingCall) -> u64 {
         let mut slots = self.lock();
         let slot = slots.free.pop().unwrap_or_else(|| {
-            slots.slots.push((0, None));
-            // The mailbox bounds the number of calls far below four billion.
-            (slots.slots.len() - 1) as u32
+            slots.slots.push(None);
+            slots.slots.len() - 1
         });
-        let (uses, place) = &mut slots.slots[slot as usize];
-        *uses = uses.wrapping_add(1);
-        *place = Some(call);
-        u64::from(*uses) << 32 | u64::from(slot)
+        slots.count = slots.count.wrapping_add(1);
+        let tag = call.account.id() << SOCKET_SHIFT | u64::from(slots.count) << SLOT_BITS | slot as u64;
+        slots.slots[slot] = Some((tag, call));
+        tag
     }
 
     fn remove(&self, tag: u64) -> Option<PendingCall> {
-        let (uses, slot) = ((tag >> 32) as u32, tag as u32);
         let mut slots = self.lock();
-        let call = match slots.slots.get_mut(slot as usize) {
-            Some((current, place)) if *current == uses => place.take(),
-            _ => None,
-        };
-        if call.is_some() {
-            slots.free.push(slot);
-        }
-        call
+        let (_, call) = slots.slots.get_mut(slot_of(tag))?.take_if(|(current, _)| *current == tag)?;
+        slots.free.push(slot_of(tag));
+        Some(call)
     }
 
     /// Answers all calls with an unknown outcome. A write among them may be in the log already.
     pub(super) fn give_up_all(&self) {
-        let tag_of = |(slot, (uses, _)): (u64, &(u32, _))| u64::from(*uses) << 32 | slot;
-        let tags: Vec<u64> = (0..).zip(&self.lock().slots).map(tag_of).collect();
+        let tags: Vec<u64> = self.lock().slots.iter().flatten().map(|(tag, _)| *tag).collect();
         for tag in tags {
             self.reply(tag, Err(Refusal::Unknown { after_ms: 0 }));
         }
@@ -148,13 +164,22 @@ impl PendingCalls {
 
 impl ReplySink for PendingCalls {
     fn reply(&self, tag: u64, result: RequestResult) {
-        if let Some(PendingCall { sender, record }) = self.remove(tag) {
+        if let Some(PendingCall { sender, account, record }) = self.remove(tag) {
             if let Some(record) = record {
                 record.finish(&result);
             }
+            let charge = account.charge(MemoryUse::Responses, reply_bytes(&result));
             // The receiver is gone if the caller has given up.
-            let _ = sender.send(result);
+            let _ = sender.send((result, charge));
         }
+    }
+
+    fn is_cancelled(&self, tag: u64) -> bool {
+        self.lock().get(tag).is_none_or(|call| call.sender.is_closed())
+    }
+
+    fn account(&self, tag: u64) -> Option<ClientAccount> {
+        self.lock().get(tag).map(|call| call.account.clone())
     }
 
     fn watch(&self, _tag: u64, _frame: WatchFrame) {
@@ -171,15 +196,15 @@ mod tests {
     fn a_slot_is_used_again_under_another_tag() {
         let calls = PendingCalls::default();
         let (sender, mut got) = oneshot::channel();
-        let tag = calls.insert(PendingCall { sender, record: None });
+        let tag = calls.insert(PendingCall { sender, account: ClientAccount::default(), record: None });
         calls.reply(tag, Ok(MemberReply::Done));
-        assert_eq!(got.try_recv().expect("replied"), Ok(MemberReply::Done));
+        assert_eq!(got.try_recv().expect("replied").0, Ok(MemberReply::Done));
         let (sender, mut other) = oneshot::channel();
-        let again = calls.insert(PendingCall { sender, record: None });
-        assert_eq!(again as u32, tag as u32);
+        let again = calls.insert(PendingCall { sender, account: ClientAccount::default(), record: None });
+        assert_eq!(slot_of(again), slot_of(tag));
         calls.reply(tag, Ok(MemberReply::Done)); // a late repetition has no effect
         assert!(other.try_recv().is_err());
         calls.reply(again, Err(Refusal::NoLeader));
-        assert_eq!(other.try_recv().expect("replied"), Err(Refusal::NoLeader));
+        assert_eq!(other.try_recv().expect("replied").0, Err(Refusal::NoLeader));
     }
 }

@@ -2,11 +2,12 @@
 //! `flush`.
 
 use super::audited_sink::AuditedSink;
-use super::{Handle, HandleShared, ReplySink};
+use super::{Handle, HandleShared, ReplySink, note_user};
 use crate::io::CoreInput;
 use crate::mailbox::tenants::Tenant;
 use crate::mailbox::{BundleLoad, MailboxMessage};
 use crate::request::{MemberRequest, Refusal, TaggedRequest};
+use oarlock_base::ledger::ClientAccount;
 use oarlock_base::net::remote;
 use oarlock_types::Caller;
 use std::net::IpAddr;
@@ -28,8 +29,10 @@ impl Handle {
             Some(audited) => audited.clone(),
             None => sink,
         };
-        self.shared.mailbox.put(MailboxMessage::Open { conn: id, sink });
-        Conn { id, caller, from: remote::address(), shared: self.shared.clone(), audited }
+        let account = remote::account();
+        note_user(&account, &caller);
+        self.shared.mailbox.put(MailboxMessage::Open { conn: id, sink, account: account.clone() });
+        Conn { id, caller, from: remote::address(), account, shared: self.shared.clone(), audited }
     }
 }
 
@@ -39,6 +42,7 @@ pub struct Conn {
     caller: Caller,
     /// The client's address, if it has one. The tasks that submit requests may not know it.
     from: Option<IpAddr>,
+    account: ClientAccount,
     shared: Arc<HandleShared>,
     /// Sink that records this connection's requests, if there is an audit log.
     audited: Option<Arc<AuditedSink>>,
@@ -65,9 +69,11 @@ impl Conn {
     /// # Errors
     /// See [`submit`](Self::submit).
     pub fn submit_as(&self, caller: &Caller, tag: u64, request: MemberRequest) -> Result<(), Refusal> {
+        note_user(&self.account, caller);
         self.record(caller, tag, &request);
         let request = TaggedRequest::new(tag, request);
-        let (tenant, bundle) = (Tenant { caller, from: self.from }, BundleLoad::of([&request]));
+        let (tenant, bundle) =
+            (Tenant { caller, from: self.from, client: self.id }, BundleLoad::of([&request]));
         let put = self.shared.mailbox.put_requests(self.id, tenant, bundle, std::iter::once(request));
         if let (Err(refusal), Some(audited)) = (&put, &self.audited) {
             audited.finish(tag, &Err(refusal.clone()));
@@ -92,7 +98,7 @@ impl Conn {
         if requests.is_empty() {
             return Ok(());
         }
-        let tenant = Tenant { caller: &self.caller, from: self.from };
+        let tenant = Tenant { caller: &self.caller, from: self.from, client: self.id };
         let bundle = BundleLoad::of(&*requests);
         if self.audited.is_some() {
             requests.iter().for_each(|one| self.record(&self.caller, one.tag, &one.request));

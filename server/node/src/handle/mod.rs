@@ -30,6 +30,7 @@ use crate::mailbox::{Mailbox, MailboxLimits, MailboxMessage};
 use crate::request::{MemberRequest, MemberStatus, SINGLE_CALLS};
 use crate::sites::SiteStatus;
 use calls::PendingCalls;
+use oarlock_base::ledger::{ClientAccount, Ledger};
 use oarlock_base::net::remote;
 use oarlock_types::{Caller, MemberId};
 use std::net::IpAddr;
@@ -48,6 +49,7 @@ pub struct Handle {
 struct HandleShared {
     local_member: LocalMember,
     mailbox: Mailbox,
+    ledger: Arc<Ledger>,
     calls: Arc<PendingCalls>,
     next_conn: AtomicU64,
     auth_enabled: AtomicBool,
@@ -67,16 +69,26 @@ struct HandleShared {
 }
 
 impl Handle {
-    /// Creates a handle with an empty mailbox, from which the runtime takes the requests.
+    /// Creates a handle whose clients have ample memory.
     pub fn new(local_member: LocalMember, limits: MailboxLimits) -> Self {
+        Self::with_ledger(local_member, limits, Ledger::new(1 << 40))
+    }
+
+    /// Creates a handle with an empty mailbox, from which the runtime takes the requests.
+    pub fn with_ledger(local_member: LocalMember, limits: MailboxLimits, ledger: Arc<Ledger>) -> Self {
         let mailbox = Mailbox::new(limits);
         let calls = Arc::new(PendingCalls::default());
-        mailbox.put(MailboxMessage::Open { conn: SINGLE_CALLS, sink: calls.clone() });
+        mailbox.put(MailboxMessage::Open {
+            conn: SINGLE_CALLS,
+            sink: calls.clone(),
+            account: ClientAccount::default(),
+        });
         let LocalMember { node, cluster_id, .. } = local_member;
         let status = MemberStatus { node, cluster_id, ..MemberStatus::default() };
         let shared = HandleShared {
             local_member,
             mailbox,
+            ledger,
             calls,
             next_conn: AtomicU64::new(SINGLE_CALLS + 1),
             auth_enabled: AtomicBool::new(false),
@@ -120,6 +132,11 @@ impl Handle {
         self.shared.stopping.load(Relaxed)
     }
 
+    /// Memory for the member's clients.
+    pub fn ledger(&self) -> &Arc<Ledger> {
+        &self.shared.ledger
+    }
+
     /// Mailbox of the member, for the transport and the runtime.
     pub fn mailbox(&self) -> &Mailbox {
         &self.shared.mailbox
@@ -135,6 +152,13 @@ impl Handle {
     pub(crate) fn core_ended(&self) {
         self.stop_accepting();
         self.shared.calls.give_up_all();
+    }
+}
+
+/// Names the user of an account, if the caller is one.
+fn note_user(account: &ClientAccount, caller: &Caller) {
+    if let Caller::User(user) = caller {
+        account.note_user(&user.name);
     }
 }
 

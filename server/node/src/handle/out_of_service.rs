@@ -12,6 +12,9 @@ pub enum OutOfService {
     /// The member waits after a claim, or because another cluster has a member at its address.
     #[error("this member waits, because its data may not be the cluster's; see `oarlock doctor`")]
     Waiting,
+    /// The member has halted before a [fatal entry](crate::fatal_entry).
+    #[error("this member has halted before a log entry that it cannot apply; see `oarlock doctor`")]
+    Halted,
     /// The member's state is disputed.
     #[error("this member's data differs from another member's; see `oarlock doctor`")]
     Disputed,
@@ -69,6 +72,8 @@ impl Handle {
             Some(OutOfService::TakenOver)
         } else if status.is_waiting {
             Some(OutOfService::Waiting)
+        } else if status.halt.is_some() {
+            Some(OutOfService::Halted)
         } else if status.trust == StateTrust::Disputed {
             Some(OutOfService::Disputed)
         } else {

@@ -9,6 +9,7 @@
 //! A founding member writes the initial state of the new cluster itself, because all founding members compute the same
 //! one. Every other member begins without data, and receives the log or a snapshot.
 
+mod entry_note;
 mod first_start;
 mod force_new_cluster;
 mod invitation;
@@ -23,9 +24,11 @@ mod stop_note;
 mod stores;
 mod table_repair;
 
+pub(crate) use self::entry_note::{EntryNote, PlannedHalt};
 pub use self::first_start::refuse_etcd_directory;
 pub use self::member_identity::{IdentitySource, MemberIdentity, update_first_members};
 pub use self::memory_file::MemoryFile;
+pub(crate) use self::rebuild::is_noted_diverged;
 pub use self::rebuild::{fetch_snapshot, note_diverged, rebuild};
 pub(crate) use self::recovery_notes::recovery_notes;
 pub use self::replaceable_store::ReplaceableStore;

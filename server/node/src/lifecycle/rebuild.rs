@@ -141,7 +141,7 @@ fn note_path(data_dir: &Path) -> PathBuf {
 }
 
 /// Returns true if a note marks the state as damaged.
-pub(super) fn is_noted_diverged(data_dir: &Path) -> bool {
+pub(crate) fn is_noted_diverged(data_dir: &Path) -> bool {
     note_path(data_dir).exists()
 }
 

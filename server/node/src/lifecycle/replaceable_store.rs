@@ -42,6 +42,7 @@ impl ReplaceableStore {
     /// Errors of `exchange` and of the new database. The member must stop, because no database is open any more.
     pub fn replace<T>(&self, exchange: impl FnOnce() -> StorageResult<T>) -> StorageResult<T> {
         self.interrupt_scan();
+        self.end_long_work();
         let mut store = self.store.write().unwrap_or_else(PoisonError::into_inner);
         drop(store.take());
         let result = exchange()?;
@@ -88,7 +89,15 @@ impl ReplaceableStore {
         self.interruptions.fetch_add(1, SeqCst);
     }
 
-    fn with<T>(&self, act: impl FnOnce(&RocksBase) -> StorageResult<T>) -> StorageResult<T> {
+    /// Ends the merges of the present database, which must not be written afterwards.
+    pub fn end_long_work(&self) {
+        if let Some(store) = &*self.lock() {
+            store.end_long_work();
+        }
+    }
+
+    /// Uses the present database, which is not replaced meanwhile.
+    pub(crate) fn with<T>(&self, act: impl FnOnce(&RocksBase) -> StorageResult<T>) -> StorageResult<T> {
         match &*self.lock() {
             Some(store) => act(store).inspect_err(|error| self.alarm.note(error)),
             None => Err(StorageError::State("the store was lost while a snapshot was installed".into())),
@@ -118,6 +127,9 @@ impl BaseStore for ReplaceableStore {
             self.interrupt_scan();
         }
         self.with(|store| store.set_low_space(is_short))
+    }
+    fn history_bytes(&self) -> u64 {
+        self.lock().as_ref().map_or(0, BaseStore::history_bytes)
     }
     fn size_bytes(&self) -> u64 {
         self.lock().as_ref().map_or(0, BaseStore::size_bytes)

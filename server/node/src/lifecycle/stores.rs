@@ -117,6 +117,7 @@ impl Stores {
         let options = consensus::ReplicaOptions {
             election_ticks: config.timing.election_ticks(),
             heartbeat_ticks: 1,
+            queue_bytes: config.memory.queue_bytes,
             seed: rand::random(),
             boot,
             applied: state.applied(),
@@ -162,7 +163,8 @@ impl BackgroundStores {
     pub fn checkpoint(&self) -> StorageResult<(StateMeta, Revision, u64)> {
         let base: Arc<dyn BaseStore> = self.base.clone();
         let store = StateStore::open(base, StateOptions { cache_bytes: 0, ..self.options })?;
-        let machine = Machine::load(&store).map_err(|error| StorageError::State(error.to_string()))?;
+        let machine =
+            Machine::load_for_reading(&store).map_err(|error| StorageError::State(error.to_string()))?;
         let meta = StateMeta {
             index: machine.applied().get(),
             term: machine.applied_term().get(),

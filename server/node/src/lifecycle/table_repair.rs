@@ -5,12 +5,12 @@
 //! damage, and most of the data is still readable.
 //!
 //! The directory `member/repair` says that a repair is due. Usually it already has a snapshot, which the member fetched
-//! while it still voted.
+//! while it still voted. A member that has halted before a [fatal entry](crate::fatal_entry) leaves one there, too.
 
 use super::member_identity::update_first_members;
 use super::rebuild::{fetch_snapshot, remember_copy};
 use super::stores::{log_options, snapshot_meta};
-use super::{MemberIdentity, MemberStartError};
+use super::{EntryNote, MemberIdentity, MemberStartError};
 use crate::consensus;
 use crate::peer::HandshakeIdentity;
 use crate::storage::data_dir::{DataDir, MEMBER};
@@ -92,7 +92,11 @@ pub async fn repair_tables(
     if let Some(meta) = installed {
         consensus::finish_install(&mut log, &snapshot_meta(&meta))?;
         repair.install_done()?;
-        info!(logger, "the damaged tables were replaced"; "index" => meta.index);
+        if EntryNote::has_fatal_entry(&config.data_dir) {
+            info!(logger, "this member has taken another one's state"; "index" => meta.index);
+        } else {
+            info!(logger, "the damaged tables were replaced"; "index" => meta.index);
+        }
     }
     Ok(remove_dir(&repair_dir)?)
 }

@@ -3,7 +3,8 @@
 use super::{FormatError, FormatResult, required};
 use oarlock_proto::internal::log as pb;
 use oarlock_types::command::{
-    Compare, CompareOp, CompareTarget, KeyRange, KvOp, KvPut, KvTxn, RangeQuery, Update,
+    Compare, CompareOp, CompareTarget, KeyRange, KvOp, KvPut, KvTxn, OrderField, RangeQuery, RecordOrder,
+    TopRecords, Update,
 };
 use oarlock_types::{Revision, SessionId};
 use pb::compare::Target;
@@ -183,6 +184,7 @@ fn query_to_proto(query: &RangeQuery) -> pb::RangeQuery {
         max_mod_revision: query.max_mod_revision.get(),
         min_create_revision: query.min_create_revision.get(),
         max_create_revision: query.max_create_revision.get(),
+        top: query.top.map(top_to_proto),
     }
 }
 
@@ -201,5 +203,49 @@ fn query_from_proto(query: pb::RangeQuery) -> FormatResult<RangeQuery> {
         max_mod_revision: Revision(query.max_mod_revision),
         min_create_revision: Revision(query.min_create_revision),
         max_create_revision: Revision(query.max_create_revision),
+        top: query.top.map(top_from_proto).transpose()?,
     })
+}
+
+fn top_to_proto(top: TopRecords) -> pb::TopRecords {
+    let field = match top.order.field {
+        OrderField::Version => 0,
+        OrderField::CreateRevision => 1,
+        OrderField::ModRevision => 2,
+        OrderField::Value => 3,
+    };
+    pb::TopRecords { field, descending: top.order.descending, count: top.count }
+}
+
+fn top_from_proto(top: pb::TopRecords) -> FormatResult<TopRecords> {
+    let field = match top.field {
+        0 => OrderField::Version,
+        1 => OrderField::CreateRevision,
+        2 => OrderField::ModRevision,
+        3 => OrderField::Value,
+        4.. => return Err(FormatError::Unknown { what: "an order", number: top.field.into() }),
+    };
+    Ok(TopRecords { order: RecordOrder { field, descending: top.descending }, count: top.count })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use prost::Message;
+
+    #[test]
+    fn the_orders_of_reads_are_pinned() {
+        for (field, pinned) in [
+            (OrderField::Version, &b"\x72\x04\x10\x01\x18\x07"[..]),
+            (OrderField::CreateRevision, b"\x72\x06\x08\x01\x10\x01\x18\x07"),
+            (OrderField::ModRevision, b"\x72\x06\x08\x02\x10\x01\x18\x07"),
+            (OrderField::Value, b"\x72\x06\x08\x03\x10\x01\x18\x07"),
+        ] {
+            let top = Some(TopRecords { order: RecordOrder { field, descending: true }, count: 7 });
+            let query = RangeQuery { top, ..RangeQuery::of(KeyRange::prefix(b"k")) };
+            let message = query_to_proto(&query);
+            assert!(message.encode_to_vec().ends_with(pinned), "{field:?}");
+            assert_eq!(query_from_proto(message).ok(), Some(query));
+        }
+    }
 }

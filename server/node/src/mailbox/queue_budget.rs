@@ -11,14 +11,19 @@
 //!
 //! A tenant counts until ten seconds after its last request. Otherwise, a tenant that rarely makes a request would find
 //! the queue full each time. A tenant without requests in the queue is never refused because of its share.
+//!
+//! A tenant may be a whole fleet. So its connections that ask for little may go beyond its share.
 
 use super::tenants::{PerTenant, Tenant};
 use crate::request::Refusal;
+use std::collections::BTreeMap;
 
 /// Load that several tenants together may have in a queue, even if a single tenant may have more. Too low: a tenant
 /// with many requests is refused although there is little to do. Too high: the other tenants wait until all of its
 /// requests are done.
 pub const SHARED_MAX: QueueLoad = QueueLoad { requests: 4 * 1024, bytes: 32 << 20 };
+/// Load that a connection may have even if its tenant's share is used up.
+const MODEST: QueueLoad = QueueLoad { requests: 4, bytes: 4096 };
 /// Limit of a queue that is never full.
 const UNBOUNDED: QueueLoad = QueueLoad { requests: usize::MAX / 2, bytes: usize::MAX / 2 };
 /// Microseconds for which a tenant counts after its last request.
@@ -61,7 +66,9 @@ impl QueueLoad {
         self.requests <= limit.requests && self.bytes <= limit.bytes
     }
 
-    fn part(self, parts: usize) -> Self {
+    /// Returns one of so many equal parts.
+    #[must_use]
+    pub fn part(self, parts: usize) -> Self {
         Self { requests: self.requests / parts, bytes: self.bytes / parts }
     }
 
@@ -85,6 +92,8 @@ pub struct QueueBudget {
     held: QueueLoad,
     is_counting: bool,
     tenants: PerTenant<TenantLoad>,
+    /// Load of each connection while tenants are counted. A queue without a limit has none.
+    clients: BTreeMap<u64, QueueLoad>,
     forgot_us: u64,
 }
 
@@ -102,6 +111,7 @@ impl QueueBudget {
             held: QueueLoad::default(),
             is_counting: false,
             tenants: PerTenant::default(),
+            clients: BTreeMap::new(),
             forgot_us: 0,
         }
     }
@@ -166,15 +176,29 @@ impl QueueBudget {
             part.seen_us = now_us;
             let had = part.load;
             let is_crowded = had.requests > 0 && !after.fits(self.half);
-            if is_crowded && !had.plus(added).fits(self.share()) {
+            if is_crowded && !had.plus(added).fits(self.share()) && !self.is_modest(who.client, added) {
                 return Err(had);
             }
             if let Some(part) = self.tenants.of(who) {
                 part.load = had.plus(added);
             }
         }
+        self.count_client(who.client, added);
         self.held = after;
         Ok(())
+    }
+
+    /// Returns true if a connection may go beyond its tenant's share. A sixteenth always stays for other tenants.
+    fn is_modest(&self, client: u64, added: QueueLoad) -> bool {
+        let load = self.clients.get(&client).copied().unwrap_or_default().plus(added);
+        self.room != UNBOUNDED && load.fits(MODEST) && self.has_room(added.plus(self.room.part(16)))
+    }
+
+    fn count_client(&mut self, client: u64, added: QueueLoad) {
+        if self.room != UNBOUNDED {
+            let load = self.clients.entry(client).or_default();
+            *load = load.plus(added);
+        }
     }
 
     /// Subtracts requests of one tenant that have left the queue.
@@ -185,6 +209,9 @@ impl QueueBudget {
         }
         if let Some(part) = self.tenants.of(who) {
             part.load = part.load.minus(left);
+        }
+        if let Some(load) = self.clients.get_mut(&who.client) {
+            *load = load.minus(left);
         }
         // Stop counting at a quarter instead of half. Otherwise, the tenants would be counted again and again.
         if self.held.fits(self.half.part(2)) {
@@ -204,6 +231,7 @@ impl QueueBudget {
     fn begin_counting<'a>(&mut self, now_us: u64, waiting: impl Iterator<Item = (Tenant<'a>, usize)>) {
         self.is_counting = true;
         for (who, bytes) in waiting {
+            self.count_client(who.client, QueueLoad::one(bytes));
             if let Some(part) = self.tenants.of(who) {
                 part.load = part.load.plus(QueueLoad::one(bytes));
                 part.seen_us = now_us;
@@ -213,6 +241,7 @@ impl QueueBudget {
 
     fn stop_counting(&mut self) {
         self.is_counting = false;
+        self.clients.clear();
         self.tenants.each(|part| part.load = QueueLoad::default());
     }
 
@@ -221,6 +250,7 @@ impl QueueBudget {
             return;
         }
         self.forgot_us = now_us;
+        self.clients.retain(|_, load| load.requests > 0);
         self.tenants.retain(|part| part.load.requests > 0 || part.seen_us + REMEMBERED_US > now_us);
     }
 
@@ -261,9 +291,16 @@ mod tests {
 
         fn enter(&mut self, caller: &Caller, from: u8, now_us: u64) -> Result<(), Refusal> {
             let address = |last: u8| Some(IpAddr::from([10, 0, 0, last]));
-            let waiting =
-                self.waiting.iter().map(|(caller, from)| (Tenant { caller, from: address(*from) }, 1));
-            self.lane.enter(Tenant { caller, from: address(from) }, QueueLoad::one(1), now_us, waiting)?;
+            let waiting = self
+                .waiting
+                .iter()
+                .map(|(caller, from)| (Tenant { caller, from: address(*from), client: 0 }, 1));
+            self.lane.enter(
+                Tenant { caller, from: address(from), client: 0 },
+                QueueLoad::one(1),
+                now_us,
+                waiting,
+            )?;
             self.waiting.push((caller.clone(), from));
             Ok(())
         }
@@ -281,7 +318,7 @@ mod tests {
         fn leave_all(&mut self) {
             for (caller, from) in self.waiting.drain(..) {
                 let from = Some(IpAddr::from([10, 0, 0, from]));
-                self.lane.leave(Tenant { caller: &caller, from }, QueueLoad::one(1));
+                self.lane.leave(Tenant { caller: &caller, from, client: 0 }, QueueLoad::one(1));
             }
         }
     }
@@ -297,6 +334,19 @@ mod tests {
         assert!(road.enter(&other, 1, 0).is_ok() && road.enter(&other, 1, 0).is_ok());
         assert_eq!(road.lane.held(), QueueLoad { requests: 16, bytes: 16 });
         assert!(!road.lane.has_room(QueueLoad::one(1)));
+    }
+
+    #[test]
+    fn a_modest_connection_gets_in_beside_a_flood_of_its_own_tenant() {
+        let mut road = TestQueue::new();
+        let app = Caller::user("app", 1);
+        assert!(road.fill(&app, 1, 0).1.is_some());
+        let modest = Tenant { caller: &app, from: None, client: 1 };
+        assert!(road.lane.enter(modest, QueueLoad::one(1), 0, std::iter::empty()).is_ok());
+        assert!(
+            road.lane.enter(modest, QueueLoad::one(1), 0, std::iter::empty()).is_err(),
+            "the rest is for others"
+        );
     }
 
     #[test]
@@ -326,7 +376,10 @@ mod tests {
     fn bytes_are_shared_like_requests() {
         let mut lane = QueueBudget::new(LIMIT);
         let (app, other) = (Caller::user("app", 1), Caller::user("other", 9));
-        let (app, other) = (Tenant { caller: &app, from: None }, Tenant { caller: &other, from: None });
+        let (app, other) = (
+            Tenant { caller: &app, from: None, client: 0 },
+            Tenant { caller: &other, from: None, client: 0 },
+        );
         assert!(lane.enter(app, QueueLoad::one(7_000), 0, std::iter::empty()).is_ok());
         assert!(lane.enter(other, QueueLoad::one(2_000), 0, [(app, 7_000)].into_iter()).is_ok());
         let refused = lane.enter(app, QueueLoad::one(2_000), 0, std::iter::empty());

@@ -77,7 +77,7 @@ mod tests {
 
     /// Makes requests one by one, and counts them until one is refused.
     fn taken(rate: &mut RateLimiter, caller: &Caller, now_us: u64) -> usize {
-        let who = Tenant { caller, from: None };
+        let who = Tenant { caller, from: None, client: 0 };
         (0..1000).take_while(|_| rate.check(who, now_us).map(|()| rate.spend(who, 1, now_us)).is_ok()).count()
     }
 
@@ -85,7 +85,7 @@ mod tests {
     fn each_tenant_has_a_rate_of_its_own() {
         let (mut rate, app, other) = (RateLimiter::new(10), Caller::user("app", 1), Caller::user("other", 1));
         assert_eq!(taken(&mut rate, &app, 0), 10);
-        let refused = rate.check(Tenant { caller: &app, from: None }, 0).expect_err("it is over");
+        let refused = rate.check(Tenant { caller: &app, from: None, client: 0 }, 0).expect_err("it is over");
         assert_eq!(
             refused.to_string(),
             "app may make 10 requests a second to this member; retry in 100 ms. Nothing was done"
@@ -99,7 +99,7 @@ mod tests {
     #[test]
     fn what_comes_together_is_taken_together_and_waited_for_then() {
         let (mut rate, app) = (RateLimiter::new(10), Caller::user("app", 1));
-        let who = Tenant { caller: &app, from: None };
+        let who = Tenant { caller: &app, from: None, client: 0 };
         rate.check(who, 0).expect("it made none");
         rate.spend(who, 50, 0);
         for second in 0..=4 {

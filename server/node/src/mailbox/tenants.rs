@@ -5,6 +5,7 @@ use oarlock_types::Caller;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 /// Number of characters of a user's name that a refusal contains.
 const NAME_CHARS: usize = 64;
@@ -16,9 +17,31 @@ pub struct Tenant<'a> {
     pub caller: &'a Caller,
     /// The client's address, if known.
     pub from: Option<IpAddr>,
+    /// The client's connection; see [`Origin::client`](crate::request::Origin::client).
+    pub client: u64,
+}
+
+/// Owned identity of a tenant.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TenantKey {
+    /// The server itself.
+    Server,
+    /// A user, by name.
+    User(Arc<str>),
+    /// Clients without a login, by network.
+    Address(Option<IpAddr>),
 }
 
 impl Tenant<'_> {
+    /// Returns the tenant's identity.
+    pub fn key(self) -> TenantKey {
+        match self.caller {
+            Caller::Server => TenantKey::Server,
+            Caller::User(user) => TenantKey::User(user.name.as_str().into()),
+            Caller::Anonymous => TenantKey::Address(self.from.map(network)),
+        }
+    }
+
     /// Returns the tenant's name for error messages.
     pub fn name(self) -> Cow<'static, str> {
         match (self.caller, self.from.map(network)) {
@@ -86,9 +109,9 @@ mod tests {
         let mut tenants = PerTenant::<u32>::default();
         for proven_at in 0..10 {
             let caller = Caller::user("a", proven_at);
-            *tenants.of(Tenant { caller: &caller, from: None }).expect("a tenant") += 1;
+            *tenants.of(Tenant { caller: &caller, from: None, client: 0 }).expect("a tenant") += 1;
         }
-        assert!(tenants.of(Tenant { caller: &Caller::Server, from: None }).is_none());
+        assert!(tenants.of(Tenant { caller: &Caller::Server, from: None, client: 0 }).is_none());
         assert_eq!(tenants.count(), 1);
         tenants.retain(|count| *count > 10);
         assert_eq!(tenants.count(), 0);
@@ -97,8 +120,8 @@ mod tests {
     #[test]
     fn odd_names_stay_on_their_line() {
         let caller = Caller::user("a\nb", 1);
-        assert_eq!(Tenant { caller: &caller, from: None }.name(), "a\\nb");
+        assert_eq!(Tenant { caller: &caller, from: None, client: 0 }.name(), "a\\nb");
         let from = "2001:db8:1:2:3::4".parse().ok();
-        assert_eq!(Tenant { caller: &Caller::Anonymous, from }.name(), "2001:db8:1:2::/64");
+        assert_eq!(Tenant { caller: &Caller::Anonymous, from, client: 0 }.name(), "2001:db8:1:2::/64");
     }
 }

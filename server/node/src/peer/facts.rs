@@ -1,5 +1,5 @@
 //! Requests for the facts of a member, from which findings are made. They have a connection of their own, so that they
-//! neither wait behind entries nor need a member's core.
+//! neither wait behind entries nor need a member's core. The uses of login tokens travel in the same way.
 
 use super::frame::{FRAME_BYTES_MAX, FrameError, FrameReader, HANDSHAKE_BYTES_MAX, put_message};
 use super::handshake::{HandshakeError, HandshakeIdentity, send};
@@ -21,6 +21,12 @@ const IDLE_MAX: Duration = Duration::from_secs(30);
 pub trait FactsSource: Send + Sync + 'static {
     /// Returns the current facts, encoded.
     fn encoded_facts(&self) -> BoxFuture<'_, Bytes>;
+}
+
+/// Source of the times at which login tokens were used.
+pub trait TokenUseSource: Send + Sync + 'static {
+    /// Returns the latest uses that this member knows, encoded.
+    fn encoded_token_uses(&self) -> Bytes;
 }
 
 /// A connection on which another member reports its facts.
@@ -55,12 +61,24 @@ impl FactsConnection {
     /// # Errors
     /// The connection has failed. It cannot be used after an error, or after the future was dropped.
     pub async fn ask(&mut self) -> Result<Bytes, HandshakeError> {
+        Ok(self.exchange(FactsRequest { wants_token_uses: false }).await?.json)
+    }
+
+    /// Asks for the encoded uses of login tokens. Release 0.4 reports none.
+    ///
+    /// # Errors
+    /// See [`ask`](Self::ask).
+    pub async fn ask_for_token_uses(&mut self) -> Result<Bytes, HandshakeError> {
+        Ok(self.exchange(FactsRequest { wants_token_uses: true }).await?.token_uses)
+    }
+
+    async fn exchange(&mut self, request: FactsRequest) -> Result<FactsReply, HandshakeError> {
         let (read, mut write) = self.stream.split();
         let mut out = Vec::new();
-        put_message(&mut out, &FactsRequest {});
+        put_message(&mut out, &request);
         send(&mut write, &out).await?;
         let reply: Option<FactsReply> = FrameReader::new(read, FRAME_BYTES_MAX).message().await?;
-        Ok(reply.ok_or(HandshakeError::Closed)?.json)
+        reply.ok_or(HandshakeError::Closed)
     }
 }
 
@@ -73,9 +91,16 @@ pub(super) async fn answer(
 ) -> Result<(), FrameError> {
     while let Ok(request) = tokio::time::timeout(IDLE_MAX, reader.message::<FactsRequest>()).await {
         let source = shared.facts.get().and_then(Weak::upgrade).filter(|_| !shared.is_removed(from));
-        let (Some(FactsRequest {}), Some(source)) = (request?, source) else { break };
+        let (Some(request), Some(source)) = (request?, source) else { break };
+        let mut reply = FactsReply::default();
+        if !request.wants_token_uses {
+            reply.json = source.encoded_facts().await;
+        } else if let Some(tokens) = shared.token_uses.get() {
+            reply.token_uses = tokens.encoded_token_uses();
+        }
+
         let mut out = Vec::new();
-        put_message(&mut out, &FactsReply { json: source.encoded_facts().await });
+        put_message(&mut out, &reply);
         send(write, &out).await?;
     }
     Ok(())

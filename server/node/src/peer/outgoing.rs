@@ -9,6 +9,7 @@ use oarlock_proto::internal::peer::{Envelope, Handshake, handshake::Purpose};
 use oarlock_types::{MemberId, ReleaseLevel};
 use prost::Message;
 use slog::{Logger, debug, error, info, warn};
+use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -26,6 +27,12 @@ const PAUSE_MS_MAX: u64 = 1000;
 const STABLE_CONNECTION: Duration = Duration::from_secs(1);
 /// A buffer that a large message has grown beyond this size is freed.
 const BUFFER_BYTES_KEPT: usize = 1 << 20;
+/// Size at which a batch of messages is complete. A batch is in memory twice until the socket has taken it.
+const WRITE_BYTES: usize = 512 << 10;
+/// Size up to which a message may use the reserve of a full queue, so that entries displace no heartbeat or keep-alive.
+const SMALL_MESSAGE_BYTES: usize = 16 << 10;
+/// Size of that reserve.
+const RESERVE_BYTES: usize = 1 << 20;
 /// Reason that a removed member gets; see `listener`.
 pub(super) const REMOVED: &str = "it was removed from the cluster";
 
@@ -40,10 +47,28 @@ pub(super) struct PeerQueue {
 
 #[derive(Default)]
 struct QueuedMessages {
-    envelopes: Vec<Envelope>,
+    /// Messages with their encoded sizes.
+    envelopes: VecDeque<(Envelope, usize)>,
     bytes: usize,
+    /// Size up to which small messages are accepted while the queue is full.
+    reserve_end: usize,
     connected: bool,
     loss_reported: bool,
+}
+
+impl QueuedMessages {
+    /// Moves the oldest messages into `batch`. Returns false if there are none.
+    fn take(&mut self, batch: &mut Vec<Envelope>) -> bool {
+        let before = self.bytes;
+        while before - self.bytes < WRITE_BYTES
+            && let Some((envelope, bytes)) = self.envelopes.pop_front()
+        {
+            batch.push(envelope);
+            self.bytes -= bytes;
+            self.loss_reported = false;
+        }
+        !batch.is_empty()
+    }
 }
 
 impl PeerQueue {
@@ -56,13 +81,20 @@ impl PeerQueue {
     pub(super) fn push(&self, envelope: Envelope) -> bool {
         let bytes = envelope.encoded_len();
         let mut waiting = self.lock();
-        if !waiting.connected || waiting.bytes + bytes > self.bytes_max {
+        // The last message may exceed the limit. Otherwise an entry that is larger than the limit could never be sent.
+        let has_room = waiting.bytes < self.bytes_max;
+        let fits_reserve = bytes <= SMALL_MESSAGE_BYTES && waiting.bytes + bytes <= waiting.reserve_end;
+        if !(waiting.connected && (has_room || fits_reserve)) {
             self.drop_messages(1);
             return !std::mem::replace(&mut waiting.loss_reported, true);
         }
+
         let first = waiting.envelopes.is_empty();
         waiting.bytes += bytes;
-        waiting.envelopes.push(envelope);
+        if has_room {
+            waiting.reserve_end = waiting.bytes + RESERVE_BYTES;
+        }
+        waiting.envelopes.push_back((envelope, bytes));
         drop(waiting);
         if first {
             self.arrived.notify_one();
@@ -70,19 +102,9 @@ impl PeerQueue {
         false
     }
 
-    /// Waits for messages, and returns all that are in the queue.
-    async fn take(&self, emptied: &mut Vec<Envelope>) {
-        loop {
-            {
-                let mut waiting = self.lock();
-                if !waiting.envelopes.is_empty() {
-                    emptied.clear();
-                    std::mem::swap(&mut waiting.envelopes, emptied);
-                    waiting.bytes = 0;
-                    waiting.loss_reported = false;
-                    return;
-                }
-            }
+    /// Waits for messages, and moves the oldest ones into `batch`. The others still count towards the limit.
+    async fn take(&self, batch: &mut Vec<Envelope>) {
+        while !self.lock().take(batch) {
             self.arrived.notified().await;
         }
     }
@@ -261,6 +283,7 @@ impl PeerConnection {
                 out = Vec::new();
             }
             out.clear();
+            envelopes.clear();
         }
     }
 }
@@ -292,15 +315,28 @@ mod tests {
         assert!(queue.push(envelope(1)), "not connected, told");
         assert!(!queue.push(envelope(1)), "told already");
         queue.set_connected(true);
-        assert!(!queue.push(envelope(50)));
-        assert!(queue.push(envelope(60)), "does not fit");
+        assert!(!queue.push(envelope(100)));
+        assert!(queue.push(envelope(SMALL_MESSAGE_BYTES)), "does not fit");
         assert_eq!(exchange.dropped.load(Relaxed), 3);
         let mut taken = Vec::new();
         queue.take(&mut taken).await;
-        assert_eq!(taken, [envelope(50)]);
-        assert!(!queue.push(envelope(60)), "room again");
+        assert_eq!(taken, [envelope(100)]);
+        assert!(!queue.push(envelope(SMALL_MESSAGE_BYTES)), "room again");
         queue.set_connected(false);
         assert_eq!(exchange.dropped.load(Relaxed), 4, "it was waiting when the connection ended");
+    }
+
+    #[tokio::test]
+    async fn a_message_above_the_limit_is_sent_and_leaves_a_reserve_for_small_ones() {
+        let queue = PeerQueue::new(1 << 20, Arc::default());
+        queue.set_connected(true);
+        assert!(!queue.push(envelope(4 << 20)));
+        let accepted = (0..10_000).take_while(|_| !queue.push(envelope(1000))).count();
+        assert_eq!(accepted, RESERVE_BYTES / envelope(1000).encoded_len());
+
+        let mut batch = Vec::new();
+        queue.take(&mut batch).await;
+        assert_eq!(batch.len(), 1, "the others stay in the queue");
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The transport between members, as the node uses it: it gets the list of members, and sends messages to them.
 
 use super::admission::KnownHosts;
-use super::facts::{FactsConnection, FactsSource};
+use super::facts::{FactsConnection, FactsSource, TokenUseSource};
 use super::handshake::{HandshakeError, HandshakeIdentity, ReleaseTooOld};
 use super::inbox::PeerInbox;
 use super::listener;
@@ -81,6 +81,7 @@ pub(super) struct TransportContext {
     pub(super) traffic: Arc<Traffic>,
     /// Source of this member's facts. The reference is weak because the source owns the transport.
     pub(super) facts: OnceLock<Weak<dyn FactsSource>>,
+    pub(super) token_uses: OnceLock<Arc<dyn TokenUseSource>>,
     /// Locked while a snapshot is being received.
     pub(super) receiving: tokio::sync::Mutex<()>,
     incoming: watch::Sender<BTreeMap<MemberId, IncomingConnection>>,
@@ -268,6 +269,7 @@ impl PeerTransport {
             snapshots,
             traffic: Arc::default(),
             facts: OnceLock::new(),
+            token_uses: OnceLock::new(),
             receiving: tokio::sync::Mutex::default(),
             incoming: watch::Sender::default(),
             changing_callers: Mutex::default(),
@@ -374,6 +376,16 @@ impl PeerTransport {
     pub fn serve_facts(&self, source: Weak<dyn FactsSource>) {
         // A member has one source, so a second call changes nothing.
         let _ = self.shared.facts.set(source);
+    }
+
+    /// Sets the source for other members' requests for the uses of login tokens. A second call changes nothing.
+    pub fn serve_token_uses(&self, source: Arc<dyn TokenUseSource>) {
+        let _ = self.shared.token_uses.set(source);
+    }
+
+    /// Returns the other members that the state has, at all sites.
+    pub fn other_members(&self) -> Vec<MemberId> {
+        self.shared.recorded.borrow().keys().copied().collect()
     }
 
     /// Opens a connection for the facts of a member. Returns `None` if the member runs, but cannot report facts. The

@@ -44,7 +44,7 @@ pub fn class_of(request: &MemberRequest) -> RequestClass {
 
 /// Returns true if a query reads a range of names, a whole pool or the like. Queries about a single key, lock or
 /// session are ordinary, because they rarely find much. So are short lists, such as pages of sessions.
-fn reads_many_keys(query: &Query) -> bool {
+pub(crate) fn reads_many_keys(query: &Query) -> bool {
     match query {
         Query::Range(RangeQuery { range, .. }) | Query::KeyHistory(KeyHistoryQuery { range, .. }) => {
             is_span(range)
@@ -54,6 +54,7 @@ fn reads_many_keys(query: &Query) -> bool {
         Query::Lock(LockQuery::List { .. } | LockQuery::WaitForGraph { .. })
         | Query::Pool(PoolQuery::List { .. } | PoolQuery::State { .. })
         | Query::LongestHold
+        | Query::Attached { .. }
         | Query::History { .. } => true,
         Query::Lock(LockQuery::Describe { .. } | LockQuery::OfSession { .. } | LockQuery::NextDue)
         | Query::Pool(PoolQuery::Shard { .. } | PoolQuery::NextDue)

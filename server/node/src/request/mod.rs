@@ -13,10 +13,12 @@ use oarlock_types::site::SiteId;
 use oarlock_types::{Command, CommandReply, Gate, MemberId, Query, RequestId, Revision, SessionId};
 
 pub use crate::consensus::{PeerProgress, RaftRole};
+pub(crate) use class::reads_many_keys;
 pub use class::{RequestClass, class_of};
 pub use joining::{InvitationMatch, InvitedMember};
 pub use refusal::{Certainty, Refusal};
-pub use size::{TaggedRequest, request_bytes};
+pub use size::{TaggedRequest, reply_bytes, request_bytes};
+pub use space::{SpaceStatus, SpaceUse};
 pub use upgrade::{UpgradeBlocker, UpgradeStatus};
 pub use znodes::{ZnodeChange, ZnodeEvent, ZnodePart, ZnodeRead, ZnodeRequest, ZnodeStatus, ZnodeWatch};
 
@@ -24,11 +26,14 @@ mod class;
 mod joining;
 mod refusal;
 mod size;
+mod space;
 mod upgrade;
 mod znodes;
 
 /// Id in [`Origin::conn`] that all unary calls share.
 pub const SINGLE_CALLS: u64 = 1;
+/// Position of the socket's number in the tag of a single call.
+pub(crate) const SOCKET_SHIFT: u32 = 40;
 
 /// Address of a reply: the connection that made the request, and the request's number on that connection. The runtime
 /// maps connections to sinks, and drops replies to connections that have ended.
@@ -38,6 +43,13 @@ pub struct Origin {
     pub conn: u64,
     /// Number that the API gave to the request on that connection.
     pub tag: u64,
+}
+
+impl Origin {
+    /// Returns the number under which the request takes turns: its connection, or the socket of a single call.
+    pub fn client(self) -> u64 {
+        if self.conn == SINGLE_CALLS { !(self.tag >> SOCKET_SHIFT) } else { self.conn }
+    }
 }
 
 /// A request to a member.
@@ -356,6 +368,8 @@ pub struct MemberStatus {
     pub conflicts: Vec<oarlock_findings::IdentityConflict>,
     /// The member refuses clients because of a conflict.
     pub is_waiting: bool,
+    /// The fatal entry before which the member has halted.
+    pub halt: Option<oarlock_findings::HaltFacts>,
     /// The last scrub has found a record that no entry has written.
     pub has_wrong_records: bool,
     /// Entries have waited for their commit for longer than the timeout of requests.
@@ -378,6 +392,8 @@ pub struct MemberStatus {
     pub conditions: ClusterConditions,
     /// True if this member is out of space, and accepts only sessions and commands that free space.
     pub is_full: bool,
+    /// Size of the data, and shortages of space.
+    pub space: SpaceStatus,
     /// Usage of the quotas, in the state at `applied`.
     pub quotas: QuotaUsage,
     /// Release level, and the reasons why it cannot rise.

@@ -89,6 +89,11 @@ pub enum Refusal {
         /// MiB allowed.
         quota_mib: u64,
     },
+    /// This member has room, but a majority of the voters has none.
+    #[error(
+        "a majority of the members has reached --reserve-disk-bytes or --quota-backend-bytes; delete keys and compact, or add space where `oarlock doctor` says. Nothing was done"
+    )]
+    MajorityFull,
     /// A raised alarm forbids the request.
     #[error("alarm {kind:?} of member {node} is raised; disarm it when its cause is gone. Nothing was done")]
     Alarmed {
@@ -151,8 +156,13 @@ impl Refusal {
         Self::NotProposed { reason: "a table of this member is damaged (see `oarlock doctor`)".to_owned() }
     }
 
+    /// Refuses a request that its client has given up before it was executed.
+    pub fn cancelled() -> Self {
+        Self::Invalid { what: "the client has cancelled the request; nothing was done".to_owned() }
+    }
+
     /// Returns whether the refused request may have been executed.
-    pub const fn certainty(&self) -> Certainty {
+    pub fn certainty(&self) -> Certainty {
         match self {
             // The request was refused before its exactly-once id was looked up, so an earlier attempt may have been
             // executed.
@@ -162,6 +172,8 @@ impl Refusal {
                 | Rejection::DeadlinePassed { .. }
                 | Rejection::Succeeded { .. },
             ) => Certainty::NotProposed,
+            // Another member may have admitted an earlier attempt.
+            Self::Rejected(rejection) if rejection.exceeds_memory() => Certainty::NotProposed,
             Self::Rejected(_) => Certainty::Rejected,
             Self::Unknown { .. } => Certainty::Unknown,
             Self::NoLeader
@@ -174,6 +186,7 @@ impl Refusal {
             | Self::ShuttingDown
             | Self::NoSpace { .. }
             | Self::OverQuota { .. }
+            | Self::MajorityFull
             | Self::Alarmed { .. }
             | Self::Lagging { .. }
             | Self::TooEarly { .. }

@@ -3,10 +3,12 @@
 //! Commands and queries compute their own size (see [`oarlock_types::size`]), and this file adds the fields around
 //! them. The matches have no wildcard, so that new fields and variants cannot be forgotten.
 
-use super::{AdminRequest, InvitedMember, MemberRequest, Origin, WatchSpec, WriteRequest};
+use super::{
+    AdminRequest, InvitedMember, MemberReply, MemberRequest, Origin, RequestResult, WatchSpec, WriteRequest,
+};
 use oarlock_types::Caller;
 use oarlock_types::command::{Guard, IdempotencyKey};
-use oarlock_types::size::list_bytes;
+use oarlock_types::size::{RECORD_BYTES, list_bytes};
 
 /// Bytes of memory that each request takes, whatever it contains.
 const REQUEST_BYTES: usize = size_of::<(Origin, Caller, MemberRequest)>();
@@ -27,6 +29,17 @@ pub fn request_bytes(request: &MemberRequest) -> usize {
             | MemberRequest::WatchProgress
             | MemberRequest::ConnProgress
             | MemberRequest::Status => 0,
+        }
+}
+
+/// Estimates the size of a reply, in bytes.
+pub fn reply_bytes(result: &RequestResult) -> usize {
+    RECORD_BYTES
+        + match result {
+            Ok(MemberReply::Answer { answer, .. }) => answer.content_bytes(),
+            Ok(MemberReply::Written(reply)) => reply.body.content_bytes(),
+            Ok(_) => 0,
+            Err(_) => RECORD_BYTES,
         }
 }
 

@@ -5,12 +5,15 @@
 //! looks like a member.
 
 mod check;
+mod file_copies;
 mod lost_writes;
+mod salvage;
 mod temporary_dir;
 
 pub use check::check;
 pub(crate) use check::load_verified;
 pub use lost_writes::{LostAccessChange, LostChange, LostWrite, LostWrites, LostWritesError, lost_writes};
+pub use salvage::{DroppedCommand, EmptiedSession, SalvageError, SalvageOptions, SalvageReport, salvage};
 pub(crate) use temporary_dir::TemporaryDir;
 
 use crate::initial_cluster::InitialCluster;

@@ -1,13 +1,14 @@
 //! Background jobs that would delay the core: writing the state to disk, and creating and installing snapshots. They
 //! run one after the other, so a snapshot is never created during a flush.
 
+use super::space::Defragmenter;
 use crate::handle::Handle;
 use crate::io::CoreInput;
 use crate::lifecycle::BackgroundStores;
 use crate::request::{MemberReply, MemberRequest};
 use crate::storage::disk::BackgroundRunner;
 use crate::storage::records::StateMeta;
-use crate::storage::snapshot::SnapshotReader;
+use crate::storage::snapshot::{SnapshotReader, TransferError};
 use crate::storage::state::FlushJob;
 use crate::storage::table_damage::{TABLE_DAMAGED, catch_damage};
 use crate::storage::{BaseStore, StorageError, StorageResult};
@@ -57,6 +58,8 @@ pub(super) enum BackgroundJob {
 #[derive(Clone)]
 pub(super) struct BackgroundQueue {
     to_worker: Sender<BackgroundJob>,
+    /// Requests for merges, which run beside this queue.
+    pub(super) defragmenter: Defragmenter,
     /// Callers that wait for the next snapshot.
     snapshot_callers: Arc<Mutex<Vec<Sender<SnapshotResult>>>>,
 }
@@ -82,7 +85,7 @@ impl BackgroundQueue {
     /// Creates the queue, and the receiver from which a [`BackgroundWorker`] takes the jobs.
     pub(super) fn new() -> (Self, Receiver<BackgroundJob>) {
         let (to_worker, jobs) = bounded(JOBS_MAX);
-        (Self { to_worker, snapshot_callers: Arc::default() }, jobs)
+        (Self { to_worker, defragmenter: Defragmenter::default(), snapshot_callers: Arc::default() }, jobs)
     }
 
     /// Returns a function that runs the log's file operations on the background thread.
@@ -115,7 +118,7 @@ impl BackgroundWorker {
         while let Ok(job) = self.jobs.recv() {
             match self.perform(job) {
                 Ok(ControlFlow::Continue(())) => {}
-                Ok(ControlFlow::Break(())) => return,
+                Ok(ControlFlow::Break(())) => return self.stores.base.end_long_work(),
                 // RocksDB takes no more writes after a merge has met the damage.
                 Err(StorageError::DamagedTable(_)) => self.stores.base.alarm().demand_restart(),
                 Err(error) => fatal::stop(&error),
@@ -217,12 +220,12 @@ impl Backup {
             let (meta, revision, stamp_ms) = self.take_next()?;
             // A snapshot that another caller requested earlier may be too old.
             if meta.index >= applied {
-                let reader = self.stores.snapshots.reader(meta.index);
-                return Ok((
-                    reader.map_err(|error| io::Error::other(error.to_string()))?,
-                    revision,
-                    stamp_ms,
-                ));
+                match self.stores.snapshots.reader(meta.index) {
+                    Ok(reader) => return Ok((reader, revision, stamp_ms)),
+                    // The snapshot was removed at once, to free disk space.
+                    Err(TransferError::Gone(_)) => {}
+                    Err(error) => return Err(io::Error::other(error.to_string())),
+                }
             }
             if begun.elapsed() > BACKUP_TIME {
                 return Err(io::Error::other("the state was not flushed in time; try again"));

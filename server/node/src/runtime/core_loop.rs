@@ -18,6 +18,7 @@
 
 use super::background::{BackgroundJob, BackgroundQueue};
 use super::clock::Clock;
+use super::ledger_room::LedgerRoom;
 use super::peer_events::MemberInbox;
 use super::sync_thread::SyncThread;
 use crate::applier::heavy_entry::ApplyJob;
@@ -45,6 +46,8 @@ use std::time::{Duration, Instant};
 
 /// Duration in seconds above which a round counts as slow.
 const SLOW_ROUND: f64 = 0.1;
+/// Microseconds after which replies and frames that have found no room are tried again.
+const ROOM_RETRY_US: u64 = 5_000;
 
 /// Reason why a member has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +62,8 @@ pub enum ExitReason {
     Untrusted,
     /// The member has taken an operator's order for its site, which its next start carries out.
     SiteOrder,
+    /// The member had halted before a fatal entry. Its next start takes another state, or tries the entry again.
+    Halted,
 }
 
 /// Next action of the loop.
@@ -75,6 +80,7 @@ pub(super) enum StepResult {
 pub(super) struct OutputTargets {
     pub(super) transport: PeerTransport,
     pub(super) background: BackgroundQueue,
+    pub(super) room: Arc<LedgerRoom>,
     pub(super) sync_thread: SyncThread,
     pub(super) to_apply_thread: Sender<Box<ApplyJob>>,
     pub(super) peer_events: Arc<MemberInbox>,
@@ -99,6 +105,8 @@ pub(super) struct CoreLoop {
     tick_us: u64,
     next_tick_us: u64,
     round_began_us: u64,
+    /// Time of the next round for clients that wait for room; `u64::MAX` if none does.
+    room_retry_us: u64,
     sinks: HashMap<u64, ConnectionSink, RandomState>,
     /// Connections that got replies or frames in this round.
     replied_to: Vec<u64>,
@@ -128,6 +136,7 @@ impl CoreLoop {
             tick_us: tick.as_micros() as u64,
             next_tick_us: 0,
             round_began_us: 0,
+            room_retry_us: u64::MAX,
             sinks: HashMap::default(),
             replied_to: Vec::new(),
             batch: MailboxBatch::default(),
@@ -142,8 +151,11 @@ impl CoreLoop {
 
     /// Returns the time at which the next step has something to do, if no input arrives.
     pub(super) fn due(&self) -> Instant {
-        let due_us = self.core.wants_round_us().map_or(self.next_tick_us, |at| at.min(self.next_tick_us));
-        self.clock.instant(due_us)
+        self.clock.instant(self.due_us())
+    }
+
+    fn due_us(&self) -> u64 {
+        self.core.wants_round_us().unwrap_or(u64::MAX).min(self.next_tick_us).min(self.room_retry_us)
     }
 
     /// Takes all inputs and runs one round, if there is anything to do.
@@ -167,8 +179,7 @@ impl CoreLoop {
         let mut batch = self.handle.mailbox().take(emptied, self.next_tick_us);
         let now = self.clock.now();
         let ticked = now.mono_us >= self.next_tick_us;
-        let is_due = ticked || self.core.wants_round_us().is_some_and(|at| at <= now.mono_us);
-        if batch.is_empty() && !is_due && !self.more {
+        if batch.is_empty() && !self.more && now.mono_us < self.due_us() {
             self.batch = batch;
             return StepResult::Idle;
         }
@@ -190,6 +201,8 @@ impl CoreLoop {
         self.handle.publish_revision(self.core.revision());
         self.handle.publish_log_time(self.core.log_time_ms());
         self.dispatch_outputs();
+        self.room_retry_us =
+            if self.targets.room.end_round() { now.mono_us + ROOM_RETRY_US } else { u64::MAX };
         self.finish_install();
         // A member that could not follow its order is removed when it is returned, and must wait for its new id.
         if self.targets.peer_events.is_told_removed() && self.handle.site_status().order.is_none() {
@@ -235,11 +248,13 @@ impl CoreLoop {
         }
         for mail in batch.requests.drain(..) {
             match mail {
-                MailboxMessage::Open { conn, sink } => {
+                MailboxMessage::Open { conn, sink, account } => {
+                    self.targets.room.open(conn, sink.clone(), account);
                     self.sinks.insert(conn, ConnectionSink { sink, replied_to: false });
                 }
                 MailboxMessage::Close { conn } => {
                     self.sinks.remove(&conn);
+                    self.targets.room.close(conn);
                     self.core.input(now, CoreInput::Disconnected { conn });
                 }
                 MailboxMessage::ReadLog(read) => self.core.read_log(read),

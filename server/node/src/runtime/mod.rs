@@ -12,16 +12,18 @@
 mod apply_thread;
 mod background;
 mod clock;
-mod compaction;
 mod conflicts;
 mod core_loop;
 mod core_task;
+mod halt_recovery;
+mod ledger_room;
 mod moved_members;
 mod opened_core;
 mod peer_events;
 mod peer_port;
 mod scrub;
 mod sites;
+mod space;
 mod sync_thread;
 mod table_check;
 mod upkeep;
@@ -30,6 +32,7 @@ pub use self::background::Backup;
 pub use self::core_loop::ExitReason;
 pub use self::peer_port::{listen, open_peer_certificates};
 pub use self::sites::{FormerMemberCondition, SiteOperations};
+pub use self::space::Defragmenter;
 
 use self::background::{BackgroundJob, BackgroundQueue, BackgroundWorker};
 use self::conflicts::CallerConflicts;
@@ -42,8 +45,8 @@ use self::table_check::TableCheck;
 use super::handle::{Handle, LocalMember};
 use super::io::CoreInput;
 use super::lifecycle::{
-    BackgroundStores, IdentitySource, MemberIdentity, MemberStartError, disk_bytes, note_damaged_tables,
-    repair_dir,
+    BackgroundStores, EntryNote, IdentitySource, MemberIdentity, MemberStartError, disk_bytes,
+    note_damaged_tables, repair_dir,
 };
 use super::mailbox::MailboxLimits;
 use crate::peer::{HandshakeIdentity, PeerTransport, TransportOptions};
@@ -60,6 +63,7 @@ use slog::{Logger, o, warn};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::thread;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
@@ -93,6 +97,9 @@ pub struct MemberRuntime {
     threads: Vec<thread::JoinHandle<()>>,
     inbox: Arc<MemberInbox>,
     alarm: Arc<DamageAlarm>,
+    entry_note: Arc<EntryNote>,
+    /// True if the member stops in order to end its halt.
+    ends_halt: Arc<AtomicBool>,
     data_dir: PathBuf,
 }
 
@@ -107,8 +114,8 @@ fn connect_members(
 ) -> PeerTransport {
     let snapshot_bytes_per_second = config.bounds.snapshot_bytes_per_second;
     let admitted_hosts = config.admitted_hosts.clone();
-    let options =
-        TransportOptions { snapshot_bytes_per_second, admitted_hosts, ..TransportOptions::default() };
+    let queue_bytes = config.memory.queue_bytes;
+    let options = TransportOptions { queue_bytes, snapshot_bytes_per_second, admitted_hosts };
     PeerTransport::new(local, options, tasks.clone(), events, snapshots, logger.new(o!("part" => "peer")))
 }
 
@@ -138,6 +145,7 @@ impl MemberRuntime {
             node.handle.publish_status(MemberStatus { conflicts: Vec::new(), ..*status });
         }
         port.serve(config, &node.transport, &node.tasks, &node.metrics, &logger);
+        node.spawn_space_tasks(config, stores.clone(), &logger);
         node.spawn_scrubs(config, stores, local.clone(), &logger);
         node.spawn_upkeep(config, local, &logger);
         Ok(node)
@@ -151,10 +159,10 @@ impl MemberRuntime {
         opened: OpenedCore,
         logger: &Logger,
     ) -> Result<Self, MemberStartError> {
-        let OpenedCore { core, stores, order, memory, metrics, background, jobs } = opened;
+        let OpenedCore { core, stores, order, memory, entry_note, room, metrics, background, jobs } = opened;
         let alarm = stores.base.alarm().clone();
-        let limits = MailboxLimits { rate: config.bounds.request_rate, ..MailboxLimits::default() };
-        let handle = Handle::new(local_member(config, local.node, local.cluster_id), limits);
+        let member = local_member(config, local.node, local.cluster_id);
+        let handle = Handle::with_ledger(member, mailbox_limits(config), room.ledger.clone());
         let tasks = Tasks::new(tokio::runtime::Handle::current());
         let (flush, log) = (metrics.flush_seconds.clone(), logger.clone());
         let worker = BackgroundWorker::new(&background, jobs, handle.clone(), stores.clone(), flush, log);
@@ -182,6 +190,7 @@ impl MemberRuntime {
         let targets = OutputTargets {
             transport: transport.clone(),
             background: background.clone(),
+            room,
             sync_thread,
             to_apply_thread,
             peer_events: inbox.clone(),
@@ -211,6 +220,8 @@ impl MemberRuntime {
             threads,
             inbox,
             alarm,
+            entry_note,
+            ends_halt: Arc::default(),
             data_dir,
         })
     }
@@ -258,7 +269,10 @@ impl MemberRuntime {
         // The sender is dropped without a message only in a panic, which ends the process.
         let exit_reason = ended.await.unwrap_or(ExitReason::Stopped);
         self.ended = None;
-        exit_reason
+        match exit_reason {
+            ExitReason::Stopped if self.ends_halt.load(SeqCst) => ExitReason::Halted,
+            other => other,
+        }
     }
 
     /// The alarm that says when this member must stop, and start again with other tables.
@@ -277,6 +291,7 @@ impl MemberRuntime {
 
     /// Ends all remaining tasks and threads, and unlocks the data directory.
     pub async fn close(self) {
+        self.entry_note.close();
         let Self { tasks, threads, background, .. } = self;
         tasks.stop();
         tasks.stopped().await;
@@ -306,9 +321,12 @@ impl MemberRuntime {
         ));
         let reserve_bytes = config.bounds.reserve_on(disk_bytes(&self.data_dir));
         let repair_dir = repair_dir(&self.data_dir);
-        self.tasks.spawn(
-            TableCheck { stores, handle, local, repair_dir, reserve_bytes, logger: logger.clone() }.run(),
-        );
+        let logger = logger.clone();
+        let tables = TableCheck { stores, handle, local, repair_dir, reserve_bytes, logger };
+        if let Some(halt) = self.entry_note.halt {
+            self.tasks.spawn(halt_recovery::run(halt, tables.clone(), self.ends_halt.clone()));
+        }
+        self.tasks.spawn(tables.run());
     }
 
     fn spawn_upkeep(&self, config: &Config, local: HandshakeIdentity, logger: &Logger) {
@@ -326,8 +344,8 @@ impl MemberRuntime {
         ));
         self.tasks.spawn(upkeep::save_members(self.handle.clone(), data_dir.clone()));
         self.tasks.spawn(upkeep::watch_disk(self.handle.clone(), self.metrics.clone(), data_dir));
+        self.tasks.spawn(ledger_room::close_stalled(self.handle.ledger().clone()));
         self.tasks.spawn(upkeep::publish(self.handle.clone(), logger.clone()));
-        self.tasks.spawn(compaction::run(self.handle.clone(), config.compaction, logger.clone()));
         let (moved_members, handle, to_log) =
             (self.inbox.moved_members.clone(), self.handle.clone(), logger.clone());
         self.tasks.spawn(async move { moved_members.publish_addresses(&handle, &to_log).await });
@@ -354,6 +372,17 @@ fn local_member(config: &Config, node: MemberId, cluster_id: u64) -> LocalMember
         name: config.name.clone(),
         version: VERSION,
         client_urls: texts(&config.addresses.advertise_client),
+    }
+}
+
+fn mailbox_limits(config: &Config) -> MailboxLimits {
+    MailboxLimits {
+        requests: config.memory.queue_requests / 3 * 4,
+        request_bytes: config.memory.queue_bytes,
+        // Another member may allow larger requests, and its entries must fit.
+        peer_bytes: 2 * config.memory.queue_bytes.max(crate::consensus::options::ENTRY_BYTES_MAX),
+        rate: config.bounds.request_rate,
+        ..MailboxLimits::default()
     }
 }
 

@@ -2,9 +2,10 @@
 
 use super::VERSION;
 use super::background::{BackgroundJob, BackgroundQueue};
+use super::ledger_room::LedgerRoom;
 use crate::lifecycle::{
-    BackgroundStores, MemberIdentity, MemberStartError, MemoryFile, Stores, disk_bytes, read_failover_order,
-    rebuild, repair_dir, repair_tables,
+    BackgroundStores, EntryNote, MemberIdentity, MemberStartError, MemoryFile, Stores, disk_bytes,
+    read_failover_order, rebuild, repair_dir, repair_tables,
 };
 use crate::member_core::{CoreOptions, MemberCore};
 use crate::peer::HandshakeIdentity;
@@ -25,6 +26,8 @@ pub(super) struct OpenedCore {
     pub(super) stores: Arc<BackgroundStores>,
     pub(super) order: Option<FailoverOrder>,
     pub(super) memory: Arc<MemoryFile>,
+    pub(super) room: Arc<LedgerRoom>,
+    pub(super) entry_note: Arc<EntryNote>,
     pub(super) metrics: Metrics,
     pub(super) background: BackgroundQueue,
     /// Jobs in that queue, which no thread takes yet.
@@ -78,9 +81,24 @@ fn open_as_it_is(
     let boot = rand::random::<u64>().max(1);
     let (replica, state, stores) = stores.into_replica(config, boot, order.as_ref(), logger)?;
     let options = core_options(config, node, boot, stores.state_options());
-    let options = CoreOptions { failover: order.clone(), memory: memory.get(), ..options };
+    let room = LedgerRoom::new(config.memory.ledger_bytes);
+    let options =
+        CoreOptions { failover: order.clone(), room: room.clone(), memory: memory.get(), ..options };
+    let entry_note = Arc::new(EntryNote::open(&config.data_dir, state.applied(), replica.log_status().last));
+    let halt_before = entry_note.halt.map(|halt| halt.index);
+    let options = CoreOptions { entry_trace: Some(entry_note.clone()), halt_before, ..options };
     let core = MemberCore::new(options, replica, state, logger.clone())?;
-    Ok(OpenedCore { core, stores: Arc::new(stores), order, memory, metrics, background, jobs })
+    Ok(OpenedCore {
+        core,
+        stores: Arc::new(stores),
+        order,
+        memory,
+        entry_note,
+        room,
+        metrics,
+        background,
+        jobs,
+    })
 }
 
 fn core_options(config: &Config, node: MemberId, boot: u64, state: StateOptions) -> CoreOptions {
@@ -88,6 +106,9 @@ fn core_options(config: &Config, node: MemberId, boot: u64, state: StateOptions)
     CoreOptions {
         tick_ms: config.timing.heartbeat_ms,
         election_ticks: config.timing.election_ticks(),
+        applying_bytes: config.memory.applying_bytes,
+        pending_requests_max: config.memory.queue_requests,
+        pending_bytes_max: config.memory.queue_bytes,
         watch_progress_ms: config.emulation.watch_progress_ms,
         space_hard_bytes: config.bounds.reserve_on(disk),
         quota_bytes: config.emulation.quota_bytes.unwrap_or(u64::MAX),

@@ -16,7 +16,7 @@ use crate::storage::rocks::yield_to_writes;
 use crate::storage::{StorageError, StorageResult};
 use slog::{Logger, crit, warn};
 use std::ops::ControlFlow;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -26,7 +26,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Further pause, as a multiple of the attempt's duration. A member of release 0.4 sends all its damaged tables each time.
 const RETRY_PAUSE_FACTOR: u32 = 4;
 
-/// The task that checks a member's tables.
+/// The task that checks a member's tables, and fetches others.
+#[derive(Clone)]
 pub(super) struct TableCheck {
     pub(super) stores: Arc<BackgroundStores>,
     pub(super) handle: Handle,
@@ -60,7 +61,7 @@ impl TableCheck {
                         crit!(self.logger, "check this machine's disk; this member fetches intact tables"; "error" => %damage);
                     }
                     alarm.set_confirmed(true);
-                    if self.fetch().await || planted("rebuild_without_source") {
+                    if self.fetch(&self.repair_dir, 0).await || planted("rebuild_without_source") {
                         return alarm.demand_restart();
                     }
 
@@ -109,8 +110,8 @@ impl TableCheck {
         reading.await.unwrap_or(Ok(false))
     }
 
-    /// Returns true if a verified snapshot of another member is ready.
-    async fn fetch(&self) -> bool {
+    /// Returns true if a verified snapshot of another member is ready in `dir`, and includes entry `least`.
+    pub(super) async fn fetch(&self, dir: &Path, least: u64) -> bool {
         let status = self.handle.status_now();
         let needed = status.state_bytes + status.state_bytes / 4 + self.reserve_bytes;
         if fs4::available_space(self.stores.dir.state()).is_ok_and(|left| left < needed) {
@@ -119,14 +120,14 @@ impl TableCheck {
             return false;
         }
 
-        let staging = match self.stores.snapshots.beside(&self.repair_dir) {
+        let staging = match self.stores.snapshots.beside(dir) {
             Ok(staging) => Arc::new(staging),
             Err(error) => {
                 warn!(self.logger, "cannot store intact tables"; "error" => %error);
                 return false;
             }
         };
-        if fetch_snapshot(&status.members, &self.local, status.durable, &staging, &self.logger)
+        if fetch_snapshot(&status.members, &self.local, status.durable.max(least), &staging, &self.logger)
             .await
             .is_some()
         {

@@ -30,9 +30,6 @@ pub(super) async fn watch_status(handle: Handle, inbox: Arc<MemberInbox>, data_d
         if let Ok(MemberReply::Status(mut status)) =
             handle.call_as(&Caller::Server, MemberRequest::Status).await
         {
-            let bytes = status.state_bytes + status.overlay_bytes;
-            handle.mailbox().put_own(CoreInput::StateBytes(bytes));
-
             status.conflicts.extend(inbox.conflicts.current());
             let before = handle.status_now();
             for ended in before.conflicts.iter().filter(|conflict| !status.conflicts.contains(conflict)) {

@@ -2,7 +2,10 @@
 
 use super::acks::{KeepAliveReplies, QueuedKeepAlive};
 use super::tracker::{Tracker, TrackerOptions};
+use super::unapplied::{LogNotice, SessionEffects};
 use oarlock_state::auth::AccessibleSessions;
+use oarlock_types::site::SiteOp;
+use oarlock_types::tree::ZooKeeperOp;
 use oarlock_types::{Caller, Cause, Command, Index, MemberId, SessionChange, SessionId};
 
 const SECOND: u64 = 1_000_000;
@@ -95,6 +98,20 @@ impl TestLeader {
         touched
     }
 
+    /// Proposes and commits an entry, but does not apply it.
+    fn commit(&mut self, index: u64, command: &Command) {
+        let mut effects = SessionEffects::default();
+        effects.add_marks(command);
+        if let Command::TouchSessions { sessions } = command {
+            effects.add_touches(sessions);
+        }
+        self.now_us += 1;
+        self.tracker.note_log(LogNotice::Proposed { index, proposed_us: self.now_us, effects });
+        self.tracker.note_log(LogNotice::Reached { last: index, committed: index - 1 });
+        assert_eq!(self.answers(), [], "the entry is not committed");
+        self.tracker.note_log(LogNotice::Reached { last: index, committed: index });
+    }
+
     fn answers(&mut self) -> Vec<(u64, u64)> {
         let answers = self.tracker.take_replies(self.now_us, 1);
         let pairs = answers.into_iter().flat_map(|one| one.sessions);
@@ -145,6 +162,66 @@ fn an_acknowledgement_needs_a_touch_and_a_confirmation() {
     led.now_us += 1;
     assert_eq!(led.touch(), 1);
     assert_eq!(led.answers(), [(1, 8_000)]);
+}
+
+#[test]
+fn a_committed_touch_suffices_unless_the_session_is_marked() {
+    let session = SessionId(1);
+    let cases = [
+        (Command::CloseSession { session: SessionId(2) }, false),
+        (Command::CloseSession { session }, true),
+        (Command::ExpireSessions { sessions: vec![(session, Index(0))] }, true),
+        (Command::ZooKeeper(ZooKeeperOp::Close { session }), true),
+        (Command::ZooKeeper(ZooKeeperOp::Connect { session, secret: [0; 16], timeout_ms: 1 }), true),
+        (Command::Site(SiteOp::Resume), true),
+    ];
+    for (command, marks) in cases {
+        let mut led = TestLeader::new();
+        led.commit(2, &command);
+        led.commit(3, &command);
+        led.open(1, 8);
+        led.keep_alive(1);
+        let touch = led.tracker.take_touches(led.now_us).expect("a touch is needed");
+        led.commit(4, &touch);
+        assert_eq!(led.tracker.take_replies(led.now_us, 2).is_empty(), marks, "{command:?}");
+        assert_eq!(led.tracker.take_replies(led.now_us, 3).is_empty(), !marks, "{command:?} was rejected");
+    }
+}
+
+#[test]
+fn a_late_touch_acknowledges_nothing_after_a_decided_expiry() {
+    let mut led = TestLeader::new();
+    led.open(1, 2);
+    led.keep_alive(1);
+    assert_eq!(led.run(SECOND * 19 / 10), NOBODY);
+    led.touch();
+    assert_eq!(led.answers(), [(1, 2_000)]);
+    assert_eq!(led.run(SECOND / 10), [1]);
+
+    led.keep_alive(1);
+    led.confirm();
+    assert_eq!(led.answers(), []);
+    assert_eq!(led.touch(), 1);
+    assert_eq!(led.answers(), [(1, 2_000)], "the new touch makes the expiry void");
+}
+
+#[test]
+fn expiries_and_queries_wait_for_earlier_entries_but_not_for_later_ones() {
+    let mut led = TestLeader::new();
+    led.open(1, 2);
+    led.open(2, 2);
+    let write = Command::Txn(Default::default());
+    led.commit(2, &write);
+    led.look(3);
+    assert_eq!(led.run(5 * SECOND), NOBODY);
+
+    led.tracker.write_applied(SessionId(1), led.now_us);
+    for applied in [2, 3] {
+        led.round += 1;
+        led.tracker.confirmed(led.round, applied + 1, led.now_us);
+        assert_eq!(led.tracker.take_replies(led.now_us, applied).is_empty(), applied == 2);
+    }
+    assert_eq!(led.run(SECOND), [2]);
 }
 
 #[test]

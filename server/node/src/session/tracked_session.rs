@@ -42,7 +42,11 @@ pub(super) struct TrackedSession {
     pub(super) heap_time_us: u64,
     /// Monotonic time at which this leader proposed the last applied touch.
     pub(super) touched_us: Option<u64>,
-    /// Monotonic time at which this leader proposed a touch that is not applied yet.
+    /// Monotonic time at which this leader proposed the last committed touch.
+    pub(super) committed_us: Option<u64>,
+    /// This leader has decided an expiry that names `last_touch`.
+    pub(super) is_expiring: bool,
+    /// Monotonic time at which this leader proposed a touch that is not committed yet.
     pub(super) touching_us: Option<u64>,
     /// The session is in `touches`, to be proposed.
     pub(super) queued: bool,
@@ -61,6 +65,8 @@ impl TrackedSession {
             deadline_us: 0,
             heap_time_us: 0,
             touched_us: None,
+            committed_us: None,
+            is_expiring: false,
             touching_us: None,
             queued: false,
         }
@@ -86,6 +92,20 @@ impl TrackedSession {
             return;
         }
         self.deadline_us = self.deadline_us.max(now_us + self.timeout_us);
+    }
+
+    /// Records the commit of a touch that this leader proposed at monotonic time `proposed_us`.
+    pub(super) fn touch_committed(&mut self, proposed_us: u64) {
+        self.committed_us = self.committed_us.max(Some(proposed_us));
+        self.touching_us.take_if(|at| *at <= proposed_us);
+    }
+
+    /// Records the decision to expire the session. The next keep-alive needs a new touch, which saves the session if the
+    /// expiry is lost or rejected.
+    pub(super) fn begin_expiry(&mut self) {
+        self.is_expiring = true;
+        self.touched_us = None;
+        self.committed_us = None;
     }
 
     /// Returns whether a touch that this leader proposed at `at_us` is recent enough to acknowledge a keep-alive from

@@ -1,10 +1,11 @@
 //! Tracker of sessions: their deadlines, and the leader's proposals to touch or expire them.
 
-use super::acks::{KeepAliveDecision, KeepAliveQueue, KeepAliveReplies, QueuedKeepAlive};
+use super::acks::{KeepAliveQueue, QueuedKeepAlive};
 use super::clock::FairClock;
 use super::deadlines::Deadlines;
 use super::tracked_session::TrackedSession;
 pub use super::tracked_session::TrackedSessionInfo;
+use super::unapplied::UnappliedEntries;
 use oarlock_types::command::Command;
 use oarlock_types::limits::SESSIONS_PER_ENTRY_MAX;
 use oarlock_types::{Index, MemberId, SessionChange, SessionId};
@@ -45,24 +46,24 @@ pub struct TrackerOptions {
 /// the rules.
 #[derive(Debug)]
 pub struct Tracker {
-    options: TrackerOptions,
-    sessions: BTreeMap<SessionId, TrackedSession>,
+    pub(super) options: TrackerOptions,
+    pub(super) sessions: BTreeMap<SessionId, TrackedSession>,
     clock: FairClock,
     /// The member leads, or knows the leader.
     has_leader: bool,
-    leader: Option<LeaderDeadlines>,
+    pub(super) leader: Option<LeaderDeadlines>,
 }
 
 /// Additional data on the leader.
 #[derive(Debug)]
-struct LeaderDeadlines {
+pub(super) struct LeaderDeadlines {
     term: u64,
     /// Fair time at which all entries of earlier terms were applied; `None` before.
-    ready_us: Option<u64>,
+    pub(super) ready_us: Option<u64>,
     /// Monotonic time at which the last confirmed round began.
     contact_us: u64,
     /// Number of the last confirmed round, and the commit index at that time.
-    confirmed: (u64, u64),
+    pub(super) confirmed: (u64, u64),
     deadlines: Deadlines,
     /// Monotonic time at which expiries were proposed that are not applied yet.
     expiring_us: Option<u64>,
@@ -70,8 +71,9 @@ struct LeaderDeadlines {
     expiries_max: usize,
     /// More deadlines have passed than were examined.
     due_left: bool,
-    touches: Vec<SessionId>,
-    acks: KeepAliveQueue,
+    pub(super) touches: Vec<SessionId>,
+    pub(super) acks: KeepAliveQueue,
+    pub(super) unapplied: UnappliedEntries,
 }
 
 impl Tracker {
@@ -163,6 +165,8 @@ impl Tracker {
             session.deadline_us = session.inherited_deadline_us();
             session.heap_time_us = session.deadline_us;
             session.touched_us = None;
+            session.committed_us = None;
+            session.is_expiring = false;
             session.touching_us = None;
             session.queued = false;
         }
@@ -179,6 +183,7 @@ impl Tracker {
             due_left: false,
             touches: Vec::new(),
             acks: KeepAliveQueue::new(self.options.waiting_max),
+            unapplied: UnappliedEntries::default(),
         });
     }
 
@@ -236,9 +241,7 @@ impl Tracker {
                 continue;
             };
             session.touched_us = session.touched_us.max(Some(proposed_us));
-            if session.touching_us.is_some_and(|at| at <= proposed_us) {
-                session.touching_us = None;
-            }
+            session.touch_committed(proposed_us);
         }
     }
 
@@ -291,49 +294,6 @@ impl Tracker {
         }
     }
 
-    /// Returns the replies that can be sent now. All entries up to `applied` are applied.
-    pub fn take_replies(&mut self, now_us: u64, applied: u64) -> Vec<KeepAliveReplies> {
-        let fair_us = self.clock.now_us();
-        let Some(LeaderDeadlines { acks, confirmed, touches, ready_us: open_us, .. }) = &mut self.leader
-        else {
-            return Vec::new();
-        };
-        if acks.is_empty() {
-            return Vec::new();
-        }
-        let (sessions, give_up_us) = (&mut self.sessions, self.options.give_up_us);
-        acks.decide_all(|pending| {
-            let is_confirmed = confirmed.0 >= pending.round && confirmed.1 <= applied;
-            let Some(session) = sessions.get_mut(&pending.session) else {
-                return if is_confirmed {
-                    KeepAliveDecision::Answer(0)
-                } else {
-                    wait(pending, now_us, give_up_us)
-                };
-            };
-            if !pending.accessible.contains(&session.owner) {
-                return if is_confirmed {
-                    KeepAliveDecision::Deny
-                } else {
-                    wait(pending, now_us, give_up_us)
-                };
-            }
-            if pending.is_query {
-                let left_us = session.due_us(open_us.unwrap_or(fair_us)).saturating_sub(fair_us);
-                let left = KeepAliveDecision::Answer((left_us / 1_000).max(1));
-                return if is_confirmed { left } else { wait(pending, now_us, give_up_us) };
-            }
-            // The touch must be strictly later: with equal microseconds, it may have been proposed before the
-            // arrival.
-            let own_commit = session.touched_us.is_some_and(|at| at > pending.arrived_us);
-            if session.covers(session.touched_us, pending.arrived_us) && (is_confirmed || own_commit) {
-                return KeepAliveDecision::Answer(session.timeout_us / 1_000);
-            }
-            queue_touch(touches, pending.session, session, pending.arrived_us, now_us);
-            wait(pending, now_us, give_up_us)
-        })
-    }
-
     /// Touches to propose at monotonic time `now_us`, up to a limit.
     pub fn take_touches(&mut self, now_us: u64) -> Option<Command> {
         let leader = self.leader.as_mut().filter(|leader| !leader.touches.is_empty())?;
@@ -364,9 +324,12 @@ impl Tracker {
         if oarlock_state::planted("expire_never") {
             return None;
         }
+
+        // An unapplied write may extend a deadline that has passed since it was proposed.
+        let settled_us = leader.unapplied.settled_us(fair_us);
         let mut sessions = Vec::new();
         for _ in 0..DEADLINES_PER_ROUND {
-            let Some((guess_us, id)) = leader.deadlines.pop(fair_us) else {
+            let Some((guess_us, id)) = leader.deadlines.pop(settled_us) else {
                 break;
             };
             let Some(session) = self.sessions.get_mut(&id).filter(|found| found.heap_time_us == guess_us)
@@ -374,7 +337,8 @@ impl Tracker {
                 continue;
             };
             session.heap_time_us = session.due_us(open_us);
-            if session.heap_time_us <= fair_us {
+            if session.heap_time_us <= settled_us {
+                session.begin_expiry();
                 session.heap_time_us = fair_us + EXPIRE_AGAIN_US;
                 sessions.push((id, session.last_touch));
             }
@@ -386,7 +350,7 @@ impl Tracker {
         if sessions.len() < leader.expiries_max {
             leader.expiries_max = EXPIRIES_FIRST;
         }
-        leader.due_left = sessions.is_empty() && leader.deadlines.is_due(fair_us);
+        leader.due_left = sessions.is_empty() && leader.deadlines.is_due(settled_us);
         leader.expiring_us = (!sessions.is_empty()).then_some(now_us);
         (!sessions.is_empty()).then_some(Command::ExpireSessions { sessions })
     }
@@ -421,6 +385,7 @@ impl Tracker {
             return;
         };
         known.last_touch = last_touch;
+        known.is_expiring = false;
         known.see(fair_us);
         if self.leader.as_ref().is_some_and(|leader| leader.term != term) {
             known.deadline_us = known.deadline_us.max(known.inherited_deadline_us());
@@ -433,13 +398,13 @@ impl Tracker {
 }
 
 fn want_touch(leader: &mut LeaderDeadlines, id: SessionId, session: &mut TrackedSession, now_us: u64) {
-    if !session.covers(session.touched_us, now_us) {
+    if !session.covers(session.committed_us, now_us) {
         queue_touch(&mut leader.touches, id, session, now_us, now_us);
     }
 }
 
 /// Proposes a touch that covers a keep-alive from `arrived_us`, unless one is already proposed.
-fn queue_touch(
+pub(super) fn queue_touch(
     touches: &mut Vec<SessionId>,
     id: SessionId,
     session: &mut TrackedSession,
@@ -448,12 +413,8 @@ fn queue_touch(
 ) {
     let on_its_way = session.covers(session.touching_us, arrived_us)
         && session.touching_us.is_some_and(|at| at + TOUCH_AGAIN_US > now_us);
-    if !session.queued && !session.covers(session.touched_us, arrived_us) && !on_its_way {
+    if !session.queued && !session.covers(session.committed_us, arrived_us) && !on_its_way {
         session.queued = true;
         touches.push(id);
     }
-}
-
-fn wait(pending: &QueuedKeepAlive, now_us: u64, give_up_us: u64) -> KeepAliveDecision {
-    if pending.arrived_us + give_up_us < now_us { KeepAliveDecision::Drop } else { KeepAliveDecision::Wait }
 }

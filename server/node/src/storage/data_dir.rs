@@ -8,6 +8,7 @@
 //! <data>/member/snapshot/        snapshots
 //! <data>/member/peers            ids of this directory and of those of the other members
 //! <data>/member/twins            addresses at which copies of other members have run
+//! <data>/member/token-uses       times at which login tokens were last used
 //! <data>/member/stopped          the reason why this directory must not be used any more
 //! <data>/member/repair/           a snapshot that is to replace damaged tables
 //! <data>/member/diverged-<index>/ a damaged state, after it was replaced
@@ -272,8 +273,8 @@ impl DataDir {
         if !log::exists(&self.log())? {
             return Err(wrong_directory(path, "has lost its Raft log".into(), REPLACE_MEMBER));
         }
-        let installing = self.snapshots().join("install.json").exists();
-        if !installing && !RocksBase::exists(&self.state())? {
+        let installs = |dir| self.member.join(dir).join("install.json").exists();
+        if !installs("snapshot") && !installs("repair") && !RocksBase::exists(&self.state())? {
             return Err(wrong_directory(path, "has lost its state".into(), REPLACE_MEMBER));
         }
         Ok(())

@@ -225,6 +225,10 @@ pub trait BaseStore: Send + Sync + 'static {
     fn checkpoint(&self, into: &std::path::Path) -> StorageResult<()>;
     /// Size on disk, in bytes.
     fn size_bytes(&self) -> u64;
+    /// Size of the events, in bytes. They contain each current and each retained value once.
+    fn history_bytes(&self) -> u64 {
+        self.size_bytes()
+    }
     /// Tells the store whether disk space is low. If it is, the store frees the space of removed records sooner, at
     /// the cost of more work. Returns at once.
     ///

@@ -1,7 +1,6 @@
 //! Tests of heavy entries, which take longer than one round.
 
 use super::cluster::{SimulatedCluster, put, put_all, range, value_in, watch_all};
-use crate::io::CoreInput;
 use crate::request::{
     Consistency, MemberReply, MemberRequest, Origin, SINGLE_CALLS, WatchFrame, WriteRequest,
 };
@@ -102,7 +101,6 @@ fn what_is_counted_before_it_is_proposed_keeps_its_place() {
     for first in (0..MANY).step_by(1_000) {
         cluster.write(1, put_all((first..first + 1_000).map(|key| format!("k{key:06}"))));
     }
-    cluster.input(1, CoreInput::StateBytes(1 << 30));
     let delete = delete_all(&mut cluster, 1);
     let next = cluster.ask(1, CLIENT, MemberRequest::Write(WriteRequest::of(put("k0", "later"))));
     let other = cluster.ask(1, CLIENT + 1, MemberRequest::Write(WriteRequest::of(put("other", "now"))));
@@ -120,9 +118,11 @@ fn begin_scans_ahead(cluster: &mut SimulatedCluster) -> Origin {
     for first in (KEYS..10 * KEYS).step_by(100) {
         cluster.write(1, put_all((first..first + 100).map(|key| format!("k{key}"))));
     }
-    cluster.input(2, CoreInput::StateBytes(1 << 30));
     let delete = delete_all(cluster, 2);
-    for _ in 0..5 {
+    while members_that_scan(cluster) == 0 {
+        assert!(cluster.step(), "the write is weighed first");
+    }
+    for _ in 0..4 {
         cluster.step();
     }
     assert_eq!(members_that_scan(cluster), 3);

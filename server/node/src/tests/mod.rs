@@ -1,8 +1,10 @@
 //! Tests of whole members, which run step by step on one thread. They check what doors see.
 
 mod admin;
+mod careless_clients;
 mod cluster;
 mod failover;
+mod halts;
 mod heavy;
 mod reads;
 mod sessions;

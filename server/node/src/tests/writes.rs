@@ -246,7 +246,8 @@ fn more_than_an_entry_holds_from_a_member_of_the_release_before_is_taken_in_part
             command,
         })
     });
-    let forward = Forward { term: status.term, proposals: proposals.collect(), boot, sequence: 1 };
+    let forward =
+        Forward { term: status.term, proposals: proposals.collect(), boot, sequence: 1, memory_bytes: 0 };
     let envelope = Envelope { body: Some(Body::Forward(forward)) };
     cluster.input(1, CoreInput::Peer { from: MemberId(2), envelope });
     cluster.settle();

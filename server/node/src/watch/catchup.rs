@@ -32,6 +32,16 @@ struct EventPage {
     is_large: bool,
 }
 
+/// Reason why a watch gets no more of a page.
+enum EventPageEnd {
+    /// The page is sent, or the turn or the credit is used up.
+    TurnOver,
+    /// The watch now waits for room.
+    NoRoom,
+    /// The next revision is too large for a page.
+    LargeRevision,
+}
+
 impl Hub {
     /// Sends pages to the watches that are behind or resyncing, one page each in turn, until about `bytes` were read.
     /// Returns whether more work is left that can be done now.
@@ -44,20 +54,31 @@ impl Hub {
         if self.has_unreviewed() {
             return true;
         }
+        self.large_revisions.release_delivered();
         let has_gone = self.remove_disconnected();
+        let has_more = self.resume_with_room(bytes, source, out) || has_gone;
+
         let mut left = bytes;
         while left > 0 {
-            let Some(id) = self.queue.pop_front() else {
-                return has_gone;
-            };
-            let read = catch_damage(|| self.advance_watch(id, source, out)).unwrap_or_else(|_| {
-                self.end(id, Refusal::damaged_table(), out);
-                0
-            });
-            // An empty page costs work, too.
-            left = left.saturating_sub(read.max(256));
+            let Some(id) = self.queue.pop_front() else { break };
+            left = left.saturating_sub(self.advance_or_end(id, source, out));
         }
-        has_gone || !self.queue.is_empty()
+        has_more || !self.queue.is_empty() || self.large_revisions.has_delivered()
+    }
+
+    /// Gives a watch its turn, and ends it if it meets a damaged table. Returns the cost, in bytes read.
+    pub(super) fn advance_or_end(
+        &mut self,
+        id: WatchId,
+        source: &dyn StateReader,
+        out: &mut Vec<AddressedFrame>,
+    ) -> usize {
+        let read = catch_damage(|| self.advance_watch(id, source, out)).unwrap_or_else(|_| {
+            self.end(id, Refusal::damaged_table(), out);
+            0
+        });
+        // An empty page costs work, too.
+        read.max(256)
     }
 
     fn advance_watch(
@@ -72,9 +93,8 @@ impl Hub {
         if self.large_revisions.is_for(id) {
             return self.read_large_revision(source, out);
         }
-        let conn = watch.origin.conn;
-        if !self.connections.may_send(conn) {
-            self.connections.park(conn, id);
+        if !self.connections.may_send(watch.origin.conn, &*self.room) {
+            self.connections.park(id, watch);
             return 0;
         }
         match watch.state.clone() {
@@ -83,6 +103,10 @@ impl Hub {
                 let (next, looked_at) = self.skip_quiet_revisions(&watch.spec, next, source);
                 if next > self.through {
                     self.become_synced(id, out);
+                    return looked_at;
+                }
+                if self.is_known_as_large(&watch.spec, next) {
+                    self.enqueue_large_revision(id, next);
                     return looked_at;
                 }
                 looked_at + self.send_next_events(id, next, source, out)
@@ -133,48 +157,60 @@ impl Hub {
         };
         let page = match read {
             Ok(page) => page,
-            Err(_) => return self.next_revision_compacted(id, next, source, out),
+            Err(_) => return self.next_revision_compacted(id, next, source.compacted(), out),
         };
         let page = EventPage { events: super::planted_bugs::page(page.events), ..page };
-        let EventPage { events, through, bytes, is_large } = page;
-        let (next, sent) = self.send_page(id, events, through, source, out);
+        let examined = page.bytes;
+        let mut previous = PreviousRecords::default();
+        let (next, end) = self.send_page(id, page, &mut previous, source, out);
+
         if let Some(watch) = self.watches.get_mut(&id) {
             watch.state = WatchState::Behind(next);
         }
-        if is_large {
-            self.enqueue_large_revision(id, next);
-        } else if next > self.through {
-            self.become_synced(id, out);
-        } else {
-            self.queue.push_back(id);
+        match end {
+            EventPageEnd::NoRoom => {}
+            EventPageEnd::LargeRevision => self.enqueue_large_revision(id, next),
+            EventPageEnd::TurnOver if next > self.through => self.become_synced(id, out),
+            EventPageEnd::TurnOver => self.queue.push_back(id),
         }
-        bytes.max(sent)
+        examined + previous.bytes
     }
 
-    /// Sends the events in frames, as long as the connection has credit. Returns the revision from which the watch
-    /// continues, and the number of bytes sent.
+    /// Sends a page in frames, as long as there is credit and room. Returns the revision from which the watch
+    /// continues. Remaining events are read again when it is this watch's turn.
     fn send_page(
         &mut self,
         id: WatchId,
-        mut events: Vec<Event>,
-        through: Revision,
+        page: EventPage,
+        previous: &mut PreviousRecords,
         source: &dyn StateReader,
         out: &mut Vec<AddressedFrame>,
-    ) -> (Revision, usize) {
-        let Some(watch) = self.watches.get(&id) else { return (through.next(), 0) };
-        let (conn, want_previous) = (watch.origin.conn, watch.spec.want_previous);
-        let (mut known, mut sent) = (PreviousRecords::new(), 0);
-        while let Some(next) = events.first().map(|event| event.revision) {
-            // The remaining events are read again when it is this watch's turn.
-            if sent > 0 && (sent >= self.options.page_bytes || !self.connections.may_send(conn)) {
-                return (next, sent);
+    ) -> (Revision, EventPageEnd) {
+        let EventPage { mut events, through, is_large, .. } = page;
+        let mut sent = 0;
+        while let Some(next) = events.first().map(|event| event.revision)
+            && let Some(watch) = self.watches.get(&id)
+        {
+            let conn = watch.origin.conn;
+            if sent > 0 && (sent >= self.options.page_bytes || !self.connections.may_send(conn, &*self.room))
+            {
+                return (next, EventPageEnd::TurnOver);
             }
-            let (frame, rest) = events_frame(events, want_previous, through, &mut known, source);
-            sent += frame_bytes(&frame);
+
+            // Events that came while the watch waited must not make the frame outgrow its reservation.
+            let bytes_max = self.room_queue.reserved.unwrap_or(FRAME_BYTES).min(FRAME_BYTES);
+            let built = events_frame(events, watch.spec.want_previous, through, bytes_max, previous, source);
+            let Some((frame, rest)) = built else { return (next, EventPageEnd::LargeRevision) };
+            let bytes = frame_bytes(&frame);
+            if !self.room_queue.reserve(id, watch, bytes, &*self.room) {
+                return (next, EventPageEnd::NoRoom);
+            }
+
+            sent += bytes;
             self.send(id, frame, out);
             events = rest;
         }
-        (through.next(), sent)
+        (through.next(), if is_large { EventPageEnd::LargeRevision } else { EventPageEnd::TurnOver })
     }
 
     /// Reads a page of whole revisions from memory; `None` if they are no longer there.
@@ -223,12 +259,12 @@ impl Hub {
         Ok(page)
     }
 
-    /// Handles a watch whose next events were compacted: it is resynced or ends. Returns the bytes read.
+    /// Resyncs or ends a watch that can get no events before `oldest`. Returns the bytes read.
     pub(super) fn next_revision_compacted(
         &mut self,
         id: WatchId,
         next: Revision,
-        source: &dyn StateReader,
+        oldest: Revision,
         out: &mut Vec<AddressedFrame>,
     ) -> usize {
         let revision = self.through;
@@ -238,10 +274,10 @@ impl Hub {
                 self.queue.push_back(id);
             }
             Some(watch) if oarlock_state::planted("overtaken_in_silence") => {
-                watch.state = WatchState::Behind(source.compacted());
+                watch.state = WatchState::Behind(oldest);
                 self.queue.push_back(id);
             }
-            Some(_) => self.cancel_compacted(id, next, source, out),
+            Some(_) => self.end(id, Rejection::Compacted { asked: next, oldest }.into(), out),
             None => {}
         }
         0
@@ -270,11 +306,15 @@ impl Hub {
         let answer = source.read(&query);
         let Ok(QueryReply::Range(RangeReply { records, more, .. })) = answer else {
             // The revision being sent was compacted, so the resync starts again at the current one.
-            return self.next_revision_compacted(id, revision, source, out);
+            return self.next_revision_compacted(id, revision, source.compacted(), out);
         };
         let after = records.last().map(|record| successor(&record.key));
         let frame = WatchFrame::Resync { revision, records, last: !more };
         let bytes = frame_bytes(&frame);
+        if !self.room_queue.reserve(id, watch, bytes, &*self.room) {
+            return bytes;
+        }
+
         self.send(id, frame, out);
         if let Some(watch) = self.watches.get_mut(&id) {
             watch.state = match after {

@@ -1,13 +1,15 @@
 //! Credit and watches of each connection.
 //!
-//! Sent data stays in memory until the client has read it. Each connection has its own credit for this, and all
-//! connections share one budget, so that a thousand clients that stop reading do not use a thousand times as much
-//! memory.
+//! Sent data stays in memory until the client has read it. Each connection has its own credit for this. While the
+//! ledger has many unsent responses, a connection may use only a little of its credit, so that a thousand clients that
+//! stop reading do not use a thousand times as much memory.
 
 use super::WatchId;
-use std::collections::BTreeMap;
+use super::subscription::Subscription;
+use crate::client_room::ClientRoom;
+use std::collections::{BTreeMap, VecDeque};
 
-/// Number of unread bytes that each connection may always have, even if the shared budget is exhausted. Too low:
+/// Number of unread bytes that each connection may always have, however much others have. Too low:
 /// watches of clients that read promptly fall behind. Too high: many clients that stop reading use much memory.
 const MIN_SHARE_BYTES: i64 = 16 << 10;
 
@@ -16,10 +18,8 @@ const MIN_SHARE_BYTES: i64 = 16 << 10;
 pub struct WatchConnections {
     open: BTreeMap<u64, WatchConnection>,
     first_credit: i64,
-    /// Bytes that were sent but not yet read by clients, over all connections.
-    unread: i64,
-    /// Limit on `unread`. Above it, each connection may only have its minimum share.
-    unread_max: i64,
+    /// Bytes of unsent responses in the ledger from which on each connection may only have its minimum share.
+    buffer_bytes: usize,
 }
 
 /// A connection with watches.
@@ -29,7 +29,7 @@ pub struct WatchConnection {
     credit: i64,
     watches: BTreeMap<u64, WatchId>,
     /// Watches that wait for credit. All of them are behind or resyncing.
-    parked: Vec<WatchId>,
+    parked: VecDeque<WatchId>,
 }
 
 impl WatchConnection {
@@ -40,11 +40,10 @@ impl WatchConnection {
 }
 
 impl WatchConnections {
-    /// Creates an empty set. Each new connection starts with `first_credit` bytes, and all connections together may
-    /// have `unread_max` unread bytes.
-    pub fn new(first_credit: usize, unread_max: usize) -> Self {
-        let (first_credit, unread_max) = (clamp(first_credit), clamp(unread_max));
-        Self { open: BTreeMap::new(), first_credit, unread: 0, unread_max }
+    /// Creates an empty set. Each new connection starts with `first_credit` bytes, and may use them while the ledger
+    /// has fewer than `buffer_bytes` of unsent responses.
+    pub fn new(first_credit: usize, buffer_bytes: usize) -> Self {
+        Self { open: BTreeMap::new(), first_credit: clamp(first_credit), buffer_bytes }
     }
 
     fn entry(&mut self, conn: u64) -> &mut WatchConnection {
@@ -87,16 +86,16 @@ impl WatchConnections {
     /// Removes a connection, and returns its watches.
     pub fn close(&mut self, conn: u64) -> Vec<WatchId> {
         let Some(closed) = self.open.remove(&conn) else { return Vec::new() };
-        self.unread -= closed.unread(self.first_credit);
         closed.watches.into_values().collect()
     }
 
     /// Returns whether data may be sent to the connection. It needs credit, and either the connection itself or all
     /// of them together must have few unread bytes. So clients that stop reading do not delay those that read.
-    pub fn may_send(&self, conn: u64) -> bool {
+    pub fn may_send(&self, conn: u64, room: &dyn ClientRoom) -> bool {
         self.open.get(&conn).is_some_and(|connection| {
             let is_little = connection.unread(self.first_credit) < MIN_SHARE_BYTES;
-            connection.credit > 0 && (is_little || self.unread < self.unread_max)
+            let is_below_cap = || room.response_bytes() < self.buffer_bytes.min(room.response_bytes_max());
+            connection.credit > 0 && (is_little || is_below_cap())
         })
     }
 
@@ -107,29 +106,30 @@ impl WatchConnections {
 
     /// Adds credit. Returns the parked watches once half of the first credit is available: with less, most of a page
     /// would be read in vain.
-    pub fn grant(&mut self, conn: u64, bytes: usize) -> Vec<WatchId> {
+    pub fn grant(&mut self, conn: u64, bytes: usize, room: &dyn ClientRoom) -> VecDeque<WatchId> {
         self.change(conn, clamp(bytes));
-        let goes_on = self.may_send(conn);
+        let goes_on = self.may_send(conn, room);
         match self.open.get_mut(&conn) {
             Some(connection) if goes_on && connection.credit >= self.first_credit / 2 => {
                 std::mem::take(&mut connection.parked)
             }
             // Without a watch there is no entry yet. The first watch starts with the full first credit.
-            Some(_) | None => Vec::new(),
+            Some(_) | None => VecDeque::new(),
         }
     }
 
     fn change(&mut self, conn: u64, by: i64) {
         let Some(connection) = self.open.get_mut(&conn) else { return };
-        let before = connection.unread(self.first_credit);
         connection.credit = connection.credit.saturating_add(by);
-        self.unread += connection.unread(self.first_credit) - before;
     }
 
-    /// Parks a watch until the connection has credit.
-    pub fn park(&mut self, conn: u64, watch: WatchId) {
-        if let Some(connection) = self.open.get_mut(&conn) {
-            connection.parked.push(watch);
+    /// Parks a watch until its connection has credit. Grants of locks and shards then go first.
+    pub fn park(&mut self, id: WatchId, watch: &Subscription) {
+        let Some(connection) = self.open.get_mut(&watch.origin.conn) else { return };
+        if watch.carries_grants() {
+            connection.parked.push_front(id);
+        } else {
+            connection.parked.push_back(id);
         }
     }
 }

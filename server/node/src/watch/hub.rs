@@ -2,27 +2,28 @@
 
 use super::connections::WatchConnections;
 use super::entry_matches::EntryMatches;
-use super::frame::{PreviousRecords, events_frame};
+use super::frame::{FRAME_BYTES, PreviousRecords, UNMEASURED_BYTES, events_frame};
 use super::large_revisions::LargeRevisions;
 use super::matcher::Matcher;
 use super::recent::RecentEvents;
-use super::subscription::{Subscription, WatchState, frame_bytes};
+use super::room_queue::WatchRoomQueue;
+use super::subscription::{Subscription, WatchState, detach_from_request, frame_bytes};
 use super::{StateReader, WatchId};
+use crate::client_room::{ClientRoom, UnlimitedRoom};
 use crate::request::{Origin, Refusal, WatchFrame, WatchSpec};
 use crate::storage::table_damage::catch_damage;
 use oarlock_types::{Event, Rejection, Revision, Timeline};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 /// Limits of a hub.
 #[derive(Clone, Copy, Debug)]
 pub struct HubOptions {
     /// Size of the recent events that are kept in memory, in bytes.
     pub recent_bytes: usize,
-    /// Number of watches.
-    pub watches_max: usize,
     /// Number of bytes that a new connection may be sent before its client grants more credit.
     pub first_credit: usize,
-    /// Limit on the unread bytes of all connections together. Above it, each connection gets only small amounts.
+    /// Bytes of unsent responses in the ledger from which on each connection gets only small amounts.
     pub unread_bytes: usize,
     /// Size of a page for a watch that is behind, in bytes.
     pub page_bytes: usize,
@@ -37,6 +38,8 @@ pub type AddressedFrame = (Origin, WatchFrame);
 #[derive(Debug)]
 pub struct Hub {
     pub(super) options: HubOptions,
+    pub(super) room: Arc<dyn ClientRoom>,
+    pub(super) room_queue: WatchRoomQueue,
     pub(super) watches: BTreeMap<WatchId, Subscription>,
     pub(super) connections: WatchConnections,
     pub(super) matcher: Matcher,
@@ -63,6 +66,8 @@ impl Hub {
     pub fn new(options: HubOptions, revision: Revision) -> Self {
         Self {
             options,
+            room: Arc::new(UnlimitedRoom),
+            room_queue: WatchRoomQueue::default(),
             watches: BTreeMap::new(),
             connections: WatchConnections::new(options.first_credit, options.unread_bytes),
             matcher: Matcher::default(),
@@ -78,6 +83,11 @@ impl Hub {
             next_id: 0,
             now_us: 0,
         }
+    }
+
+    /// Limits the watches and their frames by the memory in `room`.
+    pub fn with_room(self, room: Arc<dyn ClientRoom>) -> Self {
+        Self { room, ..self }
     }
 
     /// Number of watches.
@@ -99,10 +109,6 @@ impl Hub {
         source: &dyn StateReader,
         out: &mut Vec<AddressedFrame>,
     ) -> Result<(), Refusal> {
-        if self.watches.len() >= self.options.watches_max {
-            out.push((origin, WatchFrame::Cancelled(Refusal::Busy { queue: "watches" })));
-            return Ok(());
-        }
         let id = WatchId(self.next_id);
         if !self.connections.add(origin.conn, origin.tag, id) {
             let what = format!("watch {} exists already on this connection; cancel it first", origin.tag);
@@ -117,10 +123,20 @@ impl Hub {
         &mut self,
         id: WatchId,
         origin: Origin,
-        spec: WatchSpec,
+        mut spec: WatchSpec,
         source: &dyn StateReader,
         out: &mut Vec<AddressedFrame>,
     ) {
+        let standing_bytes = detach_from_request(&mut spec);
+        if !self.room.reserve_standing(origin.conn, standing_bytes) {
+            let queue = "this connection's part of --memory-limit-bytes for watches";
+            let frame = WatchFrame::Cancelled(Refusal::Busy { queue });
+            self.connections.remove(origin.conn, origin.tag);
+            self.connections.spend(origin.conn, frame_bytes(&frame));
+            out.push((origin, frame));
+            return;
+        }
+
         let start = if spec.start == Revision(0) { self.through.next() } else { spec.start };
         let is_compacted = start < source.compacted();
         let resyncs = is_compacted && spec.resync;
@@ -132,8 +148,9 @@ impl Hub {
             WatchState::Behind(start)
         };
         let next = if resyncs { self.through.next() } else { start };
+        let progress_due_us = self.now_us.saturating_add(self.options.progress_us);
         if spec.want_progress {
-            self.progress.insert((self.now_us + self.options.progress_us, id));
+            self.progress.insert((progress_due_us, id));
         }
         let first = next;
         let first = super::planted_bugs::start(first, self.through.next());
@@ -144,6 +161,8 @@ impl Hub {
             start: first,
             wants_progress: false,
             sent_us: self.now_us,
+            progress_due_us,
+            standing_bytes,
         };
         let is_synced = watch.state == WatchState::Synced;
         self.watches.insert(id, watch);
@@ -154,7 +173,7 @@ impl Hub {
         }
         self.send(id, WatchFrame::Created { next, current: self.through }, out);
         if is_compacted && !resyncs {
-            self.cancel_compacted(id, start, source, out);
+            self.end(id, Rejection::Compacted { asked: start, oldest: source.compacted() }.into(), out);
         }
     }
 
@@ -214,7 +233,7 @@ impl Hub {
 
     /// Adds credit to a connection, in bytes.
     pub fn credit(&mut self, conn: u64, bytes: usize) {
-        let resumed = self.connections.grant(conn, bytes);
+        let resumed = self.connections.grant(conn, bytes, &*self.room);
         self.queue.extend(resumed);
     }
 
@@ -242,7 +261,7 @@ impl Hub {
         self.through = through;
         self.recent.push(events);
         matches.sort_unstable();
-        let mut previous = PreviousRecords::new();
+        let mut previous = PreviousRecords::default();
         for run in matches.chunk_by(|(first, _), (second, _)| first == second) {
             let id = run[0].0;
             let concerned = run.iter().map(|(_, at)| &events[*at]);
@@ -269,19 +288,35 @@ impl Hub {
         }
         let mut wanted: Vec<Event> = concerned.filter(|event| watch.wants(event)).cloned().collect();
         let want_previous = watch.spec.want_previous;
-        while let Some(next) = wanted.first() {
-            if !self.connections.may_send(watch.origin.conn) {
-                watch.state = WatchState::Behind(next.revision);
-                self.matcher.remove(&watch.spec, id);
-                self.connections.park(watch.origin.conn, id);
-                return;
+
+        let behind_from = loop {
+            let Some(next) = wanted.first().map(|event| event.revision) else { return };
+            if !self.connections.may_send(watch.origin.conn, &*self.room) {
+                self.connections.park(id, watch);
+                break next;
             }
-            let (frame, rest) = events_frame(wanted, want_previous, self.through, previous, source);
+            // A small entry can replace any amount of data, of which one round must read only a little.
+            let built = if want_previous && previous.bytes > UNMEASURED_BYTES {
+                None
+            } else {
+                events_frame(wanted, want_previous, self.through, FRAME_BYTES, previous, source)
+            };
+            let Some((frame, rest)) = built else {
+                self.queue.push_back(id);
+                break next;
+            };
+            let bytes = frame_bytes(&frame);
+            if !self.room_queue.reserve(id, watch, bytes, &*self.room) {
+                break next;
+            }
+
             wanted = rest;
             watch.sent_us = self.now_us;
-            self.connections.spend(watch.origin.conn, frame_bytes(&frame));
+            self.connections.spend(watch.origin.conn, bytes);
             out.push((watch.origin, frame));
-        }
+        };
+        watch.state = WatchState::Behind(behind_from);
+        self.matcher.remove(&watch.spec, id);
     }
 
     /// Makes a synced watch fall behind, from the next revision on.
@@ -319,17 +354,6 @@ impl Hub {
         }
     }
 
-    pub(super) fn cancel_compacted(
-        &mut self,
-        id: WatchId,
-        asked: Revision,
-        source: &dyn StateReader,
-        out: &mut Vec<AddressedFrame>,
-    ) {
-        let refusal = Rejection::Compacted { asked, oldest: source.compacted() };
-        self.end(id, refusal.into(), out);
-    }
-
     /// Ends a watch, and tells its client the reason.
     pub(super) fn end(&mut self, id: WatchId, refusal: Refusal, out: &mut Vec<AddressedFrame>) {
         self.send(id, WatchFrame::Cancelled(refusal), out);
@@ -346,7 +370,8 @@ impl Hub {
             self.matcher.remove(&watch.spec, id);
         }
         self.leave_large_revisions(id);
-        // Its entry in `progress` is dropped when it is due.
+        self.progress.remove(&(watch.progress_due_us, id));
+        self.room.release_standing(watch.origin.conn, watch.standing_bytes);
     }
 }
 

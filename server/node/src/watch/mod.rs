@@ -17,14 +17,15 @@
 //!              synced ◄──────────── behind ◄────────── resyncing
 //!                 │                 ▲   │                 ▲
 //!                 └─────────────────┘   └─────────────────┘
-//!           no credit, entry too large,   next events compacted,
-//!           or state replaced             and resync requested
+//!           no credit or room, large entry, next events compacted,
+//!           or state replaced               and resync requested
 //! ```
 //!
 //! A watch can end in any state: the client cancels it, its connection closes, its user loses the permission, or its
 //! next events were compacted and it did not request a resync. Only synced watches cost anything when an entry is
 //! applied. While its connection has no credit, a watch that is behind or resyncing is *parked* in [`connections`]
-//! instead of the queue. If its next revision has more changes than a page, it waits its turn in [`large_revisions`].
+//! instead of the queue. While the ledger has no room for its next frame, it waits in `room_queue`. If its next
+//! revision is too large for a page, it waits its turn in [`large_revisions`].
 //!
 //! # Guarantees
 //!
@@ -38,8 +39,8 @@
 //! delivered all events up to `r`. Watches in other states give no such guarantee; the field `through` of their
 //! frames tells how far they are.
 //!
-//! **Flow control.** A connection has credit in bytes, and all connections share one budget for data that their
-//! clients have not read yet. A watch that would exceed either falls behind, and its cursor waits. Compaction may
+//! **Flow control.** A connection has credit in bytes, and each frame needs room in the member's ledger of
+//! memory. A watch that lacks either falls behind, and its cursor waits. Compaction may
 //! remove its next events meanwhile; the client is then told. An entry that concerns very many watches, or has very
 //! many changes for one of them, also makes some fall behind, so that other requests need not wait until all are
 //! notified.
@@ -53,6 +54,7 @@
 //! | [`progress`] | progress frames for watches without events |
 //! | [`catchup`] | pages for watches that are behind or resyncing |
 //! | [`large_revisions`] | revisions that are too large for a page |
+//! | `room_queue` | watches that wait for memory |
 //! | [`subscription`], [`frame`] | one watch with its state and filter; its frames |
 //! | [`connections`] | credit and watches of each connection |
 //! | [`matcher`], [`intervals`] | search for the watches that an event concerns |
@@ -72,6 +74,7 @@ mod participants;
 mod planted_bugs;
 pub mod progress;
 pub mod recent;
+mod room_queue;
 pub mod subscription;
 pub mod znodes;
 

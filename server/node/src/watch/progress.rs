@@ -9,9 +9,14 @@ impl Hub {
     /// Requests a progress frame for every watch of the connection. Synced watches send it at once, the others as
     /// soon as they are synced. A watch that starts at a future revision sends it only after that revision.
     pub fn request_progress(&mut self, conn: u64, out: &mut Vec<AddressedFrame>) {
+        let has_credit = self.connections.may_send(conn, &*self.room);
         for id in self.connections.watches(conn) {
             if let Some(watch) = self.watches.get_mut(&id) {
                 watch.wants_progress = true;
+            }
+            // Otherwise each request of a client that does not read would queue a frame for each of its watches.
+            if !has_credit {
+                self.fall_behind(id);
             }
             self.send_owed_progress(id, out);
         }
@@ -72,11 +77,13 @@ impl Hub {
             };
             let quiet_until_us = watch.sent_us + self.options.progress_us;
             if quiet_until_us > now_us {
+                watch.progress_due_us = quiet_until_us;
                 self.progress.insert((quiet_until_us, id));
                 continue;
             }
-            self.progress.insert((now_us + self.options.progress_us, id));
-            if self.connections.may_send(watch.origin.conn) {
+            watch.progress_due_us = now_us + self.options.progress_us;
+            self.progress.insert((watch.progress_due_us, id));
+            if self.connections.may_send(watch.origin.conn, &*self.room) {
                 watch.wants_progress = true;
                 self.send_owed_progress(id, out);
             }

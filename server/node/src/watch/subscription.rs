@@ -2,13 +2,15 @@
 
 use super::matcher::range_contains;
 use super::participants;
-use crate::request::{Origin, WatchFrame, WatchSpec};
+use crate::request::{EventFilter, Origin, WatchFrame, WatchSpec};
 use bytes::Bytes;
-use oarlock_types::command::KeyValue;
+use oarlock_types::command::{KeyRange, KeyValue};
 use oarlock_types::{Event, EventKind, Revision};
 
 /// Estimated size of an event or record in addition to its key and value, in bytes.
 const OVERHEAD: usize = 64;
+/// Memory of a watch in the hub, the matcher and its door, without its keys, in bytes.
+const WATCH_BYTES: usize = 768;
 
 /// A watch, with its state and filter.
 #[derive(Debug)]
@@ -25,6 +27,10 @@ pub struct Subscription {
     pub wants_progress: bool,
     /// Time of the last frame, in microseconds on the monotonic clock.
     pub sent_us: u64,
+    /// Time under which the hub has scheduled the next progress frame, if the watch wants those.
+    pub progress_due_us: u64,
+    /// Standing memory that is charged for the watch, in bytes.
+    pub standing_bytes: usize,
 }
 
 /// State of a watch. The [module](super) has a table of states and transitions.
@@ -44,6 +50,11 @@ pub enum WatchState {
 }
 
 impl Subscription {
+    /// Returns whether the watch tells its client about the client's own locks or shards.
+    pub fn carries_grants(&self) -> bool {
+        matches!(self.spec.concern, EventFilter::Claim(_) | EventFilter::Session(_) | EventFilter::Member(_))
+    }
+
     /// Returns whether the client wants an event whose key is known to match.
     pub fn wants(&self, event: &Event) -> bool {
         let wanted_kind = match &event.kind {
@@ -60,6 +71,22 @@ impl Subscription {
             && range_contains(&self.spec.range, &event.key)
             && self.wants(event)
     }
+}
+
+/// Copies the keys of a new watch, which would keep their whole request in memory. Returns the memory of the watch.
+pub(super) fn detach_from_request(spec: &mut WatchSpec) -> usize {
+    let (start, end) = match &mut spec.range {
+        KeyRange::Key(key) => (key, None),
+        KeyRange::Span { start, end } => (start, end.as_mut()),
+    };
+    let member = if let EventFilter::Member(name) = &mut spec.concern { Some(name) } else { None };
+
+    let mut bytes = WATCH_BYTES;
+    for key in [Some(start), end, member].into_iter().flatten() {
+        *key = Bytes::copy_from_slice(key);
+        bytes += key.len();
+    }
+    bytes
 }
 
 /// Size of an event for credit and limits, in bytes.

@@ -15,6 +15,9 @@ const PERSISTENT: u8 = 4;
 const RECURSIVE: u8 = 8;
 const ONE_TIME: u8 = DATA | CHILDREN;
 
+/// Memory of a watch without its path, in bytes. An event takes no more, so a one-time watch has paid for its own.
+pub const ZNODE_WATCH_BYTES: usize = 224;
+
 /// Watches on znodes, by path and by connection.
 #[derive(Debug, Default)]
 pub struct ZnodeWatchTable {
@@ -22,6 +25,8 @@ pub struct ZnodeWatchTable {
     kinds: BTreeMap<(Bytes, u64), u8>,
     /// Watched paths of each open connection. Never empty.
     paths: BTreeMap<u64, BTreeSet<Bytes>>,
+    /// Memory of the watches of each connection in `paths`.
+    bytes: BTreeMap<u64, usize>,
     /// Closed connections, with the paths that are still in `kinds`.
     closed: Vec<(u64, btree_set::IntoIter<Bytes>)>,
     /// Number of different paths in `kinds`.
@@ -49,6 +54,11 @@ impl ZnodeWatchTable {
     /// The connections that have watches, with their paths.
     pub fn connections(&self) -> &BTreeMap<u64, BTreeSet<Bytes>> {
         &self.paths
+    }
+
+    /// Memory of a connection's watches, in bytes.
+    pub fn bytes_of(&self, conn: u64) -> usize {
+        self.bytes.get(&conn).copied().unwrap_or(0)
     }
 
     /// Adds a watch.
@@ -94,6 +104,7 @@ impl ZnodeWatchTable {
 
     /// Begins to remove the watches of a connection. [`remove_closed`](Self::remove_closed) does the work.
     pub fn close(&mut self, conn: u64) {
+        self.bytes.remove(&conn);
         self.closed.extend(self.paths.remove(&conn).map(|paths| (conn, paths.into_iter())));
     }
 
@@ -129,6 +140,7 @@ impl ZnodeWatchTable {
             let is_new_path = self.watchers(path, u8::MAX).next().is_none();
             self.watched_paths += usize::from(is_new_path);
             self.paths.entry(conn).or_default().insert(path.clone());
+            *self.bytes.entry(conn).or_default() += ZNODE_WATCH_BYTES + path.len();
         }
         if after != 0 {
             self.kinds.insert(key, after);
@@ -139,8 +151,10 @@ impl ZnodeWatchTable {
         self.watched_paths -= usize::from(was_last);
         if let Some(paths) = self.paths.get_mut(&conn) {
             paths.remove(path);
+            *self.bytes.entry(conn).or_default() -= ZNODE_WATCH_BYTES + path.len();
             if paths.is_empty() {
                 self.paths.remove(&conn);
+                self.bytes.remove(&conn);
             }
         }
     }
@@ -190,10 +204,11 @@ mod tests {
         }
         table.add(2, b"/a", ZnodeWatch::Data);
         assert_eq!((table.len(), table.watched_paths(), table.connections().len()), (4, 3, 2));
+        assert_eq!(table.bytes_of(1), 3 * (ZNODE_WATCH_BYTES + 2));
         table.close(1);
         assert!(table.remove_closed(2) && !table.remove_closed(2));
         assert_eq!((table.len(), table.watched_paths(), table.recursive), (1, 1, 0));
         assert_eq!(fire(&mut table, "/a", Deleted), [2]);
-        assert!(table.is_empty() && table.connections().is_empty());
+        assert!(table.is_empty() && table.connections().is_empty() && table.bytes.is_empty());
     }
 }

@@ -7,11 +7,11 @@
 //!
 //! ```text
 //! admitted ─┬─────────────► queued ──hand out in term t──► handed out ──► applied
-//!           └─► over share ──► ▲                               │
-//!               (over_share.rs)└── an entry of a later term was applied: the write is lost for certain
+//!           └─► waiting ─────► ▲                               │
+//!               (turns.rs)     └── an entry of a later term was applied: the write is lost for certain
 //! ```
 //!
-//! Writes are *over share* if their tenant has too many writes in progress while other tenants write, too.
+//! Writes are *waiting* while they are weighed, or while too many others are in progress.
 //!
 //! **Proof that a write is lost.** A write is handed out for one term only: this member proposes the write as the
 //! leader of that term, or forwards it to that leader, which refuses the write in any other term. So if the log has an
@@ -32,108 +32,42 @@
 //! **Order.** No write is handed out in a new term until the outcome of all writes from earlier terms is known. So the
 //! writes of a connection enter the log in the order in which they arrived.
 
-mod over_share;
+mod pending_write;
 #[cfg(test)]
 mod tests;
+mod turns;
 
+pub use pending_write::PendingWrite;
+pub use turns::{WriteCheck, WriteCheckStep};
+
+use crate::mailbox::fair_queue::FairQueue;
 use crate::mailbox::queue_budget::{QueueBudget, QueueLoad};
-use crate::mailbox::tenants::Tenant;
+use crate::options::CoreOptions;
+use crate::planted_bugs::planted;
 use crate::request::{MemberReply, Origin, Refusal, RequestResult};
-use crate::time_limit::TimeLimit;
+use oarlock_state::machine::write_weight::WriteWeighing;
 use oarlock_state::test_assert;
-use oarlock_types::command::KvTxn;
-use oarlock_types::{Caller, Command, CommandResult, MemberId, Proposal, ProposalId};
-use over_share::OverShareWrites;
+use oarlock_types::{CommandResult, MemberId, Proposal, ProposalId};
 use std::collections::VecDeque;
-use std::net::IpAddr;
-
-/// A write whose outcome is not known yet.
-#[derive(Debug)]
-pub struct PendingWrite {
-    /// Connection and tag for the reply; `None` after the write was answered or reported as unknown. Such a write is
-    /// kept until it is applied or certainly lost.
-    pub origin: Option<Origin>,
-    /// The proposal. Its id is set when the write is queued.
-    pub proposal: Proposal,
-    /// The client's address, if known.
-    pub from: Option<IpAddr>,
-    /// Time after which the write is refused or reported as unknown.
-    pub limit: TimeLimit,
-    /// Size that counts towards the limits of queues, in bytes.
-    pub bytes: usize,
-    /// The write was handed out before a snapshot replaced the state, which may include it.
-    pub may_be_in_snapshot: bool,
-}
+use turns::WritesInProgress;
 
 /// Refusals of writes, each with the connection and tag for the reply.
 pub type RefusedWrites = Vec<(Origin, Refusal)>;
-
-impl PendingWrite {
-    fn count(&self) -> u64 {
-        self.proposal.id.count
-    }
-
-    /// Returns true if the write has no second effect when it is proposed again.
-    fn is_repeatable(&self) -> bool {
-        self.proposal.request.is_some() || self.proposal.idempotency.is_some()
-    }
-
-    fn tenant(&self) -> Tenant<'_> {
-        Tenant { caller: &self.proposal.caller, from: self.from }
-    }
-
-    fn load(&self) -> QueueLoad {
-        QueueLoad::one(self.bytes)
-    }
-
-    fn is_vital(&self) -> bool {
-        self.proposal.command.only_releases()
-    }
-
-    /// Returns the proposal for a repeated forward.
-    fn to_send_again(&self) -> Proposal {
-        if self.origin.is_some() || oarlock_state::planted("forward_after_answer") {
-            return self.proposal.clone();
-        }
-
-        // The client was answered and may have written something newer, which this write must not overwrite.
-        let command = Command::Txn(KvTxn::default());
-        Proposal {
-            id: self.proposal.id,
-            request: None,
-            idempotency: None,
-            guards: Vec::new(),
-            caller: Caller::Server,
-            command,
-        }
-    }
-
-    /// Refuses the write as unknown, because it may have been executed. Returns `None` if no client waits for it.
-    fn refuse_as_unknown(&mut self, now_us: u64) -> Option<(Origin, Refusal)> {
-        if oarlock_state::planted("unknown_as_not_proposed") {
-            return self.refuse_as_not_proposed(MemberId(0));
-        }
-        Some((self.origin.take()?, Refusal::Unknown { after_ms: self.limit.waited_ms(now_us) }))
-    }
-
-    /// Refuses the write, which was never proposed. Returns `None` if no client waits for it.
-    fn refuse_as_not_proposed(&mut self, leader: MemberId) -> Option<(Origin, Refusal)> {
-        let timeout_ms = self.limit.timeout_ms;
-        let refusal = if leader.get() == 0 {
-            Refusal::NoLeader
-        } else {
-            Refusal::NotProposed { reason: format!("the leader took no new writes for {timeout_ms} ms") }
-        };
-        Some((self.origin.take()?, refusal))
-    }
-}
 
 /// List of this member's writes that are not applied yet, oldest first.
 #[derive(Debug)]
 pub struct PendingWrites {
     /// Id of the next write that is queued. It contains the ids of this member and of this process.
     next_id: ProposalId,
-    over_share: OverShareWrites,
+    waiting: FairQueue<PendingWrite>,
+    in_progress: WritesInProgress,
+    /// True if a check has needed several turns since the last tick.
+    has_long_check: bool,
+    last_tick_us: Option<u64>,
+    /// Memory that applying one write may take, in bytes.
+    pub allowance: usize,
+    /// Sessions whose end needs more than the allowance. Writes that attach something to them are checked.
+    pub full_sessions: Vec<oarlock_types::SessionId>,
     /// Writes that wait to be handed out. Their counts rise, and are above all those in `handed_out`.
     queued: VecDeque<PendingWrite>,
     /// Writes that may be in the log. Their counts rise.
@@ -164,12 +98,17 @@ impl WriteBudgets {
 }
 
 impl PendingWrites {
-    /// Creates an empty list with this capacity, for the process that `node` and `boot` identify.
-    /// [`OverShareWrites::new`] explains `each_ms`.
-    pub fn new((node, boot): (MemberId, u64), capacity: QueueLoad, each_ms: usize) -> Self {
+    /// Creates an empty list.
+    pub fn new(options: &CoreOptions) -> Self {
+        let capacity = QueueLoad { requests: options.pending_requests_max, bytes: options.pending_bytes_max };
         Self {
-            next_id: ProposalId { node, boot, count: 1 },
-            over_share: OverShareWrites::new(each_ms),
+            next_id: ProposalId { node: options.node, boot: options.boot, count: 1 },
+            waiting: FairQueue::default(),
+            in_progress: WritesInProgress::new(options),
+            has_long_check: false,
+            last_tick_us: None,
+            allowance: usize::MAX,
+            full_sessions: Vec::new(),
             queued: VecDeque::new(),
             handed_out: VecDeque::new(),
             term: 0,
@@ -180,7 +119,7 @@ impl PendingWrites {
 
     /// Sets the time that a write of this member spends in the network, in microseconds.
     pub fn set_latency(&mut self, us: u64) {
-        self.over_share.set_latency(us);
+        self.in_progress.set_latency(us);
     }
 
     /// Id of the next write that is queued.
@@ -200,7 +139,7 @@ impl PendingWrites {
 
     /// Returns true if there are no writes.
     pub fn is_empty(&self) -> bool {
-        self.over_share.len() + self.queued.len() + self.handed_out.len() == 0
+        self.waiting.len() + self.queued.len() + self.handed_out.len() == 0
     }
 
     /// Returns true if there are writes to hand out.
@@ -208,36 +147,38 @@ impl PendingWrites {
         !self.queued.is_empty()
     }
 
-    /// Adds a write, which may have to wait for other writes of its tenant.
+    /// Adds a write, which may have to wait for its turn.
     ///
     /// # Errors
     /// The tenant has more than its share.
-    pub fn add(&mut self, write: PendingWrite, now_us: u64) -> Result<(), Refusal> {
+    pub fn add(&mut self, mut write: PendingWrite, now_us: u64) -> Result<(), Refusal> {
+        if WriteWeighing::may_attach(&write.proposal.command, &self.full_sessions) {
+            write.check = Some(Box::new(WriteCheck::Weighing(WriteWeighing::new(&write.proposal))));
+        }
+
         let is_vital = write.is_vital();
         let under_way = || self.handed_out.iter().chain(&self.queued);
-        let same_budget =
-            under_way().chain(self.over_share.iter()).filter(|other| other.is_vital() == is_vital);
+        let same_budget = under_way().chain(self.waiting.iter()).filter(|other| other.is_vital() == is_vital);
         let waiting = same_budget.map(|other| (other.tenant(), other.bytes));
         self.budgets.budget_for(&write).enter(write.tenant(), write.load(), now_us, waiting)?;
 
-        if let Some(write) = self.over_share.admit_or_hold(write, now_us, under_way()) {
+        if write.check.is_none()
+            && !self.waiting.has(write.tenant())
+            && self.enter(&mut write, now_us).is_ok()
+        {
             self.queue(write);
+        } else {
+            self.waiting.push(write.tenant().key(), write.client, write);
         }
         Ok(())
     }
 
     fn queue(&mut self, mut write: PendingWrite) {
-        // The id is given here, not at admission: other writes can overtake one that is over its share, and counts must
+        // The id is given here, not at admission: other writes can overtake one that waits, and counts must
         // rise along the queue.
         write.proposal.id = self.next_id;
         self.next_id.count += 1;
         self.queued.push_back(write);
-    }
-
-    /// Queues the writes that need not wait for others of their tenant any more.
-    fn queue_ready(&mut self, now_us: u64) {
-        let ready = self.over_share.take_ready(now_us, || self.handed_out.iter().chain(&self.queued));
-        ready.into_iter().for_each(|write| self.queue(write));
     }
 
     /// Returns the next writes to hand out in `term`, up to about `bytes_max` bytes. Returns none while the outcome of
@@ -253,7 +194,7 @@ impl PendingWrites {
         let mut bytes = 0;
         let fits = |write: &&PendingWrite| {
             let is_first = bytes == 0;
-            bytes += write.bytes;
+            bytes += write.bytes + if planted("weights_not_added") { 0 } else { write.weight.memory_bytes };
             is_first || bytes <= bytes_max
         };
         // With a known length, the vector is allocated once.
@@ -281,8 +222,8 @@ impl PendingWrites {
     /// Removes the first write of the queue, because it is too large for a log entry. Returns the connection and tag
     /// for its reply.
     pub fn reject_first(&mut self) -> Option<Origin> {
-        let write = self.queued.pop_front()?;
-        self.leave(&write);
+        let mut write = self.queued.pop_front()?;
+        self.leave(&mut write);
         write.origin
     }
 
@@ -292,6 +233,14 @@ impl PendingWrites {
         let start = self.handed_out.partition_point(|write| write.count() < first);
         let wanted = self.handed_out.range(start..).take_while(|write| write.count() <= last);
         wanted.map(PendingWrite::to_send_again).collect()
+    }
+
+    /// Returns the estimated memory for applying these handed-out writes, in bytes.
+    pub fn memory_bytes(&mut self, proposals: &[Proposal]) -> usize {
+        proposals
+            .iter()
+            .filter_map(|one| Some(find(&mut self.handed_out, one.id.count)?.weight.memory_bytes))
+            .sum()
     }
 
     /// Returns the reply to an applied proposal, with its connection and tag. Returns `None` if another process made the
@@ -337,7 +286,7 @@ impl PendingWrites {
 
         // Writes are applied in order, so none up to the last applied one can still get an outcome.
         while let Some(mut write) = self.handed_out.pop_front_if(|write| Some(write.count()) <= applied) {
-            self.leave(&write);
+            self.leave(&mut write);
             if write.may_be_in_snapshot {
                 refused.extend(write.refuse_as_unknown(now_us));
             }
@@ -347,9 +296,6 @@ impl PendingWrites {
         if term > self.term {
             self.take_back(|_| true);
         }
-
-        // The writes that have left may have made room for those over share.
-        self.queue_ready(now_us);
         (applied, refused)
     }
 
@@ -375,7 +321,7 @@ impl PendingWrites {
             if write.origin.is_some() && keep(&mut write) {
                 self.queued.push_front(write);
             } else {
-                self.leave(&write);
+                self.leave(&mut write);
             }
         }
     }
@@ -384,7 +330,23 @@ impl PendingWrites {
     pub fn postpone(&mut self, us: u64) {
         let under_way = self.handed_out.iter_mut().chain(&mut self.queued);
         under_way.for_each(|write| write.limit.deadline_us += us);
-        self.over_share.for_each(|write| write.limit.deadline_us += us);
+        self.postpone_waiting(us);
+    }
+
+    /// Extends the deadlines of the waiting writes if the time since the last tick was spent on long checks.
+    pub fn postpone_for_checks(&mut self, now_us: u64) {
+        let since_us = self.last_tick_us.replace(now_us).unwrap_or(now_us);
+        if self.has_long_check {
+            self.postpone_waiting(now_us - since_us);
+        }
+    }
+
+    fn postpone_waiting(&mut self, us: u64) {
+        self.has_long_check = false;
+        self.waiting.retain(|write| {
+            write.limit.deadline_us += us;
+            true
+        });
     }
 
     /// Refuses writes whose deadline has passed. The reason depends on whether a `leader` is known.
@@ -394,6 +356,7 @@ impl PendingWrites {
 
         // These may still be committed. They stay in the list, because a repeated forward needs their ids.
         for write in self.handed_out.iter_mut().filter(|write| is_late(write)) {
+            self.in_progress.forget_cost(write);
             refused.extend(write.refuse_as_unknown(now_us));
         }
 
@@ -402,7 +365,7 @@ impl PendingWrites {
                 return true;
             }
             self.budgets.leave(write);
-            self.over_share.leave(write);
+            self.in_progress.leave(write);
             // A write that returned to the queue because of a snapshot may have been executed before the snapshot.
             refused.extend(if write.may_be_in_snapshot {
                 write.refuse_as_unknown(now_us)
@@ -413,18 +376,19 @@ impl PendingWrites {
         });
 
         // These have never been handed out.
-        for mut write in self.over_share.take_if(is_late) {
-            self.budgets.leave(&write);
-            refused.extend(write.refuse_as_not_proposed(leader));
-        }
-
-        self.queue_ready(now_us);
+        self.waiting.retain(|write| {
+            if is_late(write) {
+                self.budgets.leave(write);
+                refused.extend(write.refuse_as_not_proposed(leader));
+            }
+            !is_late(write)
+        });
         refused
     }
 
-    fn leave(&mut self, write: &PendingWrite) {
+    fn leave(&mut self, write: &mut PendingWrite) {
         self.budgets.leave(write);
-        self.over_share.leave(write);
+        self.in_progress.leave(write);
     }
 }
 

@@ -1,7 +1,10 @@
 //! Tests of the list of pending writes.
 
 use super::*;
-use oarlock_types::{Rejection, RequestId, SessionId};
+use crate::time_limit::TimeLimit;
+use oarlock_state::machine::write_weight::WriteWeight;
+use oarlock_types::command::KvTxn;
+use oarlock_types::{Caller, Command, Rejection, RequestId, SessionId};
 
 const ORIGIN: Origin = Origin { conn: 7, tag: 1 };
 
@@ -16,7 +19,7 @@ fn write(origin: Origin) -> PendingWrite {
         command,
     };
     let limit = TimeLimit { deadline_us: 1_000, timeout_ms: 1 };
-    PendingWrite { origin: Some(origin), proposal, from: None, limit, bytes: 1, may_be_in_snapshot: false }
+    PendingWrite::new(origin, proposal, None, limit, 1)
 }
 
 fn named(sequence: u64) -> PendingWrite {
@@ -26,7 +29,12 @@ fn named(sequence: u64) -> PendingWrite {
 }
 
 fn none() -> PendingWrites {
-    PendingWrites::new((MemberId(1), 1), QueueLoad { requests: 100, bytes: 100 }, 2)
+    PendingWrites::new(&CoreOptions {
+        pending_requests_max: 100,
+        pending_bytes_max: 100,
+        writes_each_ms: 2,
+        ..CoreOptions::new(MemberId(1), 1, 0)
+    })
 }
 
 /// Applies these writes, which the log has in an entry of `term`. Returns how many replies were due.
@@ -37,7 +45,9 @@ fn apply(
 ) -> (usize, RefusedWrites) {
     let ids = counts.into_iter().map(|count| ProposalId { node: MemberId(1), boot: 1, count });
     let answered = ids.filter(|id| writes.answer(*id, Err(Rejection::KeyEmpty), 0).is_some()).count();
-    (answered, writes.applied(term, 0).1)
+    let (_, refused) = writes.applied(term, 0);
+    writes.give_turns(0, |_| WriteCheckStep::Worked(0));
+    (answered, refused)
 }
 
 fn counts(batch: &[Proposal]) -> Vec<u64> {
@@ -133,6 +143,43 @@ fn a_tenant_with_neighbours_has_a_part_under_way_and_the_rest_follows() {
     writes.mark_handed_out(2, 2);
     apply(&mut writes, 2, 5..=8);
     assert!(writes.is_empty() && writes.ordinary() == QueueLoad::default());
+}
+
+#[test]
+fn heavy_writes_go_one_by_one_and_another_connection_overtakes_them() {
+    let mut writes = none();
+    let weight = WriteWeight { cost: 100_000, memory_bytes: 1 << 20, reply_bytes: 0 };
+    for _ in 0..3 {
+        writes.add(PendingWrite { weight, ..write(ORIGIN) }, 0).expect("there is room");
+    }
+    writes.add(write(ORIGIN), 0).expect("there is room");
+    writes.add(write(Origin { conn: 8, tag: 1 }), 0).expect("there is room");
+    assert_eq!(Vec::from_iter(writes.queued.iter().map(|write| write.client)), [7, 8]);
+    assert_eq!(counts(&writes.next_batch(2, 100)), [1], "its weight ends the entry");
+
+    writes.mark_handed_out(2, 2);
+    apply(&mut writes, 2, 1..=2);
+    assert_eq!((writes.queued.len(), writes.waiting.len()), (1, 2));
+}
+
+#[test]
+fn the_end_of_a_session_does_not_wait_for_the_limits_of_other_writes() {
+    let mut writes = none();
+    for _ in 0..4 {
+        let mut costly = write(ORIGIN);
+        costly.weight.cost = 4_000;
+        writes.add(costly, 0).expect("there is room");
+    }
+    let PendingWrite { mut proposal, limit, .. } = write(ORIGIN);
+    proposal.command = Command::CloseSession { session: SessionId(1) };
+    let close = PendingWrite::new(Origin { conn: 8, tag: 1 }, proposal, None, limit, 1);
+    writes.add(close, 0).expect("there is room");
+
+    writes.give_turns(0, |write| {
+        write.check = None;
+        WriteCheckStep::Worked(0)
+    });
+    assert_eq!((writes.queued.len(), writes.waiting.len()), (4, 1));
 }
 
 #[test]

@@ -28,7 +28,7 @@
 //! | anything else: change users, roles and quotas, read the whole history | the role `root` |
 //!
 //! A session that was opened without a login has no owner: attaching keys to it or closing it needs write permission
-//! for every key attached to it.
+//! for every key and znode attached to it.
 //!
 //! A permission for a [`ResourceKind`] applies to that kind only. A permission without a kind applies to keys, locks,
 //! elections and pools. The role `root` permits everything. The roles `backup`, `operator` and `auditor` are built in,
@@ -189,6 +189,7 @@ impl<'v> Access<'v> {
             Query::Range(query) => self.check_read(ResourceKind::Key, &query.range),
             Query::ReadTxn(txn) => self.check_txn(txn),
             Query::Session { session, want_attached } => self.check_read_session(*session, *want_attached),
+            Query::Attached { session, .. } => self.check_read_session(*session, true),
             Query::Sessions { after, limit } => session::ids_after(self.view, *after, *limit)
                 .into_iter()
                 .try_for_each(|session| self.check_read_session(session, false)),
@@ -362,8 +363,11 @@ impl<'v> Access<'v> {
         if self.restricted.is_none() || session == SessionId(0) {
             return Ok(());
         }
+        // Reads are not in the log, so only writes need the gate.
+        let is_guarded = right == Right::Read || self.level.allows(Gate::GuardedEphemerals);
+        let has_owner = || session::principal(self.view, session).is_some_and(|owner| !owner.is_empty());
         let checked = attachments::each_attached(self.view, session, &mut |keyspace, key| match keyspace {
-            Keyspace::Tree if self.is_owner(session) => Ok(()),
+            Keyspace::Tree if self.is_owner(session) && (!is_guarded || has_owner()) => Ok(()),
             _ => self.check_keyspace(right, keyspace, &KeyRange::Key(key)),
         });
         self.require(checked.is_ok(), || MissingAccess::Attached(right, session))

@@ -4,8 +4,11 @@ use crate::codec::damaged;
 use crate::keys;
 use crate::view::View;
 use bytes::Bytes;
+use oarlock_types::command::successor;
 use oarlock_types::event::Keyspace;
 use oarlock_types::ids::SessionId;
+use oarlock_types::limits::RANGE_BYTES_MAX;
+use oarlock_types::size::RECORD_BYTES;
 use std::ops::ControlFlow;
 
 /// Returns the keys attached to a session: for each of [`Keyspace::ALL`] a list, in order.
@@ -23,36 +26,43 @@ pub(crate) fn all_attached(view: &dyn View, session: SessionId) -> [Vec<Bytes>; 
 
 /// Returns the keys, paths or names of one keyspace that are attached to a session, in order.
 pub(crate) fn attached_keys(view: &dyn View, session: SessionId, keyspace: Keyspace) -> Vec<Bytes> {
-    attached_within_budget(view, session, keyspace, usize::MAX).keys
-}
-
-/// The first keys attached to a session, up to a budget.
-pub(crate) struct AttachedKeys {
-    pub(crate) keys: Vec<Bytes>,
-    /// Total length of the keys, in bytes.
-    pub(crate) bytes: usize,
-}
-
-/// Collects keys attached to a session, in order, until their bytes reach the budget.
-pub(crate) fn attached_within_budget(
-    view: &dyn View,
-    session: SessionId,
-    keyspace: Keyspace,
-    budget: usize,
-) -> AttachedKeys {
     let (from, to) = keys::attached_span(session, keyspace);
-    let mut found = AttachedKeys { keys: Vec::new(), bytes: 0 };
+    let mut found = Vec::new();
     view.scan(&from, &to, false, &mut |full, _| {
-        if found.bytes >= budget {
-            return ControlFlow::Break(());
-        }
-        let (_, _, key) =
-            keys::parse_attached(full).unwrap_or_else(|| damaged("attached key", "cannot be read"));
-        found.bytes += key.len();
-        found.keys.push(key);
+        found.push(Bytes::copy_from_slice(&full[from.len()..]));
         ControlFlow::Continue(())
     });
     found
+}
+
+/// Returns a page of the keys attached to a session, in the order of [`Keyspace::ALL`], and true if more follow.
+pub(crate) fn attached_page(
+    view: &dyn View,
+    session: SessionId,
+    after: Option<&(Keyspace, Bytes)>,
+) -> (Vec<(Keyspace, Bytes)>, bool) {
+    let mut found = Vec::new();
+    let mut bytes = 0;
+    let mut more = false;
+    let is_done = |keyspace: &Keyspace| after.is_some_and(|(last, _)| last != keyspace);
+    for keyspace in Keyspace::ALL.into_iter().skip_while(is_done) {
+        let (start, to) = keys::attached_span(session, keyspace);
+        let from = match after {
+            Some((last, key)) if *last == keyspace => keys::attached(session, keyspace, &successor(key)),
+            Some(_) | None => start.clone(),
+        };
+        view.scan(&from, &to, false, &mut |full, _| {
+            more = bytes as u64 >= RANGE_BYTES_MAX;
+            if more {
+                return ControlFlow::Break(());
+            }
+            let key = Bytes::copy_from_slice(&full[start.len()..]);
+            bytes += RECORD_BYTES + key.len();
+            found.push((keyspace, key));
+            ControlFlow::Continue(())
+        });
+    }
+    (found, more)
 }
 
 /// Visits each key attached to a session, in order, until the visitor returns an error.

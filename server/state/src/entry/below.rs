@@ -46,7 +46,7 @@ pub(super) fn merge<'a>(
     from: &[u8],
     to: &[u8],
     reverse: bool,
-    own: impl Iterator<Item = (&'a Bytes, &'a Option<Bytes>)>,
+    own: impl Iterator<Item = (&'a Bytes, Option<&'a Bytes>)>,
     visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
 ) {
     let mut own = own.peekable();

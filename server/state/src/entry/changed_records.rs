@@ -1,5 +1,6 @@
 //! The records that an entry changed, found by key and, from the first scan on, in order.
 
+use crate::entry::record_value::RecordValue;
 use bytes::Bytes;
 use std::collections::{BTreeMap, btree_map};
 use std::ops::Bound;
@@ -12,10 +13,23 @@ const CELLS_MIN: usize = 16;
 pub(crate) struct ChangedRecord {
     pub(crate) key: Bytes,
     /// The value before the entry.
-    pub(crate) old: Option<Bytes>,
-    pub(crate) new: Option<Bytes>,
+    pub(crate) old: RecordValue,
+    pub(crate) new: RecordValue,
     /// True for a history record, which follows from an event and was added only because the history was read.
     pub(crate) is_derived: bool,
+    /// True if the undo list of the present proposal has the record's earlier value.
+    is_saved: bool,
+}
+
+impl ChangedRecord {
+    pub(crate) fn new(key: Bytes, old: RecordValue, new: RecordValue) -> Self {
+        Self { key, old, new, is_derived: false, is_saved: false }
+    }
+
+    /// Creates a history record that has no value yet.
+    pub(crate) fn derived(key: Bytes) -> Self {
+        Self { is_derived: true, ..Self::new(key, RecordValue::Absent, RecordValue::Absent) }
+    }
 }
 
 /// The changed records, in the order of their first change.
@@ -65,7 +79,8 @@ impl ChangedRecords {
 
     /// Makes space for more records at once.
     pub(crate) fn reserve(&mut self, further: usize) {
-        self.records.reserve(further);
+        // Without spare room, the proposal's outcome would double the list.
+        self.records.reserve(further + further / 8);
         self.make_room(further);
     }
 
@@ -104,8 +119,13 @@ impl ChangedRecords {
     }
 
     /// Replaces the value of a record. Returns the previous value.
-    pub(crate) fn replace(&mut self, number: u32, new: Option<Bytes>) -> Option<Bytes> {
+    pub(crate) fn replace(&mut self, number: u32, new: RecordValue) -> RecordValue {
         std::mem::replace(&mut self.records[number as usize].new, new)
+    }
+
+    /// Notes whether the undo list has a record's earlier value. Returns the previous note.
+    pub(crate) fn set_saved(&mut self, number: u32, is_saved: bool) -> bool {
+        std::mem::replace(&mut self.records[number as usize].is_saved, is_saved)
     }
 
     /// Returns the number that the next record will get.
@@ -160,7 +180,7 @@ mod tests {
     use super::*;
 
     fn record(key: &str) -> ChangedRecord {
-        ChangedRecord { key: Bytes::copy_from_slice(key.as_bytes()), old: None, new: None, is_derived: false }
+        ChangedRecord::derived(Bytes::copy_from_slice(key.as_bytes()))
     }
 
     #[test]

@@ -8,3 +8,4 @@ pub(crate) mod clock;
 pub(crate) mod counters;
 pub(crate) mod digests;
 pub(crate) mod overlay;
+pub(crate) mod record_value;

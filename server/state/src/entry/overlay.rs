@@ -13,6 +13,7 @@ use crate::digest::DigestSum;
 use crate::entry::below::{StateBelow, merge};
 use crate::entry::changed_records::{ChangedRecord, ChangedRecords};
 use crate::entry::counters::Counters;
+use crate::entry::record_value::{RecordSummary, RecordValue};
 use crate::keys::{self, Space};
 use crate::view::{ClearedSpan, Mutation, View};
 use bytes::Bytes;
@@ -22,7 +23,6 @@ use oarlock_types::ids::{Revision, SessionId};
 use oarlock_types::level::Gate;
 use oarlock_types::tree::acl;
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 /// The state with the changes that one entry has made so far.
@@ -50,8 +50,8 @@ struct OverlayRecords {
     /// Number of the first record that the present proposal added. Before the proposal, this record and the following
     /// ones had the values of the view.
     first_new: u32,
-    /// The earlier records that the present proposal changed, oldest first, each with its value before that change.
-    undo: Vec<(u32, Option<Bytes>)>,
+    /// The earlier records that the present proposal changed, each with its value before the proposal.
+    undo: Vec<(u32, RecordValue)>,
     /// Number of events whose history records were added to `changed`. They are added only when something reads them,
     /// because few events are read in the entry that makes them.
     history_events: usize,
@@ -106,7 +106,9 @@ impl<'v> EntryOverlay<'v> {
     /// Begins a proposal: [`undo`](Self::undo) takes back all changes from here on.
     pub(crate) fn begin(&mut self, actor: SessionId) {
         let records = self.records.get_mut();
-        records.undo.clear();
+        while let Some((number, _)) = records.undo.pop() {
+            records.changed.set_saved(number, false);
+        }
         records.first_new = records.changed.end();
         self.before =
             UndoPoint { counters: self.counters, events: self.events.len(), sessions: self.sessions.len() };
@@ -145,6 +147,7 @@ impl<'v> EntryOverlay<'v> {
         records.changed.restore(records.first_new);
         while let Some((number, held)) = records.undo.pop() {
             records.changed.replace(number, held);
+            records.changed.set_saved(number, false);
         }
         records.history_events = records.history_events.min(self.before.events);
         self.counters = self.before.counters;
@@ -229,9 +232,14 @@ impl<'v> EntryOverlay<'v> {
 
     /// Notes the access list of the znode in the last event, unless the list is open to all.
     pub(crate) fn note_acl(&mut self, acl: &Bytes) {
-        if !acl::is_open(acl) {
-            self.acls.push((self.events.len() - 1, acl.clone()));
+        if acl::is_open(acl) {
+            return;
         }
+        // The list is a slice of the znode's record, and would keep its data in memory. Events of children and of their
+        // parent alternate, so one of the last two copies usually fits.
+        let copy = self.acls.iter().rev().take(2).map(|(_, copy)| copy).find(|copy| *copy == acl);
+        let copy = copy.cloned().unwrap_or_else(|| Bytes::copy_from_slice(acl));
+        self.acls.push((self.events.len() - 1, copy));
     }
 
     /// Adds a session change, for the deadlines that the leader keeps.
@@ -241,42 +249,42 @@ impl<'v> EntryOverlay<'v> {
 
     /// Sets the record under a full key.
     pub(crate) fn put(&mut self, key: Bytes, value: Bytes) {
-        self.set(key, Some(value), None);
+        self.set(key, RecordValue::Whole(value), None);
     }
 
     /// Removes the record under a full key.
     pub(crate) fn delete(&mut self, key: Bytes) {
-        self.set(key, None, None);
+        self.set(key, RecordValue::Absent, None);
     }
 
     /// Puts or deletes a record whose old value the caller has just read, which saves a second read.
     pub(crate) fn replace(&mut self, key: Bytes, old: Option<Bytes>, new: Option<Bytes>) {
-        self.set(key, new, Some(old));
+        self.set(key, new.into(), Some(old.into()));
     }
 
-    fn set(&mut self, key: Bytes, new: Option<Bytes>, old: Option<Option<Bytes>>) {
+    /// Like [`replace`](Self::replace), for a key or znode, whose old value must not stay in memory.
+    pub(crate) fn replace_data(&mut self, key: Bytes, old: Option<RecordSummary>, new: Option<Bytes>) {
+        self.set(key, new.into(), Some(old.map_or(RecordValue::Absent, RecordValue::Stored)));
+    }
+
+    fn set(&mut self, key: Bytes, new: RecordValue, old: Option<RecordValue>) {
         debug_assert!(!keys::is_history(&key), "the past follows from events alone");
         let OverlayRecords { changed, first_new, undo, .. } = self.records.get_mut();
         if let Some(number) = changed.find(&key) {
             let held = changed.replace(number, new);
-            if number < *first_new {
+            if number < *first_new && !changed.set_saved(number, true) {
                 undo.push((number, held));
             }
             return;
         }
-        let old = old.unwrap_or_else(|| self.below.get(&key));
-        changed.add(ChangedRecord { key, old, new, is_derived: false });
+        let old = old.unwrap_or_else(|| self.below.get(&key).into());
+        changed.add(ChangedRecord::new(key, old, new));
     }
 
-    /// Allocates space for this number of changed records, each with an event, and for a few more events, so that the
-    /// next events do not make the list grow, which would copy it.
-    pub(crate) fn reserve(&mut self, changes: usize) {
-        self.records.get_mut().changed.reserve(changes);
-        self.reserve_events(changes);
-    }
-
-    /// Like [`reserve`](Self::reserve), for events without changed records.
-    pub(crate) fn reserve_events(&mut self, events: usize) {
+    /// Allocates space for these numbers of changed records and events, and for a few more, so that the next ones do not
+    /// make a list grow, which would copy it.
+    pub(crate) fn reserve(&mut self, records: usize, events: usize) {
+        self.records.get_mut().changed.reserve(records);
         self.events.reserve(events + events / 8);
     }
 
@@ -300,18 +308,14 @@ impl<'v> EntryOverlay<'v> {
     }
 
     /// Visits the records that the present proposal changed: full key, value before the proposal, and present value.
-    pub(crate) fn changed(&self, mut see: impl FnMut(&[u8], Option<&Bytes>, Option<&Bytes>)) {
+    pub(crate) fn changed(&self, mut see: impl FnMut(&[u8], &RecordValue, &RecordValue)) {
         let records = self.records.borrow();
-        let mut seen = BTreeSet::new();
         for (number, before) in &records.undo {
-            // The first entry of a record in the undo list has its value before the proposal.
-            if seen.insert(*number) {
-                let record = records.changed.get(*number);
-                see(&record.key, before.as_ref(), record.new.as_ref());
-            }
+            let record = records.changed.get(*number);
+            see(&record.key, before, &record.new);
         }
         for record in records.changed.from(records.first_new) {
-            see(&record.key, record.old.as_ref(), record.new.as_ref());
+            see(&record.key, &record.old, &record.new);
         }
     }
 
@@ -326,12 +330,13 @@ impl<'v> EntryOverlay<'v> {
                 .chain(crate::codec::event::version_record(event))
             {
                 // The record exists already if an undone proposal had the same revision.
-                let number = records.changed.find(&key).unwrap_or_else(|| {
-                    records.changed.add(ChangedRecord { key, old: None, new: None, is_derived: true })
-                });
-                records.changed.replace(number, Some(value));
+                let number = records
+                    .changed
+                    .find(&key)
+                    .unwrap_or_else(|| records.changed.add(ChangedRecord::derived(key)));
+                records.changed.replace(number, RecordValue::Whole(value));
                 if at >= self.before.events {
-                    records.undo.push((number, None));
+                    records.undo.push((number, RecordValue::Absent));
                 }
             }
         }
@@ -363,25 +368,23 @@ impl<'v> EntryOverlay<'v> {
         let mut counters = self.counters;
         let changed = self.records.into_inner().changed.into_records();
         let mut mutations = Vec::with_capacity(changed.len() + 2);
-        for ChangedRecord { key, old, new, is_derived } in changed {
+        for ChangedRecord { key, old, new, is_derived, .. } in changed {
             if is_derived || old == new {
                 continue;
             }
             if keys::in_digest(&key) {
-                update_digest(&mut counters.sum, &key, old.as_ref(), new.as_ref());
+                counters.sum.replace(old.hash(&key), new.hash(&key));
             }
-            mutations.push(Mutation { key, value: new, creates: old.is_none() });
+            let value = match new {
+                RecordValue::Absent => None,
+                RecordValue::Whole(value) => Some(value),
+                RecordValue::Stored(_) => {
+                    unreachable!("only undoing sets a summary, and that is the old one")
+                }
+            };
+            mutations.push(Mutation { key, value, creates: matches!(old, RecordValue::Absent) });
         }
         EntryChanges { counters, events: self.events, acls: self.acls, sessions: self.sessions, mutations }
-    }
-}
-
-fn update_digest(sum: &mut DigestSum, key: &[u8], old: Option<&Bytes>, new: Option<&Bytes>) {
-    if let Some(old) = old {
-        sum.remove(key, old);
-    }
-    if let Some(new) = new {
-        sum.add(key, new);
     }
 }
 
@@ -391,9 +394,10 @@ impl View for EntryOverlay<'_> {
             self.add_history_records();
         }
         let records = self.records.borrow();
-        match records.changed.find(key) {
-            Some(number) => records.changed.get(number).new.clone(),
-            None => self.below.get(key),
+        match records.changed.find(key).map(|number| &records.changed.get(number).new) {
+            Some(RecordValue::Absent) => None,
+            Some(RecordValue::Whole(value)) => Some(value.clone()),
+            Some(RecordValue::Stored(_)) | None => self.below.get(key),
         }
     }
 
@@ -416,7 +420,10 @@ impl View for EntryOverlay<'_> {
         }
         let records = self.records.borrow();
         let changed = &records.changed;
-        let own = changed.range(from, to).map(|(key, number)| (key, &changed.get(*number).new));
+        let own = changed.range(from, to).filter_map(|(key, number)| match &changed.get(*number).new {
+            RecordValue::Stored(_) => None,
+            new => Some((key, new.whole())),
+        });
         if reverse {
             merge(&self.below, from, to, reverse, own.rev(), visit);
         } else {
@@ -445,7 +452,9 @@ mod tests {
         overlay.put(c.clone(), "5".into());
         overlay.put(c.clone(), "6".into());
         let mut changed = Vec::new();
-        overlay.changed(|key, before, after| changed.push((key.to_vec(), before.cloned(), after.cloned())));
+        overlay.changed(|key, before, after| {
+            changed.push((key.to_vec(), before.whole().cloned(), after.whole().cloned()))
+        });
         let expected = [(&a, Some("3"), None), (&b, Some("2"), None), (&c, None, Some("6"))];
         let expected = expected
             .map(|(key, before, after)| (key.to_vec(), before.map(Bytes::from), after.map(Bytes::from)));

@@ -120,7 +120,7 @@ pub(crate) fn revision_at(view: &dyn View, counters: &Counters, stamp_ms: u64) -
 }
 
 /// Returns revision and stamp of the first event in `[from, end)`.
-fn first_change(view: &dyn View, from: Revision, end: Revision) -> Option<(Revision, u64)> {
+pub(super) fn first_change(view: &dyn View, from: Revision, end: Revision) -> Option<(Revision, u64)> {
     let mut found = None;
     view.scan(&keys::history(from, 0), &keys::history(end, 0), false, &mut |key, record| {
         let (revision, sub) = position(key);

@@ -1,4 +1,5 @@
 //! The history of the data: events, compaction and reclaiming.
 
+pub(crate) mod age;
 pub(crate) mod compaction;
 pub(crate) mod events;

@@ -12,6 +12,8 @@ use oarlock_types::limits::RANGE_BYTES_MAX;
 
 /// Number of keys that are compared at once.
 const PAGE_KEYS: u64 = 1_000;
+/// Bytes of the records that are compared at once.
+const PAGE_BYTES: u64 = 256 << 10;
 
 /// Progress in evaluating the comparisons of a transaction.
 #[derive(Debug, Default)]
@@ -78,7 +80,14 @@ fn choose_branches<'t>(
 
 impl PendingComparison {
     fn of(compare: &Compare, at: Revision) -> Self {
-        let page = RangeQuery { revision: at, limit: PAGE_KEYS, ..RangeQuery::of(compare.range.clone()) };
+        let keys_only = !matches!(compare.target, CompareTarget::Value(_));
+        let page = RangeQuery {
+            revision: at,
+            limit: PAGE_KEYS,
+            byte_budget: PAGE_BYTES,
+            keys_only,
+            ..RangeQuery::of(compare.range.clone())
+        };
         Self { gathered: RangeRead::new(&page, RANGE_BYTES_MAX), page, keys: 0 }
     }
 

@@ -30,7 +30,7 @@ pub(crate) fn read(
 ) -> Result<QueryReply, Rejection> {
     validate::range(&query.range)?;
     // A position outside of the range must not show keys that the client may not read.
-    let is_outside = |place: &KeyHistoryPosition| !contains(&query.range, &place.key);
+    let is_outside = |place: &KeyHistoryPosition| !query.range.includes(&place.key);
     if query.after.as_ref().is_some_and(is_outside) {
         return Ok(QueryReply::KeyHistory { events: Vec::new(), next: None, compacted: counters.compacted });
     }
@@ -57,13 +57,6 @@ pub(crate) fn read(
         events.extend(found.event);
     }
     Ok(QueryReply::KeyHistory { events, next: place, compacted: counters.compacted })
-}
-
-fn contains(range: &KeyRange, key: &Bytes) -> bool {
-    match range {
-        KeyRange::Key(only) => key == only,
-        KeyRange::Span { start, end } => key >= start && end.as_ref().is_none_or(|end| key < end),
-    }
 }
 
 /// The result of a step.

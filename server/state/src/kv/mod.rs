@@ -3,13 +3,15 @@
 use crate::codec::{RecordReader, RecordWriter, damaged, number_bytes};
 use crate::entry::bytes_arena::BytesArena;
 use crate::entry::overlay::EntryOverlay;
+use crate::entry::record_value::RecordSummary;
 use crate::keys;
 use crate::view::View;
 use bytes::Bytes;
 use oarlock_types::command::{KeyRange, KeyValue, KvPut, Rejection};
 use oarlock_types::event::{EventKind, Keyspace};
 use oarlock_types::ids::{Revision, SessionId};
-use oarlock_types::limits::{DELETE_RANGE_KEYS_MAX, RANGE_BYTES_MAX};
+use oarlock_types::limits::{DELETE_RANGE_KEYS_MAX, RANGE_BYTES_MAX, check_limit};
+use oarlock_types::quota::QuotaAmounts;
 use std::ops::ControlFlow;
 
 pub(crate) mod branch_choice;
@@ -17,6 +19,7 @@ pub(crate) mod count_index;
 pub(crate) mod key_history;
 pub(crate) mod range;
 pub(crate) mod removal_scan;
+mod top_records;
 pub(crate) mod txn;
 pub(crate) mod update;
 pub(crate) mod validate;
@@ -62,6 +65,16 @@ impl KeyRecord {
         }
     }
 
+    /// Returns the amounts that the key takes of a quota.
+    pub(crate) fn quota_amounts(&self, key: &[u8]) -> QuotaAmounts {
+        QuotaAmounts { keys: 1, bytes: (key.len() + self.value.len()) as u64, sessions: 0 }
+    }
+
+    /// Summarizes the record, whose encoding is `stored`.
+    fn summary(&self, full: &[u8], stored: &[u8]) -> RecordSummary {
+        RecordSummary::new(full, stored, self.quota_amounts(&full[1..]))
+    }
+
     pub(crate) fn into_key_value(self, key: Bytes) -> KeyValue {
         KeyValue {
             key,
@@ -93,10 +106,6 @@ impl KeyEntry {
     pub(crate) fn look_up(view: &dyn View, key: &Bytes) -> Self {
         let full = keys::kv(key);
         let stored = view.get(&full);
-        Self::of(full, stored)
-    }
-
-    fn of(full: Bytes, stored: Option<Bytes>) -> Self {
         let record = stored.as_ref().map(KeyRecord::decode);
         Self { key: full.slice(1..), full, stored, record }
     }
@@ -128,18 +137,33 @@ impl KeyEntry {
             version: record.version,
             owner,
         };
-        overlay.replace(self.full, self.stored, Some(stored));
+        let old = before.zip(self.stored.as_ref()).map(|(record, stored)| record.summary(&self.full, stored));
+        overlay.replace_data(self.full, old, Some(stored));
         let previous = self.record.map(|record| record.changed);
         overlay.record(at, Keyspace::Kv, self.key, kind, previous);
     }
+}
 
-    /// Removes the key, which must exist, and makes an event.
+/// A key that is about to be removed, without its value.
+struct KeyToRemove {
+    full: Bytes,
+    summary: RecordSummary,
+    changed: (Revision, u32),
+    owner: SessionId,
+}
+
+impl KeyToRemove {
+    fn new(full: Bytes, stored: &Bytes, record: &KeyRecord) -> Self {
+        Self { summary: record.summary(&full, stored), full, changed: record.changed, owner: record.owner }
+    }
+
+    /// Removes the key, and makes an event.
     fn remove(self, overlay: &mut EntryOverlay<'_>) {
-        let record = self.record.expect("only keys that were found are removed");
+        let key = self.full.slice(1..);
         let at = overlay.change();
-        overlay.detach(record.owner, Keyspace::Kv, &self.key);
-        overlay.replace(self.full, self.stored, None);
-        overlay.record(at, Keyspace::Kv, self.key, EventKind::Delete, Some(record.changed));
+        overlay.detach(self.owner, Keyspace::Kv, &key);
+        overlay.replace_data(self.full, Some(self.summary), None);
+        overlay.record(at, Keyspace::Kv, key, EventKind::Delete, Some(self.changed));
     }
 }
 
@@ -186,59 +210,68 @@ pub(crate) fn delete(
     want_previous: bool,
     limit: u64,
 ) -> Result<(u64, Vec<KeyValue>), Rejection> {
-    let found = find(overlay, range, limit)?;
-    let count = found.iter().map(Vec::len).sum::<usize>();
-    overlay.reserve(count);
-    let mut previous = Vec::new();
-    let mut bytes = 0_u64;
-    for (full, stored) in found.into_iter().flatten() {
-        let one = KeyEntry::of(full, Some(stored));
-        if want_previous {
-            let record = one.previous();
-            bytes += record.as_ref().map_or(0, |r| (r.key.len() + r.value.len()) as u64);
-            if bytes > RANGE_BYTES_MAX {
-                let what = "bytes of the removed records to return";
-                return Err(Rejection::TooLarge { what, size: bytes, limit: RANGE_BYTES_MAX });
-            }
-            previous.extend(record);
-        }
-        one.remove(overlay);
-    }
-    Ok((count as u64, previous))
+    let mut found = FoundKeys { want_previous, ..FoundKeys::default() };
+    found.search(overlay, range, limit);
+    check_count(found.count)?;
+    check_limit("bytes of the removed records to return", found.previous_bytes, RANGE_BYTES_MAX as usize)?;
+
+    overlay.reserve(found.count + found.owned, found.count);
+    found.blocks.into_iter().flatten().for_each(|key| key.remove(overlay));
+    Ok((found.count as u64, found.previous))
 }
 
-/// Number of records in one block of the list that [`find`] returns. A single list of a million records would be copied
-/// each time it grows.
+/// Number of records in one block of a list of keys to remove. A single list of a million records would be copied each
+/// time it grows.
 const BLOCK_RECORDS: usize = 4_096;
 
-/// Finds the records of a range. Returns blocks of full keys and stored values.
-fn find(
-    overlay: &EntryOverlay<'_>,
-    range: &KeyRange,
-    limit: u64,
-) -> Result<Vec<Vec<(Bytes, Bytes)>>, Rejection> {
-    if let KeyRange::Key(key) = range {
-        let full = keys::kv(key);
-        return Ok(overlay.get(&full).map(|stored| vec![(full, stored)]).into_iter().collect());
+/// The keys that a delete has found.
+#[derive(Default)]
+struct FoundKeys {
+    blocks: Vec<Vec<KeyToRemove>>,
+    count: usize,
+    /// Number of keys that belong to a session.
+    owned: usize,
+    want_previous: bool,
+    /// The records to return, up to the first one that does not fit into a reply.
+    previous: Vec<KeyValue>,
+    previous_bytes: usize,
+}
+
+impl FoundKeys {
+    fn search(&mut self, view: &dyn View, range: &KeyRange, limit: u64) {
+        if let KeyRange::Key(key) = range {
+            let full = keys::kv(key);
+            if let Some(stored) = view.get(&full) {
+                self.add(full, &stored);
+            }
+            return;
+        }
+
+        let (from, to) = keys::kv_span(range);
+        let mut arena = BytesArena::default();
+        view.scan(&from, &to, false, &mut |full, stored| {
+            self.add(arena.copy(full), stored);
+            let is_last = self.count > DELETE_RANGE_KEYS_MAX || self.count as u64 == limit;
+            if is_last { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
     }
-    let (from, to) = keys::kv_span(range);
-    let (mut blocks, mut count) = (vec![Vec::new()], 0);
-    // Keys and values have separate allocations, because the keys stay in memory much longer.
-    let (mut keys, mut values) = (BytesArena::default(), BytesArena::default());
-    overlay.scan(&from, &to, false, &mut |full, stored| {
-        if count > DELETE_RANGE_KEYS_MAX || (limit != 0 && count as u64 == limit) {
-            return ControlFlow::Break(());
+
+    fn add(&mut self, full: Bytes, stored: &Bytes) {
+        let record = KeyRecord::decode(stored);
+        let key = KeyToRemove::new(full, stored, &record);
+        if self.want_previous && self.previous_bytes as u64 <= RANGE_BYTES_MAX {
+            let previous = record.into_key_value(key.full.slice(1..));
+            self.previous_bytes += previous.key.len() + previous.value.len();
+            self.previous.push(previous);
         }
-        if count > 0 && count.is_multiple_of(BLOCK_RECORDS) {
-            blocks.push(Vec::with_capacity(BLOCK_RECORDS));
+
+        if self.count.is_multiple_of(BLOCK_RECORDS) {
+            self.blocks.push(Vec::with_capacity(self.count.clamp(1, BLOCK_RECORDS)));
         }
-        count += 1;
-        let one = (keys.copy(full), values.copy(stored));
-        blocks.last_mut().expect("there is one from the beginning").push(one);
-        ControlFlow::Continue(())
-    });
-    check_count(count)?;
-    Ok(blocks)
+        self.count += 1;
+        self.owned += usize::from(key.owner != SessionId(0));
+        self.blocks.last_mut().expect("the first key has added one").push(key);
+    }
 }
 
 /// Rejects the removal of too many keys at once.
@@ -254,8 +287,10 @@ pub(crate) fn check_count(keys: usize) -> Result<(), Rejection> {
 /// Removes a key because its session ended.
 pub(crate) fn remove_attached(overlay: &mut EntryOverlay<'_>, session: SessionId, key: &Bytes) {
     let found = KeyEntry::look_up(overlay, key);
-    match &found.record {
-        Some(record) if record.owner == session => found.remove(overlay),
+    match found.record.zip(found.stored) {
+        Some((record, stored)) if record.owner == session => {
+            KeyToRemove::new(found.full, &stored, &record).remove(overlay)
+        }
         Some(_) | None => damaged("attached key", format_args!("{key:?} is not of session {session}")),
     }
 }

@@ -7,6 +7,7 @@ use crate::history::events;
 use crate::keys;
 use crate::kv::KeyRecord;
 use crate::kv::versions::{self, PastLookup, PastPage};
+use crate::read_cost::{BYTES_PER_UNIT, MeteredView, record_cost};
 use crate::view::View;
 use bytes::Bytes;
 use oarlock_types::command::{KeyRange, KeyValue, RangeQuery, RangeReply, Rejection};
@@ -14,6 +15,9 @@ use oarlock_types::event::Event;
 use oarlock_types::ids::Revision;
 use oarlock_types::limits::RANGE_BYTES_MAX;
 use std::ops::ControlFlow;
+
+/// Memory of a record in a reply besides its key and value: its place in a growing list, and its allocations.
+pub(crate) const REPLY_RECORD_BYTES: usize = 200;
 
 /// The revisions that can be read.
 #[derive(Clone, Copy, Debug)]
@@ -86,6 +90,12 @@ enum RemainingRange {
 pub(crate) struct RangeRead {
     rest: RemainingRange,
     records: Vec<KeyValue>,
+    /// False if the records are only measured.
+    keeps_records: bool,
+    /// Number of records in the reply so far.
+    pub(crate) taken: usize,
+    /// Bytes of their keys and values.
+    pub(crate) taken_bytes: usize,
     bytes_left: u64,
     count: u64,
     /// Number of keys in the whole range, if known before the range is read.
@@ -103,6 +113,9 @@ impl RangeRead {
         Self {
             rest: RemainingRange::Whole,
             records: Vec::new(),
+            keeps_records: true,
+            taken: 0,
+            taken_bytes: 0,
             bytes_left: asked.min(bytes_max),
             count: 0,
             known: None,
@@ -110,6 +123,16 @@ impl RangeRead {
             over_budget: false,
             cut: false,
         }
+    }
+
+    /// Creates a read that finds only the size of its reply.
+    pub(crate) fn measuring(query: &RangeQuery, bytes_max: u64) -> Self {
+        Self { keeps_records: false, ..Self::new(query, bytes_max) }
+    }
+
+    /// Returns the memory of the reply so far, in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.taken * REPLY_RECORD_BYTES + self.taken_bytes
     }
 
     /// Returns true if the query asks for the number of keys, and this is not known yet.
@@ -125,7 +148,7 @@ impl RangeRead {
         }
     }
 
-    /// Reads until about `left` records were read, and subtracts these from `left`. `past` is the revision to read at,
+    /// Reads until `left`, in records plus KiB, is used up. `past` is the revision to read at,
     /// if the current records show another. Returns true when the read is complete.
     pub(crate) fn step(
         &mut self,
@@ -171,6 +194,7 @@ impl RangeRead {
         if let KeyRange::Key(key) = range {
             *left = left.saturating_sub(1);
             if let Some(record) = view.get(&keys::kv(key)) {
+                *left = left.saturating_sub(record.len() / BYTES_PER_UNIT);
                 let _ = self.add_next(query, || KeyRecord::decode(&record).into_key_value(key.clone()));
             }
             return None;
@@ -181,7 +205,7 @@ impl RangeRead {
             self.add_next(query, || {
                 KeyRecord::decode(record).into_key_value(Bytes::copy_from_slice(&full[1..]))
             })?;
-            *left = left.saturating_sub(1);
+            *left = left.saturating_sub(record_cost(full.len() + record.len()));
             if *left > 0 {
                 return ControlFlow::Continue(());
             }
@@ -199,12 +223,14 @@ impl RangeRead {
         at: Revision,
         left: &mut usize,
     ) -> Option<KeyRange> {
+        let view = &MeteredView::new(view);
         let mut rest = Some(range.clone());
         while let Some(range) = rest.take_if(|_| *left > 0) {
             if query.count_only || self.more {
                 let part = versions::count(view, &range, query.reverse, at, *left);
                 self.count += part.keys;
                 *left = left.saturating_sub(part.looked_at);
+                view.charge(left);
                 rest = part.rest;
                 continue;
             }
@@ -218,6 +244,7 @@ impl RangeRead {
                         None => ControlFlow::Continue(()),
                     },
                 };
+                view.charge(left);
                 if flow.is_break() {
                     return None;
                 }
@@ -248,15 +275,19 @@ impl RangeRead {
             record.value = Bytes::new();
         }
         let bytes = (record.key.len() + record.value.len()) as u64;
-        let over_limit = query.limit != 0 && self.records.len() as u64 >= query.limit;
-        let over_budget = bytes > self.bytes_left && (query.whole || !self.records.is_empty());
+        let over_limit = query.limit != 0 && self.taken as u64 >= query.limit;
+        let over_budget = bytes > self.bytes_left && (query.whole || self.taken > 0);
         if over_limit || over_budget {
             self.more = true;
             self.over_budget = !over_limit;
             return;
         }
         self.bytes_left = self.bytes_left.saturating_sub(bytes);
-        self.records.push(record);
+        self.taken += 1;
+        self.taken_bytes += bytes as usize;
+        if self.keeps_records {
+            self.records.push(record);
+        }
     }
 
     /// Returns the reply of a complete read.

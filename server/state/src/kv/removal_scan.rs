@@ -11,6 +11,7 @@ use crate::entry::bytes_arena::BytesArena;
 use crate::entry::overlay::EntryOverlay;
 use crate::keys;
 use crate::kv::{self, KeyRecord, validate};
+use crate::read_cost::record_cost;
 use crate::view::{ClearedSpan, Mutation, View};
 use bytes::Bytes;
 use oarlock_types::command::{Command, KeyRange, KvOp, KvOpReply, KvTxn, Rejection, TxnReply};
@@ -71,20 +72,21 @@ impl RemovalScan {
         mutations.iter().any(|mutation| (&self.span.0..&self.span.1).contains(&&mutation.key))
     }
 
-    /// Visits up to `most` further keys. Returns the number of all keys once the scan is complete.
+    /// Visits further keys, up to `most` in records plus KiB. Returns the number of all keys once the scan is complete.
     ///
     /// # Errors
     /// The range has more keys than one write may remove.
     pub fn step(&mut self, view: &dyn View, most: usize) -> Result<Option<usize>, Rejection> {
-        let until = self.count.saturating_add(most).min(DELETE_RANGE_KEYS_MAX + 1);
+        let mut cost = 0;
         if let Some(from) = self.next.take() {
             let mut arena = BytesArena::default();
             view.scan(&from, &self.span.1.clone(), false, &mut |full, stored| {
-                if self.count == until {
+                if cost >= most || self.count > DELETE_RANGE_KEYS_MAX {
                     self.next = Some(Bytes::copy_from_slice(full));
                     return ControlFlow::Break(());
                 }
                 let KeyRecord { changed, owner, .. } = KeyRecord::decode(stored);
+                cost += record_cost(full.len() + stored.len());
                 self.sum.add(full, stored);
                 self.push(ScannedKey { key: arena.copy(&full[1..]), changed, owner });
                 ControlFlow::Continue(())
@@ -115,7 +117,8 @@ impl RemovalScan {
     ) -> Result<TxnReply, Rejection> {
         validate::check(txn, overlay.counters.level)?;
         self.step(overlay.before_entry(), usize::MAX)?;
-        overlay.reserve_events(self.count);
+        let owned = self.blocks.iter().flatten().filter(|key| key.owner != SessionId(0)).count();
+        overlay.reserve(owned, self.count);
         for ScannedKey { key, changed, owner } in self.blocks.into_iter().flatten() {
             let at = overlay.change();
             overlay.detach(owner, Keyspace::Kv, &key);

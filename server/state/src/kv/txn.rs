@@ -7,7 +7,7 @@ use crate::entry::overlay::EntryOverlay;
 use crate::keys;
 use crate::kv::range::{self, ReadableRevisions};
 use crate::kv::{self, KeyRecord};
-use crate::kv::{update, validate};
+use crate::kv::{top_records, update, validate};
 use crate::view::View;
 use bytes::Bytes;
 use oarlock_types::command::{
@@ -15,7 +15,7 @@ use oarlock_types::command::{
     Rejection, TxnReply,
 };
 use oarlock_types::ids::{Revision, SessionId};
-use oarlock_types::level::ReleaseLevel;
+use oarlock_types::level::{Gate, ReleaseLevel};
 use oarlock_types::limits::RANGE_BYTES_MAX;
 use std::cmp::Ordering;
 use std::collections::VecDeque;
@@ -67,18 +67,28 @@ pub(crate) fn plan_reads_of_branches(txn: &KvTxn, path: Vec<bool>) -> Result<Txn
     Ok((reply, asked))
 }
 
-/// Returns true if the transaction compares ranges of keys, which may be of any size.
-pub(crate) fn compares_ranges(txn: &KvTxn) -> bool {
+/// Number of single keys that are read without regard to their size.
+pub(crate) const FEW_KEYS: usize = 8;
+
+/// Returns true if the transaction compares ranges or many single keys, which may be of any size.
+pub(crate) fn compares_much(txn: &KvTxn) -> bool {
     let is_span = |compare: &Compare| matches!(compare.range, KeyRange::Span { .. });
-    let within = |op: &KvOp| matches!(op, KvOp::Txn(txn) if compares_ranges(txn));
-    txn.compare.iter().any(is_span) || txn.then.iter().chain(&txn.otherwise).any(within)
+    let within = |op: &KvOp| matches!(op, KvOp::Txn(txn) if compares_much(txn));
+    txn.compare.len() > FEW_KEYS
+        || txn.compare.iter().any(is_span)
+        || txn.then.iter().chain(&txn.otherwise).any(within)
 }
 
 fn execute_op(overlay: &mut EntryOverlay<'_>, op: &KvOp, bytes_left: u64) -> Result<KvOpReply, Rejection> {
     match op {
         KvOp::Range(query) => {
             let readable = ReadableRevisions::of_overlay(overlay);
-            Ok(KvOpReply::Range(range::read(overlay, readable, query, bytes_left)?))
+            Ok(KvOpReply::Range(match query.top {
+                Some(top) if overlay.counters.level.allows(Gate::SortedReads) => {
+                    top_records::read(overlay, readable, query, top, bytes_left)?
+                }
+                Some(_) | None => range::read(overlay, readable, query, bytes_left)?,
+            }))
         }
         KvOp::Put(put) => Ok(KvOpReply::Put { previous: kv::put(overlay, put)? }),
         KvOp::Delete { range, want_previous, limit } => {

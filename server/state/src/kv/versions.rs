@@ -8,6 +8,7 @@ use crate::codec::damaged;
 use crate::history::events;
 use crate::keys;
 use crate::kv::{self, KeyRecord};
+use crate::read_cost::record_cost;
 use crate::view::View;
 use bytes::Bytes;
 use oarlock_types::command::{KeyRange, KeyValue, successor};
@@ -22,8 +23,8 @@ const PAGE_KEYS: usize = 256;
 const PAGE_VERSIONS: usize = 4_096;
 /// Number of versions of one key in a row after which the right one is looked up directly.
 const VERSIONS_IN_A_ROW_MAX: usize = 32;
-/// Size of a page's values that stay in memory while other keys are searched, in bytes. Further ones are read again.
-const PAGE_VALUE_BYTES: usize = 2 << 20;
+/// Size of the current records after which a page ends, in bytes.
+const PAGE_VALUE_BYTES: usize = 1 << 20;
 /// Cost of a key that has changed since the revision, as a number of records of unchanged keys.
 const CHAIN_RECORDS: usize = 8;
 
@@ -156,10 +157,8 @@ struct CurrentKeys {
 impl CurrentKeys {
     fn read(view: &dyn View, range: &KeyRange, reverse: bool, at: Revision) -> Self {
         let mut present = Self::default();
-        let mut bytes_left = PAGE_VALUE_BYTES;
-        let mut start = |key: Bytes, record: KeyRecord| {
-            if record.changed.0 <= at && record.value.len() <= bytes_left {
-                bytes_left -= record.value.len();
+        let start = |key: Bytes, record: KeyRecord| {
+            if record.changed.0 <= at {
                 PastLookup::Same(record.into_key_value(key))
             } else {
                 PastLookup::Event(record.changed)
@@ -171,13 +170,15 @@ impl CurrentKeys {
             return present;
         }
         let (from, to) = keys::kv_span(range);
+        let mut bytes = 0;
         view.scan(&from, &to, reverse, &mut |full, record| {
-            if present.lookups.len() == PAGE_KEYS {
+            if present.lookups.len() == PAGE_KEYS || bytes >= PAGE_VALUE_BYTES {
                 let ends = &present.lookups;
                 let last = if reverse { ends.first_key_value() } else { ends.last_key_value() };
                 present.end = last.map(|(key, _)| key.clone());
                 return ControlFlow::Break(());
             }
+            bytes += full.len() + record.len();
             let key = Bytes::copy_from_slice(&full[1..]);
             present.lookups.insert(key.clone(), start(key, KeyRecord::decode(record)));
             ControlFlow::Continue(())
@@ -207,9 +208,11 @@ impl CurrentCount {
             return tally;
         }
         let (from, to) = keys::kv_span(range);
+        let mut cost = 0;
         view.scan(&from, &to, reverse, &mut |full, record| {
+            cost += record_cost(full.len() + record.len());
             tally.add(&full[1..], &KeyRecord::decode(record), at);
-            if tally.looked_at >= most || CHAIN_RECORDS * tally.changed.len() >= most {
+            if cost >= most || CHAIN_RECORDS * tally.changed.len() >= most {
                 tally.end = Some(Bytes::copy_from_slice(&full[1..]));
                 return ControlFlow::Break(());
             }

@@ -155,6 +155,9 @@ fn of_session(view: &dyn View, session: SessionId, request: Option<u64>) -> Resu
     let mut collector = ClaimCollector { bytes: 0, more: false };
     let (mut holds, mut waits) = (Vec::new(), Vec::new());
     for name in attached_keys(view, session, Keyspace::Lock) {
+        if collector.more {
+            break;
+        }
         let positions: Vec<ClaimPosition> = match request {
             Some(request) => {
                 store::position(view, &name, LockClaim { session, request }).into_iter().collect()

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `execution`, `execute`, `guard` | one entry; the order of checks for one proposal; fencing tokens |
 //! | [`weight`], [`range_delete`] | the cost of an entry; large deletions, and their rejection before they are proposed |
+//! | [`write_weight`] | cost, memory and reply of a write, before it is proposed |
 //! | `query`, [`stepped_read`] | reads, and those that take several steps |
 //! | `first_change` | the revision up to which a range has not changed |
 //! | `founding`, `refound` | a new cluster: empty, founded from a saved state or by a single member that is left |
@@ -44,6 +45,7 @@ use oarlock_types::tree::TreeTotals;
 pub use refound::{LineageChoice, RecoveryKind, RecoveryPlan};
 use std::sync::Arc;
 pub use subjects::DEADLINES;
+use write_weight::sessions::SessionWeights;
 
 mod check;
 mod execute;
@@ -60,6 +62,7 @@ mod refound;
 pub mod stepped_read;
 mod subjects;
 pub mod weight;
+pub mod write_weight;
 
 /// The replicated state's counters, and an index that counts its keys. Everything else is in the view.
 ///
@@ -76,6 +79,7 @@ pub struct Machine {
     sites: Arc<SiteRecord>,
     pub(crate) quotas: Quotas,
     pub(crate) count_index: CountIndex,
+    session_weights: SessionWeights,
 }
 
 /// The result of one entry.
@@ -135,6 +139,12 @@ pub struct DigestCheck {
 impl Machine {
     /// Continues from the state in `view`. An empty view gives a new machine: revision 1, applied index 0.
     pub fn load(view: &dyn View) -> Result<Self, LoadError> {
+        let machine = Self::load_for_reading(view)?;
+        Ok(Self { session_weights: SessionWeights::load(view), ..machine })
+    }
+
+    /// Like [`load`](Self::load), without the scan of all attached keys. The machine finds no session full.
+    pub fn load_for_reading(view: &dyn View) -> Result<Self, LoadError> {
         let Some(record) = view.get(keys::COUNTERS) else {
             return Self::fresh(view);
         };
@@ -149,6 +159,7 @@ impl Machine {
             auth: auth::AuthSettings::load(view),
             sites: Arc::new(sites::load(view)),
             quotas: Quotas::load(view),
+            session_weights: SessionWeights::default(),
             count_index: CountIndex::new(CountIndexOptions::default(), counters.revision),
         })
     }
@@ -171,6 +182,7 @@ impl Machine {
             auth: auth::AuthSettings::default(),
             sites: Arc::default(),
             quotas: Quotas::default(),
+            session_weights: SessionWeights::default(),
             count_index: CountIndex::new(CountIndexOptions::default(), Counters::FRESH.revision),
         })
     }
@@ -238,6 +250,7 @@ impl Machine {
         });
         let mut finished = overlay.finish();
         self.counters = finished.counters;
+        self.session_weights.apply(&finished.mutations);
         self.count_index.apply(&finished.events, self.counters.compacted);
         finished
             .mutations
@@ -361,6 +374,11 @@ impl Machine {
     /// Compacted revision: reads below it are rejected. Zero before the first compaction.
     pub fn compacted(&self) -> Revision {
         self.counters.compacted
+    }
+
+    /// Finds the newest change above the compacted revision that was certainly `age_ms` old at the last entry.
+    pub fn revision_aged(&self, view: &dyn View, age_ms: u64) -> Option<Revision> {
+        crate::history::age::revision_aged(view, &self.counters, age_ms)
     }
 
     /// Index of the last applied entry.

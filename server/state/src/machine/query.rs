@@ -29,7 +29,8 @@ pub(super) fn read(
     match_query!(query, query => query.read(view, counters), {
         Query::Range(query) => Ok(QueryReply::Range(read_range(view, readable, query)?)),
         Query::ReadTxn(txn) => Ok(QueryReply::Txn(stepped_read::txn(view, counters, txn)?)),
-        Query::Session { session, want_attached } => session::query(view, *session, *want_attached),
+        Query::Session { session, want_attached } => session::query(view, *session, *want_attached, None),
+        Query::Attached { session, after } => session::query(view, *session, true, Some(after)),
         Query::Sessions { after, limit } => Ok(session::list(view, *after, *limit)),
         Query::Outcome { request } => {
             let names = IdempotencyScope { level: counters.level, owner, caller };

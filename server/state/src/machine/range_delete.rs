@@ -4,6 +4,7 @@ use crate::keys;
 use crate::kv;
 use crate::kv::removal_scan::RemovalScan;
 use crate::machine::{AppliedEntry, Machine};
+use crate::read_cost::record_cost;
 use crate::view::{ClearedSpan, View};
 use bytes::Bytes;
 use oarlock_types::command::{Command, EntryBody, KeyRange, KvOp, KvTxn, LogEntry, Rejection};
@@ -65,7 +66,7 @@ impl RangeDeleteCheck {
         self.counted
     }
 
-    /// Counts until about `left` records were read, and subtracts these from `left`. `None` if there is more to count.
+    /// Counts until `left`, in records plus KiB, is used up. `None` if there is more to count.
     ///
     /// # Errors
     /// The returned result has an error if one of the ranges has too many keys.
@@ -76,9 +77,9 @@ impl RangeDeleteCheck {
             }
             let (from, to) = keys::kv_span(range);
             let mut last = None;
-            view.scan(&from, &to, false, &mut |full, _| {
+            view.scan(&from, &to, false, &mut |full, stored| {
                 self.counted += 1;
-                *left -= 1;
+                *left = left.saturating_sub(record_cost(full.len() + stored.len()));
                 if self.counted <= DELETE_RANGE_KEYS_MAX && *left > 0 {
                     return ControlFlow::Continue(());
                 }

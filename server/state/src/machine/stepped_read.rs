@@ -58,6 +58,8 @@ struct ReadProgress {
     /// Number of bytes that the unfinished queries together may still return.
     bytes_left: u64,
     replies: VecDeque<RangeReply>,
+    /// Memory of `replies`, in bytes.
+    replies_bytes: usize,
     answer: PartialReply,
 }
 
@@ -78,6 +80,13 @@ impl SteppedRead {
         Self { caller, query, progress: None }
     }
 
+    /// Returns the memory of the records that were read so far, in bytes. A transaction can hold far more than a page,
+    /// because each of its reads returns at least one record.
+    pub fn held_bytes(&self) -> usize {
+        let Some(progress) = &self.progress else { return 0 };
+        progress.replies_bytes + progress.current_read.as_ref().map_or(0, RangeRead::memory_bytes)
+    }
+
     /// Drops everything read so far, to free the memory. The read starts again when it is continued.
     pub fn restart(&mut self) {
         self.progress = None;
@@ -85,7 +94,7 @@ impl SteppedRead {
 }
 
 impl Machine {
-    /// Continues a read until about `left` records were read, and subtracts these from `left`. `None` if there is more
+    /// Continues a read until `left`, in records plus KiB, is used up. `None` if there is more
     /// to do. The state may change between two steps.
     ///
     /// # Errors
@@ -130,7 +139,7 @@ impl Machine {
                 let bytes = if query.byte_budget == 0 { RANGE_BYTES_MAX } else { query.byte_budget };
                 progress(VecDeque::from([query.clone()]), bytes, PartialReply::Range)
             }
-            Query::ReadTxn(txn) if txn::compares_ranges(txn) => {
+            Query::ReadTxn(txn) if txn::compares_much(txn) => {
                 validate::check(txn, ReleaseLevel::KNOWN)?;
                 let choice = Some((txn.clone(), BranchChoice::default()));
                 ReadProgress { choice, ..progress(VecDeque::new(), RANGE_BYTES_MAX, PartialReply::Range) }
@@ -171,6 +180,7 @@ impl ReadProgress {
             current_read: gathered,
             bytes_left,
             replies,
+            replies_bytes: 0,
             answer,
         }
     }
@@ -218,6 +228,7 @@ impl ReadProgress {
             if *left == 0 || !gathered.step(view, query, readable.past(at), left) {
                 return Ok(false);
             }
+            self.replies_bytes += gathered.memory_bytes();
             let gathered = self.current_read.take().map(|gathered| gathered.reply(query)).transpose()?;
             let reply = gathered.unwrap_or_default();
             counts.note(query, at, &reply);

@@ -101,7 +101,7 @@ pub(super) fn shard(pool: &[u8], shard: &[u8]) -> Bytes {
 pub(crate) const SHARD_SPAN: (&[u8], &[u8]) = (b"ps", b"pt");
 
 /// Span of the shards of a pool.
-pub(super) fn shards(pool: &[u8]) -> StoredSpan {
+pub(crate) fn shards(pool: &[u8]) -> StoredSpan {
     (shard(pool, b""), Space::Pools.key(&[b"s", pool, BEYOND]))
 }
 

@@ -2,6 +2,7 @@
 
 use crate::codec::{Codec, damaged, impl_codec};
 use crate::entry::overlay::EntryOverlay;
+use crate::entry::record_value::RecordValue;
 use crate::keys::{self, Space};
 use crate::kv;
 use crate::session;
@@ -234,21 +235,20 @@ impl Quotas {
         overlay.changed(|full, before, after| {
             if full[0] == Space::Kv.byte() {
                 let key = &full[1..];
-                let amounts = |record: Option<&Bytes>| {
-                    record.map_or_else(QuotaAmounts::default, |r| key_amounts(key, r))
-                };
+                let amounts = |record: &RecordValue| record.amounts(|r| key_amounts(key, r));
                 for prefix in self.quotas_of_key(key, full) {
                     let change = changes.entry(QuotaScope::Prefix(prefix)).or_default();
                     change.note(amounts(before), amounts(after));
                 }
             } else if full[0] == Space::Tree.byte() {
-                let amounts = |record: Option<&Bytes>| {
-                    record.map_or_else(QuotaAmounts::default, |r| tree::quota_amounts(&full[1..], r))
-                };
+                let amounts = |record: &RecordValue| record.amounts(|r| tree::quota_amounts(&full[1..], r));
                 for top in self.quotas_of_znode(full) {
                     changes.entry(QuotaScope::Znodes(top)).or_default().note(amounts(before), amounts(after));
                 }
-            } else if full[0] == Space::Sessions.byte() && before.is_some() != after.is_some() {
+            } else if full[0] == Space::Sessions.byte() && before.whole().is_some() != after.whole().is_some()
+            {
+                let before = before.whole();
+                let after = after.whole();
                 let principal =
                     before.or(after).map(|record| session::SessionRecord::decode(record).principal);
                 let user = principal.unwrap_or_default();
@@ -365,8 +365,7 @@ impl Quotas {
 
 /// The amounts that a key takes.
 fn key_amounts(key: &[u8], record: &Bytes) -> QuotaAmounts {
-    let value = kv::KeyRecord::decode(record).value;
-    QuotaAmounts { keys: 1, bytes: (key.len() + value.len()) as u64, sessions: 0 }
+    kv::KeyRecord::decode(record).quota_amounts(key)
 }
 
 /// The rejection, if the change from `before` to `after` exceeds the limits. A quota that is still counting rejects

@@ -172,6 +172,22 @@ pub(crate) fn admit(
     }
 }
 
+/// Returns true if the outcome of a proposal is stored, so that it would not be executed again.
+pub(crate) fn is_repetition(
+    view: &dyn View,
+    log_ms: u64,
+    scope: IdempotencyScope<'_>,
+    proposal: &Proposal,
+) -> bool {
+    let is_numbered = |RequestId { session, sequence, .. }| {
+        let (acked_up_to, last) = progress(view, session);
+        sequence <= acked_up_to
+            || sequence <= last && OutcomePage::of(view, session, sequence).outcome(sequence).is_some()
+    };
+    proposal.request.is_some_and(is_numbered)
+        || proposal.idempotency.as_ref().is_some_and(|name| scope.find(view, log_ms, &name.key).is_some())
+}
+
 fn admit_request(overlay: &EntryOverlay<'_>, request: &RequestId) -> ProposalAdmission {
     let RequestId { session, sequence, acked_up_to } = *request;
     let stored = window(overlay, session);

@@ -5,7 +5,7 @@
 
 use crate::codec::outcome::NotStored;
 use crate::codec::{Codec, RecordReader, RecordWriter, damaged, impl_codec};
-use crate::entry::attachments::{all_attached, attached_within_budget};
+use crate::entry::attachments::{all_attached, attached_page};
 use crate::entry::overlay::EntryOverlay;
 use crate::keys::{self, Space};
 use crate::kv;
@@ -19,8 +19,8 @@ use oarlock_types::event::{Cause, Keyspace, SessionChange};
 use oarlock_types::ids::{Index, SessionId};
 use oarlock_types::level::Gate;
 use oarlock_types::limits::{
-    self, PRINCIPAL_BYTES_MAX, RANGE_BYTES_MAX, SESSION_TIMEOUT_MS_MAX, SESSION_TIMEOUT_MS_MIN,
-    SESSIONS_PER_ENTRY_MAX, SITES_MAX,
+    self, PRINCIPAL_BYTES_MAX, SESSION_TIMEOUT_MS_MAX, SESSION_TIMEOUT_MS_MIN, SESSIONS_PER_ENTRY_MAX,
+    SITES_MAX,
 };
 use oarlock_types::site::SiteRecord;
 use std::ops::ControlFlow;
@@ -264,6 +264,7 @@ pub(crate) fn end(overlay: &mut EntryOverlay<'_>, session: SessionId, cause: Cau
     let [keys, paths, objects, pools] = all_attached(overlay, session);
     let principal = principal(overlay, session).unwrap_or_default();
     overlay.note_session_owner(&principal);
+    overlay.reserve(2 * keys.len() + 4 * paths.len(), keys.len() + 2 * paths.len());
     let keys = crate::planted_bugs::attached(keys);
     for key in keys {
         kv::remove_attached(overlay, session, &key);
@@ -293,24 +294,21 @@ fn info(view: &dyn View, session: SessionId, record: SessionRecord) -> SessionIn
         acked_up_to,
         last_sequence: record.zookeeper_sequence.unwrap_or(last_sequence),
         attached: Vec::new(),
+        has_more_attached: false,
     }
 }
 
-/// Describes one session.
+/// Describes one session, on request with the page of attached keys that follows `after`.
 pub(crate) fn query(
     view: &dyn View,
     session: SessionId,
     want_attached: bool,
+    after: Option<&(Keyspace, Bytes)>,
 ) -> Result<QueryReply, Rejection> {
     let record = get(view, session).ok_or(Rejection::SessionNotFound { session })?;
     let mut info = info(view, session, record);
     if want_attached {
-        let mut budget = RANGE_BYTES_MAX as usize;
-        for keyspace in Keyspace::ALL {
-            let found = attached_within_budget(view, session, keyspace, budget);
-            budget = budget.saturating_sub(found.bytes);
-            info.attached.extend(found.keys.into_iter().map(|key| (keyspace, key)));
-        }
+        (info.attached, info.has_more_attached) = attached_page(view, session, after);
     }
     Ok(QueryReply::Session(info))
 }

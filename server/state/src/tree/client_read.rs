@@ -1,5 +1,6 @@
 //! Reads of ZooKeeper's clients, which the access lists limit. An invalid path is a znode that does not exist.
 
+use crate::read_cost::record_cost;
 use crate::tree::records::ZnodeRecord;
 use crate::tree::{layout, permanent, read, store};
 use crate::view::View;
@@ -101,15 +102,15 @@ impl DescendantCount {
         Self { from, to, count: count as u64 }
     }
 
-    /// Reads at most `budget` records, and subtracts them from it. Returns the count once it is complete.
+    /// Reads until `budget`, in records plus KiB, is used up. Returns the count once it is complete.
     pub fn advance(&mut self, view: &dyn View, budget: &mut usize) -> Option<u64> {
         let mut next = None;
-        view.scan(&self.from, &self.to, false, &mut |key, _| {
+        view.scan(&self.from, &self.to, false, &mut |key, record| {
             if *budget == 0 {
                 next = Some(Bytes::copy_from_slice(key));
                 return ControlFlow::Break(());
             }
-            *budget -= 1;
+            *budget = budget.saturating_sub(record_cost(key.len() + record.len()));
             self.count += u64::from(!permanent::is(&key[1..]));
             ControlFlow::Continue(())
         });

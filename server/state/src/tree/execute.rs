@@ -105,7 +105,7 @@ pub(super) fn set_data(
     znode.data = data.cloned().unwrap_or_default();
     znode.is_null = data.is_none();
     count(overlay, path, &znode, 1);
-    overlay.put(layout::znode(path), znode.encode());
+    store::replace(overlay, path, Some(&znode));
     // The initial state of a permanent znode has no event.
     record_put(overlay, path, &znode, (previous.0 != Revision(0)).then_some(previous));
     Ok(TreeReply::DataSet(znode.stat(&store::counts(overlay, path))))
@@ -122,7 +122,7 @@ pub(super) fn set_acl(
     znode.acl_changes += 1;
     znode.acl = acl.clone();
     overlay.change_silently();
-    overlay.put(layout::znode(path), znode.encode());
+    store::replace(overlay, path, Some(&znode));
     Ok(TreeReply::AclSet(znode.stat(&store::counts(overlay, path))))
 }
 
@@ -204,7 +204,7 @@ fn remove(overlay: &mut EntryOverlay, path: &Bytes, znode: &ZnodeRecord) {
         return; // the root is permanent
     };
     let at = overlay.change();
-    overlay.delete(layout::znode(path));
+    store::replace(overlay, path, None);
     overlay.delete(layout::counts(path));
     overlay.detach(znode.owner(), Keyspace::Tree, path);
     if znode.may_idle() {

@@ -33,6 +33,7 @@ pub(crate) use client_write::execute_for_client;
 pub(crate) use execute::{execute, remove_ephemeral, token};
 pub use import::{ImportedZnode, TreeImport};
 pub(crate) use read::read;
+pub(crate) use store::znode;
 
 use bytes::Bytes;
 use oarlock_types::quota::QuotaAmounts;

@@ -1,8 +1,9 @@
 //! Access to the records of a znode and of its children.
 
 use crate::entry::overlay::EntryOverlay;
+use crate::entry::record_value::RecordSummary;
 use crate::tree::records::{ChildrenRecord, ZnodeRecord};
-use crate::tree::{layout, permanent};
+use crate::tree::{layout, permanent, quota_amounts};
 use crate::view::View;
 use bytes::Bytes;
 use oarlock_types::ids::Revision;
@@ -20,6 +21,14 @@ pub(crate) fn znode(view: &dyn View, path: &[u8]) -> Option<ZnodeRecord> {
 pub(crate) fn existing(view: &dyn View, path: &Bytes) -> Result<ZnodeRecord, TreeRejection> {
     path::validate(path)?;
     znode(view, path).ok_or_else(|| TreeRejection::NoNode { path: path.clone() })
+}
+
+/// Replaces or removes the record of a znode.
+pub(crate) fn replace(overlay: &mut EntryOverlay, path: &[u8], new: Option<&ZnodeRecord>) {
+    let full = layout::znode(path);
+    let old =
+        overlay.get(&full).map(|stored| RecordSummary::new(&full, &stored, quota_amounts(path, &stored)));
+    overlay.replace_data(full, old, new.map(ZnodeRecord::encode));
 }
 
 /// The counts of an existing znode's children.

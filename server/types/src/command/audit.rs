@@ -70,7 +70,7 @@ impl Query {
         match_query!(self, query => query.audited_operation(), {
             Self::Range(_) | Self::ReadTxn(_) => usage("read"),
             Self::KeyHistory(_) | Self::RevisionAt { .. } | Self::History { .. } | Self::Previous { .. } => usage("read_history"),
-            Self::Session { .. } | Self::Sessions { .. } => usage("read_session"),
+            Self::Session { .. } | Self::Attached { .. } | Self::Sessions { .. } => usage("read_session"),
             Self::Outcome { .. } => usage("read_outcome"),
             Self::CheckToken(_) => usage("check_token"),
             Self::Invitations => usage("read_invitations"),
@@ -87,7 +87,7 @@ impl Query {
             Self::ReadTxn(txn) => txn.add_audited_names(names),
             Self::KeyHistory(query) => names.keys(&query.range),
             Self::RevisionAt { range, .. } => names.keys(range),
-            Self::Session { session, .. } => names.session(*session),
+            Self::Session { session, .. } | Self::Attached { session, .. } => names.session(*session),
             Self::CheckToken(guard) => guard.scope.add_audited_name(names),
             Self::Sessions { .. }
             | Self::Outcome { .. }

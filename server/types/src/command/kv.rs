@@ -1,5 +1,6 @@
 //! Reads and writes of keys.
 
+use super::TopRecords;
 use crate::ids::{Revision, SessionId};
 use bytes::Bytes;
 
@@ -91,6 +92,14 @@ impl KeyRange {
             Bytes::from(end)
         });
         Self::Span { start: Bytes::copy_from_slice(prefix), end }
+    }
+
+    /// Returns true if the key is in this range.
+    pub fn includes(&self, key: &Bytes) -> bool {
+        match self {
+            Self::Key(only) => key == only,
+            Self::Span { start, end } => key >= start && end.as_ref().is_none_or(|end| key < end),
+        }
     }
 
     /// Returns the rest of this range for a read that ended with the key `last`, in the direction of reading. `None`
@@ -196,6 +205,9 @@ pub struct RangeQuery {
     /// Reject the transaction if its result cannot contain all records of this read. For callers that need all of them,
     /// and cannot read the rest later because the state may have changed. Only for reads in transactions.
     pub whole: bool,
+    /// Return only these records, and all of them. Only for reads without a `limit` in transactions that write. The state
+    /// ignores this while [`Gate::SortedReads`](crate::Gate::SortedReads) is closed, so the caller must sort and cut, too.
+    pub top: Option<TopRecords>,
     /// Read from the last key to the first.
     pub reverse: bool,
     /// Leave out the values.
@@ -224,6 +236,7 @@ impl RangeQuery {
             limit: 0,
             byte_budget: 0,
             whole: false,
+            top: None,
             reverse: false,
             keys_only: false,
             count_only: false,

@@ -9,6 +9,7 @@ mod guard;
 mod invitation;
 mod kv;
 mod member;
+mod order;
 mod query;
 mod rejection;
 mod reply;
@@ -20,6 +21,7 @@ pub use kv::{
     Compare, CompareOp, CompareTarget, KeyRange, KeyValue, KvOp, KvPut, KvTxn, RangeQuery, Update, successor,
 };
 pub use member::{Alarm, AlarmKind, ClusterConditions, ClusterMember, MembershipChange, MembershipObstacle};
+pub use order::{OrderField, RecordOrder, TopRecords};
 pub use query::{KeyHistoryPosition, KeyHistoryQuery, OutcomeKey, Query, QueryReply, SessionInfo};
 pub use rejection::Rejection;
 pub use reply::{CommandReply, CommandResult, KvOpReply, RangeReply, ReplyBody, TxnReply};

@@ -32,8 +32,15 @@ pub enum Query {
     Session {
         /// The session.
         session: SessionId,
-        /// Include the attached keys, up to a byte budget.
+        /// Include the first page of the attached keys.
         want_attached: bool,
+    },
+    /// Read a session with a further page of its attached keys.
+    Attached {
+        /// The session.
+        session: SessionId,
+        /// Last item of the previous page.
+        after: (crate::event::Keyspace, Bytes),
     },
     /// List live sessions, ordered by id.
     Sessions {
@@ -152,6 +159,7 @@ impl Query {
             Self::RevisionAt { range, stamp_ms: _ } => range.content_bytes(),
             Self::ReadTxn(txn) => txn.content_bytes(),
             Self::Outcome { request: OutcomeKey::Idempotency { key } } => key.len(),
+            Self::Attached { session: _, after: (_, key) } => key.len(),
             Self::CheckToken(guard) => guard.content_bytes(),
             Self::KeyHistory(KeyHistoryQuery { range, after, limit: _ }) => {
                 range.content_bytes() + after.as_ref().map_or(0, |place| place.key.len())
@@ -321,6 +329,8 @@ pub struct SessionInfo {
     /// Attached keys and znodes, locks with a claim of this session, and pools with a member of this session. Filled on
     /// request.
     pub attached: Vec<(crate::event::Keyspace, Bytes)>,
+    /// True if more is attached, which [`Query::Attached`] reads.
+    pub has_more_attached: bool,
 }
 
 impl SessionInfo {

@@ -15,7 +15,7 @@ pub enum Rejection {
     #[error("the key is empty")]
     KeyEmpty,
     /// The size of a key, a value, a transaction or another part of the request exceeds its limit.
-    #[error("{what} is {size}, and at most {limit} is allowed")]
+    #[error("{what} is {size}, and at most {limit} is allowed{}", size_hint(.what))]
     TooLarge {
         /// Description of the size, with its unit.
         what: &'static str,
@@ -165,7 +165,42 @@ fn timeline_hint(asked: Revision, oldest: Revision) -> &'static str {
     }
 }
 
+/// Description of the size in [`Rejection::of_memory`].
+const WRITE_MEMORY: &str = "bytes of memory that this write needs";
+/// Description of the size in [`Rejection::of_full_session`].
+const SESSION_MEMORY: &str = "bytes of memory that the end of this session or lease needs";
+
+/// Returns the end of the message about a size: the remedies, if the limit follows from a setting.
+fn size_hint(what: &str) -> &'static str {
+    match what {
+        WRITE_MEMORY => {
+            "; nothing was done. Do it in steps with fewer keys, as `oarlock delete` does, or raise the members' \
+             --memory-limit-bytes"
+        }
+        SESSION_MEMORY => {
+            "; nothing was done. Spread the keys over more sessions or leases, or raise the members' --memory-limit-bytes"
+        }
+        _ => "",
+    }
+}
+
 impl Rejection {
+    /// Creates the rejection of a write that needs more memory than allowed. Members give it before the log, so it is
+    /// never stored, and the write has not used up its sequence number.
+    pub const fn of_memory(bytes: usize, allowance: usize) -> Self {
+        Self::TooLarge { what: WRITE_MEMORY, size: bytes as u64, limit: allowance as u64 }
+    }
+
+    /// Like [`of_memory`](Self::of_memory), for a write that attaches more to a session whose end needs too much.
+    pub const fn of_full_session(bytes: usize, allowance: usize) -> Self {
+        Self::TooLarge { what: SESSION_MEMORY, size: bytes as u64, limit: allowance as u64 }
+    }
+
+    /// Returns true for a rejection from [`of_memory`](Self::of_memory) or [`of_full_session`](Self::of_full_session).
+    pub fn exceeds_memory(&self) -> bool {
+        matches!(self, Self::TooLarge { what: WRITE_MEMORY | SESSION_MEMORY, .. })
+    }
+
     /// Returns the reason if authentication or authorization has rejected the request.
     pub const fn auth(&self) -> Option<AuthRejection> {
         match self {

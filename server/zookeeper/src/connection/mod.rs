@@ -8,11 +8,13 @@
 //!
 //! **Order.** The submitted requests are all writes, all short reads, or a single other request. The member answers
 //! each of these groups in order. So requests take effect in the order in which the client sent them, and the output
-//! has replies and events in the order in which the member produced them.
+//! has replies and events in the order in which the member produced them. Only late `pings` overtake.
 //!
 //! This file submits requests, and `results` handles their results.
 
+mod pings;
 mod results;
+mod sizes;
 #[cfg(test)]
 mod tests;
 
@@ -86,7 +88,7 @@ pub enum ConnectionEnd {
     LoginFailed(&'static str),
     /// The client has seen this zxid, which the cluster has not reached.
     ClientAhead(Revision),
-    /// The client does not read its events.
+    /// The client does not read its output, whose memory is needed.
     SlowReader,
     /// The member has refused a request or a keep-alive, or has cancelled the connection.
     Refused(Refusal),
@@ -151,7 +153,7 @@ pub struct ConnectionReport {
 pub struct ZooKeeperClientConnection {
     settings: Arc<ZooKeeperSettings>,
     phase: HandshakePhase,
-    /// The client's first frame, with the values that the response has.
+    /// The client's first frame, with the values that the response has, and the highest zxid that it has got.
     connect: ConnectRequest,
     new_secret: [u8; 16],
     logins: ConnectionLogins,
@@ -166,6 +168,9 @@ pub struct ZooKeeperClientConnection {
     /// Number of the last write that the state has executed.
     last_sequence: u64,
     open_bytes: usize,
+    open_pings: usize,
+    /// Number of reads that may be submitted together. It grows while their replies are small.
+    read_window: usize,
     /// Time before which no request is submitted, after a refusal.
     paused_until_us: Option<u64>,
     output: BytesMut,
@@ -198,6 +203,8 @@ impl ZooKeeperClientConnection {
             first_tag: 1,
             last_sequence: 0,
             open_bytes: 0,
+            open_pings: 0,
+            read_window: 2,
             paused_until_us: None,
             output: BytesMut::new(),
             has_unsent_reply: false,
@@ -244,8 +251,10 @@ impl ZooKeeperClientConnection {
                 self.close(ConnectionEnd::BadFrame);
                 break;
             };
-            self.open_bytes += length;
-            self.waiting.push_back(OpenRequest { request, bytes: length, arrived_us: now_us });
+            let bytes = length + sizes::list_bytes(&request.work);
+            self.open_bytes += bytes;
+            self.open_pings += usize::from(request.opcode == opcode::PING);
+            self.waiting.push_back(OpenRequest { request, bytes, arrived_us: now_us });
         }
         None
     }
@@ -301,6 +310,7 @@ impl ZooKeeperClientConnection {
                 self.submitted.push_back((open, None));
             }
         }
+        self.answer_late_pings(now_us);
         if self.is_finishing && self.open_requests() == 0 {
             self.close(ConnectionEnd::Finished);
         }
@@ -322,9 +332,7 @@ impl ZooKeeperClientConnection {
             // The first request was refused. Nothing follows until the results of all others are known.
             _ if result.is_some() => false,
             (RequestGroup::Writes, RequestGroup::Writes) => true,
-            (RequestGroup::ShortReads, RequestGroup::ShortReads) => {
-                self.submitted.len() < SUBMITTED_READS_MAX
-            }
+            (RequestGroup::ShortReads, RequestGroup::ShortReads) => self.submitted.len() < self.read_window,
             (RequestGroup::Writes, RequestGroup::ShortReads) => planted("read_overtakes_write"),
             _ => false,
         }
@@ -416,14 +424,11 @@ impl ZooKeeperClientConnection {
         std::mem::take(&mut self.output).freeze()
     }
 
-    /// Bytes of output that were not taken yet.
-    pub fn output_bytes(&self) -> usize {
-        self.output.len()
-    }
-
     /// Time at which there is something to do even if nothing arrives.
     pub fn wake_us(&self) -> u64 {
-        let sooner = [self.keep_alive_due_us(), self.liveness.unconfirmed_us(), self.paused_until_us];
+        let ping_us = self.next_ping().map(|(_, due_us)| due_us);
+        let sooner =
+            [ping_us, self.keep_alive_due_us(), self.liveness.unconfirmed_us(), self.paused_until_us];
         sooner.into_iter().flatten().fold(self.liveness.silent_us(), u64::min)
     }
 
@@ -451,10 +456,6 @@ impl ZooKeeperClientConnection {
     /// Returns the last refusal for a missing permission since the last call. The client gets only an error code.
     pub fn take_denial(&mut self) -> Option<Refusal> {
         self.denial.take()
-    }
-
-    fn open_requests(&self) -> usize {
-        self.waiting.len() + self.submitted.len()
     }
 
     fn keep_alive_due_us(&self) -> Option<u64> {

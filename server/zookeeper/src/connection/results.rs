@@ -10,7 +10,10 @@
 //! The member may have accepted the writes behind one that it has refused. The state rejects them for their numbers.
 //! Once that is certain for all of them, they are submitted again.
 
-use super::{ConnectionEnd, HandshakePhase, KEEP_ALIVE_TAG, OpenRequest, ZooKeeperClientConnection};
+use super::{
+    ConnectionEnd, HandshakePhase, KEEP_ALIVE_TAG, OUTPUT_BYTES_MAX, OpenRequest, SUBMITTED_READS_MAX,
+    ZooKeeperClientConnection,
+};
 use crate::request::{RequestWork, opcode};
 use crate::response::{self, code};
 use bytes::BytesMut;
@@ -23,8 +26,6 @@ use oarlock_types::{CommandReply, Rejection, Revision};
 
 /// Pause before a refused request is submitted again, in microseconds, unless the refusal names one.
 const RETRY_US: u64 = 20_000;
-/// Bytes of unsent output above which an event ends the connection: the largest reply, and events beside it.
-const UNREAD_BYTES_MAX: usize = 96 << 20;
 /// Bytes of a frame that clients accept by default.
 const CLIENT_FRAME_BYTES_MAX: usize = 1 << 20;
 
@@ -47,9 +48,6 @@ impl ZooKeeperClientConnection {
     pub fn frame(&mut self, frame: WatchFrame) {
         match frame {
             _ if self.end.is_some() => {}
-            WatchFrame::Znode(_) if self.output.len() > UNREAD_BYTES_MAX => {
-                self.close(ConnectionEnd::SlowReader)
-            }
             WatchFrame::Znode(event) => {
                 self.traffic.sent += 1;
                 response::put_event(&mut self.output, &event);
@@ -72,11 +70,15 @@ impl ZooKeeperClientConnection {
         }
     }
 
+    /// Returns true if the client's request to close its session is submitted.
+    pub(super) fn is_closing(&self) -> bool {
+        self.submitted.front().is_some_and(|(open, _)| open.request.opcode == opcode::CLOSE)
+    }
+
     /// Ends the connection because of a refusal that is not the result of a client's request.
     fn fail(&mut self, refusal: Refusal) {
-        let is_closing = self.submitted.front().is_some_and(|(open, _)| open.request.opcode == opcode::CLOSE);
         // The client's own request has probably ended the session, and the reply follows.
-        if !(is_closing && matches!(refusal, Refusal::Rejected(Rejection::SessionNotFound { .. }))) {
+        if !(self.is_closing() && matches!(refusal, Refusal::Rejected(Rejection::SessionNotFound { .. }))) {
             self.close(ConnectionEnd::Refused(refusal));
         }
     }
@@ -114,8 +116,10 @@ impl ZooKeeperClientConnection {
         let is_write = matches!(first.request.work, RequestWork::Write(_));
         let pause_us = match &refusal {
             Refusal::NoLeader if is_write => Some(RETRY_US),
+            Refusal::Rejected(rejection) if rejection.exceeds_memory() => None,
             Refusal::NoSpace { .. }
             | Refusal::OverQuota { .. }
+            | Refusal::MajorityFull
             | Refusal::Alarmed { .. }
             | Refusal::Invalid { .. }
                 if is_write =>
@@ -251,7 +255,10 @@ impl ZooKeeperClientConnection {
         let zxid = match open.request.opcode {
             opcode::AUTH | opcode::SASL => Revision(0),
             _ if code == code::UNIMPLEMENTED => response::NO_ZXID,
-            _ => self.zxid,
+            _ => {
+                self.connect.seen = self.zxid;
+                self.zxid
+            }
         };
         let start = self.output.len();
         response::put_frame(&mut self.output, |out| {
@@ -259,17 +266,20 @@ impl ZooKeeperClientConnection {
             put_body(out);
         });
         let bytes = self.output.len() - start;
-        if bytes > CLIENT_FRAME_BYTES_MAX
-            && let RequestWork::Znodes(request) = &open.request.work
-        {
-            self.large_reply = request.paths().first().map(|path| ((*path).clone(), bytes));
+        if let RequestWork::Znodes(request) = &open.request.work {
+            self.read_window =
+                (self.read_window + 1).min(OUTPUT_BYTES_MAX / bytes).clamp(1, SUBMITTED_READS_MAX);
+            if bytes > CLIENT_FRAME_BYTES_MAX {
+                self.large_reply = request.paths().first().map(|path| ((*path).clone(), bytes));
+            }
         }
         self.count_reply(open, now_us);
     }
 
-    fn count_reply(&mut self, open: &OpenRequest, now_us: u64) {
+    pub(super) fn count_reply(&mut self, open: &OpenRequest, now_us: u64) {
         let latency_us = now_us.saturating_sub(open.arrived_us);
         self.open_bytes -= open.bytes;
+        self.open_pings -= usize::from(open.request.opcode == opcode::PING);
         self.has_unsent_reply = true;
         self.report.last_reply = (open.request.opcode, open.request.xid, self.zxid);
         self.report.last_reply_us = now_us;

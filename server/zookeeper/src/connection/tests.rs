@@ -66,6 +66,7 @@ fn writes_behind_a_refused_one_are_submitted_again() {
     let no_space = Refusal::NoSpace { left_mib: 0, reserve_mib: 1 };
     for (refusal, again, replies) in [
         (Refusal::Busy { queue: "writes" }, vec![(6, Some(102)), (7, Some(103))], vec![(1, 0)]),
+        (Rejection::of_memory(2, 1).into(), vec![(6, Some(102))], vec![(1, 0), (2, -1)]),
         (no_space, vec![(6, Some(102))], vec![(1, 0), (2, -1)]),
     ] {
         let mut connection = attached();
@@ -113,6 +114,28 @@ fn output_waits_for_a_recent_keep_alive() {
     assert_eq!(connection.wake_us(), 9 * SECOND, "a silent client's session is not kept alive");
     next(&mut connection, 9 * SECOND);
     assert_eq!(connection.end(), Some(&ConnectionEnd::Silent));
+}
+
+#[test]
+fn a_late_ping_overtakes_writes_while_the_session_is_confirmed() {
+    let mut connection = attached();
+    send(&mut connection, &[opcode::DELETE, opcode::GET_DATA, opcode::PING], SECOND / 2);
+    assert_eq!(next(&mut connection, SECOND / 2), [(3, Some(101))]);
+    assert_eq!(next(&mut connection, SECOND), [(KEEP_ALIVE_TAG, None)]);
+    next(&mut connection, SECOND);
+    assert_eq!(output(&mut connection, SECOND), []);
+
+    let due_us = connection.wake_us();
+    assert_eq!(due_us, 3 * SECOND / 2);
+    next(&mut connection, due_us);
+    assert_eq!(connection.take_output(due_us), frame(-2, 0, &[&[0; 8]]), "the client has seen no zxid");
+
+    send(&mut connection, &[opcode::PING], due_us);
+    next(&mut connection, 3 * SECOND);
+    assert_eq!(output(&mut connection, 3 * SECOND), [], "no keep-alive is confirmed");
+    connection.reply(KEEP_ALIVE_TAG, Ok(MemberReply::Alive { valid_for_ms: 6_000 }), 3 * SECOND);
+    connection.reply(3, deleted(), 3 * SECOND);
+    assert_eq!(output(&mut connection, 3 * SECOND), [(-2, 0), (1, 0)]);
 }
 
 #[test]

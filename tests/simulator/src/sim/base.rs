@@ -22,7 +22,7 @@ pub struct SimBase {
 
 struct Parts {
     /// Records as readers see them.
-    held: MemoryBase,
+    held: Arc<MemoryBase>,
     /// Batch that was being written during the power cut.
     doubtful: Option<Batch>,
     /// Number of writes until the power cut.
@@ -38,7 +38,7 @@ impl Default for SimBase {
 impl SimBase {
     /// Creates a store that contains these records.
     pub fn holding(records: &[(Bytes, Bytes)]) -> Self {
-        let held = MemoryBase::default();
+        let held = Arc::new(MemoryBase::default());
         let mut batch = records.iter().map(|(key, value)| (key.clone(), Some(value.clone())));
         held.write(&mut batch).expect("records come in order");
         Self { parts: Arc::new(Mutex::new(Parts { held, doubtful: None, power: None })) }
@@ -89,7 +89,9 @@ impl BaseStore for SimBase {
     }
 
     fn scan(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitRecord<'_>) -> StorageResult<()> {
-        self.lock().held.scan(from, to, reverse, visit)
+        // The visitor may read other records, so the lock must be free.
+        let held = self.lock().held.clone();
+        held.scan(from, to, reverse, visit)
     }
 
     fn write(&self, batch: &mut oarlock_node::storage::WriteBatch<'_>) -> StorageResult<()> {

@@ -63,6 +63,7 @@ pub(super) fn outcome_name(result: &Answered) -> &'static str {
             Refusal::ShuttingDown
             | Refusal::NoSpace { .. }
             | Refusal::OverQuota { .. }
+            | Refusal::MajorityFull
             | Refusal::Alarmed { .. },
         ) => "answer: unwilling",
         Err(Refusal::Lagging { .. } | Refusal::TooEarly { .. } | Refusal::Invalid { .. }) => "answer: other",

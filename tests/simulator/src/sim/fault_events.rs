@@ -13,7 +13,7 @@ use super::world::{ClientConnection, FaultEnd, ProcessId, SimEvent, World};
 use crate::checks::{Checked, Violation};
 use oarlock_node::request::{AdminRequest, MemberRequest, WriteRequest};
 use oarlock_types::site::SiteId;
-use oarlock_types::{Command, Gate, MemberId, Revision};
+use oarlock_types::{Command, MemberId, Revision};
 use std::collections::BTreeMap;
 
 /// Maximum number of members, including learners.
@@ -122,6 +122,8 @@ impl World {
                 let until = self.queue.now() + self.stability();
                 self.slow.insert(victim, until);
             }
+            Fault::ApplyLag => self.lag_applying(victim, &running),
+            Fault::NoResponseRoom => self.refuse_responses(victim),
             Fault::Rot => self.rot(),
             Fault::ClockJump => self.jump_clock(victim),
             Fault::Partition | Fault::Clog | Fault::ClientCut => self.cut_links(fault, victim),
@@ -137,7 +139,8 @@ impl World {
 
     /// Sets a wall clock wrong by up to five minutes, or by up to a year once durations do not depend on it.
     fn jump_clock(&mut self, victim: u64) {
-        let is_far = self.chance.one_in(2) && self.level.allows(Gate::LogTime);
+        // A leader stamps entries with its wall clock until it has applied the upgrade itself.
+        let is_far = self.chance.one_in(2) && self.nodes[&victim].log_time_ms().is_some();
         let most_ms = if is_far { 365 * 86_400_000 } else { 300_000 };
         let to_ms = self.chance.between(0, 2 * most_ms) as i64 - most_ms as i64;
         if let Some(node) = self.nodes.get_mut(&victim) {

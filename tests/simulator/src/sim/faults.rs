@@ -88,11 +88,15 @@ pub enum Fault {
     EmptyDirectory,
     /// A member starts with a state that differs from the others'.
     WrongState,
+    /// One member or all apply no entries for a while, but go on committing them.
+    ApplyLag,
+    /// A member has no memory for responses for a while.
+    NoResponseRoom,
 }
 
 impl Fault {
     /// List of all faults.
-    pub const ALL: [Self; 37] = [
+    pub const ALL: [Self; 39] = [
         Self::Kill,
         Self::PowerCut,
         Self::PowerCutInWrite,
@@ -130,6 +134,8 @@ impl Fault {
         Self::DiskGoesBack,
         Self::EmptyDirectory,
         Self::WrongState,
+        Self::ApplyLag,
+        Self::NoResponseRoom,
     ];
 
     /// Returns the name on the command line.
@@ -300,6 +306,7 @@ fn draw_tuning(chance: &mut Chance, length: u64) -> Thresholds {
     Thresholds {
         segment_bytes: *chance.pick(&[4096, 16 << 10, 64 << 10]),
         window_bytes: *chance.pick(&[0, 1024, 64 << 10]),
+        queue_bytes: *chance.pick(&[2_000, 64 << 10, 8 << 20]),
         freeze_records: *chance.pick(&[20, 100, 1000]),
         catch_up_entries: *chance.pick(&[0, 5, 50, 1000]),
         watch_recent_bytes: *chance.pick(&[0, 500, 10_000, 1 << 20]),

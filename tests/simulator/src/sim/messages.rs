@@ -400,6 +400,7 @@ fn kind(envelope: &Envelope) -> &'static str {
         Some(Body::AdminReply(_)) => "message: admin reply",
         Some(Body::Introduction(_)) => "message: introduction",
         Some(Body::DigestWanted(_) | Body::DigestReport(_)) => "message: digest",
+        Some(Body::Space(_)) => "message: space",
         Some(Body::RemovalAhead(_)) => "message: removal ahead",
         Some(Body::Caller(_)) => "message: standing of a caller",
         Some(Body::Ping(_)) => "message: ping",

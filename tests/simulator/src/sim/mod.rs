@@ -16,7 +16,8 @@
 //! Modules in reading order: [`chance`], [`queue`], [`trace`], [`clock`], [`disk`], [`base`], [`network`],
 //! [`observed_log`], [`thresholds`], [`node`], [`workload`], [`objects`], [`client_context`], [`client`], [`watcher`],
 //! [`limits`], [`faults`], [`ledger`], [`coverage`], [`event`], [`world`], `connections`, `round_checks`, `messages`,
-//! `fault_events`, `compound_faults`, `process_end`, `pools`, [`run`], [`report`], [`shrink`]; then [`scenario_client`]
+//! `fault_events`, `compound_faults`, [`overload`],
+//! `process_end`, `pools`, [`run`], [`report`], [`shrink`]; then [`scenario_client`]
 //! and [`scenarios`]: directed schedules instead of random ones; [`sites`]: clusters with several sites;
 //! [`mistakes`]: members that accuse each other; and [`zookeeper`]: clients that speak ZooKeeper's protocol.
 
@@ -42,6 +43,7 @@ pub mod network;
 pub mod node;
 pub mod objects;
 pub mod observed_log;
+pub mod overload;
 #[cfg(feature = "plant")]
 pub mod plants;
 mod pools;

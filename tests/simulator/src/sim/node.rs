@@ -6,6 +6,7 @@ use super::clock::Clock;
 use super::disk::SimDisk;
 use super::first_numbers::FirstNumbers;
 use super::observed_log::{LogNote, LogObserver, ObservedLog, entry_hash};
+use super::overload::ProcessOverload;
 use super::queue::{MS, Time};
 use super::thresholds::{Thresholds, adjust, state_options};
 use bytes::Bytes;
@@ -107,6 +108,8 @@ pub struct Node {
 /// A running process.
 pub struct Process {
     core: MemberCore,
+    /// Lag of applying, and room for responses.
+    pub overload: Arc<ProcessOverload>,
     /// Inputs since the last round.
     pub inbox: VecDeque<CoreInput>,
     /// End of the current round.
@@ -260,6 +263,8 @@ impl Node {
         let applied = store.applied();
         let mut options = CoreOptions::new(MemberId(self.id), chance.number() | 1, chance.number());
         adjust(&mut options, thresholds);
+        let overload = Arc::new(ProcessOverload::default());
+        options.room = overload.clone();
         options.level = self.program;
         options.peer_urls.clone_from(&self.peer_urls);
         options.failover = self.order.clone();
@@ -278,6 +283,7 @@ impl Node {
             // The limit is low, because entries are small here, and followers must receive missing entries in several
             // rounds.
             max_message_bytes: 4 << 10,
+            queue_bytes: thresholds.queue_bytes,
             failover: self.order.as_ref().and_then(|order| order.pending_for(machine.sites())),
             ..ReplicaOptions::of(MemberId(self.id))
         };
@@ -293,6 +299,7 @@ impl Node {
         }));
         let process = Process {
             core,
+            overload,
             inbox: VecDeque::new(),
             busy_until: 0,
             frozen_until: 0,
@@ -350,9 +357,10 @@ impl Node {
         let at = self.now(now);
         let Some(process) = &mut self.process else { return Ok(false) };
         process.planned = false;
+        process.core.withhold_entries(process.overload.begin_round(now));
         for input in process.inbox.drain(..) {
             match &input {
-                CoreInput::Tick => process.ticks += 1,
+                CoreInput::Tick if !process.overload.lacks_room() => process.ticks += 1,
                 CoreInput::Request { origin, request, .. } => process.asked.push((*origin, request.clone())),
                 CoreInput::Disconnected { conn } => process.gone.push(*conn),
                 _ => {}
@@ -373,7 +381,8 @@ impl Node {
     /// Returns the time for which the core has requested a round, unless a timer is set for that time or before.
     pub fn next_timer(&mut self, now: Time) -> Option<Time> {
         let process = self.process.as_mut()?;
-        let left_us = process.core.wants_round_us()?.saturating_sub(self.clock.mono_us(now));
+        let wanted_us = process.core.wants_round_us().map(|at| at.saturating_sub(self.clock.mono_us(now)));
+        let left_us = wanted_us.into_iter().chain(process.overload.retry_in_us()).min()?;
         // The conversion rounds down.
         let at = now + self.clock.true_duration(left_us) + 2;
         if (now + 1..=at).contains(&process.timer_at) {

@@ -190,6 +190,7 @@ impl World {
             node.clock.settle();
             if let Some(process) = &mut node.process {
                 (process.frozen_until, process.no_ticks_until) = (now, now);
+                process.overload.end();
             } else if !node.retired {
                 self.queue.after(100 * MS, SimEvent::Start(*id));
             }

@@ -12,6 +12,8 @@ pub struct Thresholds {
     pub segment_bytes: u64,
     /// Size of the part of the log that is kept in memory, in bytes.
     pub window_bytes: usize,
+    /// Size of the uncommitted entries, from which the other limits of consensus follow, in bytes.
+    pub queue_bytes: usize,
     /// Number of changed records in memory at which they are flushed to the base store.
     pub freeze_records: usize,
     /// Entries kept for followers that lag behind.

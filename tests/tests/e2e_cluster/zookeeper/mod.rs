@@ -2,6 +2,7 @@
 //! of space.
 
 mod import;
+mod limits;
 mod restore;
 mod sites;
 mod space;

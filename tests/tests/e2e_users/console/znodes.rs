@@ -66,11 +66,13 @@ async fn only_root_sees_protected_data_and_nobody_sees_hashes() {
     client.auth("digest", b"alice:password").await.expect("every password is accepted");
     client.create("/app", b"for everybody", &OPEN).await.expect("it is new");
     client.create("/app/secret", b"for alice", &PRIVATE).await.expect("it is new");
+    client.create("/app/secret/payroll", b"", &OPEN).await.expect("it is new");
     let (acl, _) = client.get_acl("/app/secret").await.expect("alice administers it");
     let hash = acl[0].id().strip_prefix("alice:").expect("a digest").to_owned();
     let sees_secret = async |visitor: &ConsoleVisitor<'_>| {
         let page = visitor.get("znodes?path=/app/secret").await;
         assert!(page.text().contains("digest alice:x") && !page.text().contains(&hash), "{}", page.text());
+        assert_eq!(page.text().contains("payroll"), page.text().contains("for alice"), "children are data");
         page.text().contains("for alice")
     };
     assert!(!sees_secret(&ConsoleVisitor::at(member)).await, "without authentication, nobody is root");

@@ -13,8 +13,9 @@ const PAUSE: Duration = Duration::from_millis(50);
 const INTERRUPTED: i32 = 130;
 
 /// Examples with another exit code here than for a user, who waits between the commands.
-const OTHERWISE: [(&str, i32); 12] = [
+const OTHERWISE: [(&str, i32); 13] = [
     ("oarlock member overrule --data-dir n1.oarlock", 3), // no member runs on this machine
+    ("oarlock snapshot salvage n1.oarlock --before-index 4711", 2),
     // There are no files of ZooKeeper.
     ("oarlock zookeeper import zk1 zk2 zk3 --to moved.oar", 1),
     ("oarlock zookeeper verify zk1 zk2 zk3 --server 127.0.0.1:2181", 1),

@@ -20,6 +20,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 pub const KEY_BYTES_MAX: usize = 256;
 /// Time between two searches for keys that are too old.
 const SWEEP_EVERY: Duration = Duration::from_secs(60 * 60);
+/// Time before the first search, which an agent that restarts often must reach, too.
+const FIRST_SWEEP_AFTER: Duration = Duration::from_secs(60);
 /// Keys that one request reads.
 const PAGE: u64 = 100;
 
@@ -150,8 +152,9 @@ fn time_key(prefix: &str, micros: u64, key: &str) -> String {
 
 /// Deletes keys whose transactions are older than receipts are kept. Several agents may do so at a time.
 async fn sweep(client: Client, prefix: String) {
+    let mut pause = FIRST_SWEEP_AFTER;
     loop {
-        tokio::time::sleep(SWEEP_EVERY).await;
+        tokio::time::sleep(std::mem::replace(&mut pause, SWEEP_EVERY)).await;
         // What an error leaves behind is deleted an hour later.
         while sweep_page(&client, &prefix, Settings::default().keep).await.is_ok_and(|count| count == PAGE) {}
     }

@@ -72,9 +72,10 @@ impl From<Refusal> for ServiceApiError {
             }
             Refusal::Unknown { .. } => (StatusCode::GATEWAY_TIMEOUT, "unknown"),
             Refusal::TimedOut { .. } => (StatusCode::GATEWAY_TIMEOUT, "timed_out"),
-            Refusal::OverQuota { .. } | Refusal::NoSpace { .. } | Refusal::Alarmed { .. } => {
-                (StatusCode::INSUFFICIENT_STORAGE, "no_space")
-            }
+            Refusal::OverQuota { .. }
+            | Refusal::MajorityFull
+            | Refusal::NoSpace { .. }
+            | Refusal::Alarmed { .. } => (StatusCode::INSUFFICIENT_STORAGE, "no_space"),
             Refusal::TooEarly { .. } => (StatusCode::NOT_IMPLEMENTED, "too_early"),
             Refusal::Invalid { .. } => (StatusCode::BAD_REQUEST, "bad_request"),
         };

@@ -1,9 +1,9 @@
 //! List of services, with the number of their instances.
 
-use super::ServiceApi;
 use super::error::ServiceApiError;
 use super::parameters::ServiceQuery;
 use super::response::ResponseFreshness;
+use super::{ServiceApi, response_room};
 use crate::discovery::cache::Cache;
 use crate::discovery::roster::Instances;
 use axum::extract::rejection::QueryRejection;
@@ -20,6 +20,8 @@ use std::sync::Arc;
 
 /// Number of permission checks that run at the same time.
 const CHECKS: usize = 16;
+/// Approximate size of a service in the list, in bytes.
+const LISTED_SERVICE_BYTES: usize = 160;
 
 /// Checks whether the caller may read these keys.
 type ReadCheck<'a> = dyn Fn(KeyRange) -> BoxFuture<'a, Result<(), ServiceApiError>> + Sync + 'a;
@@ -93,6 +95,10 @@ async fn answer(
     }
     let caller = api.caller(headers)?;
     let cache = api.cache().await?;
+    // The room is not held during the checks, whose replies may need it.
+    let count = cache.read(|table| table.size().0).min(asked.limit);
+    drop(response_room(count * LISTED_SERVICE_BYTES, &mut None).await);
+
     // Taken before the services are read, so that these are not older.
     let stand = ResponseFreshness { revision: cache.revision(), age: cache.age() };
     let check = |range| api.check_read(&caller, range).boxed();

@@ -15,6 +15,8 @@
 //! Responses come from this member's [`Cache`] unless the request has `?consistency=linearizable`. While
 //! authentication is enabled, the caller needs permission to read or write the registry's keys, as in every
 //! other API.
+//!
+//! Waiting requests and streams have no limit of their own: the port charges their connections and HTTP/2 streams.
 
 mod body;
 mod error;
@@ -37,6 +39,8 @@ use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, put};
 use error::ServiceApiError;
+use oarlock_base::ledger::{Charge, MemoryUse};
+use oarlock_base::net::remote;
 use oarlock_base::observe::discovery::{DiscoveryCounts, ServiceCall};
 use oarlock_node::handle::Handle;
 use oarlock_node::request::{Consistency, MemberReply, MemberRequest};
@@ -44,13 +48,11 @@ use oarlock_types::command::{KeyRange, RangeQuery};
 use oarlock_types::{Caller, Query};
 use serde::Serialize;
 use std::sync::Arc;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::metadata::MetadataMap;
 
 /// Prefix of the paths of services.
 const ROOT: &str = "/v1/services";
-/// Largest number of waiting requests and streams on this member.
-const WAITING_MAX: usize = 10_000;
 /// Number of waiting requests and streams that are answered at the same time after a change. More would take
 /// CPU time from the node.
 const TURNS: usize = 4;
@@ -60,7 +62,6 @@ pub struct ServiceApi {
     handle: Handle,
     gate: Arc<Authenticator>,
     cache: Arc<Cache>,
-    waiting: Arc<Semaphore>,
     turns: Semaphore,
     counts: DiscoveryCounts,
 }
@@ -73,8 +74,7 @@ impl ServiceApi {
         cache: Arc<Cache>,
         counts: DiscoveryCounts,
     ) -> Arc<Self> {
-        let (waiting, turns) = (Arc::new(Semaphore::new(WAITING_MAX)), Semaphore::new(TURNS));
-        Arc::new(Self { handle, gate, cache, waiting, turns, counts })
+        Arc::new(Self { handle, gate, cache, turns: Semaphore::new(TURNS), counts })
     }
 
     /// Routes of the API.
@@ -135,14 +135,6 @@ impl ServiceApi {
         Ok(&self.cache)
     }
 
-    /// Reserves one of the places for waiting requests and streams.
-    fn wait(&self) -> Result<OwnedSemaphorePermit, ServiceApiError> {
-        self.waiting
-            .clone()
-            .try_acquire_owned()
-            .map_err(|_| ServiceApiError::full("waiting requests and streams"))
-    }
-
     /// Waits for a permit to answer a request or a stream after a change.
     async fn answer_permit(&self) -> SemaphorePermit<'_> {
         self.turns.acquire().await.expect("the semaphore is never closed")
@@ -153,6 +145,17 @@ impl ServiceApi {
         self.counts.call(call, response.status().as_u16());
         response
     }
+}
+
+/// Waits until the current client has room for a response that is not built yet. A client that must wait gives up
+/// its `turn`, so that it delays no other.
+async fn response_room(bytes: usize, turn: &mut Option<SemaphorePermit<'_>>) -> Charge {
+    let account = remote::account();
+    if let Some(room) = account.try_charge(MemoryUse::Responses, bytes) {
+        return room;
+    }
+    *turn = None;
+    account.wait_for_room(MemoryUse::Responses, bytes).await
 }
 
 async fn nothing_here(State(api): State<Arc<ServiceApi>>, uri: Uri) -> Response {

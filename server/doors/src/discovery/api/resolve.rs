@@ -4,7 +4,7 @@ use super::error::ServiceApiError;
 use super::list::{QueryPairs, parse_query as parsed};
 use super::parameters::{self, PathParameters, ServiceQuery};
 use super::response::{InstanceList, InstanceView, ResponseFreshness};
-use super::{ServiceApi, stream};
+use super::{ServiceApi, response_room, stream};
 use crate::ask::pages::PagedRead;
 use crate::discovery::cache::CachedService;
 use crate::discovery::feed;
@@ -12,6 +12,8 @@ use crate::discovery::table::ServiceTable;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::Response;
+use oarlock_base::ledger::{Charge, MemoryUse};
+use oarlock_base::net::remote;
 use oarlock_base::observe::discovery::ServiceCall;
 use oarlock_node::request::Consistency;
 use oarlock_proto::registry;
@@ -21,6 +23,9 @@ use serde::Serialize;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::SemaphorePermit;
+
+/// Memory of a parsed instance beyond the size of its record, in bytes.
+const PARSED_INSTANCE_BYTES: usize = 512;
 
 /// `GET /v1/services/{service}`
 pub(super) async fn service(
@@ -54,7 +59,9 @@ async fn resolve(
         return Err(ServiceApiError::bad("start_after is for the list of services"));
     }
     let caller = api.caller(headers)?;
-    let (found, _turn) = find(api, &caller, service, &asked).await?;
+    let mut copy = remote::account().charge(MemoryUse::Standing, 0);
+    let (found, mut turn) = find(api, &caller, service, &asked, &mut copy).await?;
+
     let roster = found.instances.roster(&asked.filter);
     let zone = asked.zone.as_deref();
     let instances = match asked.by_name {
@@ -63,19 +70,22 @@ async fn resolve(
     };
     let stand = ResponseFreshness { revision: found.revision, age: found.age };
     let all = roster.entries().len();
+    let bytes = instances.iter().map(|entry| entry.response_bytes()).sum();
+    let _room = response_room(bytes, &mut turn).await;
     Ok(stand.response(&InstanceList::new(service, instances.into_iter(), all, stand)))
 }
 
 /// Returns a service. If the request has waited for a change, also returns the permit to answer it; the caller
-/// must keep the permit until the response is built.
+/// must keep the permit until the response is built. A service that does not come from the cache is charged to `copy`.
 async fn find<'a>(
     api: &'a ServiceApi,
     caller: &Caller,
     service: &str,
     asked: &ServiceQuery,
+    copy: &mut Charge,
 ) -> Result<(CachedService, Option<SemaphorePermit<'a>>), ServiceApiError> {
     if asked.linearizable {
-        return Ok((confirmed(api, caller, service).await?, None));
+        return Ok((confirmed(api, caller, service, copy).await?, None));
     }
     let range = || KeyRange::prefix(registry::prefix(service).as_bytes());
     api.check_read(caller, range()).await?;
@@ -83,11 +93,9 @@ async fn find<'a>(
     if asked.wait.is_zero() || cache.read(|table| table.changed(service)) > asked.after {
         return Ok((not_older(cache.service(service), asked.after)?, None));
     }
-    let place = api.wait()?;
     let until = Instant::now() + asked.wait;
     cache.changed_after(service, asked.after, until).await;
     let turn = api.answer_permit().await;
-    drop(place);
     // While the request waited, the member may have stopped serving, or the permission may have been revoked.
     let cache = api.cache().await?;
     api.check_read(caller, range()).await?;
@@ -111,11 +119,24 @@ async fn confirmed(
     api: &ServiceApi,
     caller: &Caller,
     service: &str,
+    copy: &mut Charge,
 ) -> Result<CachedService, ServiceApiError> {
     let range = KeyRange::prefix(registry::prefix(service).as_bytes());
-    let pages = PagedRead::of(RangeQuery::of(range), Consistency::Linearizable).within(feed::READ_MS);
-    let (records, revision) = pages.all(&api.handle, caller).await?;
-    let (instances, changed) = ServiceTable::of(revision, records).service(service);
+    let mut pages =
+        PagedRead::of(RangeQuery::of(range), Consistency::Linearizable).within(feed::READ_MS).restartable();
+    let mut table = ServiceTable::default();
+    while let Some(page) = pages.next(&api.handle, caller).await? {
+        // Reads that waited here with their earlier pages could wait for each other.
+        let bytes = page.reply.records.iter().map(|record| PARSED_INSTANCE_BYTES + record.value.len()).sum();
+        if !remote::account().has_room_for_stream(bytes) {
+            return Err(ServiceApiError::full("instances in linearizable reads for --memory-limit-bytes"));
+        }
+        copy.add(bytes);
+        table.add_page(page);
+    }
+
+    let revision = table.through();
+    let (instances, changed) = table.service(service);
     Ok(CachedService { instances, changed, revision, age: Duration::ZERO })
 }
 
@@ -153,12 +174,15 @@ async fn one(
         return Err(ServiceApiError::bad("one instance is asked for with consistency and after alone"));
     }
     let caller = api.caller(headers)?;
-    let (found, _turn) = find(api, &caller, service, &asked).await?;
+    let mut copy = remote::account().charge(MemoryUse::Standing, 0);
+    let (found, mut turn) = find(api, &caller, service, &asked, &mut copy).await?;
+
     let Some(entry) = found.instances.get(instance) else {
         let text = format!("{service} has no instance {instance:?}; it was not registered, or is gone");
         return Err(ServiceApiError::new(StatusCode::NOT_FOUND, "not_found", text));
     };
     let stand = ResponseFreshness { revision: found.revision, age: found.age };
     let (revision, age_ms) = (stand.revision.get(), stand.age_ms());
+    let _room = response_room(entry.response_bytes(), &mut turn).await;
     Ok(stand.response(&One { service, revision, age_ms, instance: InstanceView::from(&**entry) }))
 }

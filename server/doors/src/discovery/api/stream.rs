@@ -12,11 +12,11 @@
 //! service changes faster than a client reads, the client gets only the latest state of each instance, so a
 //! slow client costs no memory.
 
-use super::ServiceApi;
 use super::error::ServiceApiError;
 use super::list::{QueryPairs, parse_query as parsed};
 use super::parameters::{self, PathParameters, ServiceQuery};
 use super::response::{InstanceList, InstanceView, ResponseFreshness};
+use super::{ServiceApi, response_room};
 use crate::discovery::cache::CachedService;
 use crate::discovery::filter::Filter;
 use crate::discovery::roster::{Roster, RosterChange};
@@ -24,6 +24,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use futures::{Stream, stream};
+use oarlock_base::ledger::Charge;
 use oarlock_proto::registry;
 use oarlock_types::command::KeyRange;
 use oarlock_types::{Caller, Revision};
@@ -33,7 +34,7 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::SemaphorePermit;
 
 /// Interval of keep-alive comments on an idle stream.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
@@ -58,7 +59,6 @@ pub(super) async fn begin(
     let caller = api.caller(headers)?;
     let seen = last_id(headers)?.unwrap_or(asked.after);
     let cache = api.cache().await?;
-    let place = api.wait()?;
     if !cache.reach(seen, Instant::now() + CATCH_UP).await {
         let text = format!("this member has not reached revision {seen} yet; ask another one, or retry");
         return Err(ServiceApiError::new(StatusCode::SERVICE_UNAVAILABLE, "behind", text));
@@ -73,10 +73,10 @@ pub(super) async fn begin(
         seen,
         events: VecDeque::new(),
         ended: false,
-        _place: place,
+        room: None,
     };
     teller.check().await?;
-    teller.first(&found);
+    teller.first(found).await;
     Ok(Sse::new(teller.run()).keep_alive(KeepAlive::new().interval(KEEP_ALIVE)).into_response())
 }
 
@@ -98,7 +98,8 @@ struct ServiceEventStream {
     /// Events that are ready to be sent.
     events: VecDeque<Event>,
     ended: bool,
-    _place: OwnedSemaphorePermit,
+    /// Room for the events that are ready.
+    room: Option<Charge>,
 }
 
 impl ServiceEventStream {
@@ -114,18 +115,21 @@ impl ServiceEventStream {
             if let Some(event) = self.events.pop_front() {
                 return Some(event);
             }
+            self.events = VecDeque::new();
+            drop(self.room.take());
             if self.ended {
                 return None;
             }
+
             let until = Instant::now() + LOOK_EVERY;
             let api = self.api.clone();
             api.cache.changed_after(&self.service, self.seen, until).await;
-            let _turn = api.answer_permit().await;
+            let turn = api.answer_permit().await;
             if let Err(refused) = self.check().await {
                 self.ended = true;
                 return Some(event("error", &refused.json()));
             }
-            self.change(&api.cache.service(&self.service));
+            self.change(api.cache.service(&self.service), Some(turn)).await;
         }
     }
 
@@ -137,19 +141,28 @@ impl ServiceEventStream {
     }
 
     /// Queues a snapshot, unless the client is up to date.
-    fn first(&mut self, found: &CachedService) {
+    async fn first(&mut self, found: CachedService) {
+        // The next change would have to copy instances that are borrowed while this stream waits.
+        drop(found.instances);
         if self.seen == Revision(0) || found.changed > self.seen {
             let stand = ResponseFreshness { revision: found.revision, age: found.age };
             let all = self.known_roster.entries();
+            let bytes = all.iter().map(|entry| entry.response_bytes()).sum();
+            self.room = Some(response_room(bytes, &mut None).await);
             let body = InstanceList::new(&self.service, all.iter(), all.len(), stand);
             self.events.push_back(event("snapshot", &body).id(found.revision.to_string()));
         }
         self.seen = found.revision.max(self.seen);
     }
 
-    fn change(&mut self, found: &CachedService) {
+    async fn change(&mut self, found: CachedService, mut turn: Option<SemaphorePermit<'_>>) {
         let now = found.instances.roster(&self.filter);
-        let mut events: Vec<Event> = now.changes_from(&self.known_roster).iter().map(change_event).collect();
+        drop(found.instances);
+        let changes = now.changes_from(&self.known_roster);
+        let bytes = changes.iter().map(change_bytes).sum();
+        self.room = Some(response_room(bytes, &mut turn).await);
+
+        let mut events: Vec<Event> = changes.iter().map(change_event).collect();
         self.known_roster = now;
         self.seen = found.revision.max(self.seen);
         if let Some(last) = events.pop() {
@@ -157,6 +170,14 @@ impl ServiceEventStream {
         }
         self.events.extend(events);
     }
+}
+
+fn change_bytes(step: &RosterChange) -> usize {
+    size_of::<Event>()
+        + match step {
+            RosterChange::Put(entry) => entry.response_bytes(),
+            RosterChange::Gone(name) => name.len(),
+        }
 }
 
 fn change_event(step: &RosterChange) -> Event {

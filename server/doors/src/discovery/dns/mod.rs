@@ -14,6 +14,7 @@ mod records;
 mod reply;
 mod responder;
 mod server;
+mod tcp_shares;
 #[cfg(test)]
 mod tests;
 mod zone;

@@ -3,6 +3,7 @@
 
 use super::rates::Rates;
 use super::reply::{self, DnsTransport, ZoneSource};
+use super::tcp_shares::DnsTcpShares;
 use super::zone::{RegisteredServices, Zone};
 use crate::discovery::cache::Cache;
 use crate::discovery::leader::{consistency_at, read_leader};
@@ -38,6 +39,7 @@ pub struct DnsResponder {
     rates: Rates,
     counts: DiscoveryCounts,
     connections: Arc<Semaphore>,
+    pub(super) shares: DnsTcpShares,
     leader_reads: Arc<Semaphore>,
 }
 
@@ -59,6 +61,7 @@ impl DnsResponder {
             rates: Rates::new(Instant::now()),
             counts,
             connections,
+            shares: DnsTcpShares::default(),
             leader_reads: Arc::new(Semaphore::new(LEADER_READS_MAX)),
         })
     }

@@ -104,6 +104,10 @@ impl Protocol for Queries {
 
 /// Answers the queries of a TCP connection one after the other. The length of a message precedes it.
 async fn connection(stream: io::Result<NetStream>, from: IpAddr, desk: &Arc<DnsResponder>) -> io::Result<()> {
+    let Some(_share) = desk.shares.admit(from, desk.connections().available_permits()) else {
+        return Err(io::Error::other("this address has too many connections"));
+    };
+
     let mut stream = stream?;
     let mut buffer = [0; QUERY_BYTES_MAX];
     loop {

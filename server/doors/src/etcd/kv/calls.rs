@@ -77,11 +77,16 @@ impl Unary for RangeCall {
 
 impl RangeCall {
     async fn go_on(self, service: EtcdKvService, first: Gathered) -> CallResult<RangeResponse> {
-        let mut share = service.memory.share();
+        let mut share = service.share();
         let Self { client, plan, fresh } = self;
         let pages = plan.pages(fresh).restartable().after_first_page(&first.reply, first.revision);
-        let gathered = gather::gather(&service.door, &client, &plan, pages, first, &mut share).await?;
-        Ok(Response::new(answer::range(&service.door, gathered)))
+        let mut gathered = gather::gather(&service.door, &client, &plan, pages, first, &mut share).await;
+        if share.wait_for_turn().await {
+            let pages = plan.pages(fresh).restartable();
+            gathered =
+                gather::gather(&service.door, &client, &plan, pages, Gathered::default(), &mut share).await;
+        }
+        Ok(Response::new(answer::range(&service.door, gathered?)))
     }
 }
 
@@ -168,7 +173,7 @@ async fn delete_large(
     range: KeyRange,
     refusal: Status,
 ) -> CallResult<DeleteRangeResponse> {
-    let mut share = service.memory.share();
+    let mut share = service.share();
     let done = delete::large(&service.door, &client, &range, &mut share).await?.ok_or(refusal)?;
     deleted(&service, done)
 }
@@ -233,7 +238,7 @@ impl Unary for TxnCall {
 
 impl TxnCall {
     async fn go_on(self, service: EtcdKvService, mut done: KvTxnOutcome) -> CallResult<TxnResponse> {
-        let mut share = service.memory.share();
+        let mut share = service.share();
         reads::complete(&service.door, &self.client, &mut done, &self.shape, &mut share).await?;
         Ok(txn_response(&service, done, &self.shape))
     }

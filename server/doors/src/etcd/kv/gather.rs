@@ -1,21 +1,24 @@
-//! Collects a read of any size into one response, as clients expect of etcd's unary `Range`. The memory for this is
-//! limited, for one response and for all together.
+//! Collects a read of any size into one response, as clients expect of etcd's unary `Range`.
+//!
+//! While memory is short, only the response that has the turn may grow. The others drop their pages and queue. Two
+//! that both waited for room with their pages would wait for each other.
 
 use super::plan::ReadPlan;
 use crate::ask::pages::{PagedRead, next_page_query};
 use crate::etcd::door::{EtcdCaller, EtcdDoor};
 use crate::etcd::errors;
+use oarlock_base::ledger::{Charge, Ledger, MemoryUse};
+use oarlock_base::net::remote;
+use oarlock_node::planted_bugs::planted;
 use oarlock_node::request::{self, MemberReply};
 use oarlock_types::Revision;
 use oarlock_types::command::{KeyValue, QueryReply, RangeQuery, RangeReply};
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use tokio::sync::{Mutex, MutexGuard};
 use tonic::Status;
 
 /// Maximum bytes of one response. Clients of etcd accept up to 2 GiB in one message. This limit is far above what they
-/// request in practice, and small enough for a member's memory.
+/// request in practice.
 const ANSWER_BYTES_MAX: usize = 512 << 20;
-/// Maximum bytes of all responses that are collected at the same time.
-const TOGETHER_BYTES_MAX: usize = 1 << 30;
 /// Bytes counted for each record in addition to its key and value.
 const RECORD_BYTES: usize = 128;
 
@@ -28,42 +31,45 @@ pub struct Gathered {
     pub revision: Revision,
 }
 
-/// Memory of all responses that are being collected.
-#[derive(Debug, Default)]
-pub struct GatherMemory {
-    used: AtomicUsize,
-}
-
 /// Memory of one response, which is given back when the share is dropped.
 #[derive(Debug)]
-pub struct GatherShare<'m> {
-    memory: &'m GatherMemory,
-    bytes: usize,
+pub struct GatherShare<'t> {
+    ledger: &'t Ledger,
+    charge: Charge,
+    turns: &'t Mutex<()>,
+    turn: Option<MutexGuard<'t, ()>>,
+    has_yielded: bool,
 }
 
-impl GatherMemory {
-    /// Creates an empty share.
-    pub fn share(&self) -> GatherShare<'_> {
-        GatherShare { memory: self, bytes: 0 }
+impl<'t> GatherShare<'t> {
+    /// Creates an empty share for the current client. All responses of a member have the same `turns`.
+    pub fn new(ledger: &'t Ledger, turns: &'t Mutex<()>) -> Self {
+        // On the socket's own account, the pages would keep the next page waiting.
+        let charge = remote::account().sibling().charge(MemoryUse::Responses, 0);
+        Self { ledger, charge, turns, turn: None, has_yielded: false }
     }
-}
 
-impl GatherShare<'_> {
     /// Adds the memory of these records to the share.
     ///
     /// # Errors
-    /// The response, or all responses together, would be too large.
+    /// The response is too large, or memory is short and another response has the turn.
     pub fn take(&mut self, records: &[KeyValue]) -> Result<(), Status> {
-        let bytes = bytes_of(records);
-        let together = self.memory.used.fetch_add(bytes, Relaxed) + bytes;
-        self.bytes += bytes;
-        if self.bytes > ANSWER_BYTES_MAX {
+        self.charge.add(bytes_of(records));
+        let fitting_bytes = self.ledger.response_bytes_max();
+        if self.charge.bytes() > fitting_bytes.min(ANSWER_BYTES_MAX) {
+            let cause =
+                if fitting_bytes < ANSWER_BYTES_MAX { ", which --memory-limit-bytes allows" } else { "" };
             return Err(Status::resource_exhausted(format!(
-                "etcdserver: the answer is larger than {} MiB; ask for parts of it with a limit, or use RangeStream",
-                ANSWER_BYTES_MAX >> 20
+                "etcdserver: the answer is larger than {} MiB{cause}; ask for parts of it with a limit, or use RangeStream",
+                fitting_bytes.min(ANSWER_BYTES_MAX) >> 20
             )));
         }
-        if together > TOGETHER_BYTES_MAX {
+
+        if self.turn.is_none() && !self.ledger.is_relaxed() {
+            self.turn = self.turns.try_lock().ok();
+            self.has_yielded = self.turn.is_none() && !planted("lists_hold_pages");
+        }
+        if self.has_yielded {
             return Err(Status::resource_exhausted(
                 "etcdserver: too many large reads at once; retry, ask for parts with a limit, or use RangeStream",
             ));
@@ -71,20 +77,20 @@ impl GatherShare<'_> {
         Ok(())
     }
 
+    /// Waits for the turn, if [`take`](Self::take) has failed for lack of it. Returns false otherwise. The caller must
+    /// have dropped its records.
+    pub async fn wait_for_turn(&mut self) -> bool {
+        if !std::mem::take(&mut self.has_yielded) {
+            return false;
+        }
+        self.clear();
+        self.turn = Some(self.turns.lock().await);
+        true
+    }
+
     /// Gives back the memory of the whole share.
     pub fn clear(&mut self) {
-        self.give_back(self.bytes);
-    }
-
-    fn give_back(&mut self, bytes: usize) {
-        self.memory.used.fetch_sub(bytes, Relaxed);
-        self.bytes -= bytes;
-    }
-}
-
-impl Drop for GatherShare<'_> {
-    fn drop(&mut self) {
-        self.clear();
+        self.charge.release(usize::MAX);
     }
 }
 
@@ -143,7 +149,7 @@ pub async fn gather(
         if plan.rest.keep != 0 && reply.records.len() / 2 > plan.rest.keep {
             let before = bytes_of(&reply.records);
             cut |= plan.rest.apply(&mut reply.records);
-            share.give_back(before - bytes_of(&reply.records));
+            share.charge.release(before - bytes_of(&reply.records));
         }
     }
     reply.more |= cut;

@@ -23,7 +23,7 @@ mod tests;
 use super::door::EtcdDoor;
 use super::errors;
 use crate::port::unary;
-use gather::GatherMemory;
+use gather::GatherShare;
 use oarlock_node::request::Consistency;
 use oarlock_proto::etcd::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
@@ -33,22 +33,26 @@ use prost::Message;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
-/// The `KV` service. Clones share the memory for large responses.
+/// The `KV` service. Clones take turns for large responses.
 #[derive(Clone)]
 pub struct EtcdKvService {
     door: Arc<EtcdDoor>,
-    memory: Arc<GatherMemory>,
+    turns: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl EtcdKvService {
     /// Creates the service.
     pub fn new(door: Arc<EtcdDoor>) -> Self {
-        Self { door, memory: Arc::default() }
+        Self { door, turns: Arc::default() }
     }
 
     /// Access to the member.
     pub fn door(&self) -> &EtcdDoor {
         &self.door
+    }
+
+    fn share(&self) -> GatherShare<'_> {
+        GatherShare::new(self.door.handle().ledger(), &self.turns)
     }
 
     /// Refuses a write that is larger than a request may be.

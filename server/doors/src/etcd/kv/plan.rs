@@ -11,8 +11,7 @@ use oarlock_proto::etcd::etcdserverpb::{
     range_request::{SortOrder, SortTarget},
 };
 use oarlock_types::Revision;
-use oarlock_types::command::{KeyValue, RangeQuery};
-use std::cmp::Ordering;
+use oarlock_types::command::{KeyValue, OrderField, RangeQuery, RecordOrder, TopRecords};
 
 /// Plan of a read.
 #[derive(Clone, Debug, PartialEq)]
@@ -27,7 +26,7 @@ pub struct ReadPlan {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadRemainder {
     /// Order of the records, if it is not that of the keys.
-    pub sort: Option<Sort>,
+    pub sort: Option<RecordOrder>,
     /// Number of records to keep, if the state does not apply the limit; zero for all. When records are cut, the
     /// response says that there are more.
     pub keep: usize,
@@ -35,17 +34,10 @@ pub struct ReadRemainder {
     pub strip_values: bool,
 }
 
-/// An order of records by something else than the key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sort {
-    target: SortTarget,
-    descending: bool,
-}
-
 impl ReadPlan {
     /// Creates the plan for a request that was checked.
     pub fn of(request: RangeRequest) -> Self {
-        let sort = Sort::of(&request);
+        let sort = order(&request);
         let filtered = has_filters(&request);
         let limit = u64::try_from(request.limit).unwrap_or(0);
         let in_order = request.sort_order() == SortOrder::None;
@@ -62,6 +54,13 @@ impl ReadPlan {
             strip_values,
         };
         Self { query: query(request, asked, strip_values), rest }
+    }
+
+    /// Returns the records that remain of a whole range after sorting and cutting; `None` if the read does not do that.
+    pub fn top(&self) -> Option<TopRecords> {
+        let order = self.rest.sort?;
+        let count = u32::try_from(self.rest.keep).ok()?;
+        (count != 0 && self.query.limit == 0).then_some(TopRecords { order, count })
     }
 
     /// Returns the read in pages.
@@ -106,23 +105,16 @@ fn at_least_zero(revision: i64) -> Revision {
     Revision(u64::try_from(revision).unwrap_or(0))
 }
 
-impl Sort {
-    fn of(request: &RangeRequest) -> Option<Self> {
-        let target = request.sort_target();
-        let descending = request.sort_order() == SortOrder::Descend;
-        (target != SortTarget::Key).then_some(Self { target, descending })
-    }
-
-    fn compare(self, one: &KeyValue, other: &KeyValue) -> Ordering {
-        let ordering = match self.target {
-            SortTarget::Key => one.key.cmp(&other.key),
-            SortTarget::Version => one.version.cmp(&other.version),
-            SortTarget::Create => one.create_revision.cmp(&other.create_revision),
-            SortTarget::Mod => one.mod_revision.cmp(&other.mod_revision),
-            SortTarget::Value => one.value.cmp(&other.value),
-        };
-        if self.descending { ordering.reverse() } else { ordering }
-    }
+/// Returns the requested order, unless it is that of the keys.
+fn order(request: &RangeRequest) -> Option<RecordOrder> {
+    let field = match request.sort_target() {
+        SortTarget::Key => return None,
+        SortTarget::Version => OrderField::Version,
+        SortTarget::Create => OrderField::CreateRevision,
+        SortTarget::Mod => OrderField::ModRevision,
+        SortTarget::Value => OrderField::Value,
+    };
+    Some(RecordOrder { field, descending: request.sort_order() == SortOrder::Descend })
 }
 
 impl ReadRemainder {
@@ -131,7 +123,7 @@ impl ReadRemainder {
     /// keys.
     pub fn apply(&self, records: &mut Vec<KeyValue>) -> bool {
         if let Some(sort) = self.sort {
-            records.sort_by(|one, other| sort.compare(one, other));
+            sort.sort(records);
         }
         let cut = self.keep != 0 && records.len() > self.keep;
         if cut {

@@ -1,11 +1,13 @@
 //! Tests of the checks and conversions of requests, without a member.
 
 use super::exactly_once::WriteName;
-use super::gather::GatherMemory;
+use super::gather::GatherShare;
 use super::plan::{ReadPlan, ReadRemainder};
 use super::{check, txn};
 use crate::etcd::errors::{self, EtcdError};
 use bytes::Bytes;
+use oarlock_base::ledger::{Ledger, MemoryUse};
+use oarlock_base::net::remote::Remote;
 use oarlock_node::request::WriteRequest;
 use oarlock_proto::etcd::etcdserverpb::{
     self as pb, compare, compare::CompareResult, compare::CompareTarget as Left, compare::TargetUnion as To,
@@ -86,26 +88,30 @@ fn equals_keep_the_order_of_their_keys_however_often_it_is_sorted() {
     assert!(!ReadRemainder::default().apply(&mut records), "nothing is cut without a limit");
 }
 
-#[test]
-fn memory_is_bounded_for_one_and_given_back() {
-    let memory = GatherMemory::default();
-    let big = vec![KeyValue { value: vec![0; 64 << 20].into(), ..record("k", 1) }];
-    let mut one = memory.share();
-    for _ in 0..7 {
-        one.take(&big).expect("below the bound");
-    }
-    assert_eq!(one.take(&big).expect_err("above it").code(), Code::ResourceExhausted);
-    let mut other = memory.share();
-    for _ in 0..7 {
-        other.take(&big).expect("below the bound of both");
-    }
-    let mut third = memory.share();
-    let together = (0..7).find_map(|_| third.take(&big).err()).expect("all together are bounded");
-    assert!(together.message().contains("too many large reads"), "{together:?}");
-    drop((one, third));
-    other.take(&big).expect_err("its own bound still holds");
-    other.clear();
-    other.take(&big).expect("all is given back");
+#[tokio::test]
+async fn only_one_large_response_grows_and_the_others_wait_without_their_pages() {
+    let ledger = Ledger::new(96 << 20);
+    let turns = tokio::sync::Mutex::new(());
+    let address = [127, 0, 0, 1].into();
+    let remote =
+        Remote { address, is_secure: false, certificate: None, account: ledger.open_account(address) };
+    let [mut one, mut other] =
+        remote.serve(async { [(); 2].map(|()| GatherShare::new(&ledger, &turns)) }).await;
+    let page = vec![KeyValue { value: vec![0; 8 << 20].into(), ..record("k", 1) }];
+
+    other.take(&page).expect("memory is plenty");
+    (0..4).for_each(|_| one.take(&page).expect("it gets the turn"));
+    assert_eq!(other.take(&page).expect_err("it must yield").code(), Code::ResourceExhausted);
+    let mut waiting = std::pin::pin!(other.wait_for_turn());
+    assert_eq!(futures::FutureExt::now_or_never(&mut waiting), None);
+    assert_eq!(ledger.used(MemoryUse::Responses) >> 20, 32);
+
+    let refusal = one.take(&page).expect_err("it cannot fit alone");
+    assert!(refusal.message().contains("35 MiB, which --memory-limit-bytes"), "{refusal:?}");
+    assert!(!one.wait_for_turn().await);
+    drop(one);
+    assert!(waiting.await);
+    assert_eq!(ledger.used(MemoryUse::Responses), 0);
 }
 
 fn compared(target: i32, right: Option<To>, result: i32) -> (CompareTarget, CompareOp) {

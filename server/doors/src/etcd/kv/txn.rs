@@ -84,6 +84,9 @@ fn operation(request: request_op::Request, whole: bool) -> (KvOp, OpShape) {
             let asked = request.revision;
             let mut plan = ReadPlan::of(request);
             plan.query.whole = whole;
+            if whole {
+                plan.query.top = plan.top();
+            }
             // Within a transaction, etcd takes a negative revision for a compacted one. The state rejects it as a
             // future one, and `errors` converts that.
             plan.query.revision = Revision(asked.cast_unsigned());

@@ -210,7 +210,9 @@ pub async fn all(
     client: &EtcdCaller,
     name: &[u8],
 ) -> Result<(Vec<KeyValue>, Revision), Status> {
-    range(door, client, RangeQuery { keys_only: true, ..RangeQuery::of(candidates(name)) }).await
+    let query = RangeQuery { keys_only: true, ..RangeQuery::of(candidates(name)) };
+    let pages = PagedRead::of(query, Consistency::Linearizable);
+    pages.all(door.handle(), client.caller()).await.map_err(|refusal| client.refusal_to_status(&refusal))
 }
 
 /// Returns the candidate that was created first, if there is one, and the revision at which it was read.
@@ -222,18 +224,36 @@ pub async fn first(
     client: &EtcdCaller,
     name: &[u8],
 ) -> Result<(Option<KeyValue>, Revision), Status> {
-    let (found, revision) = range(door, client, RangeQuery::of(candidates(name))).await?;
-    Ok((found.into_iter().min_by_key(|one| one.create_revision), revision))
+    loop {
+        let (first, revision) = first_key(door, client, name).await?;
+        let Some(first) = first else { return Ok((None, revision)) };
+
+        // A candidate stays the first for as long as it exists.
+        if let found @ (Some(_), _) = find(door, client, (first.create_revision, first.key)).await? {
+            return Ok(found);
+        }
+    }
 }
 
-/// Returns all records of a range, and the revision at which they were read.
-async fn range(
+/// Finds the first candidate without its value, which would stay in memory while the other pages are read.
+async fn first_key(
     door: &EtcdDoor,
     client: &EtcdCaller,
-    query: RangeQuery,
-) -> Result<(Vec<KeyValue>, Revision), Status> {
-    let pages = PagedRead::of(query, Consistency::Linearizable);
-    pages.all(door.handle(), client.caller()).await.map_err(|refusal| client.refusal_to_status(&refusal))
+    name: &[u8],
+) -> Result<(Option<KeyValue>, Revision), Status> {
+    let refused = |refusal| client.refusal_to_status(&refusal);
+    let query = RangeQuery { keys_only: true, ..RangeQuery::of(candidates(name)) };
+    let mut pages = PagedRead::of(query, Consistency::Linearizable).restartable();
+    let mut first = None;
+    let mut revision = Revision(0);
+    while let Some(page) = pages.next(door.handle(), client.caller()).await.map_err(refused)? {
+        if page.is_first {
+            first = None;
+            revision = page.revision;
+        }
+        first = first.into_iter().chain(page.reply.records).min_by_key(|one| one.create_revision);
+    }
+    Ok((first, revision))
 }
 
 /// Watches a range of keys, from the revision after `seen` on.

@@ -9,6 +9,9 @@ use super::candidates::{self, Ahead, QueuedCandidate};
 use super::election_queue::ElectionQueues;
 use super::recipe;
 use bytes::Bytes;
+use oarlock_base::ledger::MemoryUse;
+use oarlock_base::net::remote;
+use oarlock_node::request::Refusal;
 use oarlock_types::Revision;
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,6 +66,15 @@ pub async fn claim(
     client: EtcdCaller,
     claim: CandidateKey,
 ) -> Result<Won, Status> {
+    // The request stays in memory for as long as the candidate waits, and its name is also in the candidate's key.
+    let bytes = 2 * claim.name.len() + claim.value.as_ref().map_or(0, Bytes::len);
+    let account = remote::account();
+    if !account.has_room_for_stream(bytes) {
+        let queue = "this connection's part of --memory-limit-bytes for candidates";
+        return Err(errors::refusal_to_status(&Refusal::Busy { queue }));
+    }
+    let _request = account.charge(MemoryUse::Standing, bytes);
+
     let (tell, told) = oneshot::channel();
     tokio::spawn(RunningClaim { door, lines, client, claim }.run(tell));
     let won = told.await.unwrap_or_else(|_| Err(errors::STOPPED.into()));

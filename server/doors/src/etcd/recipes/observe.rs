@@ -7,7 +7,9 @@ use super::election_queue::{CandidateId, ElectionQueues, FirstCandidate};
 use super::{candidates, recipe};
 use crate::ask::follow::FeedMessage;
 use bytes::Bytes;
-use futures::Stream;
+use futures::{Stream, TryStreamExt};
+use oarlock_base::ledger::{Charge, MemoryUse};
+use oarlock_base::net::remote::{self, inherit_remote};
 use oarlock_proto::etcd::v3electionpb::LeaderResponse;
 use oarlock_types::Revision;
 use oarlock_types::command::{KeyRange, KeyValue};
@@ -19,7 +21,8 @@ use tonic::Status;
 /// Maximum number of leaders that wait to be sent. Above it, the observer waits.
 const WAITING: usize = 16;
 
-type ObservedLeader = Result<LeaderResponse, Status>;
+/// A leader that waits to be sent, with its charge.
+type ObservedLeader = Result<(LeaderResponse, Charge), Status>;
 
 /// Returns every leader of this name, and every value that a leader proclaims. A leader that was gone before its key
 /// could be read is left out.
@@ -28,9 +31,9 @@ pub fn leaders(
     lines: Arc<ElectionQueues>,
     client: EtcdCaller,
     name: Bytes,
-) -> impl Stream<Item = ObservedLeader> {
+) -> impl Stream<Item = Result<LeaderResponse, Status>> {
     let (tell, told) = mpsc::channel(WAITING);
-    tokio::spawn(async move {
+    tokio::spawn(inherit_remote(async move {
         let gone = tell.clone();
         let observer = LeaderObserver { door, lines, client, name, tell };
         tokio::select! {
@@ -40,8 +43,8 @@ pub fn leaders(
             },
             () = gone.closed() => {}
         }
-    });
-    ReceiverStream::new(told)
+    }));
+    ReceiverStream::new(told).map_ok(|(leader, _charge)| leader)
 }
 
 struct LeaderObserver {
@@ -94,7 +97,8 @@ impl LeaderObserver {
 
     async fn say(&self, leader: KeyValue, revision: Revision) {
         let header = Some(self.door.header(revision));
+        let charge = remote::account().charge(MemoryUse::Responses, leader.content_bytes());
         // This fails only if the client is gone, and then the task is ended from outside.
-        let _ = self.tell.send(Ok(LeaderResponse { header, kv: Some(record(leader)) })).await;
+        let _ = self.tell.send(Ok((LeaderResponse { header, kv: Some(record(leader)) }, charge))).await;
     }
 }

@@ -32,12 +32,12 @@ use std::sync::Arc;
 use tonic::{Request, Response, Status, Streaming};
 
 /// Limits of one stream. Its requests get short responses.
-const BOUNDS: StreamLimits = StreamLimits { open: 1024, large: 0, waiting_bytes: 1 << 20 };
+const BOUNDS: StreamLimits = StreamLimits { open: 1024 };
 
 /// Message type of watch streams: the only message of the door itself is the error with which the stream ends.
 impl DoorMessage for Status {
     fn request_kind(_tag: u64) -> OpenRequestKind {
-        OpenRequestKind::Small
+        OpenRequestKind::Counted
     }
 }
 

@@ -35,7 +35,7 @@ impl WatchRequestReader {
 
     async fn serve(&self, incoming: &mut Streaming<WatchRequest>) -> Result<(), Status> {
         loop {
-            self.outbox.admit(OpenRequestKind::Small).await;
+            self.outbox.admit(OpenRequestKind::Counted).await;
             let request = match incoming.message().await {
                 Ok(Some(request)) => request,
                 Ok(None) => return Ok(()),
@@ -49,7 +49,7 @@ impl WatchRequestReader {
                     self.submit(STREAM_PROGRESS, MemberRequest::ConnProgress).await?
                 }
                 // A kind of request from a later version, which etcd ignores, too.
-                None => self.outbox.answered(OpenRequestKind::Small),
+                None => self.outbox.answered(OpenRequestKind::Counted),
             }
         }
     }
@@ -69,7 +69,7 @@ impl WatchRequestReader {
         match self.registry.cancel(id) {
             Some(tag) => self.submit(tag, MemberRequest::CancelWatch).await,
             None => {
-                self.outbox.answered(OpenRequestKind::Small); // etcd says nothing to this either
+                self.outbox.answered(OpenRequestKind::Counted); // etcd says nothing to this either
                 Ok(())
             }
         }

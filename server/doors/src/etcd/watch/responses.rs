@@ -95,7 +95,7 @@ impl EtcdWatchResponses {
     fn frame(&mut self, tag: u64, frame: WatchFrame) {
         match frame {
             WatchFrame::Created { next: _, current } => {
-                self.outbox.answered(OpenRequestKind::Small);
+                self.outbox.answered(OpenRequestKind::Counted);
                 if let Some(NamedWatch { id, .. }) = self.registry.created(tag) {
                     self.say(current, WatchResponse { watch_id: id, created: true, ..Default::default() });
                 }
@@ -146,7 +146,7 @@ impl EtcdWatchResponses {
                 }
             }
             Some(WatchEntry::Watch(NamedWatch { created: false, .. }) | WatchEntry::Refused(_)) => {
-                self.outbox.answered(OpenRequestKind::Small);
+                self.outbox.answered(OpenRequestKind::Counted);
                 self.refused(reason(refusal));
             }
             None => {}
@@ -232,13 +232,14 @@ impl Stream for EtcdWatchResponses {
                 continue;
             }
             // The transport asks for more, so it is done with what it took last.
+            self.items = VecDeque::new();
             let owed = std::mem::take(&mut self.credit_due);
             self.conn.credit(owed);
             let Some(batch) = std::task::ready!(self.outbox.poll_take(context, BATCH_BYTES)) else {
                 return Poll::Ready(None);
             };
             self.credit_due = batch.watch_bytes;
-            self.items.extend(batch.items);
+            self.items = batch.items.into();
         }
     }
 }

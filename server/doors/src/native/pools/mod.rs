@@ -27,6 +27,7 @@ use oarlock_types::Rejection;
 use oarlock_types::pool::{PoolRejection, PoolState};
 use routes::RouteStream;
 use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Request, Response, Status};
 
 signed!(PoolResponse, PoolAnswer);
@@ -34,15 +35,23 @@ signed!(PoolResponse, PoolAnswer);
 type PoolWriteResult = Result<Response<v1::PoolResponse>, Status>;
 type PoolResponse = Result<Response<v1::PoolAnswer>, Status>;
 
+/// Number of plans and explanations that are computed at once. Each holds several copies of its pool.
+const COMPUTATIONS_MAX: usize = 2;
+
 /// Implements the `Pools` service.
 pub struct PoolService {
     door: Arc<NativeDoor>,
+    computations: Arc<Semaphore>,
 }
 
 impl PoolService {
     /// Creates the service.
     pub fn new(door: Arc<NativeDoor>) -> Self {
-        Self { door }
+        Self { door, computations: Arc::new(Semaphore::new(COMPUTATIONS_MAX)) }
+    }
+
+    async fn turn_to_compute(&self) -> OwnedSemaphorePermit {
+        self.computations.clone().acquire_owned().await.expect("the semaphore is never closed")
     }
 
     async fn write<T>(&self, request: Request<T>, convert: fn(T) -> Form<WriteRequest>) -> PoolWriteResult {
@@ -67,8 +76,16 @@ async fn state(
 
 /// Runs a long computation, such as a plan for a large pool, on a thread that may block, so that it does not
 /// delay streams.
-async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
+async fn compute<T: Send + 'static>(
+    turn: OwnedSemaphorePermit,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Status> {
     let failed = |_| status(errors::internal("the computation for a pool broke off"));
+    // The thread keeps the turn, because it goes on if the client cancels.
+    let work = move || {
+        let _turn = turn;
+        work()
+    };
     tokio::task::spawn_blocking(work).await.map_err(failed)
 }
 
@@ -160,9 +177,10 @@ impl Pools for PoolService {
         let door = self.door.admit(request.metadata())?;
         let v1::ExplainShardRequest { pool, shard, options } = request.into_inner();
         let shard = convert::key::key(shard).map_err(|refusal| door.refuse(refusal))?;
+        let turn = self.turn_to_compute().await;
         let (header, state) = state(&door, pool, options.as_ref()).await?;
         let missing = PoolRejection::ShardNotFound { pool: state.pool.clone(), shard: shard.clone() };
-        let explained = compute(move || {
+        let explained = compute(turn, move || {
             let of = state.shards.iter().find(|one| one.shard == shard)?.clone();
             Some(plan::explanation(of, explain(&state, &shard)?))
         });
@@ -180,8 +198,9 @@ impl Pools for PoolService {
         let v1::PlanPoolRequest { pool, changes, options } = request.into_inner();
         let changes: Form<Vec<_>> = changes.into_iter().map(op::what_if).collect();
         let changes = changes.map_err(|refusal| door.refuse(refusal))?;
+        let turn = self.turn_to_compute().await;
         let (header, state) = state(&door, pool, options.as_ref()).await?;
-        let planned = compute(move || {
+        let planned = compute(turn, move || {
             plan::plan(if changes.is_empty() { plan(&state) } else { simulate(&state, &changes) })
         });
         Ok(Response::new(v1::PlanPoolResponse { header, ..planned.await? }))

@@ -2,6 +2,7 @@
 //! both directions, and either side may end early.
 
 use super::request_reader::release;
+use crate::port::charged_body::ChargedBody;
 use crate::port::memory_budget::ConnectionBudget;
 use crate::port::meter::Meter;
 use axum::Router;
@@ -9,8 +10,9 @@ use axum::body::Body;
 use bytes::Bytes;
 use h2::server::SendResponse;
 use h2::{Reason, RecvStream, SendStream};
-use http::{HeaderValue, Request, Response, header};
+use http::{HeaderValue, Request, Response, StatusCode, header};
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
+use oarlock_base::ledger::{Charge, ClientAccount, MemoryUse};
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -18,6 +20,38 @@ use std::task::{Context, Poll, ready};
 use std::time::SystemTime;
 use tonic::Status;
 use tower::Service;
+
+/// Memory of a stream that goes to the router: its tasks and its buffers.
+const STREAM_BYTES: usize = 32 << 10;
+
+/// Charges the memory of a new stream, or refuses the request.
+pub(super) fn admit(
+    account: &ClientAccount,
+    request: &Request<RecvStream>,
+    mut respond: SendResponse<Bytes>,
+) -> Option<(Charge, SendResponse<Bytes>)> {
+    if account.has_room_for_stream(STREAM_BYTES) {
+        return Some((account.charge(MemoryUse::Standing, STREAM_BYTES), respond));
+    }
+
+    // etcd's clients know an overload by this text.
+    let message = if request.uri().path().starts_with("/oarlock") {
+        "this connection has more open calls than the member's --memory-limit-bytes allows; nothing was done. Make fewer at once"
+    } else {
+        "etcdserver: too many requests"
+    };
+    let mut refusal = Status::resource_exhausted(message).into_http();
+    if !request
+        .headers()
+        .get(header::CONTENT_TYPE)
+        .is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+    {
+        *refusal.status_mut() = StatusCode::TOO_MANY_REQUESTS;
+    }
+    // This fails if the client has cancelled the request or is gone.
+    let _ = respond.send_response(refusal, true);
+    None
+}
 
 /// Serves one request through the router. With `is_stream`, the client may send any number of messages. If the client
 /// cancels the request, the router's work on it is dropped.
@@ -27,6 +61,7 @@ pub(super) async fn serve(
     mut respond: SendResponse<Bytes>,
     is_stream: bool,
     share: Arc<ConnectionBudget>,
+    _charge: Charge,
 ) {
     let length = content_length(&request);
     let meter = Meter::new(&mut request, is_stream, share);
@@ -120,7 +155,7 @@ fn broken(error: h2::Error) -> Option<Result<Frame<Bytes>, Status>> {
 
 /// Sends a response as fast as the client takes it.
 async fn send(response: Response<Body>, respond: &mut SendResponse<Bytes>) -> Result<(), h2::Error> {
-    let (mut head, mut body) = response.into_parts();
+    let (mut head, mut body) = ChargedBody::response(response).into_parts();
     head.headers.entry(header::DATE).or_insert_with(now);
     if let Some(length) = body.size_hint().exact()
         && !body.is_end_stream()
@@ -155,7 +190,7 @@ fn now() -> HeaderValue {
 
 /// Waits for the next frame of a response body. Fails if the client cancels the request meanwhile.
 async fn next(
-    body: &mut Body,
+    body: &mut ChargedBody,
     out: &mut SendStream<Bytes>,
 ) -> Result<Option<Result<Frame<Bytes>, axum::Error>>, h2::Error> {
     poll_fn(|context| {
@@ -170,7 +205,7 @@ async fn next(
 /// Sends a frame of the response body. Returns true if another one may follow.
 async fn pass_on(
     frame: Frame<Bytes>,
-    body: &mut Body,
+    body: &mut ChargedBody,
     out: &mut SendStream<Bytes>,
 ) -> Result<bool, h2::Error> {
     let data = match frame.into_data() {

@@ -6,6 +6,7 @@ use super::frame::RequestBody;
 use super::keep_alive::PingTask;
 use super::replies::{ReplyQueue, TaggedReply};
 use super::request_reader::{RequestReadResult, RequestReader};
+use super::response::send;
 use super::table::{BoxedCall, CallTable, RegisteredCall};
 use crate::port::memory_budget::{ConnectionBudget, MemoryBudget, STREAM_WINDOW, SendWindow, WINDOW_MOST};
 use crate::port::meter::MESSAGE_PREFIX_BYTES;
@@ -16,11 +17,12 @@ use futures::future::{Aborted, BoxFuture, FutureExt, abortable};
 use futures::stream::{FuturesUnordered, StreamExt};
 use h2::RecvStream;
 use h2::server::{Builder, SendResponse};
-use http::{HeaderMap, HeaderName, HeaderValue, Request, header};
+use http::Request;
+use oarlock_base::ledger::{MemoryUse, SMALL_RESPONSE_BYTES};
 use oarlock_base::net::remote;
 use oarlock_base::net::shutdown::{ConnectionShutdown, ShutdownGuard};
 use oarlock_node::handle::{Conn, Handle, ReplySink};
-use oarlock_node::request::Refusal;
+use oarlock_node::request::{MemberRequest, Refusal, RequestClass, class_of};
 use slab::Slab;
 use std::future::{Future, poll_fn};
 use std::io;
@@ -30,7 +32,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::time::{Sleep, sleep, timeout};
+use tokio::time::{Instant, Sleep, sleep, timeout};
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
@@ -49,8 +51,10 @@ const SEND_BYTES: usize = 400 << 10;
 /// its budget for this overhead. The budget covers a window full of empty messages, so a client that keeps to its
 /// window is never disconnected, even if it sends keep-alives for any number of leases.
 const SMALL_MESSAGE_BYTES: usize = 256;
-/// Trailer with the status of a call.
-const STATUS: HeaderName = HeaderName::from_static("grpc-status");
+/// Time between two searches for calls that the client has cancelled.
+const FIND_CANCELLED_EVERY: Duration = Duration::from_millis(200);
+/// Unsent responses above which a client's writes need room for theirs, in bytes.
+const UNSENT_BYTES_MAX: usize = 256 << 10;
 
 /// Services that the requests of a connection go to.
 pub struct Services {
@@ -101,7 +105,7 @@ where
     };
     express.greeted();
     let pings = wire.ping_pong().expect("nobody has taken it");
-    let replies = Arc::new(ReplyQueue::default());
+    let replies = Arc::new(ReplyQueue::new(remote::account()));
     let woken = replies.clone();
     let mut connection = Http2Connection {
         services,
@@ -118,6 +122,7 @@ where
         taken: Vec::new(),
         waiting: Slab::new(),
         waiting_max: streams as usize,
+        next_search: Box::pin(sleep(FIND_CANCELLED_EVERY)),
         slow: FuturesUnordered::new(),
         closing,
         closed: Some(Box::pin(closing.wait_for_begin())),
@@ -171,6 +176,7 @@ struct Http2Connection<'s, S> {
     /// Maximum number of waiting calls. The limit of streams does not bound them, because a stream ends at once when
     /// the client resets it.
     waiting_max: usize,
+    next_search: Pin<Box<Sleep>>,
     /// Requests that have not arrived completely, and calls that ask the node more than once.
     slow: FuturesUnordered<BoxFuture<'s, PendingResult<'s>>>,
     closing: &'s ConnectionShutdown,
@@ -183,6 +189,7 @@ struct Http2Connection<'s, S> {
 struct WaitingCall {
     respond: Respond,
     call: BoxedCall,
+    is_cancelled: bool,
 }
 
 /// Result of an `h2` connection that has ended, with the time limit for the remaining responses.
@@ -212,6 +219,7 @@ impl<'s, S: AsyncRead + AsyncWrite + Unpin> Http2Connection<'s, S> {
             }
         }
         self.answer(context);
+        self.find_cancelled(context);
         loop {
             self.poll_slow(context);
             self.widen();
@@ -290,12 +298,32 @@ impl<'s, S: AsyncRead + AsyncWrite + Unpin> Http2Connection<'s, S> {
     fn answer(&mut self, context: &mut Context<'_>) {
         let mut replies = std::mem::take(&mut self.taken);
         self.replies.take(context, &mut replies);
-        for (tag, reply) in replies.drain(..) {
-            if let Some(WaitingCall { respond, call }) = self.waiting.try_remove(tag as usize) {
-                self.end(call.end(reply), respond);
+        for (tag, reply, _charge) in replies.drain(..) {
+            if let Some(WaitingCall { respond, call, is_cancelled }) = self.waiting.try_remove(tag as usize) {
+                if is_cancelled {
+                    self.replies.cancelled().remove(&tag);
+                } else {
+                    self.end(call.end(reply), respond);
+                }
             }
         }
         self.taken = replies;
+    }
+
+    /// Tells the node which calls the client has given up. A reset wakes this task, and so starts the timer.
+    fn find_cancelled(&mut self, context: &mut Context<'_>) {
+        while !self.waiting.is_empty() && self.next_search.as_mut().poll(context).is_ready() {
+            self.next_search.as_mut().reset(Instant::now() + FIND_CANCELLED_EVERY);
+            for (tag, call) in self.waiting.iter_mut().filter(|(_, call)| !call.is_cancelled) {
+                call.is_cancelled = match &mut call.respond {
+                    Respond::Short(stream) => !self.express.is_awaited(*stream),
+                    Respond::Other(respond) => respond.poll_reset(context).is_ready(),
+                };
+                if call.is_cancelled {
+                    self.replies.cancelled().insert(tag as u64);
+                }
+            }
+        }
     }
 
     fn poll_slow(&mut self, context: &mut Context<'_>) {
@@ -317,8 +345,11 @@ impl<'s, S: AsyncRead + AsyncWrite + Unpin> Http2Connection<'s, S> {
         self.keep_alive.heard();
         let Some(call) = self.services.calls.find(&request) else {
             let is_stream = self.services.calls.is_stream(request.uri().path());
+            let Some((charge, respond)) = bridge::admit(&self.replies.account, &request, respond) else {
+                return;
+            };
             let (router, share) = (self.services.router.clone(), self.share.clone());
-            let served = bridge::serve(router, request, respond, is_stream, share);
+            let served = bridge::serve(router, request, respond, is_stream, share, charge);
             tokio::spawn(remote::inherit_remote(ConnectionShutdown::finish(self.closing.guard(), served)));
             return;
         };
@@ -350,13 +381,18 @@ impl<'s, S: AsyncRead + AsyncWrite + Unpin> Http2Connection<'s, S> {
 
     fn ask(&mut self, begun: UnaryRequest<BoxedCall>, respond: Respond) {
         let UnaryRequest { who, ask, call } = begun;
-        if self.waiting.len() >= self.waiting_max {
+        let account = &self.replies.account;
+        let is_backed_up = account.held(MemoryUse::Responses) > UNSENT_BYTES_MAX
+            && matches!(ask, MemberRequest::Write(_))
+            && class_of(&ask) != RequestClass::Vital
+            && !account.has_room(MemoryUse::Responses, SMALL_RESPONSE_BYTES);
+        if is_backed_up || self.waiting.len() >= self.waiting_max {
             self.end(call.end(Err(Refusal::Busy { queue: "the connection's calls" })), respond);
             return;
         }
         let place = self.waiting.vacant_entry();
         match self.node.submit_as(&who, place.key() as u64, ask) {
-            Ok(()) => drop(place.insert(WaitingCall { respond, call })),
+            Ok(()) => drop(place.insert(WaitingCall { respond, call, is_cancelled: false })),
             Err(refusal) => self.end(call.end(Err(refusal)), respond),
         }
     }
@@ -380,7 +416,15 @@ impl<'s, S: AsyncRead + AsyncWrite + Unpin> Http2Connection<'s, S> {
     }
 
     /// Hands over a response, which is sent as the socket and the client's windows allow.
-    fn send(&self, respond: Respond, answer: CallResult<Bytes>) {
+    fn send(&self, respond: Respond, mut answer: CallResult<Bytes>) {
+        // Nearly all responses are small and leave at once, so they need no charge.
+        if let Ok(message) = answer.as_mut().map(tonic::Response::get_mut)
+            && (message.len() > SMALL_RESPONSE_BYTES
+                || matches!(respond, Respond::Other(_))
+                || self.express.is_backed_up())
+        {
+            *message = self.replies.account.until_sent(std::mem::take(message));
+        }
         match respond {
             Respond::Short(stream) => self.express.answer(stream, answer),
             Respond::Other(respond) => send(respond, answer),
@@ -415,27 +459,4 @@ async fn later<'s>(
         Some(answer) => PendingResult::Answered(answer, Respond::Other(respond)),
         None => PendingResult::Gone,
     }
-}
-
-fn send(mut respond: SendResponse<Bytes>, answer: CallResult<Bytes>) {
-    // This fails if the client has cancelled the request or is gone.
-    let _ = match answer {
-        Ok(response) => send_message(&mut respond, response),
-        Err(status) => respond.send_response(status.into_http(), true).map(drop),
-    };
-}
-
-fn send_message(
-    respond: &mut SendResponse<Bytes>,
-    response: tonic::Response<Bytes>,
-) -> Result<(), h2::Error> {
-    let (metadata, message, _) = response.into_parts();
-    let mut head = http::Response::new(());
-    *head.headers_mut() = metadata.into_headers();
-    head.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-    let mut stream = respond.send_response(head, false)?;
-    stream.send_data(message, false)?;
-    let mut trailers = HeaderMap::with_capacity(1);
-    trailers.insert(STATUS, HeaderValue::from_static("0"));
-    stream.send_trailers(trailers)
 }

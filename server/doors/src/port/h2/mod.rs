@@ -10,6 +10,7 @@
 //! | `table` | calls that are served without a task of their own |
 //! | `fast_path` | fast path for short calls of the table, without the `h2` crate |
 //! | `request_reader` | unary requests that have not arrived completely |
+//! | `response` | responses of unary calls that came through `h2` |
 //! | `frame` | frames around gRPC messages |
 //! | `replies` | queue of the node's replies to a connection |
 //! | `bridge` | requests that go to the router, and their responses |
@@ -24,6 +25,7 @@ pub mod fuzzing;
 mod keep_alive;
 mod replies;
 mod request_reader;
+mod response;
 mod table;
 #[cfg(test)]
 mod tests;

@@ -13,6 +13,8 @@ use futures::{FutureExt, StreamExt};
 use h2::RecvStream;
 use h2::client::{Builder, SendRequest};
 use http::{HeaderMap, Request, header};
+use oarlock_base::ledger::{Ledger, MemoryUse};
+use oarlock_base::net::remote::Remote;
 use oarlock_base::net::shutdown::ConnectionShutdown;
 use oarlock_base::observe::calls::Calls;
 use oarlock_node::handle::{Handle, LocalMember};
@@ -122,6 +124,18 @@ async fn connected<F: Future>(
     connected_by(&Builder::new(), 8 * MIB, room, client).await
 }
 
+/// Runs a client on a connection that has an account in this ledger.
+async fn charged<F: Future>(
+    ledger: &Arc<Ledger>,
+    room: &Arc<MemoryBudget>,
+    client: impl FnOnce(SendRequest<Bytes>) -> F,
+) -> F::Output {
+    let address = [127, 0, 0, 1].into();
+    let remote =
+        Remote { address, is_secure: false, certificate: None, account: ledger.open_account(address) };
+    remote.serve(connected(room, client)).await
+}
+
 /// Runs a client with the settings of `builder` on a connection of its own, whose pipe holds `bytes`.
 async fn connected_by<F: Future>(
     builder: &Builder,
@@ -203,9 +217,9 @@ fn large() -> Bytes {
 #[tokio::test]
 async fn more_large_requests_than_there_is_room_for_get_through_one_connection() {
     const COUNT: usize = 100;
-    let limits = MemoryLimits { bytes: 3 * MIB, bytes_each: 5 * MIB / 2, ..MemoryLimits::default() };
+    let ledger = Ledger::new(30 * MIB);
     let (body, underway) = (&large(), &Underway::default());
-    connected(&MemoryBudget::new(limits), |to| async move {
+    charged(&ledger, &MemoryBudget::new(MemoryLimits::default()), |to| async move {
         let to = &to;
         let one = |number: usize| async move {
             let is_grpc = number.is_multiple_of(2);
@@ -224,24 +238,36 @@ async fn more_large_requests_than_there_is_room_for_get_through_one_connection()
     })
     .await;
     let most = underway.most.load(Relaxed);
-    let bound = 2 * limits.bytes_each + COUNT * STREAM_WINDOW as usize + WINDOW_MOST;
+    let bound = ledger.capacity(MemoryUse::Requests) + COUNT * STREAM_WINDOW as usize + WINDOW_MOST;
     assert!(most <= bound, "{most} bytes at once, and {bound} are allowed");
+}
+
+#[tokio::test]
+async fn a_response_is_charged_while_its_client_does_not_read() {
+    let ledger = &Ledger::new(96 * MIB);
+    charged(ledger, &MemoryBudget::new(MemoryLimits::default()), |mut to| async move {
+        let (response, _) = to.send_request(request("/large", false, 0), true).expect("sent");
+        let mut body = response.await.expect("a response").into_body();
+        body.data().await.expect("its first part").expect("good");
+        assert!(ledger.used(MemoryUse::Responses) >= LARGE);
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn clients_that_stop_midway_hold_nobody_up() {
     let patience = Duration::from_millis(100);
-    let limits =
-        MemoryLimits { bytes: MIB + 100, bytes_each: MIB + 100, patience, ..MemoryLimits::default() };
+    let ledger = Ledger::new(6 * MIB);
+    let limits = MemoryLimits { patience, ..MemoryLimits::default() };
     let (room, body) = (&MemoryBudget::new(limits), &large());
     for path in ["/length", Measure::PATH] {
-        let stopped = connected(room, |to| async move {
+        let stopped = charged(&ledger, room, |to| async move {
             let request = request(path, path == Measure::PATH, body.len());
             let half = body.slice(..MIB / 2);
             let (head, answer) = send(&to, request, half, true, &Underway::default()).await;
             (head, text(answer).await)
         });
-        let other = connected(room, |to| async move {
+        let other = charged(&ledger, room, |to| async move {
             tokio::time::sleep(patience / 2).await;
             let request = request("/length", false, body.len());
             text(send(&to, request, body.clone(), false, &Underway::default()).await.1).await

@@ -7,15 +7,17 @@
 //! anew.
 
 mod reads;
+mod turns;
+mod watch_memory;
 
+use crate::client_room::ClientRoom;
 use crate::request::{
     MemberReply, Origin, Refusal, RequestResult, WatchFrame, ZnodeChange, ZnodeEvent, ZnodeRequest,
     ZnodeStatus,
 };
-use crate::storage::table_damage::catch_damage;
 use crate::watch::MachineReader;
 use crate::watch::hub::AddressedFrame;
-use crate::watch::znodes::ZnodeWatchTable;
+use crate::watch::znodes::{ZNODE_WATCH_BYTES, ZnodeWatchTable};
 use bytes::Bytes;
 use oarlock_state::auth::RequiredAccess;
 use oarlock_state::{AppliedEntry, Machine};
@@ -24,13 +26,13 @@ use oarlock_types::event::{EventKind, Keyspace};
 use oarlock_types::tree::TreeReply;
 use oarlock_types::tree::acl::{self, Identities};
 use oarlock_types::{Caller, Event, Query, Rejection, SessionChange, SessionId};
-use reads::{ReadContext, ZnodeReading};
+use reads::ZnodeReading;
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use turns::ParkedZnodeReads;
 
 /// Limit on the long reads that hold data at the same time.
 const ACTIVE_READS_MAX: usize = 16;
-/// Divisor for the part of a round's records that one read may use before the next one continues.
-const TURN_DIVISOR: usize = 4;
 /// Limit on the paths in the reply to [`ZnodeRequest::ListWatches`].
 const LISTED_PATHS_MAX: usize = 100_000;
 
@@ -41,6 +43,12 @@ struct ZnodeClient {
     caller: Caller,
     identities: Identities,
     watch_rights: ZnodeWatchRights,
+    /// Reads that wait without data, in the order of their arrival.
+    parked: VecDeque<(Origin, ZnodeReading)>,
+    /// Memory of this round's events.
+    event_bytes: usize,
+    /// Standing memory for watches and events.
+    reserved_bytes: usize,
 }
 
 /// State of the check that a connection's user may read the znodes that it watches.
@@ -70,20 +78,25 @@ pub(super) struct ZnodeClients {
     table: ZnodeWatchTable,
     /// Reads that continue in a later round. Only the first [`ACTIVE_READS_MAX`] hold data, and they take turns.
     long_reads: VecDeque<(Origin, ZnodeReading)>,
-    watches_max: usize,
+    parked: ParkedZnodeReads,
+    /// Connections whose watches have fired in this round.
+    notified: Vec<u64>,
+    room: Arc<dyn ClientRoom>,
     round_records: usize,
     /// Records that long reads may still examine in this round.
     records_left: usize,
 }
 
 impl ZnodeClients {
-    pub(super) fn new(watches_max: usize, round_records: usize) -> Self {
+    pub(super) fn new(room: Arc<dyn ClientRoom>, round_records: usize) -> Self {
         Self {
             clients: BTreeMap::new(),
             connections: BTreeMap::new(),
             table: ZnodeWatchTable::default(),
             long_reads: VecDeque::new(),
-            watches_max,
+            parked: ParkedZnodeReads::default(),
+            notified: Vec::new(),
+            room,
             round_records,
             records_left: round_records,
         }
@@ -99,8 +112,15 @@ impl ZnodeClients {
     ) -> Option<RequestResult> {
         match request {
             ZnodeRequest::Attach { session, last_sequence, identities } => {
-                let client =
-                    ZnodeClient { session, caller, identities, watch_rights: ZnodeWatchRights::Checked };
+                let client = ZnodeClient {
+                    session,
+                    caller,
+                    identities,
+                    watch_rights: ZnodeWatchRights::Checked,
+                    parked: VecDeque::new(),
+                    event_bytes: 0,
+                    reserved_bytes: 0,
+                };
                 Some(self.attach(state, origin.conn, client, last_sequence))
             }
             ZnodeRequest::Identify(identities) => Some(match self.clients.get_mut(&origin.conn) {
@@ -113,17 +133,7 @@ impl ZnodeClients {
             ZnodeRequest::ListWatches if caller == Caller::Server => {
                 Some(Ok(answer(state.machine, self.list())))
             }
-            request => {
-                let mut reading = ZnodeReading::new(request);
-                let result = self.take_turn(state, origin, &mut reading, out);
-                if result.is_none() {
-                    if self.long_reads.len() >= ACTIVE_READS_MAX {
-                        reading.drop_data();
-                    }
-                    self.long_reads.push_back((origin, reading));
-                }
-                result
-            }
+            request => self.begin_read(state, origin, ZnodeReading::new(request), out),
         }
     }
 
@@ -144,54 +154,6 @@ impl ZnodeClients {
         self.connections.insert(session, conn);
         self.clients.insert(conn, client);
         Ok(MemberReply::Done)
-    }
-
-    fn take_turn(
-        &mut self,
-        state: MachineReader<'_>,
-        origin: Origin,
-        reading: &mut ZnodeReading,
-        out: &mut Vec<AddressedFrame>,
-    ) -> Option<RequestResult> {
-        let Some(client) = self.clients.get_mut(&origin.conn) else { return Some(Err(not_attached())) };
-        let budget = self.records_left.min(self.round_records.div_ceil(TURN_DIVISOR));
-        let watches_max = self.watches_max;
-        let table = &mut self.table;
-        let mut context = ReadContext { state, conn: origin.conn, client, table, watches_max, budget, out };
-        let result = catch_damage(|| reading.advance(&mut context));
-        let result = result.unwrap_or_else(|_| Err(Refusal::damaged_table())).transpose();
-        self.records_left -= budget - context.budget;
-        Some(result?.map(|reply| answer(state.machine, reply)))
-    }
-
-    /// Continues the long reads until one is complete, or the records of this round are used up. Its reply must be sent
-    /// before anything else is done.
-    pub(super) fn continue_read(
-        &mut self,
-        state: MachineReader<'_>,
-        out: &mut Vec<AddressedFrame>,
-    ) -> Option<(Origin, RequestResult)> {
-        while self.records_left > 0 {
-            let (origin, mut reading) = self.long_reads.pop_front()?;
-            match self.take_turn(state, origin, &mut reading, out) {
-                Some(result) => return Some((origin, result)),
-                None => {
-                    self.long_reads.insert(self.long_reads.len().min(ACTIVE_READS_MAX - 1), (origin, reading))
-                }
-            }
-        }
-        None
-    }
-
-    /// Lets long reads examine the records of a whole round again.
-    pub(super) fn renew_budget(&mut self) {
-        self.records_left = self.round_records;
-    }
-
-    /// Ends a round. Returns true if there is more to do at once.
-    pub(super) fn end_round(&mut self) -> bool {
-        self.renew_budget();
-        self.table.remove_closed(self.round_records) || !self.long_reads.is_empty()
     }
 
     /// Delivers the events of an applied entry, and cancels the connections of sessions that have ended or moved.
@@ -245,7 +207,12 @@ impl ZnodeClients {
         out: &mut Vec<AddressedFrame>,
     ) {
         for conn in self.table.fire(&event.path, event.change) {
-            let Some(client) = self.clients.get(&conn) else { continue };
+            let Some(client) = self.clients.get_mut(&conn) else { continue };
+            if client.event_bytes == 0 {
+                self.notified.push(conn);
+            }
+            client.event_bytes += ZNODE_WATCH_BYTES;
+
             if client.watch_rights != ZnodeWatchRights::Checked
                 && let Err(rejection) = client.check_user(state, &KeyRange::Key(event.path.clone()))
             {
@@ -254,6 +221,7 @@ impl ZnodeClients {
                 }
             } else if acl.is_none_or(|acl| acl::permits(acl, acl::READ, &client.identities)) {
                 out.push((Origin { conn, tag: 0 }, WatchFrame::Znode(event.clone())));
+                self.charge_or_cancel(conn, out);
             }
         }
     }
@@ -277,6 +245,8 @@ impl ZnodeClients {
         if let Some(client) = self.clients.remove(&conn) {
             self.connections.remove(&client.session);
             self.table.close(conn);
+            self.parked.leave_large(conn);
+            self.room.release_standing(conn, client.reserved_bytes);
         }
     }
 

@@ -4,6 +4,7 @@
 //! between are applied to it. It is then the list of the revision at which the last page was read.
 
 use super::{ZnodeClient, ZnodeWatchRights};
+use crate::client_room::ClientRoom;
 use crate::request::{
     Origin, Refusal, WatchFrame, ZnodeChange, ZnodeEvent, ZnodePart, ZnodeRead, ZnodeRequest, ZnodeWatch,
 };
@@ -22,6 +23,8 @@ use std::collections::BTreeSet;
 const REPLY_BYTES_MAX: usize = 64 << 20;
 /// Bytes of data that count as one record of a round.
 const BYTES_PER_RECORD: usize = 4_096;
+/// Memory of a collected name or result beside its content, in bytes.
+const ITEM_BYTES: usize = 64;
 
 /// A reply, or `None` if the request needs another turn.
 type Step<E> = Result<Option<TreeReply>, E>;
@@ -29,10 +32,16 @@ type Step<E> = Result<Option<TreeReply>, E>;
 /// Everything that a request needs for one turn.
 pub(super) struct ReadContext<'a> {
     pub(super) state: MachineReader<'a>,
-    pub(super) conn: u64,
+    pub(super) origin: Origin,
     pub(super) client: &'a mut ZnodeClient,
     pub(super) table: &'a mut ZnodeWatchTable,
-    pub(super) watches_max: usize,
+    pub(super) room: &'a dyn ClientRoom,
+    /// Room that the reply already has.
+    pub(super) reserved_bytes: usize,
+    /// Size of the largest reply that may ask for room in this turn.
+    pub(super) turn_bytes_max: usize,
+    /// Size of the reply once it is complete, whether it has found room or not.
+    pub(super) reply_bytes: Option<usize>,
     /// Records that a long request may still examine in this turn.
     pub(super) budget: usize,
     pub(super) out: &'a mut Vec<AddressedFrame>,
@@ -60,21 +69,25 @@ impl ReadContext<'_> {
         self.client.check_user(self.state, &KeyRange::prefix(&descendants))
     }
 
-    fn watch(&mut self, watch: ZnodeWatch, path: &Bytes) -> Result<(), Refusal> {
+    fn watch(&mut self, watch: ZnodeWatch, path: &Bytes) {
         // No znode has a longer path, so the watch could only take memory.
-        if path.len() > KEY_BYTES_MAX {
-            return Ok(());
+        if path.len() <= KEY_BYTES_MAX {
+            self.table.add(self.origin.conn, path, watch);
         }
-        if self.table.len() >= self.watches_max && !self.table.has(self.conn, path, None) {
-            let what = format!("this member has {} watches on znodes, which is its limit", self.watches_max);
-            return Err(Refusal::Invalid { what });
-        }
-        self.table.add(self.conn, path, watch);
-        Ok(())
+    }
+
+    /// Returns a complete reply if there is room for it.
+    fn admit(&mut self, reply: Option<TreeReply>) -> Option<TreeReply> {
+        let bytes = reply.as_ref()?.content_bytes();
+        self.reply_bytes = Some(bytes);
+        let missing = bytes.saturating_sub(self.reserved_bytes);
+        let has_room =
+            missing == 0 || bytes <= self.turn_bytes_max && self.room.reserve_response(self.origin, missing);
+        if has_room { reply } else { None }
     }
 
     /// Sets a watch from an earlier connection, or fires it if its change came after the revision `seen`.
-    fn renew(&mut self, watch: ZnodeWatch, path: &Bytes, seen: Revision) -> Result<(), Refusal> {
+    fn renew(&mut self, watch: ZnodeWatch, path: &Bytes, seen: Revision) {
         // Clients ignore an error here, and believe that they watch. So the watch is set, and fires once it is permitted.
         if self.check_user_for(watch, path).is_err() {
             self.client.watch_rights = ZnodeWatchRights::Incomplete;
@@ -88,8 +101,7 @@ impl ReadContext<'_> {
             _ => return self.watch(watch, path),
         };
         let event = ZnodeEvent { change, path: path.clone(), revision: None };
-        self.out.push((Origin { conn: self.conn, tag: 0 }, WatchFrame::Znode(event)));
-        Ok(())
+        self.out.push((Origin { conn: self.origin.conn, tag: 0 }, WatchFrame::Znode(event)));
     }
 }
 
@@ -98,6 +110,12 @@ impl ReadContext<'_> {
 pub(super) struct ZnodeReading {
     request: ZnodeRequest,
     progress: ReadProgress,
+    /// Size that the reply had when it found no room.
+    pub(super) needed_bytes: usize,
+    /// Room that is reserved for the next turn.
+    pub(super) reserved_bytes: usize,
+    /// True while the read waits for its turn to collect a large reply, or has it.
+    pub(super) is_large: bool,
 }
 
 #[derive(Debug, Default)]
@@ -124,7 +142,33 @@ struct PartialChildren {
 
 impl ZnodeReading {
     pub(super) fn new(request: ZnodeRequest) -> Self {
-        Self { request, progress: ReadProgress::default() }
+        Self {
+            request,
+            progress: ReadProgress::default(),
+            needed_bytes: 0,
+            reserved_bytes: 0,
+            is_large: false,
+        }
+    }
+
+    /// Reserves the room that the reply has lacked, before it is built again.
+    pub(super) fn reserve(&mut self, room: &dyn ClientRoom, origin: Origin) -> bool {
+        let has_room = self.needed_bytes == 0 || room.reserve_response(origin, self.needed_bytes);
+        self.reserved_bytes = if has_room { self.needed_bytes } else { 0 };
+        has_room
+    }
+
+    /// Returns true for a read whose reply may be large although it takes only one turn.
+    pub(super) fn copies_at_once(&self) -> bool {
+        matches!(self.request, ZnodeRequest::Read(ZnodeRead { part: ZnodePart::Data | ZnodePart::Acl, .. }))
+    }
+
+    /// Memory of the collected data, in bytes.
+    pub(super) fn held_bytes(&self) -> usize {
+        let ReadProgress { results, bytes, children, ephemerals, .. } = &self.progress;
+        let of_children =
+            children.as_ref().map_or(0, |children| children.bytes + ITEM_BYTES * children.names.len());
+        bytes + ITEM_BYTES * (results.len() + ephemerals.len()) + of_children
     }
 
     /// Drops the collected data, which is read again later. Watches that were renewed stay so.
@@ -146,37 +190,47 @@ impl ZnodeReading {
         }
     }
 
-    /// Takes a turn. A request that is not long needs only one, whatever the budget is.
+    /// Takes a turn. A request that is not long needs only one, whatever the budget is, if its reply finds room.
     pub(super) fn advance(&mut self, context: &mut ReadContext<'_>) -> Step<Refusal> {
         if context.budget == 0 && self.request.may_be_long() {
             return Ok(None);
         }
+        if self.is_large && self.held_bytes() > context.room.response_bytes_max() {
+            return Err(Rejection::from(TreeRejection::ReplyTooLarge).into());
+        }
+
         let progress = &mut self.progress;
         match &self.request {
             ZnodeRequest::Read(read) => return progress.read_and_watch(context, read),
-            ZnodeRequest::MultiRead(reads) => return Ok(progress.multi_read(context, reads)?),
-            ZnodeRequest::Ephemerals { prefix } => return Ok(progress.ephemerals(context, prefix)?),
+            ZnodeRequest::MultiRead(reads) => {
+                let reply = progress.multi_read(context, reads)?;
+                return Ok(context.admit(reply));
+            }
+            ZnodeRequest::Ephemerals { prefix } => {
+                let reply = progress.ephemerals(context, prefix)?;
+                return Ok(context.admit(reply));
+            }
             ZnodeRequest::SetWatches { seen, watches } => {
                 for (watch, path) in &watches[progress.renewed..] {
                     if context.budget == 0 {
                         return Ok(None);
                     }
                     context.spend(1);
-                    context.renew(*watch, path, *seen)?;
+                    context.renew(*watch, path, *seen);
                     progress.renewed += 1;
                 }
             }
             ZnodeRequest::AddWatch(watch, path) => {
                 context.check_user_for(*watch, path)?;
-                context.watch(*watch, path)?;
+                context.watch(*watch, path);
             }
             ZnodeRequest::CheckWatch(watch, path) | ZnodeRequest::RemoveWatch(watch, path)
-                if !context.table.has(context.conn, path, *watch) =>
+                if !context.table.has(context.origin.conn, path, *watch) =>
             {
                 return Err(Rejection::from(TreeRejection::NoWatcher).into());
             }
             ZnodeRequest::CheckWatch(..) => {}
-            ZnodeRequest::RemoveWatch(watch, path) => context.table.remove(context.conn, path, *watch),
+            ZnodeRequest::RemoveWatch(watch, path) => context.table.remove(context.origin.conn, path, *watch),
             ZnodeRequest::Attach { .. } | ZnodeRequest::Identify(_) | ZnodeRequest::ListWatches => {
                 return Err(Refusal::Invalid { what: "a client cannot make this request".to_owned() });
             }
@@ -188,7 +242,8 @@ impl ZnodeReading {
 impl ReadProgress {
     fn read_and_watch(&mut self, context: &mut ReadContext<'_>, read: &ZnodeRead) -> Step<Refusal> {
         context.check_user(&read.path)?;
-        let step = self.read(context, read);
+        // Room comes first: the event of a watch must not precede the reply that has set it.
+        let step = self.read(context, read).map(|reply| context.admit(reply));
         let watch = match (read.part, &step) {
             _ if !read.watch => None,
             (ZnodePart::Stat | ZnodePart::Data, Ok(Some(_))) => Some(ZnodeWatch::Data),
@@ -197,7 +252,7 @@ impl ReadProgress {
             _ => None,
         };
         if let Some(watch) = watch {
-            context.watch(watch, &read.path)?;
+            context.watch(watch, &read.path);
         }
         Ok(step.map_err(Rejection::from)?)
     }
@@ -221,7 +276,7 @@ impl ReadProgress {
         let earlier = self.children.take();
         let after = earlier.as_ref().map_or(&[][..], |earlier| &earlier.last_read);
         let (page, stat, more) = context.tree().children(parent, after, context.budget)?;
-        context.spend(page.len().max(1));
+        context.spend(page.len().max(1) + encoded_bytes(&page) / BYTES_PER_RECORD);
         if earlier.is_none() && !more {
             return Ok(Some(TreeReply::Children { names: page, more, stat }));
         }
@@ -268,7 +323,7 @@ impl ReadProgress {
         else {
             unreachable!("the state answers a query for ephemeral znodes with their paths");
         };
-        context.spend(paths.len().max(1));
+        context.spend(paths.len().max(1) + encoded_bytes(&paths) / BYTES_PER_RECORD);
         self.add_bytes(encoded_bytes(&paths))?;
         self.ephemerals.extend(paths);
         Ok((!more).then(|| TreeReply::Ephemerals { paths: std::mem::take(&mut self.ephemerals), more }))

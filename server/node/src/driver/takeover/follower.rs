@@ -74,7 +74,7 @@ impl RaftDriver {
     }
 
     /// Pings another member, if its program answers pings.
-    fn ping(&mut self, now: Now, to: MemberId) {
+    pub(super) fn ping(&mut self, now: Now, to: MemberId) {
         if to == self.options.node || !self.takeover.supports_pings.contains(&to) {
             return;
         }
@@ -83,7 +83,7 @@ impl RaftDriver {
             sent_us: now.mono_us,
             suspected_term: if self.takeover.suspects { self.leader_term.term } else { 0 },
             wants_opinion: self.needs_quick_leader(now),
-            state_waits: self.takeover.state_waits_since_us.is_some(),
+            state_waits: self.takeover.state_waits_since_us.is_some() || self.has_overdue_entries(),
         };
         self.outgoing.push((to, Body::Ping(ping)));
     }
@@ -119,6 +119,10 @@ impl RaftDriver {
         let earlier = successors.iter().take_while(|voter| **voter != node).count() as u64;
         let first_since_us = *self.takeover.first_since_us.get_or_insert(now.mono_us);
         if now.mono_us < first_since_us + earlier * self.ping_interval_us() / 2 {
+            return;
+        }
+        // A slow leader still answers keep-alives, and this member could not. A dead one is left to the election timeout.
+        if self.has_overdue_entries() {
             return;
         }
         self.replica.take_over();

@@ -14,11 +14,15 @@
 //! | `election` | who campaigns if the first candidate does not win |
 //! | `detector`, `response_times` | whether a follower suspects the leader |
 //! | `patience` | the limits from which a leader counts as slow |
+//! | `apply_lag` | which members should not become the leader now |
 //! | `slow_disk` | when a leader gives up the leadership because of its own disk |
+//! | `halt` | when a member stops applying, and who leads then |
 
+mod apply_lag;
 mod detector;
 mod election;
 mod follower;
+mod halt;
 mod patience;
 mod response_times;
 mod slow_disk;
@@ -26,6 +30,7 @@ mod slow_disk;
 use super::RaftDriver;
 use crate::io::Now;
 use crate::messages::LeaderTerm;
+use apply_lag::RecentCommits;
 use detector::FailureDetector;
 use election::TakeoverElection;
 use oarlock_proto::internal::peer::envelope::Body;
@@ -73,6 +78,7 @@ pub(super) struct Takeover {
     chosen_term: u64,
     /// Time since which committed entries wait for the disk of the state.
     state_waits_since_us: Option<u64>,
+    commits: RecentCommits,
 }
 
 impl Takeover {
@@ -95,6 +101,7 @@ impl Takeover {
             election: None,
             chosen_term: 0,
             state_waits_since_us: None,
+            commits: RecentCommits::default(),
         }
     }
 

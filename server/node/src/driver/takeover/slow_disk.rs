@@ -5,8 +5,9 @@ use crate::driver::RaftDriver;
 use crate::io::Now;
 
 impl RaftDriver {
-    /// Records whether committed entries wait because the disk of the state cannot keep up.
+    /// Records whether committed entries wait because the disk of the state cannot keep up. A halt counts the same.
     pub fn note_state_waits(&mut self, now: Now, waits: bool) {
+        let waits = waits || self.options.halt_before.is_some();
         let since_us = &mut self.takeover.state_waits_since_us;
         *since_us = waits.then(|| since_us.unwrap_or(now.mono_us));
     }
@@ -41,13 +42,18 @@ impl RaftDriver {
     fn hand_over_if_state_waits(&mut self, now: Now) {
         let Some(since_us) = self.takeover.state_waits_since_us else { return };
         let waited_us = now.mono_us.saturating_sub(since_us);
-        if waited_us < self.takeover.patience.state_us(now.mono_us) {
+        let is_halted = self.options.halt_before.is_some();
+        if !is_halted && waited_us < self.takeover.patience.state_us(now.mono_us) {
             return;
         }
         let recent_us = now.mono_us.saturating_sub(self.options.tick_us());
         let pings = self.takeover.received.iter();
         let mut keeping_up = pings.filter(|(_, (at_us, ping))| *at_us >= recent_us && !ping.state_waits);
         if let Some((to, _)) = keeping_up.find(|(to, _)| self.replica.transfer_leader(**to).is_ok()) {
+            if is_halted {
+                slog::warn!(self.logger, "this member has halted, leadership is handed over"; "to" => %to);
+                return;
+            }
             slog::warn!(self.logger, "the disk cannot keep up, leadership is handed over";
                 "waited_ms" => waited_us / 1_000, "to" => %to);
             self.takeover.patience.double(now.mono_us);

@@ -175,6 +175,7 @@ fn query(range: KeyRange) -> RangeQuery {
         limit: 2,
         byte_budget: 3,
         whole: false,
+        top: None,
         reverse: true,
         keys_only: true,
         count_only: true,

@@ -11,15 +11,14 @@ mod tests;
 pub use access::LostAccessChange;
 
 use self::access::FailoverPosition;
+use super::file_copies::{copy_log, copy_state};
 use super::temporary_dir::TemporaryDir;
 use crate::consensus::{self, ReplicaStartError};
 use crate::lifecycle::KEPT_UNTIL;
 use crate::storage::data_dir::{DirectoryMarker, MEMBER};
-use crate::storage::disk::RealDisk;
-use crate::storage::log::{self, LogOptions, SegmentedLog};
-use crate::storage::rocks::{RocksBase, RocksOptions};
+use crate::storage::log::{self, SegmentedLog};
 use crate::storage::state::{StateOptions, StateStore};
-use crate::storage::{LogStore, StorageError, StorageResult, checked_file, io_error};
+use crate::storage::{LogStore, StorageError, checked_file, io_error};
 use bytes::Bytes;
 use oarlock_state::keys::{self, Space};
 use oarlock_state::{LoadError, Machine, View, codec};
@@ -30,11 +29,7 @@ use oarlock_types::{Event, EventKind, Index, Revision};
 use std::fs::{self, File, TryLockError};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use thiserror::Error;
-
-/// Size of the segment that the copy of a log may begin when it is opened, in bytes.
-const SEGMENT_BYTES: u64 = 1 << 20;
 
 /// The writes that only the old timeline had.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -150,9 +145,7 @@ pub fn lost_writes(
     let noted = members.iter().filter_map(|member| member.kept_revision).min();
     let kept_revision = after_revision.or(noted).ok_or(LostWritesError::UnknownBreak)?;
     let (best, committed) = best_log(&members, is_stopped)?.ok_or(LostWritesError::UnknownBreak)?;
-    let state_copy = best.work_dir.path().join("state");
-    copy_files(&best.member.path.join("state"), &state_copy)?;
-    let base = Arc::new(RocksBase::open(&state_copy, &RocksOptions::default())?);
+    let base = copy_state(&best.member.path, &best.work_dir)?;
     let mut state = StateStore::open(base, StateOptions::default())?;
     let mut machine = Machine::load(&state)?;
     let first = Revision(kept_revision.saturating_add(1));
@@ -276,10 +269,7 @@ fn best_log<'m>(
             return Err(LostWritesError::Interrupted);
         }
         let work_dir = TemporaryDir::temporary()?;
-        let path = work_dir.path().join("log");
-        copy_files(&member.path.join("log"), &path)?;
-        let options = LogOptions { segment_bytes: SEGMENT_BYTES, window_bytes: 0, salt: rand::random() };
-        let (log, _) = SegmentedLog::open(Box::new(RealDisk::default()), &path, options)?;
+        let log = copy_log(&member.path, &work_dir)?;
         let commit = log.hard_state().commit.min(log.last_index());
         commits.push((commit, log.term(commit)?));
         let end = (log.term(log.last_index())?.unwrap_or(log.base().1), log.last_index());
@@ -295,24 +285,6 @@ fn best_log<'m>(
         }
     }
     Ok(Some((best, committed)))
-}
-
-/// Copies the files of a directory. Tables of the state never change, so links to them do as well.
-fn copy_files(from: &Path, to: &Path) -> StorageResult<()> {
-    fs::create_dir(to).map_err(|error| io_error("create", to, error))?;
-    for entry in fs::read_dir(from).map_err(|error| io_error("list", from, error))? {
-        let entry = entry.map_err(|error| io_error("list", from, error))?;
-        let (source, target) = (entry.path(), to.join(entry.file_name()));
-        let is_table = source.extension().is_some_and(|extension| extension == "sst");
-        if !source.is_file() || is_table && fs::hard_link(&source, &target).is_ok() {
-            continue;
-        }
-        // `fs::copy` would keep the permissions of a backup that is read-only.
-        let copied =
-            File::open(&source).and_then(|mut file| std::io::copy(&mut file, &mut File::create(&target)?));
-        copied.map_err(|error| io_error("copy", &source, error))?;
-    }
-    Ok(())
 }
 
 /// Reads the changes from revision `first` on that the state remembers. A state has only committed ones.

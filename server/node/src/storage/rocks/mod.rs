@@ -4,11 +4,14 @@
 //!   write-ahead log: the Raft log has the same purpose, and entries that were not written are replayed from there.
 //! * After an error in the background, RocksDB refuses all writes, so the next flush reports it.
 
+mod garbage;
+mod history_size;
 mod range_removals;
 mod scrub;
 mod tables;
 mod verify;
 
+pub use self::garbage::{MergeOutcome, MergeThreshold};
 pub use self::verify::{VerifyPace, verify_tables, yield_to_writes};
 
 use self::tables::{TABLE_BYTES, TableBuilder};
@@ -17,6 +20,7 @@ use super::{
 };
 use bytes::Bytes;
 use oarlock_base::open_files::OpenFileLimits;
+use oarlock_types::Revision;
 use oarlock_types::command::successor;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
@@ -27,6 +31,7 @@ use rocksdb::{
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Mutex, RwLock};
 
 /// Name of the column family that contains all records.
 const STATE: &str = "state";
@@ -73,6 +78,11 @@ pub struct RocksBase {
     table_builder: TableBuilder,
     /// Disk space is low, so tables are merged at once.
     is_low_on_space: AtomicBool,
+    /// A compacted revision, and the bytes of the events that were left below it.
+    compacted_history: Mutex<(Revision, u64)>,
+    /// Shared by the running merges and long scans.
+    long_work: RwLock<()>,
+    is_closing: AtomicBool,
 }
 
 impl RocksBase {
@@ -129,6 +139,9 @@ impl RocksBase {
             path: path.to_path_buf(),
             table_builder: workshop,
             is_low_on_space: AtomicBool::new(false),
+            compacted_history: Mutex::default(),
+            long_work: RwLock::default(),
+            is_closing: AtomicBool::new(false),
         })
     }
 
@@ -315,6 +328,10 @@ impl BaseStore for RocksBase {
             ("max_bytes_for_level_multiplier", growth.as_str()),
         ];
         self.db.set_options_cf(self.state(), &options).map_err(|error| self.error(&error))
+    }
+
+    fn history_bytes(&self) -> u64 {
+        self.counted_history_bytes()
     }
 
     fn size_bytes(&self) -> u64 {

@@ -1,6 +1,7 @@
 //! Manifest of a snapshot: the list of its files with their checksums.
 
 use super::TransferError;
+use super::expiry::{ChecksummedFiles, fingerprint};
 use crate::storage::records::StateMeta;
 use crate::storage::{StorageResult, io_error};
 use crc32fast::Hasher;
@@ -39,16 +40,21 @@ pub struct SnapshotFile {
 impl Manifest {
     /// Creates a manifest of the files in `dir`, and makes them durable. Each file is read once. Only files that are
     /// hard links into the previous snapshot need not be read, as its manifest describes them; this is most of a
-    /// store.
-    pub(super) fn of_dir(dir: &Path, meta: StateMeta, before: Option<(&Path, &Self)>) -> StorageResult<Self> {
+    /// store. The same holds for the files of an `expired` snapshot.
+    pub(super) fn of_dir(
+        dir: &Path,
+        meta: StateMeta,
+        before: Option<(&Path, &Self)>,
+        expired: &ChecksummedFiles,
+    ) -> StorageResult<Self> {
         let entries = fs::read_dir(dir).map_err(|error| io_error("list", dir, error))?;
         let mut files = Vec::new();
         for entry in entries {
             let path = entry.map_err(|error| io_error("list", dir, error))?.path();
             let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default().to_owned();
-            if let Some(known) =
-                before.and_then(|(old, manifest)| manifest.linked(&name, &old.join(&name), &path))
-            {
+            let linked = before.and_then(|(old, manifest)| manifest.linked(&name, &old.join(&name), &path));
+            let remembered = || expired.get(&fingerprint(&path)?).filter(|file| file.name == name);
+            if let Some(known) = linked.or_else(remembered) {
                 files.push(known.clone());
                 continue;
             }

@@ -4,7 +4,7 @@
 //! cannot leave an installation half done.
 //!
 //! ```text
-//! snapshot/out-<index>/manifest.json, state/…          created by this member, to be sent; the newest two are kept
+//! snapshot/out-<index>/manifest.json, state/…          created by this member, to be sent; expires when unused
 //! snapshot/in-<index>-<term>/manifest.json, state/…    being received
 //! snapshot/complete-<index>-<term>/…                   received and verified, not yet installed
 //! snapshot/install.json                                an installation has begun
@@ -12,6 +12,7 @@
 //! snapshot/scrub.tmp/                                  links to the state's tables, while they are verified
 //! ```
 
+mod expiry;
 mod export;
 mod install;
 mod manifest;
@@ -38,7 +39,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use thiserror::Error;
 
-/// Number of own snapshots to keep.
+/// Limit on the own snapshots without readers, for backups that follow each other faster than they expire.
 const OUT_KEPT: usize = 2;
 /// Size limit of a chunk, in bytes.
 pub const CHUNK_BYTES_MAX: usize = 1 << 20;
@@ -85,6 +86,7 @@ pub struct SnapshotStore {
     cluster_id: u64,
     /// Number of readers of each snapshot. Snapshots with readers are not removed.
     readers: Arc<Mutex<BTreeMap<u64, usize>>>,
+    expiry: Mutex<expiry::SnapshotExpiry>,
     alarm: Arc<DamageAlarm>,
 }
 
@@ -102,6 +104,7 @@ impl SnapshotStore {
             state_dir: state_dir.to_path_buf(),
             cluster_id,
             readers: Arc::default(),
+            expiry: Mutex::default(),
             alarm: Arc::default(),
         };
         store.remove_all(|name| name.ends_with(".tmp"))?;
@@ -140,6 +143,7 @@ impl SnapshotStore {
     /// Errors of the base and of the file system; [`StorageError::State`] if the base is not at `meta.index`.
     pub fn create(&self, base: &dyn BaseStore, meta: &StateMeta) -> StorageResult<Manifest> {
         let dir = self.out_dir(meta.index);
+        self.lock_expiry().unused_since.remove(&meta.index);
         if let Some(manifest) = checked_file::read::<Manifest>(&dir.join(MANIFEST))? {
             return Ok(manifest);
         }
@@ -153,7 +157,8 @@ impl SnapshotStore {
         let before =
             self.latest().unwrap_or(None).map(|before| (self.out_dir(before.meta.index).join(STATE), before));
         let before = before.as_ref().map(|(dir, manifest)| (dir.as_path(), manifest));
-        let manifest = Manifest::of_dir(&unfinished.join(STATE), meta.clone(), before)?;
+        let expired = std::mem::take(&mut self.lock_expiry().files);
+        let manifest = Manifest::of_dir(&unfinished.join(STATE), meta.clone(), before, &expired)?;
         sync_dir(&unfinished.join(STATE))?;
         checked_file::write(&unfinished.join(MANIFEST), &manifest)?;
         rename(&unfinished, &dir)?;
@@ -181,6 +186,7 @@ impl SnapshotStore {
             return Err(TransferError::Refused(TABLE_DAMAGED.to_owned()));
         }
         *self.lock_readers().entry(index).or_default() += 1;
+        self.lock_expiry().unused_since.remove(&index);
         let dir = self.out_dir(index);
         let mut reader = SnapshotReader {
             state: dir.join(STATE),
@@ -214,6 +220,7 @@ impl SnapshotStore {
     /// # Errors
     /// Errors of the file system.
     pub fn remove_own_snapshots(&self) -> StorageResult<()> {
+        self.lock_expiry().files.clear();
         self.remove_all(|name| name.starts_with(OUT))
     }
 
@@ -230,6 +237,7 @@ impl SnapshotStore {
     /// # Errors
     /// Errors of the file system.
     pub fn remove_unread_snapshots(&self) -> StorageResult<()> {
+        self.lock_expiry().files.clear();
         self.remove_all_but(0)
     }
 

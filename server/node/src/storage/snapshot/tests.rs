@@ -228,6 +228,33 @@ fn a_peer_that_sends_nonsense_is_refused() {
 }
 
 #[test]
+fn an_unused_snapshot_expires_and_leaves_its_checksums() {
+    let sender = MemberDirectory::with_state(1);
+    let first = sender.take(1);
+    let expire = |seconds| {
+        let is_withdrawn = std::cell::Cell::new(false);
+        sender
+            .snapshots
+            .expire(std::time::Duration::from_secs(seconds), || is_withdrawn.set(true))
+            .expect("expire");
+        (sender.snapshots.names().expect("list").len(), is_withdrawn.get())
+    };
+    assert_eq!(expire(3600), (1, false));
+    let reader = sender.snapshots.reader(1).expect("reader");
+    assert_eq!(expire(0), (1, false));
+    drop(reader);
+    assert_eq!(expire(0), (0, true));
+
+    // Other content is noticed only if the file is read.
+    let large = first.files.iter().max_by_key(|file| file.size).expect("a table");
+    let file = fs::OpenOptions::new().write(true).open(sender.state_dir().join(&large.name)).expect("open");
+    let modified = file.metadata().and_then(|file| file.modified()).expect("a time");
+    file.write_all_at(b"damage", large.size / 2).expect("write");
+    file.set_modified(modified).expect("set");
+    assert!(sender.take(1).files.contains(large), "it was read again");
+}
+
+#[test]
 fn unchanged_files_are_read_only_for_the_first_snapshot() {
     let sender = MemberDirectory::with_state(1);
     let first = sender.take(1);
@@ -307,7 +334,11 @@ fn a_saved_snapshot_holds_no_key_of_tokens() {
         let kept = member.snapshots.names().expect("names");
         assert_eq!(kept, [format!("out-{index:016x}")], "nothing else is left behind");
         let state = member.snapshots.out_dir(index).join(STATE);
-        assert_eq!(Manifest::of_dir(&state, meta(index), None).expect("read"), manifest, "it was changed");
+        assert_eq!(
+            Manifest::of_dir(&state, meta(index), None, &Default::default()).expect("read"),
+            manifest,
+            "it was changed"
+        );
         saved
     };
     let holds = |saved: &[u8], key: &Bytes| saved.windows(key.len()).any(|bytes| bytes == key);

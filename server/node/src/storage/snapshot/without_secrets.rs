@@ -3,6 +3,7 @@
 //! With the keys that sign tokens, a person could act as any user, so a saved snapshot must not contain them. The
 //! copy uses hard links to the table files. Only the tables around the keys are written again.
 
+use super::expiry::ChecksummedFiles;
 use super::{Manifest, STATE, SnapshotReader};
 use crate::storage::dir_changes::remove_dir;
 use crate::storage::rocks::{RocksBase, RocksOptions};
@@ -16,7 +17,7 @@ use std::sync::Arc;
 /// Extension of table files. All other files are small, and are changed when a store is opened.
 const TABLE: &str = ".sst";
 /// The copy is open only briefly, at the same time as the store that serves requests.
-const OPTIONS: RocksOptions = RocksOptions { cache_bytes: 8 << 20, background_jobs: 2, open_files_max: 64 };
+const OPTIONS: RocksOptions = RocksOptions { cache_bytes: 1 << 20, background_jobs: 2, open_files_max: 64 };
 
 /// A copy without secrets. Removed when dropped.
 pub(super) struct CopyWithoutSecrets {
@@ -37,7 +38,8 @@ impl CopyWithoutSecrets {
         link(original, &linked)?;
         if remove_secrets(&linked, &state)? {
             let before = Some((original.state.as_path(), &original.manifest));
-            let manifest = Manifest::of_dir(&state, original.manifest.meta.clone(), before)?;
+            let manifest =
+                Manifest::of_dir(&state, original.manifest.meta.clone(), before, &ChecksummedFiles::new())?;
             clean.reader =
                 Some(SnapshotReader { state, manifest, read: Arc::default(), alarm: original.alarm.clone() });
         }

@@ -11,6 +11,8 @@ use std::collections::HashMap;
 
 /// Estimated memory for an entry in addition to its key and value, in bytes.
 const ENTRY_OVERHEAD_BYTES: usize = 96;
+/// Number of entries up to which a generation is freed at once, because that takes no time.
+const FREED_AT_ONCE: usize = 1_024;
 
 type Generation = HashMap<Bytes, Bytes, RandomState>;
 
@@ -53,6 +55,9 @@ impl ReadCache {
             self.young_bytes = 0;
             let young = std::mem::take(&mut self.young);
             self.expired = std::mem::replace(&mut self.old, young);
+            if self.expired.len() <= FREED_AT_ONCE {
+                self.expired.clear();
+            }
         }
     }
 

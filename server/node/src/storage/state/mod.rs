@@ -50,7 +50,7 @@ pub(super) const END_KEY: &[u8] = &[0xff];
 /// tables have.
 const DISK_FULL_TIMEOUT: Duration = Duration::from_secs(10);
 const DISK_FULL_PAUSE: Duration = Duration::from_millis(50);
-/// Factor by which the active overlay may exceed its limit before writers must wait for the flush.
+/// Factor by which both overlays together may exceed the limit of one before writers must wait for the flush.
 const OVERFULL_THRESHOLDS: usize = 4;
 
 /// Limits for flushes and the cache, and the reaction to errors of the base.
@@ -230,7 +230,7 @@ impl StateStore {
         if self.flushing || (self.active.len() == 0 && self.applied == self.durable_applied) {
             return None;
         }
-        let next = self.active.next();
+        let next = self.active.next(self.options.freeze_bytes);
         self.frozen = Arc::new(std::mem::replace(&mut self.active, next));
         self.frozen_order.replace(self.active_order.take());
         self.flushing = true;
@@ -263,9 +263,25 @@ impl StateStore {
         self.active.bytes() + self.frozen.bytes()
     }
 
-    /// Returns whether writers must wait for the running flush, because the active overlay is too large.
+    /// Returns whether writers must wait for the running flush, because the overlays are too large.
     pub fn is_overfull(&self) -> bool {
-        self.flushing && self.active.bytes() >= OVERFULL_THRESHOLDS * self.options.freeze_bytes
+        let limit = self.options.freeze_bytes;
+        self.flushing && self.active.bytes() >= limit && self.overlay_bytes() >= OVERFULL_THRESHOLDS * limit
+    }
+
+    /// Size of the events on disk and in memory, in bytes. They contain each current and each retained value once.
+    pub fn history_bytes(&self) -> u64 {
+        let stored = self.base.history_bytes();
+        // The base has the frozen events some time before the flush is reported.
+        let is_written =
+            self.flushing && read_applied(&*self.base).is_ok_and(|index| index > self.durable_applied);
+        let frozen = if is_written { 0 } else { self.frozen.event_bytes() };
+        stored + (frozen + self.active.event_bytes()) as u64
+    }
+
+    /// Returns whether removals of compacted history have yet to reach the disk.
+    pub fn has_unflushed_history_removals(&self) -> bool {
+        self.active.has_history_removals() || self.frozen.has_history_removals()
     }
 
     /// Returns whether a flush is running.

@@ -44,6 +44,8 @@ pub(super) struct Overlay {
     /// Number of tombstones outside of history that hide a record in a lower layer. Each scan passes over both.
     hidden: usize,
     bytes: usize,
+    /// Size of the events' keys and values.
+    event_bytes: usize,
 }
 
 /// A record in an overlay.
@@ -106,7 +108,9 @@ impl Overlay {
 
     /// Adds the events of the next entry, which determine its history records.
     pub(super) fn add_events(&mut self, mut events: Vec<Event>) {
-        self.bytes += events.iter().map(|event| size_of::<Event>() + event.content_bytes()).sum::<usize>();
+        let content_bytes: usize = events.iter().map(Event::content_bytes).sum();
+        self.event_bytes += content_bytes;
+        self.bytes += size_of_val(&events[..]) + content_bytes;
         self.latest = self.events.len();
         // A deletion may have a million events, so they are not copied.
         if self.events.is_empty() && events.len() > self.events.capacity() {
@@ -262,9 +266,12 @@ impl Overlay {
         first.is_some_and(|first| revision >= Some(first))
     }
 
-    /// An empty overlay with as much reserved memory as this one used.
-    pub(super) fn next(&self) -> Self {
-        Self { events: Vec::with_capacity(self.events.len()), ..Self::default() }
+    /// An empty overlay with as much reserved memory as this one used, up to `bytes_max`.
+    pub(super) fn next(&self, bytes_max: usize) -> Self {
+        Self {
+            events: Vec::with_capacity(self.events.len().min(bytes_max / size_of::<Event>())),
+            ..Self::default()
+        }
     }
 
     /// Number of records.
@@ -275,6 +282,16 @@ impl Overlay {
     /// Number of tombstones outside of history that hide a record in a lower layer.
     pub(super) fn hidden(&self) -> usize {
         self.hidden
+    }
+
+    /// Size of the events' keys and values, in bytes.
+    pub(super) fn event_bytes(&self) -> usize {
+        self.event_bytes
+    }
+
+    /// Returns whether the overlay has tombstones of reclaimed history.
+    pub(super) fn has_history_removals(&self) -> bool {
+        self.history_records > 0
     }
 
     /// Estimated memory use, in bytes.

@@ -3,6 +3,7 @@
 mod large_revisions;
 mod lock_watches;
 mod pool_watches;
+mod room;
 mod timelines;
 
 use super::MachineReader;
@@ -41,7 +42,6 @@ struct TestHub {
 
 const KEEP_ALL: HubOptions = HubOptions {
     recent_bytes: 1 << 20,
-    watches_max: 1_000_000,
     first_credit: 1 << 30,
     unread_bytes: 1 << 30,
     page_bytes: 400,
@@ -431,7 +431,7 @@ fn silent_clients_share_one_budget_and_do_not_delay_others() {
     const SILENT: std::ops::Range<u64> = 2..102;
     const BUDGET: usize = 1 << 20;
     let options = HubOptions { first_credit: 1 << 20, unread_bytes: BUDGET, page_bytes: 1 << 20, ..KEEP_ALL };
-    let mut world = TestHub::new(options);
+    let (mut world, room) = TestHub::with_room(options);
     for conn in std::iter::once(1).chain(SILENT) {
         let origin = Origin { conn, tag: 1 };
         let watch = spec(span("a", "b"), 0);
@@ -452,6 +452,7 @@ fn silent_clients_share_one_budget_and_do_not_delay_others() {
                 heard.insert(to.conn, through.get());
             }
         }
+        room.state().unsent = unread.values().sum();
         assert_eq!(heard[&1], world.hub.through.get(), "whoever reads is not held up");
     }
     let all: usize = unread.values().sum();

@@ -2,6 +2,7 @@
 
 use crate::codec::{RecordReader, RecordWriter};
 use crate::keys;
+use crate::read_cost::{MeteredView, record_cost};
 use crate::view::View;
 use bytes::Bytes;
 use oarlock_types::command::KeyRange;
@@ -15,8 +16,6 @@ const SPLIT_FACTOR: u64 = 2;
 const SCAN_FACTOR: u64 = 8;
 /// Divisor of the size of a new interval, for the size at which one is merged into the previous one.
 const MERGE_DIVISOR: u64 = 8;
-/// Number of bytes of a record that cost as much to scan as another record.
-const BYTES_PER_RECORD: usize = 1_024;
 /// Number of intervals that cost as much to add up as one record costs to scan.
 const INTERVALS_PER_RECORD: usize = 64;
 
@@ -137,7 +136,7 @@ impl Intervals {
                 return ControlFlow::Break(());
             }
             count += 1;
-            cost += 1 + record.len() / BYTES_PER_RECORD;
+            cost += record_cost(record.len());
             ControlFlow::Continue(())
         });
         *budget = budget.saturating_sub(cost);
@@ -166,8 +165,10 @@ impl Intervals {
         let whole = self.counts.range::<Bytes, _>((Included(first), Excluded(last)));
         let (intervals, between) =
             whole.fold((0, 0), |(intervals, sum), (_, count)| (intervals + 1, sum + count));
+        let view = &MeteredView::new(view);
         let ends = scan_count(view, start, Some(first)) + scan_count(view, last, end);
         *left = left.saturating_sub(ends as usize + intervals / INTERVALS_PER_RECORD);
+        view.charge(left);
         Some(between + ends)
     }
 }

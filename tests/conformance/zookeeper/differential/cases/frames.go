@@ -206,7 +206,7 @@ func neverReadsReplies(t *T) {
 }
 
 // The writer causes 600 MiB of events for 60 clients, which either get them all or lose their connections. A member
-// keeps up to 128 MiB of unread output.
+// with 1 GiB keeps about a quarter of that as unread output.
 func neverReadsEvents(t *T) {
 	const batches, batchSize = 10, 256
 	writer := t.open(0, longTimeout)

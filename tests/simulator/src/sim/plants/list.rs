@@ -30,7 +30,7 @@ pub(super) const ZOOKEEPER: &str = "zookeeper";
 pub(super) const MISTAKES: &str = "mistakes";
 
 /// List of all deliberate bugs.
-pub const ALL: [PlantedBug; 128] = [
+pub const ALL: [PlantedBug; 131] = [
     found_by_seeds("skip_sync", "storage", "the log is not synced"),
     found_by_seeds(
         "answer_before_persist",
@@ -128,6 +128,9 @@ pub const ALL: [PlantedBug; 128] = [
         "time in which the leader was stalled counts towards the timeouts of sessions",
         "stalled_time_is_credited",
     ),
+    found_by_scenario("touch_behind_expiry", "sessions", "an expiry is ignored", "keep_alive_behind_expiry"),
+    found_by_scenario("touch_behind_close", "sessions", "marks are ignored", "keep_alive_behind_close"),
+    found_by_scenario("touch_waits_for_applying", "sessions", "a commit is ignored", "lock_outlasts_lag"),
     found_by_scenario(
         "alive_after_close",
         "sessions",

@@ -34,7 +34,12 @@ pub(super) const ALL: [Scenario; 2] = [
 
 const LOCK: &str = "o/m";
 
-fn acquire(scenario: &mut ScenarioWorld, node: u64, session: SessionId, sequence: u64) -> RequestIndex {
+pub(super) fn acquire(
+    scenario: &mut ScenarioWorld,
+    node: u64,
+    session: SessionId,
+    sequence: u64,
+) -> RequestIndex {
     let name = Bytes::from_static(LOCK.as_bytes());
     let part = LockSpec { name, kind: LockKind::Mutex, mode: LockMode::Exclusive };
     let acquire = Acquire {
@@ -79,7 +84,7 @@ fn object(
 }
 
 /// Returns the token of a lock that was granted at once, and records the beginning of the hold.
-fn granted(
+pub(super) fn granted(
     scenario: &mut ScenarioWorld,
     asked: RequestIndex,
     session: SessionId,
@@ -101,7 +106,7 @@ fn granted(
     }
 }
 
-fn let_go(scenario: &mut ScenarioWorld) {
+pub(super) fn let_go(scenario: &mut ScenarioWorld) {
     let now = scenario.now();
     if let Some(tenure) = scenario.world.tenures.last_mut() {
         tenure.until.get_or_insert(now);

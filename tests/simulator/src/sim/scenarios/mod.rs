@@ -7,6 +7,7 @@
 //! cluster), and one for each group of scenarios. Those with several sites are in [`sites`](super::sites).
 
 mod accidents;
+mod apply_lag;
 mod durability;
 mod locks;
 mod long_faults;
@@ -78,7 +79,7 @@ fn long_log(thresholds: &mut Thresholds) {
 
 /// Returns all scenarios, by group.
 pub fn all() -> impl Iterator<Item = &'static Scenario> {
-    let groups: [&[Scenario]; 14] = [
+    let groups: [&[Scenario]; 15] = [
         &durability::ALL,
         &reads::ALL,
         &membership::ALL,
@@ -86,6 +87,7 @@ pub fn all() -> impl Iterator<Item = &'static Scenario> {
         &watches::ALL,
         &sessions::ALL,
         &locks::ALL,
+        &apply_lag::ALL,
         &long_faults::ALL,
         &transactions::ALL,
         &slow_members::ALL,

@@ -62,6 +62,7 @@ impl ScenarioWorld {
         settings.members = participants.members;
         (settings.stability, settings.think) = (400 * MS, 60 * MS);
         settings.thresholds.request_timeout_ms = 3_000;
+        settings.thresholds.queue_bytes = 8 << 20;
         (participants.tune)(&mut settings.thresholds);
         let own = chance.fork();
         settings.clients = participants.load.to_vec();

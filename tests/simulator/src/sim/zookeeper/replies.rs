@@ -100,7 +100,12 @@ impl ZooKeeperClient {
             world.stats.count(if zxid < 0 { "zookeeper: missed events" } else { "zookeeper: events" });
             return self.session.observer.event(&world.zookeeper.tree, &wire::event(frame, zxid)?);
         }
-        let call = match self.link.as_mut().and_then(|link| link.pending.pop_front()) {
+        let answered = self.link.as_mut().and_then(|link| {
+            // Only pings may overtake.
+            let position = link.pending.iter().position(|(sent, _)| xid != wire::PING_XID || *sent == xid)?;
+            link.pending.remove(position)
+        });
+        let call = match answered {
             Some((expected, call)) if expected == xid => call,
             next => return Err(wrong(format!("request {xid} is answered, and the next one is {next:?}"))),
         };

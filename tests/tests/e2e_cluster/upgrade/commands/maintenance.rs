@@ -49,6 +49,8 @@ pub async fn back_up(operator: &mut HeldLevelOperator) {
     operator.run(&format!(
         "snapshot restore backup.oar --data-dir restored --name n1 --initial-cluster {founders}"
     ));
+    let index = operator.json("snapshot check backup.oar")["index"].as_u64().expect("an index");
+    operator.run(&format!("snapshot salvage restored --before-index {}", index + 1));
     operator.run_all(&["archive check archive --deep", "compact"]);
 }
 

@@ -35,6 +35,7 @@ pub fn range_query(rng: &mut StdRng) -> RangeQuery {
         limit: rng.random_range(0..9),
         byte_budget: rng.random_range(0..9999),
         whole: false,
+        top: None,
         reverse: rng.random(),
         keys_only: rng.random(),
         count_only: rng.random(),

@@ -106,6 +106,16 @@ impl<'s, S: AsyncRead + AsyncWrite + Unpin> FastPath<'s, S> {
         self.core().outgoing.answer(stream, answer);
     }
 
+    /// Returns true if the client still waits for the response on this stream.
+    pub(super) fn is_awaited(&self, stream: u32) -> bool {
+        self.core().outgoing.is_awaited(stream)
+    }
+
+    /// Returns true if responses wait for the client.
+    pub(super) fn is_backed_up(&self) -> bool {
+        self.core().outgoing.is_backed_up()
+    }
+
     /// Registers the work on a call, which is aborted if the client cancels the call.
     pub(super) fn works(&self, stream: u32, work: AbortHandle) {
         self.core().outgoing.works(stream, work);

@@ -255,6 +255,16 @@ impl Outgoing {
         }
     }
 
+    /// Returns true if the client still waits for the response on this stream.
+    pub(super) fn is_awaited(&self, stream: u32) -> bool {
+        self.calls.contains_key(&stream)
+    }
+
+    /// Returns true if responses wait for the client.
+    pub(super) fn is_backed_up(&self) -> bool {
+        !self.answers.is_empty()
+    }
+
     /// Number of calls that are not answered, or whose response the client has not taken completely.
     pub(super) fn open_calls(&self) -> usize {
         self.calls.len() + self.answers.len()

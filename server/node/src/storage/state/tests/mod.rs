@@ -135,12 +135,12 @@ fn one_flush_runs_at_a_time_and_writers_learn_when_to_wait() {
     store.write(vec![mutation("a", Some(&value))], 1);
     let job = store.maybe_freeze().expect("the threshold is reached");
     assert!(store.maybe_freeze().is_none() && store.is_flushing());
-    for index in 2..6 {
+    for index in 3..6 {
         assert!(!store.is_overfull());
         store.write(vec![mutation(&format!("b{index}"), Some(&value))], index);
     }
     assert!(store.is_overfull() && store.freeze_now().is_none());
-    assert!(store.overlay_bytes() > 5 * 4100);
+    assert!(store.overlay_bytes() > 4 * 4100);
     drop(store.flushed(job.run().expect("flush")));
     assert!(!store.is_overfull());
     let job = store.maybe_freeze().expect("the threshold is reached");

@@ -1,0 +1,38 @@
+//! Members whose applying lags. A new leader answers no keep-alive before it has applied all earlier entries, so such a
+//! member neither takes over, nor is it chosen as a successor.
+
+use crate::driver::RaftDriver;
+use crate::io::Now;
+use oarlock_types::MemberId;
+
+/// Commit indexes at the last two ticks.
+#[derive(Debug, Default)]
+pub(super) struct RecentCommits {
+    at_last_tick: u64,
+    a_tick_earlier: u64,
+}
+
+impl RaftDriver {
+    /// Notes the commit index. Must be called at each tick.
+    pub(in crate::driver) fn note_commit_index(&mut self, now: Now) {
+        let commits = &mut self.takeover.commits;
+        commits.a_tick_earlier = commits.at_last_tick;
+        commits.at_last_tick = self.replica.committed_index();
+
+        // The leader learns of the lag from pings, which only a member in use sends.
+        if self.has_overdue_entries() {
+            self.note_in_use(now);
+        }
+    }
+
+    /// Returns whether a committed entry has waited for more than a tick.
+    pub(super) fn has_overdue_entries(&self) -> bool {
+        self.applied < self.takeover.commits.a_tick_earlier
+    }
+
+    /// Returns whether a follower has recently reported that its applying lags.
+    pub(in crate::driver) fn has_reported_lag(&self, now: Now, follower: MemberId) -> bool {
+        let last = self.takeover.received.get(&follower);
+        last.is_some_and(|(at_us, ping)| ping.state_waits && now.mono_us < at_us + self.options.election_us())
+    }
+}

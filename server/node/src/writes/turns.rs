@@ -1,0 +1,194 @@
+//! Turns of writes before the log.
+//!
+//! Writes in progress delay all later ones: they fill the log entries, and are applied first. So a member has only as
+//! many in progress as keep the cluster busy. The others wait in a [fair queue](crate::mailbox::fair_queue), where a
+//! newcomer can overtake them. A write that may touch more than its own size is weighed there, too.
+//!
+//! | in progress | limit |
+//! | --- | --- |
+//! | light writes | the cost of two rounds, and more if members are far from each other |
+//! | heavy writes, each of which needs more than a round | one |
+//! | writes of one tenant, while others write, too | its share |
+//! | writes that only release something | none, but they stay behind the writes of their connection |
+
+use super::{PendingWrite, PendingWrites, RefusedWrites};
+use crate::mailbox::fair_queue::TurnResult;
+use crate::mailbox::queue_budget::{QueueBudget, QueueLoad};
+use crate::options::CoreOptions;
+use crate::request::Refusal;
+use oarlock_state::machine::range_delete::RangeDeleteCheck;
+use oarlock_state::machine::write_weight::WriteWeighing;
+use oarlock_types::command::KeyRange;
+
+/// Average size of a write in bytes, from which a tenant's share in bytes is computed.
+const BYTES_EACH: usize = 16 << 10;
+/// Cost up to which a write may exceed the limit by an eighth, so that it does not wait for large ones.
+const SMALL_COST: usize = 8;
+
+/// Unfinished check of a write against the state.
+#[derive(Debug)]
+pub enum WriteCheck {
+    /// The write's weight is being estimated.
+    Weighing(WriteWeighing),
+    /// The members scan this large range, which the write removes.
+    Scanning(KeyRange),
+    /// The keys that the write removes are being counted.
+    Counting(RangeDeleteCheck),
+}
+
+/// Result of one step of a [`WriteCheck`].
+pub enum WriteCheckStep {
+    /// The step had this cost. If the write has no check any more, it may enter the log.
+    Worked(usize),
+    /// The write waits for a scan, or for room for its reply.
+    Waits,
+    /// The write must not enter the log.
+    Refused(Refusal),
+}
+
+/// Load of the writes in progress, without those that only release something.
+#[derive(Debug)]
+pub(super) struct WritesInProgress {
+    shares: QueueBudget,
+    each_ms: usize,
+    /// Cost of one round, from which a write is heavy.
+    round_cost: usize,
+    light_cost: usize,
+    light_cost_max: usize,
+    has_heavy: bool,
+}
+
+impl WritesInProgress {
+    pub(super) fn new(options: &CoreOptions) -> Self {
+        let mut writes = Self {
+            shares: QueueBudget::without_limit(QueueLoad::default()),
+            each_ms: options.writes_each_ms,
+            round_cost: options.round_records,
+            light_cost: 0,
+            light_cost_max: 0,
+            has_heavy: false,
+        };
+        writes.set_latency(0);
+        writes
+    }
+
+    /// Sets the time that a write spends in the network. One millisecond is added, for the disk and for applying.
+    pub(super) fn set_latency(&mut self, us: u64) {
+        let ms = 1 + us as usize / 1_000;
+        let requests = self.each_ms * ms;
+        self.shares.set_share(QueueLoad { requests, bytes: requests * BYTES_EACH });
+        // Applying a round's writes takes about ten milliseconds.
+        self.light_cost_max = self.round_cost.saturating_mul(2 + ms / 10).max(requests);
+    }
+
+    /// Subtracts a write that is no longer in progress.
+    pub(super) fn leave(&mut self, write: &mut PendingWrite) {
+        if !write.is_vital() {
+            self.shares.leave(write.tenant(), write.load());
+            self.forget_cost(write);
+        }
+    }
+
+    /// Stops counting the cost of a write, which then holds up no others.
+    pub(super) fn forget_cost(&mut self, write: &mut PendingWrite) {
+        if !std::mem::take(&mut write.is_cost_counted) {
+            return;
+        }
+        if self.is_heavy(write) {
+            self.has_heavy = false;
+        } else {
+            self.light_cost -= write.cost();
+        }
+    }
+
+    fn is_heavy(&self, write: &PendingWrite) -> bool {
+        write.weight.cost >= self.round_cost
+    }
+}
+
+/// Limit that keeps a write waiting.
+pub(super) enum ProgressLimit {
+    Heavy,
+    Share,
+    Cost,
+}
+
+impl PendingWrites {
+    /// Adds a write to those in progress, if their limits allow that.
+    pub(super) fn enter(&mut self, write: &mut PendingWrite, now_us: u64) -> Result<(), ProgressLimit> {
+        if write.is_vital() {
+            return Ok(());
+        }
+
+        let load = &mut self.in_progress;
+        let is_heavy = load.is_heavy(write);
+        let reserve = if write.cost() <= SMALL_COST { load.light_cost_max / 8 } else { 0 };
+        if is_heavy && load.has_heavy {
+            return Err(ProgressLimit::Heavy);
+        }
+        if load.light_cost.saturating_sub(reserve) >= load.light_cost_max {
+            return Err(ProgressLimit::Cost);
+        }
+        let others = self.handed_out.iter().chain(&self.queued).filter(|other| !other.is_vital());
+        let others = others.map(|other| (other.tenant(), other.bytes));
+        load.shares
+            .try_enter(write.tenant(), write.load(), now_us, others)
+            .map_err(|_| ProgressLimit::Share)?;
+
+        write.is_cost_counted = true;
+        if is_heavy {
+            load.has_heavy = true;
+        } else {
+            load.light_cost += write.cost();
+        }
+        Ok(())
+    }
+
+    /// Returns true if writes wait for their turn.
+    pub fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Gives turns to the waiting writes, in which `check` does one step for each. Returns whether another round has
+    /// something to do, and the refusals.
+    pub fn give_turns(
+        &mut self,
+        now_us: u64,
+        mut check: impl FnMut(&mut PendingWrite) -> WriteCheckStep,
+    ) -> (bool, RefusedWrites) {
+        let mut refused = Vec::new();
+        let queued = self.queued.len();
+        // The end of a session is here only to be weighed, so the limits of other writes must not hold it up.
+        let has_session_end = self.vital().requests > 0
+            && self.waiting.iter().any(|write| write.check.is_some() && write.is_vital());
+        let mut waiting = std::mem::take(&mut self.waiting);
+        let has_more = waiting.serve(self.in_progress.round_cost.div_ceil(2), |mut write| {
+            let step = check(&mut write);
+            self.has_long_check |= write.check.is_some() && !matches!(step, WriteCheckStep::Refused(_));
+            match step {
+                WriteCheckStep::Refused(refusal) => {
+                    self.budgets.leave(&write);
+                    refused.extend(write.origin.map(|origin| (origin, refusal)));
+                    TurnResult::Done(write.cost())
+                }
+                WriteCheckStep::Waits => TurnResult::ConnectionWaits(write),
+                WriteCheckStep::Worked(cost) if write.check.is_some() => TurnResult::Again(write, cost),
+                WriteCheckStep::Worked(cost) => match self.enter(&mut write, now_us) {
+                    Ok(()) => {
+                        let cost = write.cost();
+                        self.queue(write);
+                        TurnResult::Done(cost)
+                    }
+                    // The step counts towards this round, although the write must wait.
+                    Err(_) if cost > 0 => TurnResult::Again(write, cost),
+                    Err(_) if has_session_end => TurnResult::ConnectionWaits(write),
+                    Err(ProgressLimit::Heavy) => TurnResult::ConnectionWaits(write),
+                    Err(ProgressLimit::Share) => TurnResult::TenantWaits(write),
+                    Err(ProgressLimit::Cost) => TurnResult::AllWait(write),
+                },
+            }
+        });
+        self.waiting = waiting;
+        (has_more || self.queued.len() > queued, refused)
+    }
+}

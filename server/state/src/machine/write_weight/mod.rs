@@ -1,0 +1,103 @@
+//! The weight of a write: its cost, memory and reply, estimated before it is proposed.
+//!
+//! `plan` lists the records that a command touches, `scale` visits them in steps, and `sizes` says what each weighs.
+//! `sessions` weighs the ends of sessions ahead. A weight is local to a member, and never decides what an entry does.
+
+mod plan;
+mod scale;
+pub(super) mod sessions;
+mod sizes;
+
+use crate::auth;
+use crate::auth::access::Access;
+use crate::machine::Machine;
+use crate::session::exactly_once::{self, IdempotencyScope};
+use crate::view::View;
+use oarlock_types::command::{Command, Proposal, Rejection};
+use scale::WriteScale;
+
+/// Estimated demands of a write. Of two branches, the heavier one counts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct WriteWeight {
+    /// Number of records visited, plus KiB touched.
+    pub cost: usize,
+    /// Peak of memory while the write is applied, beyond copies of the request and the record that is being read.
+    pub memory_bytes: usize,
+    /// Size of the reply.
+    pub reply_bytes: usize,
+}
+
+impl WriteWeight {
+    /// Returns the rejection of a write whose memory exceeds the allowance.
+    pub fn rejection(&self, allowance: usize) -> Rejection {
+        Rejection::of_memory(self.memory_bytes, allowance)
+    }
+
+    /// Combines each number with that of another weight.
+    fn combine(self, other: Self, combine: impl Fn(usize, usize) -> usize) -> Self {
+        Self {
+            cost: combine(self.cost, other.cost),
+            memory_bytes: combine(self.memory_bytes, other.memory_bytes),
+            reply_bytes: combine(self.reply_bytes, other.reply_bytes),
+        }
+    }
+}
+
+/// An unfinished estimate of a write's weight. It holds no stored values.
+#[derive(Debug)]
+pub struct WriteWeighing {
+    proposal: Proposal,
+    /// Progress; `None` before the first step.
+    scale: Option<WriteScale>,
+}
+
+impl WriteWeighing {
+    /// Returns false for a command that touches only a few records, and neither copies nor returns their values.
+    pub fn is_needed(command: &Command) -> bool {
+        plan::is_needed(command)
+    }
+
+    /// Creates an estimate that has not begun.
+    pub fn new(proposal: &Proposal) -> Self {
+        Self { proposal: proposal.clone(), scale: None }
+    }
+}
+
+impl Machine {
+    /// Continues an estimate until `left`, in records plus KiB, is used up. `None` if there is more to do. The state may
+    /// change between two steps. A write weighs nothing if its caller lacks a permission, or if it was executed already.
+    pub fn continue_weighing(
+        &self,
+        view: &dyn View,
+        weighing: &mut WriteWeighing,
+        left: &mut usize,
+    ) -> Option<WriteWeight> {
+        let WriteWeighing { proposal, scale } = weighing;
+        let caller = &proposal.caller;
+        let scope = IdempotencyScope { level: self.level(), owner: auth::owner(&self.auth, caller), caller };
+
+        // Every step looks for the outcome, because an earlier attempt may have been applied since the last one.
+        let is_denied = scale.is_none() && self.check_permissions(view, proposal).is_err();
+        if is_denied || exactly_once::is_repetition(view, self.log_ms(), scope, proposal) {
+            return Some(WriteWeight::default());
+        }
+        scale.get_or_insert_with(|| WriteScale::new(self, &proposal.command)).advance(self, view, left)
+    }
+
+    fn check_permissions(&self, view: &dyn View, proposal: &Proposal) -> Result<(), Rejection> {
+        let access = Access::of(view, self.level(), &self.auth, &proposal.caller)?;
+        access.check_names(proposal)?;
+        access.check_proposal(proposal)
+    }
+
+    /// Returns a command's part of [`EntryWeight::walked`](super::weight::EntryWeight::walked), up to `most`. Single
+    /// records count only by their size, so that a large batch of small writes is not a heavy entry.
+    pub(super) fn walked_by(&self, view: &dyn View, command: &Command, most: usize) -> usize {
+        let mut scale = WriteScale::new(self, command);
+        let singles = scale.single_records();
+        let budget = most.saturating_add(singles);
+        let mut left = budget;
+        scale.advance(self, view, &mut left);
+        (budget - left).saturating_sub(singles)
+    }
+}

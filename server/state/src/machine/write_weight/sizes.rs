@@ -1,0 +1,40 @@
+//! The memory that each kind of change takes, from its execution until the store has it. The test `apply_memory`
+//! compares these numbers with measurements.
+
+use super::WriteWeight;
+use crate::kv::range::REPLY_RECORD_BYTES;
+use oarlock_types::size::RECORD_BYTES;
+
+/// Memory of an event, with its places in the indexes of versions and counts.
+const EVENT_BYTES: usize = 280;
+/// Memory of a changed record, with its mutation and its places in indexes.
+const CHANGE_BYTES: usize = 260;
+
+/// Returns the weight of some memory.
+pub(super) fn memory(memory_bytes: usize) -> WriteWeight {
+    WriteWeight { memory_bytes, ..WriteWeight::default() }
+}
+
+/// Returns the weight of changed records and events, each with a name of this length.
+pub(super) fn changes(records: usize, events: usize, name_bytes: usize) -> WriteWeight {
+    memory(records * (CHANGE_BYTES + name_bytes) + events * (EVENT_BYTES + 2 * name_bytes))
+}
+
+/// Returns the weight of removing a key together with its attachment.
+pub(super) fn attached_key(key: &[u8]) -> WriteWeight {
+    changes(2, 1, key.len())
+}
+
+/// Returns the weight of adding or removing a znode: its record, its counts, its name, its owner's or its time's note,
+/// and the events of the znode and its parent.
+pub(super) fn znode(path: &[u8]) -> WriteWeight {
+    changes(4, 2, path.len())
+}
+
+/// Returns the weight of records in a reply, whose keys and values have `bytes` together.
+pub(super) fn returned(records: usize, bytes: usize) -> WriteWeight {
+    WriteWeight {
+        reply_bytes: records * RECORD_BYTES + bytes,
+        ..memory(records * REPLY_RECORD_BYTES + bytes)
+    }
+}

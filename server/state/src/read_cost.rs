@@ -1,0 +1,54 @@
+//! The cost of reading: one unit for each record, and one for each KiB.
+
+use crate::view::View;
+use bytes::Bytes;
+use std::cell::Cell;
+use std::ops::ControlFlow;
+
+/// Number of bytes that cost as much to read as another record.
+pub(crate) const BYTES_PER_UNIT: usize = 1_024;
+
+/// Returns the cost of reading one record of this size.
+pub(crate) const fn record_cost(bytes: usize) -> usize {
+    1 + bytes / BYTES_PER_UNIT
+}
+
+/// A view that adds up the cost of the records' sizes, for readers that count only their number.
+pub(crate) struct MeteredView<'v> {
+    view: &'v dyn View,
+    cost: Cell<usize>,
+}
+
+impl<'v> MeteredView<'v> {
+    pub(crate) fn new(view: &'v dyn View) -> Self {
+        Self { view, cost: Cell::new(0) }
+    }
+
+    /// Subtracts the cost since the last call from `left`.
+    pub(crate) fn charge(&self, left: &mut usize) {
+        *left = left.saturating_sub(self.cost.take());
+    }
+
+    fn note(&self, key: &[u8], value: &Bytes) {
+        self.cost.set(self.cost.get() + (key.len() + value.len()) / BYTES_PER_UNIT);
+    }
+}
+
+impl View for MeteredView<'_> {
+    fn get(&self, key: &[u8]) -> Option<Bytes> {
+        self.view.get(key).inspect(|value| self.note(key, value))
+    }
+
+    fn scan(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        reverse: bool,
+        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+    ) {
+        self.view.scan(from, to, reverse, &mut |key, value| {
+            self.note(key, value);
+            visit(key, value)
+        });
+    }
+}

@@ -1,0 +1,7 @@
+//! Measures the memory of writes and reads over large records, and compares it with the estimates.
+
+mod filled;
+mod meter;
+mod reads;
+mod sessions;
+mod writes;
