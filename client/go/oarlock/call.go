@@ -55,6 +55,7 @@ type call struct {
 // retryState has the state that the attempts of a call or stream share.
 type retryState struct {
 	logins      int
+	busyPause   time.Duration
 	oldReleases map[endpointAddress]bool
 }
 
@@ -132,6 +133,7 @@ func (c *Client) attemptUntilOutcome(ctx context.Context, call *call) *Error {
 		if !last.temporary() {
 			return last
 		}
+		c.backOffLogin(ctx, call, &retries, last)
 		if last.paused() {
 			limit /= 2 // The member has answered, so the next attempt needs no more time.
 			if call.outlastsPause {

@@ -3,6 +3,7 @@ package oarlock
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,13 +19,32 @@ const (
 	maxLogins = 4
 	// refusedLoginPause is the time for which a refused login is not tried again. Each costs a member much CPU time.
 	refusedLoginPause = time.Second
+	// firstBusyPause is the pause after a member was too busy for a login. It doubles up to maxBusyPause.
+	firstBusyPause = 200 * time.Millisecond
+	maxBusyPause   = 2 * time.Second
 	// loginPending is the token until the cluster asks for a login. It proves nothing, and keeps the member from taking
 	// the user from the client certificate.
 	loginPending = "login-pending"
 )
 
 // loginToken is the token that all calls send. It is nil for a client without credentials.
-type loginToken struct{ text string }
+type loginToken struct {
+	text string
+	// lifetime is the time after which the token expires even if it is in use, or zero if that is unknown.
+	lifetime time.Duration
+	// renewAt is the time of the next attempt to replace the token early, on the clock of bootTime.
+	renewAt atomic.Int64
+}
+
+// claimRenewal reports whether the caller must replace the token now. If that fails, a later caller is asked.
+func (t *loginToken) claimRenewal() bool {
+	if t.lifetime == 0 {
+		return false
+	}
+	now := bootTime()
+	due := t.renewAt.Load()
+	return int64(now) >= due && t.renewAt.CompareAndSwap(due, int64(now+t.lifetime/16))
+}
 
 // attach returns a context whose only gRPC metadata for the login is this token. A server that passes its own caller's
 // metadata on must not log in to Oarlock with that.
@@ -45,10 +65,11 @@ func parseLoginToken(text string) (*loginToken, error) {
 	if text == "" || strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' }) {
 		return nil, errors.New("the login token is empty, or has characters that no token has")
 	}
-	return &loginToken{text}, nil
+	return &loginToken{text: text}, nil
 }
 
-// login replaces the client's token when the cluster refuses it. All calls that wait share one renewal.
+// login replaces the client's token before it expires, or when the cluster refuses it. All calls that wait share one
+// renewal.
 type login struct {
 	client *Client
 	token  atomic.Pointer[loginToken]
@@ -69,7 +90,7 @@ func newLogin(c *Client) (*login, error) {
 		return nil, nil
 	}
 	l := &login{client: c}
-	l.token.Store(&loginToken{loginPending})
+	l.token.Store(&loginToken{text: loginPending})
 	if c.config.User == "" {
 		token, err := l.givenToken()
 		if err == nil {
@@ -82,11 +103,16 @@ func newLogin(c *Client) (*login, error) {
 	return l, nil
 }
 
+// current returns the token for a call. If the token is near its end, a login begins in the background.
 func (l *login) current() *loginToken {
 	if l == nil {
 		return nil
 	}
-	return l.token.Load()
+	token := l.token.Load()
+	if token.claimRenewal() {
+		l.startRenewal(token)
+	}
+	return token
 }
 
 // renew returns when the refused token is replaced. It waits at most until the deadline, if there is one.
@@ -173,6 +199,14 @@ func (l *login) givenToken() (*loginToken, error) {
 	return parseLoginToken(text)
 }
 
+// backOffLogin pauses a login that a busy member has refused. Quick retries of a fleet would keep the member busy.
+func (c *Client) backOffLogin(ctx context.Context, call *call, retries *retryState, err *Error) {
+	if call.method == pb.Auth_Login_FullMethodName && err.hasCode(pb.ErrorCode_BUSY) {
+		retries.busyPause = min(max(2*retries.busyPause, firstBusyPause), maxBusyPause)
+		c.sleep(ctx, min(retries.busyPause/2+rand.N(retries.busyPause/2), time.Until(call.deadline)))
+	}
+}
+
 // logIn exchanges the password for a token.
 func (l *login) logIn() (*loginToken, *Error) {
 	c := l.client
@@ -198,7 +232,12 @@ func (l *login) logIn() (*loginToken, *Error) {
 	}
 	if response.GetToken() == "" {
 		// Authentication is off.
-		return &loginToken{loginPending}, nil
+		return &loginToken{text: loginPending}, nil
 	}
-	return &loginToken{response.GetToken()}, nil
+
+	lifetime := time.Duration(min(response.GetLifetimeMs(), uint64(maxTimeout.Milliseconds()))) * time.Millisecond
+	token := &loginToken{text: response.GetToken(), lifetime: lifetime}
+	// The moment is random, so that clients that have started together do not log in together again.
+	token.renewAt.Store(int64(bootTime() + lifetime/2 + rand.N(lifetime/4+1)))
+	return token, nil
 }

@@ -126,3 +126,37 @@ func TestStreamsOutlastAnOutdatedPasswordFile(t *testing.T) {
 	lock.Release()
 	calls.Wait()
 }
+
+func TestCallsUseTheOldTokenDuringAnEarlyLogin(t *testing.T) {
+	endpoint := testcluster.Start(t)
+	file := filepath.Join(t.TempDir(), "password")
+	if err := os.WriteFile(file, []byte("secret"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	testcluster.Run(t, endpoint, "auth", "add", "root", "--role=root", "--new-password-file", file)
+	testcluster.Run(t, endpoint, "auth", "enable")
+
+	// The first token seems to be near its end, and no later login gets a response.
+	var hasToken, isRenewing atomic.Bool
+	intercept := func(ctx context.Context, method string, request, response any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+		login, isLogin := response.(*oarlockpb.LoginResponse)
+		if isLogin && hasToken.Load() {
+			isRenewing.Store(true)
+			<-ctx.Done()
+		}
+		err := invoke(ctx, method, request, response, conn, opts...)
+		if isLogin && login.GetLifetimeMs() == 86_400_000 {
+			login.LifetimeMs = 100
+			hasToken.Store(true)
+		}
+		return err
+	}
+	options := []grpc.DialOption{grpc.WithUnaryInterceptor(intercept)}
+	client := testcluster.Connect(t, oarlock.Config{Endpoints: []string{endpoint}, User: "root:secret", DialOptions: options})
+
+	testcluster.WaitFor(t, "an early login", func() bool {
+		must(client.Put(t.Context(), "/before", nil))
+		return isRenewing.Load()
+	})
+	must(client.Put(t.Context(), "/meanwhile", nil))
+}

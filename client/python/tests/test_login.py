@@ -1,17 +1,32 @@
-"""A password that changes while the program runs, with a member of its own."""
+"""Passwords that change and tokens that end while the program runs."""
 
 import functools
 import unittest
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 from members import LocalCluster, wait_until
 
 import oarlock
+from oarlock._login import Login
+from oarlock._settings import LoginSettings
 
 from .support import PROGRAMS, TIMEOUT, run_oarlock
 
 
 class PasswordTest(unittest.TestCase):
+    def test_calls_use_the_old_token_during_an_early_login(self) -> None:
+        responses = iter([{"token": "old", "lifetime_ms": "20"}, {"token": "new"}])
+        login = Login(LoginSettings(user="app", password="secret"), lambda _: next(responses))
+        login.renew(login.token, oarlock.Invalid("log in first"), lambda job: job()).result()
+
+        jobs: list[Callable[[], None]] = []
+        wait_until(lambda: login.token_for_call(jobs.append) == "old" and bool(jobs), "an early login")
+        self.assertEqual(login.token_for_call(jobs.append), "old")
+        jobs.pop()()
+        self.assertEqual(login.token_for_call(jobs.append), "new")
+        self.assertEqual(jobs, [])
+
     def test_streams_and_departures_wait_for_the_new_password_file(self) -> None:
         cluster = self.enterContext(LocalCluster(PROGRAMS, 1))
         url = cluster.members["n1"].url

@@ -36,6 +36,10 @@ def retry_pause() -> float:
     return _random.uniform(0.025, 0.075)
 
 
+def random_between(lowest: float, highest: float) -> float:
+    return _random.uniform(lowest, highest)
+
+
 class RetryLog:
     """A log for work that is repeated until it succeeds. It writes the same message about once a minute."""
 

@@ -1,13 +1,14 @@
 """The login token that all calls and streams of a client share."""
 
 import contextlib
+import math
 import threading
 from collections.abc import Callable
 
-from ._concurrency import Outcome, now
+from ._concurrency import Outcome, now, random_between
 from ._errors import Error, Invalid, is_temporary
 from ._settings import LoginSettings, checked_token
-from ._wire import Json
+from ._wire import Json, get_int
 
 # The token of a client that has not logged in yet. It keeps the member from using the name in its certificate.
 _PENDING = "login-pending"
@@ -22,11 +23,24 @@ class Login:
         self._mutex = threading.RLock()
         self._renewal: Outcome[None] | None = None
         self._refused_until = 0.0
+        # Seconds after which the token expires even if it is in use, and the time of the next attempt to replace it.
+        self._lifetime = 0.0
+        self._renew_at = math.inf
         self.token = _PENDING if settings.user or settings.token_file else ""
         if settings.token or settings.token_file:
             # The file may still be created before a token is needed.
             with contextlib.suppress(Invalid):
                 self.token = settings.read_token()
+
+    def token_for_call(self, run: Callable[[Callable[[], None]], None]) -> str:
+        """Returns the token at once. If it is near its end, a job that replaces it is passed to `run`."""
+        token = self.token
+        if now() >= self._renew_at:
+            self._renew_at = now() + self._lifetime / 16
+            # The call must not fail because no thread can be started.
+            with contextlib.suppress(RuntimeError):
+                self.renew(token, Invalid("the token is near its end"), run)
+        return token
 
     def renew(self, refused: str, refusal: Error, run: Callable[[Callable[[], None]], None]) -> Outcome[None]:
         """Replaces a refused token, by a job that is passed to `run`. Callers share a renewal that is under way."""
@@ -66,3 +80,6 @@ class Login:
             raise
         # The token is empty while authentication is off.
         self.token = checked_token(response.get("token") or _PENDING)
+        self._lifetime = get_int(response, "lifetime_ms") / 1000 or math.inf
+        # The moment is random, so that clients that have started together do not log in together again.
+        self._renew_at = now() + self._lifetime * random_between(0.5, 0.75)

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from ._attempts import LogClock, WriteAttempts
-from ._concurrency import RetryLog, Signal, Workers, logger, now, retry_pause
+from ._concurrency import RetryLog, Signal, Workers, logger, now, random_between, retry_pause
 from ._connections import ConnectionPool
 from ._errors import (
     Error,
@@ -40,6 +40,9 @@ _SHORTEST_ATTEMPT = 0.25
 # The server's share of an attempt's time. The rest is for its answer, which says whether anything happened.
 _SERVER_SHARE = 0.75
 _LOGINS_MAX = 4
+# Seconds of pause after a member was too busy for a login. Quick retries of a fleet would keep it busy.
+_FIRST_BUSY_PAUSE = 0.2
+_LONGEST_BUSY_PAUSE = 2.0
 _DISCOVERY_INTERVAL = 30.0
 _SITE_CHECK_INTERVAL = 5.0
 _LIST_MEMBERS = "Cluster/ListMembers"
@@ -120,6 +123,9 @@ class Transport:
             self.connections.discard_idle()
             self._next_discovery = min(self._next_discovery, now() + 1)
             logger.debug("moving from %s to another member: %s", choice.endpoint.url, error)
+
+    def token_for_call(self) -> str:
+        return self.login.token_for_call(self._logins.submit)
 
     def renew_login(self, refused: str, refusal: Error, deadline: float) -> None:
         renewal = self.login.renew(refused, refusal, self._logins.submit)
@@ -355,12 +361,18 @@ class Call:
         return stream
 
     def log_in(self, request: Json) -> Json:
+        busy_pause = _FIRST_BUSY_PAUSE
+
         def send(attempt: Attempt, _: Choice) -> Json:
+            nonlocal busy_pause
             try:
                 return self.transport.exchange(Attempt(attempt.endpoint, "", attempt.deadline), "Auth/Login", request)
             except Error as error:
                 # Otherwise this login would wait for itself.
                 error._details.pop("needs_login", None)
+                if error.code == "BUSY":
+                    self.transport.closed.wait(min(random_between(busy_pause / 2, busy_pause), self.deadline - now()))
+                    busy_pause = min(2 * busy_pause, _LONGEST_BUSY_PAUSE)
                 raise
 
         return self._without_effect(send)
@@ -404,7 +416,7 @@ class Call:
             choice = transport.members.current
             self._endpoint = choice.endpoint
             started = now()
-            attempt = Attempt(choice.endpoint, transport.login.token, min(started + limit, self.deadline))
+            attempt = Attempt(choice.endpoint, transport.token_for_call(), min(started + limit, self.deadline))
             try:
                 return send(attempt, choice)
             except Error as error:
