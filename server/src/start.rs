@@ -10,6 +10,7 @@ use oarlock_doors::auth::Authenticator;
 use oarlock_node::audit::Audit;
 use oarlock_node::lifecycle::MemberStartError;
 use oarlock_node::runtime::{ExitReason, MemberRuntime};
+use oarlock_node::storage::data_dir::MEMBER;
 use slog::{Logger, info, o, warn};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -68,9 +69,12 @@ impl RunningServer {
         // Invitations name the authority of the client port, which a certificate for ZooKeeper's port alone is not.
         let https_store = if serves_https(config) { shelf.as_ref() } else { None };
         let authorities = https_store.map(|store| Authorities::new(store.clone(), &config.tls));
-        let gate = Authenticator::start(&member.node, config, logger).await.map_err(|error| {
-            MemberStartError::System { what: "cannot sign tokens", source: std::io::Error::other(error) }
-        })?;
+        let gate = Authenticator::start(&member.node, config, &config.data_dir.join(MEMBER), logger)
+            .await
+            .map_err(|error| MemberStartError::System {
+                what: "cannot sign tokens",
+                source: std::io::Error::other(error),
+            })?;
         member.open_doors((listeners, dns), authorities, gate, config, logger)?;
         if let Some(shelf) = shelf {
             member.node.metrics().certificates.note("clients", &shelf);

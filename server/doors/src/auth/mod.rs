@@ -38,7 +38,6 @@ use oarlock_base::net::remote;
 use oarlock_node::handle::Handle;
 use oarlock_node::request::{Consistency, MemberReply, MemberRequest, Refusal, WriteRequest};
 use oarlock_node::runtime::MemberRuntime;
-use oarlock_node::storage::data_dir::MEMBER;
 use oarlock_state::auth::AuthSettings;
 use oarlock_types::auth::{AuthOp, AuthQuery, AuthRejection, AuthReply, AuthSecret, Duty, Password};
 use oarlock_types::command::QueryReply;
@@ -47,6 +46,7 @@ use oarlock_types::{Caller, Command, Query, Rejection};
 use passwords::{PASSWORD_BYTES_MAX, Passwords};
 use slog::{Logger, warn};
 use std::net::IpAddr;
+use std::path::Path;
 use std::sync::Arc;
 use thiserror::Error;
 use token_exchange::TokenExchange;
@@ -164,11 +164,12 @@ impl Authenticator {
     pub async fn start(
         node: &MemberRuntime,
         config: &Config,
+        member_dir: &Path,
         logger: &Logger,
     ) -> Result<Arc<Self>, KeyError> {
         let authenticator = Self::new(node.handle().clone(), &config.authentication, logger.clone())?;
         if let Tokens::Simple(tokens) = &authenticator.tokens {
-            TokenExchange::start(tokens.clone(), node, &config.data_dir.join(MEMBER)).await;
+            TokenExchange::start(tokens.clone(), node, member_dir).await;
         }
 
         let shared = authenticator.clone();

@@ -10,6 +10,7 @@ use std::time::Duration;
 const OVERTAKEN_AFTER: Duration = Duration::from_millis(250);
 
 /// Returns the responses in order, except for late ones. Up to `waiting_max` keep their places, and as many may be late.
+#[expect(clippy::async_yields_async, reason = "the second buffer awaits the late responses")]
 pub(super) fn overtake_late<F: Future>(
     responses: impl Stream<Item = F>,
     waiting_max: usize,

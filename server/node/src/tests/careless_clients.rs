@@ -29,7 +29,10 @@ impl ClientRoom for FixedRoom {
 
 fn with_keys(adjust: fn(&mut CoreOptions)) -> SimulatedCluster {
     let mut cluster = SimulatedCluster::with(3, adjust);
-    cluster.write(1, put_all((0..500).map(|number| format!("k/{number}"))));
+    for first in (0..500).step_by(4) {
+        let written = cluster.write(1, put_all((first..first + 4).map(|number| format!("k/{number}"))));
+        assert!(matches!(written, Some(Ok(_))), "{written:?}");
+    }
     cluster
 }
 

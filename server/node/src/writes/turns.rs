@@ -27,6 +27,7 @@ const SMALL_COST: usize = 8;
 
 /// Unfinished check of a write against the state.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "the whole check is in a box")]
 pub enum WriteCheck {
     /// The write's weight is being estimated.
     Weighing(WriteWeighing),

@@ -44,6 +44,7 @@ impl ParkedZnodeReads {
 }
 
 /// Result of a read's turn.
+#[expect(clippy::large_enum_variant, reason = "nearly all turns end with a result")]
 enum ZnodeTurn {
     Done(RequestResult),
     Unfinished,
