@@ -162,6 +162,8 @@ async fn a_salvage_drops_the_named_entry_and_changes_no_file() {
     let restored = restore_all(&mut cluster, &file).await;
     assert_eq!(restored.retry(&["get", "/k"]).await, "earlier");
     assert_eq!(restored.text(&["ls", "/leased/", "--count"]), "0");
+    let lease = report["emptied"][0]["session"].as_str().expect("an id");
+    assert!(!restored.text(&["session", "ls", "-o", "json"]).contains(lease), "it has ended with its keys");
     assert!(token(&restored).await > dropped_token);
 }
 

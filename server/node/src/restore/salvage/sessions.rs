@@ -1,4 +1,4 @@
-//! Deletes the keys of large sessions that the fatal entry ends, in steps.
+//! Ends the large sessions that the fatal entry ends, and deletes their keys in steps.
 //!
 //! A lease outlives a restore, so its end would kill the restored cluster, too. The keys of all other sessions stay:
 //! nothing has decided their end.
@@ -30,13 +30,17 @@ pub(super) fn empty_large_sessions(
     let EntryBody::Proposals { stamp, proposals } = &fatal.body else { return Ok(Vec::new()) };
     let mut emptied = Vec::new();
     for proposal in proposals {
-        let delete = |state: &mut SalvagedState, keys: &[Bytes]| {
-            let body = EntryBody::Proposals { stamp: *stamp, proposals: vec![deletion(proposal, keys)] };
+        // A step has the caller and the guards of the session's end, so it does nothing that they do not permit.
+        let apply = |state: &mut SalvagedState, command: Command| {
+            let step = Proposal { request: None, idempotency: None, command, ..proposal.clone() };
+            let body = EntryBody::Proposals { stamp: *stamp, proposals: vec![step] };
             state.apply(&LogEntry { index: Index(state.machine.applied().get() + 1), term: fatal.term, body })
         };
         for session in ended_sessions(state, &proposal.command) {
-            let keys = empty_if_large(state, session, &delete)?;
+            let keys = empty_if_large(state, session, &apply)?;
             if keys > 0 {
+                // A client that could still renew its lease would believe that it has its keys, and so its locks.
+                apply(state, Command::CloseSession { session })?;
                 emptied.push(EmptiedSession { session: session.get(), keys });
             }
         }
@@ -48,7 +52,7 @@ pub(super) fn empty_large_sessions(
 fn empty_if_large(
     state: &mut SalvagedState,
     session: SessionId,
-    delete: &impl Fn(&mut SalvagedState, &[Bytes]) -> StorageResult<usize>,
+    apply: &impl Fn(&mut SalvagedState, Command) -> StorageResult<usize>,
 ) -> StorageResult<usize> {
     let mut page = first_keys(state, session);
     if page.len() <= STEP_KEYS {
@@ -58,7 +62,7 @@ fn empty_if_large(
     let mut deleted = 0;
     while !page.is_empty() {
         for keys in page.chunks(STEP_KEYS) {
-            match delete(state, keys)? {
+            match apply(state, deletion(keys))? {
                 0 => return Ok(deleted),
                 count => deleted += count,
             }
@@ -90,10 +94,8 @@ fn first_keys(state: &SalvagedState, session: SessionId) -> Vec<Bytes> {
     info.attached.into_iter().filter(|(keyspace, _)| *keyspace == Keyspace::Kv).map(|(_, key)| key).collect()
 }
 
-/// Builds a step. It has the caller and the guards of the session's end, so it deletes nothing that they do not permit.
-fn deletion(end: &Proposal, keys: &[Bytes]) -> Proposal {
+fn deletion(keys: &[Bytes]) -> Command {
     let delete =
         |key: &Bytes| KvOp::Delete { range: KeyRange::Key(key.clone()), want_previous: false, limit: 0 };
-    let command = Command::Txn(KvTxn { then: keys.iter().map(delete).collect(), ..KvTxn::default() });
-    Proposal { request: None, idempotency: None, command, ..end.clone() }
+    Command::Txn(KvTxn { then: keys.iter().map(delete).collect(), ..KvTxn::default() })
 }
