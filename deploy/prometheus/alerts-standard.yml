@@ -262,7 +262,7 @@ groups:
         expr: oarlock_standard:findings{code="memory-low"} > 0
         labels: {severity: warning, finding: memory-low}
         annotations:
-          summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: Clients of {{ or $labels.member \"the cluster\" }} wait for memory, or are refused"
+          summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: Member {{ or $labels.member \"the cluster\" }} is short of memory"
           description: Run `oarlock doctor` for the cause and the remedy.
           runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#memory-low
 

@@ -238,7 +238,7 @@ groups:
         expr: oarlock:findings{code="memory-low"} > 0
         labels: {severity: at-risk}
         annotations:
-          summary: Clients of {{ or $labels.member "the cluster" }} wait for memory, or are refused
+          summary: Member {{ or $labels.member "the cluster" }} is short of memory
           manual: docs/findings.md#memory-low
 
       - alert: log-lost

@@ -97,7 +97,7 @@ codes! {
     FilesLow = "files-low", AtRisk, "Member {member} is near its limit of connections";
     QuotaFull = "quota-full", AtRisk, "A quota is used up";
     LateHeartbeats = "late-heartbeats", AtRisk, "The leader {member} sends its heartbeats late";
-    MemoryLow = "memory-low", AtRisk, "Clients of {member} wait for memory, or are refused";
+    MemoryLow = "memory-low", AtRisk, "Member {member} is short of memory";
     LogLost = "log-lost", AtRisk, "Member {member} loses lines of its log or audit log";
     TransactionInDoubt = "transaction-in-doubt", AtRisk, "A branch of a transaction stays in doubt";
     UnknownCalls = "unknown-calls", AtRisk, "Calls with an unknown outcome wait for an operator";

@@ -126,6 +126,8 @@ pub struct MemberFacts {
     pub halt: Option<HaltFacts>,
     /// The member's memory limit; zero if its release has none.
     pub memory_limit_bytes: u64,
+    /// A session whose end needs more memory than the member has for an entry.
+    pub oversized_session: Option<u64>,
     /// Name and bytes of the client that uses most, while clients find no memory.
     pub largest_client: Option<(String, u64)>,
     /// The member's conflicts with other processes.

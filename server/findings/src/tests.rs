@@ -213,6 +213,7 @@ rules! {
     watches_would_not_fit_elsewhere: 3, |c| member(c, 3).standing_bytes_max = 79 => ["files-low n1", "files-low n2"];
     an_unknown_limit_is_no_finding: 3, |c| member(c, 3).connections_max = 0 => [];
     clients_find_no_memory: 3, |c| member(c, 2).largest_client = Some(("jobs".into(), 1)) => ["memory-low n2"];
+    a_lease_is_too_large: 3, |c| member(c, 2).oversized_session = Some(7) => ["memory-low n2"];
     a_member_has_half_the_memory: 3, |c| (1..=3).for_each(|id| member(c, id).memory_limit_bytes = 256 << id)
         => ["memory-unequal n1"];
     heartbeats_are_late: 3, |c| member(c, 1).late_heartbeats = 2 => ["late-heartbeats n1"];

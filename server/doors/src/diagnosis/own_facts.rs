@@ -205,6 +205,7 @@ impl OwnFacts {
             } else {
                 None
             },
+            oversized_session: status.oversized_session.map(|session| session.get()),
             is_full: status.is_full,
             are_commits_stalled: status.are_commits_stalled,
             is_disputed: status.trust == StateTrust::Disputed,

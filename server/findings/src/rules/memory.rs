@@ -11,6 +11,16 @@ pub(super) fn findings(facts: &ClusterFacts) -> Vec<Finding> {
 }
 
 fn low(member: &ObservedMember) -> Option<Finding> {
+    if let Some(session) = member.facts()?.oversized_session {
+        return Some(finding(
+            Code::MemoryLow,
+            &member.name,
+            format!("Session or lease {session} has too many keys for the memory of {}.", member.name),
+            "Its end may kill the member.",
+            "Delete its keys with `oarlock delete`, or give the members more memory.",
+        ));
+    }
+
     let (client, bytes) = member.facts()?.largest_client.as_ref()?;
     Some(finding(
         Code::MemoryLow,

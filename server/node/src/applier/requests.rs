@@ -343,6 +343,7 @@ impl Applier {
         status.trust = self.comparison.trust();
         status.quotas = self.machine.quota_use();
         status.sessions = self.tracker.len() as u64;
+        status.oversized_session = self.machine.full_sessions(self.options.applying_bytes).pop();
         status.watches = self.hub.len() as u64;
         status.znodes = self.znode_clients.status(&self.machine);
         status.reclaimed = self.machine.is_reclaimed();

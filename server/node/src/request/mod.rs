@@ -376,6 +376,8 @@ pub struct MemberStatus {
     pub are_commits_stalled: bool,
     /// Number of live sessions.
     pub sessions: u64,
+    /// A session whose end needs more memory than this member has for an entry.
+    pub oversized_session: Option<SessionId>,
     /// Number of watches on this member.
     pub watches: u64,
     /// Znodes, and the watches on them.
