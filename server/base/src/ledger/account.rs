@@ -2,12 +2,14 @@
 
 use super::{Ledger, MemoryUse};
 use bytes::Bytes;
+use futures::task::AtomicWaker;
 use std::net::IpAddr;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock};
+use std::task::Poll;
 use std::time::Duration;
-use tokio::sync::{Mutex, Notify};
+use tokio::sync::Mutex;
 
 /// Divisor for the part of its unsent bytes that a socket must take between two checks.
 const PROGRESS_DIVISOR: usize = 20;
@@ -31,7 +33,9 @@ pub(super) struct AccountState {
     sent_since_check: AtomicUsize,
     /// True if a response has found no room since the last check.
     pub(super) has_waited: AtomicBool,
-    pub(super) stalled: Notify,
+    is_stalled: AtomicBool,
+    /// Task of the socket. It looks for a stall with every request, so that must be cheap.
+    socket_task: AtomicWaker,
     /// Queues of the charges that wait, by use. Only the first of each watches the ledger.
     turns: [Mutex<()>; 3],
 }
@@ -48,13 +52,19 @@ impl AccountState {
             unsent_at_check: AtomicUsize::new(0),
             sent_since_check: AtomicUsize::new(0),
             has_waited: AtomicBool::new(false),
-            stalled: Notify::new(),
+            is_stalled: AtomicBool::new(false),
+            socket_task: AtomicWaker::new(),
             turns: Default::default(),
         }
     }
 
     pub(super) fn held(&self, purpose: MemoryUse) -> usize {
         self.held[purpose as usize].load(Relaxed)
+    }
+
+    pub(super) fn close_socket(&self) {
+        self.is_stalled.store(true, SeqCst);
+        self.socket_task.wake();
     }
 
     /// Returns true if the socket has taken too little since the last check.
@@ -175,12 +185,13 @@ impl ClientAccount {
         }
     }
 
-    /// Completes when the socket must be closed; see [`Ledger::close_stalled`].
-    pub async fn stalled(&self) {
-        match &self.0 {
-            Some(state) => state.stalled.notified().await,
-            None => std::future::pending().await,
-        }
+    /// Completes when the socket must be closed; see [`Ledger::close_stalled`]. Only one task may wait for that.
+    pub fn stalled(&self) -> impl Future<Output = ()> {
+        std::future::poll_fn(|context| {
+            let Some(state) = &self.0 else { return Poll::Pending };
+            state.socket_task.register(context.waker());
+            if state.is_stalled.load(SeqCst) { Poll::Ready(()) } else { Poll::Pending }
+        })
     }
 }
 

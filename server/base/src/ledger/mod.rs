@@ -171,7 +171,7 @@ impl Ledger {
                 return;
             }
             stalled_bytes = stalled_bytes.saturating_sub(account.held(MemoryUse::Responses));
-            account.stalled.notify_one();
+            account.close_socket();
         }
     }
 

@@ -144,11 +144,7 @@ impl Protocol for ListenerContext {
         let closing = self.closing.for_connection();
         let mut serving = pin!(remote.serve(serve(stream, from, self, &closing)));
         tokio::select! {
-            served = serving.as_mut() => {
-                if let Err(error) = served {
-                    debug!(self.logger, "client connection ended"; "address" => %from, "error" => %error);
-                }
-            }
+            biased;
             () = account.stalled() => {
                 let why = "it does not read its responses, and other clients wait for their memory";
                 warn!(self.logger, "client disconnected"; "address" => %from, "because" => why);
@@ -158,6 +154,11 @@ impl Protocol for ListenerContext {
                 closing.begin();
                 // Calls that take longer, such as watches, end with the connection.
                 let _ = timeout(CERTIFICATE_GRACE, serving).await;
+            }
+            served = serving.as_mut() => {
+                if let Err(error) = served {
+                    debug!(self.logger, "client connection ended"; "address" => %from, "error" => %error);
+                }
             }
         }
     }
