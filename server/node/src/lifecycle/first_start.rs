@@ -21,6 +21,8 @@ use std::path::Path;
 /// Number of attempts between two log lines about members that do not answer.
 const ATTEMPTS_PER_LOG_LINE: usize = 10;
 
+const START_MISSING: &str =
+    "start the missing members; with the packages, run `systemctl start oarlock` there";
 const LOST_DATA: &str =
     "has taken part in the cluster before, and its data directory is empty now (is its disk mounted?)";
 
@@ -84,7 +86,7 @@ pub(super) async fn refuse_lost_data(
         }
         if attempt % ATTEMPTS_PER_LOG_LINE == 0 {
             info!(logger, "waiting for all members of --initial-cluster, because one of them may have data";
-                "missing" => reasons.join("; "));
+                "missing" => reasons.join("; "), "advice" => START_MISSING);
         }
         tokio::time::sleep(PAUSE).await;
     }
@@ -132,7 +134,7 @@ pub(super) async fn refuse_reused_id(
         if attempt % ATTEMPTS_PER_LOG_LINE == 0 {
             let names: Vec<&str> = silent.iter().map(|member| member.name.as_str()).collect();
             info!(logger, "waiting for more voters, because one of them may know that this member had data";
-                "missing" => names.join(", "));
+                "missing" => names.join(", "), "advice" => START_MISSING);
         }
         tokio::time::sleep(PAUSE).await;
     }

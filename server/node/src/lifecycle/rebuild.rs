@@ -125,7 +125,8 @@ pub async fn fetch_snapshot(
         match fetch(local, member.node, &peer_urls(member), least, snapshots, &tasks).await {
             Ok(manifest) => return Some(manifest),
             Err(error) => {
-                warn!(logger, "no snapshot from this member"; "source" => &member.name, "error" => %error)
+                warn!(logger, "no snapshot from this member"; "source" => &member.name, "error" => %error,
+                    "advice" => "if it is down, run `systemctl start oarlock` there")
             }
         }
     }

@@ -25,8 +25,8 @@ pub(crate) use table::{FieldCodec, FollowedByZero, RestOfRecord, impl_codec};
 pub fn damaged(record: &'static str, what: impl std::fmt::Display) -> ! {
     panic!(
         "stored state cannot be read: {record}: {what}. If a later release has run on this data directory, \
-         upgrade this member. Else the state is damaged: remove this member from the cluster, and add it \
-         anew with an empty data directory"
+         upgrade this member. Else the state is damaged: move the data directory aside, and run \
+         `oarlock member replace NAME`"
     );
 }
 

@@ -176,7 +176,7 @@ pub enum LoadError {
     },
     /// The state has records, but not the counters that belong to them.
     #[error(
-        "the state holds records but not {record}; it is damaged: remove this member from the cluster, and add it anew with an empty data directory"
+        "the state holds records but not {record}; it is damaged: move the data directory aside, and run `oarlock member replace NAME`"
     )]
     Missing {
         /// Name of the missing record.
