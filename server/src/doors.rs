@@ -219,6 +219,7 @@ impl RunningServer {
             handle: handle.clone(),
             tasks: tasks.clone(),
             counts: counts.clone(),
+            bytes_max: config.memory.registry_bytes(),
             logger: logger.clone(),
         };
         let cache = Cache::new(source);

@@ -87,6 +87,11 @@ impl MemoryPlan {
         }
     }
 
+    /// Returns the limit on the cached registry. It comes from the free quarter, because most registries are tiny.
+    pub fn registry_bytes(&self) -> usize {
+        self.limit_bytes / 16
+    }
+
     /// Makes the queues large enough for the largest request that the settings allow.
     pub(super) fn fit_request(&mut self, request_bytes: usize) {
         self.queue_bytes = self.queue_bytes.max(2 * request_bytes);

@@ -45,6 +45,8 @@ pub struct CacheSource {
     pub tasks: Tasks,
     /// Counters of cached services and instances.
     pub counts: DiscoveryCounts,
+    /// Limit on the memory of the instances.
+    pub bytes_max: usize,
     /// Log for interruptions of the watch.
     pub logger: Logger,
 }
@@ -62,7 +64,7 @@ pub struct CachedService {
     pub age: Duration,
 }
 
-/// Error: the registry has not been read yet, or is outdated.
+/// Error: the registry has not been read yet, is outdated, or does not fit.
 #[derive(Clone, Copy, Debug)]
 pub struct NotLoaded;
 
@@ -91,26 +93,34 @@ impl Cache {
     /// Starts the cache if necessary, and waits until the registry has been read once.
     ///
     /// # Errors
-    /// Reading the registry takes longer than 5 s, or the member knows that its data is outdated.
+    /// Reading the registry takes longer than 5 s, it does not fit, or the member knows that its data is outdated.
     pub async fn ready(self: &Arc<Self>) -> Result<(), NotLoaded> {
         self.begin();
         let mut loaded = self.loaded.subscribe();
         match timeout(LOAD_PATIENCE, loaded.wait_for(|loaded| *loaded)).await {
-            Ok(Ok(_)) if !self.source.handle.is_outdated() => Ok(()),
+            Ok(Ok(_)) if !self.source.handle.is_outdated() && !self.read(ServiceTable::lacks_services) => {
+                Ok(())
+            }
             Ok(_) | Err(_) => Err(NotLoaded),
         }
     }
 
-    /// Returns whether the registry has been read at least once.
+    /// Returns whether the registry has been read at least once, and no service is missing.
     pub fn is_loaded(&self) -> bool {
-        *self.loaded.borrow()
+        !self.read(ServiceTable::lacks_services) && *self.loaded.borrow()
+    }
+
+    /// Creates the table for a new read of the registry.
+    pub(super) fn empty_table(&self) -> ServiceTable {
+        ServiceTable::limited(self.source.bytes_max)
     }
 
     /// Returns the cached instances of a service.
     pub fn service(&self, name: &str) -> CachedService {
         self.read(|table| {
             let (instances, changed) = table.service(name);
-            CachedService { instances, changed, revision: table.through(), age: self.age() }
+            let age = if table.cut_short().contains(name) { AGE_UNKNOWN } else { self.age() };
+            CachedService { instances, changed, revision: table.through(), age }
         })
     }
 

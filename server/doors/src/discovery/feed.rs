@@ -13,7 +13,7 @@ use oarlock_proto::registry;
 use oarlock_types::command::{KeyRange, RangeQuery};
 use oarlock_types::event::Keyspace;
 use oarlock_types::{Caller, Query, Revision};
-use slog::{Logger, debug};
+use slog::{Logger, debug, warn};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::MissedTickBehavior;
@@ -29,27 +29,37 @@ pub const READ_MS: u32 = 3_000;
 const PROBE_MS: u32 = 2_000;
 /// Pause before the registry is read again.
 const PAUSE: Duration = Duration::from_millis(200);
+/// Time after which a registry that did not fit is read again.
+const REFILL_EVERY: Duration = Duration::from_secs(30);
 
 /// Fills the cache, and keeps it up to date for as long as the node runs.
 pub async fn run(cache: Arc<Cache>, handle: Handle, logger: Logger) {
     loop {
-        let reason = match follow(&cache, &handle).await {
-            Ok(()) => "a compaction has overtaken the watch".to_owned(),
-            Err(refusal) => refusal.to_string(),
-        };
-        debug!(logger, "the registry is read again"; "reason" => reason);
+        match follow(&cache, &handle).await {
+            Ok(()) if cache.read(is_incomplete) => {
+                warn!(logger, "the registry does not fit; remove instances, or raise --memory-limit-bytes";
+                    "cut_short" => cache.read(|table| table.cut_short().first().cloned()));
+            }
+            Ok(()) => debug!(logger, "a compaction has overtaken the watch of the registry"),
+            Err(refusal) => debug!(logger, "the registry is read again"; "reason" => %refusal),
+        }
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-/// Reads the registry and follows its changes. Returns when a compaction has overtaken the watch.
+fn is_incomplete(table: &ServiceTable) -> bool {
+    table.lacks_services() || !table.cut_short().is_empty()
+}
+
+/// Reads the registry and follows its changes. Returns when a compaction has overtaken the watch, or when it is time
+/// to see whether the missing instances fit.
 async fn follow(cache: &Cache, handle: &Handle) -> Result<(), Refusal> {
     let confirmed = tokio::time::timeout(FIRST_PROBE, probe(handle)).await.ok().flatten();
     // A serializable read from this member's own state, which needs no leader.
     let whole = KeyRange::prefix(registry::PREFIX.as_bytes());
     let mut pages =
         PagedRead::of(RangeQuery::of(whole.clone()), Consistency::Serializable).within(READ_MS).restartable();
-    let mut table = ServiceTable::default();
+    let mut table = cache.empty_table();
     while let Some(page) = pages.next(handle, &Caller::Server).await? {
         table.add_page(page);
     }
@@ -66,7 +76,11 @@ async fn follow(cache: &Cache, handle: &Handle) -> Result<(), Refusal> {
     let mut clock = tokio::time::interval(PROBE_EVERY);
     clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut probing: Option<BoxFuture<'_, Option<(Instant, Revision)>>> = None;
+    let refill_at = Instant::now() + REFILL_EVERY;
     loop {
+        if cache.read(is_incomplete) && Instant::now() >= refill_at {
+            return Ok(());
+        }
         tokio::select! {
             news = feed.next() => {
                 match news? {

@@ -21,6 +21,8 @@ pub struct Instances {
     health: [usize; 4],
     /// Number of instances that have a target.
     with_target: usize,
+    /// Estimated memory of the instances.
+    bytes: usize,
     /// Results of filters since the last change, the newest last.
     rosters: Mutex<Vec<(Filter, Arc<Roster>)>>,
 }
@@ -32,6 +34,7 @@ impl Clone for Instances {
             by_name: self.by_name.clone(),
             health: self.health,
             with_target: self.with_target,
+            bytes: self.bytes,
             rosters: Mutex::default(),
         }
     }
@@ -56,6 +59,11 @@ impl Instances {
         self.by_name.is_empty()
     }
 
+    /// Estimated memory of the instances.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Returns an instance by name.
     pub fn get(&self, name: &str) -> Option<&Arc<InstanceEntry>> {
         self.by_name.get(name)
@@ -75,6 +83,7 @@ impl Instances {
     pub fn put(&mut self, entry: Arc<InstanceEntry>) {
         self.health[entry.instance.health as usize] += 1;
         self.with_target += usize::from(has_target(&entry));
+        self.bytes += entry.memory_bytes();
         let before = self.by_name.insert(entry.name.clone(), entry);
         self.changed(before);
     }
@@ -89,6 +98,7 @@ impl Instances {
         if let Some(before) = before {
             self.health[before.instance.health as usize] -= 1;
             self.with_target -= usize::from(has_target(&before));
+            self.bytes -= before.memory_bytes();
         }
         self.rosters.get_mut().unwrap_or_else(PoisonError::into_inner).clear();
     }

@@ -1,12 +1,15 @@
 //! Table of all services and their instances, computed from the registry's records and events. Has no side
 //! effects.
+//!
+//! The memory of a table can be limited. The largest service is then cut short first, so that one that leaks
+//! registrations leaves room for the others.
 
 use super::roster::Instances;
 use crate::ask::pages::ReadPage;
 use oarlock_proto::registry::{self, Instance};
 use oarlock_types::command::KeyValue;
 use oarlock_types::{Event, Revision};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Largest size of a record in bytes. Larger ones were not written by a registration, and are ignored.
@@ -14,6 +17,10 @@ pub const RECORD_BYTES_MAX: usize = 64 * 1024;
 /// Number of services without instances whose last change is remembered. Beyond it, all of them are forgotten,
 /// and a request that waits for one of them is answered early once.
 const DEPARTED_MAX: usize = 10_000;
+/// Memory of an instance beside its texts, in bytes.
+pub(super) const INSTANCE_BYTES: usize = 768;
+/// Multiple of the free memory up to which a service may grow. A lone service gets three quarters.
+const SERVICE_FREE_MULTIPLE: usize = 3;
 
 /// A registered instance.
 #[derive(Clone, Debug, PartialEq)]
@@ -34,6 +41,11 @@ impl InstanceEntry {
         let texts = [&self.name, address, zone, health_reason].into_iter().chain(lists);
         texts.map(|text| size_of::<String>() + text.len()).sum()
     }
+
+    /// Estimates the memory of the instance, in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        INSTANCE_BYTES + self.response_bytes()
+    }
 }
 
 /// All services at one revision.
@@ -46,6 +58,12 @@ pub struct ServiceTable {
     floor: Revision,
     departed: usize,
     instances: usize,
+    bytes: usize,
+    bytes_max: Option<usize>,
+    /// Services that lack instances, because those found no room.
+    cut_short: BTreeSet<String>,
+    /// True if a service is missing although it has instances.
+    lacks_services: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -62,10 +80,15 @@ impl ServiceTable {
         table
     }
 
+    /// Creates an empty table with a limit on its memory.
+    pub fn limited(bytes_max: usize) -> Self {
+        Self { bytes_max: Some(bytes_max), ..Self::default() }
+    }
+
     /// Adds a page of a read, so that the records need not all be in memory beside the table.
     pub fn add_page(&mut self, page: ReadPage) {
         if page.is_first {
-            *self = Self::of(page.revision, []);
+            *self = Self { bytes_max: self.bytes_max, ..Self::of(page.revision, []) };
         }
         self.add_records(page.reply.records);
     }
@@ -73,9 +96,7 @@ impl ServiceTable {
     fn add_records(&mut self, records: impl IntoIterator<Item = KeyValue>) {
         for record in records {
             if let Some((service, entry)) = entry(&record.key, &record.value, record.mod_revision) {
-                let service = self.services.entry(service).or_default();
-                Arc::make_mut(&mut service.instances).put(Arc::new(entry));
-                self.instances += 1;
+                self.set(&service, &entry.name.clone(), Some(entry), Revision(0));
             }
         }
     }
@@ -99,9 +120,31 @@ impl ServiceTable {
         changed
     }
 
-    /// Adds, replaces or removes an instance. A record that can no longer be read removes its instance, because
-    /// the earlier record is outdated.
+    /// Adds, replaces or removes an instance. A record that cannot be read, or finds no room, removes its instance,
+    /// because the earlier record is outdated.
     fn set(&mut self, service: &str, instance: &str, entry: Option<InstanceEntry>, revision: Revision) {
+        if entry.as_ref().is_none_or(|entry| self.has_room(service, entry)) {
+            return self.store(service, instance, entry, revision);
+        }
+
+        self.store(service, instance, None, revision);
+        if self.services.get(service).is_none_or(|service| service.instances.is_empty()) {
+            self.lacks_services = true;
+        } else {
+            self.cut_short.insert(service.to_owned());
+        }
+    }
+
+    fn has_room(&self, service: &str, entry: &InstanceEntry) -> bool {
+        let Some(bytes_max) = self.bytes_max else { return true };
+        let instances = self.services.get(service).map(|service| &service.instances);
+        let replaced = instances.and_then(|instances| instances.get(&entry.name));
+        let added = entry.memory_bytes().saturating_sub(replaced.map_or(0, |old| old.memory_bytes()));
+        let held = instances.map_or(0, |instances| instances.bytes());
+        added == 0 || (held + added) / SERVICE_FREE_MULTIPLE + self.bytes + added <= bytes_max
+    }
+
+    fn store(&mut self, service: &str, instance: &str, entry: Option<InstanceEntry>, revision: Revision) {
         let known = self.services.get(service).is_some_and(|service| !service.instances.is_empty());
         if !known && entry.is_none() {
             return;
@@ -111,11 +154,13 @@ impl ServiceTable {
         place.changed = revision;
         let instances = Arc::make_mut(&mut place.instances);
         self.instances -= instances.len();
+        self.bytes -= instances.bytes();
         match entry {
             Some(entry) => instances.put(Arc::new(entry)),
             None => instances.remove(instance),
         }
         self.instances += instances.len();
+        self.bytes += instances.bytes();
         match (was_departed, instances.is_empty()) {
             (false, true) => self.departed += 1,
             (true, false) => self.departed -= 1,
@@ -126,6 +171,16 @@ impl ServiceTable {
     /// Number of services that have instances, and number of instances.
     pub fn size(&self) -> (usize, usize) {
         (self.services.len() - self.departed, self.instances)
+    }
+
+    /// Returns true if a whole service has found no room. An empty list may then be wrong.
+    pub fn lacks_services(&self) -> bool {
+        self.lacks_services
+    }
+
+    /// Services that lack some of their instances.
+    pub fn cut_short(&self) -> &BTreeSet<String> {
+        &self.cut_short
     }
 
     /// Records that nothing else changed up to this revision.
@@ -231,6 +286,21 @@ mod tests {
         table.apply(&put("/oarlock/services/web/a", GOOD), Revision(3));
         table.apply(&put("/oarlock/services/web/a", "null"), Revision(4));
         assert_eq!(count(&table, "web").0, 0, "the record of before is not true any more");
+    }
+
+    #[test]
+    fn a_leaking_service_leaves_room_for_the_others() {
+        let mut table = ServiceTable::limited(100_000);
+        let register = |table: &mut ServiceTable, name: String| {
+            table.apply(&[change(&format!("/oarlock/services/{name}"), Some(GOOD), 2)], Revision(2));
+        };
+        (0..200).for_each(|number| register(&mut table, format!("leak/{number}")));
+        (0..10).for_each(|number| register(&mut table, format!("web/{number}")));
+        assert_eq!(count(&table, "web").0, 10);
+        assert!(table.cut_short().iter().eq(["leak"]) && !table.lacks_services());
+
+        (0..200).for_each(|number| register(&mut table, format!("s{number}/a")));
+        assert!(table.lacks_services() && table.bytes <= 100_000);
     }
 
     #[test]

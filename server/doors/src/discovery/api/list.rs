@@ -177,6 +177,7 @@ mod tests {
             handle: Handle::new(LocalMember::default(), MailboxLimits::default()),
             tasks: Tasks::new(tokio::runtime::Handle::current()),
             counts: DiscoveryCounts::default(),
+            bytes_max: usize::MAX,
             logger: Logger::root(Discard, o!()),
         });
         let record = |number: u32| KeyValue {

@@ -8,7 +8,7 @@ use super::{ServiceApi, response_room, stream};
 use crate::ask::pages::PagedRead;
 use crate::discovery::cache::CachedService;
 use crate::discovery::feed;
-use crate::discovery::table::ServiceTable;
+use crate::discovery::table::{INSTANCE_BYTES, ServiceTable};
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::Response;
@@ -23,9 +23,6 @@ use serde::Serialize;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::SemaphorePermit;
-
-/// Memory of a parsed instance beyond the size of its record, in bytes.
-const PARSED_INSTANCE_BYTES: usize = 512;
 
 /// `GET /v1/services/{service}`
 pub(super) async fn service(
@@ -127,7 +124,7 @@ async fn confirmed(
     let mut table = ServiceTable::default();
     while let Some(page) = pages.next(&api.handle, caller).await? {
         // Reads that waited here with their earlier pages could wait for each other.
-        let bytes = page.reply.records.iter().map(|record| PARSED_INSTANCE_BYTES + record.value.len()).sum();
+        let bytes = page.reply.records.iter().map(|record| INSTANCE_BYTES + record.value.len()).sum();
         if !remote::account().has_room_for_stream(bytes) {
             return Err(ServiceApiError::full("instances in linearizable reads for --memory-limit-bytes"));
         }

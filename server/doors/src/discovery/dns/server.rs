@@ -150,6 +150,7 @@ mod tests {
             handle: handle.clone(),
             tasks: tasks.clone(),
             counts: counts.clone(),
+            bytes_max: usize::MAX,
             logger: logger.clone(),
         });
         let dns = Config::from_settings(Settings::default(), |_| false).expect("defaults are good").dns;
