@@ -287,8 +287,8 @@ sim: setup #t two thousand fresh seeds of the simulator, and a thousand each wit
 # Both targets compile the crates that have planted bugs, and what depends on them, once more.
 planted: planted-simulator #t plant each deliberate bug, which the simulator, an end-to-end test or a client scenario must find
 	@./deploy/setup.sh --clients
-	$(DEV_BUILD) --features oarlock-node/plant $(SERVED) --test e2e_cluster --test e2e_white_box
-	TEST_PROGRAMS=$(DEV_BIN) ./tests/planted-members.sh $(DEV_FLAGS) --features oarlock-node/plant
+	$(DEV_BUILD) --features oarlock-node/plant,oarlock-state/plant $(SERVED) --test e2e_cluster --test e2e_white_box
+	TEST_PROGRAMS=$(DEV_BIN) ./tests/planted-members.sh $(DEV_FLAGS) --features oarlock-node/plant,oarlock-state/plant
 	./tests/clients/planted_bugs.py $(DEV_BIN)
 
 planted-simulator: setup

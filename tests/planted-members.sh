@@ -95,6 +95,8 @@ check expired_token_renews e2e_users tokens::an_expired_token_renews_nothing_and
 check charge_ends_early lib port::h2::tests::a_response_is_charged_while_its_client_does_not_read
 # Two lists wait for room while they hold their pages.
 check lists_hold_pages lib etcd::kv::tests::only_one_large_response_grows_and_the_others_wait_without_their_pages
+# The end of a session keeps the values of its keys in memory.
+check session_end_retains_values apply_memory writes::removing_large_values_takes_no_more_memory_than_small_ones
 # The memory of an entry's writes is not added up.
 check weights_not_added lib writes::tests::heavy_writes_go_one_by_one_and_another_connection_overtakes_them
 # Clients take turns by number, and not by cost.

@@ -15,9 +15,12 @@ fn low(member: &ObservedMember) -> Option<Finding> {
         return Some(finding(
             Code::MemoryLow,
             &member.name,
-            format!("Session or lease {session} has too many keys for the memory of {}.", member.name),
+            format!(
+                "Session or lease {session} has too many keys or locks for the memory of {}.",
+                member.name
+            ),
             "Its end may kill the member.",
-            "Delete its keys with `oarlock delete`, or give the members more memory.",
+            "Delete its keys with `oarlock delete`, release its locks, or give the members more memory.",
         ));
     }
 

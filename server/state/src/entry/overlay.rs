@@ -21,6 +21,7 @@ use oarlock_types::event::SessionChange;
 use oarlock_types::event::{Cause, Event, EventKind, EventUsers, Keyspace, UserName};
 use oarlock_types::ids::{Revision, SessionId};
 use oarlock_types::level::Gate;
+use oarlock_types::quota::QuotaAmounts;
 use oarlock_types::tree::acl;
 use std::cell::RefCell;
 use std::ops::ControlFlow;
@@ -257,6 +258,12 @@ impl<'v> EntryOverlay<'v> {
         self.set(key, RecordValue::Absent, None);
     }
 
+    /// Removes a record that counts for no quota, and whose value must not stay in memory.
+    pub(crate) fn delete_large(&mut self, key: Bytes) {
+        let old = self.get(&key).map(|stored| RecordSummary::new(&key, &stored, QuotaAmounts::default()));
+        self.replace_data(key, old, None);
+    }
+
     /// Puts or deletes a record whose old value the caller has just read, which saves a second read.
     pub(crate) fn replace(&mut self, key: Bytes, old: Option<Bytes>, new: Option<Bytes>) {
         self.set(key, new.into(), Some(old.into()));
@@ -264,6 +271,9 @@ impl<'v> EntryOverlay<'v> {
 
     /// Like [`replace`](Self::replace), for a key or znode, whose old value must not stay in memory.
     pub(crate) fn replace_data(&mut self, key: Bytes, old: Option<RecordSummary>, new: Option<Bytes>) {
+        if crate::planted("session_end_retains_values") && self.cause != Cause::Request {
+            return self.set(key, new.into(), None);
+        }
         self.set(key, new.into(), Some(old.map_or(RecordValue::Absent, RecordValue::Stored)));
     }
 

@@ -52,7 +52,7 @@ impl From<Option<Bytes>> for RecordValue {
     }
 }
 
-/// The facts that digest and quotas need about a replaced key or znode.
+/// The facts that digest and quotas need about a replaced key, znode or claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RecordSummary {
     /// The record's hash, as bytes because the alignment of `u128` would enlarge every changed record.

@@ -85,23 +85,23 @@ pub(super) fn all_withheld(name: &[u8]) -> StoredSpan {
 }
 
 /// Key of a claim's position.
-pub(super) fn position(name: &[u8], claim: LockClaim) -> Bytes {
+pub(crate) fn position(name: &[u8], claim: LockClaim) -> Bytes {
     let (session, request) = (claim.session.get().to_be_bytes(), claim.request.to_be_bytes());
     Space::Locks.key(&[b"c", name, END, &session, &request])
 }
 
 /// Span of the positions of all claims.
-pub(super) const POSITION_SPAN: (&[u8], &[u8]) = (b"oc", b"od");
+pub(crate) const POSITION_SPAN: (&[u8], &[u8]) = (b"oc", b"od");
 
 /// Span of the positions of a session's claims for a lock.
-pub(super) fn positions(name: &[u8], session: SessionId) -> StoredSpan {
+pub(crate) fn positions(name: &[u8], session: SessionId) -> StoredSpan {
     let session = session.get().to_be_bytes();
     let from = Space::Locks.key(&[b"c", name, END, &session]);
     (from, Space::Locks.key(&[b"c", name, END, &session, &[0xff; 9]]))
 }
 
 /// Reads name and claim from a full key of [`position`].
-pub(super) fn parse_position(key: &[u8]) -> Option<(Bytes, LockClaim)> {
+pub(crate) fn parse_position(key: &[u8]) -> Option<(Bytes, LockClaim)> {
     let (rest, request) = key.strip_prefix(b"oc")?.split_last_chunk::<8>()?;
     let (name, session) = rest.split_last_chunk::<8>()?;
     let name = name.strip_suffix(END)?;

@@ -118,7 +118,7 @@ pub(super) fn enqueue(overlay: &mut EntryOverlay<'_>, name: &[u8], record: &Clai
 
 /// Takes a claim out of the queue.
 pub(super) fn dequeue(overlay: &mut EntryOverlay<'_>, name: &[u8], record: &ClaimRecord) {
-    overlay.delete(layout::queued(name, record.priority, record.ticket));
+    overlay.delete_large(layout::queued(name, record.priority, record.ticket));
     delete_position(overlay, name, record.claim);
     update_counts(overlay, name, |lock| lock.waiters -= 1);
 }
@@ -141,7 +141,7 @@ pub(super) fn remove_hold(overlay: &mut EntryOverlay<'_>, name: &[u8], record: &
 
 /// Removes a claim from the holders but leaves its position, which [`add_hold`] must then replace.
 pub(super) fn remove_holder_record(overlay: &mut EntryOverlay<'_>, name: &[u8], record: &ClaimRecord) {
-    overlay.delete(layout::holder(name, record.token, record.ticket));
+    overlay.delete_large(layout::holder(name, record.token, record.ticket));
     update_counts(overlay, name, |lock| {
         lock.holders -= 1;
         lock.used -= record.weight(lock.kind);

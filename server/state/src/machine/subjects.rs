@@ -5,6 +5,7 @@ use crate::cluster::{invitations, sites};
 use crate::entry::counters::Counters;
 use crate::lock;
 use crate::machine::failover::{self, NewTimeline};
+use crate::machine::write_weight::sizes::{CLAIM_COST, SHARD_COST};
 use crate::machine::{EntryExecution, Machine};
 use crate::pool;
 use crate::quota::{self, Quotas};
@@ -65,11 +66,23 @@ impl SubjectOp for LockOp {
     fn execute(&self, execution: &mut EntryExecution<'_>, _: Option<&str>) -> Result<ReplyBody, Rejection> {
         Ok(ReplyBody::Lock(lock::execute(&mut execution.overlay, self)?))
     }
+
+    fn weight(&self) -> usize {
+        match self {
+            Self::Acquire(acquire) => CLAIM_COST * acquire.locks.len(),
+            Self::Release { holds } => CLAIM_COST * holds.len(),
+            _ => CLAIM_COST,
+        }
+    }
 }
 
 impl SubjectOp for PoolOp {
     fn execute(&self, execution: &mut EntryExecution<'_>, _: Option<&str>) -> Result<ReplyBody, Rejection> {
         Ok(ReplyBody::Pool(pool::execute(&mut execution.overlay, self)?))
+    }
+
+    fn weight(&self) -> usize {
+        SHARD_COST * self.listed_shards().map_or(1, |(_, count)| count)
     }
 }
 

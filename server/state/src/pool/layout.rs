@@ -122,7 +122,7 @@ pub(super) fn role_keys(pool: &[u8], instance: &[u8], role: ShardRole) -> Stored
 }
 
 /// Span of all roles of an instance.
-pub(super) fn all_role_keys(pool: &[u8], instance: &[u8]) -> StoredSpan {
+pub(crate) fn all_role_keys(pool: &[u8], instance: &[u8]) -> StoredSpan {
     let key = |end: &[u8]| Space::Pools.key(&[b"i", pool, END, instance, end]);
     (key(END), key(BEYOND))
 }

@@ -75,7 +75,7 @@ fn copies(count: usize) -> Vec<(&'static str, Command)> {
 }
 
 /// Applies a command to a copy of the machine. Returns its peak of memory, and the size of its reply.
-fn measure(state: &FilledState, command: &Command) -> (usize, usize) {
+pub fn measure(state: &FilledState, command: &Command) -> (usize, usize) {
     let entry = state.entry(vec![proposal(command.clone())]);
     let mut machine = state.machine.clone();
     let ((applied, _), bytes) = peak(|| machine.apply_large(state, &entry, None));
@@ -84,6 +84,8 @@ fn measure(state: &FilledState, command: &Command) -> (usize, usize) {
 
 #[test]
 fn removing_large_values_takes_no_more_memory_than_small_ones() {
+    #[cfg(feature = "plant")]
+    oarlock_state::planted_bugs::plant(std::env::var("PLANTED_BUG").unwrap_or_default().leak());
     let small = with_quotas(LARGE_COUNT, 1);
     let large = with_quotas(LARGE_COUNT, LARGE_BYTES);
     for (kind, command) in removals(LARGE_COUNT) {

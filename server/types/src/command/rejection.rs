@@ -178,7 +178,8 @@ fn size_hint(what: &str) -> &'static str {
              --memory-limit-bytes"
         }
         SESSION_MEMORY => {
-            "; nothing was done. Spread the keys over more sessions or leases, or raise the members' --memory-limit-bytes"
+            "; nothing was done. Spread the keys and locks over more sessions or leases, or raise the members' \
+             --memory-limit-bytes"
         }
         _ => "",
     }

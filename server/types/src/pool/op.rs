@@ -323,6 +323,21 @@ impl PoolOp {
         matches!(self, Self::Release { .. } | Self::Leave { .. })
     }
 
+    /// Returns the pool and the number of shards, for an operation with a list of shards.
+    pub fn listed_shards(&self) -> Option<(&Bytes, usize)> {
+        match self {
+            Self::AddShards { pool, shards: list }
+            | Self::Report { pool, loads: list, .. }
+            | Self::SetWeights { pool, weights: list } => Some((pool, list.len())),
+            Self::RemoveShards { pool, shards } | Self::Ready { pool, shards, .. } => {
+                Some((pool, shards.len()))
+            }
+            Self::Release { pool, shards, .. } => Some((pool, shards.len())),
+            Self::Assign { pool, steps, .. } => Some((pool, steps.len())),
+            _ => None,
+        }
+    }
+
     /// Returns whether the operation is accepted although the disk is nearly full.
     pub fn is_allowed_when_full(&self) -> bool {
         match self {

@@ -6,7 +6,7 @@
 mod plan;
 mod scale;
 pub(super) mod sessions;
-mod sizes;
+pub(super) mod sizes;
 
 use crate::auth;
 use crate::auth::access::Access;

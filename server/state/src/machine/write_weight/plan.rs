@@ -6,13 +6,16 @@ use crate::kv::range::RangeRead;
 use crate::kv::removal_scan::RemovalScan;
 use crate::kv::txn::FEW_KEYS;
 use crate::lock::HOLDER_SPAN;
-use crate::pool::{SHARD_SPAN, shard_span};
+use crate::pool::{SHARD_SPAN, all_role_keys, shard_span};
 use crate::quota::Quotas;
 use crate::read_cost::BYTES_PER_UNIT;
 use bytes::Bytes;
 use oarlock_types::command::{Command, Compare, CompareTarget, KeyRange, KvOp, KvTxn, RangeQuery, Update};
 use oarlock_types::ids::SessionId;
-use oarlock_types::limits::{DELETE_RANGE_KEYS_MAX, POOL_SHARDS_MAX, RANGE_BYTES_MAX};
+use oarlock_types::limits::{
+    ACQUIRE_LOCKS_MAX, DELETE_RANGE_KEYS_MAX, POOL_SHARDS_MAX, POOL_STEPS_MAX, RANGE_BYTES_MAX,
+};
+use oarlock_types::lock::{Acquire, LockOp};
 use oarlock_types::pool::{PoolOp, ShardSet};
 use oarlock_types::site::SiteOp;
 use oarlock_types::size::RECORD_BYTES;
@@ -60,6 +63,10 @@ pub(super) enum RecordUse {
     Clear,
     /// The record attaches something to a session that ends.
     Detach,
+    /// The record is the position of a claim whose session ends.
+    EndClaim,
+    /// The record names a shard that is read and returned.
+    ListShard,
     /// The record of a lock or shard changes, with an event.
     Change,
 }
@@ -75,7 +82,12 @@ pub(super) fn is_needed(command: &Command) -> bool {
         | Command::ExpireSessions { .. }
         | Command::ZooKeeper(ZooKeeperOp::Close { .. })
         | Command::Site(SiteOp::Failover { .. })
-        | Command::Pool(PoolOp::Create { .. } | PoolOp::Delete { .. }) => true,
+        | Command::Pool(PoolOp::Create { .. } | PoolOp::Delete { .. })
+        | Command::Pool(PoolOp::Join { .. } | PoolOp::Leave { .. }) => true,
+        // The planner paces itself, and has nobody to tell of a refusal.
+        Command::Pool(PoolOp::Assign { .. }) => false,
+        Command::Pool(op) => op.listed_shards().is_some_and(|(_, count)| count > FEW_KEYS),
+        Command::Lock(LockOp::Acquire(acquire)) => acquire.locks.len() > 1,
         _ => false,
     }
 }
@@ -118,11 +130,8 @@ pub(super) fn steps(command: &Command, quotas: &Quotas) -> VecDeque<WeighingStep
                 plan.span((Bytes::copy_from_slice(from), Bytes::copy_from_slice(to)), RecordUse::Change);
             }
         }
-        Command::Pool(PoolOp::Create { pool, shards: ShardSet::Slots(slots), .. }) => {
-            let slots = POOL_SHARDS_MAX.min(*slots) as usize;
-            plan.known(WriteWeight { cost: slots, ..sizes::changes(slots, 1, pool.len()) });
-        }
-        Command::Pool(PoolOp::Delete { pool, .. }) => plan.span(shard_span(pool), RecordUse::Change),
+        Command::Pool(op) => plan.pool(op),
+        Command::Lock(LockOp::Acquire(acquire)) => plan.acquire(acquire),
         _ => {}
     }
     plan.steps
@@ -165,6 +174,38 @@ impl<'c> WeighingPlan<'c> {
     fn session(&mut self, session: SessionId) {
         self.known(WriteWeight { cost: 1, ..sizes::changes(3, 0, 0) });
         self.span(keys::attached_to(session), RecordUse::Detach);
+    }
+
+    fn acquire(&mut self, acquire: &Acquire) {
+        // The state rejects a longer list, with the right message.
+        let locks = || acquire.locks.iter().take(ACQUIRE_LOCKS_MAX);
+        // The claim's record for each lock has the metadata, and the names of all locks.
+        let content_bytes = acquire.metadata.len() + locks().map(|lock| lock.name.len()).sum::<usize>();
+        for lock in locks() {
+            self.known(sizes::claim(&lock.name));
+            self.known(WriteWeight { cost: content_bytes / BYTES_PER_UNIT, ..sizes::memory(content_bytes) });
+        }
+    }
+
+    fn pool(&mut self, op: &PoolOp) {
+        match op {
+            PoolOp::Create { pool, shards: ShardSet::Slots(slots), .. } => {
+                let slots = POOL_SHARDS_MAX.min(*slots) as usize;
+                self.known(WriteWeight { cost: slots, ..sizes::changes(slots, 1, pool.len()) });
+            }
+            PoolOp::Delete { pool, .. } => self.span(shard_span(pool), RecordUse::Change),
+            PoolOp::Join { pool, join } => {
+                self.span(all_role_keys(pool, &join.instance), RecordUse::ListShard)
+            }
+            PoolOp::Leave { pool, instance, .. } => {
+                self.span(all_role_keys(pool, instance), RecordUse::Change)
+            }
+            _ => {
+                if let Some((pool, count)) = op.listed_shards() {
+                    self.known(sizes::shards(count.min(POOL_STEPS_MAX), pool));
+                }
+            }
+        }
     }
 
     fn txn(&mut self, txn: &'c KvTxn) {

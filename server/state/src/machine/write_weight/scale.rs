@@ -6,9 +6,10 @@ use crate::keys::{self, StoredSpan};
 use crate::kv::KeyRecord;
 use crate::kv::range::{RangeRead, ReadableRevisions};
 use crate::kv::txn::FEW_KEYS;
+use crate::lock;
 use crate::machine::Machine;
 use crate::pool::role_spans_of_session;
-use crate::read_cost::record_cost;
+use crate::read_cost::{BYTES_PER_UNIT, record_cost};
 use crate::tree;
 use crate::view::View;
 use bytes::Bytes;
@@ -111,6 +112,7 @@ impl WriteScale {
         mut usage: RecordUse,
         left: &mut usize,
     ) {
+        let later_steps = self.steps.len();
         let mut next = None;
         view.scan(&from, &to, false, &mut |full, stored| {
             let bytes = self.record(view, full, stored, &mut usage);
@@ -123,8 +125,9 @@ impl WriteScale {
             ControlFlow::Break(())
         });
 
+        // The steps that these records have added go first, so that they do not pile up.
         if let Some(next) = next {
-            self.steps.push_front(WeighingStep::Span((next, to), most, usage));
+            self.steps.insert(self.steps.len() - later_steps, WeighingStep::Span((next, to), most, usage));
         }
         for (session, pool) in self.pools.drain(..) {
             for roles in role_spans_of_session(view, &pool, session) {
@@ -185,6 +188,13 @@ impl WriteScale {
             }
             RecordUse::Clear => self.add(sizes::changes(attachments(), 1, full.len())),
             RecordUse::Detach => return bytes + self.attachment(view, full),
+            RecordUse::EndClaim => {
+                // The cost is returned as bytes, so that it also counts towards a heavy entry.
+                let WriteWeight { cost, memory_bytes, .. } = sizes::claim(full);
+                self.add(sizes::memory(memory_bytes));
+                return cost * BYTES_PER_UNIT;
+            }
+            RecordUse::ListShard => self.add(sizes::returned(1, bytes)),
             RecordUse::Change => self.add(sizes::changes(1, 1, full.len())),
         }
         bytes
@@ -202,11 +212,14 @@ impl WriteScale {
                 self.add(sizes::znode(&name));
                 self.znode(view, &name)
             }
-            Keyspace::Lock | Keyspace::Pool => {
+            Keyspace::Lock => {
+                let claims = lock::positions(&name, session);
+                self.steps.push_front(WeighingStep::Span(claims, u64::MAX, RecordUse::EndClaim));
+                0
+            }
+            Keyspace::Pool => {
                 self.add(sizes::changes(4, 2, name.len()));
-                if keyspace == Keyspace::Pool {
-                    self.pools.push((session, name));
-                }
+                self.pools.push((session, name));
                 0
             }
         }

@@ -9,6 +9,10 @@ use oarlock_types::size::RECORD_BYTES;
 const EVENT_BYTES: usize = 280;
 /// Memory of a changed record, with its mutation and its places in indexes.
 const CHANGE_BYTES: usize = 260;
+/// Number of records that a change of a claim visits.
+pub(in crate::machine) const CLAIM_COST: usize = 12;
+/// Number of records that a change of a shard visits.
+pub(in crate::machine) const SHARD_COST: usize = 3;
 
 /// Returns the weight of some memory.
 pub(super) fn memory(memory_bytes: usize) -> WriteWeight {
@@ -29,6 +33,17 @@ pub(super) fn attached_key(key: &[u8]) -> WriteWeight {
 /// and the events of the znode and its parent.
 pub(super) fn znode(path: &[u8]) -> WriteWeight {
     changes(4, 2, path.len())
+}
+
+/// Returns the weight of adding or removing a claim for a lock, without its content: its record, its position, its
+/// attachment, the lock's counts, and the events of the claim and its successor.
+pub(super) fn claim(lock: &[u8]) -> WriteWeight {
+    WriteWeight { cost: CLAIM_COST, ..changes(4, 2, lock.len()) }
+}
+
+/// Returns the weight of changing shards: the record and a role of each, with an event.
+pub(super) fn shards(count: usize, pool: &[u8]) -> WriteWeight {
+    WriteWeight { cost: SHARD_COST * count, ..changes(2 * count, count, pool.len()) }
 }
 
 /// Returns the weight of records in a reply, whose keys and values have `bytes` together.
