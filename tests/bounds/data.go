@@ -98,6 +98,12 @@ func instance(name, address string) string {
 	return fmt.Sprintf(`key:"/oarlock/services/%s" value:%q`, name, record)
 }
 
+// leakedInstances registers instances of one service that do not fit into a member's memory once they are parsed.
+func leakedInstances() setupStep {
+	record := `{"address":"127.0.0.1","tags":[` + strings.Repeat(`"t",`, 8000) + `"t"]}`
+	return setupStep{kind: "etcd/KV/Put", text: fmt.Sprintf(`key:"/oarlock/services/$own/i-$n" value:%q`, record), count: 5 * *memoryMiB}
+}
+
 // moreThanMemory stores values of 100 kB below /$own/ that do not fit into a member's memory together.
 func moreThanMemory(fields string) setupStep {
 	puts := repeat(10, `success{request_put{key:"/$own/$n/#" value:"zeros:100000" `+fields+`}}`)

@@ -13,6 +13,7 @@ func routeKinds() kindTable {
 	revision := forEach("etcd/KV/Range", `key:"/none"`).giving("revision")
 	poll := getLarge("/v1/services/large?wait=500ms&after=$token", largeService, revision)
 	poll.meanwhile = single("etcd/KV/Put", instance("large/$own", "127.0.0.1"))
+	leaked := []setupStep{leakedInstances(), smallService}
 
 	return kindTable{
 		"http/get/health":         {ordinary: get("/health")},
@@ -29,6 +30,7 @@ func routeKinds() kindTable {
 		"http/get/":                       {ordinary: get("/v1/services?limit=1"), many: getLarge("/v1/services?limit=1000", manyServices)},
 		"http/get/{service}":              {ordinary: get("/v1/services/small", smallService), many: getLarge("/v1/services/large", largeService)},
 		"http/get/{service},linearizable": {many: getLarge("/v1/services/large?consistency=linearizable", largeService)},
+		"http/get/{service},leak":         {large: pageLoad{request: "GET /v1/services/small", setup: leaked, size: onceSpoiling}},
 		"http/get/{service},events":       {many: events},
 		"http/get/{service},long-poll":    {many: poll},
 

@@ -144,6 +144,8 @@ func nativeLockKinds() kindTable {
 			large:    rpc(`parts{name:"$own" kind{}} wait:true`+claim+metadata4K, ownSession).sized(times(2000)),
 			many:     rpc(repeat(64, `parts{name:"$own/$n/#" kind{}}`)+claim, ownSession),
 		},
+		"native/Locks/Acquire,leak": {large: rpc(repeat(64, `parts{name:"$own/#" kind{}}`)+`wait:true`+claim+metadata4K, ownSession).
+			sized(loadTraits{count: 4 * *memoryMiB, completes: true})},
 		"native/Locks/Release":           holding(`holds`+held, mutex),
 		"native/Locks/Cancel":            holding(`name:"$own/$n" claim`+second, election, candidate),
 		"native/Locks/Downgrade":         holding(`held`+held, `kind{kind:READ_WRITE}`),

@@ -90,7 +90,7 @@ func run() error {
 
 // runCells runs the cells in their order. They share a cluster and its data until one of them fails or spoils it.
 func runCells(folder string, cells []matrixCell) error {
-	fmt.Printf("%d cells, members of %d MiB; --seed %d repeats that\n", len(cells), *memoryMiB, *seed)
+	fmt.Printf("%d cells, members of %s; --seed %d repeats that\n", len(cells), describeLimit(), *seed)
 	began := time.Now()
 	var bed *testBed
 	var failed []string

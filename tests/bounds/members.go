@@ -148,10 +148,13 @@ func (m *limitedMember) start(command *exec.Cmd, died context.CancelCauseFunc) e
 		return err
 	}
 	defer log.Close()
+	group := newControlGroup()
+	command = inControlGroup(group, command)
 	command.Stdout = log
 	command.Stderr = log
 	command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := command.Start(); err != nil {
+		os.Remove(group)
 		return err
 	}
 	m.process = command.Process
@@ -160,6 +163,7 @@ func (m *limitedMember) start(command *exec.Cmd, died context.CancelCauseFunc) e
 
 	go func() {
 		err := command.Wait()
+		os.Remove(group)
 		if !m.stopping.Load() {
 			text, _ := os.ReadFile(m.folder + ".log")
 			died(fmt.Errorf("%s ended (%v): %q", m.name(), err, text[max(0, len(text)-600):]))

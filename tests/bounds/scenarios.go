@@ -65,7 +65,7 @@ func runScenario(folder string) (err error) {
 		return err
 	}
 	defer s.close()
-	fmt.Printf("%d values of 100 kB, members of %d MiB; --seed %d repeats that\n", s.count, *memoryMiB, *seed)
+	fmt.Printf("%d values of 100 kB, members of %s; --seed %d repeats that\n", s.count, describeLimit(), *seed)
 	for _, step := range steps {
 		report := s.judge(*scenario+": "+step.name, func(_ *testBed, report *cellReport) error {
 			ctx, cancel := context.WithTimeout(s.as(s.ctx, rootUser), stepTimeout)
