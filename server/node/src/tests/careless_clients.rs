@@ -96,6 +96,8 @@ fn the_memory_of_the_majority_decides_which_writes_enter_the_log() {
 
     let mut one_large =
         with_keys(|options| options.applying_bytes = if options.node.get() == 2 { 1 << 30 } else { 20_000 });
+    // A delete with a limit needs the release level, which rises with a tick.
+    one_large.run_ms(2_000);
     let revision = one_large.revision(2);
     let refused = refusal(one_large.write(2, delete(0)));
     assert!(refused.to_string().contains("--memory-limit-bytes"), "{refused}");
