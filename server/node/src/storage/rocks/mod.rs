@@ -127,17 +127,13 @@ impl RocksBase {
         let family = family_options(&cache, TableIndex::Whole);
         let families = [
             ColumnFamilyDescriptor::new("default", Options::default()),
-            ColumnFamilyDescriptor::new(STATE, family.clone()),
+            ColumnFamilyDescriptor::new(STATE, family),
         ];
         let db = DB::open_cf_descriptors(all, path, families).map_err(|error| state_error(path, &error))?;
-        let mut passing = family;
-        // These tables are soon merged into others, so compressing them is not worth the time.
-        passing.set_compression_type(DBCompressionType::None);
-        let workshop = TableBuilder::open(path, passing, family_options(&cache, TableIndex::Partitioned))?;
         Ok(Self {
             db,
             path: path.to_path_buf(),
-            table_builder: workshop,
+            table_builder: TableBuilder::open(path, &cache)?,
             is_low_on_space: AtomicBool::new(false),
             compacted_history: Mutex::default(),
             long_work: RwLock::default(),
@@ -213,12 +209,12 @@ fn database_options(options: &RocksOptions) -> Options {
     all
 }
 
-/// Creates a cache with few shards. The node reads from one thread, so it needs no more; and a shard only keeps
+/// Creates a cache with one shard. The node reads from one thread, so it needs no more; and a shard only keeps
 /// blocks that are much smaller than itself.
 fn cache(bytes: usize) -> Cache {
     let mut options = LruCacheOptions::default();
     options.set_capacity(bytes);
-    options.set_num_shard_bits(2);
+    options.set_num_shard_bits(0);
     Cache::new_lru_cache_opts(&options)
 }
 

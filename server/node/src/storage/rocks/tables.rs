@@ -9,12 +9,12 @@
 //! them.
 
 use super::range_removals::{Removal, RemovalRun};
-use super::state_error;
+use super::{TableIndex, family_options, state_error};
 use crate::storage::dir_changes::remove_dir;
 use crate::storage::{SYNC_BYTES, StorageError, StorageResult, WriteBatch, io_error};
 use bytes::Bytes;
 use oarlock_state::keys::Space;
-use rocksdb::{Error, Options, SstFileWriter};
+use rocksdb::{Cache, DBCompressionType, Error, Options, SstFileWriter};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -22,6 +22,13 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 /// Size in bytes at which a table is complete. Each table is synced when it is complete, and a long sync would delay
 /// those of the log.
 pub(super) const TABLE_BYTES: u64 = 8 << 20;
+/// Setting that gives a large value a block of its own, so that its neighbours are read without it.
+const LARGE_VALUES_APART: &str = "block_size_deviation=99";
+/// Settings for an index with the first and last key of each block. Without them, every scan reads a block of each new
+/// table, however far behind its range. If those blocks are large values, they displace each other in the cache.
+const EXACT_INDEX: &str = "index_type=kBinarySearchWithFirstKey;index_shortening=kNoShortening";
+/// Size from which the first value of a table with history is worth the memory of that index.
+const LARGE_VALUE_BYTES: usize = 64 << 10;
 
 /// Kinds of records that may share a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,20 +63,38 @@ pub(super) struct TableBuilder {
     temporary: Options,
     /// Options of tables with history, which remain as they are.
     permanent: Options,
+    /// Options of tables with history that begin with a large value.
+    permanent_large: Options,
     made: AtomicU64,
 }
 
 impl TableBuilder {
     /// Creates the subdirectory in `database`. Removes incomplete tables of earlier runs.
-    pub(super) fn open(database: &Path, passing: Options, lasting: Options) -> StorageResult<Self> {
+    pub(super) fn open(database: &Path, cache: &Cache) -> StorageResult<Self> {
         let path = database.join("incoming");
         remove_dir(&path)?;
         fs::create_dir_all(&path).map_err(|error| io_error("create", &path, error))?;
-        Ok(Self { path, temporary: passing, permanent: lasting, made: AtomicU64::new(0) })
+
+        let options = |index, settings: &[&str]| {
+            let text = format!("block_based_table_factory={{{}}}", settings.join(";"));
+            family_options(cache, index)
+                .get_options_from_string(text)
+                .map_err(|error| state_error(&path, &error))
+        };
+        let permanent = options(TableIndex::Partitioned, &[LARGE_VALUES_APART])?;
+        let permanent_large = options(TableIndex::Whole, &[LARGE_VALUES_APART, EXACT_INDEX])?;
+        let mut temporary = permanent_large.clone();
+        // These tables are soon merged into others, so compressing them is not worth the time.
+        temporary.set_compression_type(DBCompressionType::None);
+        Ok(Self { path, temporary, permanent, permanent_large, made: AtomicU64::new(0) })
     }
 
-    fn options(&self, part: TableContent) -> &Options {
-        if part == TableContent::HistoryAdded { &self.permanent } else { &self.temporary }
+    fn options(&self, part: TableContent, first_value_bytes: usize) -> &Options {
+        match part {
+            TableContent::HistoryAdded if first_value_bytes >= LARGE_VALUE_BYTES => &self.permanent_large,
+            TableContent::HistoryAdded => &self.permanent,
+            _ => &self.temporary,
+        }
     }
 
     /// Writes the batch as tables that do not overlap, and syncs them. The keys must be in ascending order.
@@ -120,10 +145,10 @@ impl<'w> BatchTables<'w> {
         self.finish()
     }
 
-    fn begin(&mut self, part: TableContent) -> StorageResult<SstFileWriter<'w>> {
+    fn begin(&mut self, part: TableContent, first_value_bytes: usize) -> StorageResult<SstFileWriter<'w>> {
         let number = self.workshop.made.fetch_add(1, Relaxed);
         let path = self.workshop.path.join(format!("{number}.sst"));
-        let table = SstFileWriter::create(self.workshop.options(part));
+        let table = SstFileWriter::create(self.workshop.options(part, first_value_bytes));
         table.open(&path).map_err(|error| self.failed(&error))?;
         self.made.push(path);
         self.synced = 0;
@@ -144,7 +169,7 @@ impl<'w> BatchTables<'w> {
             .is_some_and(|(begun, table)| *begun == part && table.file_size() < TABLE_BYTES);
         if !fits {
             self.finish()?;
-            let table = self.begin(part)?;
+            let table = self.begin(part, value.as_ref().map_or(0, Bytes::len))?;
             self.open = Some((part, table));
         }
         let (_, table) = self.open.as_mut().expect("it was just begun");
@@ -166,7 +191,7 @@ impl<'w> BatchTables<'w> {
             // possible, which frees the space of the removed records.
             Removal::Range { from, beyond } => {
                 self.finish()?;
-                let mut table = self.begin(TableContent::of(&from, true))?;
+                let mut table = self.begin(TableContent::of(&from, true), 0)?;
                 table.delete_range(from, beyond).map_err(|error| self.failed(&error))?;
                 table.finish().map_err(|error| self.failed(&error))
             }
@@ -190,7 +215,11 @@ fn sync(table: &Path) -> StorageResult<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::storage::BaseStore;
     use crate::storage::fault_disk::TestRandom;
+    use crate::storage::rocks::{RocksBase, RocksOptions};
+    use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
+    use std::ops::ControlFlow;
 
     /// The answer of an empty store.
     fn none(_from: &[u8], _keys: &[Bytes]) -> StorageResult<bool> {
@@ -203,7 +232,7 @@ mod tests {
         let left_over = dir.path().join("incoming").join("9.sst");
         fs::create_dir_all(dir.path().join("incoming")).expect("created");
         fs::write(&left_over, "half a table").expect("written");
-        let workshop = TableBuilder::open(dir.path(), Options::default(), Options::default()).expect("open");
+        let workshop = TableBuilder::open(dir.path(), &Cache::new_lru_cache(0)).expect("open");
         assert!(!left_over.exists());
         let tables = |batch: &[(&'static str, Option<&'static str>)]| {
             let mut records = batch.iter().map(|(key, value)| (Bytes::from(*key), value.map(Bytes::from)));
@@ -221,7 +250,7 @@ mod tests {
     #[test]
     fn a_table_is_not_larger_than_a_sync_may_take() -> StorageResult<()> {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let workshop = TableBuilder::open(dir.path(), Options::default(), Options::default()).expect("open");
+        let workshop = TableBuilder::open(dir.path(), &Cache::new_lru_cache(0)).expect("open");
         let mut noise = TestRandom(1); // which does not compress
         let mut value = || -> Bytes { (0..64 << 10).map(|_| noise.below(256) as u8).collect() };
         let mut records = (0..300_u32).map(|number| (Bytes::from(format!("k{number:09}")), Some(value())));
@@ -229,6 +258,27 @@ mod tests {
         let sizes: Vec<u64> = made.iter().map(|path| fs::metadata(path).expect("made").len()).collect();
         assert_eq!(sizes.len(), 3, "19 MiB in tables of 8: {sizes:?}");
         assert!(sizes.iter().all(|size| *size < TABLE_BYTES + (1 << 20)), "{sizes:?}");
+        Ok(())
+    }
+
+    #[test]
+    fn a_scan_reads_no_large_values_outside_its_range() -> StorageResult<()> {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let base = RocksBase::create(&dir.path().join("state"), &RocksOptions::default())?;
+        let records = [("h1", 1 << 20), ("k1", 200), ("k3", 1 << 20), ("k9", 200)];
+        for _ in 0..4 {
+            base.write(&mut records.iter().map(|&(key, bytes)| (key.into(), Some(vec![7; bytes].into()))))?;
+        }
+
+        set_perf_stats(PerfStatsLevel::EnableCount);
+        let mut work = PerfContext::default();
+        work.reset();
+        for (from, to) in [(b"a0", b"a1"), (b"k1", b"k2"), (b"k2", b"k3"), (b"k4", b"l0")] {
+            base.scan(from, to, false, &mut |_, _| ControlFlow::Continue(()))?;
+        }
+        let bytes = work.metric(PerfMetric::BlockReadByte);
+        set_perf_stats(PerfStatsLevel::Disable);
+        assert!((1..10_000).contains(&bytes), "{bytes} bytes were read");
         Ok(())
     }
 }
