@@ -1,10 +1,15 @@
 //! Branches of a state store: another thread writes to the branch, while the original remains readable.
 
 use super::cache::ReadCache;
+use super::tombstone_spans::TOMBSTONES_MIN;
 use super::{DeferredDrop, END_KEY, FIRST_KEY, FlushJob, Overlay, StateStore, current_order};
-use oarlock_state::{ClearedSpan, Mutation};
+use bytes::Bytes;
+use oarlock_state::keys::Space;
+use oarlock_state::{ClearedSpan, Mutation, View};
 use oarlock_types::Event;
+use oarlock_types::command::successor;
 use std::cell::RefCell;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 impl StateStore {
@@ -23,7 +28,7 @@ impl StateStore {
             flushing: self.flushing,
             cache: RefCell::new(ReadCache::new(self.options.cache_bytes)),
             empty_spans: RefCell::default(),
-            tombstone_spans: RefCell::default(),
+            tombstone_spans: self.tombstone_spans.clone(),
             applied: self.applied,
             durable_applied: self.durable_applied,
         };
@@ -45,8 +50,29 @@ impl StateStore {
             self.tombstone_spans.get_mut().add(&span.from, &span.to, removed);
             self.cache.replace(ReadCache::new(self.options.cache_bytes));
         }
+
+        let removals =
+            mutations.iter().filter(|change| change.value.is_none() && change.key[0] == Space::Kv.byte());
+        let removed = removals.map(|change| change.key.clone()).collect();
         self.write(mutations, applied);
         drop(current_order(&self.active_order, &self.active, FIRST_KEY, END_KEY));
+        self.find_tombstone_spans(removed);
+    }
+
+    /// Scans over removed keys, so that later scans skip them. The first scan reads all their old values from disk in
+    /// one step, which must not happen on the thread that answers keep-alives.
+    fn find_tombstone_spans(&self, mut removed: Vec<Bytes>) {
+        removed.sort_unstable();
+        let mut rest = &removed[..];
+        while rest.len() >= TOMBSTONES_MIN {
+            let mut passed = rest.len();
+            self.scan(&rest[0], &successor(&rest[passed - 1]), false, &mut |visible, _| {
+                passed = rest.partition_point(|key| key[..] < *visible);
+                ControlFlow::Break(())
+            });
+            // Scattered removals make no span, so not each of them is worth a scan.
+            rest = &rest[passed.max(TOMBSTONES_MIN)..];
+        }
     }
 
     /// Replaces this store's content by that of its branch. Returns unused data for dropping.

@@ -8,7 +8,7 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 
 /// Minimum number of consecutive tombstones for a span. For fewer, starting a scan after the span takes as long as
 /// passing over it.
-const TOMBSTONES_MIN: usize = if cfg!(test) { 3 } else { 16 };
+pub(super) const TOMBSTONES_MIN: usize = if cfg!(test) { 3 } else { 16 };
 /// Number of spans at which all are dropped.
 const SPANS_MAX: usize = 4096;
 /// Size limit of a span's two ends, in bytes. Together, all spans use at most 4 MiB.
@@ -16,12 +16,13 @@ const ENDS_BYTES_MAX: usize = 1024;
 
 /// Spans without visible records. They are valid for all layers together, so a flush does not change them. Only a new
 /// record ends a span.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct TombstoneSpans {
     /// Spans by their first key. They neither overlap nor touch.
     spans: BTreeMap<Bytes, TombstoneSpan>,
 }
 
+#[derive(Clone)]
 struct TombstoneSpan {
     end: Bytes,
     /// Estimated number of tombstones in the span.

@@ -407,3 +407,26 @@ fn history_reclaimed_before_a_flush_is_not_written() {
     expected.sort();
     assert_eq!(told, expected, "one removal, of what the disk has");
 }
+
+#[test]
+fn a_scan_reads_nothing_that_heavy_entries_have_removed() -> StorageResult<()> {
+    let base = Arc::new(FullDiskStore::default());
+    let mut store = StateStore::open(base.clone(), options())?;
+    let changes = |numbers: std::ops::Range<u64>, value| {
+        numbers.map(|number| mutation(&format!("k{number}"), value)).collect()
+    };
+    store.write(changes(10..40, Some("value")), 1);
+    for (index, removed) in [(2, 10..20), (3, 30..40)] {
+        let (mut branch, flush) = store.branch().expect("no flush is in the way");
+        branch.write_large(Vec::new(), None, changes(removed, None), index);
+        drop(store.adopt(branch));
+        drop(store.flushed(flush.expect("there were changes").run()?));
+    }
+
+    base.scans.store(0, Relaxed);
+    assert_eq!(records(&store, b"k10", b"k19", false, 1), []);
+    assert_eq!(records(&store, b"k30", b"k39", true, 1), []);
+    assert_eq!(base.scans.load(Relaxed), 0);
+    assert_eq!(records(&store, b"k", b"l", false, usize::MAX).len(), 10);
+    Ok(())
+}
