@@ -54,18 +54,11 @@ impl RaftDriver {
 
     /// Returns false if the leader should try again later, because no successor could answer keep-alives now.
     fn try_hand_over(&mut self, now: Now, latest_us: u64) -> bool {
-        let voters = self.replica.successors_of(self.options.node).into_iter();
-        let (lagging, others): (Vec<_>, Vec<_>) =
-            voters.partition(|voter| self.has_reported_lag(now, *voter));
-        let successor = if lagging.is_empty() || now.mono_us >= latest_us {
-            self.replica.abdicate()
-        } else if let Some(to) = others.into_iter().find(|to| self.replica.transfer_leader(*to).is_ok()) {
-            Ok(to)
-        } else if self.options.halt_before.is_some() {
+        let successor = match self.hand_over_without_lag(now) {
+            Some(successor) => successor,
             // A halted leader answers no keep-alives either, so waiting saves no session.
-            self.replica.abdicate()
-        } else {
-            return false;
+            None if now.mono_us >= latest_us || self.options.halt_before.is_some() => self.replica.abdicate(),
+            None => return false,
         };
 
         match successor {

@@ -36,6 +36,20 @@ fn deleted(cluster: &SimulatedCluster, id: u64, origin: Origin) -> Option<u64> {
 }
 
 #[test]
+fn a_leader_whose_disk_hangs_waits_for_a_successor_that_has_applied_the_entry() {
+    let mut cluster = cluster();
+    cluster.nodes.values_mut().for_each(|node| node.applies_slowly = true);
+    cluster.nodes.get_mut(&1).expect("it runs").syncs_slowly = true;
+    delete_all(&mut cluster, 1);
+    cluster.run_ms(4_000);
+    assert_eq!(cluster.leader(), Some(1));
+
+    assert!(cluster.apply(3));
+    cluster.run_ms(2_500);
+    assert_eq!(cluster.leader(), Some(3));
+}
+
+#[test]
 fn a_large_delete_costs_no_lead_and_shows_at_once() {
     let mut cluster = cluster();
     let watch = cluster.ask(2, 7, MemberRequest::Watch(watch_all(0)));

@@ -1,6 +1,7 @@
 //! Members whose applying lags. A new leader answers no keep-alive before it has applied all earlier entries, so such a
 //! member neither takes over, nor is it chosen as a successor.
 
+use crate::consensus::NotProposed;
 use crate::driver::RaftDriver;
 use crate::io::Now;
 use oarlock_types::MemberId;
@@ -30,8 +31,23 @@ impl RaftDriver {
         self.applied < self.takeover.commits.a_tick_earlier
     }
 
+    /// Transfers the leadership to a voter that could answer keep-alives at once. Returns `None` if only lagging voters
+    /// are left.
+    pub(in crate::driver) fn hand_over_without_lag(
+        &mut self,
+        now: Now,
+    ) -> Option<Result<MemberId, NotProposed>> {
+        let voters = self.replica.successors_of(self.options.node).into_iter();
+        let (lagging, others): (Vec<_>, Vec<_>) =
+            voters.partition(|voter| self.has_reported_lag(now, *voter));
+        if lagging.is_empty() {
+            return Some(self.replica.abdicate());
+        }
+        others.into_iter().find(|to| self.replica.transfer_leader(*to).is_ok()).map(Ok)
+    }
+
     /// Returns whether a follower has recently reported that its applying lags.
-    pub(in crate::driver) fn has_reported_lag(&self, now: Now, follower: MemberId) -> bool {
+    fn has_reported_lag(&self, now: Now, follower: MemberId) -> bool {
         let last = self.takeover.received.get(&follower);
         last.is_some_and(|(at_us, ping)| ping.state_waits && now.mono_us < at_us + self.options.election_us())
     }

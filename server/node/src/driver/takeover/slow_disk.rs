@@ -30,7 +30,8 @@ impl RaftDriver {
         // If no member can take over, the leader tries again after the same time.
         sync.hand_over_us = now.mono_us + self.options.election_us();
         let took_ms = (now.mono_us - sync.began_us) / 1_000;
-        match self.replica.abdicate() {
+        let Some(successor) = self.hand_over_without_lag(now) else { return };
+        match successor {
             Ok(to) => slog::warn!(self.logger, "the disk stalled, leadership is handed over";
                 "took_ms" => took_ms, "to" => %to),
             Err(reason) => slog::warn!(self.logger, "the disk stalled, and nobody can take over";
