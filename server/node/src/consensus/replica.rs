@@ -84,14 +84,11 @@ pub struct Replica {
 }
 
 /// Logger for the raft crate. Its informative messages (every step of each election attempt) only help with
-/// debugging; this module logs the events that matter to operators.
+/// debugging; this module logs the events that matter to operators. Its debug messages would print every written value.
 fn crate_logger(logger: &Logger) -> Logger {
     let own = logger.new(o!("part" => "raft"));
-    if own.is_debug_enabled() {
-        own
-    } else {
-        Logger::root(LevelFilter::new(own, Level::Warning).fuse(), o!())
-    }
+    let level = if own.is_debug_enabled() { Level::Info } else { Level::Warning };
+    Logger::root(LevelFilter::new(own, level).fuse(), o!())
 }
 
 impl Replica {
