@@ -11,6 +11,7 @@ mod count_index;
 pub mod heavy_entry;
 mod log_clock;
 mod planted_bugs;
+mod read_pause;
 mod read_turns;
 mod requests;
 mod timed_work;
@@ -216,7 +217,11 @@ impl Applier {
     /// Time at which another round has something to do even if no input arrives, in microseconds on the monotonic
     /// clock; `None` if there is no such work.
     pub fn wants_round_us(&self) -> Option<u64> {
-        self.reclaim_due_us().into_iter().chain(self.count_index_due_us()).min()
+        self.reclaim_due_us()
+            .into_iter()
+            .chain(self.count_index_due_us())
+            .chain(self.read_turns.pause.end_us())
+            .min()
     }
 
     fn reclaim_due_us(&self) -> Option<u64> {

@@ -9,6 +9,7 @@
 //! Each read gets its first step without regard to the long ones, so a get does not wait for the lists of its own
 //! connection. A read that its client has given up is dropped at its next turn.
 
+use super::read_pause::{ReadPause, needs_pauses};
 use crate::mailbox::fair_queue::{FairQueue, TurnResult};
 use crate::mailbox::queue_budget::QueueLoad;
 use crate::mailbox::tenants::{Tenant, TenantKey};
@@ -73,6 +74,7 @@ pub(super) struct ReadTurns {
     /// The only read that may grow beyond [`PLACE_BYTES`].
     oversized: Option<Origin>,
     counts: RangeCounts,
+    pub(super) pause: ReadPause,
 }
 
 impl ReadTurns {
@@ -85,10 +87,10 @@ impl ReadTurns {
         caller: Caller,
         query: Query,
     ) {
-        if self.fresh.is_empty() && round.left > 0 && !may_be_long(&query) {
+        if self.fresh.is_empty() && round.left > 0 && !may_be_long(&query) && !self.pause.delays(&query) {
             let result = round.read_whole(&caller, &query);
             let bytes = reply_bytes(&result);
-            round.left = round.left.saturating_sub(round.cost_of(&query, bytes));
+            self.spend(round, &query, round.cost_of(&query, bytes));
             if round.options.room.reserve_response(origin, bytes) {
                 return (round.answer)(origin, result);
             }
@@ -126,7 +128,7 @@ impl ReadTurns {
     /// Gives turns to the queued reads. Returns true if the next round has more to do at once.
     pub(super) fn serve(&mut self, round: &mut ReadRound<'_>) -> bool {
         if self.load.requests == 0 {
-            return false;
+            return self.is_measuring();
         }
 
         let mut fresh = std::mem::take(&mut self.fresh);
@@ -139,12 +141,26 @@ impl ReadTurns {
         self.long = long;
 
         // A read that has ended may have freed its place for one that was passed over.
-        has_fresh || has_long || (1..waiting).contains(&self.long.len())
+        has_fresh || has_long || (1..waiting).contains(&self.long.len()) || self.is_measuring()
+    }
+
+    fn is_measuring(&self) -> bool {
+        matches!(self.pause, ReadPause::Measuring(_))
+    }
+
+    fn spend(&mut self, round: &mut ReadRound<'_>, query: &Query, cost: usize) {
+        round.left = round.left.saturating_sub(cost);
+        if cost >= round.step_cost() && needs_pauses(query) {
+            self.pause = ReadPause::Measuring(round.now_us);
+        }
     }
 
     fn first_step(&mut self, round: &mut ReadRound<'_>, mut read: QueuedRead) -> TurnResult<QueuedRead> {
         if round.is_cancelled(&read) {
             return self.finish(round, &read, Err(Refusal::cancelled()), 1);
+        }
+        if self.pause.delays(&read.query) {
+            return TurnResult::ConnectionWaits(read);
         }
 
         let (result, cost) = self.step(round, &mut read);
@@ -170,6 +186,9 @@ impl ReadTurns {
         self.active -= usize::from(read.progress.is_some());
         if round.is_cancelled(&read) {
             return self.finish(round, &read, Err(Refusal::cancelled()), 1);
+        }
+        if self.pause.delays(&read.query) {
+            return TurnResult::ConnectionWaits(read);
         }
 
         // The reply of a read that has found room is never dropped, or the read might never end. The few places bound
@@ -237,7 +256,7 @@ impl ReadTurns {
             read.progress = None;
             cost = cost.max(round.cost_of(&read.query, reply_bytes(result)));
         }
-        round.left = round.left.saturating_sub(cost);
+        self.spend(round, &read.query, cost);
         (result, cost)
     }
 
@@ -295,9 +314,9 @@ fn may_be_long(query: &Query) -> bool {
     matches!(query, Query::ReadTxn(_) | Query::Range(RangeQuery { range: KeyRange::Span { .. }, .. }))
 }
 
-/// Returns the number under which a read takes turns. Ranges do not hold up the single keys of their connection.
+/// Returns the number under which a read takes turns. Ranges and pauses hold up no other reads of their connection.
 fn connection_of(origin: Origin, query: &Query) -> u64 {
-    origin.client() << 1 | u64::from(may_be_long(query))
+    origin.client() << 2 | u64::from(needs_pauses(query)) << 1 | u64::from(may_be_long(query))
 }
 
 /// Runs a step of a read, and returns its result if that was the last one.

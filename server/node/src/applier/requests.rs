@@ -201,6 +201,7 @@ impl Applier {
 
     /// Answers the reads whose index is applied. Returns true if some of them continue in the next round.
     pub(super) fn serve_reads(&mut self, now: Now) -> bool {
+        self.read_turns.pause.advance(now.mono_us);
         if self.installing {
             return false;
         }

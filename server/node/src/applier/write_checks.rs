@@ -7,7 +7,7 @@
 use super::Applier;
 use crate::io::{CoreOutput, Now};
 use crate::messages::ToDriver;
-use crate::request::{Refusal, SINGLE_CALLS};
+use crate::request::{Origin, Refusal, SINGLE_CALLS};
 use crate::storage::table_damage::catch_damage;
 use crate::writes::{PendingWrite, PendingWrites, WriteCheck, WriteCheckStep};
 use oarlock_state::auth::RequiredAccess;
@@ -51,9 +51,7 @@ impl Applier {
     /// Does one step of a write's check.
     fn check_write(&mut self, write: &mut PendingWrite, allowance: usize) -> WriteCheckStep {
         let origin = write.origin.expect("a waiting write is not answered");
-        // Doors clean up with single calls that nobody awaits, and later writes of a session depend on earlier ones.
-        let stands_alone = matches!(write.proposal, Proposal { command: Command::Txn(_), request: None, .. });
-        if stands_alone && origin.conn != SINGLE_CALLS && self.options.room.is_cancelled(origin) {
+        if may_be_dropped(&write.proposal, origin) && self.options.room.is_cancelled(origin) {
             return WriteCheckStep::Refused(Refusal::cancelled());
         }
 
@@ -184,4 +182,13 @@ impl Applier {
             self.outputs.push(CoreOutput::Drop(Box::new(scan)));
         }
     }
+}
+
+/// Returns true if a write need not happen once its client has given up.
+fn may_be_dropped(proposal: &Proposal, origin: Origin) -> bool {
+    // Later writes of a session depend on earlier ones.
+    let Proposal { command: Command::Txn(txn), request: None, .. } = proposal else { return false };
+    // Doors clean up with single calls that nobody awaits. Those never compare a range.
+    origin.conn != SINGLE_CALLS
+        || txn.compare.iter().any(|compare| matches!(compare.range, KeyRange::Span { .. }))
 }

@@ -39,7 +39,12 @@ pub(super) fn claim_at(view: &dyn View, name: &[u8], position: ClaimPosition) ->
 
 /// The head of the queue.
 pub(super) fn head(view: &dyn View, name: &[u8]) -> Option<ClaimRecord> {
-    first(view, &layout::queue(name))
+    has_waiters(view, name).then(|| first(view, &layout::queue(name)))?
+}
+
+/// Returns true if the lock's queue is not empty. That is much quicker than a scan, which searches every table on disk.
+pub(super) fn has_waiters(view: &dyn View, name: &[u8]) -> bool {
+    lock(view, name).is_some_and(|lock| lock.waiters > 0)
 }
 
 /// The first claim of a span.

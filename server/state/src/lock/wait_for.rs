@@ -35,6 +35,9 @@ pub(super) fn wait_for_graph(view: &dyn View, name: &Bytes) -> WaitForGraph {
             continue;
         }
         for name in attached_keys(view, session, Keyspace::Lock) {
+            if !store::has_waiters(view, &name) {
+                continue;
+            }
             let any = LockClaim { session, request: 0 };
             for (claim, position) in store::positions_of_session(view, &name, any, WAITS_MAX) {
                 if let ClaimPosition::Waiting { .. } = position {

@@ -77,6 +77,7 @@ impl PoolReply {
             Self::State(state) => {
                 records_bytes(&state.members, PoolMemberInfo::content_bytes)
                     + records_bytes(&state.shards, ShardInfo::content_bytes)
+                    + size_of_val(&state.shards[..])
             }
             Self::Shard(info) => RECORD_BYTES + info.content_bytes(),
             Self::Done | Self::NextDue(_) => 0,
