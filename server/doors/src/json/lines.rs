@@ -231,7 +231,7 @@ impl JsonReplies {
             return Ok(Some(line.chain(one_piece("}\n")).boxed()));
         }
         let mut line = b"{\"result\":".to_vec();
-        line.extend(self.call.reply_to_json(reply)?);
+        line.extend(self.call.convert_reply(reply).await?);
         line.extend(b"}\n");
         Ok(Some(one_piece(line)))
     }

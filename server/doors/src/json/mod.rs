@@ -14,6 +14,7 @@ mod refusal;
 mod schema;
 #[cfg(test)]
 mod tests;
+mod workers;
 
 use crate::port::meter::BufferedBytes;
 use axum::Router;
@@ -182,7 +183,7 @@ impl JsonCall<'_> {
             response.headers_mut().insert(header::CONTENT_LENGTH, length.into());
             return Ok(response);
         }
-        let text = self.call.reply_to_json(reply)?;
+        let text = self.call.convert_reply(reply).await?;
         Ok(as_json(Body::from(text)))
     }
 

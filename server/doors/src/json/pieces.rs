@@ -3,8 +3,10 @@
 //! Converted at once, a list of small keys would take ten times the memory of its encoding, and block its thread.
 
 use super::schema::to_json;
+use super::workers;
 use axum::BoxError;
 use bytes::Bytes;
+use futures::{Stream, StreamExt, stream};
 use prost::encoding::{DecodeContext, decode_key, decode_varint, skip_field};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 
@@ -29,6 +31,11 @@ struct OpenJsonObject {
 impl JsonPieces {
     pub(super) fn new(schema: MessageDescriptor, message: Bytes) -> Self {
         Self { open: vec![OpenJsonObject { schema, rest: message, last: None }], text: b"{".to_vec() }
+    }
+
+    /// Returns the pieces, each converted by one of the [`workers`].
+    pub(super) fn into_stream(self) -> impl Stream<Item = Result<Bytes, BoxError>> {
+        stream::unfold(self, |mut pieces| workers::run(move || Some((pieces.next()?, pieces)))).fuse()
     }
 
     /// Writes some values of one field, or the beginning or end of an object.

@@ -5,12 +5,12 @@
 //! Protobuf's JSON mapping allows, and their unknown fields are ignored.
 
 use super::pieces::JsonPieces;
-use super::{JsonApi, JsonMethod, SchemaError};
+use super::{JsonApi, JsonMethod, SchemaError, workers};
 use axum::BoxError;
 use bytes::Bytes;
-use futures::{FutureExt, Stream, StreamExt, stream};
+use futures::{Stream, StreamExt, TryStreamExt};
 use http::uri::PathAndQuery;
-use oarlock_base::ledger::MemoryUse;
+use oarlock_base::ledger::{Charge, MemoryUse};
 use oarlock_base::net::remote;
 use prost::Message;
 use prost_reflect::{
@@ -20,6 +20,10 @@ use serde_json::Value;
 use tonic::Status;
 
 const REPLY_FORM: SerializeOptions = SerializeOptions::new().use_proto_field_name(true);
+/// Size of the largest encoded reply that is converted on the thread of its socket.
+const SMALL_REPLY_BYTES: usize = 8 << 10;
+/// Memory of a text, as a multiple of its encoded reply.
+const TEXT_FACTOR: usize = 3;
 
 /// Schemas of all gRPC services in this program.
 pub(super) struct Schemas {
@@ -98,19 +102,28 @@ impl CallSchema {
         to_json(self.method.output(), reply).map_err(|error| (self.api.internal_error)(error.to_string()))
     }
 
+    /// Converts a reply to JSON without delaying other clients. The current client is charged for it meanwhile.
+    ///
+    /// # Errors
+    /// The service's reply does not fit the schema.
+    pub(super) async fn convert_reply(&self, reply: Bytes) -> Result<Vec<u8>, Status> {
+        if reply.len() <= SMALL_REPLY_BYTES {
+            return self.reply_to_json(reply);
+        }
+        let _reply = charge_with_text(&reply);
+        let call = self.clone();
+        workers::run(move || call.reply_to_json(reply)).await
+    }
+
     /// Returns the length of a large reply in JSON, without keeping the text.
     ///
     /// # Errors
     /// The service's reply does not fit the schema.
     pub(super) async fn json_length(&self, reply: Bytes) -> Result<usize, Status> {
-        // The charge includes the text that follows, or many replies would be admitted before any has grown.
-        let _reply = remote::account().charge(MemoryUse::Responses, 3 * reply.len());
-        let mut length = 0;
-        for piece in JsonPieces::new(self.method.output(), reply) {
-            length += piece.map_err(|error| (self.api.internal_error)(error.to_string()))?.len();
-            tokio::task::yield_now().await;
-        }
-        Ok(length)
+        let _reply = charge_with_text(&reply);
+        let pieces = JsonPieces::new(self.method.output(), reply).into_stream();
+        let length = pieces.try_fold(0, |length, piece| std::future::ready(Ok(length + piece.len())));
+        length.await.map_err(|error| (self.api.internal_error)(error.to_string()))
     }
 
     /// Converts a large reply piece by piece. The current client is charged for the reply meanwhile.
@@ -118,16 +131,20 @@ impl CallSchema {
         &self,
         reply: Bytes,
     ) -> impl Stream<Item = Result<Bytes, BoxError>> + use<> {
-        let mut text = remote::account().charge(MemoryUse::Responses, 2 * reply.len());
+        let mut text = remote::account().charge(MemoryUse::Responses, TEXT_FACTOR * reply.len());
         let pieces = JsonPieces::new(self.method.output(), remote::account().until_sent(reply));
-        let pieces = stream::iter(pieces).then(|piece| tokio::task::yield_now().map(|()| piece));
-        pieces.inspect(move |piece| text.release(piece.as_ref().map_or(0, Bytes::len)))
+        pieces.into_stream().inspect(move |piece| text.release(piece.as_ref().map_or(0, Bytes::len)))
     }
 
     /// Returns the `details` of an error in JSON, if the errors of the API have them.
     pub(super) fn error_details(&self, status: &Status) -> Option<Value> {
         error_details(self.method.parent_pool(), self.api, status)
     }
+}
+
+/// Charges a reply together with its future text. Otherwise many replies would be admitted before any has grown.
+fn charge_with_text(reply: &Bytes) -> Charge {
+    remote::account().charge(MemoryUse::Responses, (1 + TEXT_FACTOR) * reply.len())
 }
 
 fn error_details(pool: &DescriptorPool, api: &JsonApi, status: &Status) -> Option<Value> {
