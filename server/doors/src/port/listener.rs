@@ -241,6 +241,8 @@ async fn serve_http1(
     let busy = closing.guard();
     let mut builder = Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(PATIENCE);
+    // A spare place is free again after one response, because thousands of connections may wait for it.
+    builder.keep_alive(ConnectionPlace::current().is_admitted());
     let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), service));
     tokio::select! {
         ended = connection.as_mut() => return Ok(ended?),
