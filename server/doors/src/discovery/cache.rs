@@ -64,9 +64,13 @@ pub struct CachedService {
     pub age: Duration,
 }
 
-/// Error: the registry has not been read yet, is outdated, or does not fit.
+/// Error: the registry has not been read yet, or is outdated.
 #[derive(Clone, Copy, Debug)]
 pub struct NotLoaded;
+
+/// Error: the answer may lack instances that have found no room in the cache.
+#[derive(Clone, Copy, Debug)]
+pub struct RegistryFull;
 
 impl Cache {
     /// Creates an empty cache.
@@ -93,21 +97,19 @@ impl Cache {
     /// Starts the cache if necessary, and waits until the registry has been read once.
     ///
     /// # Errors
-    /// Reading the registry takes longer than 5 s, it does not fit, or the member knows that its data is outdated.
+    /// Reading the registry takes longer than 5 s, or the member knows that its data is outdated.
     pub async fn ready(self: &Arc<Self>) -> Result<(), NotLoaded> {
         self.begin();
         let mut loaded = self.loaded.subscribe();
         match timeout(LOAD_PATIENCE, loaded.wait_for(|loaded| *loaded)).await {
-            Ok(Ok(_)) if !self.source.handle.is_outdated() && !self.read(ServiceTable::lacks_services) => {
-                Ok(())
-            }
+            Ok(Ok(_)) if !self.source.handle.is_outdated() => Ok(()),
             Ok(_) | Err(_) => Err(NotLoaded),
         }
     }
 
-    /// Returns whether the registry has been read at least once, and no service is missing.
+    /// Returns whether the registry has been read at least once.
     pub fn is_loaded(&self) -> bool {
-        !self.read(ServiceTable::lacks_services) && *self.loaded.borrow()
+        *self.loaded.borrow()
     }
 
     /// Creates the table for a new read of the registry.
@@ -116,11 +118,16 @@ impl Cache {
     }
 
     /// Returns the cached instances of a service.
-    pub fn service(&self, name: &str) -> CachedService {
+    ///
+    /// # Errors
+    /// Some of them may be missing.
+    pub fn service(&self, name: &str) -> Result<CachedService, RegistryFull> {
         self.read(|table| {
+            if !table.has_whole(name) {
+                return Err(RegistryFull);
+            }
             let (instances, changed) = table.service(name);
-            let age = if table.cut_short().contains(name) { AGE_UNKNOWN } else { self.age() };
-            CachedService { instances, changed, revision: table.through(), age }
+            Ok(CachedService { instances, changed, revision: table.through(), age: self.age() })
         })
     }
 

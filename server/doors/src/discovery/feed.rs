@@ -29,18 +29,23 @@ pub const READ_MS: u32 = 3_000;
 const PROBE_MS: u32 = 2_000;
 /// Pause before the registry is read again.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Time after which a registry that did not fit is read again.
+/// Time after which a registry that did not fit is read again, unless it has shrunk by half before.
 const REFILL_EVERY: Duration = Duration::from_secs(30);
 
 /// Fills the cache, and keeps it up to date for as long as the node runs.
 pub async fn run(cache: Arc<Cache>, handle: Handle, logger: Logger) {
+    let mut is_refill = false;
     loop {
-        match follow(&cache, &handle).await {
-            Ok(()) if cache.read(is_incomplete) => {
+        let ended = follow(&cache, &handle, is_refill).await;
+        is_refill = matches!(ended, Ok(FollowEnd::RefillDue));
+        match ended {
+            Ok(FollowEnd::RefillDue) => cache.read(|table| {
                 warn!(logger, "the registry does not fit; remove instances, or raise --memory-limit-bytes";
-                    "cut_short" => cache.read(|table| table.cut_short().first().cloned()));
+                    "too_many_services" => table.lacks_services(), "too_large" => table.cut_short().first());
+            }),
+            Ok(FollowEnd::Compacted) => {
+                debug!(logger, "a compaction has overtaken the watch of the registry")
             }
-            Ok(()) => debug!(logger, "a compaction has overtaken the watch of the registry"),
             Err(refusal) => debug!(logger, "the registry is read again"; "reason" => %refusal),
         }
         tokio::time::sleep(PAUSE).await;
@@ -51,9 +56,15 @@ fn is_incomplete(table: &ServiceTable) -> bool {
     table.lacks_services() || !table.cut_short().is_empty()
 }
 
-/// Reads the registry and follows its changes. Returns when a compaction has overtaken the watch, or when it is time
-/// to see whether the missing instances fit.
-async fn follow(cache: &Cache, handle: &Handle) -> Result<(), Refusal> {
+/// Reason to read the registry again.
+enum FollowEnd {
+    Compacted,
+    /// It is time to see whether the missing instances fit.
+    RefillDue,
+}
+
+/// Reads the registry and follows its changes.
+async fn follow(cache: &Cache, handle: &Handle, is_refill: bool) -> Result<FollowEnd, Refusal> {
     let confirmed = tokio::time::timeout(FIRST_PROBE, probe(handle)).await.ok().flatten();
     // A serializable read from this member's own state, which needs no leader.
     let whole = KeyRange::prefix(registry::PREFIX.as_bytes());
@@ -64,11 +75,15 @@ async fn follow(cache: &Cache, handle: &Handle) -> Result<(), Refusal> {
         table.add_page(page);
     }
 
-    let revision = table.through();
+    // If services still find no room, the old table is better: it has the oldest ones, not the first by name.
+    let table = Some(table).filter(|table| !(is_refill && table.lacks_services()));
+    let revision = table.as_ref().map_or_else(|| cache.read(ServiceTable::through), ServiceTable::through);
     if let Some((asked, _)) = confirmed.filter(|(_, known)| revision >= *known) {
         cache.confirm(asked);
     }
-    cache.replace(table);
+    if let Some(table) = table {
+        cache.replace(table);
+    }
 
     let mut feed = Feed::open(handle, Caller::Server, WatchSpec::of(Keyspace::Kv, whole, revision.next()))?;
     // The last answer of a quorum that the cache has not reached yet: when it was asked, and its revision then.
@@ -77,9 +92,13 @@ async fn follow(cache: &Cache, handle: &Handle) -> Result<(), Refusal> {
     clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut probing: Option<BoxFuture<'_, Option<(Instant, Revision)>>> = None;
     let refill_at = Instant::now() + REFILL_EVERY;
+    let mut peak_bytes = 0;
     loop {
-        if cache.read(is_incomplete) && Instant::now() >= refill_at {
-            return Ok(());
+        if let Some(bytes) = cache.read(|table| is_incomplete(table).then(|| table.bytes())) {
+            peak_bytes = bytes.max(peak_bytes);
+            if bytes < peak_bytes / 2 || Instant::now() >= refill_at {
+                return Ok(FollowEnd::RefillDue);
+            }
         }
         tokio::select! {
             news = feed.next() => {
@@ -87,7 +106,7 @@ async fn follow(cache: &Cache, handle: &Handle) -> Result<(), Refusal> {
                     FeedMessage::Events { events, through } => cache.apply(&events, through),
                     FeedMessage::Progress { through } => cache.pass(through),
                     FeedMessage::Created => {}
-                    FeedMessage::EventsLost => return Ok(()),
+                    FeedMessage::EventsLost => return Ok(FollowEnd::Compacted),
                 }
                 // The cache has reached the revision that a quorum confirmed, so it was up to date when the
                 // quorum was asked.

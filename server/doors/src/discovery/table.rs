@@ -141,6 +141,10 @@ impl ServiceTable {
         let replaced = instances.and_then(|instances| instances.get(&entry.name));
         let added = entry.memory_bytes().saturating_sub(replaced.map_or(0, |old| old.memory_bytes()));
         let held = instances.map_or(0, |instances| instances.bytes());
+        // The last eighth is for known services. Once a service is missing, one that looks new may be a part of it.
+        if held == 0 && (self.lacks_services || self.bytes > bytes_max / 8 * 7) {
+            return false;
+        }
         added == 0 || (held + added) / SERVICE_FREE_MULTIPLE + self.bytes + added <= bytes_max
     }
 
@@ -176,6 +180,18 @@ impl ServiceTable {
     /// Returns true if a whole service has found no room. An empty list may then be wrong.
     pub fn lacks_services(&self) -> bool {
         self.lacks_services
+    }
+
+    /// Returns true if the table is known to have all instances of a service.
+    pub fn has_whole(&self, service: &str) -> bool {
+        let has_instances =
+            || self.services.get(service).is_some_and(|service| !service.instances.is_empty());
+        !self.cut_short.contains(service) && (!self.lacks_services || has_instances())
+    }
+
+    /// Estimated memory of all instances.
+    pub fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// Services that lack some of their instances.
@@ -301,6 +317,11 @@ mod tests {
 
         (0..200).for_each(|number| register(&mut table, format!("s{number}/a")));
         assert!(table.lacks_services() && table.bytes <= 100_000);
+        ["web/10", "s199/b"].into_iter().for_each(|name| register(&mut table, name.into()));
+        assert_eq!(
+            ["web", "s0", "leak", "s199"].map(|name| table.has_whole(name)),
+            [true, true, false, false]
+        );
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Error responses of the HTTP API: a status, and a JSON object with a message and a code.
 
 use super::as_json;
+use crate::discovery::cache::RegistryFull;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use oarlock_node::request::Refusal;
@@ -80,6 +81,13 @@ impl From<Refusal> for ServiceApiError {
             Refusal::Invalid { .. } => (StatusCode::BAD_REQUEST, "bad_request"),
         };
         Self::new(status, code, refusal.to_string())
+    }
+}
+
+impl From<RegistryFull> for ServiceApiError {
+    fn from(_: RegistryFull) -> Self {
+        let text = "the registry does not fit into this member's memory; remove instances, or raise --memory-limit-bytes";
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "full", text)
     }
 }
 

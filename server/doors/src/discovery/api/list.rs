@@ -95,6 +95,9 @@ async fn answer(
     }
     let caller = api.caller(headers)?;
     let cache = api.cache().await?;
+    if cache.read(|table| table.lacks_services()) {
+        return Err(crate::discovery::cache::RegistryFull.into());
+    }
     // The room is not held during the checks, whose replies may need it.
     let count = cache.read(|table| table.size().0).min(asked.limit);
     drop(response_room(count * LISTED_SERVICE_BYTES, &mut None).await);

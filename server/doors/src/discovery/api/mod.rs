@@ -32,7 +32,6 @@ mod stream;
 
 use super::cache::Cache;
 use super::feed;
-use super::table::ServiceTable;
 use crate::auth::{Authenticator, InvalidToken};
 use axum::Router;
 use axum::extract::State;
@@ -130,9 +129,6 @@ impl ServiceApi {
     /// Returns the cache as soon as the registry has been read.
     async fn cache(&self) -> Result<&Cache, ServiceApiError> {
         self.cache.ready().await.map_err(|_| {
-            if self.cache.read(ServiceTable::lacks_services) {
-                return ServiceApiError::full("services for --memory-limit-bytes");
-            }
             let text = "this member has not read the registry yet, or knows that its data is outdated; ask another one, or retry";
             ServiceApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", text)
         })?;

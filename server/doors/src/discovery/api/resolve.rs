@@ -88,7 +88,7 @@ async fn find<'a>(
     api.check_read(caller, range()).await?;
     let cache = api.cache().await?;
     if asked.wait.is_zero() || cache.read(|table| table.changed(service)) > asked.after {
-        return Ok((not_older(cache.service(service), asked.after)?, None));
+        return Ok((not_older(cache.service(service)?, asked.after)?, None));
     }
     let until = Instant::now() + asked.wait;
     cache.changed_after(service, asked.after, until).await;
@@ -96,7 +96,7 @@ async fn find<'a>(
     // While the request waited, the member may have stopped serving, or the permission may have been revoked.
     let cache = api.cache().await?;
     api.check_read(caller, range()).await?;
-    Ok((not_older(cache.service(service), asked.after)?, Some(turn)))
+    Ok((not_older(cache.service(service)?, asked.after)?, Some(turn)))
 }
 
 /// Refuses data that is older than what the client has already seen.

@@ -63,7 +63,7 @@ pub(super) async fn begin(
         let text = format!("this member has not reached revision {seen} yet; ask another one, or retry");
         return Err(ServiceApiError::new(StatusCode::SERVICE_UNAVAILABLE, "behind", text));
     }
-    let found = cache.service(&service);
+    let found = cache.service(&service)?;
     let mut teller = ServiceEventStream {
         api: api.clone(),
         caller,
@@ -125,11 +125,13 @@ impl ServiceEventStream {
             let api = self.api.clone();
             api.cache.changed_after(&self.service, self.seen, until).await;
             let turn = api.answer_permit().await;
-            if let Err(refused) = self.check().await {
-                self.ended = true;
-                return Some(event("error", &refused.json()));
+            match self.check().await.and_then(|()| Ok(api.cache.service(&self.service)?)) {
+                Ok(found) => self.change(found, Some(turn)).await,
+                Err(refused) => {
+                    self.ended = true;
+                    return Some(event("error", &refused.json()));
+                }
             }
-            self.change(api.cache.service(&self.service), Some(turn)).await;
         }
     }
 

@@ -121,9 +121,18 @@ impl DnsResponder {
         source: ZoneSource<'_>,
         leader: Option<&[u8]>,
     ) -> Option<Vec<u8>> {
-        let of = |service: &str| self.cache.service(service).instances;
+        let is_incomplete = std::cell::Cell::new(false);
+        let of = |service: &str| {
+            let found = self.cache.service(service).inspect_err(|_| is_incomplete.set(true));
+            found.map(|found| found.instances).unwrap_or_default()
+        };
         let registered = RegisteredServices { of: &of, revision: self.cache.revision().get(), leader };
-        let reply = reply::reply(packet, transport, source, &registered, &mut rand::rng());
+        let reply_from = |source| reply::reply(packet, transport, source, &registered, &mut rand::rng());
+
+        let mut reply = reply_from(source);
+        if is_incomplete.get() {
+            reply = reply_from(Err(ResponseCode::ServFail));
+        }
         self.counts.query(reply.kind, reply.result);
         Some(reply.packet).filter(|packet| !packet.is_empty())
     }
