@@ -6,6 +6,7 @@ pub mod ledger;
 pub mod net;
 pub mod observe;
 pub mod open_files;
+pub mod rare_event;
 pub mod tasks;
 pub mod tls;
 pub mod wall_clock;

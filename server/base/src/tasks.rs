@@ -27,7 +27,7 @@ impl Tasks {
             async move {
                 tokio::select! {
                     () = task => {}
-                    () = stop.cancelled() => {}
+                    () = crate::rare_event::wait(stop.cancelled()) => {}
                 }
             },
             &self.runtime,

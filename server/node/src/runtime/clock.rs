@@ -19,9 +19,14 @@ impl Clock {
         self.begun + Duration::from_micros(mono_us)
     }
 
+    /// Returns the time since the clock's creation. 64 bits are enough for half a million years.
+    pub(super) fn mono_us(&self) -> u64 {
+        self.begun.elapsed().as_micros() as u64
+    }
+
     pub(super) fn now(&self) -> Now {
-        // 64 bits are enough for half a million years. The state machine treats a time before 1970 as 1970.
+        // The state machine treats a time before 1970 as 1970.
         let wall_ms = now_ms();
-        Now { mono_us: self.begun.elapsed().as_micros() as u64, wall_ms }
+        Now { mono_us: self.mono_us(), wall_ms }
     }
 }

@@ -212,7 +212,7 @@ impl CoreLoop {
             self.end(ExitReason::SiteOrder);
         }
 
-        let seconds = (self.clock.now().mono_us - now.mono_us) as f64 / 1e6;
+        let seconds = (self.clock.mono_us() - now.mono_us) as f64 / 1e6;
         self.targets.metrics.round_seconds.observe(seconds);
         if seconds > SLOW_ROUND {
             self.targets.metrics.slow_rounds.inc();

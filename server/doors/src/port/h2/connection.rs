@@ -125,7 +125,7 @@ where
         next_search: Box::pin(sleep(FIND_CANCELLED_EVERY)),
         slow: FuturesUnordered::new(),
         closing,
-        closed: Some(Box::pin(closing.wait_for_begin())),
+        closed: Some(Box::pin(oarlock_base::rare_event::wait(closing.wait_for_begin()))),
         busy: Some(closing.guard()),
     };
     poll_fn(|context| connection.poll(context)).await
