@@ -124,6 +124,8 @@ def main() -> None:
     parser.add_argument("--server", type=Path, metavar="FOLDER", help="take oarlockd and oarlock from this folder")
     arguments = parser.parse_args()
     logging.getLogger("oarlock").setLevel(logging.ERROR)
+    # Each thread that waits for the interpreter wakes at this interval. Hundreds of them would take all cores from the members.
+    sys.setswitchinterval(0.5)
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
 
