@@ -91,7 +91,8 @@ func (g *bystanderGroup) timeOperation(name string, operation func(context.Conte
 	g.active.RLock()
 	defer g.active.RUnlock()
 	began := time.Now()
-	err := retry(g.ctx, answerTimeout(), operation)
+	// A heavy entry may take longer than a session lasts. The p99 reports that, and the steps after it still run.
+	err := retry(g.ctx, 3*answerTimeout(), operation)
 
 	g.mutex.Lock()
 	defer g.mutex.Unlock()
