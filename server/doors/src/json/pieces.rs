@@ -5,6 +5,7 @@
 use super::schema::to_json;
 use super::workers;
 use axum::BoxError;
+use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use prost::encoding::{DecodeContext, decode_key, decode_varint, skip_field};
@@ -17,6 +18,8 @@ pub(super) const PIECE_BYTES: usize = 64 << 10;
 pub(super) struct JsonPieces {
     /// Objects that are begun, the innermost last.
     open: Vec<OpenJsonObject>,
+    /// Rest of a large value of bytes whose text is begun.
+    open_value: Bytes,
     text: Vec<u8>,
 }
 
@@ -30,7 +33,11 @@ struct OpenJsonObject {
 
 impl JsonPieces {
     pub(super) fn new(schema: MessageDescriptor, message: Bytes) -> Self {
-        Self { open: vec![OpenJsonObject { schema, rest: message, last: None }], text: b"{".to_vec() }
+        Self {
+            open: vec![OpenJsonObject { schema, rest: message, last: None }],
+            open_value: Bytes::new(),
+            text: b"{".to_vec(),
+        }
     }
 
     /// Returns the pieces, each converted by one of the [`workers`].
@@ -40,6 +47,10 @@ impl JsonPieces {
 
     /// Writes some values of one field, or the beginning or end of an object.
     fn step(&mut self) -> Result<(), BoxError> {
+        if !self.open_value.is_empty() {
+            self.continue_value();
+            return Ok(());
+        }
         let Some(object) = self.open.last_mut() else { return Ok(()) };
         if object.rest.is_empty() {
             object.end_list(&mut self.text);
@@ -60,6 +71,14 @@ impl JsonPieces {
             self.open.push(OpenJsonObject { schema, rest: values, last: None });
             return Ok(());
         }
+        if field.kind() == Kind::Bytes && values.len() > PIECE_BYTES {
+            decode_key(&mut values)?;
+            decode_varint(&mut values)?;
+            object.begin_value(field, &mut self.text);
+            self.text.push(b'"');
+            self.open_value = values;
+            return Ok(());
+        }
 
         // The text is `{"name":value}` or `{"name":[values]}`, or `{}` for a default value.
         let alone = to_json(object.schema.clone(), values)?;
@@ -70,6 +89,15 @@ impl JsonPieces {
             self.text.extend_from_slice(values);
         }
         Ok(())
+    }
+
+    /// Writes a part of the open value. Parts are multiples of three bytes, so that only the last one has padding.
+    fn continue_value(&mut self) {
+        let part = self.open_value.split_to(self.open_value.len().min(PIECE_BYTES / 4 * 3));
+        self.text.extend_from_slice(BASE64_STANDARD.encode(part).as_bytes());
+        if self.open_value.is_empty() {
+            self.text.push(b'"');
+        }
     }
 }
 

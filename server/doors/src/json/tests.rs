@@ -34,7 +34,8 @@ async fn a_large_reply_has_the_same_text_in_small_pieces() {
         let range = pb::RangeResponse { header: Some(Default::default()), kvs, more: true, count: 9 };
         pb::ResponseOp { response: Some(pb::response_op::Response::ResponseRange(range)) }
     };
-    let responses = [vec![], vec![200; 3_000], vec![1], vec![1, 70_000, 70_000, 0]].map(range).to_vec();
+    let responses =
+        [vec![], vec![200; 3_000], vec![1], vec![1, 70_000, 98_304, 1_000_001, 0]].map(range).to_vec();
     let reply = pb::TxnResponse { header: None, succeeded: true, responses };
 
     let pieces = call("etcdserverpb.KV", "Txn").reply_to_pieces(reply.encode_to_vec().into());
