@@ -28,7 +28,23 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 #[unsafe(export_name = "_rjem_malloc_conf")]
 pub static ALLOCATOR_OPTIONS: &[u8; 47] = b"dirty_decay_ms:1000,muzzy_decay_ms:0,narenas:1\0";
 
+/// Makes the system's allocator, which RocksDB uses, return large blocks at once. Otherwise each of its arenas keeps
+/// megabytes that no limit counts.
+#[cfg(all(feature = "jemalloc", target_env = "gnu"))]
+#[allow(unsafe_code, reason = "glibc has no other way to set these from within the program")]
+fn limit_system_allocator() {
+    use nix::libc::{M_ARENA_MAX, M_MMAP_THRESHOLD, mallopt};
+    // SAFETY: the calls take only numbers, and no other thread uses this allocator yet.
+    unsafe {
+        mallopt(M_ARENA_MAX, 1);
+        mallopt(M_MMAP_THRESHOLD, 256 << 10);
+    }
+}
+
 fn main() -> ExitCode {
+    #[cfg(all(feature = "jemalloc", target_env = "gnu"))]
+    limit_system_allocator();
+
     let config = match Config::load(std::env::args_os(), DataDir::has_member) {
         Ok(config) => config,
         Err(ConfigError::CommandLine(error)) => error.exit(),
