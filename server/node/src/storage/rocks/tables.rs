@@ -264,7 +264,8 @@ mod tests {
     #[test]
     fn a_scan_reads_no_large_values_outside_its_range() -> StorageResult<()> {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let base = RocksBase::create(&dir.path().join("state"), &RocksOptions::default())?;
+        let options = RocksOptions { cache_bytes: 0, ..RocksOptions::default() };
+        let base = RocksBase::create(&dir.path().join("state"), &options)?;
         let records = [("h1", 1 << 20), ("k1", 200), ("k3", 1 << 20), ("k9", 200)];
         for _ in 0..4 {
             base.write(&mut records.iter().map(|&(key, bytes)| (key.into(), Some(vec![7; bytes].into()))))?;
