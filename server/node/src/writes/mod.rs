@@ -61,7 +61,7 @@ pub struct PendingWrites {
     next_id: ProposalId,
     waiting: FairQueue<PendingWrite>,
     in_progress: WritesInProgress,
-    /// True if a check has needed several turns since the last tick.
+    /// The latest turns have left a check unfinished.
     has_long_check: bool,
     last_tick_us: Option<u64>,
     /// Memory that applying one write may take, in bytes.

@@ -162,6 +162,8 @@ impl PendingWrites {
         // The end of a session is here only to be weighed, so the limits of other writes must not hold it up.
         let has_session_end = self.vital().requests > 0
             && self.waiting.iter().any(|write| write.check.is_some() && write.is_vital());
+        // Only a check that goes on at a tick extends deadlines. Otherwise a short one in each tick would suspend them.
+        self.has_long_check = false;
         let mut waiting = std::mem::take(&mut self.waiting);
         let has_more = waiting.serve(self.in_progress.round_cost.div_ceil(2), |mut write| {
             let step = check(&mut write);
