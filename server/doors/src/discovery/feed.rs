@@ -59,7 +59,7 @@ fn is_incomplete(table: &ServiceTable) -> bool {
 /// Reason to read the registry again.
 enum FollowEnd {
     Compacted,
-    /// It is time to see whether the missing instances fit.
+    /// The cache lacks instances, which may fit by now.
     RefillDue,
 }
 
