@@ -134,7 +134,7 @@ bounds: setup-tests test-programs previous #t careless clients against members w
 ifdef ONLY
 	$(BOUNDS) --only '$(ONLY)'
 else
-	failed=0; for part in "--combinations 30" "--scenario gibibyte" "--scenario large-list"; do $(BOUNDS) $$part || failed=1; done; \
+	failed=0; for part in "--combinations 30" "--scenario "{gibibyte,single-deletes,large-list}; do $(BOUNDS) $$part || failed=1; done; \
 	./tests/clients/old_tokens.py $(TEST_PROGRAMS) || failed=1; \
 	OARLOCK_PREVIOUS=$$(./deploy/previous.sh) $(DEV_BIN)/run-tests bounds $(TARGET)/dev-tests.json $(TARGET)/optimized-tests.json && \
 	  exit $$failed

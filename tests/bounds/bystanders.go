@@ -91,8 +91,12 @@ func (g *bystanderGroup) timeOperation(name string, operation func(context.Conte
 	g.active.RLock()
 	defer g.active.RUnlock()
 	began := time.Now()
-	// A heavy entry may take longer than a session lasts. The p99 reports that, and the steps after it still run.
-	err := retry(g.ctx, 3*answerTimeout(), operation)
+	timeout := answerTimeout()
+	if *scenario != "" {
+		// Removing a gibibyte takes longer than a session lasts. The p99 reports that, and the later steps still run.
+		timeout *= 3
+	}
+	err := retry(g.ctx, timeout, operation)
 
 	g.mutex.Lock()
 	defer g.mutex.Unlock()

@@ -26,7 +26,7 @@ var (
 	cellTime     = flag.Duration("cell-time", time.Second, "time after which a careless client gives up, once it has an answer")
 	divisor      = flag.Int("divide", 1, "divide the numbers of requests and keys by this, to try a generator")
 	untimed      = flag.Bool("untimed", false, "judge no times, and use long timeouts: for busy machines and unoptimized servers")
-	scenario     = flag.String("scenario", "", "run gibibyte or large-list instead of cells")
+	scenario     = flag.String("scenario", "", "run gibibyte, single-deletes or large-list instead of cells")
 	listOnly     = flag.Bool("list", false, "print the cells, and the kinds that are left out")
 )
 

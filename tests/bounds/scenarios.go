@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"sync"
@@ -53,12 +54,16 @@ func runScenario(folder string) (err error) {
 			{"delete", s.deleteAll}, {"compact", s.compact},
 			{"store with a lease", s.storeLeased}, {"end the lease", s.endLease}, {"compact", s.compact},
 		}
+	case "single-deletes":
+		*memoryMiB = 512
+		s.count = scaled(1<<30/blobBytes + 1)
+		steps = []scenarioStep{{"store", s.store}, {"delete", s.deleteEach}, {"list", s.readPages}}
 	case "large-list":
 		*memoryMiB = 4096
 		s.count = scaled(500 << 20 / blobBytes)
 		steps = []scenarioStep{{"store", s.store}, {"list", func(ctx context.Context) error { return s.read(ctx, s.target(), 0) }}}
 	default:
-		return errors.New("--scenario must be gibibyte or large-list")
+		return errors.New("--scenario must be gibibyte, single-deletes or large-list")
 	}
 
 	if s.testBed, err = newTestBed(folder, cmp.Or(*fixedRuntime, runtimes[*seed%2])); err != nil {
@@ -196,6 +201,15 @@ func (s *blobScenario) replaceMember(ctx context.Context) error {
 
 func (s *blobScenario) deleteAll(context.Context) error {
 	return s.remove("native/Kv/Delete", `first_keys{limit:100000 range{`+below("/blobs")+`}}`)
+}
+
+// deleteEach removes the values one by one, in random order.
+func (s *blobScenario) deleteEach(context.Context) error {
+	order := rand.New(rand.NewPCG(*seed, 0)).Perm(s.count)
+	s.count = 0
+	return inParallel(len(order), 16, func(position int) error {
+		return errorOf(s.insist(carelessUser, "etcd/KV/DeleteRange", fmt.Sprintf(`key:"/blobs/%d"`, order[position])))
+	})
 }
 
 func (s *blobScenario) endLease(context.Context) error {

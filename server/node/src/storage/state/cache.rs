@@ -43,6 +43,11 @@ impl ReadCache {
         Some(value)
     }
 
+    /// Size of the value of `key`; 0 unless it is cached.
+    pub(super) fn value_bytes(&self, key: &[u8]) -> usize {
+        self.young.get(key).or_else(|| self.old.get(key)).map_or(0, Bytes::len)
+    }
+
     /// Adds a value that was read.
     pub(super) fn put(&mut self, key: Bytes, value: Bytes) {
         let bytes = key.len() + value.len() + ENTRY_OVERHEAD_BYTES;

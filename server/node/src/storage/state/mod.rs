@@ -23,7 +23,7 @@ use self::cache::ReadCache;
 use self::empty_spans::EmptySpans;
 use self::merge::LayerMerge;
 use self::overlay::{KeyOrder, Overlay};
-use self::tombstone_spans::TombstoneSpans;
+use self::tombstone_spans::{BYTES_PER_TOMBSTONE, TOMBSTONES_MIN, TombstoneSpans};
 use super::table_damage::give_up_if_caught;
 use super::{BaseStore, StorageError, StorageResult};
 use bytes::Bytes;
@@ -207,14 +207,39 @@ impl StateStore {
         assert!(applied >= self.applied, "entry {applied} is applied after entry {}", self.applied);
         let (cache, tombstone_spans) = (self.cache.get_mut(), self.tombstone_spans.get_mut());
         self.active.reserve(mutations.len());
+        let mut large_removals = Vec::new();
         for mutation in mutations {
-            cache.update_cached(&mutation.key, mutation.value.as_ref());
             if mutation.value.is_some() {
                 tombstone_spans.split_at(&mutation.key);
+            } else if mutation.key[0] == Space::Kv.byte() {
+                // The delete of a single key has just read its value.
+                let tombstones = cache.value_bytes(&mutation.key) / BYTES_PER_TOMBSTONE;
+                if tombstones >= TOMBSTONES_MIN {
+                    large_removals.push((mutation.key.clone(), tombstones));
+                }
             }
+            cache.update_cached(&mutation.key, mutation.value.as_ref());
             self.active.put(mutation);
         }
         self.applied = applied;
+
+        for (key, tombstones) in large_removals {
+            self.skip_from_now_on(&key, tombstones);
+        }
+    }
+
+    /// Makes scans skip from a removed key to the next visible one. Otherwise one step of a list would read the values
+    /// of any number of earlier deletes from disk, on the thread that answers keep-alives.
+    fn skip_from_now_on(&mut self, removed: &[u8], tombstones: usize) {
+        let space_end = [Space::Kv.byte() + 1];
+        let mut next = space_end.to_vec();
+        self.scan(removed, &space_end, false, &mut |visible, _| {
+            next = visible.to_vec();
+            ControlFlow::Break(())
+        });
+        if *removed < *next {
+            self.tombstone_spans.get_mut().add(removed, &next, tombstones);
+        }
     }
 
     /// Begins a flush if the active overlay has reached a limit and no flush is running.

@@ -9,8 +9,10 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 /// Minimum number of consecutive tombstones for a span. For fewer, starting a scan after the span takes as long as
 /// passing over it.
 pub(super) const TOMBSTONES_MIN: usize = if cfg!(test) { 3 } else { 16 };
-/// Number of spans at which all are dropped.
-const SPANS_MAX: usize = 4096;
+/// Bytes of a removed value that take as long to pass over as one tombstone.
+pub(super) const BYTES_PER_TOMBSTONE: usize = if cfg!(test) { 16 } else { 512 };
+/// Number of spans at which the smaller half is dropped.
+const SPANS_MAX: usize = if cfg!(test) { 32 } else { 4096 };
 /// Size limit of a span's two ends, in bytes. Together, all spans use at most 4 MiB.
 const ENDS_BYTES_MAX: usize = 1024;
 
@@ -25,7 +27,7 @@ pub(super) struct TombstoneSpans {
 #[derive(Clone)]
 struct TombstoneSpan {
     end: Bytes,
-    /// Estimated number of tombstones in the span.
+    /// Estimated number of tombstones in the span. A large value counts as several.
     removed: usize,
 }
 
@@ -104,7 +106,9 @@ impl TombstoneSpans {
             return;
         }
         if self.spans.len() >= SPANS_MAX {
-            self.spans.clear();
+            let mut sizes: Vec<usize> = self.spans.values().map(|span| span.removed).collect();
+            let (_, &mut median, _) = sizes.select_nth_unstable(SPANS_MAX / 2);
+            self.spans.retain(|_, span| span.removed > median);
         }
         self.spans.insert(begin, span);
     }

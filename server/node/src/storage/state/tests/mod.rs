@@ -44,6 +44,7 @@ struct FullDiskStore {
     base: MemoryBase,
     refusals: AtomicU32,
     scans: AtomicU32,
+    scanned_records: AtomicU32,
 }
 
 impl BaseStore for FullDiskStore {
@@ -52,7 +53,10 @@ impl BaseStore for FullDiskStore {
     }
     fn scan(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitRecord<'_>) -> StorageResult<()> {
         self.scans.fetch_add(1, Relaxed);
-        self.base.scan(from, to, reverse, visit)
+        self.base.scan(from, to, reverse, &mut |key, value| {
+            self.scanned_records.fetch_add(1, Relaxed);
+            visit(key, value)
+        })
     }
     fn write(&self, batch: &mut WriteBatch<'_>) -> StorageResult<()> {
         let is_full = self.refusals.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok();
@@ -304,6 +308,32 @@ fn scans_pass_over_tombstones_of_a_queue_once() {
         if number == 100 {
             flush(&mut store);
         }
+    }
+}
+
+#[test]
+fn no_scan_reads_many_large_values_that_were_removed_singly() {
+    const KEYS: u64 = 1_009;
+    // Ascending, descending, and scattered over more spans than are kept.
+    for stride in [1, KEYS - 1, 389] {
+        let base = Arc::new(FullDiskStore::default());
+        let mut store = StateStore::open(base.clone(), options()).expect("open");
+        let keys: Vec<_> = (0..KEYS).map(|number| format!("k{:04}", number * stride % KEYS)).collect();
+        store.write(keys.iter().map(|key| mutation(key, Some(&"v".repeat(100)))).collect(), 1);
+        let job = store.freeze_now().expect("a flush");
+        drop(store.flushed(job.run().expect("flush")));
+        let assert_few_reads = || {
+            let read = base.scanned_records.swap(0, Relaxed);
+            assert!(read < 50, "{read} values were read with stride {stride}");
+        };
+
+        for key in &keys {
+            assert!(store.get(key.as_bytes()).is_some());
+            store.write(vec![mutation(key, None)], store.applied() + 1);
+            assert_few_reads();
+        }
+        assert_eq!(everything(&store), []);
+        assert_few_reads();
     }
 }
 
