@@ -249,17 +249,12 @@ impl Config {
     pub fn from_settings(mut settings: Settings, has_member: fn(&Path) -> bool) -> Result<Self, ConfigError> {
         let missing_invitation = JoinToken::take_missing_file(&mut settings)?;
         let token = JoinToken::read_and_apply(&mut settings)?;
-        let name = settings.name.clone().unwrap_or_else(|| "default".into());
-        if name.is_empty() || name.contains(['=', ',']) {
-            return Err(ConfigError::bad(
-                "name",
-                format!("is {name:?}; it must not be empty nor contain = or ,"),
-            ));
-        }
+        let name = member_name(&settings)?;
         let mut remarks = settings.without_effect();
         let addresses = Addresses::from_settings(&settings, &name, &mut remarks)?;
         let data_dir = settings.data_dir.clone().unwrap_or_else(|| format!("{name}.oarlock"));
         let data_dir = expand_home(&data_dir)?;
+
         let start = match token {
             Ok(None) => ClusterStart::from_settings(&settings, &name, &addresses.advertise_peer),
             Ok(Some(token)) => ClusterStart::invited(&settings, token),
@@ -285,6 +280,7 @@ impl Config {
             }
             Ok(start) => start,
         };
+
         let mut memory = MemoryPlan::from_settings(&settings, &mut remarks)?;
         let bounds = ResourceLimits::from_settings(&settings, &memory, &mut remarks)?;
         let zookeeper = ZooKeeperSettings::from_settings(&settings, &addresses, &mut remarks)?;
@@ -320,6 +316,17 @@ impl Config {
             name,
         })
     }
+}
+
+fn member_name(settings: &Settings) -> Result<String, ConfigError> {
+    let name = settings.name.clone().unwrap_or_else(|| "default".into());
+    if name.is_empty() || name.contains(['=', ',']) {
+        return Err(ConfigError::bad(
+            "name",
+            format!("is {name:?}; it must not be empty nor contain = or ,"),
+        ));
+    }
+    Ok(name)
 }
 
 #[cfg(test)]
