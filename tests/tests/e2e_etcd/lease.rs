@@ -6,9 +6,9 @@ use oarlock_proto::etcd::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseLeasesRequest, LeaseRevokeRequest,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, WatchCreateRequest,
 };
-use oarlock_test_cluster::{Cluster, MemberProcess, call};
+use oarlock_test_cluster::{Cluster, MemberProcess, call, wait_for_value};
 use oarlock_tests::{EtcdWatch, describe, put, read};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
@@ -75,6 +75,29 @@ async fn leases_are_granted_listed_and_revoked() {
     assert_eq!(events.iter().map(describe).collect::<Vec<_>>(), ["delete k1@4", "delete k2@4"]);
     let again = leases(other).await.lease_revoke(revoke).await.expect_err("gone");
     assert_eq!(refusal(&again), (Code::NotFound, "etcdserver: requested lease not found"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn timely_keep_alives_are_answered_in_order() {
+    const OVERTAKEN_AFTER: Duration = Duration::from_millis(250);
+    let cluster = Cluster::start(3, &[]).await;
+    let follower = &cluster.members[cluster.follower().await];
+    for id in 1..=10 {
+        grant(follower, id, 600).await.expect("granted");
+    }
+
+    // Unknown leases take another way through the member than living ones.
+    let asked: Vec<i64> = (0..100).map(|n| n % 13).collect();
+    let renew_all = async || {
+        let requests: Vec<_> = asked.iter().map(|&id| LeaseKeepAliveRequest { id }).collect();
+        let mut client = leases(follower).await;
+        let begun = Instant::now();
+        let answers = client.lease_keep_alive(futures::stream::iter(requests)).await.expect("it opens");
+        let ids: Vec<_> = answers.into_inner().map(|answer| answer.expect("confirmed").id).collect().await;
+        (ids, begun.elapsed())
+    };
+    let (answered, _) = wait_for_value(PATIENCE, renew_all, |(_, took)| *took < OVERTAKEN_AFTER).await;
+    assert_eq!(answered, asked);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,5 +1,7 @@
 //! Tests service discovery over plain HTTP and DNS with real processes, as programs in any language use it.
 
+mod full_registry;
+
 use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
 use oarlock_test_cluster::{Cluster, MemberProcess, free_ports, wait_for_value};

@@ -183,6 +183,25 @@ fn the_end_of_a_session_does_not_wait_for_the_limits_of_other_writes() {
 }
 
 #[test]
+fn only_a_check_that_is_unfinished_at_a_tick_extends_deadlines() {
+    for (is_finished, expired) in [(false, 0), (true, 1)] {
+        let mut writes = none();
+        let PendingWrite { mut proposal, limit, .. } = write(ORIGIN);
+        proposal.command = Command::CloseSession { session: SessionId(1) };
+        writes.add(PendingWrite::new(ORIGIN, proposal, None, limit, 1), 0).expect("there is room");
+        writes.postpone_for_checks(0);
+
+        writes.give_turns(0, |_| WriteCheckStep::Worked(100_000));
+        writes.give_turns(0, |write| {
+            write.check.take_if(|_| is_finished);
+            WriteCheckStep::Waits
+        });
+        writes.postpone_for_checks(limit.deadline_us);
+        assert_eq!(writes.expire(limit.deadline_us, MemberId(1)).len(), expired);
+    }
+}
+
+#[test]
 fn where_members_are_far_more_is_under_way() {
     let mut writes = none();
     writes.set_latency(1_500);

@@ -97,9 +97,8 @@ async fn stale_dns_that_leads_to_an_empty_cluster_stops_nobody() {
     at(stranger).retry(&["put", "/k", "other"]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "takes long"]
-async fn an_old_directory_waits_until_it_reaches_a_witness_and_is_then_replaced() {
+/// Starts n3 on an old directory, while it cannot reach the addresses that it has stored for the others.
+async fn start_old_directory_without_witnesses() -> (Cluster, Vec<ProxiedName>) {
     let (mut cluster, names) = start_behind_proxies().await;
     assert_answers(&cluster.members[2], "kept").await;
     let old = copy_directory(&mut cluster.members[2]);
@@ -113,7 +112,30 @@ async fn an_old_directory_waits_until_it_reaches_a_witness_and_is_then_replaced(
     cluster.members[2].start();
     cluster.members[2].wait_for_log("let n3 reach the address").await;
     assert!(!cluster.members[2].is_ready().await);
+    (cluster, names)
+}
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
+async fn a_directory_from_before_the_others_moved_is_replaced() {
+    let (mut cluster, _names) = start_old_directory_without_witnesses().await;
+    for position in 0..2 {
+        let member = &mut cluster.members[position];
+        let url = format!("http://127.0.0.1:{}", member.options.peer_port);
+        at(member).retry(&["member", "update", member.name(), "--peer-urls", &url]).await;
+        member.options.flags.clear();
+        restart_and_serve(member).await;
+    }
+
+    let message = cluster.members[2].log();
+    assert!(!cluster.members[2].is_ready().await);
+    rejoin(&mut cluster, 2, 0, &advised(&message, "replace")).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
+async fn an_old_directory_waits_until_it_reaches_a_witness_and_is_then_replaced() {
+    let (mut cluster, names) = start_old_directory_without_witnesses().await;
     for (name, member) in names.iter().zip(&cluster.members) {
         name.point_to(member.options.peer_port);
     }
