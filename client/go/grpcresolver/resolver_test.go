@@ -15,8 +15,8 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 
 	"oarlock.test/oarlock.git/client/go/grpcresolver"
-	"oarlock.test/oarlock.git/client/go/internal/testcluster"
 	"oarlock.test/oarlock.git/client/go/oarlock"
+	"oarlock.test/oarlock.git/client/go/oarlocktest"
 )
 
 // instance is a registered gRPC server that counts its calls.
@@ -54,7 +54,7 @@ func dial(t *testing.T, client *oarlock.Client, target string) func() error {
 	}
 	t.Cleanup(func() { conn.Close() })
 	return func() error {
-		ctx, cancel := context.WithTimeout(context.Background(), testcluster.Timeout)
+		ctx, cancel := context.WithTimeout(context.Background(), oarlocktest.Timeout)
 		defer cancel()
 		_, err := grpc_health_v1.NewHealthClient(conn).Check(ctx, new(grpc_health_v1.HealthCheckRequest))
 		return err
@@ -62,10 +62,10 @@ func dial(t *testing.T, client *oarlock.Client, target string) func() error {
 }
 
 func TestNoCallIsLostWhileInstancesAreReplaced(t *testing.T) {
-	config := oarlock.Config{Endpoints: []string{testcluster.Start(t)}}
-	servers := testcluster.Connect(t, config)
+	config := oarlock.Config{Endpoints: []string{oarlocktest.Start(t).Endpoint}}
+	servers := oarlocktest.Connect(t, config)
 	instances := []*instance{startInstance(t, servers, "web-0"), startInstance(t, servers, "web-1")}
-	call := dial(t, testcluster.Connect(t, config), "oarlock:///web")
+	call := dial(t, oarlocktest.Connect(t, config), "oarlock:///web")
 
 	var calls atomic.Int64
 	var callers sync.WaitGroup
@@ -88,7 +88,7 @@ func TestNoCallIsLostWhileInstancesAreReplaced(t *testing.T) {
 		old := instances[round]
 		successor := startInstance(t, servers, fmt.Sprint("web-", len(instances)))
 		instances = append(instances, successor)
-		testcluster.WaitFor(t, "calls to both instances", func() bool { return old.calls.Load() > 0 && successor.calls.Load() > 0 })
+		oarlocktest.WaitFor(t, "calls to both instances", func() bool { return old.calls.Load() > 0 && successor.calls.Load() > 0 })
 
 		if err := old.registration.SetHealth(ctx, oarlock.HealthDraining, "is replaced"); err != nil {
 			t.Fatal(err)
@@ -96,7 +96,7 @@ func TestNoCallIsLostWhileInstancesAreReplaced(t *testing.T) {
 		// The server still runs, so only the resolver can keep calls away from it.
 		seen := old.calls.Load()
 		since := calls.Load()
-		testcluster.WaitFor(t, "100 calls that avoid the draining instance", func() bool {
+		oarlocktest.WaitFor(t, "100 calls that avoid the draining instance", func() bool {
 			if now := old.calls.Load(); now != seen {
 				seen = now
 				since = calls.Load()
@@ -111,14 +111,14 @@ func TestNoCallIsLostWhileInstancesAreReplaced(t *testing.T) {
 }
 
 func TestErrorsNameTheirCause(t *testing.T) {
-	client := testcluster.Connect(t, oarlock.Config{Endpoints: []string{testcluster.Start(t)}})
+	client := oarlocktest.Start(t).Client()
 	for target, want := range map[string]string{
 		"oarlock://web":  "three slashes",
 		"oarlock:///Web": "a-z",
 		"oarlock:///web": `"web" has no usable instance`,
 	} {
 		call := dial(t, client, target)
-		testcluster.WaitFor(t, "an error with "+want, func() bool { return strings.Contains(fmt.Sprint(call()), want) })
+		oarlocktest.WaitFor(t, "an error with "+want, func() bool { return strings.Contains(fmt.Sprint(call()), want) })
 	}
 	call := dial(t, client, "oarlock:///web")
 	if call() == nil {
@@ -126,7 +126,7 @@ func TestErrorsNameTheirCause(t *testing.T) {
 	}
 	first := startInstance(t, client, "web-0")
 	second := startInstance(t, client, "web-1")
-	testcluster.WaitFor(t, "calls to both instances", func() bool {
+	oarlocktest.WaitFor(t, "calls to both instances", func() bool {
 		return call() == nil && first.calls.Load() > 0 && second.calls.Load() > 0
 	})
 }

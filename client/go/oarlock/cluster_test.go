@@ -13,13 +13,13 @@ import (
 
 	"google.golang.org/grpc"
 
-	"oarlock.test/oarlock.git/client/go/internal/testcluster"
 	"oarlock.test/oarlock.git/client/go/oarlock"
 	"oarlock.test/oarlock.git/client/go/oarlockpb"
+	"oarlock.test/oarlock.git/client/go/oarlocktest"
 )
 
 func start(t *testing.T, options ...grpc.DialOption) *oarlock.Client {
-	return testcluster.Connect(t, oarlock.Config{Endpoints: []string{testcluster.Start(t)}, DialOptions: options})
+	return oarlocktest.Connect(t, oarlock.Config{Endpoints: []string{oarlocktest.Start(t).Endpoint}, DialOptions: options})
 }
 
 // must returns the result of a call that is not expected to fail.
@@ -40,7 +40,7 @@ func wantError(t *testing.T, err error, targets ...error) {
 }
 
 func TestExamples(t *testing.T) {
-	t.Setenv("OARLOCK_ENDPOINTS", testcluster.Start(t))
+	t.Setenv("OARLOCK_ENDPOINTS", oarlocktest.Start(t).Endpoint)
 	for _, name := range []string{"CACERT", "CERT", "CERT_KEY", "USER", "AUTH_JWT_TOKEN", "TOKEN_FILE"} {
 		t.Setenv("OARLOCK_"+name, "")
 	}
@@ -99,7 +99,7 @@ func TestThousandGoroutinesExcludeEachOther(t *testing.T) {
 		})
 	}
 	goroutines.Wait()
-	testcluster.WaitFor(t, "an empty table of claims", func() bool { return client.ClaimCount() == 0 })
+	oarlocktest.WaitFor(t, "an empty table of claims", func() bool { return client.ClaimCount() == 0 })
 }
 
 // The Acquire arrives between the Cancel and its response, so only the stream shows that the Cancel must be repeated.
@@ -129,7 +129,7 @@ func TestAcquireThatArrivesAfterItsCallerGaveUpIsReleased(t *testing.T) {
 	_, err := client.Lock(ctx, "lock")
 	wantError(t, err, context.Canceled)
 	sendLateAcquire()
-	testcluster.WaitFor(t, "the removal", func() bool { return releases.Load() > 0 && client.ClaimCount() == 0 })
+	oarlocktest.WaitFor(t, "the removal", func() bool { return releases.Load() > 0 && client.ClaimCount() == 0 })
 	must(client.Lock(t.Context(), "lock", oarlock.WithWait(0)))
 }
 
@@ -147,12 +147,12 @@ func TestSlowKeepAliveStillCounts(t *testing.T) {
 			return ctx.Err()
 		}
 	}
-	client := testcluster.Connect(t, oarlock.Config{
-		Endpoints:      []string{testcluster.Start(t)},
+	client := oarlocktest.Connect(t, oarlock.Config{
+		Endpoints:      []string{oarlocktest.Start(t).Endpoint},
 		SessionTimeout: sessionTimeout,
 		DialOptions:    []grpc.DialOption{grpc.WithUnaryInterceptor(delay)},
 	})
-	must(client.Lock(t.Context(), "lock", oarlock.WithWait(testcluster.Timeout)))
+	must(client.Lock(t.Context(), "lock", oarlock.WithWait(oarlocktest.Timeout)))
 }
 
 func TestTwoCallsForOneInstanceTakeTurns(t *testing.T) {
@@ -212,9 +212,9 @@ func TestTransactionResults(t *testing.T) {
 }
 
 func TestCloseEndsEverythingAndLeavesNoGoroutine(t *testing.T) {
-	endpoint := testcluster.Start(t)
+	cluster := oarlocktest.Start(t)
 	before := runtime.NumGoroutine()
-	client := testcluster.Connect(t, oarlock.Config{Endpoints: []string{endpoint}})
+	client := cluster.Client()
 	ctx := context.Background()
 	if err := client.CreatePool(ctx, "pool", 2); err != nil {
 		t.Fatal(err)
@@ -245,7 +245,7 @@ func TestCloseEndsEverythingAndLeavesNoGoroutine(t *testing.T) {
 		})
 		wantError(t, err, oarlock.ErrClosed)
 	})
-	testcluster.WaitFor(t, "shards and claims", func() bool { return shards.Load() == 2 && client.ClaimCount() == 2 })
+	oarlocktest.WaitFor(t, "shards and claims", func() bool { return shards.Load() == 2 && client.ClaimCount() == 2 })
 
 	if err := client.Close(); err != nil {
 		t.Error(err)
@@ -260,5 +260,5 @@ func TestCloseEndsEverythingAndLeavesNoGoroutine(t *testing.T) {
 	if err := errors.Join(lock.Release(), registration.Close(), cache.Close(), client.Close()); err != nil {
 		t.Error(err)
 	}
-	testcluster.WaitFor(t, "the end of all goroutines", func() bool { return runtime.NumGoroutine() <= before })
+	oarlocktest.WaitFor(t, "the end of all goroutines", func() bool { return runtime.NumGoroutine() <= before })
 }

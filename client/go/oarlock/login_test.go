@@ -18,9 +18,9 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"oarlock.test/oarlock.git/client/go/internal/testcluster"
 	"oarlock.test/oarlock.git/client/go/oarlock"
 	"oarlock.test/oarlock.git/client/go/oarlockpb"
+	"oarlock.test/oarlock.git/client/go/oarlocktest"
 )
 
 // logBuffer collects the lines of a logger.
@@ -67,18 +67,18 @@ func TestClientWithoutTokenRepeatsAStreamThatNeedsALogin(t *testing.T) {
 }
 
 func TestStreamsOutlastAnOutdatedPasswordFile(t *testing.T) {
-	endpoint := testcluster.Start(t)
+	cluster := oarlocktest.Start(t)
 	folder := t.TempDir()
 	oldFile := filepath.Join(folder, "old")
 	newFile := filepath.Join(folder, "new")
 	if err := errors.Join(os.WriteFile(oldFile, []byte("first"), 0o600), os.WriteFile(newFile, []byte("second"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	testcluster.Run(t, endpoint, "auth", "add", "root", "--role=root", "--new-password-file", oldFile)
-	testcluster.Run(t, endpoint, "auth", "enable")
+	cluster.Run("auth", "add", "root", "--role=root", "--new-password-file", oldFile)
+	cluster.Run("auth", "enable")
 	log := new(logBuffer)
 	logger := slog.New(slog.NewTextHandler(log, nil))
-	client := testcluster.Connect(t, oarlock.Config{Endpoints: []string{endpoint}, User: "root", PasswordFile: oldFile, Logger: logger})
+	client := oarlocktest.Connect(t, oarlock.Config{Endpoints: []string{cluster.Endpoint}, User: "root", PasswordFile: oldFile, Logger: logger})
 	ctx := t.Context()
 
 	cache := must(client.Cache(ctx, "/"))
@@ -106,12 +106,12 @@ func TestStreamsOutlastAnOutdatedPasswordFile(t *testing.T) {
 			return nil
 		})
 	})
-	testcluster.WaitFor(t, "all streams", func() bool { return cache.Len() == 1 && hasOwner() && isWorking.Load() && client.WaitingCount() == 1 })
+	oarlocktest.WaitFor(t, "all streams", func() bool { return cache.Len() == 1 && hasOwner() && isWorking.Load() && client.WaitingCount() == 1 })
 
-	testcluster.Run(t, endpoint, "--user=root:first", "auth", "password", "root", "--new-password-file", newFile)
-	testcluster.WaitFor(t, "four paused streams", func() bool { return log.count("paused until the login works") >= 4 })
+	cluster.Run("--user=root:first", "auth", "password", "root", "--new-password-file", newFile)
+	oarlocktest.WaitFor(t, "four paused streams", func() bool { return log.count("paused until the login works") >= 4 })
 	leave()
-	testcluster.WaitFor(t, "a refused leave", func() bool { return log.count("cannot leave the pool") > 0 })
+	oarlocktest.WaitFor(t, "a refused leave", func() bool { return log.count("cannot leave the pool") > 0 })
 	// Each stream tries again after a second.
 	time.Sleep(3 * time.Second)
 	if count := log.count("paused until the login works"); count != 4 {
@@ -121,20 +121,20 @@ func TestStreamsOutlastAnOutdatedPasswordFile(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	testcluster.WaitFor(t, "a write", func() bool { _, err := client.Put(ctx, "/after", nil); return err == nil })
-	testcluster.WaitFor(t, "the cache and the leave", func() bool { return cache.Len() == 2 && !hasOwner() })
+	oarlocktest.WaitFor(t, "a write", func() bool { _, err := client.Put(ctx, "/after", nil); return err == nil })
+	oarlocktest.WaitFor(t, "the cache and the leave", func() bool { return cache.Len() == 2 && !hasOwner() })
 	lock.Release()
 	calls.Wait()
 }
 
 func TestCallsUseTheOldTokenDuringAnEarlyLogin(t *testing.T) {
-	endpoint := testcluster.Start(t)
+	cluster := oarlocktest.Start(t)
 	file := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(file, []byte("secret"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	testcluster.Run(t, endpoint, "auth", "add", "root", "--role=root", "--new-password-file", file)
-	testcluster.Run(t, endpoint, "auth", "enable")
+	cluster.Run("auth", "add", "root", "--role=root", "--new-password-file", file)
+	cluster.Run("auth", "enable")
 
 	// The first token seems to be near its end, and no later login gets a response.
 	var hasToken, isRenewing atomic.Bool
@@ -152,9 +152,9 @@ func TestCallsUseTheOldTokenDuringAnEarlyLogin(t *testing.T) {
 		return err
 	}
 	options := []grpc.DialOption{grpc.WithUnaryInterceptor(intercept)}
-	client := testcluster.Connect(t, oarlock.Config{Endpoints: []string{endpoint}, User: "root:secret", DialOptions: options})
+	client := oarlocktest.Connect(t, oarlock.Config{Endpoints: []string{cluster.Endpoint}, User: "root:secret", DialOptions: options})
 
-	testcluster.WaitFor(t, "an early login", func() bool {
+	oarlocktest.WaitFor(t, "an early login", func() bool {
 		must(client.Put(t.Context(), "/before", nil))
 		return isRenewing.Load()
 	})

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"oarlock.test/oarlock.git/client/go/internal/testcluster"
 	"oarlock.test/oarlock.git/client/go/oarlock"
+	"oarlock.test/oarlock.git/client/go/oarlocktest"
 )
 
 func wantMessage(t *testing.T, err error, text string) {
@@ -39,7 +39,7 @@ func TestInterruptedLockSaysWhyItCouldNotConnect(t *testing.T) {
 			return status.Error(codes.Unavailable, test.failure)
 		}
 		options := []grpc.DialOption{grpc.WithUnaryInterceptor(refuse)}
-		client := testcluster.Connect(t, oarlock.Config{Endpoints: []string{test.endpoint}, DisableDiscovery: true, DialOptions: options})
+		client := oarlocktest.Connect(t, oarlock.Config{Endpoints: []string{test.endpoint}, DisableDiscovery: true, DialOptions: options})
 		_, err := client.Lock(ctx, "lock")
 		giveUp()
 		wantError(t, err, context.Canceled)

@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/grpc"
 
-	"oarlock.test/oarlock.git/client/go/internal/testcluster"
 	"oarlock.test/oarlock.git/client/go/oarlock"
+	"oarlock.test/oarlock.git/client/go/oarlocktest"
 )
 
 // startOldMember returns the endpoint of a server that knows no call, as a member of release 0.3 lacks some.
@@ -25,15 +25,15 @@ func startOldMember(t *testing.T) string {
 }
 
 func TestOldMemberIsAvoided(t *testing.T) {
-	endpoints := []string{startOldMember(t), testcluster.Start(t)}
-	client := testcluster.Connect(t, oarlock.Config{Endpoints: endpoints, DisableDiscovery: true})
+	endpoints := []string{startOldMember(t), oarlocktest.Start(t).Endpoint}
+	client := oarlocktest.Connect(t, oarlock.Config{Endpoints: endpoints, DisableDiscovery: true})
 	if _, err := client.Put(t.Context(), "/key", nil); err != nil {
 		t.Fatal(err)
 	}
 }
 
 func TestErrorNamesTheReleaseIfAllMembersAreOld(t *testing.T) {
-	client := testcluster.Connect(t, oarlock.Config{Endpoints: []string{startOldMember(t)}, DisableDiscovery: true})
+	client := oarlocktest.Connect(t, oarlock.Config{Endpoints: []string{startOldMember(t)}, DisableDiscovery: true})
 	_, err := client.Put(t.Context(), "/key", nil)
 	if !errors.Is(err, oarlock.ErrInvalid) || !strings.Contains(err.Error(), "0.4") {
 		t.Fatalf("got %v", err)

@@ -3,8 +3,8 @@ package oarlock_test
 import (
 	"testing"
 
-	"oarlock.test/oarlock.git/client/go/internal/testcluster"
 	"oarlock.test/oarlock.git/client/go/oarlock"
+	"oarlock.test/oarlock.git/client/go/oarlocktest"
 )
 
 const instanceKey = "/oarlock/services/web/one"
@@ -30,8 +30,8 @@ func TestClosingAReplacedRegistrationKeepsTheNewOne(t *testing.T) {
 }
 
 func TestSetHealthRespectsTheOperator(t *testing.T) {
-	endpoint := testcluster.Start(t)
-	client := testcluster.Connect(t, oarlock.Config{Endpoints: []string{endpoint}})
+	cluster := oarlocktest.Start(t)
+	client := cluster.Client()
 	ctx := t.Context()
 	registration := must(client.Register(ctx, "web", "one", "192.0.2.1", 1))
 	for _, step := range []struct{ operator, own, want oarlock.Health }{
@@ -42,7 +42,7 @@ func TestSetHealthRespectsTheOperator(t *testing.T) {
 		{"", "passing", "passing"},
 	} {
 		if step.operator != "" {
-			testcluster.Run(t, endpoint, "service", "health", "web", "one", string(step.operator))
+			cluster.Run("service", "health", "web", "one", string(step.operator))
 		}
 		if err := registration.SetHealth(ctx, step.own, ""); err != nil {
 			t.Error(err)
@@ -51,7 +51,7 @@ func TestSetHealthRespectsTheOperator(t *testing.T) {
 			t.Errorf("after %+v, the instances are %+v", step, all)
 		}
 	}
-	testcluster.Run(t, endpoint, "service", "deregister", "web", "one")
+	cluster.Run("service", "deregister", "web", "one")
 	wantError(t, registration.SetHealth(ctx, oarlock.HealthWarning, ""), oarlock.ErrNotFound)
 	_, err := client.Get(ctx, instanceKey)
 	wantError(t, err, oarlock.ErrNotFound)
@@ -63,7 +63,7 @@ func TestInstanceIsRegisteredAgainUnderANewSession(t *testing.T) {
 	must(client.Register(ctx, "web", "one", "192.0.2.1", 1))
 	first := must(client.Get(ctx, instanceKey)).Owner
 	client.ExpireSession()
-	testcluster.WaitFor(t, "the new record", func() bool {
+	oarlocktest.WaitFor(t, "the new record", func() bool {
 		record, err := client.Get(ctx, instanceKey)
 		return err == nil && record.Owner != first
 	})
