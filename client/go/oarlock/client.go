@@ -38,7 +38,7 @@ type Client struct {
 	stopped     bool // no further goroutine may start
 	goroutines  sync.WaitGroup
 	memberships map[membershipName]*membership
-	ephemerals  map[string]*Ephemeral // the latest for each key
+	ephemerals  map[string]*keyWriters
 }
 
 // NewClient checks the settings and returns a client. It connects at the first call. Call [Client.Close] to release
@@ -54,7 +54,7 @@ func NewClient(config Config) (*Client, error) {
 		retrying:    make(chan struct{}, maxRetryingCalls),
 		acquiring:   make(chan struct{}, maxAcquiringCalls),
 		memberships: map[membershipName]*membership{},
-		ephemerals:  map[string]*Ephemeral{},
+		ephemerals:  map[string]*keyWriters{},
 	}
 	c.hasDefaultTimeout = hasDefaultTimeout
 	var err error
@@ -116,6 +116,13 @@ func (c *Client) spawn(f func()) bool {
 		c.goroutines.Go(f)
 	}
 	return !c.stopped
+}
+
+// spawnOrRun is like spawn, but calls f itself if the client is closed. f must return at once in that case.
+func (c *Client) spawnOrRun(f func()) {
+	if !c.spawn(f) {
+		f()
+	}
 }
 
 // interruption returns the error for a call whose client is closed or whose context has ended, and otherwise nil. last

@@ -15,8 +15,9 @@ import (
 // The cluster deletes the key when the client's session expires. When the client has a new session, it writes the key again,
 // unless somebody else has written it in the meantime. In that case it waits until the key is deleted.
 type Ephemeral struct {
-	client *Client
-	key    string
+	client  *Client
+	key     string
+	writers *keyWriters
 	// instance is nil unless the key is the record of a [Registration].
 	instance *instanceWriter
 	// ctx ends with Close.
@@ -24,8 +25,7 @@ type Ephemeral struct {
 	stop context.CancelFunc
 	wake chan struct{}
 	done chan struct{} // closed when the key is deleted or has a successor, or its session has ended
-	// owners has the sessions to which the key may belong: the last that wrote it, and later ones that tried. The successor
-	// reads it when done is closed.
+	// owners has the sessions to which the key may belong: the last that wrote it, and later ones that tried.
 	owners []*session
 
 	mu      sync.Mutex
@@ -37,41 +37,8 @@ type Ephemeral struct {
 	changed signal
 }
 
-// Ephemeral writes a key that lasts until Close, or until the client has gone silent for its session timeout. It replaces a key
-// that exists, such as that of the program's previous run. An earlier Ephemeral of this client for the same key is closed, without
-// a moment in which the key is missing. The context limits only the first write.
-func (c *Client) Ephemeral(ctx context.Context, key string, value []byte) (*Ephemeral, error) {
-	return c.startEphemeral(ctx, key, value, nil)
-}
-
-func (c *Client) startEphemeral(ctx context.Context, key string, value []byte, instance *instanceWriter) (*Ephemeral, error) {
-	// An unreachable cluster gives a better error here than a write that is never answered.
-	limited, cancel := context.WithTimeout(ctx, 2*c.config.Timeout)
-	defer cancel()
-	if _, err := c.currentSession(limited); err != nil {
-		return nil, err
-	}
-	e := &Ephemeral{client: c, key: key, wake: make(chan struct{}, 1), done: make(chan struct{}), value: bytes.Clone(value), version: 1}
-	e.instance = instance
-	e.ctx, e.stop = context.WithCancel(c.ctx)
-	// The cluster cannot tell two of them apart, because they have the same session.
-	c.mu.Lock()
-	predecessor := c.ephemerals[key]
-	c.ephemerals[key] = e
-	c.mu.Unlock()
-	if !c.spawn(func() { e.run(predecessor) }) {
-		e.stop()
-		close(e.done)
-		return nil, closedError("the client")
-	}
-	if err := e.await(ctx, 1); err != nil {
-		e.stop()
-		return nil, err
-	}
-	return e, nil
-}
-
-// Set replaces the value. After an error, the client keeps trying to write the latest value in the background.
+// Set replaces the value. Unless the Ephemeral has ended, the client keeps trying to write the latest value in the background,
+// also after a rejection. It never overwrites somebody else's key.
 func (e *Ephemeral) Set(ctx context.Context, value []byte) error {
 	if e.ctx.Err() != nil {
 		return e.endError(closedError("the ephemeral key"))
@@ -81,11 +48,15 @@ func (e *Ephemeral) Set(ctx context.Context, value []byte) error {
 	e.version++
 	version := e.version
 	e.mu.Unlock()
+	e.wakeUp()
+	return e.await(ctx, version).continuing().orNil()
+}
+
+func (e *Ephemeral) wakeUp() {
 	select {
 	case e.wake <- struct{}{}:
 	default:
 	}
-	return e.await(ctx, version).orNil()
 }
 
 // Close deletes the key, unless it belongs to somebody else by now. It waits at most for the client's timeout, and then
@@ -142,98 +113,94 @@ func (e *Ephemeral) endError(closed *Error) *Error {
 	return cmp.Or(e.endedBy, closed)
 }
 
-// run makes all writes of the key, one after another, so that none can overtake a later one.
-func (e *Ephemeral) run(predecessor *Ephemeral) {
+// run makes all writes of the key but the first.
+func (e *Ephemeral) run() {
 	defer close(e.done)
 	c := e.client
-	var owners []*session
-	if predecessor != nil {
-		predecessor.stop()
-		<-predecessor.done
-		owners = predecessor.owners
+	var retry <-chan time.Time
+	for {
+		change := e.awaitWork(retry)
+		e.writers.turn <- struct{}{}
+		// A change is judged only now, because it may be the first write of a successor, which has then stopped e.
+		if e.ctx.Err() == nil && (change == nil || e.instance.apply(e, *change)) {
+			retry = nil
+			if e.rewrite() != nil {
+				retry = time.After(retryPause)
+			}
+		}
+		if c.interruption(e.ctx, nil) != nil {
+			break
+		}
+		<-e.writers.turn
 	}
-	isWritten := false
-	for e.ctx.Err() == nil {
+	e.finish()
+}
+
+// awaitWork waits until the key may need another write, or the Ephemeral ends. It returns the record's change, if that is
+// the reason. retry is nil unless the last write has failed.
+func (e *Ephemeral) awaitWork(retry <-chan time.Time) *recordChange {
+	var changes <-chan recordChange
+	if e.instance != nil {
+		changes = e.instance.changes
+	}
+	var sessionEnded <-chan struct{}
+	if retry == nil {
+		sessionEnded = e.owners[len(e.owners)-1].ctx.Done()
+	}
+	select {
+	case change := <-changes:
+		return &change
+	case <-retry:
+	case <-sessionEnded:
+	case <-e.wake:
+	case <-e.ctx.Done():
+	}
+	return nil
+}
+
+// rewrite writes the latest value under the current session, and reports the outcome to Set.
+func (e *Ephemeral) rewrite() *Error {
+	c := e.client
+	for c.interruption(e.ctx, nil) == nil {
 		s, err := c.awaitSession(e.ctx)
 		e.mu.Lock()
 		value := e.value
 		version := e.version
 		e.mu.Unlock()
 		if err == nil {
-			if len(owners) == 0 || owners[len(owners)-1] != s {
-				owners = append(owners, s)
+			if last := e.owners[len(e.owners)-1]; last != s {
+				// Earlier owners can be forgotten: if one still has the key, its expiry deletes it.
+				e.owners = append(e.owners[max(len(e.owners)-2, 0):], s)
 			}
-			put := []Op{opPutOwned(e.key, value, s.id)}
-			switch {
-			case !isWritten:
-				var response *pb.TxnResponse
-				if response, err = e.execute(s, Txn{Then: put}); err == nil && e.instance != nil {
-					e.instance.noteWritten(e, s, value, response.GetHeader().GetRevision())
-				}
-				isWritten = err == nil
-			case e.instance != nil:
+			if e.instance != nil {
 				err = e.instance.rewrite(e, s, value)
-			default:
-				err = e.put(s, e.unlessTaken(put, owners))
+			} else {
+				err = e.put(s, e.unlessTaken([]Op{opPutOwned(e.key, value, s.id)}, e.owners))
 			}
 			if s.ctx.Err() != nil {
 				continue
 			}
 		}
-		// The client's context ends a moment before those that derive from it.
-		if e.ctx.Err() != nil || c.ctx.Err() != nil {
-			break
+		if err == nil {
+			e.owners = []*session{s}
 		}
-		e.report(version, err)
-		if err != nil {
-			// Earlier owners can be forgotten: if one still has the key, its expiry deletes it.
-			owners = owners[max(len(owners)-2, 0):]
-			c.sleep(e.ctx, retryPause)
-			continue
+		if c.interruption(e.ctx, nil) == nil {
+			e.report(version, err)
 		}
-		owners = []*session{s}
-		e.awaitWork(s)
+		return err
 	}
-	e.finish(owners)
+	return nil
 }
 
-// awaitWork waits until the key may need another write, or the Ephemeral ends.
-func (e *Ephemeral) awaitWork(s *session) {
-	var changes <-chan recordChange
-	if e.instance != nil {
-		changes = e.instance.changes
-	}
-	for {
-		select {
-		case change := <-changes:
-			if !e.instance.apply(e, change) {
-				continue
-			}
-		case <-e.wake:
-		case <-s.ctx.Done():
-		case <-e.ctx.Done():
-		}
-		return
-	}
-}
-
-// finish deletes the key, unless a successor takes it over.
-func (e *Ephemeral) finish(owners []*session) {
-	c := e.client
-	e.owners = owners
-	c.mu.Lock()
-	hasSuccessor := c.ephemerals[e.key] != e
-	c.mu.Unlock()
+// finish deletes the key, unless a successor has taken it over, and ends the caller's turn.
+func (e *Ephemeral) finish() {
 	var err *Error
-	if !hasSuccessor {
-		err = e.delete(owners)
+	if e.writers.current == e {
+		e.writers.current = nil
+		err = e.delete()
 	}
-	// The entry stays during the deletion, so that a new successor waits for it.
-	c.mu.Lock()
-	if c.ephemerals[e.key] == e {
-		delete(c.ephemerals, e.key)
-	}
-	c.mu.Unlock()
+	<-e.writers.turn
+	e.leaveWriters()
 
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -277,12 +244,9 @@ func (e *Ephemeral) put(s *session, txn Txn) *Error {
 	return nil
 }
 
-// delete deletes the key if it belongs to the last of the owners. The earlier ones have ended.
-func (e *Ephemeral) delete(owners []*session) *Error {
-	if len(owners) == 0 {
-		return nil
-	}
-	s := owners[len(owners)-1]
+// delete deletes the key if it belongs to the client's latest session. The earlier ones have ended.
+func (e *Ephemeral) delete() *Error {
+	s := e.client.session.Load()
 	_, err := e.execute(s, Txn{If: []Condition{ownerIs(e.key, s.id)}, Then: []Op{OpDelete(e.key)}})
 	if s.ctx.Err() != nil {
 		return nil

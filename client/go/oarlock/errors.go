@@ -165,6 +165,15 @@ func (e *Error) asUnknown() *Error {
 	return &Error{Kind: ErrUnknown, Message: message, interrupted: e.interrupted, previous: e.previous}
 }
 
+// continuing returns the error for a write that the client repeats in the background, of which it cannot promise that it will
+// not happen. e may be nil.
+func (e *Error) continuing() *Error {
+	if e == nil || e.Kind != ErrNotProposed {
+		return e
+	}
+	return &Error{Kind: ErrUnknown, Code: e.Code, Message: "the client keeps trying; so far: " + e.Message, interrupted: e.interrupted}
+}
+
 // errorFromDetails converts an error that a member has sent.
 func errorFromDetails(details *pb.Error) *Error {
 	err := &Error{

@@ -28,3 +28,10 @@ func (c *Client) ExpireSession() {
 	s.closeAtCluster()
 	s.end(CauseExpired)
 }
+
+// HasKeysOrPools reports whether the client still works on an ephemeral key or on its membership in a pool.
+func (c *Client) HasKeysOrPools() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.ephemerals)+len(c.memberships) > 0
+}

@@ -29,7 +29,7 @@ func (l *Lock) Name() string { return l.guard.Name }
 // Release waits for the cluster at most for the client's timeout. After an error, the client continues in the background
 // until it succeeds or the session ends.
 func (l *Lock) Release() error {
-	l.released.Do(func() { l.failure = l.session.release(l.claim) })
+	l.released.Do(func() { l.failure = l.session.release(l.claim).continuing() })
 	return l.failure.orNil()
 }
 
@@ -129,6 +129,9 @@ type lockRequest struct {
 	preempt   bool
 	hasWait   bool
 	wait      time.Duration
+
+	// mayHavePreempted is true once a claim may have deposed a leader. The claim's removal does not undo that.
+	mayHavePreempted bool
 }
 
 func (r *lockRequest) guard(token uint64) Guard {
@@ -195,10 +198,10 @@ func (c *Client) acquire(ctx context.Context, request *lockRequest, opts []LockO
 			failure = last.previous
 		}
 		if interrupted := c.interruption(ctx, failure); interrupted != nil {
-			return nil, interrupted
+			return nil, request.givenUp(interrupted)
 		}
 		if limited.Err() != nil {
-			return nil, request.noAnswer(last)
+			return nil, request.givenUp(request.noAnswer(last))
 		}
 		if err != nil {
 			c.log().Debug("oarlock: asking for the lock again", "name", request.name, "error", err.Message)
@@ -220,6 +223,14 @@ func (c *Client) limitWait(ctx context.Context, wait time.Duration) (context.Con
 		cancel(context.DeadlineExceeded)
 	})
 	return limited, func() { cancel(nil) }
+}
+
+// givenUp returns the error of a call that stops waiting because of err.
+func (r *lockRequest) givenUp(err *Error) *Error {
+	if r.mayHavePreempted {
+		return err.asUnknown()
+	}
+	return err
 }
 
 // noAnswer returns the error for a limited wait in which the cluster has neither granted nor refused the lock.
@@ -251,6 +262,9 @@ func (c *Client) claimOnce(ctx context.Context, request *lockRequest, waitEnd ti
 		outlastsPause: true,
 	}, response)
 	<-c.acquiring
+	if request.preempt && (response.GetResult().GetGranted() != nil || err != nil && err.Kind == ErrUnknown) {
+		request.mayHavePreempted = true
+	}
 	switch {
 	case s.endIfGone(response.GetHeader(), err):
 		return nil, nil

@@ -31,7 +31,7 @@ type ownedValue struct {
 }
 
 // instanceWriter writes the record of a registered instance without undoing what an operator has done to it. It watches the
-// key, and writes only on the condition that it has seen the latest change. Only the goroutine of its Ephemeral uses it.
+// key, and writes only on the condition that it has seen the latest change. The turn of keyWriters protects it.
 type instanceWriter struct {
 	changes   chan recordChange
 	stopWatch context.CancelFunc

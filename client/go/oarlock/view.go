@@ -25,7 +25,7 @@ func (v *view) start(c *Client, subject string, follow func(context.Context) *Er
 	ctx, stop := context.WithCancel(c.ctx)
 	v.stop = stop
 	v.done = make(chan struct{})
-	run := func() {
+	c.spawnOrRun(func() {
 		defer close(v.done)
 		defer stop()
 		err := follow(ctx)
@@ -38,10 +38,7 @@ func (v *view) start(c *Client, subject string, follow func(context.Context) *Er
 		defer v.mu.Unlock()
 		v.err = err
 		v.changed.notify()
-	}
-	if !c.spawn(run) {
-		run()
-	}
+	})
 }
 
 // Revision returns the revision of the latest change that the copy has, or of its first read.
