@@ -4,9 +4,11 @@
 //		grpc.WithResolvers(grpcresolver.NewBuilder(client)),
 //		grpc.WithTransportCredentials(credentials))
 //
-// The connection spreads its calls over the instances that are passing or warning, with the policy round_robin. To use another
+// The connection spreads its calls over the instances that are passing or warning, in proportion to their weights. To use another
 // policy, pass grpc.WithDisableServiceConfig and grpc.WithDefaultServiceConfig. Instances with the weight zero get calls only
 // if there are no others. While Oarlock is unreachable, the connection keeps the instances that it knows.
+//
+// The target "oarlock:///web?tag=stable" uses only instances with that tag. With several tags, they must have all.
 //
 // To stop a server without losing a call, set its health to draining, give its clients a moment to hear of that, and call
 // GracefulStop.
@@ -16,6 +18,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -29,6 +32,7 @@ const Scheme = "oarlock"
 
 const (
 	roundRobin = `{"loadBalancingConfig": [{"round_robin": {}}]}`
+	weighted   = `{"loadBalancingConfig": [{"` + weightedPolicy + `": {}}]}`
 	pickFirst  = `{"loadBalancingConfig": [{"pick_first": {}}]}`
 	retryPause = time.Second
 )
@@ -44,8 +48,14 @@ func (b builder) Build(target resolver.Target, conn resolver.ClientConn, _ resol
 	if target.URL.Host != "" || target.Endpoint() == "" {
 		return nil, fmt.Errorf("grpcresolver: the target %q must have the form oarlock:///SERVICE, with three slashes", target.URL.String())
 	}
+	query := target.URL.Query()
+	for name := range query {
+		if name != "tag" {
+			slog.Warn("grpcresolver: ignoring a parameter; only tag is supported", "target", target.URL.String(), "parameter", name)
+		}
+	}
 	ctx, cancel := context.WithCancel(context.Background())
-	r := &serviceResolver{client: b.client, service: target.Endpoint(), conn: conn, cancel: cancel, done: make(chan struct{})}
+	r := &serviceResolver{client: b.client, service: target.Endpoint(), tags: query["tag"], conn: conn, cancel: cancel, done: make(chan struct{})}
 	go r.run(ctx)
 	return r, nil
 }
@@ -54,6 +64,7 @@ func (b builder) Build(target resolver.Target, conn resolver.ClientConn, _ resol
 type serviceResolver struct {
 	client  *oarlock.Client
 	service string
+	tags    []string
 	conn    resolver.ClientConn
 	cancel  context.CancelFunc
 	done    chan struct{}
@@ -107,19 +118,32 @@ func (r *serviceResolver) follow(ctx context.Context) error {
 }
 
 func (r *serviceResolver) update(instances []oarlock.Instance) {
+	for _, tag := range r.tags {
+		instances = slices.DeleteFunc(instances, func(instance oarlock.Instance) bool { return !slices.Contains(instance.Tags, tag) })
+	}
 	if len(instances) == 0 {
 		// Unlike round_robin, pick_first passes the reason on to the calls that fail.
 		_ = r.conn.UpdateState(resolver.State{ServiceConfig: r.conn.ParseServiceConfig(pickFirst)})
-		r.conn.ReportError(fmt.Errorf("the service %q has no usable instance", r.service))
+		err := fmt.Errorf("the service %q has no usable instance", r.service)
+		if len(r.tags) > 0 {
+			err = fmt.Errorf("%w with the tags %q", err, r.tags)
+		}
+		r.conn.ReportError(err)
 		return
 	}
-	hasWeight := slices.ContainsFunc(instances, func(instance oarlock.Instance) bool { return instance.Weight > 0 })
-	state := resolver.State{ServiceConfig: r.conn.ParseServiceConfig(roundRobin)}
+	if slices.ContainsFunc(instances, func(instance oarlock.Instance) bool { return instance.Weight > 0 }) {
+		instances = slices.DeleteFunc(instances, func(instance oarlock.Instance) bool { return instance.Weight == 0 })
+	}
+
+	var state resolver.State
+	policy := roundRobin
 	for _, instance := range instances {
-		if instance.Weight > 0 || !hasWeight {
-			state.Addresses = append(state.Addresses, resolver.Address{Addr: instance.HostPort()})
+		state.Addresses = append(state.Addresses, weightedAddress(instance.HostPort(), instance.Weight))
+		if instance.Weight != instances[0].Weight {
+			policy = weighted
 		}
 	}
+	state.ServiceConfig = r.conn.ParseServiceConfig(policy)
 	// An error asks for another resolution, which would find the same instances.
 	_ = r.conn.UpdateState(state)
 }

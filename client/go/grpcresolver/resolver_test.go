@@ -23,15 +23,16 @@ import (
 type instance struct {
 	server       *grpc.Server
 	registration *oarlock.Registration
+	port         int
 	calls        atomic.Int64
 }
 
-func startInstance(t *testing.T, client *oarlock.Client, name string) *instance {
+func startInstance(t *testing.T, client *oarlock.Client, name string, opts ...oarlock.RegisterOption) *instance {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	i := new(instance)
+	i := &instance{port: listener.Addr().(*net.TCPAddr).Port}
 	count := func(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
 		i.calls.Add(1)
 		return handle(ctx, request)
@@ -40,7 +41,7 @@ func startInstance(t *testing.T, client *oarlock.Client, name string) *instance 
 	grpc_health_v1.RegisterHealthServer(i.server, health.NewServer())
 	go i.server.Serve(listener)
 	t.Cleanup(i.server.Stop)
-	if i.registration, err = client.Register(t.Context(), "web", name, "127.0.0.1", listener.Addr().(*net.TCPAddr).Port); err != nil {
+	if i.registration, err = client.Register(t.Context(), "web", name, "127.0.0.1", i.port, opts...); err != nil {
 		t.Fatal(err)
 	}
 	return i
@@ -113,9 +114,10 @@ func TestNoCallIsLostWhileInstancesAreReplaced(t *testing.T) {
 func TestErrorsNameTheirCause(t *testing.T) {
 	client := oarlocktest.Start(t).Client()
 	for target, want := range map[string]string{
-		"oarlock://web":  "three slashes",
-		"oarlock:///Web": "a-z",
-		"oarlock:///web": `"web" has no usable instance`,
+		"oarlock://web":        "three slashes",
+		"oarlock:///web?tag=x": `with the tags ["x"]`,
+		"oarlock:///Web":       "a-z",
+		"oarlock:///web":       `"web" has no usable instance`,
 	} {
 		call := dial(t, client, target)
 		oarlocktest.WaitFor(t, "an error with "+want, func() bool { return strings.Contains(fmt.Sprint(call()), want) })
@@ -129,4 +131,33 @@ func TestErrorsNameTheirCause(t *testing.T) {
 	oarlocktest.WaitFor(t, "calls to both instances", func() bool {
 		return call() == nil && first.calls.Load() > 0 && second.calls.Load() > 0
 	})
+}
+
+func TestCallsFollowWeightsAndTags(t *testing.T) {
+	client := oarlocktest.Start(t).Client()
+	stable := startInstance(t, client, "stable", oarlock.WithWeight(95), oarlock.WithTags("stable", "eu"))
+	canary := startInstance(t, client, "canary", oarlock.WithWeight(5), oarlock.WithTags("eu"))
+	callsToCanary := func(call func() error) int64 {
+		canary.calls.Store(0)
+		for range 400 {
+			if err := call(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		return canary.calls.Load()
+	}
+
+	call := dial(t, client, "oarlock:///web")
+	oarlocktest.WaitFor(t, "calls to both", func() bool { return call() == nil && stable.calls.Load() > 0 && canary.calls.Load() > 0 })
+	if count := callsToCanary(call); count == 0 || count > 60 {
+		t.Errorf("the canary has got %d of 400 calls", count)
+	}
+	if count := callsToCanary(dial(t, client, "oarlock:///web?tag=eu&tag=stable")); count != 0 {
+		t.Fatalf("an instance without the tag has got %d calls", count)
+	}
+
+	if _, err := client.Register(t.Context(), "web", "canary", "127.0.0.1", canary.port, oarlock.WithWeight(1000)); err != nil {
+		t.Fatal(err)
+	}
+	oarlocktest.WaitFor(t, "the new weight", func() bool { return callsToCanary(call) > 300 })
 }
