@@ -42,6 +42,8 @@ type instanceWriter struct {
 	unconfirmed map[ownedValue]bool
 	// missingOwner is the session that owned the key before it was found missing for an unknown reason; otherwise zero.
 	missingOwner uint64
+	// isReplaced is true while the key has the record of another process.
+	isReplaced bool
 	// override is the operator's latest record. Only its health and reason count.
 	override Instance
 }
@@ -114,13 +116,16 @@ func (c *Client) watchRecord(ctx context.Context, key string, after uint64, chan
 	}
 }
 
-// apply takes a change in, and reports whether it is new. It ends the Ephemeral if the instance is deregistered or replaced.
+// apply takes a change in, and reports whether it is new. It ends the Ephemeral if the instance is deregistered.
 func (w *instanceWriter) apply(e *Ephemeral, change recordChange) bool {
 	if change.revision <= w.seen {
 		return false
 	}
 	record := change.record
 	switch {
+	case w.isReplaced:
+		// These changes concern the other process. When its record is gone, the instance returns.
+		w.isReplaced = record.ModRevision != 0 && !w.unconfirmed[ownedValue{record.Owner, string(record.Value)}]
 	case change.deletion != nil && change.deletion.GetCause() == pb.WatchEvent_REQUEST:
 		e.end(deregisteredError(e.key))
 	case change.deletion == nil && record.ModRevision == 0:
@@ -134,7 +139,9 @@ func (w *instanceWriter) apply(e *Ephemeral, change recordChange) bool {
 		// An operator's change keeps the owner.
 		w.override, _ = decodeInstance("", record.Value)
 	default:
-		e.end(rejection(pb.ErrorCode_KEY_EXISTS.String(), "somebody else has registered %q", e.key))
+		w.isReplaced = true
+		w.missingOwner = 0
+		e.client.log().Warn("oarlock: another process has replaced a registration, which returns when its key is free", "key", e.key)
 	}
 	if record.ModRevision != w.known.ModRevision {
 		clear(w.unconfirmed)
@@ -153,7 +160,7 @@ func (w *instanceWriter) rewrite(e *Ephemeral, s *session, own []byte) *Error {
 		value := w.lower(own)
 		txn := Txn{If: []Condition{ModRevisionIs(e.key, Equal, w.known.ModRevision)}}
 		// An unchanged record causes no event; the transaction then only confirms what is known.
-		isChange := w.known.Owner != s.id || !sameInstance(w.known.Value, value)
+		isChange := !w.isReplaced && (w.known.Owner != s.id || !sameInstance(w.known.Value, value))
 		if isChange {
 			txn.Then = []Op{opPutOwned(e.key, value, s.id)}
 		}
@@ -164,6 +171,8 @@ func (w *instanceWriter) rewrite(e *Ephemeral, s *session, own []byte) *Error {
 				w.unconfirmed[ownedValue{s.id, string(value)}] = true
 			}
 			return err
+		case response.GetResult().GetSucceeded() && w.isReplaced:
+			return rejection(pb.ErrorCode_KEY_EXISTS.String(), "somebody else has registered %q", e.key)
 		case response.GetResult().GetSucceeded():
 			if isChange {
 				w.noteWritten(e, s, value, response.GetHeader().GetRevision())

@@ -68,3 +68,29 @@ func TestInstanceIsRegisteredAgainUnderANewSession(t *testing.T) {
 		return err == nil && record.Owner != first
 	})
 }
+
+func TestReplacedRegistrationReturnsWhenItsKeyIsFree(t *testing.T) {
+	t.Parallel()
+	cluster := oarlocktest.Start(t)
+	client := cluster.Client()
+	ctx := t.Context()
+	first := must(client.Register(ctx, "web", "one", "192.0.2.1", 1))
+	service := must(client.Resolve(ctx, "web"))
+	for _, how := range []string{"deregisters", "ends"} {
+		other := cluster.Client()
+		second := must(other.Register(ctx, "web", "one", "192.0.2.1", 2))
+		// This change keeps the owner, but is no operator's override.
+		must(0, second.SetHealth(ctx, oarlock.HealthDraining, ""))
+		wantError(t, first.SetHealth(ctx, oarlock.HealthWarning, how), oarlock.ErrRejected)
+		if how == "deregisters" {
+			second.Close()
+		}
+		other.Close()
+		oarlocktest.WaitFor(t, "the return after the other process "+how, func() bool {
+			instances := service.Instances()
+			return len(instances) == 1 && instances[0].Port == 1 && instances[0].HealthReason == how
+		})
+	}
+	cluster.Run("service", "deregister", "web", "one")
+	wantError(t, first.SetHealth(ctx, oarlock.HealthPassing, ""), oarlock.ErrNotFound)
+}
