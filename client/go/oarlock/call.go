@@ -123,7 +123,7 @@ func (c *Client) attemptUntilOutcome(ctx context.Context, call *call) *Error {
 		}
 		if interrupted := c.callInterruption(ctx, call, last); interrupted != nil && err.details == nil {
 			if l != nil && ctx.Err() == context.DeadlineExceeded && l.noteGivenUp(begun) {
-				c.failOver(l, err)
+				c.failOver(ctx, l, err, call.deadline)
 			}
 			return interrupted
 		}
@@ -216,21 +216,17 @@ func (c *Client) prepareRetry(ctx context.Context, retries *retryState, l *link,
 		}
 		return err
 	}
-	// The failover comes after the pause, so that links are not replaced more often than that, however many calls fail.
+	// This short wait spreads the repetitions of calls that have failed together.
 	select {
 	case <-time.After(25*time.Millisecond + rand.N(50*time.Millisecond)):
 	case <-ctx.Done():
 	}
 	if l != nil && !err.deadlinePassed() {
-		c.failOver(l, err)
+		c.failOver(ctx, l, err, deadline)
+	} else if l == nil {
+		c.warnOfRetry("oarlock: cannot connect", "error", err.Message)
 	}
 	return err
-}
-
-func (c *Client) failOver(l *link, reason *Error) {
-	if c.members.fail(l) {
-		c.log().Debug("oarlock: trying the next member", "failed", l.member.String(), "error", reason.Message)
-	}
 }
 
 // attempt sends the request once.

@@ -30,6 +30,8 @@ type claim struct {
 	changed  chan struct{}
 
 	hold *hold // set when the program has got the grant
+	// wasLost is true if the hold was already lost at the previous keep-alive.
+	wasLost bool
 	// unwanted is true once the program does not want the claim. It never becomes false again.
 	unwanted bool
 	removing bool   // a goroutine is releasing or cancelling it
@@ -227,6 +229,31 @@ func (s *session) settleLocked(c *claim) {
 	case s.endCause == "":
 		c.removing = true
 		s.client.spawn(func() { s.removeInBackground(c) })
+	}
+}
+
+// warnOfUnreleasedClaims runs after each keep-alive, and reports lost holds that the cluster still keeps for this session. The
+// client must not release them, because their work may still run.
+func (s *session) warnOfUnreleasedClaims() {
+	warnings := map[string]string{}
+	s.mu.Lock()
+	for _, c := range s.claims.byNumber {
+		if c.hold == nil || c.unwanted || c.hold.loss.Load() == nil {
+			continue
+		}
+		if c.wasLost {
+			warnings[string(c.name)] = "oarlock: a lost lock or lead blocks others until the program calls Release"
+		}
+		c.wasLost = true
+	}
+	for _, c := range s.claims.byNumber {
+		if c.state == claimWaiting && !c.unwanted && warnings[string(c.name)] != "" {
+			warnings[string(c.name)] = "oarlock: the program waits behind its own lost lock or lead; call Release on that first"
+		}
+	}
+	s.mu.Unlock()
+	for name, warning := range warnings {
+		s.client.warnOfRetry(warning, "name", name)
 	}
 }
 

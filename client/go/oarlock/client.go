@@ -142,6 +142,10 @@ func contextError(ctx context.Context, last *Error) *Error {
 	// The context of a hold ends with an error of this package.
 	message := strings.TrimPrefix(context.Cause(ctx).Error(), "oarlock: ")
 	err := &Error{Kind: ErrNotProposed, Message: message, interrupted: cause, previous: last}
+	// Other causes stay out of errors.Is: they may be another call's error, which says nothing about this one.
+	if loss, ok := context.Cause(ctx).(*Error); ok {
+		err.Cause = loss.Cause
+	}
 	if last != nil {
 		err.Message += " (last error: " + last.Message + ")"
 	}

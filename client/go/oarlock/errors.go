@@ -3,6 +3,8 @@ package oarlock
 import (
 	"errors"
 	"fmt"
+	"net/http"
+	"net/url"
 	"strings"
 
 	"google.golang.org/grpc/codes"
@@ -13,7 +15,8 @@ import (
 	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
 )
 
-// The kinds of errors. Every [Error] matches exactly one of them.
+// The kinds of errors. Every [Error] matches one of them. A call that did not happen because the context of a hold had ended
+// matches both ErrNotProposed and ErrNotHeld.
 var (
 	// ErrNotProposed means that the operation did not happen and will not. It is safe to repeat.
 	ErrNotProposed = errors.New("oarlock: the operation did not happen")
@@ -80,6 +83,7 @@ type Error struct {
 	interrupted error     // the error of a context, or ErrClosed
 	previous    *Error    // the call's latest failure before it was interrupted
 	loginFailed bool      // the client could not get a login token
+	unreachable bool      // the client could not connect
 	oldRelease  bool      // the member does not know the call
 }
 
@@ -92,6 +96,8 @@ func (e *Error) Unwrap() error { return e.interrupted }
 // Is reports whether target is the kind of the error, or the rejection that its code stands for.
 func (e *Error) Is(target error) bool {
 	switch target {
+	case ErrNotHeld:
+		return e.Kind == ErrNotHeld || e.Cause != ""
 	case ErrFenced:
 		return e.Code == codeFenced
 	case ErrTaken:
@@ -123,7 +129,15 @@ func (e *Error) hasCode(code pb.ErrorCode) bool { return e.details.GetCode() == 
 func (e *Error) deadlinePassed() bool { return e.details.GetLogTimeMs() != 0 }
 
 // paused reports whether the pause after a failover or a recovery is the reason. Every member would refuse the request.
-func (e *Error) paused() bool { return e.details.GetPauseLeftMs() != 0 }
+func (e *Error) paused() bool {
+	return e.details.GetPauseLeftMs() != 0 || e.hasOldMessage("are paused after a failover")
+}
+
+// hasOldMessage recognizes a refusal of the pause by a member of release 0.4.0, which marks it only by its words. Later releases
+// also name a recovery.
+func (e *Error) hasOldMessage(words string) bool {
+	return e.hasCode(pb.ErrorCode_UNAVAILABLE) && strings.Contains(e.Message, words) && !strings.Contains(e.Message, "recovery")
+}
 
 // orNil converts to the interface without turning a nil pointer into an error.
 func (e *Error) orNil() error {
@@ -241,5 +255,9 @@ func connectError(err error, member *endpoint) *Error {
 		// With TLS 1.3, the member judges the certificate after the client has finished its handshake.
 		reason += "; the member may have refused the client certificate, or require one"
 	}
-	return newError(ErrNotProposed, "cannot connect to %s: %s", member, reason)
+	// gRPC uses that variable with and without TLS.
+	if proxy, _ := http.ProxyFromEnvironment(&http.Request{URL: &url.URL{Scheme: "https", Host: member.hostPort}}); proxy != nil {
+		reason += "; HTTPS_PROXY names " + proxy.Host + ", so add the members to NO_PROXY to connect directly"
+	}
+	return &Error{Kind: ErrNotProposed, Message: fmt.Sprintf("cannot connect to %s: %s", member, reason), unreachable: true}
 }

@@ -35,3 +35,21 @@ func (c *Client) HasKeysOrPools() bool {
 	defer c.mu.Unlock()
 	return len(c.ephemerals)+len(c.memberships) > 0
 }
+
+// EndValidity loses all holds, as an outage does that the session survives.
+func (c *Client) EndValidity() {
+	s := c.session.Load()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.loseHoldsLocked(CauseUnconfirmed)
+}
+
+// KeepAliveNow sends a keep-alive before its time, so that tests can use sessions that outlast any load.
+func (c *Client) KeepAliveNow() error {
+	l, err := c.members.use()
+	if err != nil {
+		return err
+	}
+	defer c.members.done(l)
+	return c.session.Load().sendKeepAlive(l, bootTime()).orNil()
+}

@@ -1,6 +1,7 @@
 package oarlock
 
 import (
+	"cmp"
 	"time"
 
 	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
@@ -37,23 +38,27 @@ func (s *session) keepAlive() {
 			s.sleepUntil(result.sent + s.timeout/3)
 			continue
 		}
+		failed := bootTime()
 		wait := s.timeout / 20
 		switch {
 		case result.err == errKeepAliveAgain:
-		case result.err.paused():
+		case result.err == errKeepAlivePaused || result.err.paused():
 			// A lock that is granted after the pause is held back until the session is valid.
 			wait = min(wait, pausedRetry)
 		case result.err.temporary() && l != nil:
-			s.client.failOver(l, result.err)
+			s.client.failOver(s.ctx, l, result.err, time.Time{})
 		default:
 			s.client.warnOfRetry("oarlock: cannot keep the session alive", "session", s.id, "error", result.err.Message)
 		}
-		s.sleepUntil(bootTime() + wait)
+		s.sleepUntil(failed + wait)
 	}
 }
 
 // errKeepAliveAgain is the result of a keep-alive that has confirmed nothing, although its member works.
 var errKeepAliveAgain = newError(ErrNotProposed, "the keep-alive must be repeated")
+
+// errKeepAlivePaused is the result of a keep-alive that a working member of release 0.4.0 has refused because of the pause.
+var errKeepAlivePaused = newError(ErrNotProposed, "the cluster is paused")
 
 // startKeepAlive sends a keep-alive in the background, and then gives the link back.
 func (s *session) startKeepAlive(l *link, sent time.Duration, results chan<- keepAliveResult) {
@@ -100,6 +105,11 @@ func (s *session) sendKeepAlive(l *link, sent time.Duration) *Error {
 		return errKeepAliveAgain
 	case err == nil:
 		s.extendValidity(sent + time.Duration(response.GetValidForMs())*time.Millisecond)
+		s.warnOfUnreleasedClaims()
+	case err.hasOldMessage("no promise during the pause after a failover"):
+		// That release says so even if it is cut off, and would miss the end of the pause. This read needs a leader.
+		probe := &call{method: pb.Cluster_ListMembers_FullMethodName, request: new(pb.ListMembersRequest), response: new(pb.ListMembersResponse), control: true}
+		return cmp.Or(probe.attempt(s.ctx, l, token, s.timeout), errKeepAlivePaused)
 	case err.details.GetNeedsLogin() && token != nil:
 		if failed := c.login.renew(s.ctx, token, time.Now().Add(s.timeout)); failed != nil {
 			return failed

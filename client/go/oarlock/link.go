@@ -24,6 +24,9 @@ type link struct {
 	// first use.
 	control *grpc.ClientConn
 
+	// replaceAt is the earliest time at which a failure may replace the link.
+	replaceAt time.Time
+
 	// ctx ends when the client moves to another link. Streams then move, too, while calls finish here.
 	ctx    context.Context
 	retire context.CancelFunc

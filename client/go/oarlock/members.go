@@ -20,6 +20,7 @@ type memberSet struct {
 	endpoints   []*endpoint
 	ownSites    map[string]bool
 	links       map[*link]struct{} // the current link, and earlier ones that still carry calls
+	pause       failoverPause
 	callsClosed bool
 	closed      bool
 	// failures counts the failures at all members; failuresBeforeSuccess those before the last successful call.
@@ -55,6 +56,7 @@ func (m *memberSet) use() (*link, *Error) {
 		if l, err = m.openLocked(m.bestLocked()); err != nil {
 			return nil, err
 		}
+		l.replaceAt = m.pause.begin(m.config)
 		m.current.Store(l)
 	}
 	l.users.Add(1)

@@ -4,9 +4,11 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"os/exec"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -98,5 +100,34 @@ func TestMistakesInCallsAreNamed(t *testing.T) {
 	_, err = client.Get(lock.Context(ctx), "/key")
 	if want := `oarlock: lock "lock" is not held: released`; err == nil || err.Error() != want {
 		t.Errorf("got %v, want %s", err, want)
+	}
+	wantError(t, errorOf(client.Put(lock.Context(ctx), "/key", nil)), oarlock.ErrNotHeld, oarlock.ErrNotProposed, context.Canceled)
+}
+
+func TestErrorNamesTheProxy(t *testing.T) {
+	const proxy = "http://user:secret@proxy.invalid:3128"
+	if os.Getenv("HTTPS_PROXY") != proxy {
+		// A process reads the variable only once.
+		command := exec.Command(os.Args[0], "-test.run="+t.Name())
+		command.Env = []string{"HTTPS_PROXY=" + proxy, "GORACE=atexit_sleep_ms=0"}
+		if output, err := command.CombinedOutput(); err != nil {
+			t.Errorf("%v: %s", err, output)
+		}
+		return
+	}
+	// No request leaves the process.
+	client := newTestClient(t, "member.invalid:2379", oarlock.Config{Timeout: 50 * time.Millisecond})
+	client.cutOff()
+	wantMessage(t, errorOf(client.Get(t.Context(), "/key")), "HTTPS_PROXY names proxy.invalid:3128")
+}
+
+func TestDeletionOfAllKeysIsLogged(t *testing.T) {
+	t.Parallel()
+	client := newTestClient(t, oarlocktest.Start(t).Endpoint, oarlock.Config{})
+	for warnings, prefix := range []string{"/", ""} {
+		must(client.Txn(t.Context(), oarlock.Txn{Then: []oarlock.Op{oarlock.OpDeletePrefix(prefix)}}))
+		if count := client.log.count("empty prefix"); count != warnings {
+			t.Errorf("%d warnings for the prefix %q", count, prefix)
+		}
 	}
 }

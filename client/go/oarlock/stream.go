@@ -3,6 +3,7 @@ package oarlock
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"google.golang.org/grpc"
@@ -103,6 +104,9 @@ func (s stream[T]) receive(ctx context.Context, l *link, token *loginToken, retr
 	description := &grpc.StreamDesc{ServerStreams: true, ClientStreams: s.method == pb.Watch_Watch_FullMethodName}
 	messages, err := l.calls.NewStream(token.attach(ctx), description, s.method)
 	if err != nil {
+		if context.Cause(ctx) == silent {
+			err = fmt.Errorf("no stream has opened within %v", s.silence)
+		}
 		return connectError(err, l.member)
 	}
 	// RecvMsg reports why a request could not be sent.

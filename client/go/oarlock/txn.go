@@ -2,6 +2,7 @@ package oarlock
 
 import (
 	"context"
+	"slices"
 	"strconv"
 
 	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
@@ -97,6 +98,11 @@ func ownerIs(key string, session uint64) Condition {
 // Op is an operation of a [Txn].
 type Op struct{ encoded *pb.Op }
 
+func (o Op) deletesEverything() bool {
+	keys := o.encoded.GetDelete().GetRange()
+	return string(keys.GetKey()) == "\x00" && string(keys.GetRangeEnd()) == "\x00"
+}
+
 // OpGet reads a key.
 func OpGet(key string) Op {
 	return Op{&pb.Op{Op: &pb.Op_Range{Range: &pb.RangeRequest{Range: singleKey(key)}}}}
@@ -156,6 +162,9 @@ func (c *Client) Txn(ctx context.Context, txn Txn, opts ...WriteOption) (TxnResu
 	branch := txn.Else
 	if result.Succeeded {
 		branch = txn.Then
+	}
+	if slices.ContainsFunc(branch, Op.deletesEverything) {
+		c.log().Warn("oarlock: a deletion with an empty prefix has removed all keys, including those of the service registry")
 	}
 	if len(response.GetResult().GetResults()) != len(branch) {
 		result.ResultsMissing = true
