@@ -27,8 +27,15 @@ type Client struct {
 	cancel          context.CancelFunc
 	transportCtx    context.Context
 	cancelTransport context.CancelFunc
-	close           func() error
 	startDiscovery  func()
+
+	// workCtx ends when Shutdown begins.
+	workCtx  context.Context
+	stopWork context.CancelFunc
+	// workCalls counts the calls of Lead and JoinPool, and heldLocks the locks that the program has not released.
+	workCalls, heldLocks workCounter
+	closed               chan struct{}
+	closeFailure         *Error // may be read when closed is closed
 
 	session atomic.Pointer[session]
 	// Semaphores for the call that opens a session, for calls that are being repeated, and for requests for locks.
@@ -41,8 +48,8 @@ type Client struct {
 	ephemerals  map[string]*keyWriters
 }
 
-// NewClient checks the settings and returns a client. It connects at the first call. Call [Client.Close] to release
-// its resources.
+// NewClient checks the settings and returns a client. It connects at the first call. Call [Client.Shutdown] or
+// [Client.Close] to release its resources.
 func NewClient(config Config) (*Client, error) {
 	hasDefaultTimeout := config.Timeout == 0
 	if err := config.complete(); err != nil {
@@ -50,6 +57,7 @@ func NewClient(config Config) (*Client, error) {
 	}
 	c := &Client{
 		config:      config,
+		closed:      make(chan struct{}),
 		opening:     make(chan struct{}, 1),
 		retrying:    make(chan struct{}, maxRetryingCalls),
 		acquiring:   make(chan struct{}, maxAcquiringCalls),
@@ -66,45 +74,13 @@ func NewClient(config Config) (*Client, error) {
 	}
 	c.transportCtx, c.cancelTransport = context.WithCancel(context.Background())
 	c.ctx, c.cancel = context.WithCancel(c.transportCtx)
-	c.close = sync.OnceValue(c.shutDown)
+	c.workCtx, c.stopWork = context.WithCancel(context.Background())
 	c.startDiscovery = sync.OnceFunc(func() {
 		if !config.DisableDiscovery {
 			c.spawn(c.discover)
 		}
 	})
 	return c, nil
-}
-
-// Close ends all calls, holds and iterators, and closes the session. The cluster then releases the client's locks and
-// shards, and deletes its ephemeral keys. Later calls fail at once with [ErrClosed].
-//
-// Close does not wait for the program's goroutines, so stop the work under locks and shards first. It waits for the
-// cluster at most for the shorter of the two timeouts in [Config]. After an error the session expires by itself. Close
-// may be called more than once.
-func (c *Client) Close() error { return c.close() }
-
-func (c *Client) shutDown() error {
-	// Under the mutex, a session that is being opened is either seen here, or never used.
-	c.mu.Lock()
-	c.cancel()
-	s := c.session.Load()
-	c.mu.Unlock()
-
-	// The program hears of the loss before the cluster can grant its locks to others.
-	wasAlive := s != nil && s.end(CauseClosed)
-	c.members.closeCalls()
-	var err *Error
-	if wasAlive {
-		err = s.closeAtCluster()
-	}
-
-	c.cancelTransport()
-	c.members.close()
-	c.mu.Lock()
-	c.stopped = true
-	c.mu.Unlock()
-	c.goroutines.Wait()
-	return err.orNil()
 }
 
 // spawn runs f in a goroutine for which Close waits, so f must not call the program's code. It reports false if the

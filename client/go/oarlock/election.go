@@ -2,6 +2,7 @@ package oarlock
 
 import (
 	"context"
+	"errors"
 	"iter"
 
 	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
@@ -21,9 +22,57 @@ func (l Leader) Vacant() bool { return l.Token == 0 }
 // Campaign waits until the caller leads an election. Others can read the value, such as the leader's address; it has at
 // most 4096 bytes. Release resigns. Otherwise it is like [Client.Lock].
 //
-// A leader that has lost the lead is no longer a candidate. Release the lead, and campaign again.
+// A leader that has lost the lead is no longer a candidate. Release the lead, and campaign again, or use [Client.Lead].
 func (c *Client) Campaign(ctx context.Context, name, value string, opts ...LockOption) (*Lock, error) {
 	return c.acquire(ctx, &lockRequest{name: name, kind: pb.ObjectKind_ELECTION, metadata: value}, opts)
+}
+
+// Lead campaigns in an election, and calls work each time the program becomes the leader. Others see the value of [WithMetadata],
+// or else the host name and the process id.
+//
+// The context of work ends when the lead may be lost, when ctx ends, or when [Client.Shutdown] begins. Lead resigns only when work
+// has returned, and then campaigns again. If work returns before its context has ended, its error is logged, and the next
+// campaign begins a second later.
+//
+// Lead continues through outages, unless [WithWait] limits each campaign. It returns nil after the end of ctx or a Shutdown, and
+// an error if the cluster refuses the candidate or the client is closed.
+func (c *Client) Lead(ctx context.Context, name string, work func(ctx context.Context, lead *Lock) error, opts ...LockOption) error {
+	if work == nil {
+		return newError(ErrInvalid, "Lead needs a function for the work")
+	}
+	return c.runWorkCall(ctx, func(ctx context.Context) error {
+		for ctx.Err() == nil {
+			lead, err := c.Campaign(ctx, name, processDescription(), opts...)
+			switch {
+			case err == nil:
+				if wasStopped := c.leadOnce(ctx, lead, work); !wasStopped {
+					c.sleep(ctx, retryPause)
+				}
+			case errors.Is(err, ErrNotHeld):
+				// An operator has revoked the claim before the work began.
+			case ctx.Err() == nil:
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// leadOnce runs the work and resigns, also after a panic. It reports whether the work's context had ended.
+func (c *Client) leadOnce(ctx context.Context, lead *Lock, work func(context.Context, *Lock) error) bool {
+	defer lead.Release() // continues in the background after an error
+	ctx = lead.Context(ctx)
+	if err := work(ctx, lead); isFailure(ctx, err) {
+		c.log().Warn("oarlock: the leader's work has failed", "name", lead.Name(), "error", err)
+	}
+	_, loss := lead.check()
+	if loss != nil && loss.Cause == CauseReleased {
+		return false // The work has ended its own context.
+	}
+	if loss != nil && c.ctx.Err() == nil {
+		c.log().Warn("oarlock: the lead is lost", "name", lead.Name(), "cause", loss.Cause)
+	}
+	return ctx.Err() != nil
 }
 
 // Leader returns the current leader of an election, which is [Leader.Vacant] if there is none.

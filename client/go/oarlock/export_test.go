@@ -25,7 +25,7 @@ func (c *Client) WaitingCount() int {
 // ExpireSession ends the session, first at the cluster.
 func (c *Client) ExpireSession() {
 	s := c.session.Load()
-	s.closeAtCluster()
+	s.closeAtCluster(c.ctx)
 	s.end(CauseExpired)
 }
 

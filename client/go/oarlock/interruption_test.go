@@ -130,6 +130,9 @@ var writingCalls = []struct {
 		}
 		r.hasHappened = func() bool { return !must(r.observer.CheckToken(ctx, lead)) }
 	}},
+	{"lead", func(_ context.Context, r *trial) {
+		r.call = func(ctx context.Context) error { return r.client.Lead(ctx, r.name, idle) }
+	}},
 	{"proclaim", func(ctx context.Context, r *trial) {
 		lead := must(r.client.Campaign(ctx, r.name, "old"))
 		r.finish = lead.Release

@@ -29,7 +29,10 @@ func (l *Lock) Name() string { return l.guard.Name }
 // Release waits for the cluster at most for the client's timeout. After an error, the client continues in the background
 // until it succeeds or the session ends.
 func (l *Lock) Release() error {
-	l.released.Do(func() { l.failure = l.session.release(l.claim).continuing() })
+	l.released.Do(func() {
+		l.failure = l.session.release(l.claim).continuing()
+		l.session.client.heldLocks.done()
+	})
 	return l.failure.orNil()
 }
 
@@ -188,6 +191,8 @@ func (c *Client) acquire(ctx context.Context, request *lockRequest, opts []LockO
 		switch {
 		case lock != nil:
 			return lock, nil
+		case err != nil && err.Kind == ErrInvalid && err.interrupted == ErrClosed:
+			return nil, request.givenUp(err)
 		case err != nil && err.interrupted == nil && !err.temporary():
 			return nil, err
 		case err != nil && (last == nil || err.interrupted == nil):
@@ -291,6 +296,10 @@ func (s *session) awaitGrant(ctx context.Context, c *claim, request *lockRequest
 		failure := s.claims.failure
 		if state == claimGranted && s.claims.hasWhole && failure == nil {
 			if s.checkValidityLocked() {
+				if !s.client.heldLocks.add() {
+					s.mu.Unlock()
+					return nil, closedError("the client")
+				}
 				c.hold = s.newHoldLocked(request.guard(c.token))
 				s.mu.Unlock()
 				return &Lock{hold: c.hold, claim: c}, nil

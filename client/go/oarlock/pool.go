@@ -77,7 +77,7 @@ func (c *Client) CreatePool(ctx context.Context, name string, slots int) error {
 // JoinPool continues through outages, and joins again after its session has expired. When ctx ends, it hands the shards
 // over to other instances for up to 30 seconds, stops the remaining work, leaves the pool, and returns nil. It returns an
 // error if the cluster refuses the instance, if it cannot leave in time, or if the client is closed. In every case, all calls
-// of work have returned, and the client keeps trying to leave.
+// of work have returned, and the client keeps trying to leave. [Client.Shutdown] has the effect of the end of ctx.
 func (c *Client) JoinPool(ctx context.Context, pool, instance string, work func(ctx context.Context, shard *Shard) error, opts ...PoolOption) error {
 	if work == nil {
 		return newError(ErrInvalid, "JoinPool needs a function for the work")
@@ -89,6 +89,12 @@ func (c *Client) JoinPool(ctx context.Context, pool, instance string, work func(
 	if !utf8.ValidString(m.address) || !utf8.ValidString(m.zone) {
 		return newError(ErrInvalid, "the address %q and the zone %q must be UTF-8", m.address, m.zone)
 	}
+	return c.runWorkCall(ctx, m.serve)
+}
+
+// serve keeps the instance in its pool until the context ends, and returns when all work has returned.
+func (m *membership) serve(ctx context.Context) error {
+	c := m.client
 	if err := c.reserveMembership(ctx, m); err != nil {
 		if err.interrupted == ErrClosed {
 			return err
@@ -112,7 +118,7 @@ func (c *Client) JoinPool(ctx context.Context, pool, instance string, work func(
 	case <-m.failed:
 		return m.err
 	default:
-		return newError(ErrUnknown, "the instance %q has stopped its work, but has not left the pool %q yet", instance, pool)
+		return newError(ErrUnknown, "the instance %q has stopped its work, but has not left the pool %q yet", m.instance, m.pool)
 	}
 }
 

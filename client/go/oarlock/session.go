@@ -189,9 +189,9 @@ func (s *session) end(cause string) bool {
 }
 
 // closeAtCluster releases everything that the session has, without waiting for its expiry.
-func (s *session) closeAtCluster() *Error {
+func (s *session) closeAtCluster(ctx context.Context) *Error {
 	c := s.client
-	err := c.invoke(c.transportCtx, &call{
+	err := c.invoke(ctx, &call{
 		method:   pb.Sessions_Close_FullMethodName,
 		request:  &pb.CloseSessionRequest{Session: s.id, Secret: s.secret},
 		response: new(pb.CloseSessionResponse),
@@ -202,5 +202,5 @@ func (s *session) closeAtCluster() *Error {
 	if err == nil || err.hasCode(pb.ErrorCode_SESSION_NOT_FOUND) {
 		return nil
 	}
-	return newError(ErrUnknown, "cannot close the session, which will expire instead: %s", err.Message)
+	return sessionLeftOpen(err.Message, ctx.Err())
 }

@@ -138,15 +138,24 @@ func (r *shardRunner) runWork(ctx context.Context, shard *Shard) {
 	workCtx := shard.Context(ctx)
 	err := r.work(workCtx, shard)
 	wasStopped := workCtx.Err() != nil
+	hasFailed := isFailure(workCtx, err)
 	r.mu.Lock()
 	r.endHoldLocked(CauseReleased)
 	r.mu.Unlock()
-	if err != nil && !(wasStopped && (errors.Is(err, context.Canceled) || errors.Is(err, context.Cause(workCtx)))) {
+	if hasFailed {
 		r.log().Warn("oarlock: the work on a shard has failed", "shard", r.name, "error", err)
 	}
 	if !wasStopped {
 		r.client.sleep(ctx, retryPause)
 	}
+}
+
+// isFailure reports whether the program's work has returned an error other than the end of its context.
+func isFailure(ctx context.Context, err error) bool {
+	if err == nil {
+		return false
+	}
+	return ctx.Err() == nil || !errors.Is(err, ctx.Err()) && !errors.Is(err, context.Cause(ctx))
 }
 
 func (r *shardRunner) getReady(ctx context.Context, s *session) {
