@@ -46,6 +46,7 @@ type Client struct {
 	goroutines  sync.WaitGroup
 	memberships map[membershipName]*membership
 	ephemerals  map[string]*keyWriters
+	views       map[*view]struct{}
 }
 
 // NewClient checks the settings and returns a client. It connects at the first call. Call [Client.Shutdown] or
@@ -63,6 +64,7 @@ func NewClient(config Config) (*Client, error) {
 		acquiring:   make(chan struct{}, maxAcquiringCalls),
 		memberships: map[membershipName]*membership{},
 		ephemerals:  map[string]*keyWriters{},
+		views:       map[*view]struct{}{},
 	}
 	c.hasDefaultTimeout = hasDefaultTimeout
 	var err error

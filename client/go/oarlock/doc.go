@@ -20,7 +20,8 @@
 //   - Pass the hold to writes with [WithGuard], and its Token to other stores. The cluster rejects the writes of a
 //     former holder, however late they arrive.
 //
-// [Client.Shutdown] waits for such work before others take it over.
+// [Client.Shutdown] waits for such work before others take it over. [Client.Health] serves a readiness probe, and
+// the package oarlocktest makes a program lose its holds in a test.
 //
 // # Contexts
 //

@@ -213,7 +213,7 @@ func (c *Client) Resolve(ctx context.Context, service string) (*Service, error) 
 	s.decode = func(record KeyValue) (Instance, bool) {
 		return decodeInstance(strings.TrimPrefix(record.Key, prefix), record.Value)
 	}
-	if err := s.open(ctx, c, "the service", prefix); err != nil {
+	if err := s.open(ctx, c, "service", service, prefix); err != nil {
 		return nil, err
 	}
 	return s, nil

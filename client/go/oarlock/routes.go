@@ -34,13 +34,24 @@ func (c *Client) Routes(ctx context.Context, pool string) (*Routes, error) {
 	r.replace(nil)
 	filled := r.changed.wait()
 	var last atomic.Pointer[Error]
-	r.start(c, "the routing table", func(ctx context.Context) *Error {
+	r.start(c, "routing table", pool, func(ctx context.Context) *Error {
+		isFirst := true
 		return stream[pb.RouteResponse]{
 			method:  pb.Pools_Route_FullMethodName,
 			silence: routeSilence,
 			request: func() proto.Message { return &pb.RouteRequest{Pool: []byte(pool), After: r.Revision()} },
-			handle:  r.apply,
-			broken:  last.Store,
+			handle: func(response *pb.RouteResponse) *Error {
+				// A member that is cut off also begins with "unchanged".
+				if !isFirst || !response.GetUnchanged() {
+					r.confirm()
+				}
+				isFirst = false
+				return r.apply(response)
+			},
+			broken: func(err *Error) {
+				isFirst = true
+				last.Store(err)
+			},
 		}.follow(ctx, c)
 	})
 	var err error

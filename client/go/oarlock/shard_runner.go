@@ -155,7 +155,10 @@ func isFailure(ctx context.Context, err error) bool {
 	if err == nil {
 		return false
 	}
-	return ctx.Err() == nil || !errors.Is(err, ctx.Err()) && !errors.Is(err, context.Cause(ctx))
+	if ctx.Err() == nil {
+		return true
+	}
+	return !errors.Is(err, ctx.Err()) && !errors.Is(err, context.Cause(ctx)) && !errors.Is(err, ErrClosed)
 }
 
 func (r *shardRunner) getReady(ctx context.Context, s *session) {

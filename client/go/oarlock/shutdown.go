@@ -143,6 +143,12 @@ func (w *workCounter) done() {
 	}
 }
 
+func (w *workCounter) isRunning() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.count > 0
+}
+
 // drain returns a channel that is closed when all work has ended.
 func (w *workCounter) drain() <-chan struct{} {
 	w.mu.Lock()

@@ -5,14 +5,19 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
 )
 
 // view is the common part of the local copies that follow the cluster: Cache, Service and Routes.
 type view struct {
-	stop context.CancelFunc
-	done chan struct{}
+	client     *Client
+	kind, name string
+	stop       context.CancelFunc
+	done       chan struct{}
+	confirmed  atomic.Int64 // on the clock of bootTime
 
 	mu       sync.RWMutex // also protects the content of the embedding type
 	revision uint64
@@ -21,7 +26,16 @@ type view struct {
 }
 
 // start runs follow until it fails, or until the view or the client is closed.
-func (v *view) start(c *Client, subject string, follow func(context.Context) *Error) {
+func (v *view) start(c *Client, kind, name string, follow func(context.Context) *Error) {
+	v.client = c
+	v.kind = kind
+	v.name = name
+	v.confirm()
+	c.mu.Lock()
+	c.views[v] = struct{}{}
+	c.mu.Unlock()
+
+	subject := "the " + kind
 	ctx, stop := context.WithCancel(c.ctx)
 	v.stop = stop
 	v.done = make(chan struct{})
@@ -39,6 +53,15 @@ func (v *view) start(c *Client, subject string, follow func(context.Context) *Er
 		v.err = err
 		v.changed.notify()
 	})
+}
+
+func (v *view) confirm() { v.confirmed.Store(int64(bootTime())) }
+
+// Age returns the time since the cluster last confirmed or changed the copy. It stays within a few seconds while the cluster is
+// reachable and has a leader, and grows otherwise.
+func (v *view) Age() time.Duration {
+	confirmed := time.Duration(v.confirmed.Load())
+	return bootTime() - confirmed
 }
 
 // Revision returns the revision of the latest change that the copy has, or of its first read.
@@ -71,6 +94,9 @@ func (v *view) Err() error {
 func (v *view) Close() error {
 	v.stop()
 	<-v.done
+	v.client.mu.Lock()
+	defer v.client.mu.Unlock()
+	delete(v.client.views, v)
 	return nil
 }
 
@@ -83,7 +109,7 @@ type prefixView[T any] struct {
 }
 
 // open reads the keys, and then follows them in the background.
-func (v *prefixView[T]) open(ctx context.Context, c *Client, subject, prefix string) error {
+func (v *prefixView[T]) open(ctx context.Context, c *Client, kind, name, prefix string) error {
 	records, revision, err := c.Range(ctx, prefix)
 	if err != nil {
 		return err
@@ -93,14 +119,17 @@ func (v *prefixView[T]) open(ctx context.Context, c *Client, subject, prefix str
 	for _, record := range records {
 		v.store(v.entries, record)
 	}
-	v.start(c, subject, func(ctx context.Context) *Error {
+	v.start(c, kind, name, func(ctx context.Context) *Error {
 		// A resync replaces the content only when all its pages are there.
 		resync := map[string]T{}
 		create := &pb.WatchCreate{Range: prefixRange(prefix), StartRevision: revision + 1, Resync: true}
 		return c.watchFrames(ctx, create, func(frame *pb.WatchFrame) bool {
 			switch kind := frame.GetKind().(type) {
 			case *pb.WatchFrame_Created_:
+				// This confirms nothing, because a member that is cut off creates watches, too.
 				clear(resync)
+			case *pb.WatchFrame_Progress_:
+				v.confirm()
 			case *pb.WatchFrame_Events_:
 				v.apply(kind.Events)
 			case *pb.WatchFrame_Resync:
@@ -137,12 +166,14 @@ func (v *prefixView[T]) apply(events *pb.WatchFrame_Events) {
 		}
 	}
 	v.revision = events.GetThroughRevision()
+	v.confirm()
 	v.changed.notify()
 }
 
 func (v *prefixView[T]) replace(entries map[string]T, revision uint64) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+	v.confirm()
 	v.entries = entries
 	v.revision = revision
 	v.changed.notify()
@@ -167,7 +198,7 @@ type Cache struct{ prefixView[KeyValue] }
 func (c *Client) Cache(ctx context.Context, prefix string) (*Cache, error) {
 	cache := new(Cache)
 	cache.decode = func(record KeyValue) (KeyValue, bool) { return record, true }
-	if err := cache.open(ctx, c, "the cache", prefix); err != nil {
+	if err := cache.open(ctx, c, "cache", prefix, prefix); err != nil {
 		return nil, err
 	}
 	return cache, nil
