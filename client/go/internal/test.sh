@@ -10,4 +10,5 @@ if ! go list -m >/dev/null 2>&1; then
 fi
 : "${TEST_PROGRAMS:?must name the folder of the program oarlock}"
 # The race detector needs a C compiler, and conda-forge's Go looks for its own.
-CGO_ENABLED=1 CC=${CC:-cc} exec go test -buildvcs=false -race -count=1 ./...
+# The parallel tests mostly wait, so more of them run at once than a small machine has cores.
+CGO_ENABLED=1 CC=${CC:-cc} exec go test -buildvcs=false -race -count=1 -parallel=6 ./...
