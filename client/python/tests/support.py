@@ -3,6 +3,7 @@
 import atexit
 import functools
 import os
+import signal
 import subprocess
 import sys
 import tempfile
@@ -10,7 +11,7 @@ import textwrap
 import unittest
 from pathlib import Path
 
-from members import LocalCluster
+from members import LocalCluster, wait_until
 
 import oarlock
 
@@ -61,3 +62,30 @@ class ClientTest(unittest.TestCase):
 
     def new_client(self) -> oarlock.Client:
         return self.enterContext(oarlock.Client(endpoint(), timeout=TIMEOUT, session_timeout=TIMEOUT))
+
+
+class OutageTest(unittest.TestCase):
+    """A test with a member of its own, which it may stop."""
+
+    def setUp(self) -> None:
+        self.member = self.enterContext(LocalCluster(PROGRAMS, 1)).members["n1"]
+        self.client = self.new_client()
+
+    def new_client(self, session_timeout: float = TIMEOUT) -> oarlock.Client:
+        return self.enterContext(oarlock.Client(self.member.url, timeout=TIMEOUT, session_timeout=session_timeout))
+
+    def freeze(self) -> None:
+        assert self.member.process
+        self.member.process.send_signal(signal.SIGSTOP)
+        os.waitpid(self.member.process.pid, os.WUNTRACED)
+
+    def restart(self) -> None:
+        self.member.kill()
+        self.member.start()
+        wait_until(self.member.is_ready, "the member")
+
+
+def set_timeout(client: oarlock.Client | oarlock.aio.Client, timeout: float) -> None:
+    """Changes a client's timeout, so that only the calls that must fail have a short one."""
+    runtime = client._core.runtime()
+    runtime.settings = runtime.transport.settings = runtime.settings._replace(timeout=timeout)

@@ -17,7 +17,7 @@ import math
 from typing import Literal, NamedTuple
 
 from ._concurrency import Signal, logger, now, retry_pause, start_thread
-from ._errors import Error, NotHeld, NotProposed, Rejected, Taken, closed_error, is_temporary
+from ._errors import Error, NotHeld, NotProposed, Rejected, Taken, Unknown, closed_error, is_temporary
 from ._runtime import Runtime
 from ._session import ERROR_PAUSE, SESSION_NOT_FOUND, HoldState, Session
 from ._stream import MessageStream
@@ -275,6 +275,7 @@ class LockRequest:
         self._hold: HoldState | None = None
         self._error: Error | None = None
         self._last_failure: Error | None = None
+        self._may_have_preempted = False
         self._is_over = False
 
     def start(self) -> None:
@@ -303,6 +304,9 @@ class LockRequest:
                 reason = (
                     self._last_failure or self._runtime.transport.last_failure or "the cluster did not answer in time"
                 )
+                if self._may_have_preempted:
+                    # The client removes a claim that arrives late, but that does not restore the former leader's term.
+                    raise Unknown(f"{self.spec.name!r} was not acquired, but its leader may be preempted: {reason}")
                 raise NotProposed(f"{self.spec.name!r} was not acquired: {reason}", "TIMED_OUT")
             return None
 
@@ -375,6 +379,7 @@ class LockRequest:
                     self._queue_again()
                     return
                 claim = self._claim = ClaimTable.of(session).add(self)
+                self._may_have_preempted = bool(self.spec.request.get("preempt"))
         except Error as error:
             self._acquire_failed(None, error)
             return

@@ -1,6 +1,7 @@
 """Keys that belong to the client's session, and are written again under the next one."""
 
 import os
+from dataclasses import dataclass, field
 
 from . import _kv
 from ._concurrency import Outcome, Signal, logger, retry_pause
@@ -10,6 +11,17 @@ from ._session import ERROR_PAUSE, SESSION_NOT_FOUND, Session
 from ._wire import Data, Json, encode, get_int, key_range, to_bytes
 
 
+@dataclass(slots=True)
+class _Waiter:
+    """A call that waits for its value to be written, or for a later value."""
+
+    value: bytes
+    written: Outcome[None] = field(default_factory=Outcome)
+    is_being_sent: bool = False
+    # Whether the call may have had an effect before the current attempt.
+    is_in_doubt: bool = False
+
+
 class EphemeralKey:
     """One key. At most one background job at a time brings the cluster in line with the wanted value."""
 
@@ -17,9 +29,9 @@ class EphemeralKey:
         self._runtime = runtime
         self.timeout = runtime.settings.timeout
         self.key = to_bytes(key)
+        # The value that is kept while no call waits. A refused value never gets here.
         self._value = to_bytes(value)
-        # The callers that wait for `_value`, or for a value that it has replaced.
-        self._waiters: list[Outcome[None]] = []
+        self._waiters: list[_Waiter] = []
         self._is_due = True
         self._has_job = False
         self._has_started = False
@@ -28,42 +40,47 @@ class EphemeralKey:
         self._owners: set[int] = set()
         # The reason why no more values are written.
         self._end: Error | None = None
+        self._stopped = Signal()
+        # The idempotency key of a first write that has no outcome.
+        self._undecided: bytes | None = None
         self._must_delete = False
         self._finished = Signal()
 
     def start(self) -> Outcome[None]:
         runtime = self._runtime
-        written = Outcome[None]()
+        waiter = _Waiter(self._value)
         with runtime.locked():
             runtime.attach(self)
-            self._waiters.append(written)
+            self._waiters.append(waiter)
             previous = runtime.ephemeral_keys.get(self.key)
             runtime.ephemeral_keys[self.key] = self
             if previous is None:
                 self._schedule()
-                return written
+                return waiter.written
             # Both objects have the same session, so the cluster cannot tell whose key it is. The older one yields.
+            if previous._end is None:
+                waiter.is_in_doubt = True
+                self._owners = previous._owners.copy()
+                self._session = previous._session
             self._has_job = True
             previous._finished.subscribe(lambda: runtime.background.submit(self._run))
             previous._stop(self._taken_over())
         if not previous._finished.is_set:
             runtime.background.submit(lambda: self._limit_wait_for(previous))
-        return written
+        return waiter.written
 
     def set(self, value: Data) -> Outcome[None]:
-        data = to_bytes(value)
-        written = Outcome[None]()
+        waiter = _Waiter(to_bytes(value))
         with self._runtime.locked():
             if self._end:
                 raise self._end._copy()
-            self._value = data
-            self._waiters.append(written)
+            self._waiters.append(waiter)
             self._schedule()
-        return written
+        return waiter.written
 
     def check_written(self, written: Outcome[None]) -> None:
-        if not written.is_set:
-            raise Unknown(f"{self.key!r} is not written after {self.timeout:g} s; the client keeps trying")
+        with self._runtime.locked():
+            written.finish(Unknown(f"{self.key!r} is not written after {self.timeout:g} s; the client keeps trying"))
         written.result()
 
     def close(self) -> Signal:
@@ -88,13 +105,27 @@ class EphemeralKey:
 
     def _stop(self, reason: Error) -> None:
         self._end = self._end or reason
-        self._answer(len(self._waiters), reason)
+        self._stopped.set()
+        self._refuse(self._waiters.copy(), reason)
         self._schedule()
 
-    def _answer(self, count: int, error: Error | None) -> None:
-        for waiter in self._waiters[:count]:
-            waiter.finish(error)
-        del self._waiters[:count]
+    def _refuse(self, waiters: list[_Waiter], error: Error) -> None:
+        for waiter in waiters:
+            if waiter.is_being_sent or waiter.is_in_doubt or waiter.written.is_set:
+                # The caller gets `Unknown`, or has got it at its timeout, so the client may keep trying.
+                self._value = waiter.value
+                waiter.written.finish(Unknown(f"{self.key!r} may have changed: {error}"))
+            else:
+                waiter.written.finish(error)
+            self._waiters.remove(waiter)
+
+    def _end_attempt(self, error: Error | None = None) -> list[_Waiter]:
+        """Returns the calls for which the attempt was made."""
+        waiters = [waiter for waiter in self._waiters if waiter.is_being_sent]
+        for waiter in waiters:
+            waiter.is_being_sent = False
+            waiter.is_in_doubt |= isinstance(error, Unknown)
+        return waiters
 
     def _finish(self) -> None:
         if self._session:
@@ -122,8 +153,7 @@ class EphemeralKey:
                 return
         except Error as error:
             self._is_due = True
-            if error.code != SESSION_NOT_FOUND:
-                self._failed(error)
+            self._failed(error)
             runtime.closed.wait(retry_pause() if is_temporary(error) or not self._has_started else ERROR_PAUSE)
         with runtime.mutex:
             self._has_job = False
@@ -132,9 +162,13 @@ class EphemeralKey:
 
     def _failed(self, error: Error) -> None:
         with self._runtime.mutex:
+            # Without a session, no attempt was made, and the error concerns all calls.
+            waiters = self._end_attempt(error) or self._waiters.copy()
+            if error.code == SESSION_NOT_FOUND:
+                return
             # The first write is the program's own call, so it reports an outage, too.
             if not self._has_started or not is_temporary(error):
-                self._answer(len(self._waiters), error)
+                self._refuse(waiters, error)
             if not self._has_started:
                 self.close()
         if self._has_started and not self._runtime.closed.is_set:
@@ -149,22 +183,36 @@ class EphemeralKey:
             if self._end:
                 return
             self._is_due = False
-            value = self._value
-            waiters = len(self._waiters)
+            value = self._waiters[-1].value if self._waiters else self._value
+            for waiter in self._waiters:
+                waiter.is_being_sent = True
             self._session = session
-            self._owners.add(session.id)
             session.ended.subscribe(self._schedule)
         if self._has_started:
+            self._owners.add(session.id)
             if not self._rewrite(session, value):
                 return
         else:
-            # The first write replaces an earlier run of the program. Later ones never replace a successor.
-            response = session.write_until_decided("Kv/Txn", {"txn": {"then": self._put(session, value)}}, self._failed)
-            self._note_written(session, value, get_int(response["header"], "revision"))
+            self._write_first(session, value)
         with runtime.mutex:
             self._has_started = True
             self._owners = {session.id}
-            self._answer(waiters, None)
+            self._value = value
+            for waiter in self._end_attempt():
+                waiter.written.finish(None)
+                self._waiters.remove(waiter)
+
+    def _write_first(self, session: Session, value: bytes) -> None:
+        """Replaces an earlier run of the program. Later writes never replace a successor."""
+        name = os.urandom(16)
+        try:
+            response = session.write("Kv/Txn", {"txn": {"then": self._put(session, value)}}, name, self._stopped)
+        except Unknown:
+            self._undecided = name
+            self._owners.add(session.id)
+            raise
+        self._owners.add(session.id)
+        self._note_written(session, value, get_int(response["header"], "revision"))
 
     def _note_written(self, session: Session, value: bytes, revision: int) -> None:
         """Tells a subclass of a successful write."""
@@ -186,31 +234,36 @@ class EphemeralKey:
     def _if_unchanged(self, session: Session, mod_revision: int, operations: list[Json]) -> int | None:
         """Executes the operations if the key still has that revision. Returns the new revision, or else None."""
         txn = {"compare": [{"range": key_range(self.key), "mod_revision": str(mod_revision)}], "then": operations}
-        response = session.write_until_decided("Kv/Txn", {"txn": txn}, self._failed)
+        response = session.write_until_decided("Kv/Txn", {"txn": txn})
         return get_int(response["header"], "revision") if response.get("result", {}).get("succeeded") else None
 
     def _give_up(self, reason: Error) -> None:
         logger.warning("%s", reason)
         with self._runtime.mutex:
+            self._end_attempt()
             self._stop(reason)
 
     def _delete(self) -> None:
-        if not self._must_delete:
-            return
-        keys = key_range(self.key)
         for owner in self._owners:
-            txn = {"compare": [{"range": keys, "owner": str(owner)}], "then": [{"delete": {"range": keys}}]}
-            name = os.urandom(16)
-            while True:
-                try:
-                    self._runtime.transport.call().write("Kv/Txn", {"txn": txn}, name)
-                    break
-                except Error as error:
-                    if self._session is None or self._session.ended.is_set:
-                        # The key ends with its session.
-                        return
-                    if not is_temporary(error):
-                        if self._has_started:
-                            raise
-                        return
-                    self._runtime.closed.wait(retry_pause())
+            if self._undecided:
+                # This uses up the first write's idempotency key, so that a delayed copy has no effect.
+                self._delete_if_owned(owner, self._undecided)
+            if self._must_delete:
+                self._delete_if_owned(owner, os.urandom(16))
+
+    def _delete_if_owned(self, owner: int, idempotency_key: bytes) -> None:
+        keys = key_range(self.key)
+        txn = {"compare": [{"range": keys, "owner": str(owner)}], "then": [{"delete": {"range": keys}}]}
+        while True:
+            try:
+                self._runtime.transport.call().write("Kv/Txn", {"txn": txn}, idempotency_key)
+                return
+            except Error as error:
+                if self._session is None or self._session.ended.is_set:
+                    # The key ends with its session.
+                    return
+                if not is_temporary(error):
+                    if self._has_started:
+                        raise
+                    return
+                self._runtime.closed.wait(retry_pause())

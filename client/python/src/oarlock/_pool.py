@@ -6,11 +6,12 @@ shard is released only after its work has returned.
 """
 
 import enum
+import os
 from collections.abc import Callable
 from typing import Protocol
 
 from ._concurrency import Outcome, Signal, Workers, logger, now, retry_pause, start_thread
-from ._errors import Closed, Error, Fenced, Invalid, NotHeld, Rejected, closed_error, is_temporary
+from ._errors import Closed, Error, Fenced, Invalid, NotHeld, Rejected, Unknown, closed_error, is_temporary
 from ._runtime import Runtime
 from ._session import ERROR_PAUSE, SESSION_NOT_FOUND, HoldState, Session
 from ._stream import MessageStream
@@ -134,6 +135,7 @@ class PoolMember:
         self._session: Session | None = None
         self.is_member = False
         self._started = Outcome[None]()
+        self._may_have_joined = False
         self._is_leaving = False
         self._slots_changed = Signal()
         # No job begins any more.
@@ -179,7 +181,8 @@ class PoolMember:
         self._is_leaving = True
         self.is_member = False
         self._stop()
-        self._started.finish(closed_error())
+        unknown = Unknown(f"the client was closed while {self} was joining")
+        self._started.finish(unknown if self._may_have_joined else closed_error())
         if self.runtime.is_abandoned:
             self._starter.abandon()
         else:
@@ -222,13 +225,23 @@ class PoolMember:
 
     def _join(self) -> Session:
         session = self.runtime.session()
-        response = session.write_until_decided("Pools/Join", self._identity(session) | self._properties, self._failed)
-        session.check_cluster(response)
+        session.check_cluster(self._send_join(session))
         with self.runtime.mutex:
             self._session = session
             self.is_member = not session.ended.is_set
         self._started.finish(None)
         return session
+
+    def _send_join(self, session: Session) -> Json:
+        request = self._identity(session) | self._properties
+        key = os.urandom(16)
+        self._may_have_joined = True
+        try:
+            return session.write("Pools/Join", request, key, self._stopped)
+        except Unknown as error:
+            self._failed(error)
+        # The instance can leave only when no copy of this request can take effect any more.
+        return session.write_until_decided("Pools/Join", request, key)
 
     def _follow(self, session: Session) -> None:
         """Applies the stream, until the instance is no longer a member under this session."""

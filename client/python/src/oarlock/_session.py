@@ -8,6 +8,7 @@ import os
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Self
 
+from ._attempts import WriteAttempts
 from ._concurrency import Outcome, Signal, Workers, logger, now, retry_pause, start_thread
 from ._errors import Error, Unknown, is_temporary
 from ._transport import PAUSED_RETRY, Call
@@ -87,25 +88,31 @@ class Session:
         if error.code == SESSION_NOT_FOUND:
             self.end("expired")
 
-    def write_until_decided(
-        self, method: str, request: Json, on_failure: Callable[[Error], None] | None = None
-    ) -> Json:
+    def write(self, method: str, request: Json, key: bytes, cancelled: Signal) -> Json:
+        """Makes a write that names this session. Nothing is sent after it has raised."""
+        call = self.runtime.transport.call(cancelled=cancelled)
+        call.outlasts_pause = self.runtime.settings.is_timeout_default
+        try:
+            return call.write(method, request, key)
+        except Error as error:
+            self.check_error(error)
+            raise
+
+    def write_until_decided(self, method: str, request: Json, key: bytes | None = None) -> Json:
         """Repeats a write until it succeeds, fails for good, or the session ends.
 
         All copies have one idempotency key, so none can take effect after this has returned or was rejected.
         """
-        key = os.urandom(16)
+        key = key or os.urandom(16)
+        attempts = WriteAttempts()
         while True:
-            call = self.runtime.transport.call(cancelled=self.ended)
-            call.outlasts_pause = self.runtime.settings.is_timeout_default
+            attempts.begin_copy(log_time_ms=0, time_left=0)
             try:
-                return call.write(method, request, key)
+                return self.write(method, request, key, self.ended)
             except Error as error:
-                self.check_error(error)
+                attempts.copy_failed(error)
                 if self.ended.is_set or not is_temporary(error):
-                    raise
-                if on_failure:
-                    on_failure(error)
+                    raise attempts.final_error(error) from None
             self.ended.wait(retry_pause())
 
     def _lose_holds(self, cause: str) -> None:

@@ -48,6 +48,7 @@ _SITE_CHECK_INTERVAL = 5.0
 _LIST_MEMBERS = "Cluster/ListMembers"
 _LOCAL_READ = {"options": {"consistency": "SERIALIZABLE"}}
 _NO_API = "UNIMPLEMENTED"
+_CANCELLED = "CANCELLED"
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +57,7 @@ class Attempt:
     # Error trackers record the repr of local variables.
     token: str = field(repr=False)
     deadline: float
+    cancelled: Signal | None = None
 
     @property
     def server_timeout_ms(self) -> int:
@@ -202,6 +204,9 @@ class Transport:
 
 def _send_request(connection: Connection, attempt: Attempt, method: str, request: Json) -> None:
     """Sends a request, and reads the head of its response. Raises the server's error if the call has failed."""
+    if attempt.cancelled and attempt.cancelled.is_set:
+        # Connecting takes time, and the caller may have reported meanwhile that nothing was done.
+        raise NotProposed("the call was cancelled", _CANCELLED)
     url = attempt.endpoint.url
     body = json.dumps(request, separators=(",", ":")).encode()
     authorization = f"Authorization: {attempt.token}\r\n" if attempt.token else ""
@@ -416,7 +421,8 @@ class Call:
             choice = transport.members.current
             self._endpoint = choice.endpoint
             started = now()
-            attempt = Attempt(choice.endpoint, transport.token_for_call(), min(started + limit, self.deadline))
+            deadline = min(started + limit, self.deadline)
+            attempt = Attempt(choice.endpoint, transport.token_for_call(), deadline, self._cancelled)
             try:
                 return send(attempt, choice)
             except Error as error:
@@ -429,7 +435,7 @@ class Call:
                 logins += 1
                 transport.renew_login(attempt.token, failure, self.deadline)
                 continue
-            if not is_temporary(failure):
+            if not is_temporary(failure) or failure.code == _CANCELLED:
                 break
             transport.failed(choice, failure)
             if failure.code == _NO_API:
