@@ -118,3 +118,60 @@ class ProcessTest(ClientTest):
         """
         self.assert_prints("True", program)
         self.assert_lock_is_free()
+
+    def test_timeout_error_of_a_signal_handler_reaches_the_program(self) -> None:
+        program = """
+            def ring(*_):
+                raise TimeoutError("alarm")
+
+            signal.signal(signal.SIGALRM, ring)
+            watch = client.watch(name)
+            try:
+                signal.setitimer(signal.ITIMER_REAL, 0.1)
+                next(watch)
+            except TimeoutError as error:
+                print(error)
+        """
+        self.assert_prints("alarm", program)
+
+    def test_watches_leave_descriptors_for_locks(self) -> None:
+        program = """
+            import resource
+            resource.setrlimit(resource.RLIMIT_NOFILE, (64, 64))
+            client = oarlock.Client(url, timeout=60, session_timeout=600, discover=False)
+            watches = []
+
+            def open_watches():
+                while True:
+                    watches.append(client.watch(name))
+
+            threading.Thread(target=open_watches, daemon=True).start()
+            while "open files" not in client._core.transport().last_failure:
+                time.sleep(0.01)
+            print(client.lock(name).release())
+        """
+        self.assert_prints("True", program)
+
+    def test_keep_alives_need_no_new_descriptor(self) -> None:
+        program = """
+            import resource
+            client = oarlock.Client(url, timeout=60, session_timeout=600, discover=False)
+            client.lock(name)
+            runtime = client._core.runtime()
+            # Watches take over all idle connections.
+            watches = [client.watch(name) for _ in range(8)]
+            resource.setrlimit(resource.RLIMIT_NOFILE, (3, 3))
+            print(runtime.session()._send_keep_alive(oarlock._concurrency.now()), flush=True)
+            os._exit(0)
+        """
+        self.assert_prints("True", program)
+
+    def test_clock_without_boot_time_is_not_the_one_that_stops_during_sleep(self) -> None:
+        program = """
+            import time
+            del time.CLOCK_BOOTTIME
+            time.monotonic = lambda: 0.0
+            from oarlock._concurrency import now
+            assert now() > 0
+        """
+        self.assertEqual(run_python(program).stderr, "")

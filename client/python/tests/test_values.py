@@ -12,7 +12,7 @@ from unittest import mock
 
 import oarlock
 import oarlock.aio
-from oarlock import _errors, _registry, _transport
+from oarlock import _errors, _registry, _requests
 from oarlock._attempts import WriteAttempts
 from oarlock._concurrency import RetryLog
 from oarlock._login import Login
@@ -109,10 +109,10 @@ class ErrorTest(unittest.TestCase):
             self.assertIs(type(server_error(code, certainty)), expected)
 
     def test_plain_http_to_a_member_with_tls_names_tls(self) -> None:
-        self.assertIn("TLS", _transport._response_error("http://a:1", 400, {}).message)
+        self.assertIn("TLS", _requests._response_error("http://a:1", 400, {}).message)
 
     def test_attempt_does_not_show_its_token(self) -> None:
-        self.assertNotIn("hunter2", repr(_transport.Attempt(parse_endpoint("a", "http"), "hunter2", 0)))
+        self.assertNotIn("hunter2", repr(_requests.Attempt(parse_endpoint("a", "http"), "hunter2", 0)))
 
     def test_repeated_warning_is_logged_once_a_minute(self) -> None:
         log = RetryLog()

@@ -19,8 +19,9 @@ from ._errors import Error
 logger = logging.getLogger("oarlock")
 
 _Value = TypeVar("_Value")
-# The monotonic clock stops while the machine sleeps, but sessions expire meanwhile.
-_CLOCK = getattr(time, "CLOCK_BOOTTIME", None)
+# `time.monotonic` stops while the machine sleeps, but sessions expire meanwhile. The clock that continues is
+# CLOCK_BOOTTIME on Linux, and CLOCK_MONOTONIC on macOS.
+_CLOCK = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
 # Longest single wait. The timeouts of locks and sockets use the monotonic clock, so waits read `now` again.
 WAIT_SLICE = 1.0
 _IDLE_TIMEOUT = 20.0
@@ -38,6 +39,18 @@ def retry_pause() -> float:
 
 def random_between(lowest: float, highest: float) -> float:
     return _random.uniform(lowest, highest)
+
+
+def raise_if_interrupt(error: OSError) -> None:
+    """Raises an error again if it comes from a signal handler, such as an alarm's `TimeoutError`, and not a socket."""
+    entry = error.__traceback__
+    while entry and entry.tb_next:
+        caller = entry.tb_frame
+        entry = entry.tb_next
+        # A handler is recognized by its argument, the frame that it has interrupted.
+        for value in list(entry.tb_frame.f_locals.values()):
+            if value is caller or (type(value) is tuple and any(item is caller for item in value)):
+                raise error
 
 
 class RetryLog:

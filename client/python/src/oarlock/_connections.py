@@ -7,7 +7,7 @@ import socket
 import threading
 from typing import TYPE_CHECKING, Any
 
-from ._concurrency import Outcome, Workers, now
+from ._concurrency import Outcome, Workers, now, raise_if_interrupt
 from ._errors import Invalid
 from ._http import Connection
 from ._settings import Endpoint, TlsSettings
@@ -18,6 +18,13 @@ if TYPE_CHECKING:
 # The server closes a connection that was idle for 30 s.
 _IDLE_TIMEOUT = 20.0
 _IDLE_MAX = 32
+_RESERVED_DESCRIPTORS = 16
+
+
+def has_reserved_descriptor(connection: Connection) -> bool:
+    """Returns whether a connection has one of the process's last descriptors. The system assigns the lowest first."""
+    limit = os.sysconf("SC_OPEN_MAX") if hasattr(os, "sysconf") else -1
+    return limit > 0 and connection.fileno() >= limit - _RESERVED_DESCRIPTORS
 
 
 class ConnectionPool:
@@ -43,8 +50,10 @@ class ConnectionPool:
         for index, (family, *_, address) in enumerate(addresses[:-1]):
             # An address that is silent must leave time for the others.
             share = (deadline - now()) / (len(addresses) - index)
-            with contextlib.suppress(OSError):
+            try:
                 return self._connect(endpoint, family, address, now() + share)
+            except OSError as error:
+                raise_if_interrupt(error)
         return self._connect(endpoint, addresses[-1][0], addresses[-1][-1], deadline)
 
     def put_back(self, endpoint: Endpoint, connection: Connection) -> None:

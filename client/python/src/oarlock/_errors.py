@@ -115,7 +115,9 @@ def is_temporary(error: Error) -> bool:
 
 def is_paused(error: Error) -> bool:
     """Returns whether the pause after a failover or a recovery is the reason. Every member would refuse the request."""
-    return int(error._details.get("pause_left_ms", 0)) > 0
+    # Release 0.4 says so only in the message.
+    is_named = error.code == "UNAVAILABLE" and "are paused after a failover" in error.message
+    return is_named or int(error._details.get("pause_left_ms", 0)) > 0
 
 
 def needs_login(error: Error) -> bool:

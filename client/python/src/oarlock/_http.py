@@ -12,7 +12,7 @@ import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Self, TypeVar
 
-from ._concurrency import WAIT_SLICE, now
+from ._concurrency import WAIT_SLICE, now, raise_if_interrupt
 
 if TYPE_CHECKING:
     import ssl
@@ -153,10 +153,9 @@ class Connection:
         """Returns false if the peer has closed an idle connection. A write on it would have an unknown outcome."""
         try:
             self._receive(0)
-        except TimeoutError:
-            return True
-        except OSError:
-            pass
+        except OSError as error:
+            raise_if_interrupt(error)
+            return isinstance(error, TimeoutError)
         return False
 
     def _receive_body(self, deadline: float) -> None:
@@ -225,7 +224,8 @@ class Connection:
             self._socket.settimeout(min(max(deadline - now(), 0), WAIT_SLICE))
             try:
                 return operation()
-            except (TimeoutError, BlockingIOError):
+            except (TimeoutError, BlockingIOError) as error:
+                raise_if_interrupt(error)
                 self._check_deadline(deadline)
 
     def _check_open(self) -> None:

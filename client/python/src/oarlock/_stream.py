@@ -4,10 +4,11 @@ import collections
 from collections.abc import Callable
 from typing import ClassVar, Generic, Self, TypeVar
 
-from ._concurrency import Signal, now, retry_pause
+from ._concurrency import Signal, now, raise_if_interrupt, retry_pause
 from ._errors import Error, closed_error, is_temporary, needs_login
 from ._http import Connection
-from ._transport import Call, OpenStream, Transport, lost_connection, read_message
+from ._requests import lost_connection, read_message
+from ._transport import Call, OpenStream, Transport
 from ._wire import Json
 
 _Item = TypeVar("_Item")
@@ -81,6 +82,8 @@ class Stream(Generic[_Item]):
         """Connects, or returns without a connection after an error that may pass."""
         self.pause = retry_pause()
         try:
+            call = call or self.current_transport().call(cancelled=self.closed)
+            call.wait_for_turn()
             self.start(call)
         except Error as error:
             if self.closed.is_set or self.can_resume(error):
@@ -97,12 +100,14 @@ class Stream(Generic[_Item]):
         if link is None:
             return True
         try:
-            with link.stream.connection as connection:
-                self.handle(read_message(connection, deadline))
-        except OSError as error:
-            if isinstance(error, TimeoutError) and now() < silent_at:
-                return False
-            self._failed(link, lost_connection(link.stream.choice.endpoint, error))
+            try:
+                with link.stream.connection as connection:
+                    self.handle(read_message(connection, deadline))
+            except OSError as error:
+                raise_if_interrupt(error)
+                if isinstance(error, TimeoutError) and now() < silent_at:
+                    return False
+                raise lost_connection(link.stream.choice.endpoint, error) from None
         except Error as error:
             self._failed(link, error)
         except BaseException:

@@ -1,30 +1,32 @@
 """Calls to the cluster: attempts, the move to another member, login and discovery."""
 
+import errno
 import json
 import math
 import os
 import threading
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import TypeVar
 
 from ._attempts import LogClock, WriteAttempts
-from ._concurrency import RetryLog, Signal, Workers, logger, now, random_between, retry_pause
-from ._connections import ConnectionPool
+from ._backoff import Backoff
+from ._concurrency import RetryLog, Signal, Workers, logger, now, raise_if_interrupt, random_between, retry_pause
+from ._connections import ConnectionPool, has_reserved_descriptor
 from ._errors import (
     Error,
     Invalid,
     NotProposed,
     Unknown,
     closed_error,
-    from_status,
     is_paused,
     is_temporary,
     needs_login,
 )
-from ._http import Connection, ProtocolError
+from ._http import Connection
 from ._login import Login
 from ._members import Choice, Members
+from ._requests import CANCELLED, NO_API, Attempt, lost_connection, parse_json, read_message, send_request
 from ._settings import Endpoint, Settings
 from ._wire import Json, cluster_of, encode, get_int
 
@@ -37,8 +39,6 @@ _FIRST_ATTEMPT = 1.0
 _BYTES_PER_SECOND = 1 << 20
 # An attempt with less time would turn "nothing happened" into "unknown".
 _SHORTEST_ATTEMPT = 0.25
-# The server's share of an attempt's time. The rest is for its answer, which says whether anything happened.
-_SERVER_SHARE = 0.75
 _LOGINS_MAX = 4
 # Seconds of pause after a member was too busy for a login. Quick retries of a fleet would keep it busy.
 _FIRST_BUSY_PAUSE = 0.2
@@ -47,21 +47,11 @@ _DISCOVERY_INTERVAL = 30.0
 _SITE_CHECK_INTERVAL = 5.0
 _LIST_MEMBERS = "Cluster/ListMembers"
 _LOCAL_READ = {"options": {"consistency": "SERIALIZABLE"}}
-_NO_API = "UNIMPLEMENTED"
-_CANCELLED = "CANCELLED"
-
-
-@dataclass(frozen=True, slots=True)
-class Attempt:
-    endpoint: Endpoint
-    # Error trackers record the repr of local variables.
-    token: str = field(repr=False)
-    deadline: float
-    cancelled: Signal | None = None
-
-    @property
-    def server_timeout_ms(self) -> int:
-        return max(int(min(self.deadline - now(), 60) * _SERVER_SHARE * 1000), 1)
+_KEEP_ALIVE = "Sessions/KeepAlive"
+_KEEP_ALIVE_PAUSED = "no promise during the pause"
+_SESSION_STREAMS = ("Locks/FollowSession", "Pools/FollowMember")
+# The code of a failure for which no member is to blame.
+_NO_DESCRIPTOR = "TOO_MANY_OPEN_FILES"
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +66,9 @@ class Transport:
         self.settings = settings
         self.members = Members(settings.endpoints)
         self.connections = ConnectionPool(settings.tls)
+        # Keep-alives have their own connection, which no stream can take over.
+        self._keep_alive_connections = ConnectionPool(settings.tls)
+        self.backoff = Backoff()
         self.login = Login(settings.login, lambda request: self.call().log_in(request))
         self.log_clock = LogClock()
         self.closed = Signal()
@@ -99,7 +92,9 @@ class Transport:
 
     def close(self) -> None:
         self.closed.set()
+        self.backoff.reset()
         self.connections.close()
+        self._keep_alive_connections.close()
         self._logins.close()
         self._discovery.close()
 
@@ -107,6 +102,7 @@ class Transport:
         self._logins.abandon()
         self._discovery.abandon()
         self.connections.abandon()
+        self._keep_alive_connections.abandon()
         self.closed.set()
 
     def successor(self) -> "Transport":
@@ -121,10 +117,20 @@ class Transport:
         self.last_failure = error.message
         if is_paused(error):
             self.paused_at = now()
-        elif not self.closed.is_set and self.members.failed(choice):
+            self.backoff.reset()
+            return
+        if _KEEP_ALIVE_PAUSED in error.message and now() - self.paused_at < _FIRST_ATTEMPT:
+            # In release 0.4, a member that is cut off says this, too. But the leader has just confirmed the pause.
+            return
+        self.backoff.failed(choice.endpoint, error.message)
+        if error.code != _NO_DESCRIPTOR and not self.closed.is_set and self.members.failed(choice):
+            self._keep_alive_connections.discard_idle()
             self.connections.discard_idle()
             self._next_discovery = min(self._next_discovery, now() + 1)
             logger.debug("moving from %s to another member: %s", choice.endpoint.url, error)
+
+    def why_unreachable(self) -> str:
+        return self.backoff.why_unreachable(self.members.known)
 
     def token_for_call(self) -> str:
         return self.login.token_for_call(self._logins.submit)
@@ -137,27 +143,33 @@ class Transport:
 
     def exchange(self, attempt: Attempt, method: str, request: Json) -> Json:
         """Makes one attempt of a unary call."""
-        connection = self._take_connection(attempt)
+        pool = self._keep_alive_connections if method == _KEEP_ALIVE else self.connections
+        connection = _take_connection(pool, attempt)
         try:
             with connection:
-                _send_request(connection, attempt, method, request)
+                send_request(connection, attempt, method, request)
                 response = parse_json(connection.read_body(attempt.deadline))
         except OSError as error:
+            raise_if_interrupt(error)
             raise lost_connection(attempt.endpoint, error) from None
         finally:
-            self.connections.put_back(attempt.endpoint, connection)
+            pool.put_back(attempt.endpoint, connection)
         return response
 
     def begin_stream(self, attempt: Attempt, method: str, request: Json) -> tuple[Connection, Json]:
         """Makes one attempt to open a stream, and returns its first message."""
-        connection = self._take_connection(attempt)
+        connection = _take_connection(self.connections, attempt)
         try:
+            if method not in _SESSION_STREAMS and has_reserved_descriptor(connection):
+                # The last descriptors are for keeping and releasing locks, also after a move to another member.
+                raise NotProposed("too many open files for another watch or view; raise `ulimit -n`", _NO_DESCRIPTOR)
             with connection:
-                _send_request(connection, attempt, method, request)
+                send_request(connection, attempt, method, request)
                 return connection, read_message(connection, attempt.deadline)
         except BaseException as error:
             self.connections.discard(connection)
             if isinstance(error, OSError):
+                raise_if_interrupt(error)
                 raise lost_connection(attempt.endpoint, error) from None
             raise
 
@@ -195,88 +207,14 @@ class Transport:
                 self.members.move_to(endpoint)
                 return
 
-    def _take_connection(self, attempt: Attempt) -> Connection:
-        try:
-            return self.connections.take(attempt.endpoint, attempt.deadline)
-        except OSError as error:
-            raise NotProposed(f"cannot connect to {attempt.endpoint.url}: {error}", "UNAVAILABLE") from None
 
-
-def _send_request(connection: Connection, attempt: Attempt, method: str, request: Json) -> None:
-    """Sends a request, and reads the head of its response. Raises the server's error if the call has failed."""
-    if attempt.cancelled and attempt.cancelled.is_set:
-        # Connecting takes time, and the caller may have reported meanwhile that nothing was done.
-        raise NotProposed("the call was cancelled", _CANCELLED)
-    url = attempt.endpoint.url
-    body = json.dumps(request, separators=(",", ":")).encode()
-    authorization = f"Authorization: {attempt.token}\r\n" if attempt.token else ""
-    head = (
-        f"POST /v1/api/{method} HTTP/1.1\r\nHost: {attempt.endpoint.authority}\r\n{authorization}"
-        f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n"
-    )
+def _take_connection(pool: ConnectionPool, attempt: Attempt) -> Connection:
     try:
-        connection.send(head.encode() + body, attempt.deadline)
+        return pool.take(attempt.endpoint, attempt.deadline)
     except OSError as error:
-        try:
-            # The server refuses a request that is too large before it has read all of it.
-            status = connection.read_head(attempt.deadline)
-        except OSError:
-            raise NotProposed(f"cannot send to {url}: {error}", "UNAVAILABLE") from None
-    else:
-        try:
-            status = connection.read_head(attempt.deadline)
-        except OSError as error:
-            # With TLS 1.3, the refusal of a client's certificate arrives only after the client's first request.
-            reason = str(getattr(error, "reason", ""))
-            if "_ALERT_" in reason and ("CERTIFICATE" in reason or "UNKNOWN_CA" in reason):
-                raise NotProposed(f"{url} refuses the client's certificate: {error}", "UNAVAILABLE") from None
-            raise
-    is_json = connection.content_type.startswith("application/json")
-    if status != 200 or not is_json:
-        text = connection.read_body(attempt.deadline)
-        body_of_error = parse_json(text) if is_json else {"message": text[:200].decode(errors="replace").strip()}
-        raise _response_error(url, status, body_of_error)
-
-
-def _response_error(url: str, status: int, body: Json) -> Error:
-    if "details" not in body:
-        if status < 400 or status in (404, 405, 415):
-            return NotProposed(f"{url} does not have this client's API, which needs Oarlock 0.4 or later", _NO_API)
-        if status == 413:
-            return Invalid(f"{url} refuses the request as too large", "TOO_LARGE")
-        if "code" not in body:
-            # A proxy has answered, or a member that expects TLS.
-            message = f"{url} answered with HTTP status {status}: {body.get('message', '')!r}"
-            if status == 400 and url.startswith("http://"):
-                message += "; if the member expects TLS, use https:// and ca_file"
-            return Unknown(message) if status >= 500 else NotProposed(message, "UNAVAILABLE")
-    return from_status(body)
-
-
-def parse_json(text: bytearray) -> Json:
-    try:
-        message = json.loads(text)
-    except (ValueError, RecursionError):
-        message = None
-    if not isinstance(message, dict):
-        raise ProtocolError("the response is not a JSON object")
-    return message
-
-
-def read_message(connection: Connection, deadline: float) -> Json:
-    """Returns the next message of a stream, or raises the error with which the stream ends."""
-    line = parse_json(connection.read_line(deadline))
-    if "error" in line:
-        raise from_status(line["error"])
-    message: Json = line.get("result", {})
-    # A watch has its errors inside of its messages.
-    if details := message.get("refused") or message.get("frame", {}).get("cancelled", {}).get("error"):
-        raise from_status({"details": details})
-    return message
-
-
-def lost_connection(endpoint: Endpoint, error: OSError) -> Unknown:
-    return Unknown(f"{endpoint.url} did not answer: {error}")
+        raise_if_interrupt(error)
+        code = _NO_DESCRIPTOR if error.errno in (errno.EMFILE, errno.ENFILE) else "UNAVAILABLE"
+        raise NotProposed(f"cannot connect to {attempt.endpoint.url}: {error}", code) from None
 
 
 class Call:
@@ -295,6 +233,10 @@ class Call:
     def renewed(self) -> "Call":
         """Returns the same call with its whole timeout."""
         return Call(self.transport, self.timeout, self._cancelled)
+
+    def wait_for_turn(self) -> None:
+        """Waits until the client may make another retry. A call's first attempt needs no turn."""
+        self.transport.backoff.wait_for_turn(self.deadline, lambda: self._has_time_for(0))
 
     def read(self, method: str, request: Json) -> Json:
         def send(attempt: Attempt, _: Choice) -> Json:
@@ -424,10 +366,12 @@ class Call:
             deadline = min(started + limit, self.deadline)
             attempt = Attempt(choice.endpoint, transport.token_for_call(), deadline, self._cancelled)
             try:
-                return send(attempt, choice)
+                result = send(attempt, choice)
+                transport.backoff.reset()
+                return result
             except Error as error:
                 failure = error
-            if transport.closed.is_set and is_temporary(failure):
+            if failure.code == CANCELLED or (transport.closed.is_set and is_temporary(failure)):
                 break
             if needs_login(failure) and logins < _LOGINS_MAX:
                 # A member may learn of a new token a moment after the one that issued it.
@@ -435,13 +379,16 @@ class Call:
                 logins += 1
                 transport.renew_login(attempt.token, failure, self.deadline)
                 continue
-            if not is_temporary(failure) or failure.code == _CANCELLED:
+            if not is_temporary(failure):
+                transport.backoff.reset()
                 break
             transport.failed(choice, failure)
-            if failure.code == _NO_API:
+            if cause := transport.why_unreachable():
+                transport.retry_log.write("cannot reach the cluster: %s", cause)
+            if failure.code == NO_API:
                 without_api.add(choice.endpoint)
                 if without_api.issuperset(transport.members.known):
-                    raise Invalid(failure.message, _NO_API)
+                    raise Invalid(failure.message, NO_API)
             if not may_continue(failure):
                 break
             # A member that fails at once says nothing about the time that the next one needs.
@@ -458,6 +405,7 @@ class Call:
         if is_paused(failure) and self.outlasts_pause:
             self.deadline = now() + wait + self.timeout
         self.transport.closed.wait(min(wait, self.deadline - now()))
+        self.wait_for_turn()
 
     def _has_time_for(self, seconds: float) -> bool:
         is_cancelled = self.transport.closed.is_set or (self._cancelled is not None and self._cancelled.is_set)

@@ -1,0 +1,57 @@
+"""The client's retries and its log while the cluster is down or refuses."""
+
+import unittest
+
+from members import wait_until
+
+import oarlock
+
+from .support import TIMEOUT, OutageTest, run_python
+
+COUNT_CONNECTIONS = f"""
+import os, resource, signal, sys, time
+import oarlock
+resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+client = oarlock.Client(sys.argv[1], timeout={TIMEOUT})
+views = [client.cache("/") for _ in range(int(os.environ.get("VIEWS", 100)))]
+attempts = []
+os.kill(int(sys.argv[2]), signal.SIGKILL)
+while not client._core.transport().last_failure:
+    time.sleep(0.01)
+began = time.monotonic()
+sys.addaudithook(lambda event, _: event == "socket.connect" and attempts.append(1))
+while not attempts or time.monotonic() < began + 1.5:
+    time.sleep(0.1)
+print(len(attempts) / (time.monotonic() - began))
+"""
+
+
+class RetryTest(OutageTest):
+    def test_views_share_their_attempts_to_connect(self) -> None:
+        """VIEWS sets their number."""
+        assert self.member.process
+        result = run_python(COUNT_CONNECTIONS, self.member.url, str(self.member.process.pid))
+        self.assertEqual(result.returncode, 0, result.stderr)
+        self.assertLessEqual(float(result.stdout), 10)
+
+    def test_outage_is_reported_and_all_views_resume(self) -> None:
+        caches = [self.client.cache("/") for _ in range(20)]
+        with self.assertLogs("oarlock", "WARNING") as log:
+            self.member.kill()
+            wait_until(lambda: any(f"cannot connect to {self.member.url}" in line for line in log.output), "the cause")
+
+        self.restart()
+        self.client.put("/key", "")
+        wait_until(lambda: all("/key" in cache for cache in caches), "all caches")
+
+
+class PauseTest(unittest.TestCase):
+    def test_pause_of_release_0_4_does_not_change_the_member(self) -> None:
+        transport = self.enterContext(oarlock.Client("127.0.0.1:1,127.0.0.1:2"))._core.transport()
+        choice = transport.members.current
+        for message in (
+            "locks, elections, pools and the ends of sessions are paused after a failover; nothing was done",
+            "sessions get no promise during the pause after a failover",
+        ):
+            transport.failed(choice, oarlock.NotProposed(message, "UNAVAILABLE"))
+        self.assertIs(transport.members.current, choice)
