@@ -175,3 +175,20 @@ class ProcessTest(ClientTest):
             assert now() > 0
         """
         self.assertEqual(run_python(program).stderr, "")
+
+    def test_first_read_of_a_forked_process_is_current(self) -> None:
+        program = """
+            client.put(name, "on")
+            client.create_pool(name, 1)
+            cache, resolver, routes = client.cache(name), client.resolve("forked"), client.routes(name)
+            if os.fork() == 0:
+                working = threading.Event()
+                client.put(name, "off")
+                client.register("forked", "new", "192.0.2.1", 80)
+                client.join_pool(name, "a", lambda shard: (working.set(), shard.stop.wait()))
+                working.wait()
+                print(cache[name].text, len(resolver.instances()), routes.owner(0) is not None)
+                sys.exit()
+            os.wait()
+        """
+        self.assert_prints("off 1 True", program)

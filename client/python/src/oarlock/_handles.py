@@ -85,8 +85,9 @@ class _Follower(Reader[_View], _Closing):
 class Cache(CacheReader, _Follower[Any]):
     """A read-only mapping from the keys below a prefix to their records, which follows the cluster.
 
-    Reads never wait. During an outage they return the last known state. They raise the error that has stopped the
-    cache for good, such as a revoked permission. A cache stops when it is closed or garbage-collected.
+    Reads do not wait, except that the first one in a forked process loads the current state. During an outage they
+    return the last known state. They raise the error that has stopped the cache for good, such as a revoked permission.
+    A cache stops when it is closed or garbage-collected.
     """
 
 

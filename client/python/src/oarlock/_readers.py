@@ -1,4 +1,4 @@
-"""Reads of caches, routes and resolvers. They never wait, so the blocking client and the asyncio client share them."""
+"""Reads of caches, routes and resolvers. They wait only after a fork, so both clients share them."""
 
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
 from typing import Generic, NoReturn, TypeVar

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from . import _kv
-from ._concurrency import Outcome, Signal, logger, start_thread
+from ._concurrency import Outcome, Signal, logger, now, start_thread
 from ._errors import Error, closed_error
 from ._registry import Instance, parse_instance, service_prefix
 from ._runtime import Core, Runtime
@@ -15,6 +15,9 @@ from ._transport import Call, Transport
 from ._types import Event, Owner, Record, parse_record
 from ._watch import WatchStream, events_by_revision
 from ._wire import Data, Json, encode, get_int, get_name, prefix_range, to_name
+
+# Seconds between two looks at whether the cluster is unreachable.
+_OUTAGE_INTERVAL = 0.1
 
 
 class View:
@@ -29,6 +32,9 @@ class View:
         self._stopped = Signal()
         self._changed = Signal()
         self._pid = os.getpid()
+        # After a fork: the end of the new load, and the time until which reads wait for it.
+        self._reloaded = Signal()
+        self._reload_deadline = 0.0
 
     def start(self) -> Outcome[None]:
         runtime = self._runtime
@@ -54,14 +60,17 @@ class View:
         else:
             self._fail(closed_error())
 
-    @contextlib.contextmanager
-    def reading(self) -> Iterator[None]:
+    def reading(self) -> contextlib.AbstractContextManager[object]:
+        """Returns the mutex itself. An interrupt could leave a wrapper suspended while it holds the mutex."""
         if self._pid != os.getpid():
             self._restart()
-        with self._runtime.locked():
-            if self._error:
-                raise self._error._copy()
-            yield
+        while not self._reloaded.is_set and now() < self._reload_deadline:
+            if self._runtime.transport.why_unreachable():
+                break
+            self._reloaded.wait(_OUTAGE_INTERVAL)
+        if self._error:
+            raise self._error._copy()
+        return self._runtime.locked()
 
     def changed_after(self, revision: int) -> Signal:
         with self.reading():
@@ -83,7 +92,7 @@ class View:
     def open(self, stream: Stream[Any], stopped: Signal) -> None:
         stopped.subscribe(stream.close)
         # Only the first start reports an outage. In a forked process, the view serves what it has inherited meanwhile.
-        if not self.revision:
+        if not self._reload_deadline:
             stream.start()
 
     def _restart(self) -> None:
@@ -93,8 +102,10 @@ class View:
                 self._runtime.check_process()
                 self._runtime = runtime
                 self._stopped = Signal()
+                self._reload_deadline = now() + runtime.settings.timeout
+                self._reloaded = self.start()
+                # This comes last, because other readers look at it without the mutex.
                 self._pid = os.getpid()
-                self.start()
 
     def _run(self, runtime: Runtime, started: Outcome[None], stopped: Signal) -> None:
         try:
@@ -235,6 +246,7 @@ class RoutesView(View):
                 # The pool was deleted while the stream was disconnected. It may be created again.
                 with runtime.mutex:
                     self._replace({})
+                started.finish(None)
                 stopped.unsubscribe(stream.close)
                 stopped.wait(1)
 

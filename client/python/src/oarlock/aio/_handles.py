@@ -157,7 +157,7 @@ class _Follower(Reader[_View], _Closing):
 class Cache(CacheReader, _Follower[Any]):
     """A read-only mapping from the keys below a prefix to their records, which follows the cluster.
 
-    Reads never wait. During an outage they return the last known state. Otherwise like `oarlock.Cache`.
+    Reads wait only after a fork. During an outage they return the last known state. Otherwise like `oarlock.Cache`.
     """
 
 
