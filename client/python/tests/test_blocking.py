@@ -3,6 +3,7 @@
 import gc
 import json
 import math
+import os
 import pickle
 import queue
 import socket
@@ -15,7 +16,9 @@ from members import wait_until
 
 import oarlock
 from oarlock import Add, Delete, Get, Put, Value, Version
-from oarlock._claims import LockRequest, mutex
+from oarlock._claims import LockRequest
+from oarlock._lock_specs import mutex
+from oarlock._wire import encode, get_bytes
 
 from .support import TIMEOUT, ClientTest, endpoint, run_oarlock
 
@@ -44,6 +47,11 @@ class KeysTest(ClientTest):
         for number in range(4):
             self.client.put(f"{self.name}/{number}", bytes([number]) * 600_000)
         self.assertEqual([record.value[-1] for record in self.client.range(self.name)], [0, 1, 2, 3])
+
+    def test_deleting_every_key_is_logged(self) -> None:
+        with self.assertLogs("oarlock") as log, self.assertRaises(oarlock.Fenced):
+            self.client.delete("", prefix=True, guard=oarlock.Guard("lock", self.name, 1))
+        self.assertIn("every key", log.output[0])
 
     def test_bad_arguments(self) -> None:
         self.assertRaisesRegex(TypeError, "^value must", self.client.put, self.name, 7)
@@ -87,6 +95,11 @@ class LockTest(ClientTest):
             with mock.patch("oarlock._claims.now", lambda: math.inf):
                 self.assertRaisesRegex(oarlock.NotProposed, "cannot connect", request.poll)
 
+    def test_holder_names_its_process(self) -> None:
+        self.client.lock(self.name)
+        (holder,) = self.client._core.call().read("Locks/Describe", {"name": encode(self.name)})["described"]["holders"]
+        self.assertEqual(get_bytes(holder, "metadata").decode(), f"{socket.gethostname()} pid {os.getpid()}")
+
     def test_event_cancels_the_wait(self) -> None:
         cancel = threading.Event()
         with self.client.lock(self.name):
@@ -126,6 +139,19 @@ class RegistryTest(ClientTest):
         run_oarlock(endpoint(), "service", "deregister", "overridden", "one")
         self.assertRaisesRegex(oarlock.Rejected, "deregistered", registration.set_health, "passing")
         self.assertEqual(self.health("overridden"), [])
+
+    def test_replaced_registration_returns_when_its_key_is_free(self) -> None:
+        first = self.client.register("replaced", "one", "192.0.2.1", 80)
+        with self.new_client().register("replaced", "one", "192.0.2.1", 81):
+            resolver = self.client.resolve("replaced")
+            wait_until(lambda: not first.is_registered, "the news of the replacement")
+        wait_until(lambda: [instance.port for instance in resolver] == [80], "the first registration")
+        wait_until(lambda: first.is_registered, "the news of the return")
+
+    def test_address_for_listening_is_logged(self) -> None:
+        with self.assertLogs("oarlock") as log:
+            self.client.register("unspecified", "one", "0.0.0.0", 80)
+        self.assertIn("only for listening", log.output[0])
 
     def test_unnoticed_end_of_the_session_is_no_deregistration(self) -> None:
         registration = self.client.register("expired", "one", "192.0.2.1", 80)

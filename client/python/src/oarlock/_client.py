@@ -4,15 +4,16 @@ import threading
 from collections.abc import Callable, Iterable, Mapping
 from typing import Self
 
-from . import _claims, _kv
+from . import _kv, _lock_specs
 from ._base import BaseClient
-from ._claims import LockRequest, LockSpec
+from ._claims import LockRequest
 from ._ephemeral import EphemeralKey
 from ._errors import Cancelled
 from ._handles import Cache, Ephemeral, Membership, Observation, Registration, Resolver, Routes, Watch
 from ._holds import Lock, Shard, ThreadRunner
 from ._instance_key import InstanceKey
 from ._kv import WriteOptions
+from ._lock_specs import LockSpec
 from ._pool import PoolMember, create_pool
 from ._registry import Health, Instance, encode_instance, instance_key, parse_health
 from ._txn import Compare, Operation, TxnResult
@@ -169,7 +170,7 @@ class Client(BaseClient):
         Args:
             wait: The longest wait in the queue. 0 tries once. None waits indefinitely, also through outages.
                 The cluster's first answer may take the client's timeout, even if ``wait`` is shorter.
-            metadata: A note that others can read, such as the holder's host.
+            metadata: A note that others can read. By default, it names this host and process.
             lock_delay: The time for which nobody gets the lock after this client's session has expired.
             cancel: An event that ends the wait, for example at shutdown.
 
@@ -178,7 +179,7 @@ class Client(BaseClient):
             NotHeld: An operator removed this call from the queue.
             Cancelled: ``cancel`` was set.
         """
-        return self._acquire(_claims.mutex(name, metadata, lock_delay), wait, cancel)
+        return self._acquire(_lock_specs.mutex(name, metadata, lock_delay), wait, cancel)
 
     def read_lock(
         self,
@@ -190,7 +191,7 @@ class Client(BaseClient):
         cancel: threading.Event | None = None,
     ) -> Lock:
         """Acquires a read/write lock together with other readers. Otherwise like `lock`."""
-        return self._acquire(_claims.read_write(name, "SHARED", metadata, lock_delay), wait, cancel)
+        return self._acquire(_lock_specs.read_write(name, "SHARED", metadata, lock_delay), wait, cancel)
 
     def write_lock(
         self,
@@ -202,7 +203,7 @@ class Client(BaseClient):
         cancel: threading.Event | None = None,
     ) -> Lock:
         """Acquires a read/write lock exclusively. Otherwise like `lock`."""
-        return self._acquire(_claims.read_write(name, "EXCLUSIVE", metadata, lock_delay), wait, cancel)
+        return self._acquire(_lock_specs.read_write(name, "EXCLUSIVE", metadata, lock_delay), wait, cancel)
 
     def semaphore(
         self,
@@ -216,7 +217,7 @@ class Client(BaseClient):
         cancel: threading.Event | None = None,
     ) -> Lock:
         """Acquires ``weight`` units of a semaphore. All callers must give the same capacity. Otherwise like `lock`."""
-        return self._acquire(_claims.semaphore(name, capacity, weight, metadata, lock_delay), wait, cancel)
+        return self._acquire(_lock_specs.semaphore(name, capacity, weight, metadata, lock_delay), wait, cancel)
 
     def campaign(
         self,
@@ -236,7 +237,7 @@ class Client(BaseClient):
             priority: The candidate with the highest priority is next.
             preempt: Take the lead from a leader with a lower priority, instead of waiting for a vacancy.
         """
-        return self._acquire(_claims.election(name, value, priority, lock_delay, preempt=preempt), wait, cancel)
+        return self._acquire(_lock_specs.election(name, value, priority, lock_delay, preempt=preempt), wait, cancel)
 
     def leader(self, name: Data) -> Leader | None:
         """Returns the leader of an election, or None if it has none."""

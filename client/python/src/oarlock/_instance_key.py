@@ -1,10 +1,12 @@
 """The key of a registered instance, which operators may change, too."""
 
 import collections
+import contextlib
 import dataclasses
+import ipaddress
 from typing import NamedTuple
 
-from ._concurrency import Signal, start_thread
+from ._concurrency import Signal, logger, start_thread
 from ._ephemeral import EphemeralKey
 from ._errors import Error, NotProposed, Rejected, Unknown
 from ._registry import Health, Instance, encode_instance, parse_instance
@@ -62,6 +64,9 @@ class InstanceKey(EphemeralKey):
 
     A thread watches the key, and queues its changes. The background job takes them in, and writes only on the condition
     that it has seen the latest one.
+
+    If another process takes the key, the instance returns when the key is free. A caller who tries to write meanwhile
+    is told that the registration has ended, and then it does not return.
     """
 
     def __init__(self, runtime: Runtime, key: Data, value: Data) -> None:
@@ -79,6 +84,18 @@ class InstanceKey(EphemeralKey):
         self._missing_owner: int | None = None
         # The record as an operator has written it. Only its health and reason count.
         self._override: Instance | None = None
+        self._is_replaced = False
+        address = self._lowered(self._value).address
+        with contextlib.suppress(ValueError):
+            if ipaddress.ip_address(address).is_unspecified:
+                logger.warning("the address %s is only for listening; register one that others can reach", address)
+
+    @property
+    def is_registered(self) -> bool:
+        with self._runtime.locked():
+            session = self._session
+            known = self._known
+            return bool(not self._end and session and not session.ended.is_set and known and known.owner == session.id)
 
     def _stop(self, reason: Error) -> None:
         super()._stop(reason)
@@ -116,6 +133,10 @@ class InstanceKey(EphemeralKey):
             if reason := self._apply(self._changes.popleft()):
                 self._give_up(reason)
                 return False
+        if self._is_replaced:
+            if self._waiters:
+                self._give_up(self._taken_over())
+            return False
         if self._missing_owner == session.id:
             # Only a deregistration explains that a session outlives its key.
             self._confirm(session)
@@ -184,18 +205,22 @@ class InstanceKey(EphemeralKey):
         """Takes a change in. Returns the reason if it ends the registration."""
         if change.revision <= self._seen:
             return None
-        if change.cause == "request":
+        if change.cause == "request" and not self._is_replaced:
             return self._deregistered()
         record = change.record
         known = self._known
         if known and record is None and change.cause is None:
             self._missing_owner = known.owner
+        if record is None or record.owner in self._owners:
+            self._is_replaced = False
         # A resync may show an old record, because a failover has lost later writes.
         if record and record.mod_revision > self._seen and (record.owner, record.value) not in self._unconfirmed:
             # An operator's change keeps the owner.
             if known is None or record.owner != known.owner:
-                return self._taken_over()
-            self._override = parse_instance(record)
+                self._is_replaced = True
+                logger.warning("another process has registered %r; this one returns when the key is free", self.key)
+            elif not self._is_replaced:
+                self._override = parse_instance(record)
         if (record and record.mod_revision) != (known and known.mod_revision):
             self._unconfirmed.clear()
         self._known = record

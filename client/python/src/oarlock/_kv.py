@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from ._concurrency import now
+from ._concurrency import logger, now
 from ._errors import Closed, Compacted, Error, Invalid, Unknown
 from ._transport import Call
 from ._txn import (
@@ -90,6 +90,8 @@ def put(call: Call, key: Data, value: Data, options: WriteOptions) -> int:
 
 def delete(call: Call, key: Data, options: WriteOptions, *, prefix: bool) -> int:
     keys = prefix_range(key) if flag("prefix", prefix) else key_range(key)
+    if prefix and not key:
+        logger.warning("the prefix is empty, so this deletes every key, and ends all registrations")
     return get_int(_write(call, "Kv/Delete", {"range": keys}, options), "deleted")
 
 

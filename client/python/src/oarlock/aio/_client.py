@@ -3,13 +3,14 @@
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Self, TypeVar
 
-from .. import _claims, _kv
+from .. import _kv, _lock_specs
 from .._base import BaseClient
-from .._claims import LockRequest, LockSpec
+from .._claims import LockRequest
 from .._concurrency import Outcome, start_thread
 from .._ephemeral import EphemeralKey
 from .._instance_key import InstanceKey
 from .._kv import WriteOptions
+from .._lock_specs import LockSpec
 from .._pool import PoolMember, create_pool
 from .._registry import Health, Instance, encode_instance, instance_key, parse_health
 from .._transport import Call
@@ -146,19 +147,19 @@ class Client(BaseClient):
         self, name: Data, *, wait: float | None = None, metadata: Data = b"", lock_delay: float = 0
     ) -> Opening[Lock]:
         """Acquires a mutex. With ``async with``, a loss cancels the block. With ``await``, call `Lock.release`."""
-        return Opening(self._acquire(_claims.mutex(name, metadata, lock_delay), wait))
+        return Opening(self._acquire(_lock_specs.mutex(name, metadata, lock_delay), wait))
 
     def read_lock(
         self, name: Data, *, wait: float | None = None, metadata: Data = b"", lock_delay: float = 0
     ) -> Opening[Lock]:
         """Acquires a read/write lock together with other readers. Otherwise like `lock`."""
-        return Opening(self._acquire(_claims.read_write(name, "SHARED", metadata, lock_delay), wait))
+        return Opening(self._acquire(_lock_specs.read_write(name, "SHARED", metadata, lock_delay), wait))
 
     def write_lock(
         self, name: Data, *, wait: float | None = None, metadata: Data = b"", lock_delay: float = 0
     ) -> Opening[Lock]:
         """Acquires a read/write lock exclusively. Otherwise like `lock`."""
-        return Opening(self._acquire(_claims.read_write(name, "EXCLUSIVE", metadata, lock_delay), wait))
+        return Opening(self._acquire(_lock_specs.read_write(name, "EXCLUSIVE", metadata, lock_delay), wait))
 
     def semaphore(
         self,
@@ -171,7 +172,7 @@ class Client(BaseClient):
         lock_delay: float = 0,
     ) -> Opening[Lock]:
         """Acquires ``weight`` units of a semaphore. All callers must give the same capacity. Otherwise like `lock`."""
-        return Opening(self._acquire(_claims.semaphore(name, capacity, weight, metadata, lock_delay), wait))
+        return Opening(self._acquire(_lock_specs.semaphore(name, capacity, weight, metadata, lock_delay), wait))
 
     def campaign(
         self,
@@ -184,7 +185,7 @@ class Client(BaseClient):
         lock_delay: float = 0,
     ) -> Opening[Lock]:
         """Waits until this call is the leader of an election. Releasing the result resigns. Otherwise like `lock`."""
-        return Opening(self._acquire(_claims.election(name, value, priority, lock_delay, preempt=preempt), wait))
+        return Opening(self._acquire(_lock_specs.election(name, value, priority, lock_delay, preempt=preempt), wait))
 
     async def leader(self, name: Data) -> Leader | None:
         """Returns the leader of an election, or None if it has none."""
@@ -256,7 +257,8 @@ class Client(BaseClient):
 
         async def write() -> Registration:
             key = InstanceKey(self._core.runtime(), instance_key(service, instance), encode_instance(record))
-            return Registration(await _start_key(key), record)
+            await _start_key(key)
+            return Registration(key, record)
 
         return Opening(write())
 

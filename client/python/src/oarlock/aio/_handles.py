@@ -8,6 +8,7 @@ from typing import Any, Generic, Self, TypeVar
 from .._concurrency import Outcome, now
 from .._ephemeral import EphemeralKey
 from .._http import Connection
+from .._instance_key import InstanceKey
 from .._pool import DRAIN_TIMEOUT, PoolMember
 from .._readers import CacheReader, Reader, ResolverReader, RoutesReader
 from .._registry import Health, Instance, encode_instance, parse_health
@@ -224,9 +225,18 @@ class Ephemeral(_OwnedKey):
 class Registration(_OwnedKey):
     """A registered instance of a service. Leaving its ``async with`` block deregisters it."""
 
-    def __init__(self, key: EphemeralKey, instance: Instance) -> None:
+    def __init__(self, key: InstanceKey, instance: Instance) -> None:
         super().__init__(key)
+        self._instance_key = key
         self._instance = instance
+
+    @property
+    def is_registered(self) -> bool:
+        """Whether the record is this process's, as far as the client knows.
+
+        If another process registers the same instance, this one returns when that one has gone.
+        """
+        return self._instance_key.is_registered
 
     async def set_health(self, health: Health | str, reason: str = "") -> None:
         """Changes the health, for example to ``"draining"`` before a shutdown. See `oarlock.Registration`."""
