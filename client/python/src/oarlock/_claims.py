@@ -15,6 +15,7 @@ import itertools
 import logging
 import math
 
+from ._blocks import BlockTracker
 from ._concurrency import Signal, logger, now, retry_pause, start_thread
 from ._errors import Error, NotHeld, NotProposed, Rejected, Taken, Unknown, closed_error, is_temporary
 from ._lock_specs import LockSpec
@@ -99,6 +100,9 @@ class ClaimTable:
         self._claims[claim.number] = claim
         return claim
 
+    def has_waiter(self, name: str) -> bool:
+        return any(claim.name == name and claim.state is _State.WAITING for claim in self._claims.values())
+
     def give_up(self, claim: _Claim) -> None:
         claim.request = None
         claim.unwanted.set()
@@ -115,8 +119,9 @@ class ClaimTable:
             # The removal judges the claim again when it is done.
             pass
         elif claim.state is not _State.ABSENT:
-            claim.is_being_removed = True
+            # In this order, an interrupt in between causes a second removal, instead of none.
             self._runtime.background.submit(lambda: self._remove(claim))
+            claim.is_being_removed = True
         elif claim.is_answered:
             # If a delayed `Acquire` still creates the claim, the stream reports one that the table lacks.
             claim.removed.set()
@@ -244,10 +249,17 @@ class LockRequest:
         self._error: Error | None = None
         self._last_failure: Error | None = None
         self._may_have_preempted = False
-        self._is_over = False
+        # Callers set this before they call `abandon` or `release`, which an interrupt may cut short.
+        self.is_over = False
+        # Whether the program released the lock while it still held it.
+        self.was_released = False
+        self.block: BlockTracker | None = None
+        self._work_ended = Signal()
+        self._warn_at: float | None = None
 
     def start(self) -> None:
         self._runtime.attach(self)
+        self._runtime.periodic_checks.add(self._check_owner)
         self._runtime.acquirers.submit(self._acquire)
 
     def poll(self) -> "Grant | None":
@@ -290,11 +302,39 @@ class LockRequest:
     def abandon(self) -> None:
         """Ends the request. If it has got the lock, the program loses it before the cluster hears of it."""
         with self._runtime.locked():
-            self._is_over = True
+            self.is_over = True
             if self._hold:
                 self._hold.lose("released")
             self._drop_claim()
             self._runtime.detach(self)
+            self._runtime.periodic_checks.discard(self._check_owner)
+
+    def begin_work(self, owner: object) -> None:
+        """Makes the client's `close` wait for `release`."""
+        with self._runtime.locked():
+            self._runtime.running_work[self._work_ended] = owner
+
+    def release(self) -> None:
+        with self._runtime.locked():
+            if self._hold and self._hold.valid_for():
+                self.was_released = True
+            self._work_ended.set()
+            self._runtime.running_work.pop(self._work_ended, None)
+            self.abandon()
+
+    def _check_owner(self) -> None:
+        """Finishes an interrupted release, and warns once of a lost lock that blocks others."""
+        if self.is_over or (self.block and self.block.has_ended()):
+            self.release()
+        elif self._hold and self._hold.cause and self._claim and self._warn_at != math.inf:
+            # Only the program knows when its work has stopped, so the client must not release the lock.
+            table = self._claim.table
+            self._warn_at = self._warn_at or now() + self._runtime.settings.session_timeout
+            has_waiter = table.has_waiter(self.spec.name)
+            if has_waiter or now() >= self._warn_at:
+                self._warn_at = math.inf
+                result = "this client waits behind it" if has_waiter else "it blocks others"
+                table.session.warn("%r is lost but not released, so %s; call release()", self.spec.name, result)
 
     def fail(self, error: Error) -> None:
         if self._hold is None:
@@ -326,24 +366,24 @@ class LockRequest:
             self.fail(NotHeld(self.spec.name, cause))
 
     def _drop_claim(self) -> None:
-        claim, self._claim = self._claim, None
-        if claim:
+        if claim := self._claim:
             claim.table.give_up(claim)
+            self._claim = None
 
     def _queue_again(self) -> None:
         self._drop_claim()
-        if not self._is_over:
+        if not self.is_over:
             self._runtime.acquirers.submit(self._acquire)
 
     def _acquire(self) -> None:
         """Makes one claim. Runs in the background."""
         runtime = self._runtime
-        if self._is_over:
+        if self.is_over:
             return
         try:
             session = runtime.session()
             with runtime.mutex:
-                if self._is_over or session.ended.is_set:
+                if self.is_over or session.ended.is_set:
                     self._queue_again()
                     return
                 claim = self._claim = ClaimTable.of(session).add(self)
@@ -377,7 +417,7 @@ class LockRequest:
 
     def _acquire_failed(self, claim: _Claim | None, error: Error) -> None:
         may_repeat = is_temporary(error) or error.code == SESSION_NOT_FOUND
-        if may_repeat and not self._is_over:
+        if may_repeat and not self.is_over:
             if self._wait == math.inf and self._last_failure is None:
                 logger.warning("still trying to acquire %r: %s", self.spec.name, error)
             self._runtime.closed.wait(retry_pause())
@@ -398,14 +438,12 @@ class Grant:
     """A lock that has reached the program."""
 
     def __init__(self, request: LockRequest, claim: _Claim, state: HoldState) -> None:
-        self._request = request
+        self.request = request
         self._claim = claim
         self.state = state
         self.timeout = state.runtime.settings.timeout
         # The wait for the release after a cancellation or Ctrl-C. The release continues in the background.
         self.interrupted_timeout = min(self.timeout, 1.0)
-        # Whether the program released the lock while it still held it.
-        self.was_released = False
 
     @property
     def is_confirmed(self) -> bool:
@@ -414,16 +452,13 @@ class Grant:
 
     def release(self) -> Signal:
         """Begins the release, and returns the signal of its end."""
-        with self.state.runtime.locked():
-            if self.state.valid_for():
-                self.was_released = True
-            self._request.abandon()
+        self.request.release()
         return self._claim.removed
 
     def loss(self) -> NotHeld | None:
         """Returns the error for a loss that the program did not cause by its own release."""
         cause = self.state.cause
-        return None if cause is None or self.was_released else NotHeld(self.state.guard.name, cause)
+        return None if cause is None or self.request.was_released else NotHeld(self.state.guard.name, cause)
 
     def proclaim(self, value: Data, call: Call) -> None:
         name = self.state.guard.name

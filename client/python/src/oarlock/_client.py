@@ -20,7 +20,7 @@ from ._txn import Compare, Operation, TxnResult
 from ._types import CasResult, GuardLike, Leader, Record, Records
 from ._views import CacheView, ResolverView, RoutesView
 from ._watch import KeyStream, LeaderStream
-from ._wire import Data
+from ._wire import Data, seconds
 
 # Seconds between two looks at a `cancel` event, which cannot wake a waiter by itself.
 _CANCEL_INTERVAL = 0.05
@@ -50,10 +50,19 @@ class Client(BaseClient):
     def __exit__(self, *exc_info: object) -> None:
         self.close()
 
-    def close(self) -> None:
-        """Gives up all locks, shards and ephemeral keys. Waiting calls and later ones raise `Closed`."""
-        if finish := self._core.close():
-            finish()
+    def close(self, timeout: float | None = None) -> None:
+        """Gives up all locks, shards and ephemeral keys. Waiting calls and later ones raise `Closed`.
+
+        Locks, leads and shards count as lost at once, but others get them only when their ``with`` blocks and
+        functions have ended. If one of those calls `close`, it returns at once, and finishes in the background.
+
+        Args:
+            timeout: The longest wait; by default, the client's timeout. If work is still running then, the session is
+                left to expire. Telling the cluster may take one more second.
+        """
+        limit = None if timeout is None else seconds("timeout", timeout)
+        if shutdown := self._core.close():
+            shutdown.run(limit, threading.get_ident())
 
     def get(self, key: Data) -> Record | None:
         """Returns the record of a key, or None if it does not exist."""
@@ -326,5 +335,6 @@ class Client(BaseClient):
                 pause = request.time_to_next_poll()
                 request.changed.wait(pause if cancel is None else min(pause, _CANCEL_INTERVAL))
         except BaseException:
+            request.is_over = True
             request.abandon()
             raise

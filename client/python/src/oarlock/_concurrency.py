@@ -178,27 +178,32 @@ class Workers:
         self._mutex = threading.RLock()
         self._jobs: collections.deque[Callable[[], object]] = collections.deque()
         self._idle: list[Signal] = []
-        self._count = 0
+        # A token for each thread. Unlike a count, it stays right if an interrupt hides whether a thread started.
+        self._threads: set[object] = set()
         self._is_closed = False
         self._is_abandoned = False
 
     def submit(self, job: Callable[[], object]) -> None:
         if self._is_abandoned:
             return
-        with self._mutex:
-            self._jobs.append(job)
-            if self._idle:
-                self._idle.pop().set()
-                return
-            if self._count >= self._size:
-                return
-            self._count += 1
+        token = object()
         try:
-            start_thread(self._name, self._work)
-        except RuntimeError:
             with self._mutex:
-                self._count -= 1
-                if self._count == 0:
+                self._jobs.append(job)
+                if self._idle:
+                    self._idle[-1].set()
+                    del self._idle[-1:]
+                    return
+                if len(self._threads) >= self._size:
+                    return
+                self._threads.add(token)
+            start_thread(self._name, lambda: self._work(token))
+        except BaseException as error:
+            with self._mutex:
+                self._threads.discard(token)
+                if not isinstance(error, RuntimeError):
+                    raise
+                if not self._threads:
                     self._jobs.clear()
                     raise
 
@@ -214,8 +219,8 @@ class Workers:
         self._is_abandoned = True
         self._jobs.clear()
 
-    def _work(self) -> None:
-        while job := self._next_job():
+    def _work(self, token: object) -> None:
+        while job := self._next_job(token):
             try:
                 job()
             except Exception:
@@ -223,17 +228,18 @@ class Workers:
             # An idle thread must not keep the job's client alive.
             del job
 
-    def _next_job(self) -> Callable[[], object] | None:
+    def _next_job(self, token: object) -> Callable[[], object] | None:
         wake = Signal()
         has_timed_out = False
         while not self._is_abandoned:
             with self._mutex:
+                self._threads.add(token)
                 with contextlib.suppress(ValueError):
                     self._idle.remove(wake)
                 if self._jobs:
                     return self._jobs.popleft()
-                if self._is_closed or (has_timed_out and self._count > 1):
-                    self._count -= 1
+                if self._is_closed or (has_timed_out and len(self._threads) > 1):
+                    self._threads.discard(token)
                     return None
                 wake.clear()
                 self._idle.append(wake)

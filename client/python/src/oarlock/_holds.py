@@ -1,10 +1,12 @@
 """Locks, leads and shards as the program sees them."""
 
+import functools
 import inspect
 import threading
 from collections.abc import Callable
 from typing import NoReturn, Self
 
+from ._blocks import BlockTracker, tracked_exit
 from ._claims import Grant
 from ._concurrency import Signal, logger, start_thread
 from ._errors import Invalid, NotHeld
@@ -95,6 +97,8 @@ class Lock(Hold):
         super().__init__(grant.state)
         self._grant = grant
         self._is_entered = False
+        self._block = grant.request.block = BlockTracker(self, functools.partial(_leave_block, grant))
+        self._take_exit = self._block.take_exit
 
     def __enter__(self) -> Self:
         # Leaving an inner block would release the lock, and the outer one would go on without it.
@@ -102,19 +106,17 @@ class Lock(Hold):
             raise Invalid(f"the block of {self.name!r} was already entered; locks are not reentrant")
         self._is_entered = True
         try:
+            self._block.enter()
+            self._grant.request.begin_work(threading.get_ident())
             self.check()
         except BaseException:
             self._grant.release()
             raise
         return self
 
+    @tracked_exit
     def __exit__(self, exc_type: type[BaseException] | None, *exc_info: object) -> None:
-        released = self._grant.release()
-        loss = self._grant.loss()
-        if loss is None:
-            released.wait(self._grant.interrupted_timeout if exc_type is KeyboardInterrupt else self._grant.timeout)
-        elif exc_type is None:
-            raise loss
+        _leave_block(self._grant, exc_type)
 
     def release(self) -> bool:
         """Releases the lock, or resigns. It may be called twice, and after a loss.
@@ -122,11 +124,22 @@ class Lock(Hold):
         Returns:
             Whether the cluster confirmed it within the client's timeout. If not, the client keeps trying.
         """
+        self._grant.request.is_over = True
         return self._grant.release().wait(self._grant.timeout) and self._grant.is_confirmed
 
     def proclaim(self, value: Data) -> None:
         """Replaces the leader's value, or the lock's metadata. Raises `NotHeld` if it is lost."""
         self._grant.proclaim(value, self._state.runtime.transport.call())
+
+
+def _leave_block(grant: Grant, exc_type: type[BaseException] | None, *exc_info: object) -> None:
+    grant.request.is_over = True
+    released = grant.release()
+    loss = grant.loss()
+    if loss is None:
+        released.wait(grant.interrupted_timeout if exc_type is KeyboardInterrupt else grant.timeout)
+    elif exc_type is None:
+        raise loss
 
 
 class Shard(Hold):
@@ -163,13 +176,16 @@ class ThreadRunner:
     def start(self, job: Job) -> None:
         start_thread(f"shard-{job.shard}", lambda: self._run(job))
 
+    def has_ended(self) -> bool:
+        return False
+
     def is_inside_job(self) -> bool:
         return threading.current_thread() in self._threads
 
     def _run(self, job: Job) -> None:
         self._threads.add(threading.current_thread())
         try:
-            if job.may_begin():
+            if job.may_begin(threading.get_ident()):
                 self._call(job)
         except Exception as error:
             if not job.is_expected(error):

@@ -72,12 +72,12 @@ class Job:
     def __str__(self) -> str:
         return f"{'work on' if self.hold else 'preparing for'} shard {self.shard!r} of {self._member.pool!r}"
 
-    def may_begin(self) -> bool:
+    def may_begin(self, owner: object) -> bool:
         with self._runtime.locked():
             if self.stop.is_set or (self.hold and not self.hold.valid_for()):
                 return False
             if self.hold:
-                self._runtime.running_work.add(self._returned)
+                self._runtime.running_work[self._returned] = owner
             return True
 
     def is_expected(self, error: Exception) -> bool:
@@ -91,7 +91,7 @@ class Job:
             if self.hold:
                 self.hold.lost.unsubscribe(self.stop.set)
                 self.hold.lose("released")
-            self._runtime.running_work.discard(self._returned)
+            self._runtime.running_work.pop(self._returned, None)
             self._returned.set()
             return is_needed
 
@@ -108,6 +108,9 @@ class Runner(Protocol):
 
     def start(self, job: Job) -> None:
         """Runs a job elsewhere. Raises `RuntimeError` if that is impossible."""
+
+    def has_ended(self) -> bool:
+        """Returns whether no job can run or finish any more, because its event loop is closed."""
 
     def is_inside_job(self) -> bool:
         """Returns whether the caller is a job, which must not wait for its own end."""
@@ -127,7 +130,6 @@ class PoolMember:
         self._names = {"pool": encode(pool), "instance": encode(instance)}
         self._properties = {"address": address, "zone": zone}
         self._runner = runner
-        self.is_inside_job = runner.is_inside_job
         # Starting a thousand threads takes too long for the mutex.
         self._starter = Workers("shard-starter", 1)
         self._slots: dict[str, _Slot] = {}
@@ -161,6 +163,7 @@ class PoolMember:
                 runtime.detach(self)
                 raise
             runtime.pool_members[self.pool, self._instance] = self
+            runtime.periodic_checks.add(self._check_runner)
         return self._started
 
     def leave(self, drain: float) -> tuple[Signal, float]:
@@ -175,7 +178,7 @@ class PoolMember:
                     # The interpreter is exiting. The instance leaves with its session.
                     self._stop()
                     return self._left, 0
-        return self._left, 0 if self.is_inside_job() else drain + 2 * self.runtime.settings.timeout
+        return self._left, 0 if self._runner.is_inside_job() else drain + 2 * self.runtime.settings.timeout
 
     def client_closed(self) -> None:
         self._is_leaving = True
@@ -383,6 +386,17 @@ class PoolMember:
 
     # Leaving
 
+    def _check_runner(self) -> None:
+        if not self._runner.has_ended():
+            return
+        if self._session and not self._is_leaving:
+            self._session.warn("%s leaves, because its event loop is closed", self)
+        self._stop()
+        for job in [slot.job for slot in self._slots.values() if slot.job]:
+            job.returned()
+            job.finish()
+        self.leave(0)
+
     def _stop(self) -> None:
         self._stopped.set()
         for slot in list(self._slots.values()):
@@ -416,6 +430,7 @@ class PoolMember:
             if runtime.pool_members.get((self.pool, self._instance)) is self:
                 del runtime.pool_members[self.pool, self._instance]
             runtime.detach(self)
+            runtime.periodic_checks.discard(self._check_runner)
         if not runtime.is_abandoned:
             self._starter.close()
         self._left.set()

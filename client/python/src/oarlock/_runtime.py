@@ -8,10 +8,11 @@ import weakref
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Protocol
 
-from ._concurrency import Outcome, Signal, Workers, logger, now, start_thread
-from ._errors import Error, NotProposed, closed_error
+from ._concurrency import Outcome, Signal, Workers, logger, start_thread
+from ._errors import NotProposed, closed_error
 from ._session import Session
 from ._settings import Settings
+from ._shutdown import Shutdown
 from ._transport import Call, Transport
 
 if TYPE_CHECKING:
@@ -61,8 +62,10 @@ class Runtime:
         self.ephemeral_keys: dict[bytes, EphemeralKey] = {}
         # Each resource keeps the client alive, so that `Client().lock("a")` stays held.
         self._resources: dict[Resource, Core | None] = {}
-        # The end of each call of `work` that has not returned.
-        self.running_work: set[Signal] = set()
+        # The end of each lock's block and each call of `work` that is running, with its thread or task.
+        self.running_work: dict[Signal, object] = {}
+        # Called under the mutex a few times a second, while there is a session.
+        self.periodic_checks: set[Callable[[], None]] = set()
         self._session: Session | None = None
         self._opening: Outcome[Session] | None = None
         _runtimes.add(weakref.ref(self, _runtimes.discard))
@@ -124,21 +127,19 @@ class Runtime:
         self.background.submit(lambda: logger.debug("opened session %d", session.id))
         return session
 
-    def close(self) -> Callable[[], None] | None:
-        """Ends everything within the process. Returns a function that tells the cluster, if that is needed."""
+    def close(self) -> Shutdown | None:
+        """Ends everything within the process. Returns the steps that have to wait, if there are any."""
         with self.locked():
             if self.closed.is_set:
                 return None
             session = self._session
             is_alive = session is not None and not session.ended.is_set
-            is_inside_work = any(member.is_inside_job() for member in self.pool_members.values())
+            work = self.running_work.copy()
             self._end("closed")
         self.transport.close()
         for workers in (self.acquirers, self.background, self.callers):
             workers.close()
-        if session is None or not is_alive:
-            return None
-        return lambda: self._close_session(session, 0 if is_inside_work else self.settings.timeout)
+        return Shutdown(self.transport, session if is_alive else None, work) if is_alive or work else None
 
     def _end(self, cause: str) -> None:
         self.closed.set()
@@ -149,21 +150,7 @@ class Runtime:
         for resource in self._resources.copy():
             resource.client_closed()
         self._resources.clear()
-
-    def _close_session(self, session: Session, wait_for_work: float) -> None:
-        # Closing the session hands its shards to other members at once, so their work must have returned.
-        deadline = now() + wait_for_work
-        if not all(ended.wait(deadline - now()) for ended in self.running_work.copy()):
-            logger.debug("work on a shard is still running, so session %d is left to expire", session.id)
-            return
-        transport = self.transport.successor()
-        try:
-            # Soon after its validity, the session expires anyway.
-            session.close(transport.call(min(self.settings.timeout, max(session.valid_until - now(), 0) + 1)))
-        except Error as error:
-            logger.debug("session %d is left to expire: %s", session.id, error)
-        finally:
-            transport.close()
+        self.periodic_checks.clear()
 
 
 class Core:
@@ -203,7 +190,7 @@ class Core:
     def call(self) -> Call:
         return self.transport().call()
 
-    def close(self) -> Callable[[], None] | None:
+    def close(self) -> Shutdown | None:
         self.is_closed = True
         finishers = [runtime.close() for runtime in self._runtimes.copy().values()]
         return next(filter(None, finishers), None)

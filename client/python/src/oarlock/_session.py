@@ -3,6 +3,7 @@
 Methods that change state need the runtime's mutex, unless they take it themselves.
 """
 
+import contextlib
 import logging
 import os
 from collections.abc import Callable
@@ -67,7 +68,7 @@ class Session:
         if self._was_valid:
             self._was_valid = False
             self._lose_holds("unconfirmed")
-            self._warn("the cluster has not confirmed session %d in time; its locks and shards count as lost", self.id)
+            self.warn("the cluster has not confirmed session %d in time; its locks and shards count as lost", self.id)
         return 0
 
     def end(self, cause: str) -> None:
@@ -77,7 +78,7 @@ class Session:
             self._lose_holds(cause)
             self.ended.set()
             if cause == "expired":
-                self._warn("session %d has expired", self.id)
+                self.warn("session %d has expired", self.id)
 
     def check_cluster(self, message: Json) -> None:
         """Ends the session if a message comes from another site's timeline, which may lack the session's locks."""
@@ -119,13 +120,17 @@ class Session:
         for hold in self.holds.copy():
             hold.lose(cause)
 
-    def _warn(self, message: str, *arguments: object) -> None:
+    def warn(self, message: str, *arguments: object) -> None:
         # Log handlers are the program's code, and may block.
         self.runtime.background.submit(lambda: logger.log(logging.WARNING, message, *arguments))
 
     def _report_losses(self) -> None:
         while not self.ended.is_set:
             with self.runtime.mutex:
+                for check in self.runtime.periodic_checks.copy():
+                    # If no thread can be started now, the next round tries again.
+                    with contextlib.suppress(RuntimeError):
+                        check()
                 left = self.valid_for()
             self.ended.wait(min(left or _TIMER_SLICE, _TIMER_SLICE))
 
@@ -140,7 +145,7 @@ class Session:
             sent = now()
             if sent - due > self._timeout / 6:
                 reason = "the process was paused, or a thread or greenlet did not yield"
-                self._warn("a keep-alive starts %.1f s late: %s", sent - due, reason)
+                self.warn("a keep-alive starts %.1f s late: %s", sent - due, reason)
             is_confirmed = self._attempt_keep_alive(senders, sent)
             due = max(sent + self._timeout / 3, now()) if is_confirmed else now() + self._timeout / 20
             if not is_confirmed and self.runtime.transport.paused_at >= sent:

@@ -1,5 +1,6 @@
 """The asyncio client."""
 
+import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Self, TypeVar
 
@@ -18,7 +19,7 @@ from .._txn import Compare, Operation, TxnResult
 from .._types import CasResult, GuardLike, Leader, Record, Records
 from .._views import CacheView, ResolverView, RoutesView, View
 from .._watch import KeyStream, LeaderStream
-from .._wire import Data
+from .._wire import Data, seconds
 from ._handles import Cache, Ephemeral, Membership, Observation, Registration, Resolver, Routes, Watch, wait_for_start
 from ._holds import Lock, Shard, TaskRunner
 from ._waiting import Opening, run_call, wait
@@ -42,11 +43,13 @@ class Client(BaseClient):
     async def __aexit__(self, *exc_info: object) -> None:
         await self.close()
 
-    async def close(self) -> None:
-        """Gives up all locks, shards and ephemeral keys. Waiting calls and later ones raise `Closed`."""
-        if finish := self._core.close():
+    async def close(self, timeout: float | None = None) -> None:
+        """Cancels work under locks, leads and shards, waits for it, and gives them up. See `oarlock.Client.close`."""
+        limit = None if timeout is None else seconds("timeout", timeout)
+        if shutdown := self._core.close():
+            caller = asyncio.current_task()
             closed = Outcome[None]()
-            start_thread("close", lambda: closed.run(finish))
+            start_thread("close", lambda: closed.run(lambda: shutdown.run(limit, caller)))
             await wait(closed)
 
     async def get(self, key: Data) -> Record | None:
@@ -279,6 +282,7 @@ class Client(BaseClient):
                 await wait(request.changed, request.time_to_next_poll())
             return Lock(grant)
         except BaseException:
+            request.is_over = True
             request.abandon()
             raise
 

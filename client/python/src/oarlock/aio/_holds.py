@@ -56,8 +56,9 @@ class Lock(Hold):
         if self._task is not None:
             raise Invalid(f"a task is already inside the block of {self.name!r}; locks are not reentrant")
         try:
-            self.check()
             task = asyncio.current_task()
+            self._grant.request.begin_work(task)
+            self.check()
             if task is None:
                 raise RuntimeError("a lock's block must be inside a task")
         except BaseException:
@@ -70,6 +71,7 @@ class Lock(Hold):
 
     async def __aexit__(self, exc_type: type[BaseException] | None, *exc_info: object) -> None:
         task, self._task = self._task, None
+        self._grant.request.is_over = True
         released = self._grant.release()
         loss = self._grant.loss()
         # As in `asyncio.timeout`, a cancellation by somebody else stays a cancellation.
@@ -83,7 +85,7 @@ class Lock(Hold):
             raise loss
 
     def _cancel_block(self) -> None:
-        if self._task is not None and not self._grant.was_released:
+        if self._task is not None and not self._grant.request.was_released:
             self._has_cancelled = self._task.cancel()
 
     async def release(self) -> bool:
@@ -141,6 +143,9 @@ class TaskRunner:
     def start(self, job: Job) -> None:
         self._loop.call_soon_threadsafe(self._create_task, job, context=self._context.copy())
 
+    def has_ended(self) -> bool:
+        return self._loop.is_closed()
+
     def is_inside_job(self) -> bool:
         try:
             return asyncio.current_task() in self._tasks
@@ -166,7 +171,7 @@ class TaskRunner:
             job.hold.lost.subscribe(in_loop(cancel))
 
     async def _call(self, job: Job) -> None:
-        if not job.may_begin():
+        if not job.may_begin(asyncio.current_task()):
             return
         try:
             if job.hold is not None:
