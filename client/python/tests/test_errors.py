@@ -40,13 +40,13 @@ READS = {
     "routes",
     "resolve",
 }
-UNAFFECTED_BY_OUTAGES = {"close"}
+NEVER_TIME_OUT = {"close", "health", "lead"}
 
 
 class FailedWriteTest(OutageTest):
     def test_no_write_happens_after_not_proposed(self) -> None:
         calls = {name for name, _ in inspect.getmembers(oarlock.Client, inspect.isfunction) if name[0] != "_"}
-        self.assertEqual(calls, WRITES.keys() | READS | UNAFFECTED_BY_OUTAGES)
+        self.assertEqual(calls, WRITES.keys() | READS | NEVER_TIME_OUT)
         asyncio.run(self.fail_all_writes())
 
     async def fail_all_writes(self) -> None:

@@ -1,15 +1,20 @@
-"""The commands of the README install the package outside of the checkout."""
+"""The commands of the README install the package outside of the checkout, and its service works."""
 
+import os
+import re
 import shutil
 import subprocess
 import sys
 import tempfile
 import tomllib
 import unittest
+from http.client import HTTPConnection
 from pathlib import Path
 
+from members import HOST, Processes, free_ports, wait_until
+
 from . import PROJECT
-from .support import environment
+from .support import PROGRAMS, TIMEOUT, ClientTest, endpoint, environment
 
 CHECK = """
 import importlib.metadata, importlib.resources, oarlock, oarlock.aio
@@ -20,11 +25,17 @@ print(importlib.metadata.version("oarlock-client"))
 """
 
 
+def readme_file(name: str) -> str:
+    (text,) = re.findall(rf"```python\n# {name}\n(.*?)```", (PROJECT / "README.md").read_text(), re.DOTALL)
+    return str(text)
+
+
 class InstallTest(unittest.TestCase):
     def run_command(self, *command: str | Path) -> str:
         variables = {name: value for name, value in environment().items() if not name.startswith(("PYTHON", "GIT_"))}
+        variables["PATH"] = f"{PROGRAMS.resolve()}{os.pathsep}{variables['PATH']}"
         result = subprocess.run(command, cwd=self.folder, env=variables, capture_output=True, text=True, check=False)
-        self.assertEqual(result.returncode, 0, result.stderr)
+        self.assertEqual(result.returncode, 0, result.stdout + result.stderr)
         return result.stdout.strip()
 
     def test_from_a_directory_and_from_a_git_url(self) -> None:
@@ -42,3 +53,33 @@ class InstallTest(unittest.TestCase):
         for source in (str(PROJECT), f"git+{repository.as_uri()}#subdirectory=client/python"):
             self.run_command(python, "-m", "pip", "install", "--disable-pip-version-check", "--force-reinstall", source)
             self.assertEqual(self.run_command(python, "-c", CHECK), version)
+
+        with self.subTest("the README's unit test"):
+            for name in ("service.py", "test_service.py"):
+                (self.folder / name).write_text(readme_file(name))
+            self.run_command(
+                python, "-m", "pip", "install", "--disable-pip-version-check", "--no-compile", "pytest==9.2.0"
+            )
+            self.assertIn("1 passed", self.run_command(python, "-m", "pytest", "-W", "error", "test_service.py"))
+
+
+class ServiceTest(ClientTest):
+    def test_service_leads_reports_readiness_and_shuts_down(self) -> None:
+        (port,) = free_ports(1)
+        processes = self.enterContext(Processes(environment=environment()))
+        command = [sys.executable, "-c", readme_file("service.py")]
+        service = processes.spawn(
+            "service", command, {"OARLOCK_ENDPOINTS": endpoint(), "HOST": HOST, "PORT": str(port)}
+        )
+
+        def is_ready() -> bool:
+            probe = HTTPConnection(HOST, port, timeout=TIMEOUT)
+            probe.request("GET", "/")
+            with probe.getresponse() as response:
+                return response.status == 200
+
+        wait_until(lambda: self.client.get("/billing/runs"), "the leader's work")
+        wait_until(is_ready, "readiness")
+        service.terminate()
+        self.assertEqual(service.wait(TIMEOUT), 0)
+        self.assertIsNone(self.client.leader("billing"))

@@ -1,5 +1,7 @@
 """The client's retries and its log while the cluster is down or refuses."""
 
+import threading
+import time
 import unittest
 
 from members import wait_until
@@ -36,13 +38,32 @@ class RetryTest(OutageTest):
 
     def test_outage_is_reported_and_all_views_resume(self) -> None:
         caches = [self.client.cache("/") for _ in range(20)]
+        self.assertEqual(self.client.health().session, "none")
+        self.client.lock("lock")
+        self.assertEqual(self.client.health().session, "valid")
         with self.assertLogs("oarlock", "WARNING") as log:
             self.member.kill()
             wait_until(lambda: any(f"cannot connect to {self.member.url}" in line for line in log.output), "the cause")
+        health = self.client.health()
+        self.assertIn("cannot connect", health.unreachable)
+        self.assertEqual((len(health.views), health.is_ready(max_age=1)), (20, False))
 
         self.restart()
+        restarted = time.monotonic()
+        wait_until(lambda: caches[0].age < time.monotonic() - restarted, "a heartbeat")
         self.client.put("/key", "")
         wait_until(lambda: all("/key" in cache for cache in caches), "all caches")
+        wait_until(lambda: self.client.health().is_ready(), "readiness")
+        caches[0].close()
+        self.assertEqual(len(self.client.health().views), 19)
+
+    def test_candidate_without_a_session_is_not_ready(self) -> None:
+        self.member.kill()
+        threading.Thread(target=self.client.lead, args=["election", print]).start()
+        wait_until(lambda: self.client.health().session == "opening", "the campaign")
+        self.assertFalse(self.client.health().is_ready())
+        self.client.close()
+        self.assertEqual(self.client.health(), oarlock.ClientHealth("closed"))
 
 
 class PauseTest(unittest.TestCase):

@@ -27,6 +27,7 @@ from ._errors import (
     Unknown,
 )
 from ._handles import Cache, Ephemeral, Membership, Observation, Registration, Resolver, Routes, Watch
+from ._health import ClientHealth, ViewHealth
 from ._holds import Hold, Lock, Shard
 from ._registry import Health, Instance
 from ._txn import Add, Compare, CreateRevision, Delete, Get, ModRevision, Operation, Put, TxnResult, Value, Version
@@ -40,6 +41,7 @@ __all__ = [
     "Cancelled",
     "CasResult",
     "Client",
+    "ClientHealth",
     "Closed",
     "Compacted",
     "Compare",
@@ -77,6 +79,7 @@ __all__ = [
     "Unknown",
     "Value",
     "Version",
+    "ViewHealth",
     "Watch",
 ]
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 
+from ._health import ClientHealth, health_of
 from ._runtime import Core
 from ._settings import FilePath, LoginSettings, TlsSettings, make_settings
 from ._wire import flag
@@ -59,3 +60,7 @@ class BaseClient:
     def closed(self) -> bool:
         """Whether ``close`` was called."""
         return self._core.is_closed
+
+    def health(self) -> ClientHealth:
+        """Returns the session's state and each view's age. It never waits for the cluster, and needs no ``await``."""
+        return health_of(self._core)

@@ -236,6 +236,8 @@ class ClaimTable:
 class LockRequest:
     """One call that acquires a lock. The caller calls `start`, then `poll` after each change, or `abandon`."""
 
+    needs_session = True
+
     def __init__(self, runtime: Runtime, spec: LockSpec, wait: float | None) -> None:
         self._runtime = runtime
         self.spec = spec

@@ -8,11 +8,12 @@ from . import _kv, _lock_specs
 from ._base import BaseClient
 from ._claims import LockRequest
 from ._ephemeral import EphemeralKey
-from ._errors import Cancelled
+from ._errors import Cancelled, Error
 from ._handles import Cache, Ephemeral, Membership, Observation, Registration, Resolver, Routes, Watch
-from ._holds import Lock, Shard, ThreadRunner
+from ._holds import Lock, Shard, ThreadRunner, check_blocking
 from ._instance_key import InstanceKey
 from ._kv import WriteOptions
+from ._leading import Term
 from ._lock_specs import LockSpec
 from ._pool import PoolMember, create_pool
 from ._registry import Health, Instance, encode_instance, instance_key, parse_health
@@ -247,6 +248,37 @@ class Client(BaseClient):
             preempt: Take the lead from a leader with a lower priority, instead of waiting for a vacancy.
         """
         return self._acquire(_lock_specs.election(name, value, priority, lock_delay, preempt=preempt), wait, cancel)
+
+    def lead(
+        self,
+        name: Data,
+        function: Callable[[Lock], object],
+        *,
+        value: Data = b"",
+        priority: int = 0,
+        preempt: bool = False,
+        lock_delay: float = 0,
+    ) -> None:
+        """Campaigns, and calls ``function`` with the lead. After a loss, it releases the lead and campaigns again.
+
+        The call returns when the client is closed, or when ``function`` returns without a loss, which resigns. It
+        passes exceptions on, except this package's after a loss. `campaign` describes the other arguments.
+
+        Args:
+            function: Runs in the caller's thread, and must end soon after ``lead.lost`` is set.
+        """
+        check_blocking(function)
+        spec = _lock_specs.election(name, value, priority, lock_delay, preempt=preempt)
+        while not self.closed:
+            with Term(self._core) as term, self._acquire(spec, None, None) as lead:
+                term.grant = lead._grant
+                try:
+                    function(lead)
+                except (Error, ExceptionGroup):
+                    term.check(self._core.call())
+                    raise
+                term.check(self._core.call())
+                return
 
     def leader(self, name: Data) -> Leader | None:
         """Returns the leader of an election, or None if it has none."""

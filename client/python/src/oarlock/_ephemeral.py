@@ -25,6 +25,8 @@ class _Waiter:
 class EphemeralKey:
     """One key. At most one background job at a time brings the cluster in line with the wanted value."""
 
+    needs_session = True
+
     def __init__(self, runtime: Runtime, key: Data, value: Data) -> None:
         self._runtime = runtime
         self.timeout = runtime.settings.timeout

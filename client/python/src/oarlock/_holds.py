@@ -161,13 +161,17 @@ class Shard(Hold):
         return self._stop
 
 
+def check_blocking(function: object) -> None:
+    if not callable(function) or inspect.iscoroutinefunction(function):
+        raise TypeError(f"expected a blocking function, not {function!r}; oarlock.aio takes coroutines")
+
+
 class ThreadRunner:
     """Runs the program's functions for shards, each call in a thread of its own."""
 
     def __init__(self, work: Callable[[Shard], object], prepare: Callable[[str], object] | None) -> None:
         for function in (work, prepare or work):
-            if not callable(function) or inspect.iscoroutinefunction(function):
-                raise TypeError(f"expected a blocking function, not {function!r}; oarlock.aio takes coroutines")
+            check_blocking(function)
         self._work = work
         self._prepare = prepare
         self.has_prepare = prepare is not None

@@ -121,6 +121,8 @@ class _MemberStream(MessageStream):
 
 
 class PoolMember:
+    needs_session = True
+
     def __init__(self, runtime: Runtime, pool: Data, instance: Data, address: str, zone: str, runner: Runner) -> None:
         if not isinstance(address, str) or not isinstance(zone, str):
             raise TypeError("address and zone must be str")

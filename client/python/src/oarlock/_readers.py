@@ -32,6 +32,11 @@ class Reader(Generic[_View]):
         with self._view.reading():
             return self._view.revision
 
+    @property
+    def age(self) -> float:
+        """The seconds since the cluster last confirmed the content. It does so every 2 s, and for routes every 5 s."""
+        return self._view.age()
+
 
 class CacheReader(Reader[CacheView], Mapping[Data, Record]):
     def __getitem__(self, key: Data) -> Record:

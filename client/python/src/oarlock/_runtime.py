@@ -6,7 +6,7 @@ import sys
 import threading
 import weakref
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Literal, Protocol
 
 from ._concurrency import Outcome, Signal, Workers, logger, start_thread
 from ._errors import NotProposed, closed_error
@@ -19,9 +19,12 @@ if TYPE_CHECKING:
     from ._claims import ClaimTable
     from ._ephemeral import EphemeralKey
     from ._pool import PoolMember
+    from ._views import View
 
 
 class Resource(Protocol):
+    needs_session: bool
+
     def client_closed(self) -> None:
         """Ends the resource without I/O. Runs under the runtime's mutex."""
 
@@ -115,6 +118,12 @@ class Runtime:
             raise NotProposed("no session was opened in time", "TIMED_OUT")
         return opening.result()
 
+    def session_state(self) -> Literal["none", "opening", "valid", "unconfirmed"]:
+        with self.locked():
+            if self._session and not self._session.ended.is_set:
+                return "valid" if self._session.valid_for() else "unconfirmed"
+            return "opening" if any(resource.needs_session for resource in self._resources.copy()) else "none"
+
     def _open_session(self) -> Session:
         session = Session.open(self)
         with self.mutex:
@@ -159,6 +168,8 @@ class Core:
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
         self.is_closed = False
+        # The views that the program has not closed, also those that an error has stopped.
+        self.views: dict[View, None] = {}
         # At most one item, by process id and kind of threads. `setdefault` is atomic, so no mutex is needed.
         self._runtimes: dict[tuple[int, object], Runtime] = {}
 

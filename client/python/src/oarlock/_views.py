@@ -22,12 +22,15 @@ _OUTAGE_INTERVAL = 0.1
 class View:
     """A copy that changes only under the runtime's mutex. In a forked process, its first read restarts it."""
 
+    needs_session = False
+
     def __init__(self, core: Core, name: Data) -> None:
         self._core = core
         self._runtime = core.runtime()
         self.name = name
         self.revision = 0
-        self._error: Error | None = None
+        self._confirmed_at = now()
+        self.error: Error | None = None
         self._stopped = Signal()
         self._changed = Signal()
         self._pid = os.getpid()
@@ -40,18 +43,28 @@ class View:
         stopped = self._stopped
         started = Outcome[None]()
         runtime.attach(self)
-        stopped.subscribe(lambda: started.finish(self._error or closed_error()))
+        self._core.views[self] = None
+        stopped.subscribe(lambda: started.finish(self.error or closed_error()))
         start_thread("view", lambda: self._run(runtime, started, stopped))
         return started
 
     def close(self) -> None:
         with self._runtime.locked():
             self._fail(closed_error("cache, resolver or routing table"))
+            self._core.views.pop(self, None)
 
     def drop(self) -> None:
         """Stops a view that has no reader left. It takes no mutex, because a finalizer can run in any thread."""
         self._runtime.check_process()
         self._fail(closed_error())
+        self._core.views.pop(self, None)
+
+    def age(self) -> float:
+        # A forked worker may get no request, and so make no read, until it reports that it is ready.
+        if self._pid != os.getpid():
+            self._restart()
+        confirmed_at = self._confirmed_at
+        return now() - confirmed_at
 
     def client_closed(self) -> None:
         if self._runtime.is_abandoned:
@@ -67,8 +80,8 @@ class View:
             if self._runtime.transport.why_unreachable():
                 break
             self._reloaded.wait(_OUTAGE_INTERVAL)
-        if self._error:
-            raise self._error._copy()
+        if self.error:
+            raise self.error._copy()
         return self._runtime.locked()
 
     def changed_after(self, revision: int) -> Signal:
@@ -85,6 +98,7 @@ class View:
 
     def publish(self, revision: int) -> None:
         self.revision = revision
+        self._confirmed_at = now()
         changed, self._changed = self._changed, Signal()
         changed.set()
 
@@ -97,7 +111,7 @@ class View:
     def _restart(self) -> None:
         runtime = self._core.runtime()
         with runtime.mutex:
-            if self._pid != os.getpid() and not self._error:
+            if self._pid != os.getpid() and not self.error:
                 self._runtime.check_process()
                 self._runtime = runtime
                 self._stopped = Signal()
@@ -121,7 +135,7 @@ class View:
                     self._fail(Error(f"the thread that follows {self.name!r} has failed"))
 
     def _fail(self, error: Error) -> None:
-        self._error = self._error or error
+        self.error = self.error or error
         self._runtime.detach(self)
         self._stopped.set()
         self._changed.set()
@@ -152,6 +166,9 @@ class _PrefixStream(WatchStream[_Replacement | list[Event]]):
         page = message.get("frame", {}).get("resync")
         if page is None:
             super().handle(message)
+            if message.get("frame", {}).keys() <= {"watch_id", "progress"}:
+                # A heartbeat, which becomes an empty list of events. A member without a majority sends none.
+                self.items.append([])
             return
         self._pages.extend(map(parse_record, page.get("records", [])))
         if page.get("last"):
@@ -179,6 +196,8 @@ class CacheView(View):
                     self.replace(records)
                     self.publish(item.revision)
                 started.finish(None)
+            elif not item:
+                self._confirmed_at = now()
             else:
                 with runtime.mutex:
                     for event in item:
@@ -245,6 +264,7 @@ class RoutesView(View):
                 # The pool was deleted while the stream was disconnected. It may be created again.
                 with runtime.mutex:
                     self._replace({})
+                self._confirmed_at = now()
                 started.finish(None)
                 stopped.unsubscribe(stream.close)
                 stopped.wait(1)
@@ -258,6 +278,7 @@ class RoutesView(View):
             for change in message["changes"].get("changes", []):
                 self._apply(change)
         else:
+            self._confirmed_at = now()
             return
         self.publish(get_int(message, "version"))
 

@@ -9,8 +9,10 @@ from .._base import BaseClient
 from .._claims import LockRequest
 from .._concurrency import Outcome, start_thread
 from .._ephemeral import EphemeralKey
+from .._errors import Error
 from .._instance_key import InstanceKey
 from .._kv import WriteOptions
+from .._leading import Term
 from .._lock_specs import LockSpec
 from .._pool import PoolMember, create_pool
 from .._registry import Health, Instance, encode_instance, instance_key, parse_health
@@ -189,6 +191,35 @@ class Client(BaseClient):
     ) -> Opening[Lock]:
         """Waits until this call is the leader of an election. Releasing the result resigns. Otherwise like `lock`."""
         return Opening(self._acquire(_lock_specs.election(name, value, priority, lock_delay, preempt=preempt), wait))
+
+    async def lead(
+        self,
+        name: Data,
+        function: Callable[[Lock], Awaitable[object]],
+        *,
+        value: Data = b"",
+        priority: int = 0,
+        preempt: bool = False,
+        lock_delay: float = 0,
+    ) -> None:
+        """Campaigns, and awaits ``function`` with the lead. A loss cancels it, and the client campaigns again.
+
+        Cancelling this call resigns. Otherwise like `oarlock.Client.lead`.
+        """
+        if not callable(function):
+            raise TypeError(f"expected a coroutine function, not {function!r}")
+        spec = _lock_specs.election(name, value, priority, lock_delay, preempt=preempt)
+        while not self.closed:
+            with Term(self._core) as term:
+                async with await self._acquire(spec, None) as lead:
+                    term.grant = lead._grant
+                    try:
+                        await function(lead)
+                    except (Error, ExceptionGroup):
+                        await self._call(term.check)
+                        raise
+                    await self._call(term.check)
+                return
 
     async def leader(self, name: Data) -> Leader | None:
         """Returns the leader of an election, or None if it has none."""
