@@ -4,11 +4,11 @@ import threading
 import time
 import unittest
 
-from members import wait_until
+from members import LocalCluster, wait_until
 
 import oarlock
 
-from .support import TIMEOUT, OutageTest, run_python
+from .support import PROGRAMS, TIMEOUT, OutageTest, run_python
 
 COUNT_CONNECTIONS = f"""
 import os, resource, signal, sys, time
@@ -36,27 +36,6 @@ class RetryTest(OutageTest):
         self.assertEqual(result.returncode, 0, result.stderr)
         self.assertLessEqual(float(result.stdout), 10)
 
-    def test_outage_is_reported_and_all_views_resume(self) -> None:
-        caches = [self.client.cache("/") for _ in range(20)]
-        self.assertEqual(self.client.health().session, "none")
-        self.client.lock("lock")
-        self.assertEqual(self.client.health().session, "valid")
-        with self.assertLogs("oarlock", "WARNING") as log:
-            self.member.kill()
-            wait_until(lambda: any(f"cannot connect to {self.member.url}" in line for line in log.output), "the cause")
-        health = self.client.health()
-        self.assertIn("cannot connect", health.unreachable)
-        self.assertEqual((len(health.views), health.is_ready(max_age=1)), (20, False))
-
-        self.restart()
-        restarted = time.monotonic()
-        wait_until(lambda: caches[0].age < time.monotonic() - restarted, "a heartbeat")
-        self.client.put("/key", "")
-        wait_until(lambda: all("/key" in cache for cache in caches), "all caches")
-        wait_until(lambda: self.client.health().is_ready(), "readiness")
-        caches[0].close()
-        self.assertEqual(len(self.client.health().views), 19)
-
     def test_candidate_without_a_session_is_not_ready(self) -> None:
         self.member.kill()
         threading.Thread(target=self.client.lead, args=["election", print]).start()
@@ -64,6 +43,32 @@ class RetryTest(OutageTest):
         self.assertFalse(self.client.health().is_ready())
         self.client.close()
         self.assertEqual(self.client.health(), oarlock.ClientHealth("closed"))
+
+
+class MinorityTest(unittest.TestCase):
+    def test_outage_is_reported_and_all_views_resume(self) -> None:
+        # The other member stays. It still accepts watches, which must not count as the end of the outage.
+        member, other = self.enterContext(LocalCluster(PROGRAMS, 2)).members.values()
+        client = self.enterContext(oarlock.Client([member.url, other.url], timeout=TIMEOUT, session_timeout=TIMEOUT))
+        caches = [client.cache("/") for _ in range(20)]
+        self.assertEqual(client.health().session, "none")
+        client.lock("lock")
+        self.assertEqual(client.health().session, "valid")
+        with self.assertLogs("oarlock", "WARNING") as log:
+            member.kill()
+            wait_until(lambda: any(member.url in line for line in log.output), "the cause")
+        health = client.health()
+        self.assertTrue(health.unreachable)
+        self.assertEqual((len(health.views), health.is_ready(max_age=1)), (20, False))
+
+        member.start()
+        restarted = time.monotonic()
+        wait_until(lambda: caches[0].age < time.monotonic() - restarted, "a heartbeat")
+        client.put("/key", "")
+        wait_until(lambda: all("/key" in cache for cache in caches), "all caches")
+        wait_until(lambda: client.health().is_ready(), "readiness")
+        caches[0].close()
+        self.assertEqual(len(client.health().views), 19)
 
 
 class PauseTest(unittest.TestCase):

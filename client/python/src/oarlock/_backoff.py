@@ -1,5 +1,7 @@
 """The growing pause between retries, which all calls and streams of a client share."""
 
+import contextlib
+import itertools
 import threading
 from collections.abc import Callable, Sequence
 
@@ -13,6 +15,7 @@ _GROWTH = 1.15
 _JITTER = 1.5
 # Seconds of failures after which the cluster counts as unreachable. An election takes less.
 _UNREACHABLE_AFTER = 2.0
+_RESUMING_MAX = 8
 
 
 class _Outage:
@@ -24,11 +27,29 @@ class _Outage:
 
 
 class Backoff:
-    """From a failure until the cluster's next answer, retries take turns. That answer lets all of them go on."""
+    """From a failure until a majority's next answer, retries take turns. That answer lets all of them go on."""
 
     def __init__(self) -> None:
         self._mutex = threading.RLock()
         self._outage: _Outage | None = None
+        self._slots = itertools.cycle([threading.RLock() for _ in range(_RESUMING_MAX)])
+
+    @property
+    def is_active(self) -> bool:
+        return self._outage is not None
+
+    def run_limited(self, resume: Callable[[], None], is_wanted: Callable[[], bool]) -> None:
+        """Lets few streams resume at a time. If all did, some would time out, and the client would move again."""
+        slot = next(self._slots)
+        try:
+            while is_wanted():
+                if slot.acquire(timeout=random_between(WAIT_SLICE / 2, WAIT_SLICE)):
+                    resume()
+                    return
+        finally:
+            # Unlike a semaphore, this lock knows whether an interrupt came before or after it was acquired.
+            with contextlib.suppress(RuntimeError):
+                slot.release()
 
     def failed(self, endpoint: Endpoint, cause: str) -> None:
         with self._mutex:
@@ -51,7 +72,6 @@ class Backoff:
 
     def wait_for_turn(self, deadline: float, is_wanted: Callable[[], bool]) -> None:
         outage = self._outage
-        began = now()
         while outage and outage is self._outage and is_wanted():
             with self._mutex:
                 left = outage.next_turn - now()
@@ -59,5 +79,4 @@ class Backoff:
                     outage.next_turn = now() + random_between(outage.pause, outage.pause * _JITTER)
                     outage.pause = min(outage.pause * _GROWTH, _LONGEST_PAUSE)
                     return
-            # Those who keep missing their turn look less often, so that a thousand threads do not wake for each one.
-            outage.ended.wait(min(max(left, now() - began), WAIT_SLICE, deadline - now()))
+            outage.ended.wait(min(left, deadline - now()))

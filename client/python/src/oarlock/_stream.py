@@ -83,8 +83,7 @@ class Stream(Generic[_Item]):
         self.pause = retry_pause()
         try:
             call = call or self.current_transport().call(cancelled=self.closed)
-            call.wait_for_turn()
-            self.start(call)
+            call.resume_stream(self.method, lambda: self.start(call))
         except Error as error:
             if self.closed.is_set or self.can_resume(error):
                 return

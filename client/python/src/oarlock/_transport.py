@@ -1,5 +1,6 @@
 """Calls to the cluster: attempts, the move to another member, login and discovery."""
 
+import contextlib
 import errno
 import json
 import math
@@ -17,6 +18,7 @@ from ._errors import (
     Error,
     Invalid,
     NotProposed,
+    Rejected,
     Unknown,
     closed_error,
     is_paused,
@@ -234,9 +236,23 @@ class Call:
         """Returns the same call with its whole timeout."""
         return Call(self.transport, self.timeout, self._cancelled)
 
-    def wait_for_turn(self) -> None:
-        """Waits until the client may make another retry. A call's first attempt needs no turn."""
-        self.transport.backoff.wait_for_turn(self.deadline, lambda: self._has_time_for(0))
+    def resume_stream(self, method: str, start: Callable[[], None]) -> None:
+        """Calls `start` when the cluster works again, unless the call's time is over first."""
+        backoff = self.transport.backoff
+
+        def resume() -> None:
+            self._wait_for_turn()
+            if backoff.is_active:
+                # A member accepts a watch even without a majority, so a linearizable read has to end the outage.
+                with contextlib.suppress(Rejected, Invalid):
+                    self.read(_LIST_MEMBERS, {})
+            start()
+
+        if method in _SESSION_STREAMS:
+            # Locks and shards do not queue behind views.
+            resume()
+        else:
+            backoff.run_limited(resume, lambda: self._has_time_for(0))
 
     def read(self, method: str, request: Json) -> Json:
         def send(attempt: Attempt, _: Choice) -> Json:
@@ -341,6 +357,7 @@ class Call:
     def _succeeded(self, response: Json) -> Json:
         self.transport.members.succeeded(self._endpoint)
         self.transport.last_failure = ""
+        self.transport.backoff.reset()
         self.transport.discover_if_due()
         return response
 
@@ -366,9 +383,7 @@ class Call:
             deadline = min(started + limit, self.deadline)
             attempt = Attempt(choice.endpoint, transport.token_for_call(), deadline, self._cancelled)
             try:
-                result = send(attempt, choice)
-                transport.backoff.reset()
-                return result
+                return send(attempt, choice)
             except Error as error:
                 failure = error
             if failure.code == CANCELLED or (transport.closed.is_set and is_temporary(failure)):
@@ -405,7 +420,10 @@ class Call:
         if is_paused(failure) and self.outlasts_pause:
             self.deadline = now() + wait + self.timeout
         self.transport.closed.wait(min(wait, self.deadline - now()))
-        self.wait_for_turn()
+        self._wait_for_turn()
+
+    def _wait_for_turn(self) -> None:
+        self.transport.backoff.wait_for_turn(self.deadline, lambda: self._has_time_for(0))
 
     def _has_time_for(self, seconds: float) -> bool:
         is_cancelled = self.transport.closed.is_set or (self._cancelled is not None and self._cancelled.is_set)
