@@ -102,7 +102,7 @@ class FailedWriteTest(OutageTest):
 class RefusedValueTest(ClientTest):
     def test_next_session_gets_the_last_accepted_value(self) -> None:
         key = self.client.ephemeral(self.name, "accepted")
-        self.assertRaises(oarlock.Invalid, key.set, bytes(20 << 20))
+        self.assertRaises(oarlock.Invalid, key.set, bytes(5 << 20))
         session = self.client._core.runtime().session()
         session.close(self.client._core.call())
         session.end("expired")
