@@ -154,7 +154,9 @@ class AsyncioDriver:
                     await self.releasing[lock].wait()
                 except asyncio.CancelledError:
                     emit({"notice": "lost", "hold": name, "cause": lock.cause})
-                    await self.releasing[lock].wait()
+                    # `close` waits for the block.
+                    if not self.client.closed:
+                        await self.releasing[lock].wait()
 
     async def join_pool(self, request: Json) -> oarlock.aio.Membership:
         async def report(name: str, shard: oarlock.aio.Shard, end: float) -> None:
