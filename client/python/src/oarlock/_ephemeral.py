@@ -173,7 +173,8 @@ class EphemeralKey:
                 self._refuse(waiters, error)
             if not self._has_started:
                 self.close()
-        if self._has_started and not self._runtime.closed.is_set:
+        is_dropped = bool(waiters) and not is_temporary(error)
+        if self._has_started and not is_dropped and not self._runtime.closed.is_set:
             self._runtime.transport.retry_log.write(
                 "cannot write or delete %r, and will try again: %s", self.key, error
             )
