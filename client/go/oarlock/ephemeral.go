@@ -49,7 +49,13 @@ func (e *Ephemeral) Set(ctx context.Context, value []byte) error {
 	version := e.version
 	e.mu.Unlock()
 	e.wakeUp()
-	return e.await(ctx, version).continuing().orNil()
+
+	err := e.await(ctx, version)
+	if err != nil && e.instance != nil && err.Code == pb.ErrorCode_KEY_EXISTS.String() {
+		// A program that hears of its replacement may stop serving, so the instance must not return.
+		e.end(err)
+	}
+	return err.continuing().orNil()
 }
 
 func (e *Ephemeral) wakeUp() {

@@ -182,8 +182,8 @@ func (c *Client) Register(ctx context.Context, service, instance, address string
 // SetHealth changes the health of the instance, like [Ephemeral.Set]. The reason is for people, and may be empty.
 //
 // An operator's "oarlock service health" stays in effect if it is worse, also under a new session. After "oarlock service
-// deregister", the registration has ended, and SetHealth fails with [ErrNotFound]. It fails with [ErrRejected] while another process
-// has registered the same instance. When that record is gone, this one returns with its latest health.
+// deregister", the registration has ended, and SetHealth fails with [ErrNotFound]. If another process registers the same
+// instance, this one returns when that record is gone. A SetHealth in between fails with [ErrRejected], and ends the registration.
 func (r *Registration) SetHealth(ctx context.Context, health Health, reason string) error {
 	record := r.instance
 	record.Health = health

@@ -81,14 +81,14 @@ func TestReplacedRegistrationReturnsWhenItsKeyIsFree(t *testing.T) {
 		second := must(other.Register(ctx, "web", "one", "192.0.2.1", 2))
 		// This change keeps the owner, but is no operator's override.
 		must(0, second.SetHealth(ctx, oarlock.HealthDraining, ""))
-		wantError(t, first.SetHealth(ctx, oarlock.HealthWarning, how), oarlock.ErrRejected)
+		oarlocktest.WaitFor(t, "the replacement", func() bool { return len(service.Instances()) == 0 })
 		if how == "deregisters" {
 			second.Close()
 		}
 		other.Close()
 		oarlocktest.WaitFor(t, "the return after the other process "+how, func() bool {
 			instances := service.Instances()
-			return len(instances) == 1 && instances[0].Port == 1 && instances[0].HealthReason == how
+			return len(instances) == 1 && instances[0].Port == 1 && instances[0].Health == oarlock.HealthPassing
 		})
 	}
 	cluster.Run("service", "deregister", "web", "one")
