@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/signal"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -19,7 +20,7 @@ var (
 	seed         = flag.Uint64("seed", uint64(time.Now().Unix()), "chooses memory, threads, samples and combinations")
 	memoryMiB    = flag.Int("memory", 0, "MiB of each member (default: 256, 512 or 1024, by the seed)")
 	fixedRuntime = flag.String("runtime", "", "compact or spread (default: each for half of the cells)")
-	only         = flag.String("only", "", "run only the cells whose names match this regular expression")
+	only         = flag.String("only", "", "run only the cells whose names match this regular expression, or one combination: A + B + C")
 	sample       = flag.String("sample", "", "ci: a fixed part; etcd or zookeeper: 20 or 10 cells of that protocol, by the seed")
 	combinations = flag.Int("combinations", 0, "number of further cells, in each of which three cells run at once")
 	timeLimit    = flag.Duration("time", 0, "start no cell after this time (default: no limit)")
@@ -110,6 +111,9 @@ func runCells(folder string, cells []matrixCell) error {
 
 		report := bed.judge(cell.name(), cell.run)
 		fmt.Println(report)
+		if report.harmed {
+			printLastWarnings(bed.target())
+		}
 		if len(report.faults) == 0 {
 			passed++
 		} else {
@@ -128,6 +132,15 @@ func runCells(folder string, cells []matrixCell) error {
 		return fmt.Errorf("these cells failed:\n  %s", strings.Join(failed, "\n  "))
 	}
 	return nil
+}
+
+func printLastWarnings(member *limitedMember) {
+	// A missing log leaves nothing to print.
+	text, _ := os.ReadFile(member.folder + ".log")
+	lines := slices.Collect(strings.Lines(string(text)))
+	for _, line := range lines[max(len(lines)-10, 0):] {
+		fmt.Print("  ", line)
+	}
 }
 
 func isOarlock() bool { return *server != "etcd" && *server != "zookeeper" }

@@ -95,6 +95,10 @@ func chooseCells(kinds kindTable) ([]matrixCell, error) {
 		cells = append(cells, kinds[kind].cells(kind)...)
 	}
 
+	if strings.Contains(*only, " + ") {
+		return namedCombination(cells)
+	}
+
 	random := rand.New(rand.NewPCG(*seed, 0))
 	if cells, err = sampleCells(cells, random); err != nil {
 		return nil, err
@@ -159,6 +163,19 @@ func combine(cells []matrixCell, random *rand.Rand) (combined []matrixCell) {
 		combined = append(combined, matrixCell{draw(), draw(), draw()})
 	}
 	return combined
+}
+
+// namedCombination returns the combination whose name is the value of --only.
+func namedCombination(cells []matrixCell) ([]matrixCell, error) {
+	var combined matrixCell
+	for name := range strings.SplitSeq(*only, " + ") {
+		index := slices.IndexFunc(cells, func(cell matrixCell) bool { return cell.name() == name })
+		if index < 0 {
+			return nil, fmt.Errorf("there is no cell %q", name)
+		}
+		combined = append(combined, cells[index]...)
+	}
+	return []matrixCell{combined}, nil
 }
 
 func printCells(kinds kindTable, cells []matrixCell) {
