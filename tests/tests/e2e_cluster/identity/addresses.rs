@@ -119,10 +119,11 @@ async fn start_old_directory_without_witnesses() -> (Cluster, Vec<ProxiedName>) 
 #[ignore = "takes long"]
 async fn a_directory_from_before_the_others_moved_is_replaced() {
     let (mut cluster, _names) = start_old_directory_without_witnesses().await;
-    for position in 0..2 {
-        let member = &mut cluster.members[position];
+    for member in &cluster.members[..2] {
         let url = format!("http://127.0.0.1:{}", member.options.peer_port);
         at(member).retry(&["member", "update", member.name(), "--peer-urls", &url]).await;
+    }
+    for member in &mut cluster.members[..2] {
         member.options.flags.clear();
         restart_and_serve(member).await;
     }
