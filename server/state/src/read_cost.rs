@@ -8,6 +8,9 @@ use std::ops::ControlFlow;
 /// Number of bytes that cost as much to read as another record.
 pub(crate) const BYTES_PER_UNIT: usize = 1_024;
 
+/// Cost of sizes after which a search that is limited by a number of records ends, too: 4 MiB.
+const SEARCH_COST_MAX: usize = 4_096;
+
 /// Returns the cost of reading one record of this size.
 pub(crate) const fn record_cost(bytes: usize) -> usize {
     1 + bytes / BYTES_PER_UNIT
@@ -22,6 +25,16 @@ pub(crate) struct MeteredView<'v> {
 impl<'v> MeteredView<'v> {
     pub(crate) fn new(view: &'v dyn View) -> Self {
         Self { view, cost: Cell::new(0) }
+    }
+
+    /// Bytes of large records since the last charge.
+    pub(crate) fn bytes(&self) -> usize {
+        self.cost.get() * BYTES_PER_UNIT
+    }
+
+    /// Returns true if one search has read enough since the last charge.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.cost.get() >= SEARCH_COST_MAX
     }
 
     /// Subtracts the cost since the last call from `left`.

@@ -129,11 +129,13 @@ impl Hub {
         if spec.keyspace != Keyspace::Kv || next > self.through {
             return (next, LOOK_BYTES);
         }
-        match spec.range {
-            KeyRange::Key(_) => (source.quiet_until(&spec.range, next), LOOK_BYTES),
-            KeyRange::Span { .. } if self.recent.reaches(next) => (next, 0),
-            KeyRange::Span { .. } => (source.quiet_until(&spec.range, next), SPAN_LOOK_BYTES),
-        }
+        let look_bytes = match spec.range {
+            KeyRange::Key(_) => LOOK_BYTES,
+            KeyRange::Span { .. } if self.recent.reaches(next) => return (next, 0),
+            KeyRange::Span { .. } => SPAN_LOOK_BYTES,
+        };
+        let (changed, value_bytes) = source.quiet_until(&spec.range, next);
+        (changed, look_bytes + value_bytes)
     }
 
     fn become_synced(&mut self, id: WatchId, out: &mut Vec<AddressedFrame>) {

@@ -94,8 +94,8 @@ pub trait StateReader {
     /// Oldest readable revision.
     fn compacted(&self) -> Revision;
     /// A revision up to which no key in the range has changed since `since`. Returns `since` itself if finding out
-    /// would take long.
-    fn quiet_until(&self, range: &KeyRange, since: Revision) -> Revision;
+    /// would take long. Also returns the bytes of large records that were read.
+    fn quiet_until(&self, range: &KeyRange, since: Revision) -> (Revision, usize);
 }
 
 /// Reads from a state machine and its storage.
@@ -120,7 +120,7 @@ impl StateReader for MachineReader<'_> {
         self.machine.compacted()
     }
 
-    fn quiet_until(&self, range: &KeyRange, since: Revision) -> Revision {
+    fn quiet_until(&self, range: &KeyRange, since: Revision) -> (Revision, usize) {
         self.machine.unchanged_until(self.view, range, since)
     }
 }

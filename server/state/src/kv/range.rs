@@ -236,7 +236,8 @@ impl RangeRead {
             }
             let page = PastPage::read(view, &range, query.reverse, at);
             *left = left.saturating_sub(page.looked_at);
-            for start in page.lookups {
+            rest = page.rest;
+            for (key, start) in page.lookups {
                 let flow = match start {
                     PastLookup::Same(record) => self.add_next(query, || record),
                     PastLookup::Event(event) => match versions::event_shown_at(view, event, at) {
@@ -244,12 +245,17 @@ impl RangeRead {
                         None => ControlFlow::Continue(()),
                     },
                 };
-                view.charge(left);
                 if flow.is_break() {
-                    return None;
+                    rest = None;
+                    break;
+                }
+                // A page is limited by the size of the current records, but the earlier ones may be larger.
+                if view.is_exhausted() {
+                    rest = range.after(key, query.reverse);
+                    break;
                 }
             }
-            rest = page.rest;
+            view.charge(left);
         }
         rest
     }

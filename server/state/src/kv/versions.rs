@@ -8,7 +8,7 @@ use crate::codec::damaged;
 use crate::history::events;
 use crate::keys;
 use crate::kv::{self, KeyRecord};
-use crate::read_cost::record_cost;
+use crate::read_cost::{MeteredView, record_cost};
 use crate::view::View;
 use bytes::Bytes;
 use oarlock_types::command::{KeyRange, KeyValue, successor};
@@ -39,8 +39,8 @@ pub(crate) enum PastLookup {
 
 /// A page of the keys of a range that exist or existed.
 pub(crate) struct PastPage {
-    /// The source of each key's record, in the order of reading.
-    pub(crate) lookups: Vec<PastLookup>,
+    /// Each key with the source of its record, in the order of reading.
+    pub(crate) lookups: Vec<(Bytes, PastLookup)>,
     /// The range after these keys, if it is not exhausted.
     pub(crate) rest: Option<KeyRange>,
     /// Number of records read.
@@ -61,7 +61,7 @@ impl PastPage {
         if let Some(end) = &end {
             lookups.retain(|key, _| if reverse { key >= end } else { key <= end });
         }
-        let mut lookups: Vec<_> = lookups.into_values().collect();
+        let mut lookups: Vec<_> = lookups.into_iter().collect();
         if reverse {
             lookups.reverse();
         }
@@ -118,8 +118,18 @@ pub(crate) fn count(
     // Version records lead to earlier events than the present records do, so they replace these.
     changed.extend(later.events);
     looked_at += CHAIN_RECORDS * changed.len();
-    let then =
-        changed.into_values().filter(|event| event_shown_at(view, *event, at).is_some()).count() as u64;
+
+    let chains = MeteredView::new(view);
+    let mut then = 0;
+    while let Some((key, event)) = if reverse { changed.pop_last() } else { changed.pop_first() } {
+        then += u64::from(event_shown_at(&chains, event, at).is_some());
+        if chains.is_exhausted() {
+            let covered = covered_range(range, &key, reverse);
+            present.unchanged = CurrentCount::read(view, &covered, reverse, at, usize::MAX).unchanged;
+            present.end = Some(key);
+            break;
+        }
+    }
     let rest = present.end.and_then(|end| range.after(end, reverse));
     PastCount { keys: present.unchanged + then, rest, looked_at }
 }
@@ -376,7 +386,7 @@ mod tests {
         let (mut events, mut rest) = (Vec::new(), Some(range.clone()));
         while let Some(range) = rest {
             let page = PastPage::read(view, &range, reverse, at);
-            events.extend(page.lookups.into_iter().filter_map(|start| match start {
+            events.extend(page.lookups.into_iter().filter_map(|(_, start)| match start {
                 PastLookup::Same(record) => Some(record.mod_revision),
                 PastLookup::Event(event) => event_shown_at(view, event, at).map(|(revision, _)| revision),
             }));

@@ -8,6 +8,7 @@ use crate::history::events;
 use crate::keys;
 use crate::kv::KeyRecord;
 use crate::machine::Machine;
+use crate::read_cost::MeteredView;
 use crate::view::View;
 use oarlock_types::command::KeyRange;
 use oarlock_types::ids::Revision;
@@ -21,25 +22,27 @@ const EVENT_RECORDS: usize = 8;
 
 impl Machine {
     /// Returns a revision before which the range has no change, from `since` on. Returns `since` itself if a longer
-    /// search would be needed.
-    pub fn unchanged_until(&self, view: &dyn View, range: &KeyRange, since: Revision) -> Revision {
+    /// search would be needed. The second result is the bytes of large records that it has read.
+    pub fn unchanged_until(&self, view: &dyn View, range: &KeyRange, since: Revision) -> (Revision, usize) {
         if since < self.counters.compacted {
-            return since;
+            return (since, 0);
         }
-        first_change(view, range, since, self.counters.revision.next(), RECORDS_MAX).unwrap_or(since)
+        let view = MeteredView::new(view);
+        let first = first_change(&view, range, since, self.counters.revision.next(), RECORDS_MAX);
+        (first.unwrap_or(since), view.bytes())
     }
 }
 
 /// Finds the first change of a range from `since` on; `next` if there is none. `None` if more than `most` records would
-/// have to be read.
+/// have to be read, or too many bytes.
 fn first_change(
-    view: &dyn View,
+    view: &MeteredView<'_>,
     range: &KeyRange,
     since: Revision,
     next: Revision,
     most: usize,
 ) -> Option<Revision> {
-    let mut search = FirstChangeSearch { since, first: next, left: most, changes: Vec::new() };
+    let mut search = FirstChangeSearch { view, since, first: next, left: most, changes: Vec::new() };
     let (from, to) = keys::kv_span(range);
     view.scan(&from, &to, false, &mut |_, record| search.meet(KeyRecord::decode(record).changed));
     // Removed keys have a version record each.
@@ -51,10 +54,11 @@ fn first_change(
         };
         search.meet((revision, crate::codec::event::decode_version(record)))
     });
-    search.go_back(view)
+    search.go_back()
 }
 
-struct FirstChangeSearch {
+struct FirstChangeSearch<'v> {
+    view: &'v MeteredView<'v>,
     since: Revision,
     /// The earliest change so far.
     first: Revision,
@@ -64,9 +68,13 @@ struct FirstChangeSearch {
     changes: Vec<(Revision, u32)>,
 }
 
-impl FirstChangeSearch {
+impl FirstChangeSearch<'_> {
+    fn must_give_up(&self) -> bool {
+        self.left == 0 || self.view.is_exhausted()
+    }
+
     fn meet(&mut self, event: (Revision, u32)) -> ControlFlow<()> {
-        if self.left == 0 {
+        if self.must_give_up() {
             return ControlFlow::Break(());
         }
         self.left -= 1;
@@ -77,18 +85,18 @@ impl FirstChangeSearch {
     }
 
     /// Follows the changes of each key back to the first one since `since`.
-    fn go_back(mut self, view: &dyn View) -> Option<Revision> {
+    fn go_back(mut self) -> Option<Revision> {
         for mut event in std::mem::take(&mut self.changes) {
-            loop {
+            while !self.must_give_up() {
                 self.first = self.first.min(event.0);
                 self.left = self.left.checked_sub(EVENT_RECORDS)?;
-                match events::event(view, event).and_then(|event| event.previous) {
+                match events::event(self.view, event).and_then(|event| event.previous) {
                     Some(before) if before.0 >= self.since => event = before,
                     Some(_) | None => break,
                 }
             }
         }
-        (self.left > 0).then_some(self.first)
+        (!self.must_give_up()).then_some(self.first)
     }
 }
 
@@ -144,7 +152,7 @@ mod tests {
                 let of_range =
                     changes.iter().find(|(at, number)| *at >= since && (first..end).contains(number));
                 let expected = of_range.map_or(next, |(at, _)| *at);
-                let found = |most| first_change(&view, &range, since, next, most);
+                let found = |most| first_change(&MeteredView::new(&view), &range, since, next, most);
                 assert_eq!(found(usize::MAX), Some(expected), "{range:?} from {since}");
                 assert!(found(40).is_none_or(|found| found == expected), "{range:?} from {since} in haste");
             }

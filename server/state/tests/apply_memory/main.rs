@@ -3,6 +3,7 @@
 mod filled;
 mod locks;
 mod meter;
+mod past;
 mod reads;
 mod sessions;
 mod writes;

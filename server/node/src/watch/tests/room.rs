@@ -71,8 +71,8 @@ impl StateReader for QueryCounter<'_> {
         self.0.compacted()
     }
 
-    fn quiet_until(&self, _range: &KeyRange, since: Revision) -> Revision {
-        since
+    fn quiet_until(&self, _range: &KeyRange, since: Revision) -> (Revision, usize) {
+        (since, 0)
     }
 }
 
