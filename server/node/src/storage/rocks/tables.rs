@@ -29,6 +29,10 @@ const LARGE_VALUES_APART: &str = "block_size_deviation=99";
 const EXACT_INDEX: &str = "index_type=kBinarySearchWithFirstKey;index_shortening=kNoShortening";
 /// Size from which the first value of a table with history is worth the memory of that index.
 const LARGE_VALUE_BYTES: usize = 64 << 10;
+/// Length of keys above which that index takes more than a sixteenth of their table's size, all of it in memory.
+const LONG_KEY_BYTES: usize = 256;
+/// Bytes of such keys after which the rest of a batch gets no exact index.
+const LONG_KEYS_BYTES_MAX: usize = 128 << 10;
 
 /// Kinds of records that may share a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +69,8 @@ pub(super) struct TableBuilder {
     permanent: Options,
     /// Options of tables with history that begin with a large value.
     permanent_large: Options,
+    /// Options of temporary tables with many long keys.
+    temporary_long_keys: Options,
     made: AtomicU64,
 }
 
@@ -86,13 +92,15 @@ impl TableBuilder {
         let mut temporary = permanent_large.clone();
         // These tables are soon merged into others, so compressing them is not worth the time.
         temporary.set_compression_type(DBCompressionType::None);
-        Ok(Self { path, temporary, permanent, permanent_large, made: AtomicU64::new(0) })
+        let temporary_long_keys = options(TableIndex::Whole, &[LARGE_VALUES_APART])?;
+        Ok(Self { path, temporary, permanent, permanent_large, temporary_long_keys, made: AtomicU64::new(0) })
     }
 
-    fn options(&self, part: TableContent, first_value_bytes: usize) -> &Options {
+    fn options(&self, part: TableContent, first_value_bytes: usize, has_long_keys: bool) -> &Options {
         match part {
             TableContent::HistoryAdded if first_value_bytes >= LARGE_VALUE_BYTES => &self.permanent_large,
             TableContent::HistoryAdded => &self.permanent,
+            _ if has_long_keys => &self.temporary_long_keys,
             _ => &self.temporary,
         }
     }
@@ -103,7 +111,8 @@ impl TableBuilder {
         batch: &mut WriteBatch<'_>,
         only: &HoldsOnly<'_>,
     ) -> StorageResult<Vec<PathBuf>> {
-        let mut tables = BatchTables { workshop: self, made: Vec::new(), open: None, synced: 0 };
+        let mut tables =
+            BatchTables { workshop: self, made: Vec::new(), open: None, synced: 0, long_keys_bytes: 0 };
         let filled = tables.fill(batch, only);
         if filled.is_err() {
             discard(&tables.made);
@@ -123,6 +132,7 @@ struct BatchTables<'w> {
     open: Option<(TableContent, SstFileWriter<'w>)>,
     /// Number of bytes of the open table that were synced.
     synced: u64,
+    long_keys_bytes: usize,
 }
 
 impl<'w> BatchTables<'w> {
@@ -148,7 +158,8 @@ impl<'w> BatchTables<'w> {
     fn begin(&mut self, part: TableContent, first_value_bytes: usize) -> StorageResult<SstFileWriter<'w>> {
         let number = self.workshop.made.fetch_add(1, Relaxed);
         let path = self.workshop.path.join(format!("{number}.sst"));
-        let table = SstFileWriter::create(self.workshop.options(part, first_value_bytes));
+        let table =
+            SstFileWriter::create(self.workshop.options(part, first_value_bytes, self.has_long_keys()));
         table.open(&path).map_err(|error| self.failed(&error))?;
         self.made.push(path);
         self.synced = 0;
@@ -162,7 +173,18 @@ impl<'w> BatchTables<'w> {
         }
     }
 
+    fn has_long_keys(&self) -> bool {
+        self.long_keys_bytes > LONG_KEYS_BYTES_MAX
+    }
+
     fn add(&mut self, part: TableContent, key: Bytes, value: Option<Bytes>) -> StorageResult<()> {
+        if key.len() > LONG_KEY_BYTES && !self.has_long_keys() {
+            self.long_keys_bytes += key.len();
+            if self.has_long_keys() {
+                self.finish()?;
+            }
+        }
+
         let fits = self
             .open
             .as_ref()
@@ -258,6 +280,21 @@ mod tests {
         let sizes: Vec<u64> = made.iter().map(|path| fs::metadata(path).expect("made").len()).collect();
         assert_eq!(sizes.len(), 3, "19 MiB in tables of 8: {sizes:?}");
         assert!(sizes.iter().all(|size| *size < TABLE_BYTES + (1 << 20)), "{sizes:?}");
+        Ok(())
+    }
+
+    #[test]
+    fn long_keys_do_not_stay_in_memory() -> StorageResult<()> {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let base = RocksBase::create(&dir.path().join("state"), &RocksOptions::default())?;
+        let key = |number: u32| Bytes::from(format!("k{number:x<8000}"));
+        base.write(&mut (1_000..2_000).map(|number| (key(number), Some(Bytes::new()))))?;
+        for number in 1_000..2_000 {
+            assert!(base.get(&key(number))?.is_some());
+        }
+
+        let bytes = base.db.property_int_value_cf(base.state(), "rocksdb.estimate-table-readers-mem");
+        assert!(matches!(bytes, Ok(Some(1..1_000_000))), "{bytes:?} bytes for 8 MB of keys");
         Ok(())
     }
 
