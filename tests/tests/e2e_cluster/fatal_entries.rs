@@ -196,7 +196,7 @@ async fn the_steps_of_the_manual_bring_back_a_cluster_that_one_entry_kills() {
         token(&oarlock).await > old_token.max(report["revision"].as_u64().expect("a revision")) + dropped
     );
     assert_eq!(oarlock.retry(&["ls", "/leased/", "--count"]).await, "0", "the lease is harmless now");
-    assert!(revoke(&cluster.members[0]).await.await.expect("no panic"));
+    assert!(!revoke(&cluster.members[0]).await.await.expect("no panic"), "it has ended with its keys");
     assert!(began.elapsed() < Duration::from_secs(300));
     eprintln!("the outage took {:?}", began.elapsed());
 }
