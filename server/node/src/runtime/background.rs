@@ -60,9 +60,11 @@ pub(super) struct BackgroundQueue {
     to_worker: Sender<BackgroundJob>,
     /// Requests for merges, which run beside this queue.
     pub(super) defragmenter: Defragmenter,
-    /// Callers that wait for the next snapshot.
-    snapshot_callers: Arc<Mutex<Vec<Sender<SnapshotResult>>>>,
+    snapshot_callers: SnapshotCallers,
 }
+
+/// Callers that wait for the next snapshot; `None` once the worker has ended.
+type SnapshotCallers = Arc<Mutex<Option<Vec<Sender<SnapshotResult>>>>>;
 
 /// Metadata, revision and time of a new snapshot, or the reason why it could not be created.
 type SnapshotResult = Result<(StateMeta, Revision, u64), String>;
@@ -74,7 +76,7 @@ const JOBS_MAX: usize = 1024;
 /// Runs the jobs on the background thread.
 pub(super) struct BackgroundWorker {
     jobs: Receiver<BackgroundJob>,
-    snapshot_callers: Arc<Mutex<Vec<Sender<SnapshotResult>>>>,
+    snapshot_callers: SnapshotCallers,
     handle: Handle,
     stores: Arc<BackgroundStores>,
     flush_seconds: Histogram,
@@ -85,7 +87,8 @@ impl BackgroundQueue {
     /// Creates the queue, and the receiver from which a [`BackgroundWorker`] takes the jobs.
     pub(super) fn new() -> (Self, Receiver<BackgroundJob>) {
         let (to_worker, jobs) = bounded(JOBS_MAX);
-        (Self { to_worker, defragmenter: Defragmenter::default(), snapshot_callers: Arc::default() }, jobs)
+        let snapshot_callers = Arc::new(Mutex::new(Some(Vec::new())));
+        (Self { to_worker, defragmenter: Defragmenter::default(), snapshot_callers }, jobs)
     }
 
     /// Returns a function that runs the log's file operations on the background thread.
@@ -128,7 +131,11 @@ impl BackgroundWorker {
 
     fn perform(&self, job: BackgroundJob) -> StorageResult<ControlFlow<()>> {
         match job {
-            BackgroundJob::End => return Ok(ControlFlow::Break(())),
+            BackgroundJob::End => {
+                // The member cannot exit or restart while their threads wait.
+                *lock(&self.snapshot_callers) = None;
+                return Ok(ControlFlow::Break(()));
+            }
             BackgroundJob::Flush(job) => {
                 let begun = Instant::now();
                 let done = job.run()?;
@@ -163,7 +170,7 @@ impl BackgroundWorker {
     fn checkpoint(&self) -> CoreInput {
         let begun = Instant::now();
         let taken = catch_damage(|| self.stores.checkpoint()).and_then(|taken| taken);
-        for caller in lock(&self.snapshot_callers).drain(..) {
+        for caller in lock(&self.snapshot_callers).iter_mut().flat_map(std::mem::take) {
             let result = taken.as_ref().map(Clone::clone).map_err(ToString::to_string);
             // The receiver is gone if the caller has given up.
             let _ = caller.send(result);
@@ -235,7 +242,10 @@ impl Backup {
 
     fn take_next(&self) -> io::Result<(StateMeta, Revision, u64)> {
         let (sender, receiver) = bounded(1);
-        lock(&self.background.snapshot_callers).push(sender);
+        match &mut *lock(&self.background.snapshot_callers) {
+            Some(callers) => callers.push(sender),
+            None => return Err(io::Error::other("the member is stopping")),
+        }
         self.handle.mailbox().put_own(CoreInput::Checkpoint);
         let taken = receiver.recv_timeout(BACKUP_TIME);
         let taken = taken
