@@ -3,13 +3,14 @@
 use oarlock_test_cluster::{binary, previous};
 use std::process::Command;
 
-const SCRIPTS: [&str; 6] = [
+const SCRIPTS: [&str; 7] = [
     "voters 3; tls; drop-flags; empty n3; repair; flip n1",
     "voters 1; second-site; copy; repair; failover",
     "voters 3; save; restore; force-former n2",
     "voters 3; old-members 1; isolate n3; upgrade n1; force-flag n3",
     "voters 1; second-site; tls; failover; add n3; lead n3; return",
     "voters 1; tls; add n4; restart-all; add n8; revert n1",
+    "voters 3; tls; kill n3; move n2; move n1; add n6; lead n6",
 ];
 
 #[test]

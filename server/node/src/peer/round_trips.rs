@@ -23,8 +23,10 @@ pub(super) async fn measure(
 ) {
     loop {
         tokio::time::sleep(PAUSE.mul_f64(rand::random_range(0.5..1.0))).await;
+        // A member that has missed an addition may have missed this peer's move, too.
+        let all_urls = [urls.clone(), shared.other_addresses(peer, &urls).concat()].concat();
         // Failed connections are not measured. The counter of dropped messages shows them.
-        let Ok(mut stream) = shared.local.dialer.dial(&urls).await else { continue };
+        let Ok(mut stream) = shared.local.dialer.dial(&all_urls).await else { continue };
         let seconds = match ask(&shared.local, &mut stream).await {
             Ok((reply, took)) => {
                 shared.note_reported_members(peer, reply);
