@@ -68,3 +68,6 @@ pub const LOGIN_PENDING: &str = "login-pending";
 
 /// Metadata of the response to etcd's `Authenticate`, with the value of [`v1::LoginResponse::lifetime_ms`].
 pub const TOKEN_LIFETIME_HEADER: &str = "oarlock-token-lifetime-ms";
+
+/// Metadata with the cluster that a client expects; see [`v1::IdentifyResponse`].
+pub const EXPECTED_CLUSTER_HEADER: &str = "oarlock-cluster";

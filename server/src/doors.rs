@@ -103,7 +103,8 @@ impl RunningServer {
         let etcd_door = etcd::door::EtcdDoor::new(handle.clone(), etcd_limits, gate.clone());
         let kv = etcd::kv::EtcdKvService::new(etcd_door.clone());
         let grpc = etcd::add_to(grpc, &etcd_door, &kv, &setup);
-        let grpc = count_calls(end_when_out_of_service(grpc.into_axum_router(), handle), &counts);
+        let grpc = native::identity::refuse_other_clusters(grpc.into_axum_router(), handle);
+        let grpc = count_calls(end_when_out_of_service(grpc, handle), &counts);
         let json_apis = [&etcd::gateway::API, &native::gateway::APPLICATION_API, &native::gateway::SITES_API];
         let gateway = json::routes(&json_apis, &grpc.clone().into(), request_bytes);
         let console =

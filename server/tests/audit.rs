@@ -76,8 +76,13 @@ fn read(range: KeyRange) -> MemberRequest {
 }
 
 fn done() -> RequestResult {
-    let reply =
-        CommandReply { revision: Revision(12), index: Index(3), repeated: false, body: ReplyBody::Done };
+    let reply = CommandReply {
+        revision: Revision(12),
+        index: Index(3),
+        repeated: false,
+        key_reused: false,
+        body: ReplyBody::Done,
+    };
     Ok(MemberReply::Written(reply))
 }
 

@@ -177,7 +177,8 @@ fn list(removed: u64) -> Run {
 fn forget_names(forgotten: u64) -> Run {
     let mut state = StoredState::new();
     let named = |number| {
-        let name = IdempotencyKey { key: key(number), retain_ms: forgotten + number, not_after_ms: 0 };
+        let name =
+            IdempotencyKey { key: key(number), retain_ms: forgotten + number, not_after_ms: 0, checksum: 0 };
         Proposal { idempotency: Some(name), ..proposal(write(put(key(number)))) }
     };
     // Keep some idempotency keys for the measured runs.

@@ -157,8 +157,8 @@ fn waits(name: &str, data_dir: &str, address: &str, accuser: &str, ground: Accus
     if ground == AccusationGround::Unverified {
         let remedy = format!(
             "That process does not answer at {accuser}'s address. If it runs on a copy, stop it. Otherwise let {name} reach \
-             the address in `oarlock member ls`. If {name}'s directory is a copy from before {accuser} moved, move it aside, \
-             and start {name} with the invitation that `oarlock member replace {name}` prints."
+             the address in `oarlock member ls`. If {name}'s directory is a copy from before {accuser} moved, stop {name}, \
+             move the directory aside, and start {name} with the invitation that `oarlock member replace {name}` prints."
         );
         return finding(Code::DamagedData, name, says, follows, remedy);
     }

@@ -406,7 +406,8 @@ impl ProposalNames {
         if let Some(once) = words.line_option("once") {
             let (key, retain_ms) = pair(text(&once)?, "/")?;
             let key = key.to_owned().into();
-            names.idempotency = Some(IdempotencyKey { key, retain_ms: retain_ms.parse()?, not_after_ms: 0 });
+            names.idempotency =
+                Some(IdempotencyKey { key, retain_ms: retain_ms.parse()?, not_after_ms: 0, checksum: 0 });
         }
         while let Some(guard) = words.line_option("guard") {
             names.guards.push(self::guard(text(&guard)?)?);

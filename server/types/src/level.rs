@@ -113,6 +113,8 @@ pub enum Gate {
     SortedReads,
     /// Sessions without an owner whose end needs the permission for their znodes.
     GuardedEphemerals,
+    /// Outcomes that are remembered with a checksum of their request.
+    RequestChecksums,
 }
 
 impl Gate {
@@ -139,9 +141,11 @@ impl Gate {
             | Self::RevokedDelay
             | Self::ZooKeeper
             | Self::ForgottenMembers => ReleaseLevel(4),
-            Self::Lineage | Self::AnchoredRecovery | Self::SortedReads | Self::GuardedEphemerals => {
-                ReleaseLevel(5)
-            }
+            Self::Lineage
+            | Self::AnchoredRecovery
+            | Self::SortedReads
+            | Self::GuardedEphemerals
+            | Self::RequestChecksums => ReleaseLevel(5),
         }
     }
 
@@ -172,6 +176,7 @@ impl Gate {
             Self::Lineage => "a lineage",
             Self::SortedReads => "a sorted read of a large range in a transaction",
             Self::GuardedEphemerals => "a permission for the znodes of a session without an owner",
+            Self::RequestChecksums => "a warning of a reused idempotency key",
             Self::AnchoredRecovery => "a recovery that begins with a pause",
         }
     }

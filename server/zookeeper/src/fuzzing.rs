@@ -78,8 +78,13 @@ pub(crate) fn connecting(seen: u64, session: u64) -> ZooKeeperClientConnection {
 pub(crate) fn attached() -> ZooKeeperClientConnection {
     let mut connection = connecting(0, 0);
     let body = ReplyBody::SessionConnected { session: SessionId(7), timeout_ms: 6_000, last_sequence: 100 };
-    let connected =
-        MemberReply::Written(CommandReply { revision: Revision(5), index: Index(1), repeated: false, body });
+    let connected = MemberReply::Written(CommandReply {
+        revision: Revision(5),
+        index: Index(1),
+        repeated: false,
+        key_reused: false,
+        body,
+    });
     for reply in [connected, MemberReply::Done] {
         let tag = connection.next_requests(0)[0].tag;
         connection.reply(tag, Ok(reply), 0);

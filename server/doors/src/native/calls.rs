@@ -4,6 +4,7 @@
 use super::convert::{Form, outcome, read, session, write};
 use super::door::{NativeDoor, Signed};
 use super::errors::status;
+use super::identity::check_expected_cluster;
 use super::ops::within;
 use super::session::explain_keep_alive;
 use crate::port::unary::{CallStep, Unary, UnaryRequest};
@@ -34,6 +35,7 @@ macro_rules! calls {
                 metadata: &MetadataMap,
                 message: v1::$question,
             ) -> Result<UnaryRequest<Self>, Status> {
+                check_expected_cluster(door.handle(), metadata.as_ref())?;
                 let who = door.caller(metadata)?;
                 let size: fn(&v1::$question) -> usize = $size;
                 let ask = within(size(&message), door.limits().request_bytes).and_then(|()| $ask(message));
@@ -101,6 +103,7 @@ impl Unary for KeepAliveCall {
         metadata: &MetadataMap,
         message: v1::KeepAliveRequest,
     ) -> Result<UnaryRequest<Self>, Status> {
+        check_expected_cluster(door.handle(), metadata.as_ref())?;
         let who = door.caller(metadata)?;
         let session = session::id(message.session).map_err(|refusal| door.refuse(refusal))?;
         let call = Self { session, who: who.clone() };

@@ -231,7 +231,7 @@ pub fn grpc_code(code: v1::ErrorCode) -> Code {
         | E::Pool
         | E::Auth
         | E::MembershipRefused => Code::FailedPrecondition,
-        E::NoLeader | E::ShuttingDown | E::Unavailable => Code::Unavailable,
+        E::NoLeader | E::ShuttingDown | E::Unavailable | E::WrongCluster => Code::Unavailable,
         E::WindowFull | E::Busy | E::NoSpace | E::Quota => Code::ResourceExhausted,
         E::TimedOut => Code::DeadlineExceeded,
         E::Lagging => Code::Aborted,

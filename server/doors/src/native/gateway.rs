@@ -33,7 +33,7 @@ pub static APPLICATION_API: JsonApi = JsonApi {
             SetMemberState, Pin, SetWeights, Pause, Move, Force, List, Describe, DescribeShard, Explain, Plan, Route,
             FollowMember;
         Auth: Login;
-        Cluster: ListMembers;
+        Cluster: ListMembers, Identify;
         Sites: WaitUntilCovered;
     },
     end_with_body: &[],

@@ -22,6 +22,7 @@ pub mod errors;
 pub mod following;
 pub mod frames;
 pub mod gateway;
+pub mod identity;
 pub mod invitations;
 pub mod kv;
 pub mod locks;

@@ -30,6 +30,7 @@ const OPERATOR_PATHS: &[&str] = &[
     "/version",
     "/console",
     "/v1/api/Auth/",
+    "/v1/api/Cluster/Identify",
     "/v3/auth/",
     "/grpc.health.v1.Health/Check",
     "/oarlock.v1.Auth/",

@@ -23,19 +23,28 @@ pub(super) async fn measure(
 ) {
     loop {
         tokio::time::sleep(PAUSE.mul_f64(rand::random_range(0.5..1.0))).await;
-        // A member that has missed an addition may have missed this peer's move, too.
-        let all_urls = [urls.clone(), shared.other_addresses(peer, &urls).concat()].concat();
-        // Failed connections are not measured. The counter of dropped messages shows them.
-        let Ok(mut stream) = shared.local.dialer.dial(&all_urls).await else { continue };
-        let seconds = match ask(&shared.local, &mut stream).await {
-            Ok((reply, took)) => {
-                shared.note_reported_members(peer, reply);
-                took
+        // A member that has missed an addition may have missed this peer's move, too. Another process may have the old
+        // address by now, so a connection is not enough.
+        for address in [vec![urls.clone()], shared.other_addresses(peer, &urls)].concat() {
+            if let Some(took) = probe(&shared, peer, &address).await {
+                exchange.round_trips.observe(took.as_secs_f64());
+                break;
             }
-            // The peer accepts the connection but does not reply, which this metric should show.
-            Err(HandshakeError::Frame(FrameError::Silent(_))) => HANDSHAKE_TIMEOUT,
-            Err(_) => continue,
-        };
-        exchange.round_trips.observe(seconds.as_secs_f64());
+        }
+    }
+}
+
+/// Asks a peer for its members, and returns the time of the round trip; `None` if the peer is not at this address.
+async fn probe(shared: &TransportContext, peer: MemberId, address: &[Url]) -> Option<Duration> {
+    // Failed connections are not measured. The counter of dropped messages shows them.
+    let mut stream = shared.local.dialer.dial(address).await.ok()?;
+    match ask(&shared.local, &mut stream).await {
+        Ok((reply, took)) if reply.cluster_id == shared.local.cluster_id && reply.member_id == peer.get() => {
+            shared.note_reported_members(peer, reply);
+            Some(took)
+        }
+        // The peer accepts the connection but does not reply, which this metric should show.
+        Err(HandshakeError::Frame(FrameError::Silent(_))) => Some(HANDSHAKE_TIMEOUT),
+        Ok(_) | Err(_) => None,
     }
 }

@@ -107,10 +107,9 @@ impl TransportContext {
         self.recorded.borrow().get(&node).cloned()
     }
 
-    /// Takes the list of members in the reply from a peer's address, if that is from a known member.
+    /// Takes the list of members in a peer's reply, if the peer is a known member.
     pub(super) fn note_reported_members(&self, peer: MemberId, reply: ProbeReply) {
-        let is_that_peer = reply.cluster_id == self.local.cluster_id && reply.member_id == peer.get();
-        if is_that_peer && self.recorded_urls(peer).is_some() {
+        if self.recorded_urls(peer).is_some() {
             let members: Vec<ClusterMember> = reply.members.into_iter().map(member_from_proto).collect();
             self.reported_hosts.extend(&members);
         }

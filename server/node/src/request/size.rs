@@ -64,8 +64,9 @@ impl TaggedRequest {
 
 fn write_bytes(write: &WriteRequest) -> usize {
     let WriteRequest { request: _, idempotency, guards, command, timeout_ms: _ } = write;
-    let name =
-        idempotency.as_ref().map_or(0, |IdempotencyKey { key, retain_ms: _, not_after_ms: _ }| key.len());
+    let name = idempotency
+        .as_ref()
+        .map_or(0, |IdempotencyKey { key, retain_ms: _, not_after_ms: _, checksum: _ }| key.len());
     name + list_bytes(guards, Guard::content_bytes) + command.content_bytes()
 }
 
@@ -129,7 +130,7 @@ mod tests {
         let plain = || WriteRequest::of(Command::SetDowngrade { target: String::new() });
         let guard =
             Guard { scope: TokenScope::Shard { pool: Bytes::new(), shard: long() }, token: Revision(1) };
-        let name = IdempotencyKey { key: long(), retain_ms: 1, not_after_ms: 0 };
+        let name = IdempotencyKey { key: long(), retain_ms: 1, not_after_ms: 0, checksum: 0 };
         weighs(&MemberRequest::Write(WriteRequest { guards: vec![guard.clone()], ..plain() }));
         weighs(&MemberRequest::Write(WriteRequest { idempotency: Some(name), ..plain() }));
         let query = Query::CheckToken(guard);

@@ -158,7 +158,7 @@ fn a_member_that_is_being_added_counts() {
 
 /// Returns a write whose deadline passed long ago.
 fn late_write() -> MemberRequest {
-    let name = IdempotencyKey { key: "late".into(), retain_ms: 1, not_after_ms: 1 };
+    let name = IdempotencyKey { key: "late".into(), retain_ms: 1, not_after_ms: 1, checksum: 0 };
     MemberRequest::Write(WriteRequest {
         idempotency: Some(name),
         ..WriteRequest::of(Command::Txn(KvTxn::default()))

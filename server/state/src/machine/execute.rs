@@ -224,5 +224,11 @@ fn raise_release_level(execution: &mut EntryExecution<'_>, level: ReleaseLevel) 
 
 /// A reply with the state's present revision in its header.
 pub(super) fn reply(execution: &EntryExecution<'_>, body: ReplyBody) -> CommandReply {
-    CommandReply { revision: execution.overlay.revision(), index: execution.index, repeated: false, body }
+    CommandReply {
+        revision: execution.overlay.revision(),
+        index: execution.index,
+        repeated: false,
+        key_reused: false,
+        body,
+    }
 }

@@ -42,7 +42,9 @@ use crate::session::outcome_page::{OutcomePage, PAGE_WRITES};
 use crate::view::View;
 use bytes::Bytes;
 use oarlock_types::auth::Caller;
-use oarlock_types::command::{CommandResult, IdempotencyKey, OutcomeKey, Proposal, QueryReply, Rejection};
+use oarlock_types::command::{
+    CommandReply, CommandResult, IdempotencyKey, OutcomeKey, Proposal, QueryReply, Rejection,
+};
 use oarlock_types::ids::{RequestId, SessionId};
 use oarlock_types::level::{Gate, ReleaseLevel};
 use oarlock_types::limits::{
@@ -52,6 +54,8 @@ use oarlock_types::limits::{
 use std::ops::ControlFlow;
 
 pub(crate) const FORMAT: u8 = 1;
+/// Format of an [`IdempotentOutcome`] that has a checksum.
+const FORMAT_WITH_CHECKSUM: u8 = 2;
 
 /// The window of a session's writes. A session that never numbered a write has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -100,14 +104,30 @@ impl SessionWindow {
 /// The outcome of a request with an idempotency key.
 pub(crate) struct IdempotentOutcome {
     pub(crate) forget_at_ms: u64,
+    /// Checksum of the request; zero for none.
+    checksum: u64,
     pub(crate) outcome: CommandResult,
 }
 
 impl IdempotentOutcome {
+    fn encode(forget_at_ms: u64, checksum: u64, outcome: &Bytes) -> Bytes {
+        let format = if checksum == 0 { FORMAT } else { FORMAT_WITH_CHECKSUM };
+        let mut writer = RecordWriter::new(format, outcome.len() + 15);
+        writer.number(forget_at_ms);
+        if checksum != 0 {
+            writer.number(checksum);
+        }
+        writer.raw(outcome);
+        writer.finish()
+    }
+
     pub(crate) fn decode(record: &Bytes) -> Self {
-        let mut reader = RecordReader::new("idempotency key", FORMAT, record);
+        let has_checksum = record.first() == Some(&FORMAT_WITH_CHECKSUM);
+        let format = if has_checksum { FORMAT_WITH_CHECKSUM } else { FORMAT };
+        let mut reader = RecordReader::new("idempotency key", format, record);
         let forget_at_ms = reader.number();
-        Self { forget_at_ms, outcome: outcome::decode(&reader.rest()) }
+        let checksum = if has_checksum { reader.number() } else { 0 };
+        Self { forget_at_ms, checksum, outcome: outcome::decode(&reader.rest()) }
     }
 }
 
@@ -238,9 +258,11 @@ fn admit_idempotent(
     if let Some((key, found)) = scope.find(overlay, log_ms, &name.key) {
         // A new call with the caller's own key has a later deadline, until which its copies may arrive.
         if not_after_ms > found.forget_at_ms && !crate::planted("repeat_does_not_extend") {
-            store_idempotent(overlay, key, not_after_ms, &outcome::encode(&found.outcome));
+            store_idempotent(overlay, key, not_after_ms, found.checksum, &outcome::encode(&found.outcome));
         }
-        return ProposalAdmission::Repeated(repeated(found.outcome));
+        let key_reused = found.checksum != 0 && name.checksum != 0 && found.checksum != name.checksum.into();
+        let outcome = found.outcome.map(|reply| CommandReply { key_reused, ..reply });
+        return ProposalAdmission::Repeated(repeated(outcome));
     }
     if (1..=log_ms).contains(&not_after_ms) && !crate::planted("deadline_ignored") {
         // The write may have been executed, and its outcome forgotten.
@@ -333,18 +355,23 @@ fn remember_idempotent(
     let key = keys::idempotency_key_of(owner, &name.key);
     let retain_ms = name.retain_ms.min(IDEMPOTENCY_RETENTION_MS_MAX);
     let deadline_ms = if crate::planted("forget_before_deadline") { 0 } else { deadline_ms(overlay, name) };
-    store_idempotent(overlay, key, overlay.log_ms().saturating_add(retain_ms).max(deadline_ms), outcome);
+    let forget_at_ms = overlay.log_ms().saturating_add(retain_ms).max(deadline_ms);
+    let checksum = if overlay.counters.level.allows(Gate::RequestChecksums) { name.checksum } else { 0 };
+    store_idempotent(overlay, key, forget_at_ms, checksum.into(), outcome);
 }
 
-fn store_idempotent(overlay: &mut EntryOverlay<'_>, key: Bytes, forget_at_ms: u64, outcome: &Bytes) {
+fn store_idempotent(
+    overlay: &mut EntryOverlay<'_>,
+    key: Bytes,
+    forget_at_ms: u64,
+    checksum: u64,
+    outcome: &Bytes,
+) {
     if let Some(old) = idempotent(overlay, &key) {
         assert!(old.forget_at_ms <= forget_at_ms, "no outcome is forgotten earlier than promised");
         overlay.delete(keys::expiry_note(old.forget_at_ms, &OutcomeOwner::IdempotencyKey(key.clone())));
     }
-    let mut writer = RecordWriter::new(FORMAT, outcome.len() + 10);
-    writer.number(forget_at_ms);
-    writer.raw(outcome);
-    overlay.put(keys::idempotency_outcome(&key), writer.finish());
+    overlay.put(keys::idempotency_outcome(&key), IdempotentOutcome::encode(forget_at_ms, checksum, outcome));
     note_expiry(overlay, forget_at_ms, &OutcomeOwner::IdempotencyKey(key));
 }
 
@@ -477,4 +504,19 @@ pub(crate) fn query(
         OutcomeKey::Idempotency { key } => scope.find(view, log_ms, key).map(|(_, found)| found.outcome),
     };
     QueryReply::Outcome(outcome.map(repeated))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_outcome_with_a_checksum_has_the_second_format() {
+        let outcome = outcome::encode(&Err(Rejection::KeyEmpty));
+        for (checksum, head) in [(0, &[1, 9][..]), (300, &[2, 9, 0xac, 2])] {
+            let record = IdempotentOutcome::encode(9, checksum, &outcome);
+            assert_eq!(record, [head, &outcome].concat());
+            assert_eq!(IdempotentOutcome::decode(&record).checksum, checksum);
+        }
+    }
 }

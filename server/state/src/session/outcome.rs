@@ -33,7 +33,7 @@ pub(crate) fn decode(record: &Bytes) -> CommandResult {
     outcome
 }
 
-impl_codec! { struct CommandReply { revision, index, repeated as NotStored, body } }
+impl_codec! { struct CommandReply { revision, index, repeated as NotStored, key_reused as NotStored, body } }
 
 impl_codec! { enum ReplyBody: "reply" {
     // The list of members is not stored; a client that repeats the request can query it.
@@ -189,7 +189,13 @@ mod tests {
     fn large_results_are_left_out() {
         let reply = |results| {
             let body = ReplyBody::Txn(TxnReply { succeeded: true, results });
-            Ok(CommandReply { revision: Revision(300), index: Index(7), repeated: false, body })
+            Ok(CommandReply {
+                revision: Revision(300),
+                index: Index(7),
+                repeated: false,
+                key_reused: false,
+                body,
+            })
         };
         let value = Bytes::from(vec![b'v'; OUTCOME_BYTES_MAX]);
         let stored = encode(&reply(vec![KvOpReply::Update { value }]));

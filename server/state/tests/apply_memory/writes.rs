@@ -180,7 +180,8 @@ fn a_repetition_weighs_nothing() {
     let mut state = with_quotas(4, 1);
     let write = proposal(txn([delete("/plain", 1)]));
     let request = Some(RequestId { session: LEASE, sequence: 1, acked_up_to: 0 });
-    let idempotency = Some(IdempotencyKey { key: "once".into(), retain_ms: 1_000, not_after_ms: 0 });
+    let idempotency =
+        Some(IdempotencyKey { key: "once".into(), retain_ms: 1_000, not_after_ms: 0, checksum: 0 });
     for named in [Proposal { request, ..write.clone() }, Proposal { idempotency, ..write }] {
         assert_ne!(state.weigh(&named), WriteWeight::default());
         state.propose(named.clone()).expect("it is new");

@@ -92,6 +92,9 @@ pub struct IdempotencyKey {
     /// Log time from which the request is rejected, and until which its outcome is remembered at least; zero for none.
     /// The state ignores this while [`Gate::LogTime`] is closed.
     pub not_after_ms: u64,
+    /// Checksum of the request, by which the use of the key for a different request is noticed; zero for none. The state
+    /// ignores this while [`Gate::RequestChecksums`] is closed.
+    pub checksum: u32,
 }
 
 /// A change of the state that the log orders.

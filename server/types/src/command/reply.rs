@@ -20,6 +20,8 @@ pub struct CommandReply {
     pub index: Index,
     /// True if the request was executed before. This reply is the remembered one.
     pub repeated: bool,
+    /// True if the remembered reply is that of a different request with the same idempotency key.
+    pub key_reused: bool,
     /// Result of the command.
     pub body: ReplyBody,
 }

@@ -40,7 +40,13 @@ fn output(connection: &mut ZooKeeperClientConnection, now_us: u64) -> Vec<(i32, 
 
 fn deleted() -> RequestResult {
     let body = ReplyBody::Tree(TreeReply::Deleted);
-    Ok(MemberReply::Written(CommandReply { revision: Revision(6), index: Index(2), repeated: false, body }))
+    Ok(MemberReply::Written(CommandReply {
+        revision: Revision(6),
+        index: Index(2),
+        repeated: false,
+        key_reused: false,
+        body,
+    }))
 }
 
 fn out_of_turn() -> RequestResult {

@@ -49,7 +49,8 @@ mod tests {
             command: Command::Txn(Default::default()),
         };
         let (revision, body) = (Revision(index), ReplyBody::Done);
-        let outcome = Ok(CommandReply { revision, index: Index(index), repeated: false, body });
+        let outcome =
+            Ok(CommandReply { revision, index: Index(index), repeated: false, key_reused: false, body });
         Execution { index, proposal, outcome }
     }
 

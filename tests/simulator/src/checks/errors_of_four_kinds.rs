@@ -68,7 +68,13 @@ mod tests {
     }
 
     fn reply() -> CommandReply {
-        CommandReply { revision: Revision(2), index: Index(2), repeated: false, body: ReplyBody::Done }
+        CommandReply {
+            revision: Revision(2),
+            index: Index(2),
+            repeated: false,
+            key_reused: false,
+            body: ReplyBody::Done,
+        }
     }
 
     fn log(number: u64, succeeded: bool) -> Vec<Execution> {

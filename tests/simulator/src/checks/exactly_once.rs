@@ -168,7 +168,7 @@ mod tests {
 
     fn reply(index: u64, repeated: bool) -> CommandReply {
         let body = ReplyBody::Txn(TxnReply { succeeded: true, results: Vec::new() });
-        CommandReply { revision: Revision(index), index: Index(index), repeated, body }
+        CommandReply { revision: Revision(index), index: Index(index), repeated, key_reused: false, body }
     }
 
     fn execution(index: u64, request: Option<RequestId>, number: u64, repeated: bool) -> Execution {

@@ -99,7 +99,8 @@ mod tests {
         let (id, caller) = (ProposalId::default(), Caller::Anonymous);
         let proposal = Proposal { id, request: None, idempotency: None, guards: Vec::new(), caller, command };
         let (revision, index) = (Revision(revision), Index(revision));
-        let reply = CommandReply { revision, index, repeated: false, body: ReplyBody::Done };
+        let reply =
+            CommandReply { revision, index, repeated: false, key_reused: false, body: ReplyBody::Done };
         Execution { index: index.get(), proposal, outcome: Ok(reply) }
     }
 

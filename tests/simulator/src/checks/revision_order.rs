@@ -243,6 +243,7 @@ mod tests {
             revision: Revision(revision),
             index: Index(revision),
             repeated: false,
+            key_reused: false,
             body: ReplyBody::Txn(results),
         };
         let request = MemberRequest::Write(WriteRequest::of(Command::Txn(put(&KEY, value_of(number)))));

@@ -70,7 +70,13 @@ mod tests {
 
     fn written(repeated: bool) -> MemberReply {
         let (revision, index) = (Revision(2), Index(2));
-        MemberReply::Written(CommandReply { revision, index, repeated, body: ReplyBody::Done })
+        MemberReply::Written(CommandReply {
+            revision,
+            index,
+            repeated,
+            key_reused: false,
+            body: ReplyBody::Done,
+        })
     }
 
     #[test]

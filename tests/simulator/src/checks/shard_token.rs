@@ -85,6 +85,7 @@ mod tests {
             revision: Revision(at),
             index: Index(at),
             repeated: false,
+            key_reused: false,
             body: ReplyBody::Done,
         };
         Execution {

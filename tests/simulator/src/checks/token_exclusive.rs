@@ -175,6 +175,7 @@ mod tests {
             revision: Revision(revision),
             index: Index(revision),
             repeated: false,
+            key_reused: false,
             body: ReplyBody::Done,
         };
         Execution { index: revision, proposal, outcome: Ok(reply) }

@@ -218,7 +218,7 @@ impl EffectHasher {
 
     fn outcome(&mut self, outcome: &CommandResult) {
         match outcome {
-            Ok(CommandReply { revision, index, repeated, body }) => {
+            Ok(CommandReply { revision, index, repeated, key_reused: _, body }) => {
                 self.word("yes");
                 self.numbers([revision.get(), index.get(), u64::from(*repeated)]);
                 self.body(body);
@@ -394,8 +394,13 @@ mod tests {
     use oarlock_types::{Index, ProposalId, Revision, SessionId};
 
     fn applied() -> AppliedEntry {
-        let reply =
-            CommandReply { revision: Revision(5), index: Index(7), repeated: false, body: ReplyBody::Done };
+        let reply = CommandReply {
+            revision: Revision(5),
+            index: Index(7),
+            repeated: false,
+            key_reused: false,
+            body: ReplyBody::Done,
+        };
         AppliedEntry {
             index: Index(7),
             outcomes: vec![(ProposalId::default(), Ok(reply))],

@@ -126,7 +126,7 @@ fn idempotency(metadata: &MetadataMap) -> Result<Option<IdempotencyKey>, Status>
         return Err(invalid(format!("{IDEMPOTENCY_RETAIN} is 0; say for how long it is to be remembered")));
     }
     let key = bytes::Bytes::copy_from_slice(key.as_bytes());
-    Ok(Some(IdempotencyKey { key, retain_ms, not_after_ms: 0 }))
+    Ok(Some(IdempotencyKey { key, retain_ms, not_after_ms: 0, checksum: 0 }))
 }
 
 fn session_id(text: &str) -> Result<SessionId, Status> {

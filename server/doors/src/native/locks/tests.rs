@@ -220,7 +220,13 @@ fn what_is_missing_or_makes_no_sense_is_said() {
 }
 
 fn written(body: ReplyBody) -> MemberReply {
-    MemberReply::Written(CommandReply { revision: Revision(5), index: Index(6), repeated: false, body })
+    MemberReply::Written(CommandReply {
+        revision: Revision(5),
+        index: Index(6),
+        repeated: false,
+        key_reused: false,
+        body,
+    })
 }
 
 #[test]
@@ -239,7 +245,8 @@ fn grants_and_tickets_leave_also_when_they_are_remembered() {
     assert_eq!(reply::result(LockReply::Done).expect("done").result, None);
 
     let body = ReplyBody::Lock(granted);
-    let remembered = CommandReply { revision: Revision(5), index: Index(6), repeated: true, body };
+    let remembered =
+        CommandReply { revision: Revision(5), index: Index(6), repeated: true, key_reused: false, body };
     let outcome = outcome::outcome(Ok(remembered));
     let Some(v1::outcome::Result::Object(result)) = outcome.result else { panic!("an object's outcome") };
     assert!(matches!(result.result, Some(Kind::Granted(granted)) if granted.token == 5));

@@ -227,7 +227,8 @@ fn questions_arrive_as_sent() {
 #[test]
 fn a_join_answers_with_what_is_owned() {
     let body = ReplyBody::Pool(PoolReply::Joined { owned: vec![(name("a"), Revision(4))] });
-    let reply = CommandReply { revision: Revision(8), index: Index(9), repeated: false, body };
+    let reply =
+        CommandReply { revision: Revision(8), index: Index(9), repeated: false, key_reused: false, body };
     let answer = reply::written(MemberReply::Written(reply)).expect("an operation's answer");
     assert_eq!(answer.header.map(|header| header.revision), Some(8));
     let owned = answer.result.expect("there").owned;

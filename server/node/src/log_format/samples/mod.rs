@@ -43,7 +43,7 @@ pub(crate) fn proposal(command: Command) -> Proposal {
 pub(crate) fn guarded_put() -> Proposal {
     Proposal {
         request: Some(RequestId { session: SessionId(4), sequence: 5, acked_up_to: 6 }),
-        idempotency: Some(IdempotencyKey { key: bytes("once"), retain_ms: 7, not_after_ms: 0 }),
+        idempotency: Some(IdempotencyKey { key: bytes("once"), retain_ms: 7, not_after_ms: 0, checksum: 0 }),
         guards: vec![
             Guard { scope: TokenScope::Key(bytes("lock")), token: Revision(8) },
             Guard { scope: TokenScope::Node(bytes("/lock")), token: Revision(9) },

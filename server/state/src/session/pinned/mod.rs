@@ -22,7 +22,7 @@ const SESSION: SessionId = SessionId(7);
 const TOKEN: Revision = Revision(300);
 
 fn reply(body: ReplyBody) -> CommandResult {
-    Ok(CommandReply { revision: TOKEN, index: Index(7), repeated: false, body })
+    Ok(CommandReply { revision: TOKEN, index: Index(7), repeated: false, key_reused: false, body })
 }
 
 fn replies_are(cases: Vec<(ReplyBody, &[u8])>) {

@@ -141,7 +141,8 @@ impl StoryWriter {
             2 => {
                 let (key, retain_ms) =
                     (format!("once {}", proposal.id.count), state_view.chance.below(100_000));
-                proposal.idempotency = Some(IdempotencyKey { key: key.into(), retain_ms, not_after_ms: 0 });
+                proposal.idempotency =
+                    Some(IdempotencyKey { key: key.into(), retain_ms, not_after_ms: 0, checksum: 0 });
             }
             _ => {}
         }

@@ -224,7 +224,12 @@ impl SimulatedClient {
         let number = context.history.len() as u64 + 1;
         let key = protected(&Bytes::from(guard.scope.to_string()));
         let command = Command::Txn(put(&key, value_of(number)));
-        let own = || IdempotencyKey { key: number.to_string().into(), retain_ms: RETAIN_MS, not_after_ms: 0 };
+        let own = || IdempotencyKey {
+            key: number.to_string().into(),
+            retain_ms: RETAIN_MS,
+            not_after_ms: 0,
+            checksum: 0,
+        };
         let idempotency = if name.is_none() { Some(own()) } else { None };
         let write =
             WriteRequest { request: name, idempotency, guards: vec![guard], ..WriteRequest::of(command) };

@@ -15,7 +15,7 @@ impl SimulatedClient {
     pub(super) fn begin_without_session(&mut self, context: &mut ClientContext<'_>, number: u64) {
         let command = workload::command(context.write_mix, &mut self.chance, number, SessionId(0));
         let retain_ms = if context.log_time_ms.is_some() { SHORT_RETAIN_MS } else { RETAIN_MS };
-        let key = IdempotencyKey { key: number.to_string().into(), retain_ms, not_after_ms: 0 };
+        let key = IdempotencyKey { key: number.to_string().into(), retain_ms, not_after_ms: 0, checksum: 0 };
         let write =
             WriteRequest { idempotency: self.chance.one_in(2).then_some(key), ..WriteRequest::of(command) };
         self.ask(context, MemberRequest::Write(write), RequestPurpose::Plain);

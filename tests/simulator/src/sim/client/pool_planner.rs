@@ -38,7 +38,12 @@ impl SimulatedClient {
     /// Sends an operation whose idempotency key is its number, so that checks find the time at which it was sent.
     fn ask_as_planner(&mut self, context: &mut ClientContext<'_>, op: PoolOp) {
         let number = context.history.len() + 1;
-        let key = IdempotencyKey { key: number.to_string().into(), retain_ms: RETAIN_MS, not_after_ms: 0 };
+        let key = IdempotencyKey {
+            key: number.to_string().into(),
+            retain_ms: RETAIN_MS,
+            not_after_ms: 0,
+            checksum: 0,
+        };
         let write = WriteRequest { idempotency: Some(key), ..WriteRequest::of(Command::Pool(op)) };
         self.ask(context, MemberRequest::Write(write), RequestPurpose::Pool);
     }

@@ -71,7 +71,12 @@ impl SimulatedClient {
             principal: principal.clone(),
             is_lease: false,
         });
-        let key = IdempotencyKey { key: principal.clone().into(), retain_ms: RETAIN_MS, not_after_ms: 0 };
+        let key = IdempotencyKey {
+            key: principal.clone().into(),
+            retain_ms: RETAIN_MS,
+            not_after_ms: 0,
+            checksum: 0,
+        };
         let write = WriteRequest { idempotency: Some(key), ..WriteRequest::of(command) };
         self.ask(context, MemberRequest::Write(write), RequestPurpose::Open { principal });
     }

@@ -183,7 +183,7 @@ fn repeated_after_its_retention(scenario: &mut ScenarioWorld) -> ScenarioStepRes
 
 /// Returns an idempotency key whose outcome only the deadline keeps for long.
 fn key_until(key: &str, not_after_ms: u64) -> IdempotencyKey {
-    IdempotencyKey { key: key.to_owned().into(), retain_ms: 100, not_after_ms }
+    IdempotencyKey { key: key.to_owned().into(), retain_ms: 100, not_after_ms, checksum: 0 }
 }
 
 fn second_call_has_later_deadline(scenario: &mut ScenarioWorld) -> ScenarioStepResult {

@@ -184,7 +184,8 @@ fn repeated_over_snapshots(scenario: &mut ScenarioWorld) -> ScenarioStepResult {
     let named = scenario.ask_of(leader, request);
     scenario.written(named)?;
     let own = scenario.value();
-    let idempotency = Some(IdempotencyKey { key: "own".into(), retain_ms: 600_000, not_after_ms: 0 });
+    let idempotency =
+        Some(IdempotencyKey { key: "own".into(), retain_ms: 600_000, not_after_ms: 0, checksum: 0 });
     let command = Command::Txn(put(&"r/0".into(), own));
     let unnamed = MemberRequest::Write(WriteRequest { idempotency, ..WriteRequest::of(command) });
     let unnamed = scenario.ask_of(leader, unnamed);

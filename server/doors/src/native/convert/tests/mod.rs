@@ -168,8 +168,13 @@ fn events_leave_with_their_cause_session_and_users() {
 
 #[test]
 fn an_answer_of_another_kind_is_a_fault_and_not_a_guess() {
-    let reply =
-        CommandReply { revision: Revision(1), index: Index(1), repeated: false, body: ReplyBody::Done };
+    let reply = CommandReply {
+        revision: Revision(1),
+        index: Index(1),
+        repeated: false,
+        key_reused: false,
+        body: ReplyBody::Done,
+    };
     let error = outcome::put(MemberReply::Written(reply)).expect_err("not a put's answer");
     assert_eq!(error.code(), v1::ErrorCode::Internal);
     assert_eq!(error.certainty(), v1::Certainty::Unknown);
@@ -186,7 +191,8 @@ fn an_answer_of_another_kind_is_a_fault_and_not_a_guess() {
 #[test]
 fn a_repeated_reply_without_results_keeps_its_header() {
     let body = ReplyBody::Txn(oarlock_types::command::TxnReply { succeeded: true, results: Vec::new() });
-    let reply = CommandReply { revision: Revision(4), index: Index(6), repeated: true, body };
+    let reply =
+        CommandReply { revision: Revision(4), index: Index(6), repeated: true, key_reused: false, body };
     let put = outcome::put(MemberReply::Written(reply)).expect("a put's answer");
     let header = put.header.expect("always there");
     assert!(header.repeated && header.revision == 4 && put.previous.is_none());
