@@ -66,6 +66,9 @@ fi
 if [ "${1:-}" = --clients ]; then
   need "python3 -c 'import ensurepip'" python3-venv # for gevent
 fi
+if [ "${1:-}" = --tests ] || [ "${1:-}" = --clients ]; then
+  need "ls /usr/sbin/haproxy" haproxy # balances the connections of the client libraries
+fi
 if [ "${1:-}" = --tests ] || [ "${1:-}" = --conformance ]; then
   need "ls /usr/include/zookeeper/zookeeper.h && ls /usr/lib/*/libzookeeper_mt.so" libzookeeper-mt-dev # ZooKeeper's C client
 fi
@@ -106,7 +109,8 @@ fi
 without_services() { # command...
   local policy=/usr/sbin/policy-rc.d clusters=/etc/postgresql-common/createcluster.d units=/lib/systemd/system
   local made="$clusters/oarlock.conf" new=() unit
-  for unit in rabbitmq-server.service epmd.service epmd.socket pgbouncer.service prometheus.service nginx.service; do
+  for unit in rabbitmq-server.service epmd.service epmd.socket pgbouncer.service prometheus.service nginx.service \
+    haproxy.service; do
     if [ ! -e "$units/$unit" ]; then new+=("$unit"); fi
   done
   if [ ! -e "$policy" ]; then made+=" $policy"; fi # a container has one that says the same
