@@ -5,10 +5,12 @@ import inspect
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+from unittest import mock
 
 from members import wait_until
 
 import oarlock
+from oarlock._session import Session
 
 from .support import TIMEOUT, ClientTest, OutageTest, set_timeout
 
@@ -107,3 +109,31 @@ class RefusedValueTest(ClientTest):
         session.close(self.client._core.call())
         session.end("expired")
         self.assertEqual(wait_until(lambda: self.client.get(self.name), "the key").text, "accepted")
+
+    def test_refused_second_ephemeral_keeps_the_first(self) -> None:
+        first = self.client.ephemeral(self.name, "first")
+        before = self.client.get(self.name)
+        self.assertRaises(oarlock.Invalid, self.client.ephemeral, self.name, bytes(5 << 20))
+        first.set("changed")
+        after = self.client.get(self.name)
+        assert before and after
+        self.assertEqual((after.text, after.create_revision), ("changed", before.create_revision))
+        first.close()
+        self.assertIsNone(self.client.get(self.name))
+
+    def test_second_registration_without_an_outcome_is_undone(self) -> None:
+        first = self.client.register("undone", "a", "192.0.2.1", 80)
+        watch = self.client.watch("/oarlock/services/undone/")
+        write = Session.write
+
+        def lose_response(session: Session, method: str, request: Any, *arguments: Any) -> Any:
+            response = write(session, method, request, *arguments)
+            if "compare" not in request["txn"]:
+                raise oarlock.Unknown("the response is lost")
+            return response
+
+        with mock.patch.object(Session, "write", lose_response), self.assertRaises(oarlock.Unknown):
+            self.client.register("undone", "a", "192.0.2.1", 81, health="critical")
+        self.assertEqual([next(watch)[0].deleted for _ in range(2)], [False, False])
+        self.assertEqual([instance.port for instance in self.client.resolve("undone")], [80])
+        first.set_health("warning")

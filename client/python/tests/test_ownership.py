@@ -7,13 +7,16 @@ import inspect
 import os
 import random
 import sys
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from types import FrameType
+from unittest import mock
 
 from members import wait_until
 
 import oarlock
+from oarlock._claims import ClaimTable
 from oarlock._wire import encode
 
 from .support import TIMEOUT, ClientTest, endpoint
@@ -100,6 +103,18 @@ class InterruptTest(ClientTest):
 
 
 class LeftoverTest(ClientTest):
+    def test_own_abandoned_claim_does_not_refuse_the_next_attempt(self) -> None:
+        may_remove = threading.Event()
+        held = self.new_client().lock(self.name)
+        table = ClaimTable.of(self.client._core.runtime().session())
+        remove = table._remove
+        self.enterContext(mock.patch.object(table, "_remove", lambda claim: may_remove.wait() and remove(claim)))
+        self.assertRaises(oarlock.Taken, self.client.lock, self.name, wait=0.01)
+        # The cluster grants the lock to the claim that is not cancelled yet.
+        held.release()
+        threading.Timer(0.3, may_remove.set).start()
+        self.client.lock(self.name, wait=0)
+
     def test_wait_behind_the_own_lost_lead_is_logged(self) -> None:
         lead = self.client.campaign(self.name)
         lead._state.lose("unconfirmed")

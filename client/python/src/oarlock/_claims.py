@@ -103,6 +103,11 @@ class ClaimTable:
     def has_waiter(self, name: str) -> bool:
         return any(claim.name == name and claim.state is _State.WAITING for claim in self._claims.values())
 
+    def pending_removal(self, name: str) -> Signal | None:
+        """Returns the end of a release or cancellation of this lock that is under way."""
+        claims = (claim for claim in self._claims.values() if claim.name == name and claim.is_being_removed)
+        return next((claim.removed for claim in claims if not claim.removed.is_set), None)
+
     def give_up(self, claim: _Claim) -> None:
         claim.request = None
         claim.unwanted.set()
@@ -388,7 +393,12 @@ class LockRequest:
                 if self.is_over or session.ended.is_set:
                     self._queue_again()
                     return
-                claim = self._claim = ClaimTable.of(session).add(self)
+                table = ClaimTable.of(session)
+                if self._wait < math.inf and (removed := table.pending_removal(self.spec.name)):
+                    # A claim that this client has given up must not be the reason for `Taken`.
+                    removed.subscribe(self._queue_again)
+                    return
+                claim = self._claim = table.add(self)
                 self._may_have_preempted = bool(self.spec.request.get("preempt"))
         except Error as error:
             self._acquire_failed(None, error)

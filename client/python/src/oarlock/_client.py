@@ -326,7 +326,7 @@ class Client(BaseClient):
         """Writes a key that exists until you close it, or until this process dies or is cut off.
 
         After the session has expired, the client writes the key again, unless somebody else has written it since.
-        An earlier `Ephemeral` of this client for the same key ends, even if this call fails; prefer `Ephemeral.set`.
+        If this call succeeds, an earlier `Ephemeral` of this client for the same key ends.
         """
         return Ephemeral(EphemeralKey(self._core.runtime(), key, value))
 

@@ -1,11 +1,12 @@
 """Keys that belong to the client's session, and are written again under the next one."""
 
 import os
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from . import _kv
 from ._concurrency import Outcome, Signal, logger, retry_pause
-from ._errors import Error, Rejected, Unknown, closed_error, is_temporary
+from ._errors import Error, NotProposed, Rejected, Unknown, closed_error, is_temporary
 from ._runtime import Runtime
 from ._session import ERROR_PAUSE, SESSION_NOT_FOUND, Session
 from ._wire import Data, Json, encode, get_int, key_range, to_bytes
@@ -47,6 +48,11 @@ class EphemeralKey:
         self._undecided: bytes | None = None
         self._must_delete = False
         self._finished = Signal()
+        # Objects for one key take turns, because they share the session, and the cluster cannot tell them apart.
+        self._has_turn = Signal()
+        self._job_ended = Signal()
+        # The earlier object for this key. It rests until the first write succeeds, and goes on if that fails.
+        self._previous: EphemeralKey | None = None
 
     def start(self) -> Outcome[None]:
         runtime = self._runtime
@@ -54,21 +60,10 @@ class EphemeralKey:
         with runtime.locked():
             runtime.attach(self)
             self._waiters.append(waiter)
-            previous = runtime.ephemeral_keys.get(self.key)
-            runtime.ephemeral_keys[self.key] = self
-            if previous is None:
-                self._schedule()
-                return waiter.written
-            # Both objects have the same session, so the cluster cannot tell whose key it is. The older one yields.
-            if previous._end is None:
-                waiter.is_in_doubt = True
-                self._owners = previous._owners.copy()
-                self._session = previous._session
-            self._has_job = True
-            previous._finished.subscribe(lambda: runtime.background.submit(self._run))
-            previous._stop(self._taken_over())
-        if not previous._finished.is_set:
-            runtime.background.submit(lambda: self._limit_wait_for(previous))
+            self._stopped.subscribe(self._take_turn)
+            self._take_turn()
+        if not self._has_turn.is_set:
+            runtime.background.submit(self._limit_wait_for_turn)
         return waiter.written
 
     def set(self, value: Data) -> Outcome[None]:
@@ -98,9 +93,34 @@ class EphemeralKey:
         self._stop(closed_error())
         self._finish()
 
-    def _limit_wait_for(self, previous: "EphemeralKey") -> None:
-        if not previous._finished.wait(self.timeout):
-            self._failed(Unknown(f"an earlier write of {self.key!r} has no outcome yet"))
+    def _take_turn(self) -> None:
+        if self._has_turn.is_set:
+            return
+        if self._end is None:
+            current = self._runtime.ephemeral_keys.get(self.key)
+            if current and (current._has_job or current._end or not current._has_started):
+                current._job_ended.subscribe(self._take_turn)
+                return
+            self._previous = current
+            self._runtime.ephemeral_keys[self.key] = self
+        self._has_turn.set()
+        self._schedule()
+
+    def _limit_wait_for_turn(self) -> None:
+        self._has_turn.wait(self.timeout)
+        with self._runtime.mutex:
+            if not self._has_turn.is_set:
+                self._stop(NotProposed(f"an earlier write of {self.key!r} has no outcome yet", "TIMED_OUT"))
+
+    def _pass_turn(self) -> None:
+        job_ended, self._job_ended = self._job_ended, Signal()
+        job_ended.set()
+
+    def _resume(self, owners: Iterable[int], value: bytes) -> None:
+        """Goes on after a later object has failed. That may have written its value under these sessions."""
+        self._runtime.ephemeral_keys[self.key] = self
+        self._owners.update(owners)
+        self._schedule()
 
     def _taken_over(self) -> Rejected:
         return Rejected(f"somebody else has taken over {self.key!r}", "KEY_EXISTS")
@@ -134,12 +154,18 @@ class EphemeralKey:
             self._session.ended.unsubscribe(self._schedule)
         if self._runtime.ephemeral_keys.get(self.key) is self:
             del self._runtime.ephemeral_keys[self.key]
+        previous, self._previous = self._previous, None
+        if previous and not previous._finished.is_set:
+            previous._resume(self._owners, self._value)
         self._runtime.detach(self)
         self._finished.set()
+        self._pass_turn()
 
     def _schedule(self) -> None:
         self._is_due = True
-        if not self._has_job and not self._runtime.closed.is_set:
+        current = self._runtime.ephemeral_keys.get(self.key)
+        is_resting = not self._has_turn.is_set or (current is not None and current._previous is self)
+        if not self._has_job and not is_resting and not self._finished.is_set and not self._runtime.closed.is_set:
             self._has_job = True
             self._runtime.background.submit(self._run)
 
@@ -159,6 +185,7 @@ class EphemeralKey:
             runtime.closed.wait(retry_pause() if is_temporary(error) or not self._has_started else ERROR_PAUSE)
         with runtime.mutex:
             self._has_job = False
+            self._pass_turn()
             if self._is_due:
                 self._schedule()
 
@@ -201,6 +228,10 @@ class EphemeralKey:
             self._has_started = True
             self._owners = {session.id}
             self._value = value
+            if self._previous and self._end is None:
+                self._previous._stop(self._taken_over())
+                self._previous._finish()
+                self._previous = None
             for waiter in self._end_attempt():
                 waiter.written.finish(None)
                 self._waiters.remove(waiter)
@@ -251,12 +282,16 @@ class EphemeralKey:
             if self._undecided:
                 # This uses up the first write's idempotency key, so that a delayed copy has no effect.
                 self._delete_if_owned(owner, self._undecided)
-            if self._must_delete:
+            if self._must_delete and not self._previous:
                 self._delete_if_owned(owner, os.urandom(16))
 
     def _delete_if_owned(self, owner: int, idempotency_key: bytes) -> None:
         keys = key_range(self.key)
-        txn = {"compare": [{"range": keys, "owner": str(owner)}], "then": [{"delete": {"range": keys}}]}
+        conditions = [{"range": keys, "owner": str(owner)}]
+        if self._previous:
+            # The key is the earlier object's. This condition never holds, so only the idempotency key is used up.
+            conditions.append({"range": keys, "op": "LESS", "version": "0"})
+        txn = {"compare": conditions, "then": [{"delete": {"range": keys}}]}
         while True:
             try:
                 self._runtime.transport.call().write("Kv/Txn", {"txn": txn}, idempotency_key)

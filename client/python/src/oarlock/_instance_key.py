@@ -4,6 +4,7 @@ import collections
 import contextlib
 import dataclasses
 import ipaddress
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from ._concurrency import Signal, logger, start_thread
@@ -100,6 +101,11 @@ class InstanceKey(EphemeralKey):
     def _stop(self, reason: Error) -> None:
         super()._stop(reason)
         self._wake.set()
+
+    def _resume(self, owners: Iterable[int], value: bytes) -> None:
+        # That value is no operator's override.
+        self._unconfirmed.update((owner, value) for owner in owners)
+        super()._resume(owners, value)
 
     def _start_watch(self) -> None:
         with self._runtime.mutex:
