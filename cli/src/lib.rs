@@ -12,6 +12,7 @@ macro_rules! eprintln {
 
 mod args;
 mod child;
+mod client_log;
 mod commands;
 mod confirm;
 mod error;
@@ -45,6 +46,7 @@ pub fn main() -> ExitCode {
     };
     let is_json = arguments.common.is_json();
     output::set_format(arguments.common.output);
+    client_log::print_warnings();
     if arguments.verb.uses_cluster() {
         if let Err(failure) = arguments.common.choose_cluster() {
             return failure.report(is_json);

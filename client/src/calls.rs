@@ -103,13 +103,22 @@ impl<'a> RetriedCall<'a> {
             tokio::time::sleep(pause).await;
         }
         let mut was_replaced = false;
-        let connected = self.connect().await;
-        let was_connected = connected.is_ok();
-        let outcome = match connected {
-            Ok(connection) => self.send(send, connection, &mut was_replaced).await,
-            Err(error) => Err(error),
-        };
-        AttemptResult { outcome, was_replaced, was_connected }
+        let mut is_first = true;
+        loop {
+            let connection = match self.connect().await {
+                Ok(connection) => connection,
+                Err(error) => {
+                    let was_connected = error.is_wrong_cluster();
+                    return AttemptResult { outcome: Err(error), was_replaced, was_connected };
+                }
+            };
+            let outcome = self.send(send, connection, &mut was_replaced).await;
+
+            // A healthy cluster refuses one call when it gets its lineage. Not even a caller without retries must see that.
+            if !std::mem::take(&mut is_first) || !outcome.as_ref().is_err_and(Error::is_wrong_cluster) {
+                return AttemptResult { outcome, was_replaced, was_connected: true };
+            }
+        }
     }
 
     /// Returns the connection in use, or opens one to the next member.
@@ -117,7 +126,10 @@ impl<'a> RetriedCall<'a> {
         let endpoints = &self.client.inner.endpoints;
         let connecting = endpoints.connection(endpoints.connect_timeout(self.time_left()));
         let connected = timeout_at(self.end, connecting).await;
-        connected.unwrap_or_else(|_| Err(not_sent("no connection in time")))
+        let begun = (self.end - self.client.inner.options.deadline).into_std();
+        connected.unwrap_or_else(|_| {
+            Err(endpoints.failure_since(begun).unwrap_or_else(|| not_sent("no connection in time")))
+        })
     }
 
     async fn send(
@@ -175,7 +187,7 @@ impl<'a> RetriedCall<'a> {
                     tokio::time::sleep(PAUSED_RETRY.min(self.time_left())).await;
                 }
             }
-            Err(error) if error.is_passing() => endpoints.give_up(generation),
+            Err(error) if error.is_passing() => endpoints.give_up_after(generation, error),
             Ok(()) if !self.repeatable => endpoints.note_response(generation),
             Ok(()) | Err(_) => {}
         }
@@ -219,24 +231,27 @@ impl Client {
         self.inner.endpoints.connection(self.inner.options.connect.timeout).await
     }
 
-    /// Runs a stream over the connection of this generation until it ends, or its member is found to be
-    /// silent or slow.
+    /// Runs a stream over a connection until it ends, its member is found to be silent or slow, or the client moves to
+    /// another cluster.
     pub(crate) async fn run_stream<T>(
         &self,
-        generation: u64,
+        connection: &EndpointConnection,
         stream: impl Future<Output = Result<T>>,
     ) -> Result<T> {
+        let EndpointConnection { channel, generation, .. } = connection;
+        let generation = *generation;
         let endpoints = &self.inner.endpoints;
         let outcome = tokio::select! {
             outcome = stream => outcome,
-            never = self.keep_members_current() => match never {},
+            never = self.keep_members_current(&channel.url) => match never {},
+            () = endpoints.wait_for_move(channel.epoch) => Err(not_sent("the client has moved to another cluster")),
             () = endpoints.silent.wait_for(generation) => Err(silent()),
             () = endpoints.wait_until_left(generation) => {
                 Err(Error::Unknown { message: "the member is slower than others".into() })
             }
         };
-        if outcome.as_ref().is_err_and(Error::is_passing) {
-            endpoints.give_up(generation);
+        if let Some(error) = outcome.as_ref().err().filter(|error| error.is_passing()) {
+            endpoints.give_up_after(generation, error);
         }
         outcome
     }

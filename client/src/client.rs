@@ -46,7 +46,7 @@ pub struct ClientBuilder {
     pub(crate) prefer_leader: bool,
     pub(crate) site: Option<String>,
     pub(crate) covered_wait: Duration,
-    credentials: Option<Credentials>,
+    pub(crate) credentials: Option<Credentials>,
     members_file: Option<PathBuf>,
 }
 
@@ -125,6 +125,13 @@ impl ClientBuilder {
     /// [`connect`](Self::connect).
     pub fn site(mut self, site: impl Into<String>) -> Self {
         self.site = Some(site.into());
+        self
+    }
+
+    /// Pins the cluster's lineage, which `oarlock status -o json` shows. The client then follows failovers and restores,
+    /// but never uses a cluster with other data, even at the same addresses. Default: none.
+    pub fn lineage(mut self, lineage: impl Into<String>) -> Self {
+        self.connect.lineage = Some(lineage.into());
         self
     }
 
@@ -215,7 +222,7 @@ impl Client {
         ClientBuilder {
             deadline: Duration::from_secs(10),
             is_deadline_default: true,
-            connect: ConnectOptions { timeout: Duration::from_secs(2), from: None, tls: None },
+            connect: ConnectOptions::default(),
             retries: true,
             hedge_requests: true,
             remember_writes: Some(Duration::from_secs(60)),
@@ -294,7 +301,8 @@ impl Client {
             let Err(error) = endpoints.connection(timeout).await else { return Ok(()) };
             tries += 1;
             is_late |= begun.elapsed() >= timeout;
-            let were_all_tried = tries >= endpoints.urls().len();
+            // Every second attempt may go to a given endpoint.
+            let were_all_tried = tries + endpoints.given.len() >= 2 * endpoints.urls().len();
             if were_all_tried && (!is_late || Instant::now() >= end) {
                 return Err(error);
             }

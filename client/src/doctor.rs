@@ -56,7 +56,7 @@ impl Client {
                 }
                 Err(error) => failures.push((endpoint, error)),
             }
-            for url in self.inner.endpoints.acceptable(&urls) {
+            for url in self.inner.endpoints.follow_reported(&urls) {
                 if !asked.contains(&url) {
                     asked.push(url.clone());
                     pending.push(self.diagnose_at(url, limit));

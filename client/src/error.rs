@@ -149,6 +149,11 @@ impl Error {
             if text.starts_with(crate::site::REWOUND))
     }
 
+    /// Returns whether the member belongs to another cluster than the client. See [`crate::cluster_change`].
+    pub fn is_wrong_cluster(&self) -> bool {
+        self.code() == Some(v1::ErrorCode::WrongCluster)
+    }
+
     /// Returns whether a fencing token was refused.
     pub fn is_fenced(&self) -> bool {
         self.code() == Some(v1::ErrorCode::Fenced)

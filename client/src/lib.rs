@@ -26,6 +26,8 @@
 //! servers did nothing, or if the write has a name by which the servers remember its outcome. Writes of a [`Session`]
 //! always have such a name.
 //!
+//! The client warns through the crate [`log`] when it cannot reach its cluster, or [changes](cluster_change) it.
+//!
 //! Modules in reading order: [`error`], [`types`], [`client`], [`credentials`], [`kv`], [`txn`],
 //! [`session`], [`watch`], [`history`], [`lock`], [`election`], [`fencing`], [`pool`], [`cluster`], [`auth`],
 //! [`upgrade`], [`site`], [`offline`], [`recipes`], [`registry`], [`secure`].
@@ -36,6 +38,7 @@ mod calls;
 pub mod client;
 mod client_login;
 pub mod cluster;
+pub mod cluster_change;
 pub mod credentials;
 mod doctor;
 pub mod election;
@@ -61,6 +64,9 @@ mod repeated_write;
 mod rpc;
 pub mod secure;
 pub mod session;
+// Shared with the command line. It is not part of the API.
+#[doc(hidden)]
+pub mod settings_file;
 pub mod site;
 mod target;
 pub mod txn;
@@ -69,6 +75,7 @@ pub mod upgrade;
 pub mod watch;
 
 pub use client::{Client, ClientBuilder};
+pub use cluster_change::{ClusterChange, ClusterChangeKind};
 pub use credentials::Credentials;
 pub use election::{Campaign, Candidate, Election, Leader, Leadership, Observation, Observed, Observer};
 pub use error::{Error, Result};
@@ -82,3 +89,6 @@ pub use session::{Session, SessionState};
 pub use txn::{TxnOutcome, compare, op};
 pub use types::{KeyRange, KeyValue, Scope, Token, all, between, key, prefix};
 pub use watch::{Watch, WatchEvent, WatchItem};
+
+/// Target of the warning in the [`log`] that no member can be reached.
+pub const UNREACHABLE_LOG_TARGET: &str = "oarlock_client::unreachable";

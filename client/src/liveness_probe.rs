@@ -3,16 +3,15 @@
 //! When a process is suspended, a machine fails or the network is interrupted, connections stay open, but nothing
 //! arrives. A member that is only busy, or waits for an election, still responds to a small request.
 
-use crate::endpoints::MESSAGE_BYTES_MAX;
+use crate::endpoints::{MESSAGE_BYTES_MAX, MemberChannel};
 use futures::future::BoxFuture;
 use oarlock_proto::v1::{StatusRequest, maintenance_client::MaintenanceClient};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
-use tonic::transport::Channel;
 
 /// Probes the member behind one connection.
 pub(crate) struct LivenessProbe {
-    channel: Channel,
+    channel: MemberChannel,
     /// Maximum time without a sign of life, before a probe and again for the response to the probe.
     limit: Duration,
     /// Time of the latest sign of life, or the time at which the member began to owe a response.
@@ -23,7 +22,7 @@ pub(crate) struct LivenessProbe {
 
 impl LivenessProbe {
     /// Creates a probe for a member that owes a response from now on.
-    pub(crate) fn new(channel: Channel, limit: Duration) -> Self {
+    pub(crate) fn new(channel: MemberChannel, limit: Duration) -> Self {
         Self { channel, limit, since: Instant::now(), request: None }
     }
 
@@ -61,7 +60,7 @@ impl LivenessProbe {
 /// Sends a probe, and completes with any response: even an error, for example that a login is required, shows that the
 /// member is alive. A broken connection also completes the probe, because the caller that waits for the actual response
 /// notices that itself.
-fn ask(channel: Channel) -> BoxFuture<'static, ()> {
+fn ask(channel: MemberChannel) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let mut service = MaintenanceClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)

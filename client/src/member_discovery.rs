@@ -1,11 +1,12 @@
 //! Discovery of the cluster's members, of those at the client's own site, and of the leader for clients that prefer it.
 
 use crate::client::{Client, ClientBuilder};
-use crate::endpoints::EndpointConnection;
+use crate::endpoints::{EndpointConnection, OpenLimits};
 use crate::error::Result;
-use crate::rpc;
+use crate::rpc::{self, CallConnection};
 use oarlock_proto::v1::{self, status_response::Role};
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Time limit for a response of the leader before calls are sent to it. It is necessary because members continue to
@@ -62,16 +63,27 @@ impl Client {
                 endpoints.is_site_check_due(SITE_CHECK) || discover && endpoints.is_check_due(MEMBER_CHECK)
             }
         };
+        self.survey_if_due(&connection.channel.url);
         let is_first = discover && endpoints.is_first_discovery_due();
         if is_first || has_moved || is_check_due() {
             self.inner.discovery_client.as_ref().unwrap_or(self).start_member_update();
         }
     }
 
-    /// Keeps the members current for ever. A stream runs this, because its program may make no calls for months.
-    pub(crate) async fn keep_members_current(&self) -> Infallible {
+    fn survey_if_due(&self, in_use: &Arc<str>) {
+        if self.inner.endpoints.is_survey_due(in_use) {
+            let endpoints = self.inner.endpoints.clone();
+            let in_use = in_use.clone();
+            tokio::spawn(async move { endpoints.survey(&in_use).await });
+        }
+    }
+
+    /// Keeps the members current for ever. A stream at the endpoint `in_use` runs this, because its program may make no
+    /// calls for months.
+    pub(crate) async fn keep_members_current(&self, in_use: &Arc<str>) -> Infallible {
         let endpoints = &self.inner.endpoints;
         loop {
+            self.survey_if_due(in_use);
             if self.inner.options.discover
                 && (endpoints.is_first_discovery_due() || endpoints.is_check_due(MEMBER_CHECK))
             {
@@ -103,11 +115,23 @@ impl Client {
     /// Switches from another site to a member of the own one, if it has a leader and is in the same timeline.
     async fn go_to_own_site(&self, cluster_id: u64) {
         for url in self.inner.endpoints.nearer_urls() {
-            let Ok(status) = self.status_of(&url, LEADER_TIMEOUT).await else { continue };
+            let Some(status) = self.status_of_own_member(&url).await else { continue };
             if status.leader_id != 0 && status.header.unwrap_or_default().cluster_id == cluster_id {
                 return self.inner.endpoints.move_to(&url);
             }
         }
+    }
+
+    /// Returns the status of the member at `url`, if it belongs to the client's cluster and responds in time.
+    async fn status_of_own_member(&self, url: &str) -> Option<v1::StatusResponse> {
+        let ask = async {
+            let limits = OpenLimits { connect: LEADER_TIMEOUT, answer: LEADER_TIMEOUT };
+            let channel = self.inner.endpoints.open(url, limits).await.ok()?;
+            let connection =
+                CallConnection { channel, login: self.inner.login.clone(), time_left: LEADER_TIMEOUT };
+            Some(rpc::member::status(connection, v1::StatusRequest {}).await.ok()?.into_inner())
+        };
+        tokio::time::timeout(LEADER_TIMEOUT, ask).await.ok()?
     }
 
     /// Switches to the leader's endpoint, if that is another one and responds.
@@ -119,8 +143,8 @@ impl Client {
         let Some(leader) = members.iter().find(is_elsewhere) else { return Ok(()) };
         for url in self.inner.endpoints.known(&leader.client_urls) {
             // Seen from this machine, another member may respond at that address.
-            let answer = self.status_of(&url, LEADER_TIMEOUT).await;
-            if answer.is_ok_and(|status| status.role() == Role::Leader) {
+            let answer = self.status_of_own_member(&url).await;
+            if answer.is_some_and(|status| status.role() == Role::Leader) {
                 self.inner.endpoints.move_to(&url);
                 break;
             }

@@ -15,6 +15,9 @@ struct SavedMembers {
     given: Vec<String>,
     /// Endpoints of all known members.
     endpoints: Vec<String>,
+    /// Their lineage; empty if it was not known. Another cluster may have one of the addresses at the next start.
+    #[serde(default)]
+    lineage: String,
 }
 
 /// File that a client updates whenever the members change, until this value is dropped.
@@ -61,8 +64,9 @@ impl MembersFile {
     /// Replaces the file if the client's endpoints have changed. After a failure, the next discovery tries again. Blocks.
     fn save(&self, client: &Client) {
         let mut saved = self.saved();
+        let known = &client.inner.endpoints;
         let members =
-            SavedMembers { given: client.inner.endpoints.given.clone(), endpoints: client.endpoints() };
+            SavedMembers { given: known.given.clone(), endpoints: known.urls(), lineage: known.lineage() };
         let text = serde_json::to_vec(&members).expect("texts are valid JSON");
         if saved.as_ref() != Some(&members) && atomic_file::replace(&self.path, &[&text, b"\n"]).is_ok() {
             *saved = Some(members);
@@ -80,7 +84,7 @@ impl Client {
         let is_same_cluster =
             |saved: &&SavedMembers| saved.given.iter().any(|url| endpoints.given.contains(url));
         if let Some(saved) = file.saved().as_ref().filter(is_same_cluster) {
-            endpoints.add_remembered(&saved.endpoints);
+            endpoints.add_remembered(&saved.endpoints, &saved.lineage);
         }
         let mut files = endpoints.files.lock().unwrap_or_else(PoisonError::into_inner);
         files.retain(|file| file.strong_count() > 0);

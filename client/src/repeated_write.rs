@@ -7,9 +7,14 @@ use crate::milliseconds::whole_ms;
 use crate::rpc::{CallConnection, ResponseFuture};
 use oarlock_proto::call_attempts::CallAttempts;
 use oarlock_proto::v1;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::time::Instant;
 use tonic::Status;
+
+/// Message of a write that is not sent again. Its status is that of an invalid request, which ends the call.
+const CLUSTER_CHANGED: &str =
+    "the client has moved to another cluster, and an earlier attempt may have happened";
 
 /// The log time that a member last reported, and when. It is zero in a cluster that has none yet.
 #[derive(Default)]
@@ -51,6 +56,8 @@ pub(crate) struct RepeatedWrite {
     pub(crate) client: Client,
     attempts: Arc<Mutex<CallAttempts>>,
     is_named: bool,
+    /// Value of [`ClusterEpoch::origins`](crate::endpoints::ClusterEpoch::origins) at the latest copy.
+    origins: Arc<AtomicU32>,
 }
 
 impl RepeatedWrite {
@@ -62,7 +69,7 @@ impl RepeatedWrite {
         let is_needed =
             is_named && client.inner.options.retries && !client.inner.endpoints.log_time.is_known();
         let client = if is_needed { Box::pin(ask_for_log_time(client)).await? } else { client.clone() };
-        Ok(Self { client, attempts: Arc::default(), is_named })
+        Ok(Self { client, attempts: Arc::default(), is_named, origins: Arc::default() })
     }
 
     /// Sends one copy. `send` gets the connection and the copy's deadline.
@@ -71,6 +78,13 @@ impl RepeatedWrite {
         connection: CallConnection,
         send: impl FnOnce(CallConnection, u64) -> ResponseFuture<T>,
     ) -> ResponseFuture<T> {
+        // The new cluster may lack the outcome of an earlier copy, although the write has happened.
+        let origins = connection.channel.epoch.origins;
+        if self.origins.load(Relaxed) != origins && lock(&self.attempts).may_have_effect() {
+            return Box::pin(std::future::ready(Err(Status::invalid_argument(CLUSTER_CHANGED))));
+        }
+        self.origins.store(origins, Relaxed);
+
         let log_time_ms = if self.is_named { self.log_time().estimate_ms() } else { None };
         let not_after_ms = lock(&self.attempts).begin_copy(log_time_ms, whole_ms(connection.time_left));
         let sent = send(connection, not_after_ms);
@@ -97,6 +111,9 @@ impl RepeatedWrite {
     }
 
     fn final_error(&self, error: Error) -> Error {
+        if matches!(&error, Error::Invalid { message } if message == CLUSTER_CHANGED) {
+            return Error::Unknown { message: CLUSTER_CHANGED.to_owned() };
+        }
         let is_outcome = self.is_named && error.is_stored_rejection();
         if is_outcome || !error.had_no_effect() || !lock(&self.attempts).may_have_effect() {
             return error;
@@ -185,6 +202,7 @@ mod tests {
     /// Sends a copy that gets this answer. Returns its deadline and its error.
     fn send(write: &RepeatedWrite, answer: Option<v1::Error>) -> (u64, Option<Error>) {
         let channel = tonic::transport::Endpoint::from_static("http://a:1").connect_lazy();
+        let channel = crate::endpoints::MemberChannel::unchecked(channel, "http://a:1");
         let connection = CallConnection { channel, login: None, time_left: Duration::from_secs(10) };
         let mut deadline = 0;
         let sent = write.send_copy::<()>(connection, |_, not_after_ms| {

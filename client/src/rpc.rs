@@ -7,7 +7,7 @@
 //! Each call contains the client's token, and is repeated with a new one if the server requires that.
 
 use crate::credentials::{AuthenticatedCall, Login};
-use crate::endpoints::MESSAGE_BYTES_MAX;
+use crate::endpoints::{MESSAGE_BYTES_MAX, MemberChannel};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::future::BoxFuture;
@@ -20,7 +20,6 @@ use oarlock_proto::v1::{
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::client::Grpc;
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
 /// Future response of a server.
@@ -29,7 +28,7 @@ pub(crate) type ResponseFuture<T> = BoxFuture<'static, Result<Response<T>, Statu
 /// Connection for one attempt of a call.
 #[derive(Clone)]
 pub(crate) struct CallConnection {
-    pub(crate) channel: Channel,
+    pub(crate) channel: MemberChannel,
     /// Login whose token the call contains.
     pub(crate) login: Option<Arc<Login>>,
     /// Time until the caller gives up.
@@ -46,14 +45,14 @@ impl CallConnection {
 }
 
 /// Function that says how a call is authenticated.
-type Authentication = fn(Arc<Login>, Channel) -> AuthenticatedCall;
+type Authentication = fn(Arc<Login>, MemberChannel) -> AuthenticatedCall;
 
 /// Sends `message` with `send`, and again with a new token if the server requires that.
 async fn send_authenticated<M: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
     connection: CallConnection,
     authentication: Authentication,
     message: M,
-    send: impl Fn(Channel, Request<M>) -> F,
+    send: impl Fn(MemberChannel, Request<M>) -> F,
 ) -> Result<Response<T>, Status> {
     let CallConnection { channel, login, .. } = connection;
     let Some(login) = login else { return send(channel, Request::new(message)).await };
@@ -67,7 +66,7 @@ async fn send_authenticated<M: Clone, T, F: Future<Output = Result<Response<T>, 
 }
 
 /// Returns a client for `channel`, once the channel accepts a call.
-async fn ready(channel: Channel) -> Result<Grpc<Channel>, Status> {
+async fn ready(channel: MemberChannel) -> Result<Grpc<MemberChannel>, Status> {
     let mut grpc = Grpc::new(channel)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -191,6 +190,7 @@ services! {
         plan(PlanPoolRequest) -> v1::PlanPoolResponse;
     }
     cluster {
+        identify(IdentifyRequest) -> v1::IdentifyResponse;
         list_members(ListMembersRequest) -> v1::ListMembersResponse;
         add_member(AddMemberRequest) -> v1::AddMemberResponse;
         remove_member(RemoveMemberRequest) -> v1::RemoveMemberResponse;

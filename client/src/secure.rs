@@ -1,5 +1,6 @@
 //! TLS connections for gRPC clients: for this library and for others.
 
+use crate::endpoints::RotatingResolver;
 use futures::future::BoxFuture;
 use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -16,7 +17,7 @@ use tonic::codegen::{Service, StdError};
 /// Connector that opens TCP connections with TLS. Use it with `connect_with_connector` of tonic's `Endpoint`.
 #[derive(Clone, Debug)]
 pub struct Secure {
-    sockets: HttpConnector,
+    sockets: HttpConnector<RotatingResolver>,
     tls: Tls,
 }
 
@@ -24,13 +25,26 @@ impl Secure {
     /// Creates a connector for connections from the address `from` (`None`: the system's choice). A connection must be
     /// set up within `timeout`.
     pub fn new(tls: &Tls, from: Option<IpAddr>, timeout: Duration) -> Self {
-        let mut sockets = HttpConnector::new();
-        sockets.enforce_http(false);
-        sockets.set_nodelay(true);
-        sockets.set_connect_timeout(Some(timeout));
-        sockets.set_local_address(from);
+        Self::over(sockets(RotatingResolver::default(), from, timeout), tls)
+    }
+
+    pub(crate) fn over(sockets: HttpConnector<RotatingResolver>, tls: &Tls) -> Self {
         Self { sockets, tls: tls.clone().protocols(&["h2"]) }
     }
+}
+
+/// Returns a connector for plain TCP.
+pub(crate) fn sockets(
+    resolver: RotatingResolver,
+    from: Option<IpAddr>,
+    timeout: Duration,
+) -> HttpConnector<RotatingResolver> {
+    let mut sockets = HttpConnector::new_with_resolver(resolver);
+    sockets.enforce_http(false);
+    sockets.set_nodelay(true);
+    sockets.set_connect_timeout(Some(timeout));
+    sockets.set_local_address(from);
+    sockets
 }
 
 impl Service<Uri> for Secure {

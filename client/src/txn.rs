@@ -72,10 +72,12 @@ impl Txn {
 
     /// Sets a name for the transaction, of 1 to 256 bytes. Another transaction with the same name within `retain` (at
     /// most a day) changes nothing, and returns the outcome of the first one. Use this for writes of a client; writes
-    /// of a session have names automatically.
+    /// of a session have names automatically. If the two transactions differ, the client logs a warning.
     pub fn once(mut self, name: impl Into<Bytes>, retain: Duration) -> Self {
         let name = v1::IdempotencyKey { key: name.into(), retain_ms: whole_ms(retain) };
-        self.request.options.get_or_insert_default().idempotency = Some(name);
+        let options = self.request.options.get_or_insert_default();
+        options.idempotency = Some(name);
+        options.detect_reuse = true;
         self
     }
 
@@ -95,6 +97,11 @@ impl IntoFuture for Txn {
             let response = self.target.txn(self.request).await?;
             let result = response.result.unwrap_or_default();
             let header = response.header.unwrap_or_default();
+            if header.key_reused {
+                log::warn!(
+                    "an idempotency key was used before, for a different request. This request was not executed, and has got that one's result"
+                );
+            }
             Ok(TxnOutcome {
                 revision: header.revision,
                 repeated: header.repeated,

@@ -18,8 +18,9 @@
 
 use crate::client::Client;
 use crate::credentials::LoginToken;
-use crate::endpoints::EndpointConnection;
+use crate::endpoints::{ClusterEpoch, EndpointConnection};
 use crate::error::{Error, Result};
+use crate::rpc;
 use crate::types::{KeyRange, KeyValue};
 use futures::Stream;
 use oarlock_proto::v1::{self, watch_client::WatchClient, watch_frame::Kind};
@@ -128,13 +129,20 @@ pub struct WatchBuilder {
     client: Client,
     create: v1::WatchCreate,
     progress_interval: Option<Duration>,
+    /// Epoch to which the start revision belongs.
+    pub(crate) epoch: ClusterEpoch,
 }
 
 impl Client {
     /// Watches a key or a range: `client.watch(prefix("/services/")).start()`.
     pub fn watch(&self, range: impl Into<KeyRange>) -> WatchBuilder {
         let create = v1::WatchCreate { watch_id: 1, range: Some(range.into().0), ..Default::default() };
-        WatchBuilder { client: self.clone(), create, progress_interval: None }
+        WatchBuilder {
+            client: self.clone(),
+            create,
+            progress_interval: None,
+            epoch: self.inner.endpoints.epoch(),
+        }
     }
 }
 
@@ -187,8 +195,8 @@ impl WatchBuilder {
     /// Starts the watch. The stream ends only with a permanent error, for example if the start is compacted and
     /// [`resync`](Self::resync) was not set.
     pub fn start(self) -> Watch {
-        let Self { client, create, progress_interval: ask_every } = self;
-        Watch { following: WatchHandle::begin(client, create, ask_every, WatchItem::of) }
+        let Self { client, create, progress_interval: ask_every, epoch } = self;
+        Watch { following: WatchHandle::begin(client, create, epoch, ask_every, WatchItem::of) }
     }
 }
 
@@ -216,12 +224,13 @@ impl<T: Send + 'static> WatchHandle<T> {
     pub(crate) fn begin(
         client: Client,
         create: v1::WatchCreate,
+        epoch: ClusterEpoch,
         ask_every: Option<Duration>,
         convert: fn(Kind) -> Option<T>,
     ) -> Self {
         let (items, receiver) = mpsc::channel(WAITING_MAX);
         let token = LoginToken::default();
-        let follower = WatchTask { client, create, ask_every, items, convert, token };
+        let follower = WatchTask { client, create, epoch, ask_every, items, convert, token };
         Self { items: receiver, task: tokio::spawn(follower.run()) }
     }
 
@@ -242,6 +251,8 @@ struct WatchTask<T> {
     client: Client,
     /// Request for the next stream. Its start advances with the delivered events.
     create: v1::WatchCreate,
+    /// Epoch to which that start belongs.
+    epoch: ClusterEpoch,
     /// Interval between requests for progress.
     ask_every: Option<Duration>,
     items: mpsc::Sender<Result<T>>,
@@ -269,7 +280,40 @@ impl<T: Send + 'static> WatchTask<T> {
     async fn follow(&mut self) -> Result<()> {
         let client = self.client.clone();
         let connection = client.connection_for_stream().await?;
-        client.run_stream(connection.generation, self.follow_on(connection)).await
+        let epoch = connection.channel.epoch;
+        if epoch.origins != self.epoch.origins && self.create.start_revision != 0 {
+            self.resync_in_new_cluster().await?;
+        }
+        self.epoch = epoch;
+        client.run_stream(&connection, self.follow_on(connection.clone())).await
+    }
+
+    /// Does what a member does if the start is compacted. The new cluster cannot: it may have the same revisions, with
+    /// other changes.
+    async fn resync_in_new_cluster(&mut self) -> Result<()> {
+        if !self.create.resync {
+            return Err(Error::from_wire(v1::Error {
+                code: v1::ErrorCode::Compacted.into(),
+                certainty: v1::Certainty::Rejected.into(),
+                message: "the cluster was recovered or replaced, so the watch's history is gone; read the keys again".into(),
+                ..v1::Error::default()
+            }));
+        }
+
+        let request = v1::RangeRequest { range: self.create.range.clone(), ..v1::RangeRequest::default() };
+        let pages =
+            self.client.call(true, |connection| rpc::range_pages(connection, request.clone())).await?;
+        let revision = pages.first().and_then(|page| page.header).unwrap_or_default().revision;
+        let count = pages.len();
+        for (number, page) in (1..).zip(pages) {
+            let frame =
+                v1::watch_frame::ResyncFrame { revision, records: page.records, last: number == count };
+            if let Some(item) = self.item(Kind::Resync(frame))? {
+                // If the consumer has dropped the watch, this task is aborted.
+                let _ = self.items.send(Ok(item)).await;
+            }
+        }
+        Ok(())
     }
 
     async fn follow_on(&mut self, connection: EndpointConnection) -> Result<()> {
@@ -347,8 +391,15 @@ mod tests {
         let client = Client::builder().connect_lazy(["x:1"]).expect("a URL");
         let create = v1::WatchCreate { start_revision: start, ..Default::default() };
         let (items, convert) = (mpsc::channel(1).0, WatchItem::of);
-        let mut follower =
-            WatchTask { client, create, ask_every: None, items, convert, token: LoginToken::default() };
+        let mut follower = WatchTask {
+            client,
+            create,
+            epoch: ClusterEpoch::default(),
+            ask_every: None,
+            items,
+            convert,
+            token: LoginToken::default(),
+        };
         for frame in frames {
             follower.item(frame).expect("not an end");
         }

@@ -3,17 +3,21 @@
 //! Flags win over variables, and variables over the file. The TLS settings and the login in the file are used only
 //! with the endpoints that stand beside them, so that no password goes to another cluster.
 
-use super::settings_file::{ClientSettingsFile, ClusterSettings, SYSTEM_SETTINGS, user_settings_path};
-use super::{CommonArgs, ENDPOINT_DEFAULT, ENDPOINTS_VARIABLE, SnapshotVerb, Verb};
+use super::settings_file::{
+    ClientSettingsFile, ClusterSettings, SYSTEM_SETTINGS, find_settings, load_settings, user_settings_path,
+};
+use super::{CommonArgs, ENDPOINTS_VARIABLE, SnapshotVerb, Verb};
 use crate::error::CommandError;
 use crate::text;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
+use oarlock_client::settings_file::{DEFAULT_ENDPOINT, as_listed, with_scheme};
 use std::ffi::OsString;
 use std::path::Path;
 
 const FILE_VARIABLE: &str = "OARLOCK_CONFIG";
 const CONTEXT_VARIABLE: &str = "OARLOCK_CONTEXT";
+const LINEAGE_VARIABLE: &str = "OARLOCK_LINEAGE";
 
 /// An environment variable for child processes; `None` removes it.
 pub type ChildVariable = (&'static str, Option<OsString>);
@@ -32,6 +36,12 @@ pub struct SettingsFileArgs {
     /// Ids of the arguments that were typed as flags.
     #[arg(skip)]
     typed: Vec<String>,
+    /// The pinned lineage in the environment.
+    #[arg(skip)]
+    lineage_variable: Option<String>,
+    /// The pinned lineage in the settings file.
+    #[arg(skip)]
+    file_lineage: Option<String>,
 }
 
 impl SettingsFileArgs {
@@ -54,6 +64,11 @@ impl SettingsFileArgs {
     /// True if a flag names the file, so that the next command needs this flag, too.
     pub fn has_file_flag(&self) -> bool {
         self.is_typed("config_file") && self.named_file().is_some()
+    }
+
+    /// The only lineage that commands may use.
+    pub(super) fn lineage(&self) -> Option<&str> {
+        self.lineage_variable.as_deref().or(self.file_lineage.as_deref())
     }
 
     fn context(&self) -> Option<&str> {
@@ -101,15 +116,14 @@ impl CommonArgs {
         if self.endpoints.is_empty() && self.settings.is_typed("endpoints") {
             return Err(CommandError::Usage("--endpoints is empty; leave it out to use the default".into()));
         }
+        let lineage = std::env::var(LINEAGE_VARIABLE).unwrap_or_default();
+        self.settings.lineage_variable = text::list(&lineage).pop();
+
         let file = match self.settings.named_file() {
-            Some(path) => Some(ClientSettingsFile::load(path)?),
+            Some(path) => Some(load_settings(path)?),
             None => {
                 let is_needed = self.endpoints.is_empty() || self.settings.context().is_some();
-                ClientSettingsFile::find(
-                    user_settings_path().as_deref(),
-                    SYSTEM_SETTINGS.as_ref(),
-                    is_needed,
-                )?
+                find_settings(user_settings_path().as_deref(), SYSTEM_SETTINGS.as_ref(), is_needed)?
             }
         };
         self.complete_from(file.as_ref())
@@ -124,6 +138,7 @@ impl CommonArgs {
                 };
                 self.tls.file = cluster.into();
                 self.login.set_file(cluster);
+                self.settings.file_lineage.clone_from(&cluster.lineage);
                 self.settings.context = context;
             } else {
                 self.settings.context = None;
@@ -134,7 +149,7 @@ impl CommonArgs {
             return Err(CommandError::Usage(format!("there is no context {name:?}: {places}")));
         }
         if self.endpoints.is_empty() {
-            self.endpoints = vec![ENDPOINT_DEFAULT.to_owned()];
+            self.endpoints = vec![DEFAULT_ENDPOINT.to_owned()];
         }
         let has_tls = self.tls.tls()?.is_some();
         self.endpoints = self.endpoints.iter().map(|word| with_scheme(word, has_tls)).collect();
@@ -173,6 +188,7 @@ impl CommonArgs {
             self.endpoints.clear();
             self.tls.keep_only(|id| self.settings.is_typed(id));
             self.login.ignore_variables();
+            self.settings.lineage_variable = None;
             return Ok(Some((name, chosen)));
         }
         if let Some(name) = self.settings.context().filter(|_| !self.settings.is_typed("endpoints")) {
@@ -200,6 +216,7 @@ impl CommonArgs {
             (ENDPOINTS_VARIABLE, Some(self.endpoints.join(",").into())),
             (FILE_VARIABLE, self.settings.named_file().map(Into::into)),
             (CONTEXT_VARIABLE, self.settings.context().map(Into::into)),
+            (LINEAGE_VARIABLE, self.settings.lineage_variable.clone().map(Into::into)),
         ];
         variables.extend(self.tls.child_variables());
         variables.extend(self.login.child_variables());
@@ -210,29 +227,6 @@ impl CommonArgs {
 /// A path for a child process, which may change its directory.
 pub(super) fn for_child(path: &Path) -> OsString {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).into()
-}
-
-fn with_scheme(word: &str, has_tls: bool) -> String {
-    let scheme = if has_tls { "https" } else { "http" };
-    if word.contains("://") { word.to_owned() } else { format!("{scheme}://{word}") }
-}
-
-/// The given endpoints as the cluster lists them, or `None` if one is not among them. An endpoint with another
-/// scheme is another endpoint: a password that is meant for TLS must not be sent without it.
-fn as_listed(given: &[String], cluster: &ClusterSettings) -> Option<Vec<String>> {
-    let default = [ENDPOINT_DEFAULT.to_owned()];
-    let listed = if cluster.endpoints.is_empty() { &default[..] } else { &cluster.endpoints };
-    let plain = |word: &str| word.trim_end_matches('/').to_lowercase();
-    let find = |word: &String| {
-        let word = plain(word);
-        listed.iter().find(|listed| {
-            let url = plain(&with_scheme(listed, cluster.has_tls()));
-            url == word || url.split_once("://").is_some_and(|(_, address)| address == word)
-        })
-    };
-    let keep_scheme =
-        |word: &String, listed: &String| if word.contains("://") { word } else { listed }.clone();
-    given.iter().map(|word| Some(keep_scheme(word, find(word)?))).collect()
 }
 
 #[cfg(test)]

@@ -76,7 +76,7 @@ pub use restore::PrefixRestoreArgs;
 pub use runbook::{RunbookRunArgs, RunbookStatusArgs, RunbookVerb};
 pub use service::{AgentArgs, RegisterArgs, ResolveArgs, ServiceVerb};
 pub use session::{EphemeralArgs, SessionVerb};
-pub use settings_file::{ClientSettingsFile, ClusterSettings, user_settings_path};
+pub use settings_file::{ClientSettingsFile, ClusterSettings, load_settings, user_settings_path};
 pub use shim::{ShimArgs, ShimRunArgs, ShimSettleArgs, ShimTlsArgs, ShimVerb, listen};
 pub use site::{FailoverArgs, LostArgs, SiteVerb};
 pub use tls::TlsArgs;
@@ -96,7 +96,6 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 const ENDPOINTS_VARIABLE: &str = "OARLOCK_ENDPOINTS";
-const ENDPOINT_DEFAULT: &str = "127.0.0.1:2379";
 
 /// The command line of Oarlock, a coordination service.
 #[derive(Debug, Parser)]
@@ -195,6 +194,10 @@ impl CommonArgs {
         let builder = Client::builder().deadline(self.timeout).covered_wait(self.covered_wait);
         let builder = match &self.members_file {
             Some(path) => builder.members_file(path),
+            None => builder,
+        };
+        let builder = match self.settings.lineage() {
+            Some(lineage) => builder.lineage(lineage),
             None => builder,
         };
         let builder = match self.tls.tls()? {

@@ -36,7 +36,12 @@ pub async fn run(common: &CommonArgs, args: DoctorArgs) -> ExitResult {
     if args.before_restart {
         return before_restart(common, &client, &args.ignore).await;
     }
-    let diagnosis = diagnose_outage(&client, &args.ignore).await?;
+    let (diagnosis, disagreement) =
+        tokio::join!(diagnose_outage(&client, &args.ignore), client.compare_endpoints());
+    if let Some(disagreement) = disagreement {
+        eprintln!("warning: {disagreement}; list the members of one cluster only");
+    }
+    let diagnosis = diagnosis?;
     if common.is_json() {
         output::print_json(&as_json(&diagnosis));
     } else {

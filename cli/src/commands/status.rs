@@ -27,7 +27,13 @@ const OPTIONAL_COLUMNS: [&str; 7] = ["applied", "term", "watches", "log", "state
 
 /// Shows the members once, or repeatedly with `--watch`.
 pub async fn run(common: &CommonArgs, args: StatusArgs) -> Result<ExitCode, CommandError> {
-    let client = common.connect().await?;
+    let client = match common.connect().await {
+        // Endpoints of several clusters are what this command should show.
+        Err(CommandError::Client(error)) if error.is_wrong_cluster() => {
+            common.builder()?.connect_lazy(common.endpoints.clone())?
+        }
+        connected => connected?,
+    };
     loop {
         let members = ask_all(&client, ANSWER_TIMEOUT.min(common.timeout / 2)).await;
         if args.watch.is_some() && !common.is_json() {
@@ -132,15 +138,16 @@ fn one_per_member(answers: Vec<StatusAnswer>, places: Vec<Vec<SocketAddr>>) -> V
 }
 
 fn print(common: &CommonArgs, answers: &[StatusAnswer]) {
-    let clusters: BTreeSet<u64> = answers.iter().filter_map(cluster_of).collect();
+    let clusters: BTreeSet<_> = answers.iter().filter_map(|answer| cluster_of(answer, answers)).collect();
     if common.is_json() {
         output::print_json(&Value::Array(answers.iter().map(as_json).collect()));
     } else if clusters.len() > 1 {
         // Members that did not answer come last, because their cluster is unknown.
         for cluster in clusters.iter().copied().map(Some).chain([None]) {
-            let members: Vec<_> = answers.iter().filter(|answer| cluster_of(answer) == cluster).collect();
+            let members: Vec<_> =
+                answers.iter().filter(|answer| cluster_of(answer, answers) == cluster).collect();
             if !members.is_empty() {
-                say!("cluster {}", cluster.map_or("unknown".to_owned(), |id| format!("{id:x}")));
+                say!("cluster {}", cluster.map_or("unknown".to_owned(), |(id, _)| format!("{id:x}")));
                 print_table(&members);
             }
         }
@@ -149,15 +156,23 @@ fn print(common: &CommonArgs, answers: &[StatusAnswer]) {
     }
     if clusters.len() > 1 {
         eprintln!(
-            "warning: the endpoints belong to {} different clusters, so a write may go to any of them; \
+            "warning: the endpoints belong to {} different clusters, and older clients may write to any of them; \
              list the members of one cluster only",
             clusters.len()
         );
     }
 }
 
-fn cluster_of((_, status): &StatusAnswer) -> Option<u64> {
-    status.as_ref().ok().map(|status| status.header.unwrap_or_default().cluster_id)
+/// Returns the id and the lineage of a member's cluster. Clusters with equal settings differ only in the lineage.
+fn cluster_of<'a>((_, status): &'a StatusAnswer, all: &'a [StatusAnswer]) -> Option<(u64, &'a str)> {
+    let id = |status: &StatusResponse| status.header.unwrap_or_default().cluster_id;
+    let status = status.as_ref().ok()?;
+
+    // A member that is behind may lack the lineage.
+    let others = all.iter().filter_map(|(_, other)| other.as_ref().ok());
+    let known =
+        std::iter::once(status).chain(others).find(|one| id(one) == id(status) && !one.lineage.is_empty());
+    Some((id(status), known.map_or("", |known| &known.lineage)))
 }
 
 /// Prints the members of one cluster, each with its lag behind the newest of them.

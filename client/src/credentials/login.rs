@@ -1,6 +1,7 @@
 //! Login of a client: gets a token, and replaces it before it expires, or when the cluster refuses it.
 
 use super::{CredentialSource, Credentials, read_secret, token_header};
+use crate::endpoints::MemberChannel;
 use crate::error::{Error, NOBODY_TO_ETCD, Result, asks_for_login};
 use crate::liveness_probe::LivenessProbe;
 use oarlock_proto::etcd::etcdserverpb::{AuthenticateRequest, auth_client::AuthClient};
@@ -12,7 +13,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 use tonic::metadata::{AsciiMetadataValue, BinaryMetadataValue, MetadataMap};
-use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 /// Maximum number of new tokens for one call.
@@ -134,7 +134,7 @@ impl Login {
     }
 
     /// Begins a login in the background if the token is near its end. Calls use the old token meanwhile.
-    pub(crate) fn renew_if_due(self: &Arc<Self>, channel: &Channel) {
+    pub(crate) fn renew_if_due(self: &Arc<Self>, channel: &MemberChannel) {
         let mut token = self.token.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         let Some(renewal) = token.renewal.as_mut().filter(|renewal| renewal.due <= now) else { return };
@@ -150,7 +150,7 @@ impl Login {
     /// Replaces a token that was refused. `unseen` means that the member says that the request had no token.
     pub(crate) async fn renew(
         self: &Arc<Self>,
-        channel: &Channel,
+        channel: &MemberChannel,
         refused: &LoginToken,
         unseen: bool,
     ) -> Result<()> {
@@ -164,7 +164,7 @@ impl Login {
     async fn replace(
         &self,
         asked: Instant,
-        channel: Channel,
+        channel: MemberChannel,
         refused: &LoginToken,
         unseen: bool,
     ) -> Result<()> {
@@ -206,7 +206,12 @@ impl Login {
     }
 
     /// Gets the next token, which is empty if the cluster does not require a login.
-    async fn next_token(&self, channel: Channel, refused: &LoginToken, unseen: bool) -> Result<LoginToken> {
+    async fn next_token(
+        &self,
+        channel: MemberChannel,
+        refused: &LoginToken,
+        unseen: bool,
+    ) -> Result<LoginToken> {
         let (token, place) = match &self.credentials.source {
             CredentialSource::Password { user, password } => {
                 return log_in(channel, user, password.clone()).await;
@@ -236,7 +241,7 @@ impl Login {
 }
 
 /// Exchanges a password for a token. Uses etcd's API, because members of every release support that.
-async fn log_in(channel: Channel, user: &str, password: String) -> Result<LoginToken> {
+async fn log_in(channel: MemberChannel, user: &str, password: String) -> Result<LoginToken> {
     let request = AuthenticateRequest { name: user.to_owned(), password };
     // Other calls wait for this login, so it must not wait for a silent member.
     let mut probe = LivenessProbe::new(channel.clone(), SILENCE_MAX);
@@ -301,7 +306,7 @@ enum PasswordUse {
 /// Token of one call, with the number of tokens that were refused for it.
 pub(crate) struct AuthenticatedCall {
     login: Arc<Login>,
-    channel: Channel,
+    channel: MemberChannel,
     token: LoginToken,
     refused: u32,
     password_use: PasswordUse,
@@ -310,20 +315,20 @@ pub(crate) struct AuthenticatedCall {
 }
 
 impl AuthenticatedCall {
-    pub(crate) fn new(login: Arc<Login>, channel: Channel) -> Self {
+    pub(crate) fn new(login: Arc<Login>, channel: MemberChannel) -> Self {
         login.renew_if_due(&channel);
         let token = login.token();
         Self { login, channel, token, refused: 0, password_use: PasswordUse::Never, password: None }
     }
 
     /// Creates a call that tries the password itself if the client has no token yet, because a login needs a leader.
-    pub(crate) fn with_password_before_login(login: Arc<Login>, channel: Channel) -> Self {
+    pub(crate) fn with_password_before_login(login: Arc<Login>, channel: MemberChannel) -> Self {
         let call = Self::new(login, channel);
         if call.token.is_empty() { Self { password_use: PasswordUse::Once, ..call } } else { call }
     }
 
     /// Creates a call that sends the password itself if it is refused, because a login needs a leader.
-    pub(crate) fn with_password(login: Arc<Login>, channel: Channel) -> Self {
+    pub(crate) fn with_password(login: Arc<Login>, channel: MemberChannel) -> Self {
         // If the password cannot be read, the call is refused, and `renew_after` reports why.
         let password = match login.needs_password.load(Relaxed) {
             true => login.credentials.password_header().ok().flatten(),

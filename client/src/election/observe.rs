@@ -131,6 +131,7 @@ impl ObservationTask {
     /// Reads the leader and watches from there, until the watch's history is compacted (`Ok(Ok)`).
     async fn watch(&mut self) -> std::result::Result<Result<()>, ObservationDropped> {
         let Observer { client, name } = self.observer.clone();
+        let epoch = client.inner.endpoints.epoch();
         let (object, revision) = match client.locks().describe_page(name.clone(), 0, 0).await {
             Ok(read) => read,
             Err(error) => return Ok(Err(error)),
@@ -144,7 +145,7 @@ impl ObservationTask {
             holders: true,
             ..Default::default()
         };
-        let mut following = WatchHandle::begin(client, create, None, objects);
+        let mut following = WatchHandle::begin(client, create, epoch, None, objects);
         while let Some(events) = following.next().await {
             match events {
                 Ok(events) => {

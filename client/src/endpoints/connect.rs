@@ -1,12 +1,14 @@
 //! Addresses of endpoints, and connections to them.
 
+use super::MemberChannel;
+use super::rotating_dns::RotatingResolver;
 use crate::error::{Error, Result, root};
-use crate::secure::Secure;
+use crate::secure::{Secure, sockets};
 use oarlock_tls::Tls;
 use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Endpoint;
 
 /// Maximum size of a message from a server, in bytes.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
@@ -20,19 +22,30 @@ pub(crate) struct ConnectOptions {
     pub(crate) from: Option<IpAddr>,
     /// The TLS settings of the caller, if there are any.
     pub(crate) tls: Option<Tls>,
+    /// The only lineage that the client may use, if the caller has named one.
+    pub(crate) lineage: Option<String>,
+    pub(super) resolver: RotatingResolver,
+}
+
+impl Default for ConnectOptions {
+    fn default() -> Self {
+        let resolver = RotatingResolver::default();
+        Self { timeout: Duration::from_secs(2), from: None, tls: None, lineage: None, resolver }
+    }
 }
 
 impl ConnectOptions {
-    /// Connects to an endpoint.
-    pub(super) async fn connect(&self, url: &str, timeout: Duration) -> Result<Channel> {
+    /// Connects to an endpoint, whichever cluster it belongs to.
+    pub(crate) async fn connect(&self, url: &str, timeout: Duration) -> Result<MemberChannel> {
         let endpoint = self.endpoint(url)?.connect_timeout(timeout);
+        let sockets = sockets(self.resolver.clone(), self.from, timeout);
         let connected = if is_secure(url) {
             let tls = self.tls.clone().unwrap_or_default();
-            endpoint.connect_with_connector(Secure::new(&tls, self.from, timeout)).await
+            endpoint.connect_with_connector(Secure::over(sockets, &tls)).await
         } else {
-            endpoint.connect().await
+            endpoint.connect_with_connector(sockets).await
         };
-        connected.map_err(|error| {
+        connected.map(|channel| MemberChannel::unchecked(channel, url)).map_err(|error| {
             let root = root(&error);
             // There is a server, but client and server do not accept each other.
             let is_there = root.downcast_ref::<io::Error>().is_some_and(|error| {
@@ -61,8 +74,6 @@ impl ConnectOptions {
         }
         Ok(endpoint
             .connect_timeout(self.timeout)
-            .local_address(self.from)
-            .tcp_nodelay(true)
             .http2_keep_alive_interval(Duration::from_secs(5))
             .keep_alive_timeout(Duration::from_secs(3))
             .keep_alive_while_idle(true)

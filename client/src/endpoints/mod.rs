@@ -3,30 +3,45 @@
 //! All calls use one endpoint until it fails. Then the next call takes another one, and for some time avoids those that
 //! have failed recently. [`connect`] opens connections, [`silence`] detects members that do not respond,
 //! [`slow`] leaves those that respond later than others, and [`own_site`] prefers those of the client's site.
+//! [`survey`] accepts only members of the client's cluster, by the rules in [`binding`].
 
+mod backoff;
+mod binding;
+mod channel;
 mod connect;
+mod identify;
 mod own_site;
+mod rotating_dns;
 mod silence;
 mod slow;
+mod survey;
+#[cfg(test)]
+mod tests;
 
+pub use binding::ClusterChangeKind;
+pub(crate) use channel::{ClusterEpoch, MemberChannel};
 pub(crate) use connect::{ConnectOptions, MESSAGE_BYTES_MAX};
+pub(crate) use rotating_dns::RotatingResolver;
 pub(crate) use slow::{MemberInUse, SecondMember};
+pub(crate) use survey::OpenLimits;
 
+use crate::cluster_change::ClusterChange;
 use crate::error::{Error, Result};
 use crate::hedging::{RevisionFloor, policy::HedgePolicy};
 use crate::members_file::MembersFile;
 use crate::repeated_write::KnownLogTime;
 use crate::site::KnownCoverage;
+use backoff::ConnectBackoff;
+use binding::ClusterBinding;
 use connect::is_secure;
 use futures::future::BoxFuture;
 use own_site::SitePreference;
-use silence::SilentMembers;
+use silence::{SILENCE_MAX, SilentMembers};
 use slow::LeftMembers;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, Weak};
 use std::time::{Duration, Instant};
-use tokio::sync::watch;
-use tonic::transport::Channel;
+use tokio::sync::{broadcast, watch};
 
 /// Time for which an endpoint is avoided after a failure.
 const AVOIDED: Duration = Duration::from_secs(60);
@@ -34,12 +49,16 @@ const AVOIDED: Duration = Duration::from_secs(60);
 const FIRST_DISCOVERY_PAUSE: Duration = Duration::from_secs(2);
 /// Time after a response during which a member counts as alive.
 const ALIVE: Duration = Duration::from_secs(1);
+/// Number of moves to other clusters that are kept for a slow listener.
+const CHANGES_KEPT: usize = 16;
 
 /// The known endpoints, and the connection in use.
 pub(crate) struct Endpoints {
     list: Mutex<EndpointList>,
     pub(crate) silent: SilentMembers,
     left: watch::Sender<LeftMembers>,
+    epoch: watch::Sender<ClusterEpoch>,
+    pub(crate) changes: broadcast::Sender<ClusterChange>,
     /// Highest revision in the responses to calls.
     pub(crate) floor: RevisionFloor,
     pub(crate) coverage: KnownCoverage,
@@ -58,7 +77,7 @@ struct EndpointList {
     /// Position in `urls` of the endpoint in use.
     at: usize,
     /// The connection in use. All calls share it, since HTTP/2 interleaves them.
-    channel: Option<Channel>,
+    channel: Option<MemberChannel>,
     /// Number of the connection in use. It grows whenever an endpoint is given up, so that many calls which
     /// saw the same failure move on only once.
     generation: u64,
@@ -74,6 +93,18 @@ struct EndpointList {
     /// The connection for hedged requests. The first one opens it.
     second: Option<SecondMember>,
     sites: SitePreference,
+    binding: ClusterBinding,
+    backoff: ConnectBackoff,
+    /// Time at which the latest survey began.
+    surveyed: Option<Instant>,
+    /// Endpoints of other clusters that the log has reported.
+    skipped: HashSet<String>,
+    /// Lineage of the addresses from an earlier run; empty if it is not known.
+    remembered_lineage: String,
+    /// Lineages that the given endpoints have shown to an operator's calls.
+    given_lineages: HashSet<String>,
+    /// Addresses that members have named to those calls.
+    reported: HashSet<String>,
 }
 
 impl EndpointList {
@@ -94,18 +125,33 @@ impl EndpointList {
     /// Gives up the endpoint in use: the next call uses another one.
     fn move_on(&mut self) {
         self.failed.insert(self.urls[self.at].clone(), Instant::now());
-        self.generation += 1;
+        self.binding.note_failure(Instant::now());
         self.at = self.order(self.at + 1)[0];
+        self.drop_connection();
+    }
+
+    /// Makes the next call connect again. Running calls keep the old connection.
+    fn drop_connection(&mut self) {
+        self.generation += 1;
         self.channel = None;
         self.responded = None;
         self.hedging.note_other_member();
+    }
+
+    /// Moves to a given endpoint. A firewall may block all discovered addresses, and trying each would outlast a session.
+    fn return_to_given(&mut self, given: &[String]) {
+        let first_given = self.order(self.at).into_iter().find(|&at| given.contains(&self.urls[at]));
+        if let Some(at) = first_given.filter(|&at| at != self.at) {
+            self.at = at;
+            self.drop_connection();
+        }
     }
 }
 
 /// Connection in use, which all calls share.
 #[derive(Clone)]
 pub(crate) struct EndpointConnection {
-    pub(crate) channel: Channel,
+    pub(crate) channel: MemberChannel,
     /// Number of the connection, with which failures are reported.
     pub(crate) generation: u64,
     /// True for the call that set up the connection.
@@ -127,6 +173,8 @@ impl Endpoints {
         for url in &urls {
             options.endpoint(url)?;
         }
+        let pinned_lineage = options.lineage.as_deref().map(parse_lineage).transpose()?;
+
         let given = urls.clone();
         let list = EndpointList {
             at: first % urls.len(),
@@ -140,6 +188,13 @@ impl Endpoints {
             hedging: HedgePolicy::new(),
             second: None,
             sites: SitePreference::default(),
+            binding: ClusterBinding::new(given.len(), pinned_lineage),
+            backoff: ConnectBackoff::default(),
+            surveyed: None,
+            skipped: HashSet::new(),
+            remembered_lineage: String::new(),
+            given_lineages: HashSet::new(),
+            reported: HashSet::new(),
         };
         let connecting = tokio::sync::Mutex::new(());
         let (left, floor) = (watch::Sender::default(), RevisionFloor::default());
@@ -147,6 +202,8 @@ impl Endpoints {
             list: Mutex::new(list),
             silent: SilentMembers::new(),
             left,
+            epoch: watch::Sender::default(),
+            changes: broadcast::Sender::new(CHANGES_KEPT),
             floor,
             coverage: KnownCoverage::default(),
             log_time: KnownLogTime::default(),
@@ -177,31 +234,87 @@ impl Endpoints {
     }
 
     async fn connect(&self, timeout: Duration) -> Result<EndpointConnection> {
+        let asked = Instant::now();
         let _one_at_a_time = self.connecting.lock().await;
         if let Some(connection) = self.current_connection() {
             return Ok(connection);
         }
+        // All who have waited for an attempt share its failure, so their number does not change the rate of attempts.
+        if let Some(error) = self.failure_since(asked) {
+            return Err(error);
+        }
+
+        self.wait_for_backoff().await;
         let (url, generation) = {
             let list = self.lock();
             (list.urls[list.at].clone(), list.generation)
         };
         let begun = Instant::now();
-        match self.options.connect(&url, timeout).await {
-            Ok(channel) => {
-                let mut list = self.lock();
-                if list.generation == generation {
-                    list.channel = Some(channel.clone());
-                }
-                Ok(EndpointConnection { channel, generation, is_first_use: true })
-            }
-            Err(error) => {
-                if begun.elapsed() >= timeout {
-                    self.silent.note_silence();
-                }
-                self.give_up(generation);
-                Err(error)
-            }
+        let limits = OpenLimits { connect: timeout, answer: timeout + timeout.min(SILENCE_MAX) };
+        let opened = self.open(&url, limits).await;
+        if opened.is_err() && (timeout..limits.answer).contains(&begun.elapsed()) {
+            // The connection itself has timed out. A missing answer is counted where it is noticed.
+            self.silent.note_silence();
         }
+        let channel = self.note_attempt(&url, opened)?;
+
+        // A move to another cluster has begun a new generation, which this connection may serve.
+        let mut list = self.lock();
+        let is_in_use = list.urls[list.at] == url && channel.epoch == self.epoch() && list.channel.is_none();
+        if is_in_use {
+            list.channel = Some(channel.clone());
+        }
+        let generation = if is_in_use { list.generation } else { generation };
+        Ok(EndpointConnection { channel, generation, is_first_use: true })
+    }
+
+    async fn wait_for_backoff(&self) {
+        let pause = self.lock().backoff.time_to_wait();
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Records the result of an attempt to connect, and chooses the next endpoint after a failure.
+    fn note_attempt(&self, url: &str, opened: Result<MemberChannel>) -> Result<MemberChannel> {
+        let Err(error) = &opened else {
+            self.lock().backoff = ConnectBackoff::default();
+            return opened;
+        };
+        self.note_failure(url);
+
+        let mut list = self.lock();
+        let count = list.urls.len();
+        list.backoff.note_failure(error, count);
+        if !self.is_given(url) && list.channel.is_none() {
+            list.return_to_given(&self.given);
+        }
+        opened
+    }
+
+    /// Returns the error of the latest attempt to connect, if it has failed at this time or later.
+    pub(crate) fn failure_since(&self, time: Instant) -> Option<Error> {
+        self.lock().backoff.failure_since(time)
+    }
+
+    fn is_given(&self, url: &str) -> bool {
+        self.given.iter().any(|given| given == url)
+    }
+
+    /// Returns the numbers of the client's moves to other clusters.
+    pub(crate) fn epoch(&self) -> ClusterEpoch {
+        *self.epoch.borrow()
+    }
+
+    /// Completes when the client has moved to another cluster than that of this epoch.
+    pub(crate) async fn wait_for_move(&self, since: ClusterEpoch) {
+        // Cannot fail, because `self` has the sender.
+        let _ = self.epoch.subscribe().wait_for(|epoch| *epoch != since).await;
+    }
+
+    /// Returns the lineage of the client's cluster; empty if it is not known.
+    pub(crate) fn lineage(&self) -> String {
+        self.lock().binding.own().map(|own| own.lineage.clone()).unwrap_or_default()
     }
 
     fn current_connection(&self) -> Option<EndpointConnection> {
@@ -210,15 +323,28 @@ impl Endpoints {
         Some(EndpointConnection { channel, generation: list.generation, is_first_use: false })
     }
 
-    /// Opens a separate connection to an endpoint, for one stream.
-    pub(crate) async fn connect_stream(&self, url: &str) -> Result<Channel> {
-        self.options.connect(url, self.options.timeout).await
+    /// Opens a separate connection to an endpoint, for one stream. The member must answer within `answer_timeout`.
+    pub(crate) async fn connect_stream(&self, url: &str, answer_timeout: Duration) -> Result<MemberChannel> {
+        let opened =
+            self.open(url, OpenLimits { connect: self.options.timeout, answer: answer_timeout }).await;
+        self.note_attempt(url, opened)
     }
 
-    /// Returns the best endpoint for a separate connection.
-    pub(crate) fn url_for_stream(&self) -> String {
+    /// Returns the best endpoint for a separate connection, after the pause that failed attempts have caused.
+    pub(crate) async fn next_url_for_stream(&self) -> String {
+        self.wait_for_backoff().await;
+        self.url_for_stream()
+    }
+
+    fn url_for_stream(&self) -> String {
         let list = self.lock();
-        list.urls[list.order(list.at)[0]].clone()
+        // During an outage, the endpoint in use may be a given one that is tried ahead of its turn.
+        let at = if list.channel.is_none() && list.backoff.has_failed() {
+            list.at
+        } else {
+            list.order(list.at)[0]
+        };
+        list.urls[at].clone()
     }
 
     /// Returns the endpoint in use.
@@ -254,9 +380,10 @@ impl Endpoints {
     }
 
     /// Adds the URLs that an earlier run has saved, unless the cluster has reported its members since.
-    pub(crate) fn add_remembered(&self, urls: &[String]) {
+    pub(crate) fn add_remembered(&self, urls: &[String], lineage: &str) {
         let acceptable = self.acceptable(urls);
         let mut list = self.lock();
+        lineage.clone_into(&mut list.remembered_lineage);
         for url in acceptable {
             if list.first_discovery.is_some() && !list.urls.contains(&url) {
                 list.urls.push(url);
@@ -276,19 +403,40 @@ impl Endpoints {
     pub(crate) fn move_to(&self, url: &str) {
         let mut list = self.lock();
         if let Some(at) = list.urls.iter().position(|known| known == url) {
-            list.generation += 1;
-            (list.at, list.channel, list.responded) = (at, None, None);
-            list.hedging.note_other_member();
+            list.at = at;
+            list.drop_connection();
         }
     }
 
-    /// Records that a separate connection to an endpoint failed. For some time, other endpoints are preferred.
-    pub(crate) fn note_failure(&self, url: &str) {
+    /// Records that a stream has failed whose endpoint was chosen at this time, unless connecting has recorded that.
+    pub(crate) fn note_failure_of_stream(&self, url: &str, chosen: Instant) {
+        let is_recorded =
+            self.lock().failed.get(url).is_some_and(|failed| *failed >= chosen) && self.current_url() != url;
+        if !is_recorded {
+            self.note_failure(url);
+        }
+    }
+
+    /// Records that a connection to an endpoint failed. For some time, other endpoints are preferred.
+    fn note_failure(&self, url: &str) {
         let mut list = self.lock();
         if list.urls[list.at] == url {
             list.move_on();
         } else {
             list.failed.insert(url.to_owned(), Instant::now());
+            list.binding.note_failure(Instant::now());
+        }
+    }
+
+    /// Gives up the connection of this generation after a temporary error.
+    pub(crate) fn give_up_after(&self, generation: u64, error: &Error) {
+        if !error.is_wrong_cluster() {
+            return self.give_up(generation);
+        }
+        // The cluster may only have got its lineage, so the same member is asked for its identity again.
+        let mut list = self.lock();
+        if list.generation == generation {
+            list.drop_connection();
         }
     }
 
@@ -348,7 +496,7 @@ impl Endpoints {
 
     /// Returns those of the reported URLs that may be used. If all of the caller's URLs use TLS, others are left out:
     /// passwords and tokens are sent there, too.
-    pub(crate) fn acceptable(&self, reported: &[String]) -> Vec<String> {
+    fn acceptable(&self, reported: &[String]) -> Vec<String> {
         let must_be_secure = self.given.iter().all(|url| is_secure(url));
         let mut urls = self.options.urls(reported);
         urls.retain(|url| self.options.endpoint(url).is_ok() && (is_secure(url) || !must_be_secure));
@@ -365,81 +513,14 @@ impl Endpoints {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use oarlock_tls::Tls;
-
-    const OPTIONS: ConnectOptions = ConnectOptions { timeout: Duration::from_secs(1), from: None, tls: None };
-
-    #[test]
-    fn an_invalid_url_is_named_in_the_error() {
-        let error = Endpoints::new(vec!["ftp://x".into()], 0, OPTIONS).err();
-        assert!(matches!(error, Some(Error::Invalid { message }) if message.contains("ftp://x")));
+/// Checks a lineage from the settings, and returns it as members write it.
+fn parse_lineage(text: &str) -> Result<String> {
+    let lineage = text.trim().to_ascii_lowercase();
+    if lineage.len() == 32 && lineage.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+        return Ok(lineage);
     }
-
-    #[test]
-    fn calls_that_saw_the_same_failure_move_on_once() {
-        let urls = ["a:1", "b:1", "c:1"].map(String::from).to_vec();
-        let endpoints = Endpoints::new(urls, 0, OPTIONS).expect("valid");
-        endpoints.give_up(0);
-        endpoints.give_up(0);
-        assert_eq!(endpoints.lock().at, 1);
-    }
-
-    #[test]
-    fn endpoints_that_failed_lately_are_avoided() {
-        let urls = ["http://a:1", "http://b:1", "http://c:1"].map(String::from).to_vec();
-        let endpoints = Endpoints::new(urls, 0, OPTIONS).expect("valid");
-        endpoints.note_failure("http://b:1");
-        assert_eq!(endpoints.url_for_stream(), "http://a:1");
-        endpoints.give_up_silent(0);
-        assert_eq!(endpoints.url_for_stream(), "http://c:1", "b failed");
-        endpoints.note_failure("http://c:1");
-        assert_eq!(endpoints.url_for_stream(), "http://b:1", "it failed first");
-        endpoints.give_up(2);
-        assert_eq!(endpoints.url_for_stream(), "http://a:1");
-    }
-
-    #[test]
-    fn the_endpoint_in_use_stays_when_others_are_reported() {
-        let urls = ["a:1", "b:1"].map(String::from).to_vec();
-        let endpoints = Endpoints::new(urls, 1, OPTIONS).expect("valid");
-        endpoints.add_reported(["c:1", "b:1", "d:1"].map(String::from).to_vec());
-        assert_eq!(endpoints.lock().at, 1);
-        assert_eq!(endpoints.urls(), ["http://a:1", "http://b:1", "http://c:1", "http://d:1"]);
-    }
-
-    #[test]
-    fn a_text_may_contain_a_list_and_each_endpoint_is_listed_once() {
-        for words in [
-            vec!["a:1, b:1"],
-            vec!["http://a:1/,,b:1,a:1\r\n"],
-            vec!["a:1 b:1", " "],
-            vec!["a:1", "http://b:1"],
-        ] {
-            let words = words.into_iter().map(String::from).collect();
-            assert_eq!(
-                Endpoints::new(words, 0, OPTIONS).expect("valid").urls(),
-                ["http://a:1", "http://b:1"]
-            );
-        }
-        assert!(matches!(Endpoints::new(vec![" ,".into()], 0, OPTIONS).err(), Some(Error::Invalid { .. })));
-    }
-
-    #[test]
-    fn reported_urls_without_tls_are_ignored_if_all_others_use_it() {
-        let tls = ConnectOptions { tls: Some(Tls::new().without_verification()), ..OPTIONS };
-        let known = |options: &ConnectOptions, given: &str| {
-            let endpoints = Endpoints::new(vec![given.into()], 0, options.clone()).expect("valid");
-            endpoints.add_reported(["http://b:1", "https://c:1"].map(String::from).to_vec());
-            endpoints.urls()
-        };
-        assert_eq!(known(&tls, "a:1"), ["https://a:1", "https://c:1"]);
-        assert_eq!(known(&OPTIONS, "https://a:1"), ["https://a:1", "https://c:1"]);
-        assert_eq!(known(&OPTIONS, "a:1"), ["http://a:1", "http://b:1", "https://c:1"]);
-        let missing = ConnectOptions { tls: Some(Tls::new().authorities("/no/such.crt")), ..OPTIONS };
-        let error = Endpoints::new(vec!["a:1".into()], 0, missing).err();
-        assert!(matches!(error, Some(Error::Invalid { message }) if message.contains("/no/such.crt")));
-    }
+    let message = format!(
+        "the lineage {text:?} does not have 32 hexadecimal digits; `oarlock status -o json` shows it"
+    );
+    Err(Error::Invalid { message })
 }

@@ -2,6 +2,7 @@
 
 use super::{AVOIDED, EndpointList, Endpoints};
 use oarlock_proto::v1;
+use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 /// The client's own sites, and the endpoints of all others.
@@ -11,6 +12,17 @@ pub(super) struct SitePreference {
     own: Vec<String>,
     /// Endpoints of members at other sites.
     pub(super) far: Vec<String>,
+    /// Site of each member's endpoint; empty if the cluster has one site.
+    site_of: HashMap<String, String>,
+}
+
+impl SitePreference {
+    /// Returns whether one of the `given` endpoints may lead to another site than the endpoint `in_use`.
+    pub(super) fn is_any_elsewhere(&self, given: &[String], in_use: &str) -> bool {
+        let site = self.site_of.get(in_use);
+        let is_elsewhere = |url: &String| url != in_use && (site.is_none() || self.site_of.get(url) != site);
+        !self.site_of.is_empty() && given.iter().any(is_elsewhere)
+    }
 }
 
 impl EndpointList {
@@ -40,6 +52,13 @@ impl Endpoints {
         let own = &list.sites.own;
         let far = members.iter().filter(|member| has_members(own) && !own.contains(&member.site));
         list.sites.far = far.flat_map(urls_of).collect();
+
+        list.sites.site_of.clear();
+        if members.iter().any(|member| member.site != members[0].site) {
+            for member in members {
+                list.sites.site_of.extend(urls_of(member).into_iter().map(|url| (url, member.site.clone())));
+            }
+        }
     }
 
     /// Returns whether a member of another site is in use, and it is time to try the own site again. If so, the caller
@@ -73,8 +92,7 @@ mod tests {
 
     /// Creates the endpoints of a client that has asked member 3, of the members a1, a2, b1 and b2.
     fn discovered(given: &str, chosen: Option<&str>) -> Endpoints {
-        let options = ConnectOptions { timeout: Duration::from_secs(1), from: None, tls: None };
-        let endpoints = Endpoints::new(vec![given.into()], 0, options).expect("valid");
+        let endpoints = Endpoints::new(vec![given.into()], 0, ConnectOptions::default()).expect("valid");
         let member = |(name, id): (&str, u64)| v1::Member {
             id,
             site: name[..1].into(),
@@ -105,6 +123,14 @@ mod tests {
     #[test]
     fn behind_a_load_balancer_the_answering_member_decides() {
         assert_eq!(tried(&discovered("balancer:1", None))[..3], ["balancer", "b1", "b2"]);
+    }
+
+    #[test]
+    fn only_a_client_with_a_given_endpoint_elsewhere_looks_for_a_failover() {
+        assert!(discovered("b1:1", None).is_survey_due("http://a1:1"));
+        assert!(discovered("balancer:1", None).is_survey_due("http://a1:1"));
+        assert!(!discovered("b1:1", None).is_survey_due("http://b2:1"));
+        assert!(!discovered("balancer:1", None).is_survey_due("http://balancer:1"));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// Maximum time that a member may take for a response before it is probed, and for its response to the probe.
-const SILENCE_MAX: Duration = Duration::from_millis(300);
+pub(super) const SILENCE_MAX: Duration = Duration::from_millis(300);
 
 /// Members that were silent for too long.
 pub(crate) struct SilentMembers {

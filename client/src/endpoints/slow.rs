@@ -1,6 +1,6 @@
 //! Slow members: the connection to a second member for hedged requests, and the move away from one that loses.
 
-use super::{EndpointList, Endpoints};
+use super::{EndpointList, Endpoints, MemberChannel, OpenLimits};
 use crate::error::Result;
 use crate::liveness_probe::LivenessProbe;
 use futures::FutureExt;
@@ -9,7 +9,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use tonic::transport::Channel;
 
 /// Member to which a call was sent first.
 pub(crate) struct MemberInUse {
@@ -21,7 +20,7 @@ pub(crate) struct MemberInUse {
 #[derive(Clone)]
 pub(crate) struct SecondMember {
     url: String,
-    channel: Shared<BoxFuture<'static, Result<Channel>>>,
+    channel: Shared<BoxFuture<'static, Result<MemberChannel>>>,
 }
 
 /// Members that were left because they were slow.
@@ -73,7 +72,7 @@ impl Endpoints {
 
     /// Returns the best member besides the one at `first`, and begins to connect to it if necessary. Returns `None` if
     /// no other endpoint is known.
-    pub(crate) fn second_member(&self, first: &str) -> Option<SecondMember> {
+    pub(crate) fn second_member(self: &Arc<Self>, first: &str) -> Option<SecondMember> {
         let mut list = self.lock();
         if let Some(channel) = list.channel.clone().filter(|_| list.urls[list.at] != first) {
             let channel = std::future::ready(Ok(channel)).boxed().shared();
@@ -81,8 +80,9 @@ impl Endpoints {
         }
         let url = list.order(list.at).into_iter().map(|at| &list.urls[at]).find(|url| *url != first)?.clone();
         if list.second.as_ref().is_none_or(|second| second.url != url) {
-            let (options, to) = (self.options.clone(), url.clone());
-            let channel = async move { options.connect(&to, options.timeout).await }.boxed().shared();
+            let (endpoints, to) = (self.clone(), url.clone());
+            let limits = OpenLimits { connect: self.options.timeout, answer: self.options.timeout };
+            let channel = async move { endpoints.open(&to, limits).await }.boxed().shared();
             // The task finishes connecting even if the call ends first.
             tokio::spawn(channel.clone());
             list.second = Some(SecondMember { url, channel });
@@ -91,18 +91,19 @@ impl Endpoints {
     }
 
     /// Returns the connection to a second member. If there is none, another member is preferred for some time.
-    pub(crate) async fn connect_second(&self, second: &SecondMember) -> Result<Channel> {
+    pub(crate) async fn connect_second(&self, second: &SecondMember) -> Result<MemberChannel> {
         let connected = second.channel.clone().await;
         if connected.is_err() {
             self.note_failure_of_second(second);
-            self.lock().second.take_if(|current| current.url == second.url);
         }
         connected
     }
 
     /// Records that a second member has failed. For some time, others are preferred.
     pub(crate) fn note_failure_of_second(&self, second: &SecondMember) {
-        self.lock().failed.insert(second.url.clone(), std::time::Instant::now());
+        let mut list = self.lock();
+        list.failed.insert(second.url.clone(), std::time::Instant::now());
+        list.second.take_if(|current| current.url == second.url);
     }
 
     /// Records that a member responded before the second one.
@@ -132,7 +133,7 @@ impl Endpoints {
 
     /// Probes a member that has lost. The call that would have noticed its silence has ended, and the next one may not
     /// come soon, while watches wait for that member.
-    async fn give_up_if_silent(self: Arc<Self>, channel: Channel, generation: u64) {
+    async fn give_up_if_silent(self: Arc<Self>, channel: MemberChannel, generation: u64) {
         let limit = 2 * self.silent.limit(Duration::MAX);
         if LivenessProbe::new(channel, limit).is_silent().await && self.lock().generation == generation {
             self.give_up_silent(generation);

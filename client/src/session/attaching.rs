@@ -7,16 +7,18 @@ use super::boot_instant::BootInstant;
 use super::seen::SeenHistory;
 use super::state::SessionValidity;
 use crate::client::Client;
+use crate::endpoints::MemberChannel;
 use crate::rpc::{self, CallConnection};
 use oarlock_proto::v1;
 use std::time::Duration;
 use tokio::sync::watch;
-use tonic::transport::Channel;
 
 /// A session during one attempt to attach it.
 pub(super) struct AttachingSession<'a> {
     pub(super) client: &'a Client,
     pub(super) session: u64,
+    /// Number of replacements that the client had followed when it opened the session.
+    pub(super) lineages: u32,
     pub(super) seen: &'a SeenHistory,
     pub(super) validity: &'a watch::Sender<SessionValidity>,
     /// Time limit of the attempt. It is about the interval of keep-alives, so an attempt needs only one.
@@ -25,7 +27,7 @@ pub(super) struct AttachingSession<'a> {
 
 impl AttachingSession<'_> {
     /// Sends a keep-alive, after a delay that a usual attempt does not outlast. Errors are left to the attempt.
-    pub(super) async fn keep_alive(&self, channel: Channel) {
+    pub(super) async fn keep_alive(&self, channel: MemberChannel) {
         tokio::time::sleep(self.timeout / 8).await;
 
         let sent = BootInstant::now();

@@ -5,7 +5,7 @@
 //! of these in a row, the whole stream moves.
 
 use crate::client::Client;
-use crate::endpoints::SecondMember;
+use crate::endpoints::{MemberChannel, SecondMember};
 use crate::error::Error;
 use crate::hedging::RepeatSafety;
 use crate::hedging::policy::{DELAY_MIN, HedgePolicy, LOSSES_MAX};
@@ -16,7 +16,6 @@ use oarlock_proto::v1::{self, client_op::Op};
 use std::future::pending;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
-use tonic::transport::Channel;
 
 /// Times the operations of a session, one at a time, and compares its member with another one.
 pub(super) struct SlowMemberCheck {
@@ -28,7 +27,7 @@ pub(super) struct SlowMemberCheck {
 
 struct CheckedStream {
     url: String,
-    channel: Channel,
+    channel: MemberChannel,
     /// Completes when the client has left the member.
     left: BoxFuture<'static, ()>,
     timed: Option<TimedOp>,
@@ -58,7 +57,7 @@ impl SlowMemberCheck {
     }
 
     /// Begins to check the member at `url`, which the session has chosen at the time `chosen`.
-    pub(super) fn begin_stream(&mut self, url: &str, channel: Channel, chosen: Instant) {
+    pub(super) fn begin_stream(&mut self, url: &str, channel: MemberChannel, chosen: Instant) {
         let (endpoints, own) = (self.client.inner.endpoints.clone(), url.to_owned());
         let left = Box::pin(async move { endpoints.wait_until_url_is_left(&own, chosen).await });
         let stream = CheckedStream { url: url.to_owned(), channel, left, timed: None, comparison: None };
@@ -132,7 +131,7 @@ impl SlowMemberCheck {
 async fn compare(
     client: Client,
     url: String,
-    channel: Channel,
+    channel: MemberChannel,
     head_start: Duration,
 ) -> Option<SecondMember> {
     let endpoints = &client.inner.endpoints;
@@ -153,7 +152,7 @@ async fn compare(
 }
 
 /// Makes a linearizable read. Returns false after a temporary error; a refusal is as good as a response.
-async fn read(client: &Client, channel: Channel) -> bool {
+async fn read(client: &Client, channel: MemberChannel) -> bool {
     let (login, time_left) = (client.inner.login.clone(), client.inner.options.deadline);
     let connection = CallConnection { channel, login, time_left };
     let members = rpc::cluster::list_members(connection, v1::ListMembersRequest::default()).await;

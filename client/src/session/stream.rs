@@ -2,7 +2,7 @@
 
 use super::attaching::AttachingSession;
 use crate::credentials::LoginToken;
-use crate::endpoints::MESSAGE_BYTES_MAX;
+use crate::endpoints::{MESSAGE_BYTES_MAX, MemberChannel};
 use crate::error::{Error, Result};
 use crate::liveness_probe::LivenessProbe;
 use futures::FutureExt;
@@ -12,7 +12,6 @@ use std::future::pending;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
-use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
 /// Stream to one member, with the session attached.
@@ -25,7 +24,7 @@ pub(super) struct SessionStream {
     frames: mpsc::UnboundedSender<v1::ClientFrame>,
     incoming: Streaming<v1::ServerFrame>,
     /// Connection that carries the stream.
-    pub(super) channel: Channel,
+    pub(super) channel: MemberChannel,
 }
 
 /// Error: the stream has ended. Another stream may work.
@@ -41,7 +40,12 @@ impl SessionStream {
         token: &LoginToken,
     ) -> Result<(Self, LivenessProbe, v1::Welcome)> {
         let client = session.client;
-        let channel = client.inner.endpoints.connect_stream(url).await?;
+        let channel = client.inner.endpoints.connect_stream(url, 2 * silence_limit).await?;
+        if channel.epoch.lineages != session.lineages {
+            // The new cluster may have a session of the same id.
+            let cause = "another cluster has replaced the one that had it".to_owned();
+            return Err(Error::SessionLost { session: session.session, cause });
+        }
         let mut probe = LivenessProbe::new(channel.clone(), silence_limit);
         let attached = Self::attach_over(channel.clone(), hello, token);
         let (frames, incoming, welcome) = tokio::select! {
@@ -57,7 +61,7 @@ impl SessionStream {
     }
 
     async fn attach_over(
-        channel: Channel,
+        channel: MemberChannel,
         hello: v1::Hello,
         token: &LoginToken,
     ) -> Result<(mpsc::UnboundedSender<v1::ClientFrame>, Streaming<v1::ServerFrame>, v1::Welcome)> {

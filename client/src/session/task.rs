@@ -53,6 +53,8 @@ pub(super) struct QueuedOperation {
 pub(super) struct SessionTask {
     client: Client,
     session: u64,
+    /// Number of replacements that the client had followed when it opened the session.
+    lineages: u32,
     secret: Bytes,
     timeout: Duration,
     seen: SeenHistory,
@@ -79,8 +81,8 @@ enum StreamEnd {
     Lost(String),
     /// The connection or the member failed: try another endpoint.
     Disconnected,
-    /// The member is slower than another one.
-    Slow,
+    /// The client has left the member, which is slower than another one, or in a cluster that it no longer uses.
+    Moved,
     /// The servers require a login, or a new one. Contains their refusal.
     LoginRequired(Error),
 }
@@ -105,6 +107,7 @@ impl SessionTask {
     ) -> Self {
         Self {
             slow_member: SlowMemberCheck::new(client.clone()),
+            lineages: client.inner.endpoints.epoch().lineages,
             client,
             session,
             secret,
@@ -130,15 +133,17 @@ impl SessionTask {
     async fn run(mut self) {
         tokio::spawn(expiry_warning::watch(Arc::downgrade(&self.validity), self.timeout));
         loop {
-            let url = self.client.inner.endpoints.url_for_stream();
+            let url = self.client.inner.endpoints.next_url_for_stream().await;
             let chosen_at = Instant::now();
             let end = match self.attach(&url).await {
                 Ok((stream, probe)) => {
                     self.slow_member.begin_stream(&url, stream.channel.clone(), chosen_at);
                     let client = self.client.clone();
+                    let channel = stream.channel.clone();
                     let end = tokio::select! {
                         end = self.run_stream(stream, probe) => end,
-                        never = client.keep_members_current() => match never {},
+                        never = client.keep_members_current(&channel.url) => match never {},
+                        () = client.inner.endpoints.wait_for_move(channel.epoch) => StreamEnd::Moved,
                     };
                     self.slow_member.end_stream();
                     end
@@ -148,7 +153,7 @@ impl SessionTask {
 
             match end {
                 StreamEnd::Finished => return,
-                StreamEnd::Slow => {}
+                StreamEnd::Moved => {}
                 StreamEnd::LoginRequired(refused) => {
                     self.log_in(refused).await;
                     tokio::time::sleep(PAUSE.mul_f64(rand::random_range(0.5..1.5))).await;
@@ -157,7 +162,7 @@ impl SessionTask {
                 StreamEnd::Lost(_) if self.close_id.is_some() => return,
                 StreamEnd::Lost(cause) => return self.lose(cause),
                 StreamEnd::Disconnected => {
-                    self.client.inner.endpoints.note_failure(&url);
+                    self.client.inner.endpoints.note_failure_of_stream(&url, chosen_at.into_std());
                     if self.commands.is_closed() && self.pipeline.is_empty() {
                         return;
                     }
@@ -204,7 +209,14 @@ impl SessionTask {
         let silence_limit = self.client.inner.endpoints.silent.limit(self.timeout);
         let hello = self.seen.hello(self.session, self.secret.clone());
         let Self { client, seen, validity, .. } = &*self;
-        let session = AttachingSession { client, session: self.session, seen, validity, timeout };
+        let session = AttachingSession {
+            client,
+            session: self.session,
+            lineages: self.lineages,
+            seen,
+            validity,
+            timeout,
+        };
         let attached = SessionStream::attach(session, (url, silence_limit), hello, &self.token);
 
         match tokio::time::timeout(timeout, attached).await {
@@ -241,7 +253,7 @@ impl SessionTask {
             }
             // Results that only this member can return are worth waiting for. No new operations are sent meanwhile.
             if is_leaving && !self.pipeline.may_lose_results() {
-                return StreamEnd::Slow;
+                return StreamEnd::Moved;
             }
 
             let free_slots = if is_leaving { 0 } else { self.pipeline.free_slots() };

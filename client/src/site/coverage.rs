@@ -47,6 +47,12 @@ impl KnownCoverage {
         }
     }
 
+    /// Forgets the revisions of a cluster that the client has left.
+    pub(crate) fn forget(&self) {
+        self.at_risk.store(0, SeqCst);
+        self.covered.store(0, SeqCst);
+    }
+
     /// Returns whether a member has called the revision covered. A covered revision says nothing about earlier
     /// timelines, whose last revisions may be lost.
     fn is_covered(&self, revision: u64) -> bool {

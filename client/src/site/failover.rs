@@ -87,7 +87,7 @@ impl Client {
         let of_site =
             before.members.iter().filter(|member| member.site == *site && member.name != before.name);
         let urls: Vec<String> = of_site.flat_map(|member| member.client_urls.clone()).collect();
-        let urls = std::iter::once(endpoint).chain(self.inner.endpoints.acceptable(&urls));
+        let urls = std::iter::once(endpoint).chain(self.inner.endpoints.follow_reported(&urls));
         let polls = urls.map(|url| Box::pin(self.poll_timeline(url, lowest)));
         let Ok((after, ..)) = timeout_at(Instant::now() + deadline, select_all(polls)).await else {
             let what = if order.is_some() { "has taken the order" } else { "may have taken the order" };

@@ -1,7 +1,7 @@
 //! Asks all members for the status of the sites. After a failover they differ, so no single member will do.
 
 use crate::client::Client;
-use crate::endpoints::{ConnectOptions, Endpoints};
+use crate::endpoints::OpenLimits;
 use crate::error::{Error, Result};
 use crate::member_discovery::SERIALIZABLE_MEMBERS;
 use crate::rpc::{self, CallConnection, ResponseFuture};
@@ -46,9 +46,8 @@ impl Client {
         send: impl FnOnce(CallConnection) -> ResponseFuture<T>,
     ) -> Result<T> {
         let ask = async {
-            let options = ConnectOptions { timeout, ..self.inner.options.connect.clone() };
-            let single = Endpoints::new(vec![endpoint.to_owned()], 0, options)?;
-            let channel = single.connection(timeout).await?.channel;
+            let limits = OpenLimits { connect: timeout, answer: timeout };
+            let channel = self.inner.endpoints.open_for_operator(endpoint, limits).await?;
             let answer =
                 send(CallConnection { channel, login: self.inner.login.clone(), time_left: timeout });
             answer.await.map(tonic::Response::into_inner).map_err(|status| Error::from_status(&status))
@@ -79,7 +78,7 @@ impl Client {
         let (mut answers, mut failure, mut end) = (Vec::<SiteAnswer>::new(), None::<Error>, last);
         while let Ok(Some((answer, members))) = timeout_at(end, pending.next()).await {
             let urls: Vec<String> = members.into_iter().flat_map(|member| member.client_urls).collect();
-            for url in self.inner.endpoints.acceptable(&urls) {
+            for url in self.inner.endpoints.follow_reported(&urls) {
                 if !asked.contains(&url) {
                     asked.push(url.clone());
                     pending.push(self.ask_site(url, limit));

@@ -9,7 +9,7 @@ mod users;
 pub(super) use users::write_user_settings;
 
 use super::certs::{self, write_private};
-use crate::args::{self, ClientSettingsFile, ClusterPlanArgs, CommonArgs};
+use crate::args::{self, ClusterPlanArgs, CommonArgs};
 use crate::error::{CommandError, ExitResult};
 use crate::output::{self, say};
 use crate::text::shell_word;
@@ -42,7 +42,7 @@ pub fn run(common: &CommonArgs, args: ClusterPlanArgs) -> ExitResult {
     let archives = archives.collect::<Result<Vec<_>, _>>()?;
 
     let path = common.settings.named_file().map(Path::to_owned).or_else(args::user_settings_path);
-    if let Some(file) = path.as_deref().and_then(|path| ClientSettingsFile::load(path).ok()) {
+    if let Some(file) = path.as_deref().and_then(|path| args::load_settings(path).ok()) {
         context.choose_free_name(&file);
     }
     let saved = path.as_deref().map_or(Err("HOME is not set".to_owned()), |path| context.save(path));

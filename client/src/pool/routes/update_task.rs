@@ -56,7 +56,8 @@ pub(super) fn begin(
     // If the file contains a table, no caller waits for the first response.
     let is_known = cache.read().version > 0;
     let (first, token) = ((!is_known).then_some(first), LoginToken::default());
-    let task = RouteUpdateTask { client, pool, cache, file, first, token };
+    let origins = client.inner.endpoints.epoch().origins;
+    let task = RouteUpdateTask { client, pool, cache, file, first, token, origins };
     (tokio::spawn(task.run()).abort_handle(), FirstTable { received, deadline })
 }
 
@@ -68,6 +69,8 @@ struct RouteUpdateTask {
     first: Option<oneshot::Sender<Result<()>>>,
     /// Token with which the latest stream was opened.
     token: LoginToken,
+    /// Number of the client's recoveries and replacements when the table was read.
+    origins: u32,
 }
 
 /// File that stores the routes, and the version that it contains.
@@ -97,14 +100,16 @@ impl RouteUpdateTask {
     async fn follow(&mut self) -> std::result::Result<std::convert::Infallible, Error> {
         let client = self.client.clone();
         let connection = client.connection_for_stream().await?;
-        client.run_stream(connection.generation, self.follow_on(connection)).await
+        client.run_stream(&connection, self.follow_on(connection.clone())).await
     }
 
     async fn follow_on(
         &mut self,
         connection: EndpointConnection,
     ) -> std::result::Result<std::convert::Infallible, Error> {
-        let after = self.cache.read().version;
+        // The table's version means nothing in another cluster.
+        let origins = connection.channel.epoch.origins;
+        let after = if origins == self.origins { self.cache.read().version } else { 0 };
         self.token = self.client.login_token();
         let request =
             self.token.authorize(v1::RouteRequest { pool: self.pool.clone(), after, options: None });
@@ -113,6 +118,7 @@ impl RouteUpdateTask {
         let mut incoming = self.client.open_stream(connection, service.route(request)).await?;
         loop {
             let response = self.next(&mut incoming).await?;
+            self.origins = origins;
             if self.cache.take(response)
                 && let Some(file) = &mut self.file
             {

@@ -102,6 +102,10 @@ pub(super) struct InformerState<T> {
     /// Reason why the informer cannot be updated at the moment.
     pub(super) failure: Option<Error>,
     pub(super) undecodable: BTreeMap<Bytes, String>,
+    /// Number of the client's recoveries and replacements when the records were read.
+    origins: u32,
+    /// That number for the records that replace them next.
+    pub(super) next_origins: u32,
 }
 
 impl<T> Default for InformerState<T> {
@@ -112,6 +116,8 @@ impl<T> Default for InformerState<T> {
             confirmed: None,
             failure: None,
             undecodable: BTreeMap::new(),
+            origins: 0,
+            next_origins: 0,
         }
     }
 }
@@ -137,8 +143,9 @@ impl<T> InformerState<T> {
         let removed: Vec<Bytes> = self.items.keys().filter(gone).cloned().collect();
         self.undecodable.retain(|key, _| present.contains(key));
         let mut deltas = Vec::new();
-        // A lower revision means that this is another cluster, where equal revisions mean nothing.
-        let is_same_cluster = revision >= self.revision;
+        // In another cluster, equal revisions mean nothing. Members of release 0.4 show one only by a lower revision.
+        let is_same_cluster = revision >= self.revision && self.origins == self.next_origins;
+        self.origins = self.next_origins;
         for key in removed {
             if let Some(previous) = Arc::make_mut(&mut self.items).remove(&key) {
                 deltas.push(Delta::Remove { previous, revision, cause: None, session: 0 });

@@ -2,6 +2,7 @@
 
 use super::{Decode, Delta, SharedState};
 use crate::client::Client;
+use crate::endpoints::ClusterEpoch;
 use crate::error::{Error, Result};
 use crate::types::{KeyRange, KeyValue};
 use crate::watch::{Watch, WatchItem};
@@ -60,18 +61,21 @@ impl<T: Send + Sync + 'static> InformerTask<T> {
     /// Reads the range, then watches it until an error that the watch itself cannot recover from.
     async fn follow(&self) -> Result<std::convert::Infallible> {
         let asked = Instant::now();
+        let epoch = self.client.inner.endpoints.epoch();
         let page = self.client.range(self.range.clone()).all().await?;
         self.list(page.revision, &page.records);
         self.note(|state| (state.confirmed, state.failure) = (Some(asked), None));
         loop {
-            self.watch().await?;
+            self.watch(epoch).await?;
         }
     }
 
-    /// Watches the changes after the known state, until the member that serves the watch is found to be cut off.
-    async fn watch(&self) -> Result<()> {
+    /// Watches the changes after the known state, which was first read in `epoch`, until the member that serves the
+    /// watch is found to be cut off.
+    async fn watch(&self, epoch: ClusterEpoch) -> Result<()> {
         let from = self.shared.state().revision + 1;
-        let watch = self.client.watch(self.range.clone()).from(from).resync().progress_every(CHECK_EVERY);
+        let mut watch = self.client.watch(self.range.clone()).from(from).resync().progress_every(CHECK_EVERY);
+        watch.epoch = epoch;
         let mut items: Watch = watch.start();
         let mut pages = ResyncPages::default();
         let mut checks = Box::pin(futures::stream::unfold((), |()| async {
@@ -150,6 +154,7 @@ impl<T: Send + Sync + 'static> InformerTask<T> {
 
     fn list(&self, revision: u64, records: &[KeyValue]) {
         let mut state = self.shared.state();
+        state.next_origins = self.client.inner.endpoints.epoch().origins;
         let deltas = state.replace(revision, records, &*self.decode);
         self.tell(deltas);
         drop(state);

@@ -1,7 +1,9 @@
 //! The driver's client, and its current session.
 
-use crate::protocol::{CallFailure, CallOutcome, DriverCall};
+use crate::protocol::{CallFailure, CallOutcome, DriverCall, boot_time_ns, print_line};
+use futures::StreamExt;
 use oarlock_client::{Client, Credentials, Error, Session, Tls};
+use serde_json::json;
 use std::time::Duration;
 use tokio::sync::{Mutex, watch};
 
@@ -36,7 +38,22 @@ impl DriverConnection {
         } else if call.has("token_file") {
             builder = builder.credentials(Credentials::token_file(call.text("token_file")?));
         }
-        let client = builder.connect_lazy(call.field::<Vec<String>>("endpoints")?)?;
+        if call.has("lineage") {
+            builder = builder.lineage(call.text("lineage")?);
+        }
+        let mut endpoints = Vec::new();
+        if call.has("config_file") {
+            (builder, endpoints) = builder.settings_file(call.text("config_file")?)?;
+        }
+        if call.has("endpoints") {
+            endpoints = call.field("endpoints")?;
+        }
+
+        let client = builder.connect_lazy(endpoints)?;
+        tokio::spawn(client.cluster_changes().for_each(async |change| {
+            let kind = format!("{:?}", change.kind).to_lowercase();
+            print_line(json!({ "notice": "cluster_changed", "kind": kind }), boot_time_ns());
+        }));
         if call.flag("discover") {
             // Unlike `connect`, `connect_lazy` leaves this to the program.
             let client = client.clone();

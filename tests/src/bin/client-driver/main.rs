@@ -34,6 +34,9 @@ struct ScenarioDriver {
 
 #[tokio::main(worker_threads = 2)]
 async fn main() {
+    log::set_logger(&protocol::WarningLog).expect("no other logger is set");
+    log::set_max_level(log::LevelFilter::Warn);
+
     let driver = Arc::new(ScenarioDriver::default());
     let mut cancellations: HashMap<u64, oneshot::Sender<()>> = HashMap::new();
     let mut lines = input_lines();

@@ -66,7 +66,7 @@ impl From<Error> for CallFailure {
 
 fn library_error(error: &Error) -> Value {
     match error {
-        Error::NotProposed { .. } => json!({ "error": "NotProposed" }),
+        Error::NotProposed { code, .. } => json!({ "error": "NotProposed", "code": code.as_str_name() }),
         Error::Unknown { .. } => json!({ "error": "Unknown" }),
         Error::Invalid { .. } => json!({ "error": "Invalid" }),
         Error::Rejected { code, .. } => json!({ "error": "Rejected", "code": code.as_str_name() }),
@@ -215,4 +215,21 @@ impl<T> NameTable<T> {
     pub fn all(&self) -> Vec<Arc<T>> {
         self.0.lock().expect("no panic").values().cloned().collect()
     }
+}
+
+/// Prints the library's warnings to standard error.
+pub struct WarningLog;
+
+impl log::Log for WarningLog {
+    fn enabled(&self, metadata: &log::Metadata<'_>) -> bool {
+        metadata.target().starts_with("oarlock_client")
+    }
+
+    fn log(&self, record: &log::Record<'_>) {
+        if self.enabled(record.metadata()) {
+            eprintln!("WARN oarlock: {}", record.args());
+        }
+    }
+
+    fn flush(&self) {}
 }
