@@ -75,6 +75,7 @@ func (s *session) followClaims() {
 	claims := stream[pb.ClaimStates]{
 		method:  pb.Locks_FollowSession_FullMethodName,
 		silence: heartbeatSilence,
+		urgent:  true,
 		request: func() proto.Message { return &pb.FollowSessionRequest{Session: s.id, Secret: s.secret} },
 		handle: func(message *pb.ClaimStates) *Error {
 			if s.endIfGone(message.GetHeader(), nil) {

@@ -38,8 +38,9 @@ type Client struct {
 	closeFailure         *Error // may be read when closed is closed
 
 	session atomic.Pointer[session]
-	// Semaphores for the call that opens a session, for calls that are being repeated, and for requests for locks.
-	opening, retrying, acquiring chan struct{}
+	// Semaphores for the call that opens a session, for calls that are being repeated, for requests for locks, and for
+	// streams that are being opened.
+	opening, retrying, acquiring, openingStreams chan struct{}
 
 	mu          sync.Mutex
 	stopped     bool // no further goroutine may start
@@ -57,14 +58,15 @@ func NewClient(config Config) (*Client, error) {
 		return nil, newError(ErrInvalid, "%v", err)
 	}
 	c := &Client{
-		config:      config,
-		closed:      make(chan struct{}),
-		opening:     make(chan struct{}, 1),
-		retrying:    make(chan struct{}, maxRetryingCalls),
-		acquiring:   make(chan struct{}, maxAcquiringCalls),
-		memberships: map[membershipName]*membership{},
-		ephemerals:  map[string]*keyWriters{},
-		views:       map[*view]struct{}{},
+		config:         config,
+		closed:         make(chan struct{}),
+		opening:        make(chan struct{}, 1),
+		retrying:       make(chan struct{}, maxRetryingCalls),
+		acquiring:      make(chan struct{}, maxAcquiringCalls),
+		openingStreams: make(chan struct{}, maxOpeningStreams),
+		memberships:    map[membershipName]*membership{},
+		ephemerals:     map[string]*keyWriters{},
+		views:          map[*view]struct{}{},
 	}
 	c.hasDefaultTimeout = hasDefaultTimeout
 	var err error

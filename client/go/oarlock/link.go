@@ -37,6 +37,10 @@ type link struct {
 	silentSince atomic.Int64
 	// hasSucceeded is true once a call on this link has succeeded.
 	hasSucceeded atomic.Bool
+
+	created time.Time
+	// streamMessageAt is the time after created at which a stream last showed that the member works.
+	streamMessageAt atomic.Int64
 }
 
 func newLink(config *Config, member *endpoint) (*link, error) {
@@ -60,7 +64,7 @@ func newLink(config *Config, member *endpoint) (*link, error) {
 	}, config.DialOptions...)
 	target := (&url.URL{Scheme: "passthrough", Path: "/" + member.hostPort}).String()
 
-	l := &link{member: member}
+	l := &link{member: member, created: time.Now()}
 	var err error
 	if l.calls, err = grpc.NewClient(target, options...); err != nil {
 		return nil, fmt.Errorf("cannot connect to %s: %w", member, err)
@@ -104,6 +108,13 @@ func (l *link) noteAnswer() {
 	if l.silentSince.Load() != 0 {
 		l.silentSince.Store(0)
 	}
+}
+
+func (l *link) noteStreamMessage() { l.streamMessageAt.Store(int64(time.Since(l.created))) }
+
+// streamSilence returns the time for which no stream has shown that the member works.
+func (l *link) streamSilence() time.Duration {
+	return time.Since(l.created) - time.Duration(l.streamMessageAt.Load())
 }
 
 // noteGivenUp records an attempt whose caller stopped waiting, and reports whether the member has been silent for as long

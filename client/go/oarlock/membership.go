@@ -160,6 +160,7 @@ func (m *membership) follow(s *session) *Error {
 	err := stream[pb.ShardStates]{
 		method:  pb.Pools_FollowMember_FullMethodName,
 		silence: heartbeatSilence,
+		urgent:  true,
 		request: func() proto.Message {
 			return &pb.FollowMemberRequest{Pool: []byte(m.pool), Instance: []byte(m.instance), Session: s.id}
 		},

@@ -20,6 +20,8 @@ type testClient struct {
 	*oarlock.Client
 	log   logBuffer
 	dials atomic.Int64
+	// connect may be replaced before the first call.
+	connect func(ctx context.Context, network, address string) (net.Conn, error)
 
 	mu          sync.Mutex
 	isCutOff    bool
@@ -27,7 +29,7 @@ type testClient struct {
 }
 
 func newTestClient(t *testing.T, endpoint string, config oarlock.Config) *testClient {
-	c := new(testClient)
+	c := &testClient{connect: new(net.Dialer).DialContext}
 	config.Endpoints = []string{endpoint}
 	config.Logger = slog.New(slog.NewTextHandler(&c.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	config.DialOptions = append(config.DialOptions, grpc.WithContextDialer(c.dial))
@@ -43,7 +45,7 @@ func (c *testClient) dial(ctx context.Context, address string) (net.Conn, error)
 	if c.isCutOff {
 		return nil, errors.New("the network is down")
 	}
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+	conn, err := c.connect(ctx, "tcp", address)
 	if err == nil {
 		c.connections = append(c.connections, conn)
 	}

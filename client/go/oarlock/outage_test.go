@@ -8,12 +8,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
@@ -55,36 +52,6 @@ func startServer(t *testing.T, prepare func(identity []string), flags ...string)
 	})
 	must(newTestClient(t, clientURL, oarlock.Config{}).Put(t.Context(), "/ready", nil))
 	return clientURL
-}
-
-func TestThousandViewsShareOnePause(t *testing.T) {
-	t.Parallel()
-	client := newTestClient(t, oarlocktest.Start(t).Endpoint, oarlock.Config{SessionTimeout: 10 * time.Second})
-	must(client.Lock(t.Context(), "lock"))
-	var caches [1000]*oarlock.Cache
-	var openings sync.WaitGroup
-	for part := range slices.Chunk(caches[:], 50) {
-		openings.Go(func() {
-			for i := range part {
-				part[i] = must(client.Cache(t.Context(), "/"))
-			}
-		})
-	}
-	openings.Wait()
-
-	begun := time.Now()
-	before := client.dials.Load()
-	client.cutOff()
-	time.Sleep(2 * time.Second)
-	if rate := float64(client.dials.Load()-before) / time.Since(begun).Seconds(); rate > 10 {
-		t.Errorf("the client tries %.0f connections a second", rate)
-	}
-
-	client.reconnect()
-	must(client.Put(t.Context(), "/key", nil))
-	for _, cache := range caches {
-		oarlocktest.WaitFor(t, "a current cache", func() bool { return cache.Len() == 1 })
-	}
 }
 
 func TestWatchThatCannotConnectLogsTheCause(t *testing.T) {

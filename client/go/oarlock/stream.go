@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -16,6 +17,9 @@ const (
 	// heartbeatSilence is the silence after which a stream with heartbeats moves to another member.
 	heartbeatSilence = 5 * time.Second
 	routeSilence     = 15 * time.Second
+	// maxOpeningStreams limits the streams that wait for their first message. Thousands that resume at once would delay
+	// each other, and all calls, until the member seems to be silent.
+	maxOpeningStreams = 16
 	// retryPause is the time between repetitions of background work that has failed for a lasting reason.
 	retryPause = time.Second
 )
@@ -27,6 +31,8 @@ var errStopStream = newError(ErrInvalid, "the stream was stopped")
 type stream[T any] struct {
 	method  string
 	silence time.Duration
+	// urgent is true for a stream on which holds depend. It does not wait for its turn to open.
+	urgent bool
 	// request returns the request for the next member.
 	request func() proto.Message
 	// handle processes a message. The next one is read only when it has returned.
@@ -35,96 +41,187 @@ type stream[T any] struct {
 	broken func(*Error)
 }
 
+// streamRun has the state of a stream that outlasts its members.
+type streamRun struct {
+	retries retryState
+	// last is the latest failure since the last message.
+	last      *Error
+	hasWorked bool
+	// endTurn lets the next stream open. It may be called more than once.
+	endTurn func()
+	// silenceLimit is the silence after which the stream is opened again although other streams of its link work.
+	silenceLimit time.Duration
+}
+
+// errStreamStalled ends a stream that is silent while its member serves others.
+var errStreamStalled = newError(ErrNotProposed, "the member has not served the stream in time")
+
 // follow runs the stream until an error that no other member would cure. It never returns nil.
 //
 // A stream that has worked also outlasts a refused login if the credentials are in a file, because an operator cannot change
 // the password and the file at the same moment.
 func (s stream[T]) follow(ctx context.Context, c *Client) *Error {
-	var retries retryState
-	var last *Error
-	hasWorked := false
-	handle := s.handle
-	s.handle = func(message *T) *Error {
-		// The refusal of a watch is a message, too.
-		if err := handle(message); err != nil {
-			return err
-		}
-		hasWorked = true
-		last = nil
-		return nil
-	}
+	run := streamRun{silenceLimit: s.silence}
 	for {
-		if err := c.interruption(ctx, last); err != nil {
+		if err := c.interruption(ctx, run.last); err != nil {
 			return err
 		}
-		token := c.login.current()
-		l, err := c.members.use()
-		if err == nil {
-			c.startDiscovery()
-			// A stream ends when its link is retired, so it does not keep the link open.
-			c.members.done(l)
-			err = s.receive(ctx, l, token, &retries)
-		}
-		if s.broken != nil {
-			s.broken(err)
-		}
+		err := s.followOnce(ctx, c, &run)
 		switch {
-		case err == errStopStream:
+		case err == nil:
+		case !run.hasWorked || !err.loginFailed || c.config.PasswordFile == "" && c.config.TokenFile == "":
 			return err
-		case c.interruption(ctx, nil) != nil:
-			continue
-		case err.hasCode(pb.ErrorCode_LAGGING):
-			// The program reads slowly, which is no fault of the member.
-			continue
-		case l != nil && l.ctx.Err() != nil && err.temporary():
-			// The client has moved already.
-			continue
+		default:
+			c.warnOfRetry("oarlock: a stream is paused until the login works again", "method", s.method, "error", err.Message)
+			c.sleep(ctx, retryPause)
 		}
-		if last = c.prepareRetry(ctx, &retries, l, token, err, time.Time{}); last == nil || last.temporary() {
-			continue
-		}
-		if !hasWorked || !last.loginFailed || c.config.PasswordFile == "" && c.config.TokenFile == "" {
-			return last
-		}
-		c.warnOfRetry("oarlock: a stream is paused until the login works again", "method", s.method, "error", last.Message)
-		c.sleep(ctx, retryPause)
 	}
 }
 
+// followOnce waits for the stream's turn, and runs it at one member. It returns nil if the stream should be opened again.
+func (s stream[T]) followOnce(ctx context.Context, c *Client, run *streamRun) *Error {
+	run.endTurn = func() {}
+	if !s.urgent {
+		if !c.takeSlot(ctx, c.openingStreams, time.Time{}) {
+			return nil
+		}
+		run.endTurn = sync.OnceFunc(func() { <-c.openingStreams })
+	}
+	// A stream that cannot open keeps its turn during the pause, so the others sleep through an outage.
+	defer run.endTurn()
+
+	token := c.login.current()
+	l, err := c.members.use()
+	if err == nil {
+		c.startDiscovery()
+		// A stream ends when its link is retired, so it does not keep the link open.
+		c.members.done(l)
+		err = s.receive(ctx, l, token, run)
+	}
+	if s.broken != nil {
+		s.broken(err)
+	}
+	switch {
+	case err == errStopStream:
+		return err
+	case c.interruption(ctx, nil) != nil:
+		return nil
+	case err == errStreamStalled:
+		// The member is busy. A failover would give it all other streams to open again, too.
+		run.silenceLimit = min(2*run.silenceLimit, maxAttemptTimeout)
+		return nil
+	case err.hasCode(pb.ErrorCode_LAGGING):
+		// The program reads slowly, which is no fault of the member.
+		return nil
+	case l != nil && l.ctx.Err() != nil && err.temporary():
+		// The client has moved already.
+		return nil
+	}
+	if run.last = c.prepareRetry(ctx, &run.retries, l, token, err, time.Time{}); run.last == nil || run.last.temporary() {
+		return nil
+	}
+	return run.last
+}
+
 // receive runs the stream at one member.
-func (s stream[T]) receive(ctx context.Context, l *link, token *loginToken, retries *retryState) *Error {
+func (s stream[T]) receive(ctx context.Context, l *link, token *loginToken, run *streamRun) *Error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(l.ctx, func() { cancel(nil) })()
-	silent := errors.New("silent")
-	timer := time.AfterFunc(s.silence, func() { cancel(silent) })
-	defer timer.Stop()
+	silence := startSilenceTimer(l, s.silence, run.silenceLimit, cancel)
+	defer silence.stop()
 
 	// A watch ends when the client closes its direction of the stream.
 	description := &grpc.StreamDesc{ServerStreams: true, ClientStreams: s.method == pb.Watch_Watch_FullMethodName}
 	messages, err := l.calls.NewStream(token.attach(ctx), description, s.method)
 	if err != nil {
-		if context.Cause(ctx) == silent {
+		switch context.Cause(ctx) {
+		case errStreamStalled:
+			return errStreamStalled
+		case errLinkSilent:
 			err = fmt.Errorf("no stream has opened within %v", s.silence)
 		}
 		return connectError(err, l.member)
 	}
 	// RecvMsg reports why a request could not be sent.
 	_ = messages.SendMsg(s.request())
-	for {
+	for isFirst := true; ; isFirst = false {
 		message := new(T)
 		if err := messages.RecvMsg(message); err != nil {
-			if context.Cause(ctx) == silent {
+			switch context.Cause(ctx) {
+			case errStreamStalled:
+				return errStreamStalled
+			case errLinkSilent:
 				return newError(ErrNotProposed, "%s was silent for %v", l.member, s.silence)
 			}
 			return errorFromStatus(err, messages.Trailer(), l.member)
 		}
 		// The time that the program takes is not silence.
-		timer.Stop()
+		silence.stop()
+		if isFirst {
+			run.endTurn()
+		} else {
+			// The first message proves nothing, because a member that is cut off sends it, too.
+			l.noteStreamMessage()
+		}
+
+		// The refusal of a watch is a message, too.
 		if err := s.handle(message); err != nil {
 			return err
 		}
-		*retries = retryState{}
-		timer.Reset(s.silence)
+		run.hasWorked = true
+		run.last = nil
+		run.retries = retryState{}
+		silence.restart()
 	}
+}
+
+var errLinkSilent = errors.New("all streams of the link are silent")
+
+// silenceTimer ends a silent stream with errLinkSilent or errStreamStalled.
+type silenceTimer struct {
+	period time.Duration
+
+	mu    sync.Mutex
+	timer *time.Timer
+	since time.Time // zero while the timer is stopped
+}
+
+// startSilenceTimer calls end when all streams of the link were silent for the period, or this one for the limit.
+func startSilenceTimer(l *link, period, limit time.Duration, end context.CancelCauseFunc) *silenceTimer {
+	t := &silenceTimer{period: period, since: time.Now()}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.timer = time.AfterFunc(period, func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		own := time.Since(t.since)
+		shared := l.streamSilence()
+		switch {
+		case t.since.IsZero() || own < period:
+			// A message has arrived in the meantime.
+		case shared >= period:
+			end(errLinkSilent)
+		case own >= limit && shared < period/2:
+			end(errStreamStalled)
+		default:
+			// The other streams may be about to reach the period, too.
+			t.timer.Reset(period - shared)
+		}
+	})
+	return t
+}
+
+func (t *silenceTimer) stop() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.since = time.Time{}
+	t.timer.Stop()
+}
+
+func (t *silenceTimer) restart() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.since = time.Now()
+	t.timer.Reset(t.period)
 }
