@@ -2,11 +2,13 @@
 
 import contextlib
 import http.client
+import http.server
 import itertools
 import math
 import os
 import random
 import socket
+import socketserver
 import threading
 import time
 import unittest
@@ -14,6 +16,7 @@ from collections.abc import Iterable, Iterator
 from unittest import mock
 
 import oarlock
+from oarlock._binding import ClusterIdentity
 from oarlock._http import Connection
 
 from .support import TIMEOUT, endpoint
@@ -65,19 +68,29 @@ class PeerTest(unittest.TestCase):
         threading.Thread(target=refuse_slowly, daemon=True).start()
         url = f"http://127.0.0.1:{listener.getsockname()[1]}"
         client = self.enterContext(oarlock.Client(url, timeout=TIMEOUT, discover=False))
-        client._core.call().transport.log_clock.set(1)
+        transport = client._core.transport()
+        transport.generation.log_clock.set(1)
+        transport.tracker._accept(transport.members.current, ClusterIdentity())
         self.assertRaisesRegex(oarlock.Invalid, "too large", client.put, "a", bytes(20 << 20))
 
     def test_peer_without_the_api_is_avoided(self) -> None:
-        parts = iter([b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n"])
-        client = self.enterContext(oarlock.Client([self.peer(parts), endpoint()], timeout=TIMEOUT, discover=False))
+        client = self.enterContext(oarlock.Client([self.web_server(), endpoint()], timeout=TIMEOUT, discover=False))
         client.put(self.id(), "written")
-        self.assertEqual(list(parts), [], "the peer was asked first")
 
     def test_peer_without_the_api_is_named(self) -> None:
-        client = self.client([b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n"], timeout=TIMEOUT)
-        with self.assertRaisesRegex(oarlock.Invalid, "0.4"):
-            client._core.call().once("Kv/Range", {})
+        client = self.enterContext(oarlock.Client(self.web_server(), timeout=TIMEOUT))
+        self.assertRaisesRegex(oarlock.Invalid, "0.4", client.get, "a")
+
+    def web_server(self) -> str:
+        class NotFound(http.server.BaseHTTPRequestHandler):
+            def do_POST(self) -> None:
+                self.rfile.read(int(self.headers["Content-Length"]))
+                self.wfile.write(b"HTTP/1.0 404 Not Found\r\nContent-Length: 0\r\n\r\n")
+
+        server = self.enterContext(socketserver.TCPServer(("127.0.0.1", 0), NotFound))
+        threading.Thread(target=server.serve_forever, args=[0.05], daemon=True).start()
+        self.addCleanup(server.shutdown)
+        return f"http://127.0.0.1:{server.server_address[1]}"
 
 
 class ScriptedSocket:

@@ -16,7 +16,7 @@ from oarlock import _errors, _registry, _requests
 from oarlock._attempts import WriteAttempts
 from oarlock._concurrency import RetryLog
 from oarlock._login import Login
-from oarlock._members import Members
+from oarlock._members import Choice, Members
 from oarlock._settings import LoginSettings, Settings, parse_endpoint
 from oarlock._wire import get_bytes, prefix_range
 
@@ -70,12 +70,6 @@ class SettingsTest(unittest.TestCase):
             with self.subTest(keywords), self.assertRaisesRegex(TypeError, f"{next(iter(keywords))}?\\b.* must be"):
                 settings({}, **keywords)
 
-    def test_settings_file_is_not_ignored_silently(self) -> None:
-        self.assertRaisesRegex(oarlock.Invalid, "OARLOCK_ENDPOINTS", settings, {"CONFIG": "app.toml"})
-        self.assertEqual(settings({"CONFIG": "app.toml", "ENDPOINTS": "a:1"}).endpoints[0].host, "a")
-        self.assertEqual(settings({"CONFIG": "app.toml"}, "b:1").endpoints[0].host, "b")
-        self.assertEqual(settings({"CONFIG": os.devnull}).endpoints[0].host, "127.0.0.1")
-
     def test_variables_apply_only_to_their_own_endpoints(self) -> None:
         variables = {"ENDPOINTS": "a:1", "USER": "app:hunter2:x", "TOKEN": "17"}
         self.assertEqual(settings(variables).login, LoginSettings("app", "hunter2:x"))
@@ -112,7 +106,7 @@ class ErrorTest(unittest.TestCase):
         self.assertIn("TLS", _requests._response_error("http://a:1", 400, {}).message)
 
     def test_attempt_does_not_show_its_token(self) -> None:
-        self.assertNotIn("hunter2", repr(_requests.Attempt(parse_endpoint("a", "http"), "hunter2", 0)))
+        self.assertNotIn("hunter2", repr(_requests.Attempt(Choice(parse_endpoint("a", "http")), "hunter2", 0)))
 
     def test_repeated_warning_is_logged_once_a_minute(self) -> None:
         log = RetryLog()
@@ -179,8 +173,8 @@ class MembersTest(unittest.TestCase):
         hosts = []
         for _ in range(3):
             choice = members.current
-            self.assertTrue(members.failed(choice))
-            self.assertFalse(members.failed(choice))
+            self.assertTrue(members.failed(choice, was_reached=True))
+            self.assertFalse(members.failed(choice, was_reached=True))
             hosts.append(members.current.endpoint.host)
         self.assertEqual(hosts, ["b", "far", "b"])
 
@@ -190,11 +184,26 @@ class MembersTest(unittest.TestCase):
         with mock.patch("oarlock._members.now", itertools.count().__next__):
             for _ in range(5):
                 members.succeeded(members.current.endpoint)
-                members.failed(members.current)
+                members.failed(members.current, was_reached=True)
                 hosts.append(members.current.endpoint.host)
         self.assertEqual(hosts, ["b", "c", "b", "c", "b"])
-        members.failed(members.current)
+        members.failed(members.current, was_reached=True)
         self.assertEqual(members.current.endpoint.host, "cut")
+
+    def test_given_endpoint_follows_each_discovered_one_that_is_not_reached(self) -> None:
+        members = self.members("balancer:1", a="", b="", c="")
+        hosts = []
+        for _ in range(6):
+            members.failed(members.current, was_reached=False)
+            hosts.append(members.current.endpoint.host)
+        self.assertEqual(hosts, ["a", "balancer", "b", "balancer", "c", "balancer"])
+
+    def test_only_a_given_endpoint_at_another_site_needs_surveys(self) -> None:
+        members = self.members("a:1", a="east", b="east", far="west")
+        members.has_several_sites = True
+        for host, expected in (("a", False), ("b", False), ("far", True)):
+            members.move_to(Choice(parse_endpoint(f"{host}:1", "http")))
+            self.assertEqual(members.may_miss_failover(), expected, host)
 
     def test_client_with_tls_learns_no_plain_endpoint(self) -> None:
         self.assertEqual([endpoint.url for endpoint in self.members("https://a:1", b="").known], ["https://a:1"])

@@ -26,6 +26,7 @@ from ._errors import (
     Taken,
     Unknown,
 )
+from ._events import CallEnded, ClientEvent, ClusterChanged, MemberChanged, SessionChanged
 from ._handles import Cache, Ephemeral, Membership, Observation, Registration, Resolver, Routes, Watch
 from ._health import ClientHealth, ViewHealth
 from ._holds import Hold, Lock, Shard
@@ -38,11 +39,14 @@ __version__ = "0.5.0"
 __all__ = [
     "Add",
     "Cache",
+    "CallEnded",
     "Cancelled",
     "CasResult",
     "Client",
+    "ClientEvent",
     "ClientHealth",
     "Closed",
+    "ClusterChanged",
     "Compacted",
     "Compare",
     "CreateRevision",
@@ -59,6 +63,7 @@ __all__ = [
     "Invalid",
     "Leader",
     "Lock",
+    "MemberChanged",
     "Membership",
     "ModRevision",
     "NotHeld",
@@ -73,6 +78,7 @@ __all__ = [
     "Rejected",
     "Resolver",
     "Routes",
+    "SessionChanged",
     "Shard",
     "Taken",
     "TxnResult",

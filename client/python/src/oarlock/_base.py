@@ -2,9 +2,11 @@
 
 from collections.abc import Iterable
 
+from ._events import EventHook
 from ._health import ClientHealth, health_of
 from ._runtime import Core
-from ._settings import FilePath, LoginSettings, TlsSettings, make_settings
+from ._settings import ClusterSettings, FilePath, LoginSettings, TlsSettings, make_settings, split_endpoints
+from ._settings_file import choose_cluster
 from ._wire import flag
 
 
@@ -25,13 +27,17 @@ class BaseClient:
         password_file: FilePath | None = None,
         login_token: str | None = None,
         token_file: FilePath | None = None,
+        lineage: str | None = None,
+        config_file: FilePath | None = None,
+        context: str | None = None,
+        on_event: EventHook | None = None,
     ) -> None:
         """Checks the settings. Nothing is sent until the first call.
 
         Args:
             endpoints: Members, such as ``"10.0.0.1:2379,10.0.0.2:2379"`` or a list. Without a scheme they use TLS if
                 there are TLS settings. If None, the client reads ``OARLOCK_ENDPOINTS`` and the command line's variables
-                for TLS and login, and falls back to ``127.0.0.1:2379``. It reads no settings file.
+                for TLS, login and lineage. It falls back to the settings file, and then to ``127.0.0.1:2379``.
             timeout: The limit for one call, with all its retries. The default is 10 seconds; with it, a lock with
                 ``wait=0`` and joining a pool also wait for the end of the pause after a failover or a recovery.
             session_timeout: The time after which a client that is dead or cut off loses its locks, shards and
@@ -44,13 +50,24 @@ class BaseClient:
             user: The user to log in as, with ``password`` or ``password_file``.
             login_token: A login token (JWT), instead of a user.
             token_file: A file with a login token. Like the other files, it may be replaced while the program runs.
+            lineage: The only cluster to use, as ``oarlock status`` shows it. Without it, the client stays with its
+                first cluster, but follows a replacement at the given endpoints, which knows none of its locks.
+                Failovers and restores keep the lineage. Another cluster causes `NotProposed` with ``WRONG_CLUSTER``.
+            config_file: A settings file of the command line; by default ``OARLOCK_CONFIG``, and otherwise none.
+                Arguments and variables win over it. Its TLS settings, login and lineage apply only to its endpoints.
+            context: The section ``[contexts.NAME]`` of that file; by default ``OARLOCK_CONTEXT``, or the file's choice.
+            on_event: A hook for metrics and tracing, which gets `CallEnded`, `SessionChanged`, `MemberChanged` and
+                `ClusterChanged`. It runs in any thread, must be quick, and must not call the client. For the calls on
+                keys, it sees the caller's context variables, and so its span. Its exceptions are logged.
 
         Raises:
             Invalid: A setting is invalid, or a file for TLS cannot be used.
         """
         tls = TlsSettings(ca_file, cert_file, key_file, flag("insecure_skip_tls_verify", insecure_skip_tls_verify))
         login = LoginSettings(user, password, password_file, login_token, token_file)
-        self._core = Core(make_settings(endpoints, tls, login, timeout, session_timeout, discover=discover))
+        given = ClusterSettings(None if endpoints is None else split_endpoints(endpoints), tls, login, lineage)
+        cluster = choose_cluster(given, config_file, context)
+        self._core = Core(make_settings(cluster, timeout, session_timeout, on_event, discover=discover))
 
     def __repr__(self) -> str:
         endpoints = ",".join(endpoint.url for endpoint in self._core.settings.endpoints)

@@ -16,13 +16,13 @@ import logging
 import math
 
 from ._blocks import BlockTracker
+from ._call import Call
 from ._concurrency import Signal, logger, now, retry_pause, start_thread
 from ._errors import Error, NotHeld, NotProposed, Rejected, Taken, Unknown, closed_error, is_temporary
 from ._lock_specs import LockSpec
 from ._runtime import Runtime
 from ._session import ERROR_PAUSE, SESSION_NOT_FOUND, HoldState, Session
-from ._stream import MessageStream
-from ._transport import Call
+from ._stream import SessionStream
 from ._types import Guard
 from ._wire import Data, Json, encode, get_int, get_name, revision_of, seconds
 
@@ -69,7 +69,7 @@ class _Claim:
         return True
 
 
-class _SessionStream(MessageStream):
+class _ClaimStream(SessionStream):
     method = "Locks/FollowSession"
 
 
@@ -154,7 +154,7 @@ class ClaimTable:
 
     def _follow(self) -> None:
         session = self.session
-        stream = _SessionStream(self._runtime.transport, {"session": str(session.id), "secret": session.secret})
+        stream = _ClaimStream(session, {"session": str(session.id), "secret": session.secret})
         session.ended.subscribe(stream.close)
         while not session.ended.is_set:
             try:
@@ -294,7 +294,9 @@ class LockRequest:
                 if self._may_have_preempted:
                     # The client removes a claim that arrives late, but that does not restore the former leader's term.
                     raise Unknown(f"{self.spec.name!r} was not acquired, but its leader may be preempted: {reason}")
-                raise NotProposed(f"{self.spec.name!r} was not acquired: {reason}", "TIMED_OUT")
+                refusal = self._runtime.transport.tracker.refusal
+                code = refusal.code if refusal else "TIMED_OUT"
+                raise NotProposed(f"{self.spec.name!r} was not acquired: {refusal or reason}", code)
             return None
 
     def time_to_next_poll(self) -> float:
@@ -407,7 +409,7 @@ class LockRequest:
             self._acquire_failed(None, Error(f"cannot start a thread: {error}"))
             return
         request = {**self.spec.request, "claim": claim.fields["claim"], "wait": self._wait > 0}
-        call = runtime.transport.call(cancelled=claim.unwanted)
+        call = session.call(cancelled=claim.unwanted)
         # `poll` enforces the program's limits.
         call.outlasts_pause = True
         try:
@@ -478,6 +480,7 @@ class Grant:
             raise NotHeld(name, self.state.cause or "unconfirmed")
         held = {**self._claim.fields, "token": str(self.state.guard.token)}
         try:
+            call.require(self._claim.table.session.check_generation)
             call.write("Locks/Proclaim", {"held": held, "metadata": encode(value)})
         except Rejected as error:
             if error.reason != "NOT_HELD" and error.code != SESSION_NOT_FOUND:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from ._concurrency import Outcome, Workers, now, raise_if_interrupt
 from ._errors import Invalid
 from ._http import Connection
+from ._members import Choice
 from ._settings import Endpoint, TlsSettings
 
 if TYPE_CHECKING:
@@ -27,72 +28,139 @@ def has_reserved_descriptor(connection: Connection) -> bool:
     return limit > 0 and connection.fileno() >= limit - _RESERVED_DESCRIPTORS
 
 
+class AddressBook:
+    """The addresses of host names, in the order in which the client tries them."""
+
+    def __init__(self) -> None:
+        self._mutex = threading.RLock()
+        self._resolvers = Workers("resolver", 4)
+        self._lookups: dict[Endpoint, Outcome[list[Any]]] = {}
+        self._orders: dict[Endpoint, list[Any]] = {}
+
+    def resolve(self, endpoint: Endpoint, deadline: float) -> list[Any]:
+        """Returns the current addresses. Known ones keep their order, whatever that of the DNS server is."""
+        found = self._look_up(endpoint, deadline)
+        with self._mutex:
+            known = [address for address in self._orders.get(endpoint, []) if address in found]
+            order = self._orders[endpoint] = list(dict.fromkeys(known + found))
+        return order
+
+    def adopt_order(self, other: "AddressBook") -> None:
+        self._orders = other._orders.copy()
+
+    def prefer(self, endpoint: Endpoint, address: object) -> None:
+        with self._mutex:
+            self._orders[endpoint] = sorted(self._orders[endpoint], key=lambda other: other != address)
+
+    def rotate(self, endpoint: Endpoint) -> None:
+        """Puts the first address last. A frozen member accepts connections, so it would be chosen again."""
+        with self._mutex:
+            order = self._orders.get(endpoint, [])
+            self._orders[endpoint] = order[1:] + order[:1]
+
+    def close(self) -> None:
+        self._resolvers.close()
+        for lookup in self._lookups.copy().values():
+            lookup.finish(ConnectionError("the client is closed"))
+
+    def abandon(self) -> None:
+        self._resolvers.abandon()
+
+    def _look_up(self, endpoint: Endpoint, deadline: float) -> list[Any]:
+        for family in (socket.AF_INET, socket.AF_INET6):
+            with contextlib.suppress(OSError):
+                socket.inet_pton(family, endpoint.host)
+                return [(family, (endpoint.host, endpoint.port))]
+
+        def look_up() -> list[Any]:
+            return socket.getaddrinfo(endpoint.host, endpoint.port, type=socket.SOCK_STREAM)
+
+        # `getaddrinfo` has no timeout, so it runs in another thread. Callers share a lookup that is under way.
+        with self._mutex:
+            lookup = self._lookups.get(endpoint)
+            if lookup is None or lookup.is_set:
+                started = lookup = Outcome[list[Any]]()
+                try:
+                    self._resolvers.submit(lambda: started.run(look_up))
+                except RuntimeError:
+                    # The interpreter is exiting, and starts no more threads.
+                    return look_up()
+                self._lookups[endpoint] = lookup
+        if not lookup.wait(deadline - now()):
+            raise TimeoutError("its host name was not resolved in time")
+        return lookup.result()
+
+
 class ConnectionPool:
-    def __init__(self, tls: TlsSettings) -> None:
+    def __init__(self, tls: TlsSettings, addresses: AddressBook) -> None:
+        self._addresses = addresses
         self._tls = tls
         self._context: tuple[object, ssl.SSLContext] | None = None
         self._mutex = threading.RLock()
         self._all: set[Connection] = set()
         # Idle connections with the time of their last use, the oldest first.
-        self._idle: collections.deque[tuple[Endpoint, Connection, float]] = collections.deque()
-        self._resolvers = Workers("resolver", 4)
-        self._lookups: dict[Endpoint, Outcome[list[Any]]] = {}
+        self._idle: collections.deque[tuple[Choice, Connection, float]] = collections.deque()
         self._is_closed = False
 
-    def take(self, endpoint: Endpoint, deadline: float) -> Connection:
+    def take(self, choice: Choice, deadline: float) -> Connection:
         """Returns an idle or new connection. Raises `OSError` if there is none."""
-        while connection := self._take_idle(endpoint):
+        while connection := self._take_idle(choice):
             with connection:
                 if connection.is_quiet():
                     return connection
             self.discard(connection)
-        addresses = self._resolve(endpoint, deadline)
-        for index, (family, *_, address) in enumerate(addresses[:-1]):
+        endpoint = choice.endpoint
+        addresses = self._addresses.resolve(endpoint, deadline)
+        for index, address in enumerate(addresses):
             # An address that is silent must leave time for the others.
             share = (deadline - now()) / (len(addresses) - index)
             try:
-                return self._connect(endpoint, family, address, now() + share)
+                connection = self._connect(endpoint, address[0], address[-1], now() + share)
             except OSError as error:
                 raise_if_interrupt(error)
-        return self._connect(endpoint, addresses[-1][0], addresses[-1][-1], deadline)
+                if index == len(addresses) - 1:
+                    raise
+                continue
+            if index:
+                self._addresses.prefer(endpoint, address)
+            return connection
+        raise OSError("its host name has no address")
 
-    def put_back(self, endpoint: Endpoint, connection: Connection) -> None:
-        if connection.is_reusable():
-            with self._mutex:
-                if len(self._idle) < _IDLE_MAX:
-                    self._idle.append((endpoint, connection, now()))
-                    return
-        self.discard(connection)
+    def put_back(self, choice: Choice, connection: Connection) -> None:
+        """Keeps a connection until its choice ends. Behind a load balancer, it leads to the member that has failed."""
+        if not connection.is_reusable() or len(self._idle) >= _IDLE_MAX:
+            self.discard(connection)
+            return
+        with self._mutex:
+            self._idle.append((choice, connection, now()))
+        choice.ended.subscribe(self._discard_ended)
 
     def discard(self, connection: Connection) -> None:
         connection.close()
         self._all.discard(connection)
 
-    def discard_idle(self) -> None:
-        with self._mutex:
-            while self._idle:
-                self.discard(self._idle.pop()[1])
-
     def close(self) -> None:
         self._is_closed = True
-        self._resolvers.close()
         for connection in self._all.copy():
             self.discard(connection)
-        for lookup in self._lookups.copy().values():
-            lookup.finish(ConnectionError("the client is closed"))
 
     def abandon(self) -> None:
         self._is_closed = True
-        self._resolvers.abandon()
         for connection in self._all.copy():
             connection.abandon()
 
-    def _take_idle(self, endpoint: Endpoint) -> Connection | None:
+    def _discard_ended(self) -> None:
+        with self._mutex:
+            for entry in [entry for entry in self._idle if entry[0].ended.is_set]:
+                self._idle.remove(entry)
+                self.discard(entry[1])
+
+    def _take_idle(self, choice: Choice) -> Connection | None:
         with self._mutex:
             while self._idle and now() - self._idle[0][2] > _IDLE_TIMEOUT:
                 self.discard(self._idle.popleft()[1])
             for entry in reversed(self._idle):
-                if entry[0] == endpoint:
+                if entry[0] is choice:
                     self._idle.remove(entry)
                     return entry[1]
         return None
@@ -124,27 +192,3 @@ class ConnectionPool:
             if self._context is None:
                 raise OSError(str(error)) from None
         return self._context[1]
-
-    def _resolve(self, endpoint: Endpoint, deadline: float) -> list[Any]:
-        for family in (socket.AF_INET, socket.AF_INET6):
-            with contextlib.suppress(OSError):
-                socket.inet_pton(family, endpoint.host)
-                return [(family, (endpoint.host, endpoint.port))]
-
-        def look_up() -> list[Any]:
-            return socket.getaddrinfo(endpoint.host, endpoint.port, type=socket.SOCK_STREAM)
-
-        # `getaddrinfo` has no timeout, so it runs in another thread. Callers share a lookup that is under way.
-        with self._mutex:
-            lookup = self._lookups.get(endpoint)
-            if lookup is None or lookup.is_set:
-                started = lookup = Outcome[list[Any]]()
-                try:
-                    self._resolvers.submit(lambda: started.run(look_up))
-                except RuntimeError:
-                    # The interpreter is exiting, and starts no more threads.
-                    return look_up()
-                self._lookups[endpoint] = lookup
-        if not lookup.wait(deadline - now()):
-            raise TimeoutError("its host name was not resolved in time")
-        return lookup.result()

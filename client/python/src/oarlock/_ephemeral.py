@@ -1,7 +1,6 @@
 """Keys that belong to the client's session, and are written again under the next one."""
 
 import os
-from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from . import _kv
@@ -116,10 +115,11 @@ class EphemeralKey:
         job_ended, self._job_ended = self._job_ended, Signal()
         job_ended.set()
 
-    def _resume(self, owners: Iterable[int], value: bytes) -> None:
-        """Goes on after a later object has failed. That may have written its value under these sessions."""
+    def _resume(self, failed: "EphemeralKey") -> None:
+        """Goes on after a later object has failed. That may have written its value under a newer session."""
         self._runtime.ephemeral_keys[self.key] = self
-        self._owners.update(owners)
+        if failed._session and self._session and failed._session.generation is self._session.generation:
+            self._owners.update(failed._owners)
         self._schedule()
 
     def _taken_over(self) -> Rejected:
@@ -156,7 +156,7 @@ class EphemeralKey:
             del self._runtime.ephemeral_keys[self.key]
         previous, self._previous = self._previous, None
         if previous and not previous._finished.is_set:
-            previous._resume(self._owners, self._value)
+            previous._resume(self)
         self._runtime.detach(self)
         self._finished.set()
         self._pass_turn()
@@ -216,6 +216,8 @@ class EphemeralKey:
             value = self._waiters[-1].value if self._waiters else self._value
             for waiter in self._waiters:
                 waiter.is_being_sent = True
+            if self._session and self._session.generation is not session.generation:
+                self._cluster_changed(self._session.generation.replacements != session.generation.replacements)
             self._session = session
             session.ended.subscribe(self._schedule)
         if self._has_started:
@@ -236,6 +238,11 @@ class EphemeralKey:
                 waiter.written.finish(None)
                 self._waiters.remove(waiter)
 
+    def _cluster_changed(self, is_replaced: bool) -> None:
+        if is_replaced:
+            # The new cluster may give the same ids to other clients.
+            self._owners.clear()
+
     def _write_first(self, session: Session, value: bytes) -> None:
         """Replaces an earlier run of the program. Later writes never replace a successor."""
         name = os.urandom(16)
@@ -253,7 +260,7 @@ class EphemeralKey:
 
     def _rewrite(self, session: Session, value: bytes) -> bool:
         """Makes every write but the first. Returns false if the key has changed meanwhile, or is lost."""
-        current = _kv.get(self._runtime.transport.call(), self.key)
+        current = _kv.get(session.call(), self.key)
         if current and current.owner not in self._owners:
             self._give_up(self._taken_over())
             return False
@@ -292,12 +299,14 @@ class EphemeralKey:
             # The key is the earlier object's. This condition never holds, so only the idempotency key is used up.
             conditions.append({"range": keys, "op": "LESS", "version": "0"})
         txn = {"compare": conditions, "then": [{"delete": {"range": keys}}]}
+        session = self._session
+        assert session, "a key has owners only after an attempt"
         while True:
             try:
-                self._runtime.transport.call().write("Kv/Txn", {"txn": txn}, idempotency_key)
+                session.call().write("Kv/Txn", {"txn": txn}, idempotency_key)
                 return
             except Error as error:
-                if self._session is None or self._session.ended.is_set:
+                if session.ended.is_set or error.code == SESSION_NOT_FOUND:
                     # The key ends with its session.
                     return
                 if not is_temporary(error):

@@ -2,6 +2,8 @@
 
 from typing import Any, Self
 
+WRONG_CLUSTER = "WRONG_CLUSTER"
+
 
 class Error(Exception):
     """Base class of all exceptions of this package.
@@ -53,7 +55,7 @@ class Taken(Rejected):
 
 
 class Compacted(Rejected):
-    """The requested revision is no longer in the history."""
+    """The requested revision is no longer in the history, or the cluster was restored or replaced."""
 
     @property
     def oldest_revision(self) -> int:

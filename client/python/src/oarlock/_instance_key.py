@@ -4,16 +4,15 @@ import collections
 import contextlib
 import dataclasses
 import ipaddress
-from collections.abc import Iterable
 from typing import NamedTuple
 
+from ._call import Call
 from ._concurrency import Signal, logger, start_thread
 from ._ephemeral import EphemeralKey
 from ._errors import Error, NotProposed, Rejected, Unknown
 from ._registry import Health, Instance, encode_instance, parse_instance
 from ._runtime import Runtime
 from ._session import ERROR_PAUSE, Session
-from ._transport import Call, Transport
 from ._types import Record, parse_event, parse_record
 from ._watch import WatchStream
 from ._wire import Data, Json, get_int, key_range
@@ -31,10 +30,15 @@ class _Change(NamedTuple):
 
 
 class _RecordStream(WatchStream[_Change]):
-    def __init__(self, transport: Transport, key: bytes, after: int) -> None:
-        super().__init__(lambda: transport, {"range": key_range(key), "resync": True})
+    def __init__(self, session: Session, key: bytes, after: int) -> None:
+        super().__init__(lambda: session.runtime.transport, {"range": key_range(key), "resync": True})
+        self.generation = session.generation
         self.next_revision = after + 1
         self._resync: Record | None = None
+
+    def restart(self) -> None:
+        # The session has ended, too. Under the next one, the key is read and watched again.
+        self.close()
 
     def request(self, call: Call) -> Json:
         self._resync = None
@@ -86,6 +90,7 @@ class InstanceKey(EphemeralKey):
         # The record as an operator has written it. Only its health and reason count.
         self._override: Instance | None = None
         self._is_replaced = False
+        self._must_read = False
         address = self._lowered(self._value).address
         with contextlib.suppress(ValueError):
             if ipaddress.ip_address(address).is_unspecified:
@@ -102,18 +107,30 @@ class InstanceKey(EphemeralKey):
         super()._stop(reason)
         self._wake.set()
 
-    def _resume(self, owners: Iterable[int], value: bytes) -> None:
+    def _resume(self, failed: EphemeralKey) -> None:
         # That value is no operator's override.
-        self._unconfirmed.update((owner, value) for owner in owners)
-        super()._resume(owners, value)
+        self._unconfirmed.update((owner, failed._value) for owner in failed._owners)
+        super()._resume(failed)
 
-    def _start_watch(self) -> None:
+    def _cluster_changed(self, is_replaced: bool) -> None:
+        super()._cluster_changed(is_replaced)
+        self._stop_watch()
+        self._must_read = True
+        if is_replaced:
+            self._known = self._missing_owner = None
+            self._seen = 0
+            self._unconfirmed.clear()
+
+    def _stop_watch(self) -> None:
+        if self._stream:
+            self._finished.unsubscribe(self._stream.close)
+            self._stream.close()
+        self._changes.clear()
+
+    def _start_watch(self, session: Session) -> None:
         with self._runtime.mutex:
-            if self._stream:
-                self._finished.unsubscribe(self._stream.close)
-                self._stream.close()
-            self._changes.clear()
-            stream = self._stream = _RecordStream(self._runtime.transport, self.key, self._seen)
+            self._stop_watch()
+            stream = self._stream = _RecordStream(session, self.key, self._seen)
             self._finished.subscribe(stream.close)
         try:
             start_thread("registration", lambda: self._watch(stream))
@@ -134,6 +151,9 @@ class InstanceKey(EphemeralKey):
                     self._runtime.transport.retry_log.write("cannot watch %r, and will try again: %s", self.key, error)
 
     def _rewrite(self, session: Session, value: bytes) -> bool:
+        if self._must_read:
+            self._read_again(session)
+            self._must_read = False
         self._wake.clear()
         while self._changes:
             if reason := self._apply(self._changes.popleft()):
@@ -152,7 +172,7 @@ class InstanceKey(EphemeralKey):
             return True
         self._is_due = True
         if self._end is None and not self._wake.wait(_CATCH_UP_TIMEOUT):
-            self._read_again()
+            self._read_again(session)
         return False
 
     def _deregistered(self) -> Rejected:
@@ -161,7 +181,7 @@ class InstanceKey(EphemeralKey):
     def _confirm(self, session: Session) -> None:
         """Raises if the key may be missing because its session has expired, or because of a failover."""
         try:
-            response = self._runtime.transport.call().repeatable("Sessions/KeepAlive", {"session": str(session.id)})
+            response = session.call().repeatable("Sessions/KeepAlive", {"session": str(session.id)})
         except Error as error:
             session.check_error(error)
             raise
@@ -186,9 +206,9 @@ class InstanceKey(EphemeralKey):
         self._note_written(session, value, revision)
         return True
 
-    def _read_again(self) -> None:
+    def _read_again(self, session: Session) -> None:
         """Finds a change that is not in the watch's history, for example because the cluster was founded anew."""
-        response = self._runtime.transport.call().read("Kv/Range", {"range": key_range(self.key)})
+        response = session.call().read("Kv/Range", {"range": key_range(self.key)})
         revision = get_int(response["header"], "revision")
         if revision <= self._seen:
             self._known = None
@@ -196,7 +216,7 @@ class InstanceKey(EphemeralKey):
         if reason := self._apply(_Change(revision, next(map(parse_record, response.get("records", [])), None))):
             self._give_up(reason)
         else:
-            self._start_watch()
+            self._start_watch(session)
 
     def _note_written(self, session: Session, value: bytes, revision: int) -> None:
         # A cluster that was founded anew has lower revisions.
@@ -205,7 +225,7 @@ class InstanceKey(EphemeralKey):
         self._seen = revision
         self._unconfirmed.clear()
         if needs_watch:
-            self._start_watch()
+            self._start_watch(session)
 
     def _apply(self, change: _Change) -> Error | None:
         """Takes a change in. Returns the reason if it ends the registration."""

@@ -3,9 +3,11 @@
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from ._call import Call, GenerationEnded
 from ._concurrency import logger, now
-from ._errors import Closed, Compacted, Error, Invalid, Unknown
-from ._transport import Call
+from ._errors import Closed, Compacted, Error, Fenced, Invalid, Unknown
+from ._members import Generation
+from ._session import HoldState
 from ._txn import (
     Add,
     Compare,
@@ -50,13 +52,31 @@ def _write(call: Call, method: str, request: Json, options: WriteOptions) -> Jso
     if key == b"":
         raise Invalid("idempotency_key is empty")
     is_covered = flag("covered", options.covered)
-    response = call.write(method, request, key, [] if options.guard is None else [encode_guard(options.guard)])
-    if is_covered and response.get("header", {}).get("several_sites"):
+    guards = [] if options.guard is None else [encode_guard(options.guard)]
+    _fence_after_replacement(call, options.guard)
+    response = call.write(method, request, key, guards, detect_reuse=key is not None)
+    header = response.get("header", {})
+    if header.get("key_reused"):
+        logger.warning("the idempotency key %r names another write; this one was not done, and has that result", key)
+    if is_covered and header.get("several_sites"):
         try:
-            wait_until_covered(call.renewed(), revision_of(response))
+            wait_until_covered(call.renewed(), revision_of(response), call.generation)
         except Closed:
             raise _not_covered(revision_of(response), "the client is closed") from None
     return response
+
+
+def _fence_after_replacement(call: Call, guard: GuardLike | None) -> None:
+    """A new cluster begins with low revisions, so it may have granted the same token to somebody else."""
+    hold = getattr(guard, "_state", None)
+    if not isinstance(hold, HoldState) or hold.runtime.settings is not call.transport.settings:
+        return
+
+    def check(generation: Generation) -> None:
+        if generation.replacements != hold.generation.replacements:
+            raise Fenced(f"{hold.guard.name!r} was held in a cluster that has been replaced", "FENCED")
+
+    call.require(check)
 
 
 def get(call: Call, key: Data) -> Record | None:
@@ -65,22 +85,23 @@ def get(call: Call, key: Data) -> Record | None:
 
 def read_prefix(call: Call, prefix: Data) -> Records:
     whole = prefix_range(prefix)
-    records: list[Record] = []
-    revision = 0
     while True:
-        rest = {**whole, "key": encode(records[-1].key + b"\0")} if records else whole
+        page = call.read("Kv/Range", {"range": whole, "byte_budget": str(_PAGE_BYTES)})
+        revision = revision_of(page)
+        records = list(map(parse_record, page.get("records", [])))
+        pinned = call.only_in(call.generation)
         try:
-            page = call.read("Kv/Range", {"range": rest, "revision": str(revision), "byte_budget": str(_PAGE_BYTES)})
-        except Compacted:
+            while page.get("more"):
+                pinned = pinned.renewed()
+                rest = {**whole, "key": encode(records[-1].key + b"\0")}
+                request = {"range": rest, "revision": str(revision), "byte_budget": str(_PAGE_BYTES)}
+                page = pinned.read("Kv/Range", request)
+                records.extend(map(parse_record, page.get("records", [])))
+        except (Compacted, GenerationEnded):
             # The first page's revision is gone. The read begins again, within what is left of this page's time.
-            records.clear()
-            revision = 0
+            call.deadline = pinned.deadline
             continue
-        revision = revision or revision_of(page)
-        records.extend(map(parse_record, page.get("records", [])))
-        if not page.get("more"):
-            return Records(tuple(records), revision)
-        call = call.renewed()
+        return Records(tuple(records), revision)
 
 
 def put(call: Call, key: Data, value: Data, options: WriteOptions) -> int:
@@ -130,10 +151,15 @@ def add(call: Call, key: Data, delta: int, options: WriteOptions) -> int:
 
 
 def check_token(call: Call, guard: GuardLike) -> bool:
-    return bool(call.read("Kv/CheckToken", {"guard": encode_guard(guard)}).get("current"))
+    _fence_after_replacement(call, guard)
+    try:
+        return bool(call.read("Kv/CheckToken", {"guard": encode_guard(guard)}).get("current"))
+    except Fenced:
+        return False
 
 
-def wait_until_covered(call: Call, revision: int) -> None:
+def wait_until_covered(call: Call, revision: int, generation: Generation | None = None) -> None:
+    call = call.only_in(generation or call.generation)
     request = {"revision": integer("revision", revision), "timeout_ms": _COVERAGE_WAIT_MS}
     while now() < call.deadline:
         try:

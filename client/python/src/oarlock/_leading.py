@@ -4,11 +4,11 @@ import contextlib
 from typing import Self
 
 from . import _kv
+from ._call import Call
 from ._claims import Grant
 from ._concurrency import logger
 from ._errors import Error, NotHeld
 from ._runtime import Core
-from ._transport import Call
 
 
 class Term:

@@ -10,12 +10,12 @@ import os
 from collections.abc import Callable
 from typing import Protocol
 
+from ._call import Call
 from ._concurrency import Outcome, Signal, Workers, logger, now, retry_pause, start_thread
 from ._errors import Closed, Error, Fenced, Invalid, NotHeld, Rejected, Unknown, closed_error, is_temporary
 from ._runtime import Runtime
 from ._session import ERROR_PAUSE, SESSION_NOT_FOUND, HoldState, Session
-from ._stream import MessageStream
-from ._transport import Call
+from ._stream import SessionStream
 from ._types import Guard
 from ._wire import Data, Json, encode, get_int, get_name, integer, seconds, to_name
 
@@ -116,7 +116,7 @@ class Runner(Protocol):
         """Returns whether the caller is a job, which must not wait for its own end."""
 
 
-class _MemberStream(MessageStream):
+class _MemberStream(SessionStream):
     method = "Pools/FollowMember"
 
 
@@ -250,7 +250,7 @@ class PoolMember:
 
     def _follow(self, session: Session) -> None:
         """Applies the stream, until the instance is no longer a member under this session."""
-        stream = _MemberStream(self.runtime.transport, self._identity(session))
+        stream = _MemberStream(session, self._identity(session))
         with self.runtime.mutex:
             session.on_valid.add(self._advance_all)
         session.ended.subscribe(stream.close)
@@ -442,13 +442,12 @@ class PoolMember:
         # The request names no session, so it would drain another process that has the instance's name.
         if session is None or not self.is_member or deadline <= now():
             return
-        transport = self.runtime.transport
-        limit = min(deadline - now(), transport.settings.timeout)
-        transport.call(limit, session.ended).write("Pools/SetMemberState", {**self._names, "state": "DRAINING"})
+        limit = min(deadline - now(), self.runtime.settings.timeout)
+        session.call(limit, session.ended).write("Pools/SetMemberState", {**self._names, "state": "DRAINING"})
         next_look = 0.0
         while self._has_slot(lambda slot: slot.role is _Role.OWNER) and now() < deadline and not self._stopped.is_set:
             if now() >= next_look:
-                if not self._has_successor(transport.call(limit, session.ended)):
+                if not self._has_successor(session.call(limit, session.ended)):
                     return
                 next_look = now() + ERROR_PAUSE
             self._slots_changed.wait(min(next_look, deadline) - now())

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from ._concurrency import Signal, now, raise_if_interrupt
 from ._errors import Error, Invalid, NotProposed, Unknown, from_status
 from ._http import Connection, ProtocolError
+from ._members import Choice
 from ._settings import Endpoint
 from ._wire import Json
 
@@ -17,11 +18,16 @@ _SERVER_SHARE = 0.75
 
 @dataclass(frozen=True, slots=True)
 class Attempt:
-    endpoint: Endpoint
+    choice: Choice
     # Error trackers record the repr of local variables.
     token: str = field(repr=False)
     deadline: float
     cancelled: Signal | None = None
+    expected_cluster: str = ""
+
+    @property
+    def endpoint(self) -> Endpoint:
+        return self.choice.endpoint
 
     @property
     def server_timeout_ms(self) -> int:
@@ -36,8 +42,9 @@ def send_request(connection: Connection, attempt: Attempt, method: str, request:
     url = attempt.endpoint.url
     body = json.dumps(request, separators=(",", ":")).encode()
     authorization = f"Authorization: {attempt.token}\r\n" if attempt.token else ""
+    expected = f"Grpc-Metadata-oarlock-cluster: {attempt.expected_cluster}\r\n" if attempt.expected_cluster else ""
     head = (
-        f"POST /v1/api/{method} HTTP/1.1\r\nHost: {attempt.endpoint.authority}\r\n{authorization}"
+        f"POST /v1/api/{method} HTTP/1.1\r\nHost: {attempt.endpoint.authority}\r\n{authorization}{expected}"
         f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n"
     )
     try:

@@ -8,12 +8,14 @@ import weakref
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Literal, Protocol
 
+from ._call import Call
 from ._concurrency import Outcome, Signal, Workers, logger, start_thread
 from ._errors import NotProposed, closed_error
 from ._session import Session
 from ._settings import Settings
 from ._shutdown import Shutdown
-from ._transport import Call, Transport
+from ._transport import Transport
+from ._wire import positive_seconds
 
 if TYPE_CHECKING:
     from ._claims import ClaimTable
@@ -49,10 +51,11 @@ class Runtime:
     running the program's code. It is reentrant, because a signal handler or a finalizer may call the client.
     """
 
-    def __init__(self, core: "Core") -> None:
+    def __init__(self, core: "Core", predecessor: "Runtime | None") -> None:
         self._core = weakref.ref(core)
         self.settings = core.settings
-        self.transport = Transport(core.settings)
+        self.transport: Transport = Transport(core.settings, predecessor.transport if predecessor else None)
+        self.transport.tracker.on_new_generation = self._end_outdated_session
         self.mutex = threading.RLock()
         self.closed = Signal()
         self.is_abandoned = False
@@ -124,6 +127,11 @@ class Runtime:
                 return "valid" if self._session.valid_for() else "unconfirmed"
             return "opening" if any(resource.needs_session for resource in self._resources.copy()) else "none"
 
+    def _end_outdated_session(self) -> None:
+        session = self._session
+        if session and session.generation is not self.transport.generation:
+            session.end("expired")
+
     def _open_session(self) -> Session:
         session = Session.open(self)
         with self.mutex:
@@ -132,6 +140,7 @@ class Runtime:
                 raise closed_error()
             self._session = session
             session.start()
+            self._end_outdated_session()
         # This starts a thread that stays, for releases in `atexit` functions.
         self.background.submit(lambda: logger.debug("opened session %d", session.id))
         return session
@@ -184,7 +193,7 @@ class Core:
         key = (os.getpid(), threading.get_ident)
         runtime = self._runtimes.get(key)
         if runtime is None:
-            runtime = self._runtimes.setdefault(key, Runtime(self))
+            runtime = self._runtimes.setdefault(key, Runtime(self, next(iter(self._runtimes.copy().values()), None)))
             for other in self._runtimes.copy().keys() - {key}:
                 older = self._runtimes.pop(other, None)
                 if older and older.close():
@@ -198,8 +207,8 @@ class Core:
     def transport(self) -> Transport:
         return self.runtime().transport
 
-    def call(self) -> Call:
-        return self.transport().call()
+    def call(self, timeout: float | None = None) -> Call:
+        return self.transport().call(None if timeout is None else positive_seconds("timeout", timeout))
 
     def close(self) -> Shutdown | None:
         self.is_closed = True

@@ -10,9 +10,11 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Self
 
 from ._attempts import WriteAttempts
+from ._call import PAUSED_RETRY, Call
 from ._concurrency import Outcome, Signal, Workers, logger, now, retry_pause, start_thread
-from ._errors import Error, Unknown, is_temporary
-from ._transport import PAUSED_RETRY, Call
+from ._errors import Error, Rejected, Unknown, is_temporary
+from ._events import SessionChanged
+from ._members import Generation
 from ._types import Guard
 from ._wire import Json, cluster_of, get_int, milliseconds
 
@@ -27,7 +29,8 @@ _TIMER_SLICE = 0.25
 
 
 class Session:
-    def __init__(self, runtime: "Runtime", opened: Json) -> None:
+    def __init__(self, runtime: "Runtime", opened: Json, generation: Generation) -> None:
+        self.generation = generation
         self.runtime = runtime
         self.id = get_int(opened, "session")
         self.secret = str(opened.get("secret", ""))
@@ -45,7 +48,18 @@ class Session:
     def open(cls, runtime: "Runtime") -> Self:
         # If a response is lost, its session owns nothing and expires.
         request = {"timeout_ms": milliseconds("session_timeout", runtime.settings.session_timeout)}
-        return cls(runtime, runtime.transport.call().repeatable("Sessions/Open", request))
+        call = runtime.transport.call()
+        opened = call.repeatable("Sessions/Open", request)
+        return cls(runtime, opened, call.generation)
+
+    def check_generation(self, generation: Generation) -> None:
+        """Keeps the session's id from a restored or new cluster, where it may be another client's."""
+        if generation is not self.generation:
+            raise Rejected("the session has ended, because the cluster was restored or replaced", SESSION_NOT_FOUND)
+
+    def call(self, timeout: float | None = None, cancelled: Signal | None = None) -> Call:
+        """Returns a call that may name this session."""
+        return self.runtime.transport.call(timeout, cancelled).require(self.check_generation)
 
     def start(self) -> None:
         try:
@@ -56,7 +70,9 @@ class Session:
             raise
 
     def close(self, call: Call) -> None:
-        call.repeatable("Sessions/Close", {"session": str(self.id), "secret": self.secret})
+        call.require(self.check_generation).repeatable(
+            "Sessions/Close", {"session": str(self.id), "secret": self.secret}
+        )
 
     def valid_for(self) -> float:
         """Reads the clock, and returns the seconds for which the session is certainly alive."""
@@ -68,6 +84,7 @@ class Session:
         if self._was_valid:
             self._was_valid = False
             self._lose_holds("unconfirmed")
+            self.runtime.transport.events.queue(SessionChanged(self.id, "unconfirmed"))
             self.warn("the cluster has not confirmed session %d in time; its locks and shards count as lost", self.id)
         return 0
 
@@ -77,6 +94,7 @@ class Session:
                 return
             self._lose_holds(cause)
             self.ended.set()
+            self.runtime.transport.events.queue(SessionChanged(self.id, "expired" if cause == "expired" else "closed"))
             if cause == "expired":
                 self.warn("session %d has expired", self.id)
 
@@ -91,7 +109,7 @@ class Session:
 
     def write(self, method: str, request: Json, key: bytes, cancelled: Signal) -> Json:
         """Makes a write that names this session. Nothing is sent after it has raised."""
-        call = self.runtime.transport.call(cancelled=cancelled)
+        call = self.call(cancelled=cancelled)
         call.outlasts_pause = self.runtime.settings.is_timeout_default
         try:
             return call.write(method, request, key)
@@ -171,7 +189,7 @@ class Session:
 
     def _send_keep_alive(self, sent: float) -> bool:
         try:
-            call = self.runtime.transport.call(self._timeout, self.ended)
+            call = self.call(self._timeout, self.ended)
             response = call.once("Sessions/KeepAlive", {"session": str(self.id)})
         except Error as error:
             self.check_error(error)
@@ -184,6 +202,7 @@ class Session:
             self.valid_until = max(self.valid_until, sent + valid_for)
             if not self._was_valid and self.valid_until > now() and not self.ended.is_set:
                 self._was_valid = True
+                self.runtime.transport.events.queue(SessionChanged(self.id, "valid"))
                 for callback in self.on_valid.copy():
                     callback()
         return valid_for > 0
@@ -195,6 +214,7 @@ class HoldState:
     def __init__(self, session: Session, guard: Guard) -> None:
         self.runtime = session.runtime
         self._session = session
+        self.generation = session.generation
         self.guard = guard
         self.cause: str | None = None
         self.lost = Signal()

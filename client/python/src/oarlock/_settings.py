@@ -1,20 +1,22 @@
 """Settings of a client, from arguments and environment variables, and the files that they name."""
 
+import inspect
 import os
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 from ._errors import Invalid
-from ._wire import flag, milliseconds
+from ._events import EventHook
+from ._wire import flag, positive_seconds
 
 if TYPE_CHECKING:
     import ssl
 
 FilePath: TypeAlias = str | os.PathLike[str]
 
-_DEFAULT_ENDPOINT = "127.0.0.1:2379"
+DEFAULT_ENDPOINT = "127.0.0.1:2379"
 _ENDPOINT = r"(?:(https?)://)?(?:\[([0-9a-f:.]+(?:%\w+)?)\]|([\w.-]+))(?::([0-9]{1,5}))?/*"
 
 
@@ -146,45 +148,76 @@ class Settings(NamedTuple):
     endpoints: tuple[Endpoint, ...]
     tls: TlsSettings
     login: LoginSettings
+    lineage: str | None
     timeout: float
     session_timeout: float
     discover: bool
     is_timeout_default: bool
+    on_event: EventHook | None
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterSettings:
+    """The way to one cluster, as far as arguments, variables or a settings file give it."""
+
+    endpoints: Sequence[str] | None = None
+    tls: TlsSettings = field(default_factory=TlsSettings)
+    login: LoginSettings = field(default_factory=LoginSettings)
+    lineage: str | None = None
+
+    @property
+    def default_scheme(self) -> str:
+        return "https" if self.tls.files or self.tls.skips_verification else "http"
 
 
 def make_settings(
-    endpoints: str | Iterable[str] | None,
-    tls: TlsSettings,
-    login: LoginSettings,
+    cluster: ClusterSettings,
     timeout: float | None,
     session_timeout: float,
+    on_event: EventHook | None,
     *,
     discover: bool,
 ) -> Settings:
-    if endpoints is None:
-        # The variables belong to the cluster in OARLOCK_ENDPOINTS, so no password goes to other endpoints.
-        endpoints = _endpoints_from_variables()
-        tls = _complete_tls(tls)
-        login = _complete_login(login)
-    is_timeout_default = timeout is None
-    if timeout is None:
-        timeout = 10
-    for name, value in (("timeout", timeout), ("session_timeout", session_timeout)):
-        if milliseconds(name, value) == "0":
-            raise Invalid(f"{name} must be above 0")
+    tls = cluster.tls
     if bool(tls.cert_file) != bool(tls.key_file):
         raise Invalid("a client certificate needs both cert_file and key_file (OARLOCK_CERT and OARLOCK_CERT_KEY)")
-    login.check()
-    scheme = "https" if tls.files or tls.skips_verification else "http"
-    parsed = tuple(dict.fromkeys(parse_endpoint(word, scheme) for word in _split_endpoints(endpoints)))
+    cluster.login.check()
+    if on_event is not None and (not callable(on_event) or inspect.iscoroutinefunction(on_event)):
+        raise TypeError(f"on_event must be a plain function, not {on_event!r}")
+    words = [DEFAULT_ENDPOINT] if cluster.endpoints is None else cluster.endpoints
+    parsed = tuple(dict.fromkeys(parse_endpoint(word, cluster.default_scheme) for word in words))
     if not parsed:
         raise Invalid("endpoints is empty; leave it out to use OARLOCK_ENDPOINTS")
     if any(endpoint.is_secure for endpoint in parsed):
         tls.load()
-    return Settings(parsed, tls, login, timeout, session_timeout, flag("discover", discover), is_timeout_default)
+    return Settings(
+        endpoints=parsed,
+        tls=tls,
+        login=cluster.login,
+        lineage=parse_lineage(cluster.lineage),
+        timeout=10 if timeout is None else positive_seconds("timeout", timeout),
+        session_timeout=positive_seconds("session_timeout", session_timeout),
+        discover=flag("discover", discover),
+        is_timeout_default=timeout is None,
+        on_event=on_event,
+    )
 
 
-def _split_endpoints(endpoints: str | Iterable[str]) -> list[str]:
+def parse_lineage(text: str | None) -> str | None:
+    if not isinstance(text, str | None):
+        raise TypeError(f"lineage must be str, not {type(text).__name__}")
+    if text and not re.fullmatch("[0-9a-fA-F]{32}", text.strip()):
+        raise Invalid("lineage must have 32 hexadecimal digits, as `oarlock status` shows it")
+    return text.strip().lower() if text else None
+
+
+def complete_from_variables(given: ClusterSettings) -> ClusterSettings:
+    endpoints = split_endpoints(variable("ENDPOINTS") or "") or None
+    lineage = given.lineage or variable("LINEAGE")
+    return ClusterSettings(endpoints, _complete_tls(given.tls), _complete_login(given.login), lineage)
+
+
+def split_endpoints(endpoints: str | Iterable[str]) -> list[str]:
     texts = [endpoints] if isinstance(endpoints, str | bytes) else list(endpoints)
     for text in texts:
         if not isinstance(text, str):
@@ -195,31 +228,19 @@ def _split_endpoints(endpoints: str | Iterable[str]) -> list[str]:
     return " ".join(texts).replace(",", " ").split()
 
 
-def _endpoints_from_variables() -> str:
-    if endpoints := _variable("ENDPOINTS"):
-        return endpoints
-    # For the command line, /dev/null means that there is no settings file.
-    if _variable("CONFIG") not in (None, os.devnull):
-        raise Invalid(
-            "OARLOCK_CONFIG is set, but this client reads no settings file; set OARLOCK_ENDPOINTS, for TLS also "
-            "OARLOCK_CACERT, OARLOCK_CERT and OARLOCK_CERT_KEY, or pass them as arguments"
-        )
-    return _DEFAULT_ENDPOINT
-
-
-def _variable(name: str) -> str | None:
+def variable(name: str) -> str | None:
     value = os.environ.get(f"OARLOCK_{name}", "")
     return value if value.strip() else None
 
 
 def _complete_tls(given: TlsSettings) -> TlsSettings:
     has_certificate = given.cert_file or given.key_file
-    insecure = (_variable("INSECURE_SKIP_TLS_VERIFY") or "no").strip().lower()
+    insecure = (variable("INSECURE_SKIP_TLS_VERIFY") or "no").strip().lower()
     is_insecure = insecure not in ("0", "f", "false", "n", "no", "off") and not given.ca_file
     return TlsSettings(
-        given.ca_file or _variable("CACERT"),
-        given.cert_file if has_certificate else _variable("CERT"),
-        given.key_file if has_certificate else _variable("CERT_KEY"),
+        given.ca_file or variable("CACERT"),
+        given.cert_file if has_certificate else variable("CERT"),
+        given.key_file if has_certificate else variable("CERT_KEY"),
         given.skips_verification or is_insecure,
     )
 
@@ -228,15 +249,15 @@ def _complete_login(given: LoginSettings) -> LoginSettings:
     has_password = given.password or given.password_file
     if given.token or given.token_file or (given.user and has_password):
         return given
-    user, _, password = (_variable("USER") or "").partition(":")
+    user, _, password = (variable("USER") or "").partition(":")
     if has_password:
         return LoginSettings(user, given.password, given.password_file)
     if given.user and given.user != user:
         user, password = given.user, ""
-    token = None if given.user else _variable("AUTH_JWT_TOKEN")
-    token_file = None if given.user else _variable("TOKEN_FILE")
+    token = None if given.user else variable("AUTH_JWT_TOKEN")
+    token_file = None if given.user else variable("TOKEN_FILE")
     if not user:
         return LoginSettings(token=token, token_file=token_file)
     if password:
         return LoginSettings(user, password, None, token, token_file)
-    return LoginSettings(user, _variable("PASSWORD"), _variable("PASSWORD_FILE"), token, token_file)
+    return LoginSettings(user, variable("PASSWORD"), variable("PASSWORD_FILE"), token, token_file)

@@ -56,6 +56,6 @@ class Shutdown:
                 due = now() + interval
                 if self._session:
                     with contextlib.suppress(Error):
-                        call = transport.call(min(interval, deadline - now()))
+                        call = transport.call(min(interval, deadline - now())).require(self._session.check_generation)
                         call.repeatable("Sessions/KeepAlive", {"session": str(self._session.id)})
         return True

@@ -1,14 +1,18 @@
 """Streams from the cluster, which resume at another member after a failure or silence."""
 
 import collections
+import contextlib
 from collections.abc import Callable
 from typing import ClassVar, Generic, Self, TypeVar
 
+from ._call import Call, GenerationEnded, OpenStream
 from ._concurrency import Signal, now, raise_if_interrupt, retry_pause
 from ._errors import Error, closed_error, is_temporary, needs_login
 from ._http import Connection
+from ._members import Generation
 from ._requests import lost_connection, read_message
-from ._transport import Call, OpenStream, Transport
+from ._session import Session
+from ._transport import Transport
 from ._wire import Json
 
 _Item = TypeVar("_Item")
@@ -32,6 +36,8 @@ class Stream(Generic[_Item]):
         self.items: collections.deque[_Item] = collections.deque()
         self.closed = Signal()
         self.pause = 0.0
+        # The cluster to which the stream's position refers.
+        self.generation: Generation | None = None
 
     def __del__(self) -> None:
         self.disconnect()
@@ -43,6 +49,9 @@ class Stream(Generic[_Item]):
     def handle(self, message: Json) -> None:
         """Appends the items of a message, and remembers where to resume."""
         raise NotImplementedError
+
+    def restart(self) -> None:
+        """Forgets the position after a recovery or a replacement, or raises if the stream cannot go on."""
 
     def can_resume(self, error: Error) -> bool:
         return is_temporary(error)
@@ -68,7 +77,7 @@ class Stream(Generic[_Item]):
         """Connects. Raises also a temporary error, when the call's timeout has passed."""
         self.disconnect()
         call = call or self.current_transport().call(cancelled=self.closed)
-        link = _Link(call.transport, call.open_stream(self.method, self.request(call)))
+        link = _Link(call.transport, self._open(call))
         try:
             self.handle(link.stream.first_message)
             self._link = link
@@ -137,6 +146,16 @@ class Stream(Generic[_Item]):
                 self.resume()
         raise StopIteration
 
+    def _open(self, call: Call) -> OpenStream:
+        while True:
+            generation = call.transport.generation
+            if self.generation not in (None, generation):
+                self.restart()
+            self.generation = generation
+            with contextlib.suppress(GenerationEnded):
+                pinned = call.only_in(generation)
+                return pinned.open_stream(self.method, self.request(pinned))
+
     def _failed(self, link: "_Link", error: Error) -> None:
         was_interrupted = link.stream.connection.is_closed
         self.disconnect()
@@ -175,3 +194,15 @@ class MessageStream(Stream[Json]):
 
     def handle(self, message: Json) -> None:
         self.items.append(message)
+
+
+class SessionStream(MessageStream):
+    """A stream whose request names a session."""
+
+    def __init__(self, session: Session, request: Json) -> None:
+        super().__init__(session.runtime.transport, request)
+        self._session = session
+        self.generation = session.generation
+
+    def restart(self) -> None:
+        self._session.check_generation(self.current_transport().generation)

@@ -5,12 +5,14 @@ import os
 from typing import Any, NamedTuple
 
 from . import _kv
+from ._call import Call
 from ._concurrency import Outcome, Signal, logger, now, start_thread
 from ._errors import Error, closed_error
+from ._members import Generation
 from ._registry import Instance, parse_instance, service_prefix
 from ._runtime import Core, Runtime
 from ._stream import MessageStream, Stream
-from ._transport import Call, Transport
+from ._transport import Transport
 from ._types import Event, Owner, Record, parse_record
 from ._watch import WatchStream, events_by_revision
 from ._wire import Data, Json, encode, get_int, get_name, prefix_range, to_name
@@ -29,6 +31,9 @@ class View:
         self._runtime = core.runtime()
         self.name = name
         self.revision = 0
+        # The cluster that the content is from, and the last revision in the one before, while that is the higher one.
+        self.generation: Generation | None = None
+        self._former_revision: int | None = None
         self._confirmed_at = now()
         self.error: Error | None = None
         self._stopped = Signal()
@@ -84,19 +89,22 @@ class View:
             raise self.error._copy()
         return self._runtime.locked()
 
-    def changed_after(self, revision: int) -> Signal:
+    def next_change(self, after: int, generation: Generation | None) -> Signal | None:
+        """Returns the signal of the next change, or None if there was one since that revision and generation."""
         with self.reading():
-            if self.revision <= revision:
-                return self._changed
-        changed = Signal()
-        changed.set()
-        return changed
+            has_changed = self.revision > after or after == self._former_revision or self.generation is not generation
+            return None if has_changed else self._changed
 
     def follow(self, runtime: Runtime, started: Outcome[None], stopped: Signal) -> None:
         """Loads the content, finishes `started`, and applies changes until `stopped`."""
         raise NotImplementedError
 
-    def publish(self, revision: int) -> None:
+    def publish(self, revision: int, generation: Generation | None) -> None:
+        if generation is not self.generation:
+            self._former_revision = self.revision
+        if revision >= (self._former_revision or 0):
+            self._former_revision = None
+        self.generation = generation
         self.revision = revision
         self._confirmed_at = now()
         changed, self._changed = self._changed, Signal()
@@ -144,6 +152,7 @@ class View:
 class _Replacement(NamedTuple):
     records: list[Record] | tuple[Record, ...]
     revision: int
+    generation: Generation | None
 
 
 class _PrefixStream(WatchStream[_Replacement | list[Event]]):
@@ -156,7 +165,7 @@ class _PrefixStream(WatchStream[_Replacement | list[Event]]):
         self._pages = []
         if not self.next_revision:
             records = _kv.read_prefix(call, self._prefix)
-            self.items.append(_Replacement(records.records, records.revision))
+            self.items.append(_Replacement(records.records, records.revision, self.generation))
             self.next_revision = records.revision + 1
             # Many pages may have used up the call's time.
             call.deadline = call.renewed().deadline
@@ -172,7 +181,7 @@ class _PrefixStream(WatchStream[_Replacement | list[Event]]):
             return
         self._pages.extend(map(parse_record, page.get("records", [])))
         if page.get("last"):
-            self.items.append(_Replacement(self._pages, get_int(page, "revision")))
+            self.items.append(_Replacement(self._pages, get_int(page, "revision"), self.generation))
             self._pages = []
             self.next_revision = get_int(page, "revision") + 1
 
@@ -194,7 +203,7 @@ class CacheView(View):
                 records = {record.key: record for record in item.records}
                 with runtime.mutex:
                     self.replace(records)
-                    self.publish(item.revision)
+                    self.publish(item.revision, item.generation)
                 started.finish(None)
             elif not item:
                 self._confirmed_at = now()
@@ -202,7 +211,7 @@ class CacheView(View):
                 with runtime.mutex:
                     for event in item:
                         self.apply(event)
-                    self.publish(item[0].revision)
+                    self.publish(item[0].revision, self.generation)
 
     def replace(self, records: dict[bytes, Record]) -> None:
         self.records = records
@@ -256,7 +265,7 @@ class RoutesView(View):
             try:
                 for message in stream:
                     with runtime.mutex:
-                        self._handle(message)
+                        self._handle(message, stream.generation)
                     started.finish(None)
             except Error as error:
                 if error.reason != "POOL_NOT_FOUND":
@@ -269,7 +278,7 @@ class RoutesView(View):
                 stopped.unsubscribe(stream.close)
                 stopped.wait(1)
 
-    def _handle(self, message: Json) -> None:
+    def _handle(self, message: Json, generation: Generation | None) -> None:
         if "table" in message:
             self._replace(message["table"])
         elif "changes" in message:
@@ -280,7 +289,7 @@ class RoutesView(View):
         else:
             self._confirmed_at = now()
             return
-        self.publish(get_int(message, "version"))
+        self.publish(get_int(message, "version"), generation)
 
     def _replace(self, table: Json) -> None:
         self.slots = get_int(table, "slots")

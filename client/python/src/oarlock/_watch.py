@@ -5,9 +5,10 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from . import _kv
+from ._call import Call
 from ._errors import Compacted, Error, is_temporary
 from ._stream import Stream
-from ._transport import Call, Transport
+from ._transport import Transport
 from ._types import Event, Guard, Leader, parse_event
 from ._wire import Data, Json, encode, get_bytes, get_int, integer, prefix_range, to_name
 
@@ -29,6 +30,9 @@ class WatchStream(Stream[_Item]):
         return {
             "create": {**self._target, "watch_id": "1", "start_revision": str(self.next_revision), "heartbeat": True}
         }
+
+    def restart(self) -> None:
+        self.next_revision = 0
 
     def handle(self, message: Json) -> None:
         frame = message.get("frame", {})
@@ -59,6 +63,12 @@ class KeyStream(WatchStream[list[Event]]):
 
     def __str__(self) -> str:
         return repr(self._prefix)
+
+    def restart(self) -> None:
+        if self.next_revision:
+            raise Compacted(
+                "the cluster was restored or replaced; read the keys again, and watch from there", "COMPACTED"
+            )
 
     def handle_events(self, events: Json) -> None:
         self.items.extend(events_by_revision(events))

@@ -84,6 +84,12 @@ def milliseconds(name: str, value: float) -> str:
     return integer(f"{name} in milliseconds", math.ceil(value * 1000))
 
 
+def positive_seconds(name: str, value: float) -> float:
+    if milliseconds(name, value) == "0":
+        raise Invalid(f"{name} must be above 0")
+    return value
+
+
 def key_range(key: Data) -> Json:
     return {"key": encode(key)}
 

@@ -6,6 +6,7 @@ from typing import Self, TypeVar
 
 from .. import _kv, _lock_specs
 from .._base import BaseClient
+from .._call import Call
 from .._claims import LockRequest
 from .._concurrency import Outcome, start_thread
 from .._ephemeral import EphemeralKey
@@ -16,7 +17,6 @@ from .._leading import Term
 from .._lock_specs import LockSpec
 from .._pool import PoolMember, create_pool
 from .._registry import Health, Instance, encode_instance, instance_key, parse_health
-from .._transport import Call
 from .._txn import Compare, Operation, TxnResult
 from .._types import CasResult, GuardLike, Leader, Record, Records
 from .._views import CacheView, ResolverView, RoutesView, View

@@ -144,11 +144,12 @@ class Observation(_Iterator[Leader | None]):
 
 class _Follower(Reader[_View], _Closing):
     async def wait_for_change(self, after: int, timeout: float | None = None) -> bool:
-        """Waits until `revision` is above ``after``. Returns False if the timeout passes first."""
+        """Waits until `revision` is above ``after``, or the cluster was replaced. Returns False after the timeout."""
         deadline = now() + (float("inf") if timeout is None else timeout)
-        while self.revision <= after and now() < deadline:
-            await wait(self._view.changed_after(after), deadline - now())
-        return self.revision > after
+        generation = self._view.generation
+        while (changed := self._view.next_change(after, generation)) and now() < deadline:
+            await wait(changed, deadline - now())
+        return changed is None
 
     async def close(self) -> None:
         """Stops following the cluster. Later reads raise `Closed`."""

@@ -2,14 +2,16 @@
 
 import asyncio
 import contextlib
+import contextvars
 import math
 from collections.abc import Callable, Coroutine, Generator
 from types import TracebackType
 from typing import Any, Generic, TypeVar
 
+from .._call import Call
 from .._concurrency import Outcome, Signal
 from .._runtime import Runtime
-from .._transport import Call
+from .._wire import positive_seconds
 
 _Result = TypeVar("_Result")
 _Context = TypeVar("_Context", bound=contextlib.AbstractAsyncContextManager[Any])
@@ -60,12 +62,14 @@ async def wait(signal: Signal, timeout: float | None = None) -> bool:
     return signal.is_set
 
 
-async def run_call(runtime: Runtime, function: Callable[[Call], _Result]) -> _Result:
+async def run_call(runtime: Runtime, function: Callable[[Call], _Result], timeout: float | None = None) -> _Result:
     """Runs a short call in one of the client's threads. After a cancellation, it begins no further attempt."""
     cancelled = Signal()
-    call = runtime.transport.call(cancelled=cancelled)
+    call = runtime.transport.call(None if timeout is None else positive_seconds("timeout", timeout), cancelled)
+    # The hook for events sees the task's context, and so its span.
+    context = contextvars.copy_context()
     outcome = Outcome[_Result]()
-    runtime.callers.submit(lambda: outcome.run(lambda: function(call)))
+    runtime.callers.submit(lambda: outcome.run(lambda: context.run(function, call)))
     try:
         await wait(outcome)
     finally:

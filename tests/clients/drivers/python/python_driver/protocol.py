@@ -46,6 +46,8 @@ def describe(error: BaseException) -> Json:
             fields = {"error": "Rejected", "code": "TAKEN" if isinstance(error, oarlock.Taken) else error.code}
         case oarlock.NotHeld():
             fields = {"error": "NotHeld", "cause": error.cause}
+        case oarlock.NotProposed(code="WRONG_CLUSTER"):
+            fields = {"error": "NotProposed", "code": error.code}
         case oarlock.Error():
             fields = {"error": type(error).__name__}
         case _:
@@ -70,7 +72,13 @@ def pick(request: Json, *names: str) -> Json:
 
 def settings(request: Json) -> Json:
     files = {"ca_file": request.get("cacert"), "cert_file": request.get("cert"), "key_file": request.get("cert_key")}
-    return files | pick(request, "endpoints", "session_timeout", "timeout", "discover", "token_file", "user", "password")
+    cluster = pick(request, "endpoints", "lineage", "config_file", "token_file", "user", "password")
+    return files | cluster | pick(request, "session_timeout", "timeout", "discover") | {"on_event": report_event}
+
+
+def report_event(event: oarlock.ClientEvent) -> None:
+    if isinstance(event, oarlock.ClusterChanged):
+        emit({"notice": "cluster_changed", "kind": event.kind})
 
 
 def write_options(request: Json, holds: dict[str, Any]) -> Json:
