@@ -22,11 +22,17 @@ same() {
   wrong=$((wrong + 1))
 }
 
+# Prints a file of questions and answers, with the lists of sessions first. ZooKeeper's sessions end 30 s after the start.
+sessions_first() {
+  awk '/^[$@]/ { is_urgent = /session ls|lease\/leases/ } is_urgent { print; next } { rest = rest $0 "\n" } END { printf "%s", rest }' "$1"
+}
+
 # Asks the questions of a file. A line of an answer that is not there any more is wrong, a new one is not.
 same_answers() {
   local missing
-  grep '^[$@]' "$2" | answers >"$DIR/found"
-  missing=$(diff "$2" "$DIR/found" | grep '^[<>]')
+  sessions_first "$2" >"$DIR/wanted"
+  grep '^[$@]' "$DIR/wanted" | answers >"$DIR/found"
+  missing=$(diff "$DIR/wanted" "$DIR/found" | grep '^[<>]')
   if ! grep -q '^<' <<<"$missing"; then echo "  ok    $1: $(grep -c '^[$@]' "$2") questions"; return; fi
   echo "  WRONG $1 (< wanted, > found):"
   head -n 40 <<<"$missing" | cut -c 1-400 | sed 's/^/    /'

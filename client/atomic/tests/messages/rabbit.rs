@@ -140,7 +140,11 @@ async fn a_late_confirmation_is_no_loss(release: Release) {
     publish(&rabbit, Message::new(&queue, "").id("7")).await.unwrap();
     let mut source = rabbit.consume(&queue);
     let mut ids = Vec::new();
-    while let Some(received) = next(&mut source).await {
+    loop {
+        // Two messages are certain, however slow the broker is. The late one may be a third.
+        let received =
+            if ids.len() < 2 { Some(source.next().await.unwrap()) } else { next(&mut source).await };
+        let Some(received) = received else { break };
         ids.push(received.identity());
         received.acknowledge().await.unwrap();
     }

@@ -79,7 +79,14 @@ mod tests {
         server.write_all(b"imok").await.unwrap();
         client.read_exact(&mut words).await.unwrap();
         assert_eq!(&words, b"imok");
-        assert!(TcpStream::connect(here).await.is_err(), "a second connection was made");
+
+        // A process that another test is starting has a copy of the relay's socket for a moment.
+        let refused = async {
+            while TcpStream::connect(here).await.is_ok() {
+                tokio::time::sleep(CONNECT / 10).await;
+            }
+        };
+        assert!(timeout(30 * CONNECT, refused).await.is_ok(), "the relay accepts further connections");
         drop(client);
         assert_eq!(server.read(&mut words).await.unwrap(), 0, "the server was not told of the end");
     }
