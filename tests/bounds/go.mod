@@ -21,6 +21,7 @@ replace oarlock.test/conformance/zookeeper/differential => ../conformance/zookee
 tool oarlock.test/tests/bounds
 
 require (
+	github.com/BurntSushi/toml v1.6.0 // indirect
 	github.com/coreos/go-semver v0.3.1 // indirect
 	github.com/coreos/go-systemd/v22 v22.5.0 // indirect
 	github.com/gogo/protobuf v1.3.2 // indirect

@@ -48,6 +48,11 @@ type call struct {
 	// outlastsPause restarts the deadline at each refusal because of a pause. The context still limits the call.
 	outlastsPause bool
 
+	// epoch, if set, is the only one in which the call may be sent. answeredIn is the one in which it has succeeded.
+	epoch, answeredIn *clusterEpoch
+	// holdEpoch, if set, is the epoch of the earliest hold that guards the write.
+	holdEpoch *clusterEpoch
+
 	// undecided is true once an attempt of a write has got no answer, or the answer "unknown".
 	undecided bool
 }
@@ -68,13 +73,23 @@ func (c *Client) read(ctx context.Context, method string, request proto.Message,
 
 // invoke repeats a call until it has an outcome, its deadline passes, or it is interrupted.
 func (c *Client) invoke(ctx context.Context, call *call) *Error {
-	err := c.attemptUntilOutcome(ctx, call)
+	start := time.Now()
+	err := call.finalError(c.attemptUntilOutcome(ctx, call))
+	if response, ok := call.response.(responseWithHeader); ok && err == nil {
+		c.members.noteHeader(response.GetHeader())
+		// The time in the response to a read saves the client's first write a call.
+		if logTime := response.GetHeader().GetLogTimeMs(); logTime != 0 {
+			call.answeredIn.logTime.setFirst(logTime)
+		}
+	}
+	c.hooks.callEnded(ctx, call.method, start, err)
+	return err
+}
+
+// finalError returns the error that tells the truth about all attempts. err is that of the last one.
+func (call *call) finalError(err *Error) *Error {
 	switch {
 	case err == nil:
-		// The time in the response to a read saves the client's first write a call.
-		if response, ok := call.response.(responseWithHeader); ok && response.GetHeader().GetLogTimeMs() != 0 {
-			c.logTime.setFirst(response.GetHeader().GetLogTimeMs())
-		}
 		return nil
 	case call.undecided && !err.stored():
 		// An earlier attempt may have been executed, whatever the last one says.
@@ -95,27 +110,27 @@ func (c *Client) attemptUntilOutcome(ctx context.Context, call *call) *Error {
 		if err := c.callInterruption(ctx, call, last); err != nil {
 			return err
 		}
+		l, err := c.linkFor(ctx, call, last)
 		begun := time.Now()
-		timeout := limit + call.extraTime
-		if !call.deadline.IsZero() {
-			timeout = min(timeout, call.deadline.Sub(begun))
-		}
 		var token *loginToken
 		if !call.anonymous {
 			token = c.login.current()
 		}
-		l, err := c.members.use()
 		if err == nil {
-			c.startDiscovery()
+			timeout := limit + call.extraTime
+			if !call.deadline.IsZero() {
+				timeout = min(timeout, call.deadline.Sub(begun))
+			}
 			c.setWriteDeadline(call)
 			err = call.attempt(ctx, l, token, timeout)
 			c.members.done(l)
 			if err == nil {
+				call.answeredIn = l.epoch
 				return nil
 			}
 		}
 		if err.deadlinePassed() {
-			c.logTime.set(err.details.GetLogTimeMs())
+			l.epoch.logTime.set(err.details.GetLogTimeMs())
 			if call.undecided {
 				// The deadline must not move, so every further attempt would be refused, too.
 				return err
@@ -149,6 +164,36 @@ func (c *Client) attemptUntilOutcome(ctx context.Context, call *call) *Error {
 			return cmp.Or(c.callInterruption(ctx, call, last), last)
 		}
 	}
+}
+
+// linkFor returns the link for the next attempt, which the caller must pass to memberSet.done. last is the call's latest failure.
+func (c *Client) linkFor(ctx context.Context, call *call, last *Error) (*link, *Error) {
+	stop := c.ctx.Done()
+	if call.closing {
+		stop = nil
+	}
+	l, err := c.connector.use(ctx, call.deadline, stop)
+	if err != nil {
+		return nil, err
+	}
+	c.startDiscovery()
+
+	hasDeadline := !call.deadline.IsZero()
+	switch {
+	case ctx.Err() != nil:
+		// The context may be that of a session, which has ended because the link goes to another cluster.
+		err = contextError(ctx, last)
+	case call.epoch != nil && call.epoch != l.epoch:
+		err = newEpochError()
+	case hasDeadline && last != nil && time.Until(call.deadline) < minRetryTime/2:
+		err = &Error{Kind: ErrNotProposed, Code: last.Code, Message: last.Message}
+	case hasDeadline && time.Until(call.deadline) <= 0:
+		err = newError(ErrNotProposed, "the timeout has passed before the request could be sent")
+	default:
+		return l, nil
+	}
+	c.members.done(l)
+	return nil, err
 }
 
 // takeSlot waits for room in a semaphore. It reports false if the context, the client or the deadline, if any, ends first.
@@ -223,8 +268,6 @@ func (c *Client) prepareRetry(ctx context.Context, retries *retryState, l *link,
 	}
 	if l != nil && !err.deadlinePassed() {
 		c.failOver(ctx, l, err, deadline)
-	} else if l == nil {
-		c.warnOfRetry("oarlock: cannot connect", "error", err.Message)
 	}
 	return err
 }
@@ -255,7 +298,7 @@ func (call *call) attempt(ctx context.Context, l *link, token *loginToken, timeo
 		trailer metadata.MD
 		peer    peer.Peer
 	}
-	failure := conn.Invoke(token.attach(ctx), call.method, call.request, call.response, grpc.Trailer(&result.trailer), grpc.Peer(&result.peer))
+	failure := conn.Invoke(l.attach(ctx, token), call.method, call.request, call.response, grpc.Trailer(&result.trailer), grpc.Peer(&result.peer))
 	if failure == nil {
 		l.noteSuccess()
 		return nil

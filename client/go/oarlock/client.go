@@ -11,10 +11,12 @@ import (
 
 // Client is a client of one Oarlock cluster. It is safe for concurrent use, and a program needs only one.
 type Client struct {
-	config  Config
-	members *memberSet
-	login   *login // nil without credentials
-	logTime logClock
+	config    Config
+	members   *memberSet
+	login     *login // nil without credentials
+	connector connector
+	epoch     atomic.Pointer[clusterEpoch]
+	hooks     hookRunner
 
 	retryLog retryLog
 
@@ -76,10 +78,15 @@ func NewClient(config Config) (*Client, error) {
 	if c.login, err = newLogin(c); err != nil {
 		return nil, newError(ErrInvalid, "%v", err)
 	}
+	c.hooks.Hooks = config.Hooks
+	c.epoch.Store(new(clusterEpoch))
+	c.connector.client = c
+	c.connector.binding = clusterBinding{pinnedLineage: config.Lineage, givenCount: len(c.members.given)}
 	c.transportCtx, c.cancelTransport = context.WithCancel(context.Background())
 	c.ctx, c.cancel = context.WithCancel(c.transportCtx)
 	c.workCtx, c.stopWork = context.WithCancel(context.Background())
 	c.startDiscovery = sync.OnceFunc(func() {
+		c.spawn(c.connector.surveyInBackground)
 		if !config.DisableDiscovery {
 			c.spawn(c.discover)
 		}
@@ -143,12 +150,7 @@ func (c *Client) sleep(ctx context.Context, duration time.Duration) bool {
 	return false
 }
 
-func (c *Client) log() *slog.Logger {
-	if c.config.Logger != nil {
-		return c.config.Logger
-	}
-	return slog.Default()
-}
+func (c *Client) log() *slog.Logger { return c.config.logger() }
 
 // signal wakes all goroutines that wait for a change. The mutex of its owner protects it.
 type signal struct{ next chan struct{} }

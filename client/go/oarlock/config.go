@@ -29,12 +29,25 @@ const (
 // Without Endpoints, the client uses the environment variables of the command line: OARLOCK_ENDPOINTS, and those that
 // are named below. It uses the variables for TLS only if no field for TLS is set, and likewise those for the login.
 //
-// The client reads files again for each new connection or login, so they may change while the program runs.
+// The settings file comes last. Its TLS settings, login and lineage apply only to the endpoints that it lists.
+//
+// The client reads the other files again for each new connection or login, so they may change while the program runs.
 type Config struct {
 	// Endpoints are the addresses of some members, such as "10.0.0.1:2379" or "https://db.example:2379". A string may
 	// be a list with commas or spaces. An address without a scheme uses TLS if there is a setting for TLS. The default
 	// is 127.0.0.1:2379.
 	Endpoints []string
+	// Lineage pins the client to one cluster and its successors by failover or recovery (OARLOCK_LINEAGE). It has the 32
+	// hexadecimal digits that "oarlock status" shows. Without it, the client follows a new cluster that replaces its own at
+	// Endpoints, and which knows none of its locks. So set it in production.
+	Lineage string
+
+	// ConfigFile is a settings file of the command line, such as one from "oarlock plan" (OARLOCK_CONFIG). There is no default.
+	// If only the variable names a file, and the endpoints are known without it, a mistake in it causes just a warning.
+	ConfigFile string
+	// Context chooses a section [contexts.NAME] of that file (OARLOCK_CONTEXT). With this field, the variables that describe a
+	// cluster are ignored.
+	Context string
 
 	// CAFile has the CA certificates to trust, as PEM (OARLOCK_CACERT). The default is those of the system.
 	CAFile string
@@ -61,6 +74,8 @@ type Config struct {
 	// Logger gets warnings about failures in the background, and failovers at the level Debug. The default is
 	// [slog.Default]. Use [slog.DiscardHandler] for silence.
 	Logger *slog.Logger
+	// Hooks report calls and changes, for metrics and tracing.
+	Hooks Hooks
 	// DialOptions are added to the options of every gRPC connection, for example for tracing. Do not add retries.
 	DialOptions []grpc.DialOption
 }
@@ -85,13 +100,10 @@ func (c Config) LogValue() slog.Value { return slog.StringValue(c.String()) }
 
 // complete fills in the environment and the defaults, and checks the result.
 func (c *Config) complete() error {
-	if len(c.Endpoints) == 0 {
-		if os.Getenv("OARLOCK_CONFIG") != "" && strings.TrimSpace(os.Getenv("OARLOCK_ENDPOINTS")) == "" {
-			return errors.New("OARLOCK_CONFIG is set, but this client reads no settings file; " +
-				"set OARLOCK_ENDPOINTS, and for TLS OARLOCK_CACERT, OARLOCK_CERT and OARLOCK_CERT_KEY")
-		}
-		c.readEnvironment()
+	if err := c.readSettings(); err != nil {
+		return err
 	}
+	c.Lineage = strings.ToLower(c.Lineage)
 	if c.Password == "" && c.PasswordFile == "" {
 		c.User, c.Password, _ = strings.Cut(c.User, ":")
 	}
@@ -107,6 +119,8 @@ func (c *Config) complete() error {
 		return fmt.Errorf("SessionTimeout is %v; it needs a unit, as in 10*time.Second", c.SessionTimeout)
 	case c.Timeout < time.Millisecond:
 		return fmt.Errorf("the Timeout is %v; it needs a unit, as in 10*time.Second", c.Timeout)
+	case c.Lineage != "" && !lineagePattern.MatchString(c.Lineage):
+		return errors.New("the Lineage (OARLOCK_LINEAGE) must have 32 hexadecimal digits, as in the output of \"oarlock status\"")
 	case (c.CertFile == "") != (c.KeyFile == ""):
 		return errors.New("a client certificate needs both CertFile and KeyFile (OARLOCK_CERT and OARLOCK_CERT_KEY)")
 	case c.User != "" && !hasPassword:
@@ -124,23 +138,11 @@ func (c *Config) complete() error {
 	return err
 }
 
-func (c *Config) readEnvironment() {
-	c.Endpoints = []string{cmp.Or(strings.TrimSpace(os.Getenv("OARLOCK_ENDPOINTS")), defaultEndpoint)}
-	if !c.hasTLS() {
-		c.CAFile = os.Getenv("OARLOCK_CACERT")
-		c.CertFile = os.Getenv("OARLOCK_CERT")
-		c.KeyFile = os.Getenv("OARLOCK_CERT_KEY")
+func (c *Config) logger() *slog.Logger {
+	if c.Logger != nil {
+		return c.Logger
 	}
-	if cmp.Or(c.User, c.Password, c.PasswordFile, c.LoginToken, c.TokenFile) != "" {
-		return
-	}
-	c.User, c.Password, _ = strings.Cut(os.Getenv("OARLOCK_USER"), ":")
-	if c.User != "" && c.Password == "" {
-		c.Password = os.Getenv("OARLOCK_PASSWORD")
-		c.PasswordFile = os.Getenv("OARLOCK_PASSWORD_FILE")
-	}
-	c.LoginToken = os.Getenv("OARLOCK_AUTH_JWT_TOKEN")
-	c.TokenFile = os.Getenv("OARLOCK_TOKEN_FILE")
+	return slog.Default()
 }
 
 func (c *Config) hasTLS() bool { return c.TLS != nil || c.CAFile != "" || c.CertFile != "" }

@@ -33,6 +33,7 @@ func TestInvalidConfigNamesTheCause(t *testing.T) {
 		"2379 by default":    {Endpoints: []string{"10.0.0.1"}},
 		"that KeyFile":       {CertFile: "config.go", KeyFile: "-----BEGIN secret"},
 		"user or a login":    {User: "app:secret", LoginToken: "secret"},
+		"32 hexadecimal":     {Lineage: "abc"},
 		"needs a unit":       {SessionTimeout: 10},
 		"CertFile and":       {CertFile: "a"},
 		missing:              {CAFile: missing},
@@ -54,17 +55,6 @@ func TestInvalidConfigNamesTheCause(t *testing.T) {
 		if strings.Contains(printed.String(), "secret") || strings.Contains(printed.String(), "ERROR") {
 			t.Errorf("the settings are printed as %s", &printed)
 		}
-	}
-}
-
-func TestSettingsFileIsNotIgnoredSilently(t *testing.T) {
-	t.Setenv("OARLOCK_CONFIG", "user-app.toml")
-	t.Setenv("OARLOCK_ENDPOINTS", "")
-	if _, err := NewClient(Config{}); !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), "set OARLOCK_ENDPOINTS") {
-		t.Errorf("got %v", err)
-	}
-	if err := (&Config{Endpoints: []string{"a:1"}}).complete(); err != nil {
-		t.Error(err)
 	}
 }
 
@@ -113,7 +103,7 @@ func TestOwnSiteIsTriedFirst(t *testing.T) {
 		members.learn(list)
 		var tried []string
 		for range members.count() {
-			next := members.bestLocked()
+			next := members.next()
 			members.noteFailureLocked(next, false)
 			tried = append(tried, next.hostPort)
 		}
@@ -138,7 +128,7 @@ func TestLastMemberThatAnsweredIsPreferred(t *testing.T) {
 		// During an outage, all get their turn.
 		{"a:1", false}, {"cut-off:1", false}, {"b:1", false}, {"a:1", false}, {"cut-off:1", false},
 	} {
-		l, failure := members.use()
+		l, failure := members.open(members.next())
 		if failure != nil {
 			t.Fatal(failure)
 		}
@@ -148,7 +138,8 @@ func TestLastMemberThatAnsweredIsPreferred(t *testing.T) {
 		if step.answers {
 			l.noteSuccess()
 		}
-		members.fail(l)
+		members.moveTo(l)
+		members.fail(l, newError(ErrUnknown, "no answer"))
 		members.done(l)
 	}
 }

@@ -15,30 +15,29 @@ const (
 )
 
 // listMembers asks for the members and the log time. It needs no leader.
-func (c *Client) listMembers(ctx context.Context, deadline time.Time) (*pb.ListMembersResponse, *Error) {
+func (c *Client) listMembers(ctx context.Context, deadline time.Time) *Error {
 	request := &pb.ListMembersRequest{Options: &pb.ReadOptions{Consistency: pb.Consistency_SERIALIZABLE}}
 	response := new(pb.ListMembersResponse)
-	err := c.invoke(ctx, &call{
-		method:   pb.Cluster_ListMembers_FullMethodName,
-		request:  request,
-		response: response,
-		deadline: deadline,
-	})
-	if err != nil {
-		return nil, err
+	list := &call{method: pb.Cluster_ListMembers_FullMethodName, request: request, response: response, deadline: deadline}
+	if err := c.invoke(ctx, list); err != nil {
+		return err
 	}
-	c.logTime.setFirst(response.GetHeader().GetLogTimeMs())
-	if !c.config.DisableDiscovery {
+	list.answeredIn.logTime.setFirst(response.GetHeader().GetLogTimeMs())
+	if !c.config.DisableDiscovery && list.answeredIn == c.epoch.Load() {
 		c.members.learn(response)
 	}
-	return response, nil
+	return nil
 }
 
 // discover keeps the list of members current, and returns to the client's own site when that is possible.
 func (c *Client) discover() {
 	for {
-		if list, err := c.listMembers(c.ctx, c.callDeadline()); err == nil {
-			c.returnToOwnSite(list.GetHeader().GetClusterId())
+		if c.listMembers(c.ctx, c.callDeadline()) == nil {
+			for _, member := range c.members.nearer() {
+				if c.connector.tryReturn(member) {
+					break
+				}
+			}
 		}
 		interval := memberCheckInterval
 		if len(c.members.nearer()) > 0 {
@@ -53,20 +52,37 @@ func (c *Client) discover() {
 	}
 }
 
-// returnToOwnSite moves to a member of the own site that reaches a leader, and that no failover has left behind.
-func (c *Client) returnToOwnSite(clusterID uint64) {
-	for _, member := range c.members.nearer() {
-		l, err := c.members.open(member)
-		if err != nil {
-			continue
-		}
-		response := new(pb.ListMembersResponse)
-		probe := &call{method: pb.Cluster_ListMembers_FullMethodName, request: &pb.ListMembersRequest{}, response: response}
-		err = probe.attempt(c.ctx, l, c.login.current(), firstAttemptTimeout)
-		if err == nil && response.GetHeader().GetClusterId() == clusterID {
-			c.members.moveTo(l)
-			return
-		}
-		c.members.done(l)
+// tryReturn moves to a member of the own site if it reaches a leader, and no failover has left it behind.
+func (k *connector) tryReturn(member *endpoint) bool {
+	c := k.client
+	p := c.startProbe(member, nil)
+	defer p.close()
+	if p.await(firstAttemptTimeout) != nil {
+		return false
 	}
+
+	k.mu.Lock()
+	previous := k.binding.own
+	isUsable, change := k.binding.check(p.answer())
+	if change != "" {
+		k.adoptLocked(p, change, previous)
+	} else if isUsable {
+		k.approveLocked(p)
+	}
+	k.mu.Unlock()
+	if change != "" || !isUsable {
+		return isUsable
+	}
+
+	read := &call{method: pb.Cluster_ListMembers_FullMethodName, request: new(pb.ListMembersRequest), response: new(pb.ListMembersResponse)}
+	if read.attempt(c.ctx, p.link, c.login.current(), firstAttemptTimeout) != nil {
+		return false
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	// A change of the cluster in the meantime has closed the link.
+	if p.link.ctx.Err() == nil {
+		k.moveToLocked(p.link)
+	}
+	return true
 }

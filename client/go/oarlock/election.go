@@ -145,6 +145,7 @@ func (c *Client) Observe(ctx context.Context, name string) iter.Seq2[Leader, err
 }
 
 func (c *Client) observeFromNow(ctx context.Context, name string, report func(Leader) bool) *Error {
+	epoch := c.epoch.Load()
 	leader, revision, err := c.readLeader(ctx, name)
 	if err != nil {
 		return err
@@ -153,7 +154,7 @@ func (c *Client) observeFromNow(ctx context.Context, name string, report func(Le
 		return errStopStream
 	}
 	create := &pb.WatchCreate{Object: []byte(name), Holders: true, StartRevision: revision + 1}
-	return c.watchFrames(ctx, create, func(frame *pb.WatchFrame) bool {
+	return c.watchFrames(ctx, epoch, create, func(frame *pb.WatchFrame) bool {
 		for _, event := range frame.GetEvents().GetObjects() {
 			switch change := event.GetEvent().(type) {
 			case *pb.ObjectEvent_Granted_:

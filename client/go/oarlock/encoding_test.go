@@ -42,14 +42,14 @@ func TestCertaintyDecidesTheKind(t *testing.T) {
 
 func TestWriteDeadlineStaysWhileAnAttemptIsUndecided(t *testing.T) {
 	c := &Client{config: Config{Timeout: time.Second}}
-	write := &call{write: new(pb.WriteOptions)}
-	c.logTime.set(1_000_000)
+	write := &call{write: new(pb.WriteOptions), epoch: new(clusterEpoch)}
+	write.epoch.logTime.set(1_000_000)
 	c.setWriteDeadline(write)
 	first := write.write.NotAfterMs
 	if first < 1_006_000 {
 		t.Errorf("the deadline is %d", first)
 	}
-	c.logTime.set(2_000_000)
+	write.epoch.logTime.set(2_000_000)
 	write.undecided = true
 	if c.setWriteDeadline(write); write.write.NotAfterMs != first {
 		t.Error("the deadline has moved")
@@ -58,7 +58,7 @@ func TestWriteDeadlineStaysWhileAnAttemptIsUndecided(t *testing.T) {
 	if c.setWriteDeadline(write); write.write.NotAfterMs < 2_006_000 {
 		t.Error("the deadline has not moved after a refusal")
 	}
-	c.logTime.set(0)
+	write.epoch.logTime.set(0)
 	if c.setWriteDeadline(write); write.write.NotAfterMs != 0 {
 		t.Error("a write has a deadline in a cluster without log time")
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"unicode"
 )
 
@@ -24,9 +25,16 @@ func (a endpointAddress) String() string {
 	return "http://" + a.hostPort
 }
 
-// endpoint is an address with the client's knowledge of it. The mutex of the memberSet protects all but the address.
+// endpoint is an address with the client's knowledge of it. The mutex of the memberSet protects what changes.
 type endpoint struct {
 	endpointAddress
+	isGiven bool // it is from the settings, and not discovered
+	// failedAddress is the address of the host name at which the latest failure was.
+	failedAddress atomic.Pointer[string]
+	// warning is the logged reason for skipping the member. The mutex of the connector protects it.
+	warning string
+
+	site string // empty if it is not known
 	// failure is the number of the client's latest failure at this member, and zero if there was none. failureAfterSuccess is
 	// that of the latest one before which the member had answered well.
 	failure             uint64
@@ -34,16 +42,26 @@ type endpoint struct {
 	remote              bool // the member belongs to another site
 }
 
+// avoidAddressOf makes the next link begin with another address of the host name. l may be nil.
+func (e *endpoint) avoidAddressOf(l *link) {
+	if l != nil && l.address.Load() != nil {
+		e.failedAddress.Store(l.address.Load())
+	}
+}
+
+func splitEndpoints(list string) []string {
+	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
+}
+
 // parseEndpoints returns the addresses in the texts, without duplicates. A text may be a whole list.
 func parseEndpoints(texts []string, defaultScheme string) ([]endpointAddress, error) {
-	isSeparator := func(r rune) bool { return r == ',' || unicode.IsSpace(r) }
 	list := strings.Join(texts, ",")
 	// This comes before the list is split, because other messages quote their endpoint, and a password may have a comma.
 	if strings.ContainsAny(list, "@?") {
 		return nil, errors.New("an endpoint contains a user or a query; use User and Password, or LoginToken, to log in")
 	}
 	var addresses []endpointAddress
-	for _, text := range strings.FieldsFunc(list, isSeparator) {
+	for _, text := range splitEndpoints(list) {
 		address, err := parseEndpoint(text, defaultScheme)
 		if err != nil {
 			return nil, err

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -178,6 +179,8 @@ func (e *Ephemeral) rewrite() *Error {
 				// Earlier owners can be forgotten: if one still has the key, its expiry deletes it.
 				e.owners = append(e.owners[max(len(e.owners)-2, 0):], s)
 			}
+			// In a cluster that has replaced theirs, the ids of earlier sessions may be somebody else's.
+			e.owners = slices.DeleteFunc(e.owners, func(owner *session) bool { return owner.epoch.replacements != s.epoch.replacements })
 			if e.instance != nil {
 				err = e.instance.rewrite(e, s, value)
 			} else {

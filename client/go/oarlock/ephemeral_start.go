@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"fmt"
 
 	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
 )
@@ -44,7 +45,7 @@ func (e *Ephemeral) leaveWriters() {
 // a moment in which the key is missing. The context limits only the first write.
 //
 // After an error, the client does not send the write again, and an earlier Ephemeral continues. After [ErrUnknown], the write may
-// have replaced the key. The client then deletes it, or restores the value of the earlier Ephemeral.
+// have replaced the key, even one of somebody else. The client then deletes it, or restores the value of the earlier Ephemeral.
 func (c *Client) Ephemeral(ctx context.Context, key string, value []byte) (*Ephemeral, error) {
 	return c.startEphemeral(ctx, key, value, nil)
 }
@@ -74,7 +75,12 @@ func (c *Client) startEphemeral(ctx context.Context, key string, value []byte, i
 			<-e.writers.turn
 			e.leaveWriters()
 		})
-		return nil, err
+		if err.Kind != ErrUnknown {
+			return nil, err
+		}
+		explained := *err
+		explained.Message += fmt.Sprintf("; if the write has happened, the earlier value of %q is lost, and the client withdraws the new one", key)
+		return nil, &explained
 	}
 
 	if predecessor := e.writers.current; predecessor != nil {
@@ -104,7 +110,7 @@ func (e *Ephemeral) writeFirst(ctx context.Context, options *pb.WriteOptions) (s
 		options.Reset()
 		request := &pb.TxnRequest{Txn: Txn{Then: []Op{opPutOwned(e.key, e.value, s.id)}}.encode(), Options: options}
 		response := new(pb.TxnResponse)
-		err = c.write(ctx, pb.Kv_Txn_FullMethodName, request, options, response)
+		err = s.write(ctx, pb.Kv_Txn_FullMethodName, request, options, response)
 		if isGone := s.endIfGone(response.GetHeader(), err); err == nil || !isGone {
 			return s, response.GetHeader().GetRevision(), err
 		}

@@ -3,8 +3,6 @@ package oarlock
 import (
 	"errors"
 	"fmt"
-	"net/http"
-	"net/url"
 	"strings"
 
 	"google.golang.org/grpc/codes"
@@ -45,6 +43,10 @@ var (
 // ErrClosed matches the error of a call that Close has interrupted, or that was made after Close.
 var ErrClosed = errors.New("oarlock: closed")
 
+// ErrWrongCluster means that the client has reached only members of another cluster than its own, or cannot tell which of several
+// is meant. An error that matches it also matches [ErrNotProposed].
+var ErrWrongCluster = errors.New("oarlock: wrong cluster")
+
 // The values of [Error].Cause: the reasons why a hold has ended.
 const (
 	CauseReleased    = "released"    // The program released it, or handed the shard over.
@@ -63,6 +65,8 @@ const (
 	codeTaken     = "TAKEN"
 	codeCompacted = "COMPACTED"
 	codeNotFound  = "KEY_NOT_FOUND"
+
+	codeWrongCluster = "WRONG_CLUSTER"
 )
 
 // Error describes a failed call or a lost hold.
@@ -84,6 +88,7 @@ type Error struct {
 	previous    *Error    // the call's latest failure before it was interrupted
 	loginFailed bool      // the client could not get a login token
 	unreachable bool      // the client could not connect
+	newEpoch    bool      // the request was not sent, because it is meant for the cluster before a recovery or a replacement
 	oldRelease  bool      // the member does not know the call
 }
 
@@ -104,6 +109,8 @@ func (e *Error) Is(target error) bool {
 		return e.Code == codeTaken
 	case ErrCompacted:
 		return e.Code == codeCompacted
+	case ErrWrongCluster:
+		return e.isWrongCluster()
 	case ErrNotFound:
 		return e.Code == codeNotFound
 	}
@@ -125,6 +132,8 @@ func (e *Error) stored() bool {
 }
 
 func (e *Error) hasCode(code pb.ErrorCode) bool { return e.details.GetCode() == code }
+
+func (e *Error) isWrongCluster() bool { return e.Code == codeWrongCluster }
 
 func (e *Error) deadlinePassed() bool { return e.details.GetLogTimeMs() != 0 }
 
@@ -153,6 +162,15 @@ func newError(kind error, format string, args ...any) *Error {
 
 func rejection(code, format string, args ...any) *Error {
 	return &Error{Kind: ErrRejected, Code: code, Message: fmt.Sprintf(format, args...)}
+}
+
+func wrongCluster(format string, args ...any) *Error {
+	return &Error{Kind: ErrNotProposed, Code: codeWrongCluster, Message: fmt.Sprintf(format, args...)}
+}
+
+// newEpochError returns the error for a request whose revisions or session mean nothing to the client's cluster any more.
+func newEpochError() *Error {
+	return &Error{Kind: ErrRejected, Code: codeCompacted, Message: "the cluster was recovered or replaced; read its keys again", newEpoch: true}
 }
 
 // causeExplanations has the words for the causes whose names do not explain them.
@@ -255,8 +273,7 @@ func connectError(err error, member *endpoint) *Error {
 		// With TLS 1.3, the member judges the certificate after the client has finished its handshake.
 		reason += "; the member may have refused the client certificate, or require one"
 	}
-	// gRPC uses that variable with and without TLS.
-	if proxy, _ := http.ProxyFromEnvironment(&http.Request{URL: &url.URL{Scheme: "https", Host: member.hostPort}}); proxy != nil {
+	if proxy := proxyFor(member); proxy != nil {
 		reason += "; HTTPS_PROXY names " + proxy.Host + ", so add the members to NO_PROXY to connect directly"
 	}
 	return &Error{Kind: ErrNotProposed, Message: fmt.Sprintf("cannot connect to %s: %s", member, reason), unreachable: true}

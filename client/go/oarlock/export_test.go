@@ -41,12 +41,13 @@ func (c *Client) EndValidity() {
 	s := c.session.Load()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.loseHoldsLocked(CauseUnconfirmed)
+	s.validUntil.Store(1)
+	s.checkValidityLocked()
 }
 
 // KeepAliveNow sends a keep-alive before its time, so that tests can use sessions that outlast any load.
 func (c *Client) KeepAliveNow() error {
-	l, err := c.members.use()
+	l, err := c.linkFor(c.ctx, new(call), nil)
 	if err != nil {
 		return err
 	}

@@ -46,12 +46,15 @@ func (c *Client) failOver(ctx context.Context, l *link, reason *Error, deadline 
 			return
 		}
 	}
-	if !c.members.fail(l) {
-		return
+	if c.connector.fail(l, reason) && !reason.isWrongCluster() {
+		c.logFailover(l.member, reason)
 	}
+}
+
+func (c *Client) logFailover(member *endpoint, reason *Error) {
 	// The member is the key, because the message may name a new local port each time.
-	if reason.unreachable && c.retryLog.add(l.member.String()) {
+	if reason.unreachable && c.retryLog.add(member.String()) {
 		c.log().Warn("oarlock: a member is unreachable", "error", reason.Message)
 	}
-	c.log().Debug("oarlock: trying the next member", "failed", l.member.String(), "error", reason.Message)
+	c.log().Debug("oarlock: trying the next member", "failed", member.String(), "error", reason.Message)
 }

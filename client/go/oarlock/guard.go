@@ -47,6 +47,14 @@ func guardOf(guarder Guarder) Guard {
 	return guarder.Guard()
 }
 
+// epochOf returns the epoch in which this client got a hold, or nil for other guards.
+func (c *Client) epochOf(guarder Guarder) *clusterEpoch {
+	if held, ok := guarder.(interface{ owner() *session }); ok && guardOf(guarder).Kind != "" && held.owner().client == c {
+		return held.owner().epoch
+	}
+	return nil
+}
+
 // subject names the guard's scope in messages.
 func (g Guard) subject() string {
 	switch g.Kind {
@@ -88,6 +96,9 @@ func (c *Client) CheckToken(ctx context.Context, guard Guarder) (current bool, e
 	response := new(pb.CheckTokenResponse)
 	if err := c.read(ctx, pb.Kv_CheckToken_FullMethodName, request, request.Options, response); err != nil {
 		return false, err
+	}
+	if epoch := c.epochOf(guard); epoch != nil && epoch.replacements != c.epoch.Load().replacements {
+		return false, nil
 	}
 	return response.GetCurrent(), nil
 }

@@ -72,6 +72,8 @@ func (h *hold) ValidFor() time.Duration {
 // Guard returns the fencing token with its scope, also after a loss.
 func (h *hold) Guard() Guard { return h.guard }
 
+func (h *hold) owner() *session { return h.session }
+
 // Lost returns a channel that is closed when the hold is lost, may be lost, or is released. Check then says why.
 func (h *hold) Lost() <-chan struct{} { return h.lost }
 

@@ -22,8 +22,8 @@ func (s *session) keepAlive() {
 	results := make(chan keepAliveResult)
 	var roundTrip time.Duration // of the last success
 	for s.ctx.Err() == nil {
+		l, err := s.client.linkFor(s.ctx, &call{epoch: s.epoch}, nil)
 		sent := bootTime()
-		l, err := s.client.members.use()
 		result := keepAliveResult{sent: sent, err: err}
 		if err == nil {
 			s.startKeepAlive(l, sent, results)
@@ -45,7 +45,13 @@ func (s *session) keepAlive() {
 		case result.err == errKeepAlivePaused || result.err.paused():
 			// A lock that is granted after the pause is held back until the session is valid.
 			wait = min(wait, pausedRetry)
-		case result.err.temporary() && l != nil:
+		case l == nil:
+			// The connector has its own pause, and logs the cause.
+			wait = min(wait, firstFailoverPause)
+		case result.err.isWrongCluster():
+			s.client.failOver(s.ctx, l, result.err, time.Time{})
+			wait = 0
+		case result.err.temporary():
 			s.client.failOver(s.ctx, l, result.err, time.Time{})
 		default:
 			s.client.warnOfRetry("oarlock: cannot keep the session alive", "session", s.id, "error", result.err.Message)

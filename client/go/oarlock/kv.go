@@ -83,10 +83,15 @@ func (c *Client) Get(ctx context.Context, key string) (KeyValue, error) {
 // Range reads all keys that begin with a prefix, in order, as they were at one revision. To follow their changes, pass that
 // revision to [WithAfter]. The client's timeout applies to each page of about 1 MiB.
 func (c *Client) Range(ctx context.Context, prefix string) (records []KeyValue, revision uint64, err error) {
+	records, revision, failure := c.readRange(ctx, prefix)
+	return records, revision, failure.orNil()
+}
+
+func (c *Client) readRange(ctx context.Context, prefix string) ([]KeyValue, uint64, *Error) {
 	for restarts := 0; ; restarts++ {
 		records, revision, err := c.readPages(ctx, prefix)
 		if err == nil || err.Code != codeCompacted || restarts == maxRangeRestarts {
-			return records, revision, err.orNil()
+			return records, revision, err
 		}
 	}
 }
@@ -94,11 +99,15 @@ func (c *Client) Range(ctx context.Context, prefix string) (records []KeyValue, 
 func (c *Client) readPages(ctx context.Context, prefix string) ([]KeyValue, uint64, *Error) {
 	request := &pb.RangeRequest{Range: prefixRange(prefix), ByteBudget: pageBytes, Options: new(pb.ReadOptions)}
 	var records []KeyValue
+	var epoch *clusterEpoch // of the first page
 	for {
 		page := new(pb.RangeResponse)
-		if err := c.read(ctx, pb.Kv_Range_FullMethodName, request, request.Options, page); err != nil {
+		read := &call{method: pb.Kv_Range_FullMethodName, request: request, response: page, read: request.Options, epoch: epoch}
+		read.deadline = c.callDeadline()
+		if err := c.invoke(ctx, read); err != nil {
 			return nil, 0, err
 		}
+		epoch = read.answeredIn
 		records = appendKeyValues(records, page.GetRecords())
 		if request.Revision == 0 {
 			request.Revision = page.GetHeader().GetRevision()

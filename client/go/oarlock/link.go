@@ -13,7 +13,10 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/metadata"
 )
+
+const expectedClusterHeader = "oarlock-cluster"
 
 // link is the client's connection to the member in use. Each failover makes a new link, which resolves the host name
 // and reads the TLS files again.
@@ -24,6 +27,13 @@ type link struct {
 	// first use.
 	control *grpc.ClientConn
 
+	// address is the IP address and port of both connections, if the client has resolved a host name.
+	address atomic.Pointer[string]
+
+	// The connector sets the next fields before the link carries calls, and epoch is nil until then. expectedCluster is the
+	// metadata with which members of other clusters refuse a call, or empty.
+	epoch           *clusterEpoch
+	expectedCluster string
 	// replaceAt is the earliest time at which a failure may replace the link.
 	replaceAt time.Time
 
@@ -52,7 +62,8 @@ func newLink(config *Config, member *endpoint) (*link, error) {
 		}
 		transport = credentials.NewTLS(settings)
 	}
-	options := append([]grpc.DialOption{
+	l := &link{member: member, created: time.Now()}
+	options := []grpc.DialOption{
 		grpc.WithTransportCredentials(transport),
 		grpc.WithDisableRetry(),
 		grpc.WithDisableServiceConfig(),
@@ -61,10 +72,14 @@ func newLink(config *Config, member *endpoint) (*link, error) {
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: config.Timeout}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
-	}, config.DialOptions...)
+	}
+	if needsRotation(member) {
+		options = append(options, grpc.WithContextDialer(l.dial))
+	}
+	// The program's options come last, so its own dialer wins, and gets the host name.
+	options = append(options, config.DialOptions...)
 	target := (&url.URL{Scheme: "passthrough", Path: "/" + member.hostPort}).String()
 
-	l := &link{member: member, created: time.Now()}
 	var err error
 	if l.calls, err = grpc.NewClient(target, options...); err != nil {
 		return nil, fmt.Errorf("cannot connect to %s: %w", member, err)
@@ -76,6 +91,25 @@ func newLink(config *Config, member *endpoint) (*link, error) {
 	l.ctx, l.retire = context.WithCancel(context.Background())
 	l.users.Store(1)
 	return l, nil
+}
+
+// attach returns a context whose only gRPC metadata for the login and the expected cluster are the client's. A server that passes
+// its own caller's metadata on must not log in to Oarlock with that. token may be nil.
+func (l *link) attach(ctx context.Context, token *loginToken) context.Context {
+	md, ok := metadata.FromOutgoingContext(ctx)
+	if !ok {
+		md = metadata.MD{}
+	}
+	md.Delete("token")
+	md.Delete("authorization")
+	md.Delete(expectedClusterHeader)
+	if token != nil {
+		md.Set("token", token.text)
+	}
+	if l.expectedCluster != "" {
+		md.Set(expectedClusterHeader, l.expectedCluster)
+	}
+	return metadata.NewOutgoingContext(ctx, md)
 }
 
 // tryUse adds a user, unless the link is closed.

@@ -47,8 +47,8 @@ func (l *Lock) Proclaim(ctx context.Context, value string) error {
 	}
 	held := &pb.Held{Name: l.claim.name, Claim: &pb.Claim{Session: s.id, Request: l.claim.number}, Token: l.guard.Token}
 	request := &pb.ProclaimRequest{Held: held, Metadata: []byte(value), Options: new(pb.WriteOptions)}
-	err := s.client.write(ctx, pb.Locks_Proclaim_FullMethodName, request, request.Options, new(pb.ObjectResponse))
-	if err != nil && err.details.GetObject().GetReason() == pb.ObjectRefusal_NOT_HELD {
+	err := s.write(ctx, pb.Locks_Proclaim_FullMethodName, request, request.Options, new(pb.ObjectResponse))
+	if err != nil && (err.newEpoch || err.details.GetObject().GetReason() == pb.ObjectRefusal_NOT_HELD) {
 		s.mu.Lock()
 		l.loseLocked(CauseUnobserved)
 		s.mu.Unlock()
@@ -243,7 +243,11 @@ func (r *lockRequest) noAnswer(last *Error) *Error {
 	if last == nil {
 		last = newError(ErrNotProposed, "the session has ended")
 	}
-	return newError(last.Kind, "%s was not granted in time, and a later grant is released: %s", r.guard(0).subject(), last.Message)
+	err := newError(last.Kind, "%s was not granted in time, and a later grant is released: %s", r.guard(0).subject(), last.Message)
+	if last.isWrongCluster() || last.previous != nil && last.previous.isWrongCluster() {
+		err.Code = codeWrongCluster
+	}
+	return err
 }
 
 // claimOnce asks for the lock with one claim. Without a lock and without an error, the caller should use a new claim.
@@ -265,6 +269,7 @@ func (c *Client) claimOnce(ctx context.Context, request *lockRequest, waitEnd ti
 		write:         encoded.Options,
 		deadline:      c.callDeadline(),
 		outlastsPause: true,
+		epoch:         s.epoch,
 	}, response)
 	<-c.acquiring
 	if request.preempt && (response.GetResult().GetGranted() != nil || err != nil && err.Kind == ErrUnknown) {

@@ -9,8 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"google.golang.org/grpc/metadata"
-
 	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
 )
 
@@ -44,20 +42,6 @@ func (t *loginToken) claimRenewal() bool {
 	now := bootTime()
 	due := t.renewAt.Load()
 	return int64(now) >= due && t.renewAt.CompareAndSwap(due, int64(now+t.lifetime/16))
-}
-
-// attach returns a context whose only gRPC metadata for the login is this token. A server that passes its own caller's
-// metadata on must not log in to Oarlock with that.
-func (t *loginToken) attach(ctx context.Context) context.Context {
-	if inherited, ok := metadata.FromOutgoingContext(ctx); ok {
-		inherited.Delete("token")
-		inherited.Delete("authorization")
-		ctx = metadata.NewOutgoingContext(ctx, inherited)
-	}
-	if t == nil {
-		return ctx
-	}
-	return metadata.AppendToOutgoingContext(ctx, "token", t.text)
 }
 
 func parseLoginToken(text string) (*loginToken, error) {

@@ -161,6 +161,7 @@ func (m *membership) follow(s *session) *Error {
 		method:  pb.Pools_FollowMember_FullMethodName,
 		silence: heartbeatSilence,
 		urgent:  true,
+		admit:   s.epoch.admitOnly,
 		request: func() proto.Message {
 			return &pb.FollowMemberRequest{Pool: []byte(m.pool), Instance: []byte(m.instance), Session: s.id}
 		},

@@ -20,7 +20,7 @@ type testClient struct {
 	*oarlock.Client
 	log   logBuffer
 	dials atomic.Int64
-	// connect may be replaced before the first call.
+	// connect makes the connections. The mutex protects it after the first call.
 	connect func(ctx context.Context, network, address string) (net.Conn, error)
 
 	mu          sync.Mutex

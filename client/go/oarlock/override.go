@@ -35,6 +35,8 @@ type ownedValue struct {
 type instanceWriter struct {
 	changes   chan recordChange
 	stopWatch context.CancelFunc
+	// epoch is the one to which the revisions and the watch belong.
+	epoch *clusterEpoch
 	// known is the state of the key at the revision seen.
 	known KeyValue
 	seen  uint64
@@ -58,7 +60,8 @@ func (w *instanceWriter) startWatch(e *Ephemeral) {
 	changes := make(chan recordChange)
 	w.changes = changes
 	after := w.seen
-	e.client.spawn(func() { e.client.watchRecord(ctx, e.key, after, changes) })
+	epoch := w.epoch
+	e.client.spawn(func() { e.client.watchRecord(ctx, epoch, e.key, after, changes) })
 }
 
 // noteWritten records a successful write.
@@ -67,14 +70,15 @@ func (w *instanceWriter) noteWritten(e *Ephemeral, s *session, value []byte, rev
 	needsWatch := w.seen == 0 || revision <= w.seen
 	w.known = KeyValue{Value: value, Owner: s.id, ModRevision: revision}
 	w.seen = revision
+	w.epoch = s.epoch
 	w.unconfirmed = map[ownedValue]bool{}
 	if needsWatch {
 		w.startWatch(e)
 	}
 }
 
-// watchRecord sends the changes of a key after a revision to the channel, until the context ends.
-func (c *Client) watchRecord(ctx context.Context, key string, after uint64, changes chan<- recordChange) {
+// watchRecord sends the changes of a key after a revision to the channel, until the context or the epoch ends.
+func (c *Client) watchRecord(ctx context.Context, epoch *clusterEpoch, key string, after uint64, changes chan<- recordChange) {
 	send := func(change recordChange) {
 		after = change.revision
 		select {
@@ -107,8 +111,8 @@ func (c *Client) watchRecord(ctx context.Context, key string, after uint64, chan
 	}
 	for {
 		create := &pb.WatchCreate{Range: singleKey(key), StartRevision: after + 1, Resync: true}
-		err := c.watchFrames(ctx, create, handle)
-		if c.interruption(ctx, nil) != nil {
+		err := c.watchFrames(ctx, epoch, create, handle)
+		if err.newEpoch || c.interruption(ctx, nil) != nil {
 			return
 		}
 		c.warnOfRetry("oarlock: cannot watch the record of an instance; trying again", "key", key, "error", err.Message)
@@ -153,6 +157,11 @@ func (w *instanceWriter) apply(e *Ephemeral, change recordChange) bool {
 
 // rewrite makes every write but the first.
 func (w *instanceWriter) rewrite(e *Ephemeral, s *session, own []byte) *Error {
+	if w.epoch != s.epoch {
+		if err := w.enterEpoch(e, s); err != nil {
+			return err
+		}
+	}
 	for {
 		if w.missingOwner == s.id {
 			return w.endIfSessionLives(e, s)
@@ -179,10 +188,40 @@ func (w *instanceWriter) rewrite(e *Ephemeral, s *session, own []byte) *Error {
 			}
 			return nil
 		}
-		if err := w.catchUp(e); err != nil {
+		if err := w.catchUp(e, s); err != nil {
 			return err
 		}
 	}
+}
+
+// enterEpoch reads the record after a recovery or a replacement, and watches it from there. An operator's override stays.
+func (w *instanceWriter) enterEpoch(e *Ephemeral, s *session) *Error {
+	change, err := e.client.readRecord(s.ctx, e.key)
+	if err != nil {
+		return err
+	}
+	isOwn := !w.isReplaced && w.epoch.replacements == s.epoch.replacements && change.record.Owner == w.known.Owner
+	w.isReplaced = change.record.ModRevision != 0 && !isOwn
+	w.epoch = s.epoch
+	w.known = change.record
+	w.seen = change.revision
+	w.missingOwner = 0
+	clear(w.unconfirmed)
+	w.startWatch(e)
+	return nil
+}
+
+func (c *Client) readRecord(ctx context.Context, key string) (recordChange, *Error) {
+	request := &pb.RangeRequest{Range: singleKey(key), Options: new(pb.ReadOptions)}
+	response := new(pb.RangeResponse)
+	if err := c.read(ctx, pb.Kv_Range_FullMethodName, request, request.Options, response); err != nil {
+		return recordChange{}, err
+	}
+	change := recordChange{revision: response.GetHeader().GetRevision()}
+	for _, record := range response.GetRecords() {
+		change.record = decodeKeyValue(record)
+	}
+	return change, nil
 }
 
 // endIfSessionLives ends the Ephemeral if the session has outlived its key, which only a deregistration explains. It never
@@ -203,20 +242,15 @@ func deregisteredError(key string) *Error {
 }
 
 // catchUp takes in a change that has made a write fail.
-func (w *instanceWriter) catchUp(e *Ephemeral) *Error {
+func (w *instanceWriter) catchUp(e *Ephemeral, s *session) *Error {
 	select {
 	case change := <-w.changes:
 		w.apply(e, change)
 	case <-time.After(catchUpTimeout):
 		// The change is not in the history that the watch follows, for example because the cluster was founded anew.
-		request := &pb.RangeRequest{Range: singleKey(e.key), Options: new(pb.ReadOptions)}
-		response := new(pb.RangeResponse)
-		if err := e.client.read(e.ctx, pb.Kv_Range_FullMethodName, request, request.Options, response); err != nil {
+		change, err := e.client.readRecord(e.ctx, e.key)
+		if err != nil {
 			return err
-		}
-		change := recordChange{revision: response.GetHeader().GetRevision()}
-		for _, record := range response.GetRecords() {
-			change.record = decodeKeyValue(record)
 		}
 		if change.revision <= w.seen {
 			w.known = KeyValue{}
@@ -224,6 +258,8 @@ func (w *instanceWriter) catchUp(e *Ephemeral) *Error {
 		}
 		w.apply(e, change)
 		w.startWatch(e)
+	case <-s.ctx.Done():
+		return e.client.interruption(s.ctx, nil)
 	case <-e.ctx.Done():
 	}
 	return e.client.interruption(e.ctx, nil)

@@ -34,26 +34,7 @@ func (c *Client) Routes(ctx context.Context, pool string) (*Routes, error) {
 	r.replace(nil)
 	filled := r.changed.wait()
 	var last atomic.Pointer[Error]
-	r.start(c, "routing table", pool, func(ctx context.Context) *Error {
-		isFirst := true
-		return stream[pb.RouteResponse]{
-			method:  pb.Pools_Route_FullMethodName,
-			silence: routeSilence,
-			request: func() proto.Message { return &pb.RouteRequest{Pool: []byte(pool), After: r.Revision()} },
-			handle: func(response *pb.RouteResponse) *Error {
-				// A member that is cut off also begins with "unchanged".
-				if !isFirst || !response.GetUnchanged() {
-					r.confirm()
-				}
-				isFirst = false
-				return r.apply(response)
-			},
-			broken: func(err *Error) {
-				isFirst = true
-				last.Store(err)
-			},
-		}.follow(ctx, c)
-	})
+	r.start(c, "routing table", pool, func(ctx context.Context) *Error { return r.follow(ctx, pool, &last) })
 	var err error
 	select {
 	case <-filled:
@@ -71,6 +52,54 @@ func (c *Client) Routes(ctx context.Context, pool string) (*Routes, error) {
 		return nil, err
 	}
 	return r, nil
+}
+
+// follow applies the changes of the table. It stores each failure of the stream in last.
+func (r *Routes) follow(ctx context.Context, pool string, last *atomic.Pointer[Error]) *Error {
+	isFirst := true
+	// The version of a table means nothing in another epoch.
+	var tableEpoch, streamEpoch *clusterEpoch
+	changes := stream[pb.RouteResponse]{
+		method:  pb.Pools_Route_FullMethodName,
+		silence: routeSilence,
+		admit: func(epoch *clusterEpoch) *Error {
+			streamEpoch = epoch
+			return nil
+		},
+		request: func() proto.Message {
+			request := &pb.RouteRequest{Pool: []byte(pool)}
+			if tableEpoch == streamEpoch {
+				request.After = r.Revision()
+			}
+			return request
+		},
+		handle: func(response *pb.RouteResponse) *Error {
+			// A member that is cut off also begins with "unchanged".
+			if !isFirst || !response.GetUnchanged() {
+				r.confirm()
+			}
+			isFirst = false
+			tableEpoch = streamEpoch
+			return r.apply(response)
+		},
+		broken: func(err *Error) {
+			isFirst = true
+			last.Store(err)
+		},
+	}
+	for isEmptied := false; ; {
+		before := tableEpoch
+		err := changes.follow(ctx, r.client)
+		if tableEpoch == nil || tableEpoch == streamEpoch || err.details.GetPool().GetReason() != pb.PoolRefusal_POOL_NOT_FOUND {
+			return err
+		}
+		// The next cluster does not have the pool yet, so its shards have no owners.
+		if !isEmptied || tableEpoch != before {
+			r.apply(&pb.RouteResponse{Kind: &pb.RouteResponse_Table{}})
+			isEmptied = true
+		}
+		r.client.sleep(ctx, retryPause)
+	}
 }
 
 // Owner returns the owner of a shard, and reports whether it has one.

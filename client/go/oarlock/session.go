@@ -22,6 +22,7 @@ type session struct {
 	id        uint64
 	secret    []byte
 	clusterID uint64
+	epoch     *clusterEpoch
 	timeout   time.Duration
 
 	// ctx ends with the session.
@@ -51,28 +52,45 @@ func (c *Client) currentSession(ctx context.Context) (*session, *Error) {
 		return s, nil
 	}
 
+	for {
+		s, err := c.openSession(ctx, &pb.OpenSessionRequest{TimeoutMs: uint64(c.config.SessionTimeout.Milliseconds())})
+		if err != nil {
+			return nil, err
+		}
+		if c.useSession(s) {
+			return s, nil
+		}
+		s.cancel()
+		if c.ctx.Err() != nil {
+			return nil, closedError("the client")
+		}
+	}
+}
+
+// openSession opens a session that nothing keeps alive yet. The caller must end it.
+func (c *Client) openSession(ctx context.Context, request *pb.OpenSessionRequest) (*session, *Error) {
 	// An attempt whose response is lost leaves an empty session behind, which expires.
 	response := new(pb.OpenSessionResponse)
-	err := c.invoke(ctx, &call{
-		method:   pb.Sessions_Open_FullMethodName,
-		request:  &pb.OpenSessionRequest{TimeoutMs: uint64(c.config.SessionTimeout.Milliseconds())},
-		response: response,
-		deadline: c.callDeadline(),
-	})
-	if err != nil {
+	open := &call{method: pb.Sessions_Open_FullMethodName, request: request, response: response, deadline: c.callDeadline()}
+	if err := c.invoke(ctx, open); err != nil {
 		return nil, err
 	}
 	s := newSession(c, response)
+	s.epoch = open.answeredIn
+	return s, nil
+}
+
+// useSession makes a session the client's, unless the client is closed or has left the session's cluster.
+func (c *Client) useSession(s *session) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.ctx.Err() != nil {
-		s.cancel()
-		return nil, closedError("the client")
+	if c.ctx.Err() != nil || s.epoch != c.epoch.Load() {
+		return false
 	}
 	c.session.Store(s)
 	c.goroutines.Go(s.keepAlive)
 	c.goroutines.Go(s.watchValidity)
-	return s, nil
+	return true
 }
 
 // awaitSession is like currentSession, but continues through outages.
@@ -110,15 +128,26 @@ func newSession(c *Client, opened *pb.OpenSessionResponse) *session {
 // endIfGone ends the session if the response to one of its requests shows that it is over, and reports whether it did.
 // Another cluster id means that another site has taken over, which may have lost grants. The session then expires there.
 func (s *session) endIfGone(header *pb.Header, err *Error) bool {
-	isUnknownThere := err != nil && err.hasCode(pb.ErrorCode_SESSION_NOT_FOUND)
+	isUnknownThere := err != nil && (err.hasCode(pb.ErrorCode_SESSION_NOT_FOUND) || err.newEpoch)
 	isOtherCluster := err == nil && header.GetClusterId() != 0 && header.GetClusterId() != s.clusterID
 	if !isUnknownThere && !isOtherCluster {
 		return false
 	}
+	s.expire()
+	return true
+}
+
+func (s *session) expire() {
 	if s.end(CauseExpired) {
 		s.client.log().Warn("oarlock: the session has expired", "session", s.id)
 	}
-	return true
+}
+
+// report tells the hooks of a new state, if this is the client's own session.
+func (s *session) report(state SessionState) {
+	if s.client.session.Load() == s {
+		s.client.hooks.sessionChanged(state)
+	}
 }
 
 func (s *session) extendValidity(until time.Duration) {
@@ -132,6 +161,7 @@ func (s *session) extendValidity(until time.Duration) {
 	s.validUntil.Store(int64(until))
 	if !wasValid {
 		s.becameValid.notify()
+		s.report(SessionValid)
 	}
 }
 
@@ -139,6 +169,9 @@ func (s *session) extendValidity(until time.Duration) {
 func (s *session) checkValidityLocked() bool {
 	if bootTime() < time.Duration(s.validUntil.Load()) {
 		return true
+	}
+	if s.validUntil.Load() != 0 {
+		s.report(SessionUnconfirmed)
 	}
 	s.loseHoldsLocked(CauseUnconfirmed)
 	return false
@@ -184,6 +217,7 @@ func (s *session) end(cause string) bool {
 	}
 	s.endCause = cause
 	s.loseHoldsLocked(cause)
+	s.report(SessionNone)
 	s.cancel()
 	return true
 }
@@ -198,8 +232,9 @@ func (s *session) closeAtCluster(ctx context.Context) *Error {
 		deadline: time.Now().Add(min(c.config.Timeout, s.timeout)),
 		control:  true,
 		closing:  true,
+		epoch:    s.epoch,
 	})
-	if err == nil || err.hasCode(pb.ErrorCode_SESSION_NOT_FOUND) {
+	if err == nil || err.newEpoch || err.hasCode(pb.ErrorCode_SESSION_NOT_FOUND) {
 		return nil
 	}
 	return sessionLeftOpen(err.Message, ctx.Err())

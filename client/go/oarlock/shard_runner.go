@@ -183,7 +183,7 @@ func (r *shardRunner) getReady(ctx context.Context, s *session) {
 			Shards:   [][]byte{[]byte(r.name)},
 			Options:  new(pb.WriteOptions),
 		}
-		err := r.client.write(ctx, pb.Pools_Ready_FullMethodName, request, request.Options, new(pb.PoolResponse))
+		err := s.write(ctx, pb.Pools_Ready_FullMethodName, request, request.Options, new(pb.PoolResponse))
 		isNeeded = r.mustRepeat(ctx, s, err)
 	}
 }
@@ -197,7 +197,7 @@ func (r *shardRunner) release(ctx context.Context, s *session, epoch uint64) {
 		Shards:   []*pb.OwnedShard{{Shard: []byte(r.name), Epoch: epoch}},
 		Options:  new(pb.WriteOptions),
 	}
-	err := r.client.write(ctx, pb.Pools_Release_FullMethodName, request, request.Options, new(pb.PoolResponse))
+	err := s.write(ctx, pb.Pools_Release_FullMethodName, request, request.Options, new(pb.PoolResponse))
 	if r.mustRepeat(ctx, s, err) {
 		return
 	}

@@ -74,6 +74,7 @@ func (c *Client) close(ctx context.Context, closeSession func(*session) *Error) 
 		return c.closeFailure
 	}
 	defer close(c.closed)
+	c.hooks.sessionChanged(SessionClosed)
 
 	// The program hears of the loss before the cluster can grant its locks to others.
 	wasAlive := s != nil && s.end(CauseClosed)

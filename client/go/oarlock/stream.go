@@ -33,6 +33,8 @@ type stream[T any] struct {
 	silence time.Duration
 	// urgent is true for a stream on which holds depend. It does not wait for its turn to open.
 	urgent bool
+	// admit, if set, is called before the stream opens at a member. An error ends the stream.
+	admit func(*clusterEpoch) *Error
 	// request returns the request for the next member.
 	request func() proto.Message
 	// handle processes a message. The next one is read only when it has returned.
@@ -90,10 +92,9 @@ func (s stream[T]) followOnce(ctx context.Context, c *Client, run *streamRun) *E
 	// A stream that cannot open keeps its turn during the pause, so the others sleep through an outage.
 	defer run.endTurn()
 
+	l, err := c.linkFor(ctx, new(call), nil)
 	token := c.login.current()
-	l, err := c.members.use()
 	if err == nil {
-		c.startDiscovery()
 		// A stream ends when its link is retired, so it does not keep the link open.
 		c.members.done(l)
 		err = s.receive(ctx, l, token, run)
@@ -125,6 +126,11 @@ func (s stream[T]) followOnce(ctx context.Context, c *Client, run *streamRun) *E
 
 // receive runs the stream at one member.
 func (s stream[T]) receive(ctx context.Context, l *link, token *loginToken, run *streamRun) *Error {
+	if s.admit != nil {
+		if err := s.admit(l.epoch); err != nil {
+			return err
+		}
+	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(l.ctx, func() { cancel(nil) })()
@@ -133,7 +139,7 @@ func (s stream[T]) receive(ctx context.Context, l *link, token *loginToken, run 
 
 	// A watch ends when the client closes its direction of the stream.
 	description := &grpc.StreamDesc{ServerStreams: true, ClientStreams: s.method == pb.Watch_Watch_FullMethodName}
-	messages, err := l.calls.NewStream(token.attach(ctx), description, s.method)
+	messages, err := l.calls.NewStream(l.attach(ctx, token), description, s.method)
 	if err != nil {
 		switch context.Cause(ctx) {
 		case errStreamStalled:

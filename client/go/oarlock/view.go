@@ -110,41 +110,74 @@ type prefixView[T any] struct {
 
 // open reads the keys, and then follows them in the background.
 func (v *prefixView[T]) open(ctx context.Context, c *Client, kind, name, prefix string) error {
-	records, revision, err := c.Range(ctx, prefix)
+	epoch, err := v.load(ctx, c, prefix)
 	if err != nil {
 		return err
 	}
-	v.entries = make(map[string]T, len(records))
-	v.revision = revision
-	for _, record := range records {
-		v.store(v.entries, record)
-	}
-	v.start(c, kind, name, func(ctx context.Context) *Error {
-		// A resync replaces the content only when all its pages are there.
-		resync := map[string]T{}
-		create := &pb.WatchCreate{Range: prefixRange(prefix), StartRevision: revision + 1, Resync: true}
-		return c.watchFrames(ctx, create, func(frame *pb.WatchFrame) bool {
-			switch kind := frame.GetKind().(type) {
-			case *pb.WatchFrame_Created_:
-				// This confirms nothing, because a member that is cut off creates watches, too.
-				clear(resync)
-			case *pb.WatchFrame_Progress_:
-				v.confirm()
-			case *pb.WatchFrame_Events_:
-				v.apply(kind.Events)
-			case *pb.WatchFrame_Resync:
-				for _, record := range kind.Resync.GetRecords() {
-					v.store(resync, decodeKeyValue(record))
-				}
-				if kind.Resync.GetLast() {
-					v.replace(resync, kind.Resync.GetRevision())
-					resync = map[string]T{}
-				}
-			}
-			return true
-		})
-	})
+	v.start(c, kind, name, func(ctx context.Context) *Error { return v.follow(ctx, prefix, epoch) })
 	return nil
+}
+
+// load replaces the content with the current keys, whose revision may be lower. It returns the epoch in which it has begun.
+func (v *prefixView[T]) load(ctx context.Context, c *Client, prefix string) (*clusterEpoch, *Error) {
+	epoch := c.epoch.Load()
+	records, revision, err := c.readRange(ctx, prefix)
+	if err != nil {
+		return nil, err
+	}
+	entries := make(map[string]T, len(records))
+	for _, record := range records {
+		v.store(entries, record)
+	}
+	v.replace(entries, revision)
+	return epoch, nil
+}
+
+// follow applies the changes of the keys. It reads all keys again whenever the content is not from the client's epoch.
+func (v *prefixView[T]) follow(ctx context.Context, prefix string, epoch *clusterEpoch) *Error {
+	for {
+		var err *Error
+		if epoch != v.client.epoch.Load() {
+			// The views take turns, as they do when their streams open.
+			if !v.client.takeSlot(ctx, v.client.openingStreams, time.Time{}) {
+				return v.client.interruption(ctx, nil)
+			}
+			epoch, err = v.load(ctx, v.client, prefix)
+			<-v.client.openingStreams
+		}
+		if err == nil {
+			err = v.watch(ctx, prefix, epoch)
+		}
+		if !err.newEpoch && !err.temporary() {
+			return err
+		}
+	}
+}
+
+func (v *prefixView[T]) watch(ctx context.Context, prefix string, epoch *clusterEpoch) *Error {
+	// A resync replaces the content only when all its pages are there.
+	resync := map[string]T{}
+	create := &pb.WatchCreate{Range: prefixRange(prefix), StartRevision: v.Revision() + 1, Resync: true}
+	return v.client.watchFrames(ctx, epoch, create, func(frame *pb.WatchFrame) bool {
+		switch kind := frame.GetKind().(type) {
+		case *pb.WatchFrame_Created_:
+			// This confirms nothing, because a member that is cut off creates watches, too.
+			clear(resync)
+		case *pb.WatchFrame_Progress_:
+			v.confirm()
+		case *pb.WatchFrame_Events_:
+			v.apply(kind.Events)
+		case *pb.WatchFrame_Resync:
+			for _, record := range kind.Resync.GetRecords() {
+				v.store(resync, decodeKeyValue(record))
+			}
+			if kind.Resync.GetLast() {
+				v.replace(resync, kind.Resync.GetRevision())
+				resync = map[string]T{}
+			}
+		}
+		return true
+	})
 }
 
 func (v *prefixView[T]) store(entries map[string]T, record KeyValue) {

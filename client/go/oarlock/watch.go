@@ -38,16 +38,18 @@ func WithAfter(revision uint64) WatchOption {
 // without gaps. Without [WithAfter] it begins when the loop has reached the cluster. It reads only as fast as the loop runs.
 //
 // It continues through outages. It ends with an error when the context ends, the client is closed, or the cluster refuses
-// it. If the next changes are compacted, the error is [ErrCompacted]; read the keys again then, or use [Client.Cache].
+// it. If the next changes are compacted, or the cluster was recovered or replaced, the error is [ErrCompacted]. Read
+// the keys again then, or use [Client.Cache].
 func (c *Client) Watch(ctx context.Context, prefix string, opts ...WatchOption) iter.Seq2[[]Event, error] {
 	var settings watchSettings
 	for _, apply := range opts {
 		apply(&settings)
 	}
+	epoch := c.epoch.Load()
 	return func(yield func([]Event, error) bool) {
 		create := &pb.WatchCreate{Range: prefixRange(prefix), StartRevision: settings.start}
 		var interrupted *Error
-		err := c.watchFrames(ctx, create, func(frame *pb.WatchFrame) bool {
+		err := c.watchFrames(ctx, epoch, create, func(frame *pb.WatchFrame) bool {
 			for events := range byRevision(frame.GetEvents().GetEvents()) {
 				if interrupted = c.interruption(ctx, nil); interrupted != nil || !yield(events, nil) {
 					return false
@@ -85,19 +87,27 @@ func byRevision(encoded []*pb.WatchEvent) iter.Seq[[]Event] {
 }
 
 // watchFrames passes the frames of a watch to handle until that returns false. It resumes the watch at other members.
-func (c *Client) watchFrames(ctx context.Context, create *pb.WatchCreate, handle func(*pb.WatchFrame) bool) *Error {
+// epoch is the one to which the start revision belongs, if there is one.
+func (c *Client) watchFrames(ctx context.Context, epoch *clusterEpoch, create *pb.WatchCreate, handle func(*pb.WatchFrame) bool) *Error {
 	create.WatchId = 1
 	create.Heartbeat = true
 	start := create.StartRevision
 	return stream[pb.WatchResponse]{
 		method:  pb.Watch_Watch_FullMethodName,
 		silence: heartbeatSilence,
+		admit: func(current *clusterEpoch) *Error {
+			if start == 0 {
+				epoch = current
+			}
+			return epoch.admitOnly(current)
+		},
 		request: func() proto.Message {
 			resumed := proto.CloneOf(create)
 			resumed.StartRevision = start
 			return &pb.WatchRequest{Request: &pb.WatchRequest_Create{Create: resumed}}
 		},
 		handle: func(response *pb.WatchResponse) *Error {
+			c.members.noteHeader(response.GetHeader())
 			frame := response.GetFrame()
 			switch {
 			case response.GetRefused() != nil:

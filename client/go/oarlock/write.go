@@ -26,7 +26,7 @@ const (
 type WriteOption func(*writeSettings)
 
 type writeSettings struct {
-	guards         []Guard
+	guards         []Guarder
 	covered        bool
 	idempotencyKey string
 }
@@ -35,7 +35,7 @@ type writeSettings struct {
 // [Guard] is current. The cluster decides this, so the write is sent even if the client has reported a loss. With several
 // guards, all must be current.
 func WithGuard(guard Guarder) WriteOption {
-	return func(s *writeSettings) { s.guards = append(s.guards, guardOf(guard)) }
+	return func(s *writeSettings) { s.guards = append(s.guards, guard) }
 }
 
 // WithCovered makes the call wait until the write survives the loss of a site. See [Client.WaitUntilCovered]. It costs
@@ -48,8 +48,8 @@ func WithCovered() WriteOption {
 // gets the outcome of the first, for a minute or twice the client's timeout, whichever is longer. Without this option,
 // each call has a random key for its own retries.
 //
-// Use a new key for each write. The cluster does not compare the requests, so a different write with a used key is not executed,
-// and may report success.
+// Use a new key for each write. A different write with a used key is not executed, and gets the outcome of the first. The client
+// then logs a warning, if all members have release 0.5.
 func WithIdempotencyKey(key string) WriteOption {
 	return func(s *writeSettings) { s.idempotencyKey = key }
 }
@@ -66,21 +66,29 @@ func (c *Client) writeWith(ctx context.Context, method string, request proto.Mes
 	for _, apply := range opts {
 		apply(&settings)
 	}
+	write := &call{method: method, request: request, write: options, deadline: c.callDeadline()}
 	for _, guard := range settings.guards {
-		encoded, err := guard.encode()
+		encoded, err := guardOf(guard).encode()
 		if err != nil {
 			return err
 		}
 		options.Guards = append(options.Guards, encoded)
+		if epoch := c.epochOf(guard); epoch != nil && (write.holdEpoch == nil || epoch.replacements < write.holdEpoch.replacements) {
+			write.holdEpoch = epoch
+		}
 	}
 	if settings.idempotencyKey != "" {
 		options.Idempotency = &pb.IdempotencyKey{Key: []byte(settings.idempotencyKey)}
+		options.DetectReuse = true
 	}
-	if err := c.write(ctx, method, request, options, response); err != nil {
+	if err := c.invokeWrite(ctx, write, response); err != nil {
 		return err
 	}
+	if response.GetHeader().GetKeyReused() {
+		c.log().Warn("oarlock: a write was not executed, because its idempotency key belongs to another write", "key", settings.idempotencyKey)
+	}
 	if header := response.GetHeader(); settings.covered && header.GetSeveralSites() {
-		return c.waitUntilCovered(ctx, header.GetRevision())
+		return c.waitUntilCovered(ctx, header.GetRevision(), write.answeredIn)
 	}
 	return nil
 }
@@ -88,6 +96,12 @@ func (c *Client) writeWith(ctx context.Context, method string, request proto.Mes
 // write makes a write that happens at most once. options must be part of the request.
 func (c *Client) write(ctx context.Context, method string, request proto.Message, options *pb.WriteOptions, response responseWithHeader) *Error {
 	return c.invokeWrite(ctx, &call{method: method, request: request, write: options, deadline: c.callDeadline()}, response)
+}
+
+// write makes a write that names the session, and so must not reach a cluster that has taken the place of the session's.
+func (s *session) write(ctx context.Context, method string, request proto.Message, options *pb.WriteOptions, response responseWithHeader) *Error {
+	write := &call{method: method, request: request, write: options, deadline: s.client.callDeadline(), epoch: s.epoch}
+	return s.client.invokeWrite(ctx, write, response)
 }
 
 // writeUntilSettled repeats a write until it succeeds, fails for good, or is interrupted. Unless it is interrupted, no
@@ -112,21 +126,40 @@ func (c *Client) invokeWrite(ctx context.Context, call *call, response responseW
 	}
 	// A large request that is cut off on its way would have an unknown outcome.
 	call.extraTime = time.Duration(size>>20) * time.Second
-	if !c.logTime.known() {
-		// After other errors, the write itself tells best why this caller is refused.
-		if _, err := c.listMembers(ctx, call.deadline); err != nil && (err.Kind == ErrNotProposed || err.loginFailed) {
-			return err
-		}
-	}
 	if call.write.Idempotency == nil {
 		call.write.Idempotency = &pb.IdempotencyKey{Key: make([]byte, 16)}
 		rand.Read(call.write.Idempotency.Key)
 	}
 	call.write.Idempotency.RetainMs = uint64(max(minRetention, 2*min(c.config.Timeout, maxRepeatTime)).Milliseconds())
+	if call.epoch != nil {
+		return c.writeInEpoch(ctx, call)
+	}
+	for {
+		// A write that may have had an effect ends as unknown instead, because the next cluster may not remember its key.
+		call.epoch = c.epoch.Load()
+		if err := c.writeInEpoch(ctx, call); err == nil || !err.newEpoch {
+			return err
+		}
+	}
+}
+
+func (c *Client) writeInEpoch(ctx context.Context, call *call) *Error {
+	if call.holdEpoch != nil && call.holdEpoch.replacements != call.epoch.replacements {
+		// The new cluster may have given the same token to somebody else.
+		return rejection(codeFenced, "the guard is from a cluster that was replaced")
+	}
+	if !call.epoch.logTime.known() {
+		start := time.Now()
+		// After other errors, the write itself tells best why this caller is refused.
+		if err := c.listMembers(ctx, call.deadline); err != nil && (err.Kind == ErrNotProposed || err.loginFailed) {
+			c.hooks.callEnded(ctx, call.method, start, err)
+			return err
+		}
+	}
 	if err := c.invoke(ctx, call); err != nil {
 		return err
 	}
-	c.logTime.set(response.GetHeader().GetLogTimeMs())
+	call.epoch.logTime.set(call.response.(responseWithHeader).GetHeader().GetLogTimeMs())
 	return nil
 }
 
@@ -140,7 +173,7 @@ func (c *Client) setWriteDeadline(call *call) {
 	if !call.deadline.IsZero() {
 		left = max(time.Until(call.deadline), 0)
 	}
-	call.write.NotAfterMs = c.logTime.after(min(left, maxRepeatTime) + deadlineMargin)
+	call.write.NotAfterMs = call.epoch.logTime.after(min(left, maxRepeatTime) + deadlineMargin)
 }
 
 // logClock estimates the time of the cluster's log, in milliseconds.
@@ -192,10 +225,10 @@ func (c *logClock) after(duration time.Duration) uint64 {
 // The error always matches [ErrUnknown]: the revision was not covered within the client's timeout, or a failover to
 // another site has lost it.
 func (c *Client) WaitUntilCovered(ctx context.Context, revision uint64) error {
-	return c.waitUntilCovered(ctx, revision).orNil()
+	return c.waitUntilCovered(ctx, revision, c.epoch.Load()).orNil()
 }
 
-func (c *Client) waitUntilCovered(ctx context.Context, revision uint64) *Error {
+func (c *Client) waitUntilCovered(ctx context.Context, revision uint64, epoch *clusterEpoch) *Error {
 	deadline := c.callDeadline()
 	for {
 		// Each request waits only briefly, so that a silent member is noticed.
@@ -208,6 +241,7 @@ func (c *Client) waitUntilCovered(ctx context.Context, revision uint64) *Error {
 			response:  response,
 			deadline:  deadline,
 			extraTime: wait,
+			epoch:     epoch,
 		})
 		switch {
 		case err != nil:

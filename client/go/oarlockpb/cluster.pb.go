@@ -71,7 +71,7 @@ func (x StatusResponse_Role) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use StatusResponse_Role.Descriptor instead.
 func (StatusResponse_Role) EnumDescriptor() ([]byte, []int) {
-	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{28, 0}
+	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{30, 0}
 }
 
 type Member struct {
@@ -1564,6 +1564,141 @@ func (x *GetAuthorityResponse) GetCertificate() []byte {
 	return nil
 }
 
+type IdentifyRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IdentifyRequest) Reset() {
+	*x = IdentifyRequest{}
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IdentifyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IdentifyRequest) ProtoMessage() {}
+
+func (x *IdentifyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IdentifyRequest.ProtoReflect.Descriptor instead.
+func (*IdentifyRequest) Descriptor() ([]byte, []int) {
+	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{27}
+}
+
+// A member refuses a call with WRONG_CLUSTER if its metadata `oarlock-cluster` differs from `LINEAGE/CLUSTER_ID`, with the
+// id in decimal.
+type IdentifyResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in StatusResponse.
+	Lineage string `protobuf:"bytes,1,opt,name=lineage,proto3" json:"lineage,omitempty"`
+	// The cluster's id before its first failover. Restores and forced recoveries change it.
+	Origin uint64 `protobuf:"varint,2,opt,name=origin,proto3" json:"origin,omitempty"`
+	// As in SiteStatusResponse.
+	Timeline  uint64 `protobuf:"varint,3,opt,name=timeline,proto3" json:"timeline,omitempty"`
+	ClusterId uint64 `protobuf:"varint,4,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Revision  uint64 `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
+	// The member knows a leader, and has no reason to refuse clients.
+	HasLeader bool `protobuf:"varint,6,opt,name=has_leader,json=hasLeader,proto3" json:"has_leader,omitempty"`
+	// Number of the cluster's members, with learners.
+	Members       uint32 `protobuf:"varint,7,opt,name=members,proto3" json:"members,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IdentifyResponse) Reset() {
+	*x = IdentifyResponse{}
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IdentifyResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IdentifyResponse) ProtoMessage() {}
+
+func (x *IdentifyResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IdentifyResponse.ProtoReflect.Descriptor instead.
+func (*IdentifyResponse) Descriptor() ([]byte, []int) {
+	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *IdentifyResponse) GetLineage() string {
+	if x != nil {
+		return x.Lineage
+	}
+	return ""
+}
+
+func (x *IdentifyResponse) GetOrigin() uint64 {
+	if x != nil {
+		return x.Origin
+	}
+	return 0
+}
+
+func (x *IdentifyResponse) GetTimeline() uint64 {
+	if x != nil {
+		return x.Timeline
+	}
+	return 0
+}
+
+func (x *IdentifyResponse) GetClusterId() uint64 {
+	if x != nil {
+		return x.ClusterId
+	}
+	return 0
+}
+
+func (x *IdentifyResponse) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *IdentifyResponse) GetHasLeader() bool {
+	if x != nil {
+		return x.HasLeader
+	}
+	return false
+}
+
+func (x *IdentifyResponse) GetMembers() uint32 {
+	if x != nil {
+		return x.Members
+	}
+	return 0
+}
+
 type StatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1572,7 +1707,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[27]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1584,7 +1719,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[27]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1597,7 +1732,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{27}
+	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{29}
 }
 
 type StatusResponse struct {
@@ -1635,7 +1770,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[28]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1647,7 +1782,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[28]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1660,7 +1795,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{28}
+	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *StatusResponse) GetHeader() *Header {
@@ -1840,7 +1975,7 @@ type Upgrade struct {
 
 func (x *Upgrade) Reset() {
 	*x = Upgrade{}
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[29]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1852,7 +1987,7 @@ func (x *Upgrade) String() string {
 func (*Upgrade) ProtoMessage() {}
 
 func (x *Upgrade) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[29]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1865,7 +2000,7 @@ func (x *Upgrade) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upgrade.ProtoReflect.Descriptor instead.
 func (*Upgrade) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{29}
+	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Upgrade) GetLevel() uint32 {
@@ -1908,7 +2043,7 @@ type Hindrance struct {
 
 func (x *Hindrance) Reset() {
 	*x = Hindrance{}
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[30]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1920,7 +2055,7 @@ func (x *Hindrance) String() string {
 func (*Hindrance) ProtoMessage() {}
 
 func (x *Hindrance) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[30]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1933,7 +2068,7 @@ func (x *Hindrance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hindrance.ProtoReflect.Descriptor instead.
 func (*Hindrance) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{30}
+	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Hindrance) GetMemberId() uint64 {
@@ -1969,7 +2104,7 @@ type PeerProgress struct {
 
 func (x *PeerProgress) Reset() {
 	*x = PeerProgress{}
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[31]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1981,7 +2116,7 @@ func (x *PeerProgress) String() string {
 func (*PeerProgress) ProtoMessage() {}
 
 func (x *PeerProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[31]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1994,7 +2129,7 @@ func (x *PeerProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerProgress.ProtoReflect.Descriptor instead.
 func (*PeerProgress) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{31}
+	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *PeerProgress) GetId() uint64 {
@@ -2035,7 +2170,7 @@ type CompactRequest struct {
 
 func (x *CompactRequest) Reset() {
 	*x = CompactRequest{}
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[32]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2047,7 +2182,7 @@ func (x *CompactRequest) String() string {
 func (*CompactRequest) ProtoMessage() {}
 
 func (x *CompactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[32]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2060,7 +2195,7 @@ func (x *CompactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactRequest.ProtoReflect.Descriptor instead.
 func (*CompactRequest) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{32}
+	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *CompactRequest) GetRevision() uint64 {
@@ -2079,7 +2214,7 @@ type CompactResponse struct {
 
 func (x *CompactResponse) Reset() {
 	*x = CompactResponse{}
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[33]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2091,7 +2226,7 @@ func (x *CompactResponse) String() string {
 func (*CompactResponse) ProtoMessage() {}
 
 func (x *CompactResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[33]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2104,7 +2239,7 @@ func (x *CompactResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactResponse.ProtoReflect.Descriptor instead.
 func (*CompactResponse) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{33}
+	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *CompactResponse) GetHeader() *Header {
@@ -2122,7 +2257,7 @@ type RotateTokenKeyRequest struct {
 
 func (x *RotateTokenKeyRequest) Reset() {
 	*x = RotateTokenKeyRequest{}
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[34]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2134,7 +2269,7 @@ func (x *RotateTokenKeyRequest) String() string {
 func (*RotateTokenKeyRequest) ProtoMessage() {}
 
 func (x *RotateTokenKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[34]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2147,7 +2282,7 @@ func (x *RotateTokenKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateTokenKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateTokenKeyRequest) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{34}
+	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 type RotateTokenKeyResponse struct {
@@ -2159,7 +2294,7 @@ type RotateTokenKeyResponse struct {
 
 func (x *RotateTokenKeyResponse) Reset() {
 	*x = RotateTokenKeyResponse{}
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[35]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2171,7 +2306,7 @@ func (x *RotateTokenKeyResponse) String() string {
 func (*RotateTokenKeyResponse) ProtoMessage() {}
 
 func (x *RotateTokenKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[35]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2184,7 +2319,7 @@ func (x *RotateTokenKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateTokenKeyResponse.ProtoReflect.Descriptor instead.
 func (*RotateTokenKeyResponse) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{35}
+	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RotateTokenKeyResponse) GetHeader() *Header {
@@ -2209,7 +2344,7 @@ type QuotaOf struct {
 
 func (x *QuotaOf) Reset() {
 	*x = QuotaOf{}
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[36]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2221,7 +2356,7 @@ func (x *QuotaOf) String() string {
 func (*QuotaOf) ProtoMessage() {}
 
 func (x *QuotaOf) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[36]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2234,7 +2369,7 @@ func (x *QuotaOf) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaOf.ProtoReflect.Descriptor instead.
 func (*QuotaOf) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{36}
+	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *QuotaOf) GetOf() isQuotaOf_Of {
@@ -2308,7 +2443,7 @@ type SetQuotaRequest struct {
 
 func (x *SetQuotaRequest) Reset() {
 	*x = SetQuotaRequest{}
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[37]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2320,7 +2455,7 @@ func (x *SetQuotaRequest) String() string {
 func (*SetQuotaRequest) ProtoMessage() {}
 
 func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[37]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2333,7 +2468,7 @@ func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*SetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{37}
+	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *SetQuotaRequest) GetOf() *QuotaOf {
@@ -2373,7 +2508,7 @@ type SetQuotaResponse struct {
 
 func (x *SetQuotaResponse) Reset() {
 	*x = SetQuotaResponse{}
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[38]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2385,7 +2520,7 @@ func (x *SetQuotaResponse) String() string {
 func (*SetQuotaResponse) ProtoMessage() {}
 
 func (x *SetQuotaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[38]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2398,7 +2533,7 @@ func (x *SetQuotaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuotaResponse.ProtoReflect.Descriptor instead.
 func (*SetQuotaResponse) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{38}
+	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SetQuotaResponse) GetHeader() *Header {
@@ -2417,7 +2552,7 @@ type RemoveQuotaRequest struct {
 
 func (x *RemoveQuotaRequest) Reset() {
 	*x = RemoveQuotaRequest{}
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[39]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2429,7 +2564,7 @@ func (x *RemoveQuotaRequest) String() string {
 func (*RemoveQuotaRequest) ProtoMessage() {}
 
 func (x *RemoveQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[39]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2442,7 +2577,7 @@ func (x *RemoveQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveQuotaRequest.ProtoReflect.Descriptor instead.
 func (*RemoveQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{39}
+	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RemoveQuotaRequest) GetOf() *QuotaOf {
@@ -2461,7 +2596,7 @@ type RemoveQuotaResponse struct {
 
 func (x *RemoveQuotaResponse) Reset() {
 	*x = RemoveQuotaResponse{}
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[40]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2473,7 +2608,7 @@ func (x *RemoveQuotaResponse) String() string {
 func (*RemoveQuotaResponse) ProtoMessage() {}
 
 func (x *RemoveQuotaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[40]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2486,7 +2621,7 @@ func (x *RemoveQuotaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveQuotaResponse.ProtoReflect.Descriptor instead.
 func (*RemoveQuotaResponse) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{40}
+	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RemoveQuotaResponse) GetHeader() *Header {
@@ -2505,7 +2640,7 @@ type ListQuotasRequest struct {
 
 func (x *ListQuotasRequest) Reset() {
 	*x = ListQuotasRequest{}
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[41]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2517,7 +2652,7 @@ func (x *ListQuotasRequest) String() string {
 func (*ListQuotasRequest) ProtoMessage() {}
 
 func (x *ListQuotasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[41]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2530,7 +2665,7 @@ func (x *ListQuotasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQuotasRequest.ProtoReflect.Descriptor instead.
 func (*ListQuotasRequest) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{41}
+	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ListQuotasRequest) GetOptions() *ReadOptions {
@@ -2550,7 +2685,7 @@ type ListQuotasResponse struct {
 
 func (x *ListQuotasResponse) Reset() {
 	*x = ListQuotasResponse{}
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[42]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2562,7 +2697,7 @@ func (x *ListQuotasResponse) String() string {
 func (*ListQuotasResponse) ProtoMessage() {}
 
 func (x *ListQuotasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[42]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2575,7 +2710,7 @@ func (x *ListQuotasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQuotasResponse.ProtoReflect.Descriptor instead.
 func (*ListQuotasResponse) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{42}
+	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ListQuotasResponse) GetHeader() *Header {
@@ -2610,7 +2745,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[43]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2622,7 +2757,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[43]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2635,7 +2770,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{43}
+	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Quota) GetOf() *QuotaOf {
@@ -2702,7 +2837,7 @@ type SnapshotRequest struct {
 
 func (x *SnapshotRequest) Reset() {
 	*x = SnapshotRequest{}
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[44]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2714,7 +2849,7 @@ func (x *SnapshotRequest) String() string {
 func (*SnapshotRequest) ProtoMessage() {}
 
 func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[44]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2727,7 +2862,7 @@ func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{44}
+	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{46}
 }
 
 type SnapshotChunk struct {
@@ -2743,7 +2878,7 @@ type SnapshotChunk struct {
 
 func (x *SnapshotChunk) Reset() {
 	*x = SnapshotChunk{}
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[45]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2755,7 +2890,7 @@ func (x *SnapshotChunk) String() string {
 func (*SnapshotChunk) ProtoMessage() {}
 
 func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[45]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2768,7 +2903,7 @@ func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunk.ProtoReflect.Descriptor instead.
 func (*SnapshotChunk) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{45}
+	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *SnapshotChunk) GetInfo() *SnapshotInfo {
@@ -2808,7 +2943,7 @@ type SnapshotInfo struct {
 
 func (x *SnapshotInfo) Reset() {
 	*x = SnapshotInfo{}
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[46]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2820,7 +2955,7 @@ func (x *SnapshotInfo) String() string {
 func (*SnapshotInfo) ProtoMessage() {}
 
 func (x *SnapshotInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_cluster_proto_msgTypes[46]
+	mi := &file_oarlock_v1_cluster_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2833,7 +2968,7 @@ func (x *SnapshotInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotInfo.ProtoReflect.Descriptor instead.
 func (*SnapshotInfo) Descriptor() ([]byte, []int) {
-	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{46}
+	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *SnapshotInfo) GetRevision() uint64 {
@@ -2983,7 +3118,18 @@ const file_oarlock_v1_cluster_proto_rawDesc = "" +
 	"\amembers\x18\x03 \x03(\v2\x12.oarlock.v1.MemberR\amembers\"\x15\n" +
 	"\x13GetAuthorityRequest\"8\n" +
 	"\x14GetAuthorityResponse\x12 \n" +
-	"\vcertificate\x18\x01 \x01(\fR\vcertificate\"\x0f\n" +
+	"\vcertificate\x18\x01 \x01(\fR\vcertificate\"\x11\n" +
+	"\x0fIdentifyRequest\"\xd4\x01\n" +
+	"\x10IdentifyResponse\x12\x18\n" +
+	"\alineage\x18\x01 \x01(\tR\alineage\x12\x16\n" +
+	"\x06origin\x18\x02 \x01(\x04R\x06origin\x12\x1a\n" +
+	"\btimeline\x18\x03 \x01(\x04R\btimeline\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x04 \x01(\x04R\tclusterId\x12\x1a\n" +
+	"\brevision\x18\x05 \x01(\x04R\brevision\x12\x1d\n" +
+	"\n" +
+	"has_leader\x18\x06 \x01(\bR\thasLeader\x12\x18\n" +
+	"\amembers\x18\a \x01(\rR\amembers\"\x0f\n" +
 	"\rStatusRequest\"\xec\x06\n" +
 	"\x0eStatusResponse\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.oarlock.v1.HeaderR\x06header\x12\x18\n" +
@@ -3093,7 +3239,7 @@ const file_oarlock_v1_cluster_proto_rawDesc = "" +
 	"\aversion\x18\x04 \x01(\tR\aversion\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x05 \x01(\x04R\tclusterId\x12\x19\n" +
-	"\bstamp_ms\x18\x06 \x01(\x04R\astampMs2\xe4\a\n" +
+	"\bstamp_ms\x18\x06 \x01(\x04R\astampMs2\xab\b\n" +
 	"\aCluster\x12N\n" +
 	"\vListMembers\x12\x1e.oarlock.v1.ListMembersRequest\x1a\x1f.oarlock.v1.ListMembersResponse\x12H\n" +
 	"\tAddMember\x12\x1c.oarlock.v1.AddMemberRequest\x1a\x1d.oarlock.v1.AddMemberResponse\x12Q\n" +
@@ -3107,7 +3253,8 @@ const file_oarlock_v1_cluster_proto_rawDesc = "" +
 	"\x0fListInvitations\x12\".oarlock.v1.ListInvitationsRequest\x1a#.oarlock.v1.ListInvitationsResponse\x12c\n" +
 	"\x12WithdrawInvitation\x12%.oarlock.v1.WithdrawInvitationRequest\x1a&.oarlock.v1.WithdrawInvitationResponse\x129\n" +
 	"\x04Join\x12\x17.oarlock.v1.JoinRequest\x1a\x18.oarlock.v1.JoinResponse\x12Q\n" +
-	"\fGetAuthority\x12\x1f.oarlock.v1.GetAuthorityRequest\x1a .oarlock.v1.GetAuthorityResponse2\x95\x04\n" +
+	"\fGetAuthority\x12\x1f.oarlock.v1.GetAuthorityRequest\x1a .oarlock.v1.GetAuthorityResponse\x12E\n" +
+	"\bIdentify\x12\x1b.oarlock.v1.IdentifyRequest\x1a\x1c.oarlock.v1.IdentifyResponse2\x95\x04\n" +
 	"\vMaintenance\x12?\n" +
 	"\x06Status\x12\x19.oarlock.v1.StatusRequest\x1a\x1a.oarlock.v1.StatusResponse\x12B\n" +
 	"\aCompact\x12\x1a.oarlock.v1.CompactRequest\x1a\x1b.oarlock.v1.CompactResponse\x12D\n" +
@@ -3131,7 +3278,7 @@ func file_oarlock_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_oarlock_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_oarlock_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
+var file_oarlock_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
 var file_oarlock_v1_cluster_proto_goTypes = []any{
 	(StatusResponse_Role)(0),           // 0: oarlock.v1.StatusResponse.Role
 	(*Member)(nil),                     // 1: oarlock.v1.Member
@@ -3161,72 +3308,74 @@ var file_oarlock_v1_cluster_proto_goTypes = []any{
 	(*JoinResponse)(nil),               // 25: oarlock.v1.JoinResponse
 	(*GetAuthorityRequest)(nil),        // 26: oarlock.v1.GetAuthorityRequest
 	(*GetAuthorityResponse)(nil),       // 27: oarlock.v1.GetAuthorityResponse
-	(*StatusRequest)(nil),              // 28: oarlock.v1.StatusRequest
-	(*StatusResponse)(nil),             // 29: oarlock.v1.StatusResponse
-	(*Upgrade)(nil),                    // 30: oarlock.v1.Upgrade
-	(*Hindrance)(nil),                  // 31: oarlock.v1.Hindrance
-	(*PeerProgress)(nil),               // 32: oarlock.v1.PeerProgress
-	(*CompactRequest)(nil),             // 33: oarlock.v1.CompactRequest
-	(*CompactResponse)(nil),            // 34: oarlock.v1.CompactResponse
-	(*RotateTokenKeyRequest)(nil),      // 35: oarlock.v1.RotateTokenKeyRequest
-	(*RotateTokenKeyResponse)(nil),     // 36: oarlock.v1.RotateTokenKeyResponse
-	(*QuotaOf)(nil),                    // 37: oarlock.v1.QuotaOf
-	(*SetQuotaRequest)(nil),            // 38: oarlock.v1.SetQuotaRequest
-	(*SetQuotaResponse)(nil),           // 39: oarlock.v1.SetQuotaResponse
-	(*RemoveQuotaRequest)(nil),         // 40: oarlock.v1.RemoveQuotaRequest
-	(*RemoveQuotaResponse)(nil),        // 41: oarlock.v1.RemoveQuotaResponse
-	(*ListQuotasRequest)(nil),          // 42: oarlock.v1.ListQuotasRequest
-	(*ListQuotasResponse)(nil),         // 43: oarlock.v1.ListQuotasResponse
-	(*Quota)(nil),                      // 44: oarlock.v1.Quota
-	(*SnapshotRequest)(nil),            // 45: oarlock.v1.SnapshotRequest
-	(*SnapshotChunk)(nil),              // 46: oarlock.v1.SnapshotChunk
-	(*SnapshotInfo)(nil),               // 47: oarlock.v1.SnapshotInfo
-	(*ReadOptions)(nil),                // 48: oarlock.v1.ReadOptions
-	(*Header)(nil),                     // 49: oarlock.v1.Header
+	(*IdentifyRequest)(nil),            // 28: oarlock.v1.IdentifyRequest
+	(*IdentifyResponse)(nil),           // 29: oarlock.v1.IdentifyResponse
+	(*StatusRequest)(nil),              // 30: oarlock.v1.StatusRequest
+	(*StatusResponse)(nil),             // 31: oarlock.v1.StatusResponse
+	(*Upgrade)(nil),                    // 32: oarlock.v1.Upgrade
+	(*Hindrance)(nil),                  // 33: oarlock.v1.Hindrance
+	(*PeerProgress)(nil),               // 34: oarlock.v1.PeerProgress
+	(*CompactRequest)(nil),             // 35: oarlock.v1.CompactRequest
+	(*CompactResponse)(nil),            // 36: oarlock.v1.CompactResponse
+	(*RotateTokenKeyRequest)(nil),      // 37: oarlock.v1.RotateTokenKeyRequest
+	(*RotateTokenKeyResponse)(nil),     // 38: oarlock.v1.RotateTokenKeyResponse
+	(*QuotaOf)(nil),                    // 39: oarlock.v1.QuotaOf
+	(*SetQuotaRequest)(nil),            // 40: oarlock.v1.SetQuotaRequest
+	(*SetQuotaResponse)(nil),           // 41: oarlock.v1.SetQuotaResponse
+	(*RemoveQuotaRequest)(nil),         // 42: oarlock.v1.RemoveQuotaRequest
+	(*RemoveQuotaResponse)(nil),        // 43: oarlock.v1.RemoveQuotaResponse
+	(*ListQuotasRequest)(nil),          // 44: oarlock.v1.ListQuotasRequest
+	(*ListQuotasResponse)(nil),         // 45: oarlock.v1.ListQuotasResponse
+	(*Quota)(nil),                      // 46: oarlock.v1.Quota
+	(*SnapshotRequest)(nil),            // 47: oarlock.v1.SnapshotRequest
+	(*SnapshotChunk)(nil),              // 48: oarlock.v1.SnapshotChunk
+	(*SnapshotInfo)(nil),               // 49: oarlock.v1.SnapshotInfo
+	(*ReadOptions)(nil),                // 50: oarlock.v1.ReadOptions
+	(*Header)(nil),                     // 51: oarlock.v1.Header
 }
 var file_oarlock_v1_cluster_proto_depIdxs = []int32{
-	48, // 0: oarlock.v1.ListMembersRequest.options:type_name -> oarlock.v1.ReadOptions
-	49, // 1: oarlock.v1.ListMembersResponse.header:type_name -> oarlock.v1.Header
+	50, // 0: oarlock.v1.ListMembersRequest.options:type_name -> oarlock.v1.ReadOptions
+	51, // 1: oarlock.v1.ListMembersResponse.header:type_name -> oarlock.v1.Header
 	1,  // 2: oarlock.v1.ListMembersResponse.members:type_name -> oarlock.v1.Member
-	49, // 3: oarlock.v1.AddMemberResponse.header:type_name -> oarlock.v1.Header
+	51, // 3: oarlock.v1.AddMemberResponse.header:type_name -> oarlock.v1.Header
 	1,  // 4: oarlock.v1.AddMemberResponse.member:type_name -> oarlock.v1.Member
 	1,  // 5: oarlock.v1.AddMemberResponse.members:type_name -> oarlock.v1.Member
-	49, // 6: oarlock.v1.RemoveMemberResponse.header:type_name -> oarlock.v1.Header
+	51, // 6: oarlock.v1.RemoveMemberResponse.header:type_name -> oarlock.v1.Header
 	1,  // 7: oarlock.v1.RemoveMemberResponse.members:type_name -> oarlock.v1.Member
-	49, // 8: oarlock.v1.PromoteMemberResponse.header:type_name -> oarlock.v1.Header
+	51, // 8: oarlock.v1.PromoteMemberResponse.header:type_name -> oarlock.v1.Header
 	1,  // 9: oarlock.v1.PromoteMemberResponse.members:type_name -> oarlock.v1.Member
-	49, // 10: oarlock.v1.UpdateMemberResponse.header:type_name -> oarlock.v1.Header
+	51, // 10: oarlock.v1.UpdateMemberResponse.header:type_name -> oarlock.v1.Header
 	1,  // 11: oarlock.v1.UpdateMemberResponse.members:type_name -> oarlock.v1.Member
-	49, // 12: oarlock.v1.MoveLeaderResponse.header:type_name -> oarlock.v1.Header
-	49, // 13: oarlock.v1.InviteMemberResponse.header:type_name -> oarlock.v1.Header
+	51, // 12: oarlock.v1.MoveLeaderResponse.header:type_name -> oarlock.v1.Header
+	51, // 13: oarlock.v1.InviteMemberResponse.header:type_name -> oarlock.v1.Header
 	16, // 14: oarlock.v1.InviteMemberResponse.invited:type_name -> oarlock.v1.NewInvitation
 	19, // 15: oarlock.v1.NewInvitation.invitation:type_name -> oarlock.v1.Invitation
-	49, // 16: oarlock.v1.ReplaceMemberResponse.header:type_name -> oarlock.v1.Header
+	51, // 16: oarlock.v1.ReplaceMemberResponse.header:type_name -> oarlock.v1.Header
 	16, // 17: oarlock.v1.ReplaceMemberResponse.invited:type_name -> oarlock.v1.NewInvitation
 	1,  // 18: oarlock.v1.ReplaceMemberResponse.members:type_name -> oarlock.v1.Member
-	48, // 19: oarlock.v1.ListInvitationsRequest.options:type_name -> oarlock.v1.ReadOptions
-	49, // 20: oarlock.v1.ListInvitationsResponse.header:type_name -> oarlock.v1.Header
+	50, // 19: oarlock.v1.ListInvitationsRequest.options:type_name -> oarlock.v1.ReadOptions
+	51, // 20: oarlock.v1.ListInvitationsResponse.header:type_name -> oarlock.v1.Header
 	19, // 21: oarlock.v1.ListInvitationsResponse.invitations:type_name -> oarlock.v1.Invitation
-	49, // 22: oarlock.v1.WithdrawInvitationResponse.header:type_name -> oarlock.v1.Header
-	49, // 23: oarlock.v1.JoinResponse.header:type_name -> oarlock.v1.Header
+	51, // 22: oarlock.v1.WithdrawInvitationResponse.header:type_name -> oarlock.v1.Header
+	51, // 23: oarlock.v1.JoinResponse.header:type_name -> oarlock.v1.Header
 	1,  // 24: oarlock.v1.JoinResponse.member:type_name -> oarlock.v1.Member
 	1,  // 25: oarlock.v1.JoinResponse.members:type_name -> oarlock.v1.Member
-	49, // 26: oarlock.v1.StatusResponse.header:type_name -> oarlock.v1.Header
+	51, // 26: oarlock.v1.StatusResponse.header:type_name -> oarlock.v1.Header
 	0,  // 27: oarlock.v1.StatusResponse.role:type_name -> oarlock.v1.StatusResponse.Role
-	32, // 28: oarlock.v1.StatusResponse.peers:type_name -> oarlock.v1.PeerProgress
-	30, // 29: oarlock.v1.StatusResponse.upgrade:type_name -> oarlock.v1.Upgrade
-	31, // 30: oarlock.v1.Upgrade.waits_for:type_name -> oarlock.v1.Hindrance
-	49, // 31: oarlock.v1.CompactResponse.header:type_name -> oarlock.v1.Header
-	49, // 32: oarlock.v1.RotateTokenKeyResponse.header:type_name -> oarlock.v1.Header
-	37, // 33: oarlock.v1.SetQuotaRequest.of:type_name -> oarlock.v1.QuotaOf
-	49, // 34: oarlock.v1.SetQuotaResponse.header:type_name -> oarlock.v1.Header
-	37, // 35: oarlock.v1.RemoveQuotaRequest.of:type_name -> oarlock.v1.QuotaOf
-	49, // 36: oarlock.v1.RemoveQuotaResponse.header:type_name -> oarlock.v1.Header
-	48, // 37: oarlock.v1.ListQuotasRequest.options:type_name -> oarlock.v1.ReadOptions
-	49, // 38: oarlock.v1.ListQuotasResponse.header:type_name -> oarlock.v1.Header
-	44, // 39: oarlock.v1.ListQuotasResponse.quotas:type_name -> oarlock.v1.Quota
-	37, // 40: oarlock.v1.Quota.of:type_name -> oarlock.v1.QuotaOf
-	47, // 41: oarlock.v1.SnapshotChunk.info:type_name -> oarlock.v1.SnapshotInfo
+	34, // 28: oarlock.v1.StatusResponse.peers:type_name -> oarlock.v1.PeerProgress
+	32, // 29: oarlock.v1.StatusResponse.upgrade:type_name -> oarlock.v1.Upgrade
+	33, // 30: oarlock.v1.Upgrade.waits_for:type_name -> oarlock.v1.Hindrance
+	51, // 31: oarlock.v1.CompactResponse.header:type_name -> oarlock.v1.Header
+	51, // 32: oarlock.v1.RotateTokenKeyResponse.header:type_name -> oarlock.v1.Header
+	39, // 33: oarlock.v1.SetQuotaRequest.of:type_name -> oarlock.v1.QuotaOf
+	51, // 34: oarlock.v1.SetQuotaResponse.header:type_name -> oarlock.v1.Header
+	39, // 35: oarlock.v1.RemoveQuotaRequest.of:type_name -> oarlock.v1.QuotaOf
+	51, // 36: oarlock.v1.RemoveQuotaResponse.header:type_name -> oarlock.v1.Header
+	50, // 37: oarlock.v1.ListQuotasRequest.options:type_name -> oarlock.v1.ReadOptions
+	51, // 38: oarlock.v1.ListQuotasResponse.header:type_name -> oarlock.v1.Header
+	46, // 39: oarlock.v1.ListQuotasResponse.quotas:type_name -> oarlock.v1.Quota
+	39, // 40: oarlock.v1.Quota.of:type_name -> oarlock.v1.QuotaOf
+	49, // 41: oarlock.v1.SnapshotChunk.info:type_name -> oarlock.v1.SnapshotInfo
 	2,  // 42: oarlock.v1.Cluster.ListMembers:input_type -> oarlock.v1.ListMembersRequest
 	4,  // 43: oarlock.v1.Cluster.AddMember:input_type -> oarlock.v1.AddMemberRequest
 	6,  // 44: oarlock.v1.Cluster.RemoveMember:input_type -> oarlock.v1.RemoveMemberRequest
@@ -3239,34 +3388,36 @@ var file_oarlock_v1_cluster_proto_depIdxs = []int32{
 	22, // 51: oarlock.v1.Cluster.WithdrawInvitation:input_type -> oarlock.v1.WithdrawInvitationRequest
 	24, // 52: oarlock.v1.Cluster.Join:input_type -> oarlock.v1.JoinRequest
 	26, // 53: oarlock.v1.Cluster.GetAuthority:input_type -> oarlock.v1.GetAuthorityRequest
-	28, // 54: oarlock.v1.Maintenance.Status:input_type -> oarlock.v1.StatusRequest
-	33, // 55: oarlock.v1.Maintenance.Compact:input_type -> oarlock.v1.CompactRequest
-	45, // 56: oarlock.v1.Maintenance.Snapshot:input_type -> oarlock.v1.SnapshotRequest
-	35, // 57: oarlock.v1.Maintenance.RotateTokenKey:input_type -> oarlock.v1.RotateTokenKeyRequest
-	38, // 58: oarlock.v1.Maintenance.SetQuota:input_type -> oarlock.v1.SetQuotaRequest
-	40, // 59: oarlock.v1.Maintenance.RemoveQuota:input_type -> oarlock.v1.RemoveQuotaRequest
-	42, // 60: oarlock.v1.Maintenance.ListQuotas:input_type -> oarlock.v1.ListQuotasRequest
-	3,  // 61: oarlock.v1.Cluster.ListMembers:output_type -> oarlock.v1.ListMembersResponse
-	5,  // 62: oarlock.v1.Cluster.AddMember:output_type -> oarlock.v1.AddMemberResponse
-	7,  // 63: oarlock.v1.Cluster.RemoveMember:output_type -> oarlock.v1.RemoveMemberResponse
-	9,  // 64: oarlock.v1.Cluster.PromoteMember:output_type -> oarlock.v1.PromoteMemberResponse
-	11, // 65: oarlock.v1.Cluster.UpdateMember:output_type -> oarlock.v1.UpdateMemberResponse
-	13, // 66: oarlock.v1.Cluster.MoveLeader:output_type -> oarlock.v1.MoveLeaderResponse
-	15, // 67: oarlock.v1.Cluster.InviteMember:output_type -> oarlock.v1.InviteMemberResponse
-	18, // 68: oarlock.v1.Cluster.ReplaceMember:output_type -> oarlock.v1.ReplaceMemberResponse
-	21, // 69: oarlock.v1.Cluster.ListInvitations:output_type -> oarlock.v1.ListInvitationsResponse
-	23, // 70: oarlock.v1.Cluster.WithdrawInvitation:output_type -> oarlock.v1.WithdrawInvitationResponse
-	25, // 71: oarlock.v1.Cluster.Join:output_type -> oarlock.v1.JoinResponse
-	27, // 72: oarlock.v1.Cluster.GetAuthority:output_type -> oarlock.v1.GetAuthorityResponse
-	29, // 73: oarlock.v1.Maintenance.Status:output_type -> oarlock.v1.StatusResponse
-	34, // 74: oarlock.v1.Maintenance.Compact:output_type -> oarlock.v1.CompactResponse
-	46, // 75: oarlock.v1.Maintenance.Snapshot:output_type -> oarlock.v1.SnapshotChunk
-	36, // 76: oarlock.v1.Maintenance.RotateTokenKey:output_type -> oarlock.v1.RotateTokenKeyResponse
-	39, // 77: oarlock.v1.Maintenance.SetQuota:output_type -> oarlock.v1.SetQuotaResponse
-	41, // 78: oarlock.v1.Maintenance.RemoveQuota:output_type -> oarlock.v1.RemoveQuotaResponse
-	43, // 79: oarlock.v1.Maintenance.ListQuotas:output_type -> oarlock.v1.ListQuotasResponse
-	61, // [61:80] is the sub-list for method output_type
-	42, // [42:61] is the sub-list for method input_type
+	28, // 54: oarlock.v1.Cluster.Identify:input_type -> oarlock.v1.IdentifyRequest
+	30, // 55: oarlock.v1.Maintenance.Status:input_type -> oarlock.v1.StatusRequest
+	35, // 56: oarlock.v1.Maintenance.Compact:input_type -> oarlock.v1.CompactRequest
+	47, // 57: oarlock.v1.Maintenance.Snapshot:input_type -> oarlock.v1.SnapshotRequest
+	37, // 58: oarlock.v1.Maintenance.RotateTokenKey:input_type -> oarlock.v1.RotateTokenKeyRequest
+	40, // 59: oarlock.v1.Maintenance.SetQuota:input_type -> oarlock.v1.SetQuotaRequest
+	42, // 60: oarlock.v1.Maintenance.RemoveQuota:input_type -> oarlock.v1.RemoveQuotaRequest
+	44, // 61: oarlock.v1.Maintenance.ListQuotas:input_type -> oarlock.v1.ListQuotasRequest
+	3,  // 62: oarlock.v1.Cluster.ListMembers:output_type -> oarlock.v1.ListMembersResponse
+	5,  // 63: oarlock.v1.Cluster.AddMember:output_type -> oarlock.v1.AddMemberResponse
+	7,  // 64: oarlock.v1.Cluster.RemoveMember:output_type -> oarlock.v1.RemoveMemberResponse
+	9,  // 65: oarlock.v1.Cluster.PromoteMember:output_type -> oarlock.v1.PromoteMemberResponse
+	11, // 66: oarlock.v1.Cluster.UpdateMember:output_type -> oarlock.v1.UpdateMemberResponse
+	13, // 67: oarlock.v1.Cluster.MoveLeader:output_type -> oarlock.v1.MoveLeaderResponse
+	15, // 68: oarlock.v1.Cluster.InviteMember:output_type -> oarlock.v1.InviteMemberResponse
+	18, // 69: oarlock.v1.Cluster.ReplaceMember:output_type -> oarlock.v1.ReplaceMemberResponse
+	21, // 70: oarlock.v1.Cluster.ListInvitations:output_type -> oarlock.v1.ListInvitationsResponse
+	23, // 71: oarlock.v1.Cluster.WithdrawInvitation:output_type -> oarlock.v1.WithdrawInvitationResponse
+	25, // 72: oarlock.v1.Cluster.Join:output_type -> oarlock.v1.JoinResponse
+	27, // 73: oarlock.v1.Cluster.GetAuthority:output_type -> oarlock.v1.GetAuthorityResponse
+	29, // 74: oarlock.v1.Cluster.Identify:output_type -> oarlock.v1.IdentifyResponse
+	31, // 75: oarlock.v1.Maintenance.Status:output_type -> oarlock.v1.StatusResponse
+	36, // 76: oarlock.v1.Maintenance.Compact:output_type -> oarlock.v1.CompactResponse
+	48, // 77: oarlock.v1.Maintenance.Snapshot:output_type -> oarlock.v1.SnapshotChunk
+	38, // 78: oarlock.v1.Maintenance.RotateTokenKey:output_type -> oarlock.v1.RotateTokenKeyResponse
+	41, // 79: oarlock.v1.Maintenance.SetQuota:output_type -> oarlock.v1.SetQuotaResponse
+	43, // 80: oarlock.v1.Maintenance.RemoveQuota:output_type -> oarlock.v1.RemoveQuotaResponse
+	45, // 81: oarlock.v1.Maintenance.ListQuotas:output_type -> oarlock.v1.ListQuotasResponse
+	62, // [62:82] is the sub-list for method output_type
+	42, // [42:62] is the sub-list for method input_type
 	42, // [42:42] is the sub-list for extension type_name
 	42, // [42:42] is the sub-list for extension extendee
 	0,  // [0:42] is the sub-list for field type_name
@@ -3278,20 +3429,20 @@ func file_oarlock_v1_cluster_proto_init() {
 		return
 	}
 	file_oarlock_v1_types_proto_init()
-	file_oarlock_v1_cluster_proto_msgTypes[36].OneofWrappers = []any{
+	file_oarlock_v1_cluster_proto_msgTypes[38].OneofWrappers = []any{
 		(*QuotaOf_Prefix)(nil),
 		(*QuotaOf_User)(nil),
 		(*QuotaOf_Znodes)(nil),
 	}
-	file_oarlock_v1_cluster_proto_msgTypes[37].OneofWrappers = []any{}
-	file_oarlock_v1_cluster_proto_msgTypes[43].OneofWrappers = []any{}
+	file_oarlock_v1_cluster_proto_msgTypes[39].OneofWrappers = []any{}
+	file_oarlock_v1_cluster_proto_msgTypes[45].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_oarlock_v1_cluster_proto_rawDesc), len(file_oarlock_v1_cluster_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   47,
+			NumMessages:   49,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

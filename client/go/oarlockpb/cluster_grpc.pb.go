@@ -32,6 +32,7 @@ const (
 	Cluster_WithdrawInvitation_FullMethodName = "/oarlock.v1.Cluster/WithdrawInvitation"
 	Cluster_Join_FullMethodName               = "/oarlock.v1.Cluster/Join"
 	Cluster_GetAuthority_FullMethodName       = "/oarlock.v1.Cluster/GetAuthority"
+	Cluster_Identify_FullMethodName           = "/oarlock.v1.Cluster/Identify"
 )
 
 // ClusterClient is the client API for Cluster service.
@@ -56,6 +57,8 @@ type ClusterClient interface {
 	Join(ctx context.Context, in *JoinRequest, opts ...grpc.CallOption) (*JoinResponse, error)
 	// Returns the authority that signed this member's certificate for clients. Needs no login.
 	GetAuthority(ctx context.Context, in *GetAuthorityRequest, opts ...grpc.CallOption) (*GetAuthorityResponse, error)
+	// Says to which cluster this member belongs. Needs neither a login nor a leader.
+	Identify(ctx context.Context, in *IdentifyRequest, opts ...grpc.CallOption) (*IdentifyResponse, error)
 }
 
 type clusterClient struct {
@@ -186,6 +189,16 @@ func (c *clusterClient) GetAuthority(ctx context.Context, in *GetAuthorityReques
 	return out, nil
 }
 
+func (c *clusterClient) Identify(ctx context.Context, in *IdentifyRequest, opts ...grpc.CallOption) (*IdentifyResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(IdentifyResponse)
+	err := c.cc.Invoke(ctx, Cluster_Identify_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ClusterServer is the server API for Cluster service.
 // All implementations must embed UnimplementedClusterServer
 // for forward compatibility.
@@ -208,6 +221,8 @@ type ClusterServer interface {
 	Join(context.Context, *JoinRequest) (*JoinResponse, error)
 	// Returns the authority that signed this member's certificate for clients. Needs no login.
 	GetAuthority(context.Context, *GetAuthorityRequest) (*GetAuthorityResponse, error)
+	// Says to which cluster this member belongs. Needs neither a login nor a leader.
+	Identify(context.Context, *IdentifyRequest) (*IdentifyResponse, error)
 	mustEmbedUnimplementedClusterServer()
 }
 
@@ -253,6 +268,9 @@ func (UnimplementedClusterServer) Join(context.Context, *JoinRequest) (*JoinResp
 }
 func (UnimplementedClusterServer) GetAuthority(context.Context, *GetAuthorityRequest) (*GetAuthorityResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetAuthority not implemented")
+}
+func (UnimplementedClusterServer) Identify(context.Context, *IdentifyRequest) (*IdentifyResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Identify not implemented")
 }
 func (UnimplementedClusterServer) mustEmbedUnimplementedClusterServer() {}
 func (UnimplementedClusterServer) testEmbeddedByValue()                 {}
@@ -491,6 +509,24 @@ func _Cluster_GetAuthority_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Cluster_Identify_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(IdentifyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).Identify(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_Identify_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).Identify(ctx, req.(*IdentifyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Cluster_ServiceDesc is the grpc.ServiceDesc for Cluster service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -545,6 +581,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetAuthority",
 			Handler:    _Cluster_GetAuthority_Handler,
+		},
+		{
+			MethodName: "Identify",
+			Handler:    _Cluster_Identify_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -33,6 +33,8 @@ type request struct {
 	SessionTimeout seconds `json:"session_timeout"`
 	Timeout        seconds
 	Discover       bool
+	Lineage        string
+	ConfigFile     string `json:"config_file"`
 	CACert, Cert   string
 	CertKey        string `json:"cert_key"`
 	TokenFile      string `json:"token_file"`
@@ -268,6 +270,9 @@ func (d *driver) connect(r *request) (err error) {
 		SessionTimeout:   r.SessionTimeout.duration(),
 		Timeout:          r.Timeout.duration(),
 		DisableDiscovery: !r.Discover,
+		Lineage:          r.Lineage,
+		ConfigFile:       r.ConfigFile,
+		Hooks:            oarlock.Hooks{ClusterChanged: d.reportChange},
 		CAFile:           r.CACert,
 		CertFile:         r.Cert,
 		KeyFile:          r.CertKey,
@@ -277,4 +282,8 @@ func (d *driver) connect(r *request) (err error) {
 		Logger:           slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug})),
 	})
 	return err
+}
+
+func (d *driver) reportChange(change oarlock.ClusterChange) {
+	d.print(object{"notice": "cluster_changed", "kind": change.Kind}, now())
 }
