@@ -131,11 +131,15 @@ def run_zkcli(job: Job) -> Iterator[str]:
         yield from zkcli.run(ensemble.connect_string, COMMONS_CLI, job.errors)
 
 
-def prepare_java() -> None:
+def require_java() -> None:
     for tool in ("java", "javac", "mvn"):
         if not shutil.which(tool):
             raise Unavailable(f"{tool} is not installed")
-    # All Java suites and both servers share the same jars and classes.
+
+
+def prepare_java() -> None:
+    require_java()
+    # These Java suites and both servers share the same jars and classes.
     build(sys.executable, "java/suites.py", "curator", "oarlock", "--prepare")
 
 
@@ -145,6 +149,16 @@ def run_java(name: str) -> Callable[[Job], Iterator[str]]:
         return output_of([*command, *(["--quick"] if job.quick else [])], job)
 
     return run
+
+
+def prepare_java_guide() -> None:
+    """Only downloads the libraries: a page that does not compile must fail the suite, and not skip it."""
+    require_java()
+    build("mvn", "-q", "-B", f"-Dbuild={CACHE}", "dependency:resolve", cwd=HERE / "guide")
+
+
+def run_java_guide(job: Job) -> Iterator[str]:
+    return output_of([sys.executable, HERE / "guide/java_guide.py", job.kind, job.programs], job)
 
 
 def prepare_differential() -> None:
@@ -176,6 +190,7 @@ SUITES = {
     "c": Suite(prepare_c, run_program("c-suite"), is_quick=True),
     "zkcli": Suite(prepare_zkcli, run_zkcli),
     **{name: Suite(prepare_java, run_java(name)) for name in ("client-tests", "curator", "leader-kills")},
+    "java-guide": Suite(prepare_java_guide, run_java_guide),
     "cases": Suite(prepare_differential, run_differential("cases"), is_quick=True),
     # `random` starts a ZooKeeper itself, and compares the replies of both.
     **{part: Suite(prepare_differential, run_differential(part), kinds=["oarlock"]) for part in ("random", "memory")},

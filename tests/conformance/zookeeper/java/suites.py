@@ -48,22 +48,21 @@ class Result:
     failure: str | None
 
 
-def prepare() -> None:
+def build(pom: Path, sources: Sequence[Path], cache: Path) -> None:
     """Downloads the jars and compiles the classes, unless that was done for the same sources."""
-    sources = sorted((HERE / "src").rglob("*.java"))
-    version = hashlib.sha256(b"".join(path.read_bytes() for path in [HERE / "pom.xml", *sources])).hexdigest()
-    (CACHE / "logs").mkdir(parents=True, exist_ok=True)
-    with (CACHE / "version").open("a+") as stamp:
+    version = hashlib.sha256(b"".join(path.read_bytes() for path in [pom, *sources])).hexdigest()
+    (cache / "logs").mkdir(parents=True, exist_ok=True)
+    with (cache / "version").open("a+") as stamp:
         fcntl.flock(stamp, fcntl.LOCK_EX)
         stamp.seek(0)
         if stamp.read() == version:
             return
         stamp.truncate(0)
         for folder in ("lib", "classes"):
-            shutil.rmtree(CACHE / folder, ignore_errors=True)
-        download = ["mvn", "-q", "-B", f"-Dbuild={CACHE}", "dependency:copy-dependencies", f"-DoutputDirectory={CACHE / 'lib'}"]
-        subprocess.run(download, cwd=HERE, stdout=sys.stderr, check=True)
-        subprocess.run(["javac", "-proc:none", "-d", CACHE / "classes", "-cp", f"{CACHE}/lib/*", *sources], check=True)
+            shutil.rmtree(cache / folder, ignore_errors=True)
+        download = ["mvn", "-q", "-B", f"-Dbuild={cache}", "dependency:copy-dependencies", f"-DoutputDirectory={cache / 'lib'}"]
+        subprocess.run(download, cwd=pom.parent, stdout=sys.stderr, check=True)
+        subprocess.run(["javac", "-proc:none", "-d", cache / "classes", "-cp", f"{cache}/lib/*", *sources], check=True)
         stamp.write(version)
 
 
@@ -157,6 +156,16 @@ def leader_kills(kind: str, programs: Path | None, kills: int) -> Iterator[Resul
         yield from run_java(ensemble, "leader-kills", ["conformance.LeaderKills", str(kills)])
 
 
+def report(results: Iterator[Result]) -> None:
+    """Prints the results as they arrive, and exits."""
+    failures = []
+    for result in results:
+        print(f"ok {result.name}" if result.failure is None else f"FAIL {result.name}: {result.failure}", flush=True)
+        failures.append(result.failure is not None)
+    print(f"1..{len(failures)}")
+    sys.exit(1 if any(failures) else 0)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("suite", choices=SUITES)
@@ -168,7 +177,7 @@ def main() -> None:
     parser.add_argument("--members", type=int, choices=(1, 3), default=1, help="ensemble for the tests of a single server")
     arguments = parser.parse_intermixed_args()
     exit_on_signals()
-    prepare()
+    build(HERE / "pom.xml", sorted((HERE / "src").rglob("*.java")), CACHE)
     if arguments.prepare:
         return
     if arguments.suite == "client-tests":
@@ -177,12 +186,7 @@ def main() -> None:
         results = curator(arguments.kind, arguments.programs)
     else:
         results = leader_kills(arguments.kind, arguments.programs, 3 if arguments.quick else 50)
-    failures = []
-    for result in results:
-        print(f"ok {result.name}" if result.failure is None else f"FAIL {result.name}: {result.failure}", flush=True)
-        failures.append(result.failure is not None)
-    print(f"1..{len(failures)}")
-    sys.exit(1 if any(failures) else 0)
+    report(results)
 
 
 if __name__ == "__main__":
