@@ -324,8 +324,12 @@ flipped-bits: setup #t flip a bit in a table or log of 100 clusters, and check t
 	cargo test $(DEV_FLAGS) --workspace --test e2e_cluster -- --ignored --nocapture no_flipped_bit_spreads
 
 mistakes: setup-tests previous #t fresh sequences of an operator's commands and mistakes, on real servers: make mistakes SEEDS=100
-	$(BUILD) $(SERVED) --bin oarlock-jepsen
+	@./deploy/setup.sh --clients
+	$(BUILD) $(SERVED) --bin oarlock-jepsen --bin client-driver
+	cd tests/clients && python3 -B -c 'from suite.drivers import *; build_go(SOURCES / "go", Path("$(BIN)"))'
 	base=$$(date +%s); $(BIN)/oarlock-jepsen mistakes --seeds $$base..$$((base + $(or $(SEEDS),100))) --jobs $$((2 * $$(nproc))) \
+	  --driver rust=$(BIN)/client-driver --driver go=$(BIN)/go-program \
+	  --driver "python=env PYTHONPATH=client/python/src python3 -B tests/clients/drivers/python/driver.py blocking" \
 	  --old-oarlockd "$$(./deploy/previous.sh)" --store $(STORE)
 
 # Many slow clients: a fault catches at most one write of each.

@@ -25,6 +25,7 @@ fn fixed_sequences_pass() {
     let mut command = Command::new(binary("oarlock-jepsen"));
     command.args(["mistakes", "--timeout=60s", &format!("--jobs={}", SCRIPTS.len())]);
     command.arg("--old-oarlockd").arg(previous());
+    command.arg(format!("--driver=rust={}", binary("client-driver").display()));
     command.arg("--store").arg(store.path());
     for (number, script) in SCRIPTS.iter().enumerate() {
         let file = store.path().join(number.to_string());

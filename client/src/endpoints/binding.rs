@@ -218,9 +218,11 @@ impl ClusterBinding {
             // A single member shows no lineage for a moment after its start, while it applies its log.
             let may_be_own =
                 answer.identity.cluster_id == own.cluster_id && answer.identity.lineage.is_empty();
-            let is_gone = has_lasted(self.silent_since)
-                || self.silent_since.is_some() && own.members == 1 && !may_be_own;
-            self.pinned_lineage.is_none() && is_gone && 2 * self.support(answer, answers) > self.given_count
+            let support = self.support(answer, answers);
+            // If a given endpoint is only silent, the member may be restarting there.
+            let is_overwritten = own.members == 1 && support == self.given_count && !may_be_own;
+            let is_gone = has_lasted(self.silent_since) || self.silent_since.is_some() && is_overwritten;
+            self.pinned_lineage.is_none() && is_gone && 2 * support > self.given_count
         };
         answers.iter().position(|answer| {
             answer.is_given

@@ -12,6 +12,8 @@ use oarlock_client::{Client, Tls};
 use oarlock_faults::disk::damage::take_copy;
 use oarlock_faults::host;
 use oarlock_faults::net::{FaultyNetwork, LinkEndpoint};
+use serde_json::{Value, json};
+use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -237,6 +239,20 @@ impl Machines {
         builder
             .connect_lazy(self.endpoints(servers))
             .map_err(|error| ViolationKind::TestBroken.because(error.to_string()))
+    }
+
+    /// Returns the fields with which a driver logs in.
+    pub(super) fn driver_login(&self) -> Value {
+        if !self.has_tls {
+            return json!({});
+        }
+        let file = |name: &str| self.file("certs").join(name);
+        json!({ "cacert": file("ca.crt"), "cert": file("user-root.crt"), "cert_key": file("user-root.key") })
+    }
+
+    /// Opens a log beside those of the servers, for appending.
+    pub(super) fn open_log(&self, name: &str) -> io::Result<File> {
+        File::options().create(true).append(true).open(self.logs.join(format!("{name}.log")))
     }
 
     /// Runs `oarlock` with these servers as endpoints. Spaces separate the arguments.

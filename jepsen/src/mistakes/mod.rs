@@ -4,15 +4,18 @@
 //! | module | holds |
 //! | --- | --- |
 //! | `script`, `model`, `generate`, `violation` | steps, their expected effects, seeds and shrinking; no I/O |
-//! | `machines`, `supervisor`, `clients` | the servers and their clients |
+//! | `machines`, `supervisor`, `clients` | the servers and the oracle's clients |
+//! | `applications`, `driver` | the client libraries, which must find their cluster by themselves |
 //! | `sequence` | the course of one script |
 //! | `commands`, `recoveries`, `slips`, `repair` | the steps |
 //! | `oracle` | the checks after each step |
 //!
 //! Each sequence runs in a process of its own, because a process can have only one private network.
 
+mod applications;
 mod clients;
 mod commands;
+mod driver;
 mod generate;
 mod machines;
 mod model;
@@ -30,6 +33,7 @@ mod violation;
 use crate::cluster::{CLIENT_PORT, PEER_PORT, Programs};
 use crate::run::RunError;
 use clap::{Args, ValueEnum};
+use driver::DriverProgram;
 use generate::{ScriptGenerator, shrink};
 use machines::{HOSTS, Machines, remove_directory};
 use model::ClusterModel;
@@ -85,6 +89,9 @@ pub struct OperatorMistakes {
     /// The previous release's `oarlockd`. With it, a fifth of the seeds begin with members of that release.
     #[arg(long)]
     old_oarlockd: Option<PathBuf>,
+    /// A driver of a client library, which then runs through all steps. May be repeated.
+    #[arg(long, value_name = "NAME=COMMAND")]
+    driver: Vec<DriverProgram>,
     /// Directory for scripts and logs. The members' data is in TMPDIR, and is removed.
     #[arg(long, default_value = "store")]
     store: PathBuf,
@@ -271,7 +278,7 @@ impl OperatorMistakes {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         runtime.block_on(async {
             let machines = Machines::new(network.clone(), self.programs()?, script.setup.has_tls, directory)?;
-            let outcome = MistakeSequence::run(&script, machines, self.timeout).await;
+            let outcome = MistakeSequence::run(&script, machines, self.driver.clone(), self.timeout).await;
             fs::write(directory.join(OUTCOME_FILE), serde_json::to_vec(&outcome)?)
         })
     }

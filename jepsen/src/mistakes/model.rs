@@ -61,7 +61,7 @@ pub(super) struct ClusterModel {
     pub(super) slip: Option<OpenSlip>,
     has_backup: bool,
     /// True if directories and backups may be at the previous release's level.
-    began_with_old_members: bool,
+    pub(super) began_with_old_members: bool,
     began_with_two_sites: bool,
     has_dropped_flags: bool,
     /// The member that knows of the last recovery, at an address that all abandoned members call.
@@ -372,7 +372,7 @@ impl ClusterModel {
             (WrongClusterServes, StepKind::Revive) if !self.has_witness() => {
                 Some(StatedLimit::NoWitnessHeard)
             }
-            (MemberLeftOut | NoWrites | ForeignWrite | WriteLost | IntactMemberExits, _)
+            (MemberLeftOut | NoWrites | ForeignWrite | WriteLost | IntactMemberExits | ClientAstray, _)
                 if slip.copy_may_count_as_move =>
             {
                 Some(StatedLimit::CopyCountsAsMove)

@@ -1,6 +1,8 @@
 //! Runs one script on real servers: each step, and then the oracle.
 
+use super::applications::Applications;
 use super::clients::{KeySet, RecordingClients};
+use super::driver::DriverProgram;
 use super::machines::Machines;
 use super::model::ClusterModel;
 use super::script::{ClusterSetup, MEMBERS_MAX, MistakeScript, OperatorStep, StepKind, name_of};
@@ -13,6 +15,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(400);
 
 /// A running script.
 pub(super) struct MistakeSequence {
+    pub(super) applications: Applications,
+    /// Drivers of the client libraries, one for each application.
+    pub(super) drivers: Vec<DriverProgram>,
     client_tasks: JoinSet<()>,
     client_endpoints: Vec<String>,
     pub(super) clients: RecordingClients,
@@ -42,9 +47,12 @@ impl MistakeSequence {
     pub(super) async fn run(
         script: &MistakeScript,
         machines: Machines,
+        drivers: Vec<DriverProgram>,
         timeout: Duration,
     ) -> SequenceOutcome {
         let mut sequence = Self {
+            applications: Applications::default(),
+            drivers,
             client_tasks: JoinSet::new(),
             client_endpoints: Vec::new(),
             clients: RecordingClients::default(),
@@ -86,6 +94,7 @@ impl MistakeSequence {
         self.found(script.setup).await?;
         self.direct_clients(&self.model.intact()).await?;
         self.check_cluster().await?;
+        self.check_applications().await?;
         self.wait_for_grant().await?;
 
         for &step in &script.steps {
@@ -109,7 +118,9 @@ impl MistakeSequence {
         let next = self.model.after(step).expect("the script was checked");
         self.before = std::mem::replace(&mut self.model, next);
 
-        // Clients must leave a member before it can become another cluster.
+        self.expose_applications(step.kind);
+
+        // The oracle's own clients must leave a member before it can become another cluster.
         if step.kind.has_victim() {
             self.direct_clients(&self.model.intact()).await?;
         }
@@ -130,7 +141,7 @@ impl MistakeSequence {
         earlier_clients.shutdown().await;
 
         self.check_holds();
-        Ok(())
+        self.check_applications().await
     }
 
     /// Restarts the clients with these members, unless they have them already.

@@ -32,6 +32,12 @@ pub(super) enum ViolationKind {
     TokenFalls,
     /// The same, with a restore or a forced recovery between the grants.
     TokenFallsAcrossRecovery,
+    /// An application does not write to the true cluster, or its cache stays wrong.
+    ClientAstray,
+    /// An application announces no recovery, or a change of clusters that nobody has intended.
+    ClientEventWrong,
+    /// A watch has delivered a revision twice, or after a later one.
+    WatchGoesBack,
     /// A backup that was reported as saved fails its check.
     BackupDamaged,
     /// A member that has found a damaged table does not rebuild its state.
@@ -98,6 +104,8 @@ pub(super) enum StatedLimit {
     CopyCountsAsMove,
     /// A member that is forced beside a running majority serves, too.
     ForcedBesideMajority,
+    /// During an outage, an application follows another cluster at one of its given endpoints, and says so.
+    FollowedDuringOutage,
     /// Members of the previous release lack the protections.
     PreviousRelease,
 }
