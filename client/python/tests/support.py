@@ -44,13 +44,26 @@ def run_python(program: str, *arguments: str) -> subprocess.CompletedProcess[str
     return subprocess.run(command, env=environment(), capture_output=True, text=True, timeout=2 * TIMEOUT, check=False)
 
 
-def run_oarlock(url: str, *arguments: str, user: str = "", stdin: str = "") -> None:
+def run_with_packages(program: str, *arguments: str) -> str:
+    """Runs a program that needs xxhash or OpenTelemetry, and returns its output."""
+    python = Path(os.environ.get("OARLOCK_SERVERS", Path.home() / ".cache/oarlock/servers"), "python-gevent/bin/python")
+    assert python.exists(), f"{python} is missing; deploy/setup.sh --clients installs it"
+    # With its own folder for bytecode, Python would compile all of the packages.
+    variables = {name: value for name, value in environment().items() if name != "PYTHONPYCACHEPREFIX"}
+    command = [str(python), "-B", "-c", textwrap.dedent(program), *arguments]
+    done = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=2 * TIMEOUT, check=False)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def run_oarlock(url: str, *arguments: str, user: str = "", stdin: str = "") -> str:
     variables = {"OARLOCK_ENDPOINTS": url, "OARLOCK_CONFIG": os.devnull} | ({"OARLOCK_USER": user} if user else {})
     command = [str(PROGRAMS / "oarlock"), f"--timeout={TIMEOUT}s", *arguments]
     done = subprocess.run(
         command, env=environment() | variables, input=stdin, capture_output=True, text=True, check=False
     )
     assert done.returncode == 0, done.stderr
+    return done.stdout
 
 
 class ClientTest(unittest.TestCase):

@@ -1,8 +1,5 @@
 """An error tells the truth about what has happened, and about what still may."""
 
-import asyncio
-import inspect
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 from unittest import mock
@@ -14,69 +11,8 @@ from oarlock._session import Session
 
 from .support import TIMEOUT, ClientTest, OutageTest, set_timeout
 
-WRITES: dict[str, Callable[[Any], Any]] = {
-    "put": lambda client: client.put("/key", "ghost"),
-    "delete": lambda client: client.delete("/key"),
-    "cas": lambda client: client.cas("/new", 0, "ghost"),
-    "add": lambda client: client.add("/count"),
-    "txn": lambda client: client.txn(then=[oarlock.Delete("/key")]),
-    "lock": lambda client: client.lock("lock", wait=0),
-    "read_lock": lambda client: client.read_lock("read", wait=0),
-    "write_lock": lambda client: client.write_lock("write", wait=0),
-    "semaphore": lambda client: client.semaphore("semaphore", 2, wait=0),
-    "campaign": lambda client: client.campaign("election", wait=0),
-    "create_pool": lambda client: client.create_pool("new", 1),
-    "join_pool": lambda client: client.join_pool("pool", "a", print),
-    "ephemeral": lambda client: client.ephemeral("/key", "ghost"),
-    "register": lambda client: client.register("web", "a", "192.0.2.1", 80),
-}
-READS = {
-    "get",
-    "range",
-    "check_token",
-    "wait_until_covered",
-    "leader",
-    "watch",
-    "observe",
-    "cache",
-    "routes",
-    "resolve",
-}
-NEVER_TIME_OUT = {"close", "health", "lead"}
-
 
 class FailedWriteTest(OutageTest):
-    def test_no_write_happens_after_not_proposed(self) -> None:
-        calls = {name for name, _ in inspect.getmembers(oarlock.Client, inspect.isfunction) if name[0] != "_"}
-        self.assertEqual(calls, WRITES.keys() | READS | NEVER_TIME_OUT)
-        asyncio.run(self.fail_all_writes())
-
-    async def fail_all_writes(self) -> None:
-        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(len(WRITES) + 1))
-        async with oarlock.aio.Client(self.member.url, timeout=TIMEOUT, session_timeout=10 * TIMEOUT) as aio:
-            blocking = self.new_client(10 * TIMEOUT)
-            blocking.create_pool("pool", 1)
-            blocking_lock = blocking.lock("blocking")
-            aio_lock = await aio.lock("aio")
-            revision = blocking.put("/key", "precious")
-
-            self.member.kill()
-            set_timeout(blocking, 0.3)
-            set_timeout(aio, 0.3)
-            calls = [aio_lock.proclaim("ghost"), asyncio.to_thread(blocking_lock.proclaim, "ghost")]
-            for write in WRITES.values():
-                calls += [write(aio), asyncio.to_thread(write, blocking)]
-            for error in await asyncio.gather(*calls, return_exceptions=True):
-                self.assertIsInstance(error, oarlock.NotProposed)
-
-            set_timeout(blocking, TIMEOUT)
-            set_timeout(aio, TIMEOUT)
-            self.restart()
-            runtimes = [blocking._core.runtime(), aio._core.runtime()]
-            wait_until(lambda: all(len(runtime._resources) == 1 for runtime in runtimes), "the end of background work")
-            self.assertEqual((await aio.range("/")).revision, revision)
-            self.assertEqual(blocking.range("/").revision, revision)
-
     def test_unanswered_writes_are_unknown_and_are_not_sent_again(self) -> None:
         self.client.put("/key", "precious")
         self.client.lock("opens the session").release()

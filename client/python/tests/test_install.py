@@ -19,7 +19,7 @@ from .support import PROGRAMS, TIMEOUT, ClientTest, endpoint, environment
 CHECK = """
 import importlib.metadata, importlib.resources, oarlock, oarlock.aio
 assert importlib.resources.files("oarlock").joinpath("py.typed").is_file()
-assert not importlib.metadata.requires("oarlock-client")
+assert all("extra ==" in line for line in importlib.metadata.requires("oarlock-client"))
 assert any("LICENSE" in file.name for file in importlib.metadata.files("oarlock-client"))
 print(importlib.metadata.version("oarlock-client"))
 """

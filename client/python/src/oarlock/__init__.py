@@ -27,9 +27,13 @@ from ._errors import (
     Unknown,
 )
 from ._events import CallEnded, ClientEvent, ClusterChanged, MemberChanged, SessionChanged
-from ._handles import Cache, Ephemeral, Membership, Observation, Registration, Resolver, Routes, Watch
+from ._handles import Cache, Ephemeral, Lease, Membership, Observation, Registration, Resolver, Routes, Watch
 from ._health import ClientHealth, ViewHealth
 from ._holds import Hold, Lock, Shard
+from ._lock_queries import LockClaim, LockInfo, ReleaseRequest
+from ._pool_setup import PoolPolicy, slot_of
+from ._queue import Queue, QueueItem
+from ._queue_keys import QueueStats
 from ._registry import Health, Instance
 from ._txn import Add, Compare, CreateRevision, Delete, Get, ModRevision, Operation, Put, TxnResult, Value, Version
 from ._types import CasResult, Event, Guard, Leader, Owner, Record, Records
@@ -62,7 +66,10 @@ __all__ = [
     "Instance",
     "Invalid",
     "Leader",
+    "Lease",
     "Lock",
+    "LockClaim",
+    "LockInfo",
     "MemberChanged",
     "Membership",
     "ModRevision",
@@ -71,11 +78,16 @@ __all__ = [
     "Observation",
     "Operation",
     "Owner",
+    "PoolPolicy",
     "Put",
+    "Queue",
+    "QueueItem",
+    "QueueStats",
     "Record",
     "Records",
     "Registration",
     "Rejected",
+    "ReleaseRequest",
     "Resolver",
     "Routes",
     "SessionChanged",
@@ -87,6 +99,7 @@ __all__ = [
     "Version",
     "ViewHealth",
     "Watch",
+    "slot_of",
 ]
 
 # Tracebacks and pickles show the public names.

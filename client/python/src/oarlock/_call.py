@@ -140,10 +140,22 @@ class Call:
             self.generation.log_clock.set_first(get_int(response["header"], "log_time_ms"))
         return self._succeeded(response)
 
-    def repeatable(self, method: str, request: Json) -> Json:
-        """Makes a call whose repetition does no harm."""
-        response = self._without_effect(method, lambda attempt: self.transport.exchange(attempt, method, request))
-        return self._succeeded(response)
+    def repeatable(self, method: str, request: Json, *, has_effect: bool = False) -> Json:
+        """Makes a call whose repetition does no harm. With `has_effect`, a lost response means `Unknown`."""
+        attempts = WriteAttempts()
+
+        def send(attempt: Attempt) -> Json:
+            attempts.begin_copy(log_time_ms=0, time_left=0)
+            try:
+                return self.transport.exchange(attempt, method, request)
+            except Error as error:
+                attempts.copy_failed(error)
+                raise
+
+        try:
+            return self._succeeded(self._without_effect(method, send))
+        except Error as error:
+            raise (attempts.final_error(error) if has_effect else error) from None
 
     def once(self, method: str, request: Json) -> Json:
         """Makes one attempt, which may take all of the call's time. Only a new login or identity repeats it."""

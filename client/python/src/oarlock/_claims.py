@@ -19,6 +19,7 @@ from ._blocks import BlockTracker
 from ._call import Call
 from ._concurrency import Signal, logger, now, retry_pause, start_thread
 from ._errors import Error, NotHeld, NotProposed, Rejected, Taken, Unknown, closed_error, is_temporary
+from ._lock_queries import ReleaseRequestWatch
 from ._lock_specs import LockSpec
 from ._runtime import Runtime
 from ._session import ERROR_PAUSE, SESSION_NOT_FOUND, HoldState, Session
@@ -458,6 +459,13 @@ class Grant:
         self.timeout = state.runtime.settings.timeout
         # The wait for the release after a cancellation or Ctrl-C. The release continues in the background.
         self.interrupted_timeout = min(self.timeout, 1.0)
+        self._release_requests: ReleaseRequestWatch | None = None
+
+    def release_requests(self) -> ReleaseRequestWatch:
+        """Begins to watch at the first call, because few programs need it, and it costs a connection."""
+        with self.state.runtime.locked():
+            self._release_requests = self._release_requests or ReleaseRequestWatch(self.state, self._claim.fields)
+            return self._release_requests
 
     @property
     def is_confirmed(self) -> bool:

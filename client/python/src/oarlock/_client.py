@@ -4,30 +4,28 @@ import threading
 from collections.abc import Callable, Iterable, Mapping
 from typing import Self
 
-from . import _kv, _lock_specs
-from ._base import BaseClient
+from . import _kv, _lock_queries, _lock_specs, _pool_setup
 from ._claims import LockRequest
 from ._ephemeral import EphemeralKey
 from ._errors import Cancelled, Error
-from ._handles import Cache, Ephemeral, Membership, Observation, Registration, Resolver, Routes, Watch
-from ._holds import Lock, Shard, ThreadRunner, check_blocking
+from ._handles import Ephemeral, Membership, Observation, Registration, Resolver, Routes
+from ._holds import CANCEL_INTERVAL, Lock, Shard, ThreadRunner, check_blocking
 from ._instance_key import InstanceKey
-from ._kv import WriteOptions
+from ._key_calls import KeyCalls
 from ._leading import Term
+from ._lock_queries import LockInfo
 from ._lock_specs import LockSpec
-from ._pool import PoolMember, create_pool
+from ._pool import PoolMember
+from ._pool_setup import PoolPolicy, shard_names
 from ._registry import Health, Instance, encode_instance, instance_key, parse_health
-from ._txn import Compare, Operation, TxnResult
-from ._types import CasResult, GuardLike, Leader, Record, Records
-from ._views import CacheView, ResolverView, RoutesView
-from ._watch import KeyStream, LeaderStream
+from ._settings import FilePath
+from ._types import Leader
+from ._views import ResolverView, RoutesView
+from ._watch import LeaderStream
 from ._wire import Data, seconds
 
-# Seconds between two looks at a `cancel` event, which cannot wake a waiter by itself.
-_CANCEL_INTERVAL = 0.05
 
-
-class Client(BaseClient):
+class Client(KeyCalls):
     """A blocking client of an Oarlock cluster.
 
     Create one for the whole program, and share it between threads. It connects at the first call, and starts afresh in
@@ -42,7 +40,9 @@ class Client(BaseClient):
         Return only when the write survives the loss of any one site. With one site, this costs nothing.
     idempotency_key:
         A name for the write. For a minute, or twice the timeout if that is longer, another write with this name has no
-        effect and returns the result of the first.
+        effect and returns the result of the first. If it is a different request, the client logs a warning.
+
+    Calls that end with the cluster's answer take a ``timeout``, which replaces the client's for that call.
     """
 
     def __enter__(self) -> Self:
@@ -64,105 +64,6 @@ class Client(BaseClient):
         limit = None if timeout is None else seconds("timeout", timeout)
         if shutdown := self._core.close():
             shutdown.run(limit, threading.get_ident())
-
-    def get(self, key: Data) -> Record | None:
-        """Returns the record of a key, or None if it does not exist."""
-        return _kv.get(self._core.call(), key)
-
-    def range(self, prefix: Data) -> Records:
-        """Returns all records whose key begins with a prefix, as of one revision. The timeout applies to each page."""
-        return _kv.read_prefix(self._core.call(), prefix)
-
-    def put(
-        self,
-        key: Data,
-        value: Data,
-        *,
-        guard: GuardLike | None = None,
-        covered: bool = False,
-        idempotency_key: Data | None = None,
-    ) -> int:
-        """Writes a key, and returns the revision of the write."""
-        return _kv.put(self._core.call(), key, value, WriteOptions(guard, covered, idempotency_key))
-
-    def delete(
-        self,
-        key: Data,
-        *,
-        prefix: bool = False,
-        guard: GuardLike | None = None,
-        covered: bool = False,
-        idempotency_key: Data | None = None,
-    ) -> int:
-        """Deletes a key, or with ``prefix`` all keys that begin with it. Returns the number of deleted keys."""
-        return _kv.delete(self._core.call(), key, WriteOptions(guard, covered, idempotency_key), prefix=prefix)
-
-    def cas(
-        self,
-        key: Data,
-        mod_revision: int,
-        value: Data,
-        *,
-        guard: GuardLike | None = None,
-        covered: bool = False,
-        idempotency_key: Data | None = None,
-    ) -> CasResult:
-        """Compare and swap: writes a key if its last change was at ``mod_revision``. 0 means that it must be absent."""
-        return _kv.cas(self._core.call(), key, mod_revision, value, WriteOptions(guard, covered, idempotency_key))
-
-    def add(
-        self,
-        key: Data,
-        delta: int = 1,
-        *,
-        guard: GuardLike | None = None,
-        covered: bool = False,
-        idempotency_key: Data | None = None,
-    ) -> int:
-        """Adds to a decimal number, and returns the sum. An absent key counts as 0."""
-        return _kv.add(self._core.call(), key, delta, WriteOptions(guard, covered, idempotency_key))
-
-    def txn(
-        self,
-        when: Iterable[Compare] = (),
-        then: Iterable[Operation] = (),
-        otherwise: Iterable[Operation] = (),
-        *,
-        guard: GuardLike | None = None,
-        covered: bool = False,
-        idempotency_key: Data | None = None,
-    ) -> TxnResult:
-        """Runs ``then`` if all conditions hold, and else ``otherwise``, in one atomic step.
-
-        ::
-
-            client.txn(when=[Version("/a") == 0], then=[Put("/a", "1"), Add("/count")], otherwise=[Get("/a")])
-        """
-        return _kv.txn(self._core.call(), when, then, otherwise, WriteOptions(guard, covered, idempotency_key))
-
-    def check_token(self, guard: GuardLike) -> bool:
-        """Asks the cluster whether a fencing token is current."""
-        return _kv.check_token(self._core.call(), guard)
-
-    def wait_until_covered(self, revision: int) -> None:
-        """Waits until a revision survives the loss of any one site.
-
-        Raises:
-            Unknown: The timeout has passed, or a failover has lost the revision.
-        """
-        _kv.wait_until_covered(self._core.call(), revision)
-
-    def watch(self, prefix: Data, after: int | None = None) -> Watch:
-        """Returns an iterator over the changes below a prefix, after a revision or from now on.
-
-        Each item is the list of the events of one revision. The watch resumes after an outage, and neither skips nor
-        repeats an event. It raises `Compacted` if the next events are no longer in the history.
-        """
-        return Watch(KeyStream(self._core.transport, prefix, after))
-
-    def cache(self, prefix: Data) -> Cache:
-        """Reads the records below a prefix into a read-only mapping that follows the cluster."""
-        return Cache(CacheView(self._core, prefix))
 
     def lock(
         self,
@@ -280,17 +181,56 @@ class Client(BaseClient):
                 term.check(self._core.call())
                 return
 
-    def leader(self, name: Data) -> Leader | None:
+    def describe_lock(self, name: Data, *, limit: int = 100, timeout: float | None = None) -> LockInfo:
+        """Returns the holders of a lock, semaphore or election, and up to ``limit`` waiters with their positions."""
+        own = self._core.runtime().session_id
+        return _lock_queries.describe_lock(self._core.call(timeout), name, limit, own)
+
+    def request_release(
+        self, name: Data, reason: str = "", *, by: str | None = None, timeout: float | None = None
+    ) -> bool:
+        """Asks the holders to release a lock; see `Lock.release_requested`. Returns False if nobody holds it.
+
+        Args:
+            by: Who asks. By default, it names this host and process.
+        """
+        return _lock_queries.request_release(self._core.call(timeout), name, reason, by)
+
+    def leader(self, name: Data, *, timeout: float | None = None) -> Leader | None:
         """Returns the leader of an election, or None if it has none."""
-        return _kv.leader(self._core.call(), name)
+        return _kv.leader(self._core.call(timeout), name)
 
     def observe(self, name: Data) -> Observation:
         """Returns an iterator over the current leader of an election and each later one. None stands for a vacancy."""
         return Observation(LeaderStream(self._core.transport, name))
 
-    def create_pool(self, name: Data, slots: int) -> None:
-        """Creates a pool with the shards ``"0"``, ``"1"`` and so on. Does nothing if exactly this pool exists."""
-        create_pool(self._core.call(), name, slots)
+    def create_pool(
+        self,
+        name: Data,
+        slots: int | None = None,
+        *,
+        shards: Iterable[Data] | None = None,
+        policy: PoolPolicy | None = None,
+        timeout: float | None = None,
+    ) -> None:
+        """Creates a pool. Does nothing if exactly this pool exists, except that it adds missing ``shards``.
+
+        Args:
+            slots: The number of shards, whose names are ``"0"``, ``"1"`` and so on. `slot_of` maps keys to them.
+            shards: Instead of slots, the names of shards, which can change later. The list may be empty.
+        """
+        names = None if shards is None else shard_names(shards)
+        _pool_setup.create_pool(self._core.call(timeout), name, slots, names, policy)
+
+    def add_shards(self, pool: Data, shards: Iterable[Data], *, timeout: float | None = None) -> None:
+        """Adds shards to a pool with named shards. Existing ones stay as they are."""
+        names = shard_names(shards)
+        _pool_setup.add_shards(self._core.call(timeout), pool, names)
+
+    def remove_shards(self, pool: Data, shards: Iterable[Data], *, timeout: float | None = None) -> None:
+        """Removes named shards: at once if they have no owner, and otherwise when their work has stopped."""
+        names = shard_names(shards)
+        _pool_setup.remove_shards(self._core.call(timeout), pool, names)
 
     def join_pool(
         self,
@@ -352,9 +292,14 @@ class Client(BaseClient):
         key = InstanceKey(self._core.runtime(), instance_key(service, instance), encode_instance(record))
         return Registration(key, record)
 
-    def resolve(self, service: str) -> Resolver:
-        """Reads the instances of a service into a list that follows the cluster. An unknown service has none."""
-        return Resolver(ResolverView(self._core, service))
+    def resolve(self, service: str, *, saved_file: FilePath | None = None) -> Resolver:
+        """Reads the instances of a service into a list that follows the cluster. An unknown service has none.
+
+        Args:
+            saved_file: A file in which the client keeps the instances. If it exists, the call waits only a second for
+                the cluster, and then begins with its content; see `Resolver.age`. Each service needs its own.
+        """
+        return Resolver(ResolverView(self._core, service, saved_file))
 
     def _acquire(self, spec: LockSpec, wait: float | None, cancel: threading.Event | None) -> Lock:
         request = LockRequest(self._core.runtime(), spec, wait)
@@ -366,7 +311,7 @@ class Client(BaseClient):
                 if grant := request.poll():
                     return Lock(grant)
                 pause = request.time_to_next_poll()
-                request.changed.wait(pause if cancel is None else min(pause, _CANCEL_INTERVAL))
+                request.changed.wait(pause if cancel is None else min(pause, CANCEL_INTERVAL))
         except BaseException:
             request.is_over = True
             request.abandon()

@@ -11,7 +11,7 @@ import math
 import random
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Generic, TypeVar
 
 from ._errors import Error
@@ -39,6 +39,11 @@ def retry_pause() -> float:
 
 def random_between(lowest: float, highest: float) -> float:
     return _random.uniform(lowest, highest)
+
+
+def weighted_choice(items: Sequence[_Value], weights: Sequence[int]) -> _Value:
+    """If all weights are 0, all items are equally likely."""
+    return _random.choices(items, weights if any(weights) else None)[0]
 
 
 def raise_if_interrupt(error: OSError) -> None:

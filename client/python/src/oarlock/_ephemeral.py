@@ -35,7 +35,7 @@ class EphemeralKey:
         self._value = to_bytes(value)
         self._waiters: list[_Waiter] = []
         self._is_due = True
-        self._has_job = False
+        self._job: object = None
         self._has_started = False
         # The session of the last attempt, and all sessions that may own the key because of this object.
         self._session: Session | None = None
@@ -59,7 +59,6 @@ class EphemeralKey:
         with runtime.locked():
             runtime.attach(self)
             self._waiters.append(waiter)
-            self._stopped.subscribe(self._take_turn)
             self._take_turn()
         if not self._has_turn.is_set:
             runtime.background.submit(self._limit_wait_for_turn)
@@ -84,7 +83,8 @@ class EphemeralKey:
         with self._runtime.locked():
             if self._end is None:
                 self._must_delete = True
-                self._stop(closed_error("ephemeral key"))
+            # A second call finishes one that was interrupted.
+            self._stop(self._end or closed_error("ephemeral key"))
         return self._finished
 
     def client_closed(self) -> None:
@@ -97,7 +97,7 @@ class EphemeralKey:
             return
         if self._end is None:
             current = self._runtime.ephemeral_keys.get(self.key)
-            if current and (current._has_job or current._end or not current._has_started):
+            if current and (current._job or current._end or not current._has_started):
                 current._job_ended.subscribe(self._take_turn)
                 return
             self._previous = current
@@ -129,6 +129,7 @@ class EphemeralKey:
         self._end = self._end or reason
         self._stopped.set()
         self._refuse(self._waiters.copy(), reason)
+        self._take_turn()
         self._schedule()
 
     def _refuse(self, waiters: list[_Waiter], error: Error) -> None:
@@ -165,12 +166,17 @@ class EphemeralKey:
         self._is_due = True
         current = self._runtime.ephemeral_keys.get(self.key)
         is_resting = not self._has_turn.is_set or (current is not None and current._previous is self)
-        if not self._has_job and not is_resting and not self._finished.is_set and not self._runtime.closed.is_set:
-            self._has_job = True
-            self._runtime.background.submit(self._run)
+        if not self._job and not is_resting and not self._finished.is_set and not self._runtime.closed.is_set:
+            # In this order, an interrupt in between leaves a job that does nothing, instead of a wait for no job.
+            job = object()
+            self._runtime.background.submit(lambda: self._run(job))
+            self._job = job
 
-    def _run(self) -> None:
+    def _run(self, job: object) -> None:
         runtime = self._runtime
+        with runtime.mutex:
+            if self._job is not job:
+                return
         try:
             if self._end is None:
                 self._write()
@@ -184,7 +190,7 @@ class EphemeralKey:
             self._failed(error)
             runtime.closed.wait(retry_pause() if is_temporary(error) or not self._has_started else ERROR_PAUSE)
         with runtime.mutex:
-            self._has_job = False
+            self._job = None
             self._pass_turn()
             if self._is_due:
                 self._schedule()

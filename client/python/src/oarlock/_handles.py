@@ -7,22 +7,26 @@ from typing import Any, Generic, Self, TypeVar
 from ._concurrency import Outcome, now
 from ._ephemeral import EphemeralKey
 from ._instance_key import InstanceKey
+from ._leases import BaseLease
 from ._pool import DRAIN_TIMEOUT, PoolMember
 from ._readers import CacheReader, Reader, ResolverReader, RoutesReader
 from ._registry import Health, Instance, encode_instance, parse_health
 from ._stream import Stream
 from ._types import Event, Leader
 from ._views import View
-from ._wire import Data
+from ._wire import Data, seconds
 
 _Item = TypeVar("_Item")
 _View = TypeVar("_View", bound=View)
 
 
-def _wait_for_start(started: Outcome[None], undo: Callable[[], object]) -> None:
+def _wait_for_start(
+    start: Callable[[], Outcome[None]], undo: Callable[[], object], timeout: float | None = None
+) -> None:
     try:
-        started.wait()
-        started.result()
+        started = start()
+        if started.wait(timeout):
+            started.result()
     except BaseException:
         undo()
         raise
@@ -53,6 +57,12 @@ class _Iterator(_Closing, Generic[_Item]):
     def __next__(self) -> _Item:
         return next(self._stream)
 
+    def next(self, timeout: float) -> _Item:
+        """Returns the next item, or raises the built-in `TimeoutError`. After that, you can go on, and miss nothing."""
+        if not self._stream.wait(now() + seconds("timeout", timeout)):
+            raise TimeoutError(f"nothing has changed within {timeout:g} s")
+        return self._stream.items.popleft()
+
     def close(self) -> None:
         """Ends the iteration, also if another thread waits in it."""
         self._stream.close()
@@ -69,7 +79,7 @@ class Observation(_Iterator[Leader | None]):
 class _Follower(Reader[_View], _Closing):
     def __init__(self, view: _View) -> None:
         super().__init__(view)
-        _wait_for_start(view.start(), view.close)
+        _wait_for_start(view.start, view.close, view.start_timeout)
 
     def wait_for_change(self, after: int, timeout: float | None = None) -> bool:
         """Waits until `revision` is above ``after``, or the cluster was replaced. Returns False after the timeout."""
@@ -106,7 +116,7 @@ class Membership(_Closing):
 
     def __init__(self, member: PoolMember) -> None:
         self._member = member
-        _wait_for_start(member.start(), lambda: member.leave(0))
+        _wait_for_start(member.start, lambda: member.leave(0))
 
     def __repr__(self) -> str:
         return f"<oarlock.Membership {self._member}>"
@@ -133,7 +143,7 @@ class Membership(_Closing):
 class _OwnedKey(_Closing):
     def __init__(self, key: EphemeralKey) -> None:
         self._key = key
-        _wait_for_start(key.start(), key.close)
+        _wait_for_start(key.start, key.close)
 
     def __repr__(self) -> str:
         return f"<oarlock.{type(self).__name__} {self._key.key!r}>"
@@ -185,3 +195,22 @@ class Registration(_OwnedKey):
         """
         instance = dataclasses.replace(self._instance, health=parse_health(health), health_reason=reason)
         self._write(encode_instance(instance))
+
+
+class Lease(BaseLease, _Closing):
+    """A session that only you renew. When it ends, the cluster deletes the keys that were put with it.
+
+    It outlives the client and the process. Leaving its ``with`` block ends it.
+    """
+
+    def renew(self, *, timeout: float | None = None) -> float:
+        """Restarts the time to live. Returns the seconds from this call's start for which it is certainly alive.
+
+        Raises:
+            Rejected: The lease has ended. The code is ``SESSION_NOT_FOUND``.
+        """
+        return self._state.renew(self._core.call(timeout))
+
+    def close(self, *, timeout: float | None = None) -> None:
+        """Ends the lease, and deletes its keys. It may be called twice."""
+        self._state.close(self._core.call(timeout))

@@ -10,10 +10,14 @@ from ._blocks import BlockTracker, tracked_exit
 from ._claims import Grant
 from ._concurrency import Signal, logger, start_thread
 from ._errors import Invalid, NotHeld
+from ._lock_queries import ReleaseRequest
 from ._pool import RESTART_PAUSE, Job
 from ._session import HoldState
 from ._types import Guard
 from ._wire import Data
+
+# Seconds between two looks at a `cancel` event, which cannot wake a waiter by itself.
+CANCEL_INTERVAL = 0.05
 
 
 class BaseHold:
@@ -97,6 +101,7 @@ class Lock(Hold):
         super().__init__(grant.state)
         self._grant = grant
         self._is_entered = False
+        self._release_requested: threading.Event | None = None
         self._block = grant.request.block = BlockTracker(self, functools.partial(_leave_block, grant))
         self._take_exit = self._block.take_exit
 
@@ -117,6 +122,20 @@ class Lock(Hold):
     @tracked_exit
     def __exit__(self, exc_type: type[BaseException] | None, *exc_info: object) -> None:
         _leave_block(self._grant, exc_type)
+
+    @property
+    def release_requested(self) -> threading.Event:
+        """An event that is set when somebody asks for the lock, by `Client.request_release` or ``oarlock lock ask``.
+
+        The first use begins to watch, from the grant on. You keep the lock until you release it.
+        """
+        self._release_requested = self._release_requested or self._event_for(self._grant.release_requests().arrived)
+        return self._release_requested
+
+    @property
+    def release_request(self) -> ReleaseRequest | None:
+        """Who has asked for the lock and why, once `release_requested` is set."""
+        return self._grant.release_requests().request
 
     def release(self) -> bool:
         """Releases the lock, or resigns. It may be called twice, and after a loss.

@@ -6,6 +6,7 @@ from typing import NamedTuple
 from ._call import Call, GenerationEnded
 from ._concurrency import logger, now
 from ._errors import Closed, Compacted, Error, Fenced, Invalid, Unknown
+from ._leases import BaseLease, LeaseState
 from ._members import Generation
 from ._session import HoldState
 from ._txn import (
@@ -47,14 +48,14 @@ class WriteOptions(NamedTuple):
     idempotency_key: Data | None
 
 
-def _write(call: Call, method: str, request: Json, options: WriteOptions) -> Json:
+def write(call: Call, method: str, request: Json, options: WriteOptions, *, detect_reuse: bool = True) -> Json:
     key = None if options.idempotency_key is None else to_bytes(options.idempotency_key, "idempotency_key")
     if key == b"":
         raise Invalid("idempotency_key is empty")
     is_covered = flag("covered", options.covered)
     guards = [] if options.guard is None else [encode_guard(options.guard)]
-    _fence_after_replacement(call, options.guard)
-    response = call.write(method, request, key, guards, detect_reuse=key is not None)
+    fence_after_replacement(call, getattr(options.guard, "_state", None))
+    response = call.write(method, request, key, guards, detect_reuse=detect_reuse and key is not None)
     header = response.get("header", {})
     if header.get("key_reused"):
         logger.warning("the idempotency key %r names another write; this one was not done, and has that result", key)
@@ -66,9 +67,8 @@ def _write(call: Call, method: str, request: Json, options: WriteOptions) -> Jso
     return response
 
 
-def _fence_after_replacement(call: Call, guard: GuardLike | None) -> None:
+def fence_after_replacement(call: Call, hold: object) -> None:
     """A new cluster begins with low revisions, so it may have granted the same token to somebody else."""
-    hold = getattr(guard, "_state", None)
     if not isinstance(hold, HoldState) or hold.runtime.settings is not call.transport.settings:
         return
 
@@ -79,41 +79,58 @@ def _fence_after_replacement(call: Call, guard: GuardLike | None) -> None:
     call.require(check)
 
 
-def get(call: Call, key: Data) -> Record | None:
+def get(call: Call, key: Data, *, stale: bool = False) -> Record | None:
+    call.is_stale = flag("stale", stale)
     return next(map(parse_record, call.read("Kv/Range", {"range": key_range(key)}).get("records", [])), None)
 
 
-def read_prefix(call: Call, prefix: Data) -> Records:
-    whole = prefix_range(prefix)
+def count(call: Call, prefix: Data, *, stale: bool) -> int:
+    call.is_stale = flag("stale", stale)
+    return get_int(call.read("Kv/Range", {"range": prefix_range(prefix), "count_only": True}), "count")
+
+
+def read_prefix(call: Call, prefix: Data, limit: int | None = None, *, stale: bool = False) -> Records:
+    call.is_stale = flag("stale", stale)
+    whole = {"range": prefix_range(prefix), "byte_budget": str(_PAGE_BYTES)}
+    first = whole if limit is None else {**whole, "limit": integer("limit", limit, 1)}
     while True:
-        page = call.read("Kv/Range", {"range": whole, "byte_budget": str(_PAGE_BYTES)})
+        page = call.read("Kv/Range", first)
         revision = revision_of(page)
         records = list(map(parse_record, page.get("records", [])))
         pinned = call.only_in(call.generation)
         try:
-            while page.get("more"):
+            while page.get("more") and len(records) != limit:
                 pinned = pinned.renewed()
-                rest = {**whole, "key": encode(records[-1].key + b"\0")}
-                request = {"range": rest, "revision": str(revision), "byte_budget": str(_PAGE_BYTES)}
-                page = pinned.read("Kv/Range", request)
+                rest = {**prefix_range(prefix), "key": encode(records[-1].key + b"\0")}
+                left = limit - len(records) if limit else 0
+                page = pinned.read("Kv/Range", {**whole, "range": rest, "revision": str(revision), "limit": str(left)})
                 records.extend(map(parse_record, page.get("records", [])))
         except (Compacted, GenerationEnded):
             # The first page's revision is gone. The read begins again, within what is left of this page's time.
             call.deadline = pinned.deadline
             continue
-        return Records(tuple(records), revision)
+        return Records(tuple(records), revision, bool(page.get("more")))
 
 
-def put(call: Call, key: Data, value: Data, options: WriteOptions) -> int:
+def put(
+    call: Call, key: Data, value: Data, options: WriteOptions, ttl: float | None = None, lease: BaseLease | None = None
+) -> int:
     request = {"key": encode(to_bytes(key, "key")), "value": encode(to_bytes(value, "value"))}
-    return revision_of(_write(call, "Kv/Put", request, options))
+    if lease is not None and (ttl is not None or not isinstance(lease, BaseLease)):
+        raise TypeError("give either ttl, or as lease the result of Client.lease")
+    state = lease._state if lease else None if ttl is None else LeaseState(call, ttl)
+    if state:
+        request["owner"] = str(state.id)
+        call.require(state.check_generation)
+    # With a time to live, a repeated call has another owner, but is the same write.
+    return revision_of(write(call, "Kv/Put", request, options, detect_reuse=ttl is None))
 
 
 def delete(call: Call, key: Data, options: WriteOptions, *, prefix: bool) -> int:
     keys = prefix_range(key) if flag("prefix", prefix) else key_range(key)
     if prefix and not key:
         logger.warning("the prefix is empty, so this deletes every key, and ends all registrations")
-    return get_int(_write(call, "Kv/Delete", {"range": keys}, options), "deleted")
+    return get_int(write(call, "Kv/Delete", {"range": keys}, options), "deleted")
 
 
 def txn(
@@ -131,7 +148,7 @@ def txn(
         "then": [encode_operation(operation) for operation in then],
         "otherwise": [encode_operation(operation) for operation in otherwise],
     }
-    return parse_result(_write(call, "Kv/Txn", {"txn": body}, options), body["then"], body["otherwise"])
+    return parse_result(write(call, "Kv/Txn", {"txn": body}, options), body["then"], body["otherwise"])
 
 
 def cas(call: Call, key: Data, mod_revision: int, value: Data, options: WriteOptions) -> CasResult:
@@ -151,7 +168,7 @@ def add(call: Call, key: Data, delta: int, options: WriteOptions) -> int:
 
 
 def check_token(call: Call, guard: GuardLike) -> bool:
-    _fence_after_replacement(call, guard)
+    fence_after_replacement(call, getattr(guard, "_state", None))
     try:
         return bool(call.read("Kv/CheckToken", {"guard": encode_guard(guard)}).get("current"))
     except Fenced:

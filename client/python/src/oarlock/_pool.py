@@ -17,15 +17,11 @@ from ._runtime import Runtime
 from ._session import ERROR_PAUSE, SESSION_NOT_FOUND, HoldState, Session
 from ._stream import SessionStream
 from ._types import Guard
-from ._wire import Data, Json, encode, get_int, get_name, integer, seconds, to_name
+from ._wire import Data, Json, encode, get_int, get_name, seconds, to_name
 
 DRAIN_TIMEOUT = 30.0
 # Seconds before a function of the program is called again, if it has returned or failed although it is still needed.
 RESTART_PAUSE = 1.0
-
-
-def create_pool(call: Call, name: Data, slots: int) -> None:
-    call.write("Pools/Create", {"pool": encode(name), "shards": {"slots": int(integer("slots", slots, 1, 2**32 - 1))}})
 
 
 class _Role(enum.Enum):
@@ -141,6 +137,7 @@ class PoolMember:
         self._started = Outcome[None]()
         self._may_have_joined = False
         self._is_leaving = False
+        self._has_follower = self._has_leaver = False
         self._slots_changed = Signal()
         # No job begins any more.
         self._stopped = Signal()
@@ -159,11 +156,7 @@ class PoolMember:
             if previous and not previous._is_leaving:
                 raise Invalid(f"this client has already joined as {self}")
             runtime.attach(self)
-            try:
-                start_thread("pool", lambda: self._run(previous))
-            except RuntimeError:
-                runtime.detach(self)
-                raise
+            start_thread("pool", lambda: self._run(previous))
             runtime.pool_members[self.pool, self._instance] = self
             runtime.periodic_checks.add(self._check_runner)
         return self._started
@@ -172,7 +165,8 @@ class PoolMember:
         """Begins to leave. Returns the signal of the end, and the time for which the caller should wait for it."""
         seconds("drain", drain)
         with self.runtime.locked():
-            if not self._is_leaving:
+            # Until the thread runs, each call starts one, because an interrupt may have prevented that.
+            if not self._has_leaver and not self.runtime.closed.is_set:
                 self._is_leaving = True
                 try:
                     start_thread("pool-leave", lambda: self._leave(now() + drain))
@@ -197,6 +191,10 @@ class PoolMember:
     # Joining and following
 
     def _run(self, previous: "PoolMember | None") -> None:
+        with self.runtime.mutex:
+            if self._has_leaver:
+                return
+            self._has_follower = True
         try:
             if previous and not previous._left.wait(self.runtime.settings.timeout):
                 self._started.finish(None)
@@ -408,6 +406,10 @@ class PoolMember:
 
     def _leave(self, drain_deadline: float) -> None:
         runtime = self.runtime
+        with runtime.mutex:
+            if self._has_leaver:
+                return
+            self._has_leaver = True
         try:
             self._drain(drain_deadline)
         except Error as error:
@@ -419,7 +421,8 @@ class PoolMember:
             self._slots_changed.wait(ERROR_PAUSE)
         self._follower_may_end.set()
         # A `Join` without an outcome could otherwise arrive after `Leave`.
-        self._follower_ended.wait()
+        if self._has_follower:
+            self._follower_ended.wait()
         while self._session and not self._session.ended.is_set:
             try:
                 self._send(self._session, "Pools/Leave", {})

@@ -1,9 +1,12 @@
 """Reads of caches, routes and resolvers. They wait only after a fork, so both clients share them."""
 
-from collections.abc import ItemsView, Iterator, Mapping, ValuesView
+from collections.abc import ItemsView, Iterable, Iterator, Mapping, ValuesView
 from typing import Generic, NoReturn, TypeVar
 
-from ._registry import Instance
+from ._concurrency import weighted_choice
+from ._errors import Invalid
+from ._pool_setup import slot_of
+from ._registry import Health, Instance
 from ._types import Owner, Record
 from ._views import CacheView, ResolverView, RoutesView, View
 from ._wire import Data, to_bytes, to_name
@@ -16,7 +19,9 @@ class Reader(Generic[_View]):
         self._view = view
 
     def __del__(self) -> None:
-        self._view.drop()
+        # An interrupt may have cut the constructor short.
+        if view := getattr(self, "_view", None):
+            view.drop()
 
     def __reduce__(self) -> NoReturn:
         # The end of a copy would stop the original, too.
@@ -77,6 +82,12 @@ class RoutesReader(Reader[RoutesView]):
         with self._view.reading():
             return self._view.owner(str(shard) if isinstance(shard, int) else to_name(shard))
 
+    def shard_of(self, key: Data) -> str:
+        """Returns the name of a key's shard, by `slot_of`. Pass it to `owner`."""
+        if not (slots := self.slots):
+            raise Invalid(f"the pool {self._view.name!r} has named shards, or does not exist")
+        return str(slot_of(key, slots))
+
     def snapshot(self) -> dict[str, Owner | None]:
         """Returns all shards with their owners, at one revision."""
         with self._view.reading():
@@ -92,3 +103,18 @@ class ResolverReader(Reader[ResolverView]):
         with self._view.reading():
             instances = self._view.instances.copy()
         return [instance for _, instance in sorted(instances.items()) if include_unusable or instance.is_usable]
+
+    def pick(self, *, zone: str = "", tags: Iterable[str] = ()) -> Instance | None:
+        """Returns a usable instance at random, in proportion to its weight; None if there is none.
+
+        Args:
+            zone: Prefer this zone, unless less than half of its instances are usable. Draining ones do not count.
+            tags: Take only instances that have all of these tags.
+        """
+        wanted = {tags} if isinstance(tags, str) else set(tags)
+        tagged = [one for one in self.instances(include_unusable=True) if wanted.issubset(one.tags)]
+        usable = [one for one in tagged if one.is_usable]
+        near = [one for one in usable if one.zone == zone]
+        if zone and near and 2 * len(near) >= sum(one.zone == zone and one.health != Health.DRAINING for one in tagged):
+            usable = near
+        return weighted_choice(usable, [one.weight for one in usable]) if usable else None

@@ -77,6 +77,10 @@ def parse_health(health: str) -> Health:
 def encode_instance(instance: Instance) -> bytes:
     """Checks an instance, and returns the value of its key."""
     _check(instance)
+    return to_bytes(json.dumps(instance_fields(instance), separators=(",", ":"), ensure_ascii=False))
+
+
+def instance_fields(instance: Instance) -> dict[str, object]:
     record = {
         "address": instance.address,
         "port": instance.port,
@@ -88,8 +92,7 @@ def encode_instance(instance: Instance) -> bytes:
         "health": instance.health,
         "health_reason": instance.health_reason,
     }
-    present = {name: value for name, value in record.items() if value or name in ("port", "weight")}
-    return to_bytes(json.dumps(present, separators=(",", ":"), ensure_ascii=False))
+    return {name: value for name, value in record.items() if value or name in ("port", "weight")}
 
 
 def parse_instance(record: Record) -> Instance | None:

@@ -121,6 +121,12 @@ class Runtime:
             raise NotProposed("no session was opened in time", "TIMED_OUT")
         return opening.result()
 
+    @property
+    def session_id(self) -> int:
+        """The id of the current session; 0 if there is none."""
+        session = self._session
+        return session.id if session and not session.ended.is_set else 0
+
     def session_state(self) -> Literal["none", "opening", "valid", "unconfirmed"]:
         with self.locked():
             if self._session and not self._session.ended.is_set:

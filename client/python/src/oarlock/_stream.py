@@ -2,11 +2,14 @@
 
 import collections
 import contextlib
+import functools
+import math
+import os
 from collections.abc import Callable
 from typing import ClassVar, Generic, Self, TypeVar
 
 from ._call import Call, GenerationEnded, OpenStream
-from ._concurrency import Signal, now, raise_if_interrupt, retry_pause
+from ._concurrency import Outcome, Signal, now, raise_if_interrupt, retry_pause, start_thread
 from ._errors import Error, closed_error, is_temporary, needs_login
 from ._http import Connection
 from ._members import Generation
@@ -29,13 +32,18 @@ class Stream(Generic[_Item]):
     method: ClassVar[str]
     # Seconds without a message after which the member counts as failed.
     silence_limit: ClassVar[float] = 5.0
+    # The finalizer needs this even if an interrupt has cut the constructor short.
+    _link: "_Link | None" = None
 
     def __init__(self, current_transport: Callable[[], Transport]) -> None:
-        self._link: _Link | None = None
         self.current_transport = current_transport
         self.items: collections.deque[_Item] = collections.deque()
         self.closed = Signal()
         self.pause = 0.0
+        # Seconds of waiting since the last message. A caller may wait in many short steps.
+        self._silence = 0.0
+        # An attempt to connect, with the id of its process. It has the stream to itself until it ends.
+        self._resuming: tuple[int, Outcome[None]] | None = None
         # The cluster to which the stream's position refers.
         self.generation: Generation | None = None
 
@@ -136,15 +144,40 @@ class Stream(Generic[_Item]):
         return self
 
     def __next__(self) -> _Item:
+        self.wait(math.inf)
+        return self.items.popleft()
+
+    def wait(self, deadline: float) -> bool:
+        """Returns whether `items` has one by the deadline. Raises `StopIteration` if the stream is closed."""
         while not self.has_ended():
-            if self.items:
-                return self.items.popleft()
-            if self.connection:
-                silent_at = now() + self.silence_limit
-                self.receive(silent_at, silent_at)
-            elif not self.closed.wait(self.pause):
-                self.resume()
+            if self._resuming and self._resuming[0] == os.getpid():
+                outcome = self._resuming[1]
+                if not outcome.wait(deadline - now()):
+                    return False
+                self._resuming = None
+                outcome.result()
+            elif self.items:
+                return True
+            elif self.connection:
+                started = now()
+                silent_at = started + self.silence_limit - self._silence
+                has_received = self.receive(min(silent_at, deadline), silent_at)
+                self._silence = 0 if has_received else self._silence + now() - started
+                if not has_received and now() >= deadline:
+                    return False
+            elif deadline == math.inf:
+                self._resume_after_pause()
+            else:
+                # Connecting may take longer than the caller waits, and then goes on until its next call.
+                resumed = Outcome[None]()
+                start_thread("resume", functools.partial(resumed.run, self._resume_after_pause))
+                self._resuming = (os.getpid(), resumed)
         raise StopIteration
+
+    def _resume_after_pause(self) -> None:
+        self._silence = 0
+        if not self.closed.wait(self.pause):
+            self.resume()
 
     def _open(self, call: Call) -> OpenStream:
         while True:

@@ -34,10 +34,15 @@ class Record:
 
 @dataclass(frozen=True, slots=True)
 class Records(Sequence[Record]):
-    """The records below a prefix at one revision, ordered by key. Pass `revision` as ``after`` to `Client.watch`."""
+    """The records below a prefix at one revision, ordered by key. Pass `revision` as ``after`` to `Client.watch`.
+
+    Attributes:
+        more: Whether a ``limit`` has left out further records.
+    """
 
     records: tuple[Record, ...]
     revision: int
+    more: bool = False
 
     @overload
     def __getitem__(self, index: int) -> Record: ...
@@ -61,11 +66,13 @@ class Event:
         record: The record after the change. After a delete it has only ``key`` and ``mod_revision``.
         deleted: Whether the key was deleted.
         cause: ``request``, or why the server deleted the key: ``expired``, ``closed``, ``timed_out`` or ``admin``.
+        previous: The record before the change, if the watch asks for it, and if it existed and is not compacted.
     """
 
     record: Record
     deleted: bool = False
     cause: str = "request"
+    previous: Record | None = None
 
     @property
     def key(self) -> bytes:
@@ -185,7 +192,8 @@ def parse_record(record: Json) -> Record:
 
 def parse_event(event: Json) -> Event:
     cause = str(event.get("cause", "REQUEST")).lower()
-    return Event(parse_record(event["record"]), event.get("kind") == "DELETE", cause)
+    previous = parse_record(event["previous"]) if "previous" in event else None
+    return Event(parse_record(event["record"]), event.get("kind") == "DELETE", cause, previous)
 
 
 def encode_guard(source: GuardLike) -> Json:

@@ -11,6 +11,8 @@ from ._errors import Error, closed_error
 from ._members import Generation
 from ._registry import Instance, parse_instance, service_prefix
 from ._runtime import Core, Runtime
+from ._saved_instances import load_instances, save_instances
+from ._settings import FilePath
 from ._stream import MessageStream, Stream
 from ._transport import Transport
 from ._types import Event, Owner, Record, parse_record
@@ -19,6 +21,10 @@ from ._wire import Data, Json, encode, get_int, get_name, prefix_range, to_name
 
 # Seconds between two looks at whether the cluster is unreachable.
 _OUTAGE_INTERVAL = 0.1
+# Seconds for which a start waits for the cluster if a file has older content.
+_FRESH_WAIT = 1.0
+# Seconds after which unchanged content is saved again, so that the file tells its age.
+_SAVE_INTERVAL = 60.0
 
 
 class View:
@@ -42,6 +48,8 @@ class View:
         # After a fork: the end of the new load, and the time until which reads wait for it.
         self._reloaded = Signal()
         self._reload_deadline = 0.0
+        # Whether the content comes from a file or from the parent process, so that an outage is no error.
+        self._has_content = False
 
     def start(self) -> Outcome[None]:
         runtime = self._runtime
@@ -52,6 +60,11 @@ class View:
         stopped.subscribe(lambda: started.finish(self.error or closed_error()))
         start_thread("view", lambda: self._run(runtime, started, stopped))
         return started
+
+    @property
+    def start_timeout(self) -> float | None:
+        """The longest wait for `start`, after which the view serves what it has."""
+        return _FRESH_WAIT if self._has_content else None
 
     def close(self) -> None:
         with self._runtime.locked():
@@ -112,8 +125,7 @@ class View:
 
     def open(self, stream: Stream[Any], stopped: Signal) -> None:
         stopped.subscribe(stream.close)
-        # Only the first start reports an outage. In a forked process, the view serves what it has inherited meanwhile.
-        if not self._reload_deadline:
+        if not self._has_content:
             stream.start()
 
     def _restart(self) -> None:
@@ -123,6 +135,7 @@ class View:
                 self._runtime.check_process()
                 self._runtime = runtime
                 self._stopped = Signal()
+                self._has_content = True
                 self._reload_deadline = now() + runtime.settings.timeout
                 self._reloaded = self.start()
                 # This comes last, because other readers look at it without the mutex.
@@ -204,14 +217,20 @@ class CacheView(View):
                 with runtime.mutex:
                     self.replace(records)
                     self.publish(item.revision, item.generation)
+                self.save(has_changed=True)
                 started.finish(None)
             elif not item:
                 self._confirmed_at = now()
+                self.save(has_changed=False)
             else:
                 with runtime.mutex:
                     for event in item:
                         self.apply(event)
                     self.publish(item[0].revision, self.generation)
+                self.save(has_changed=True)
+
+    def save(self, *, has_changed: bool) -> None:
+        """Tells a subclass that the content is current. It runs without the mutex."""
 
     def replace(self, records: dict[bytes, Record]) -> None:
         self.records = records
@@ -224,9 +243,26 @@ class CacheView(View):
 
 
 class ResolverView(CacheView):
-    def __init__(self, core: Core, service: str) -> None:
+    def __init__(self, core: Core, service: str, saved_file: FilePath | None) -> None:
         super().__init__(core, service_prefix(service))
         self.instances: dict[bytes, Instance] = {}
+        self._service = service
+        self._path = None if saved_file is None else os.path.abspath(saved_file)
+        self._save_at = 0.0
+        if self._path and (saved := load_instances(self._path, service)):
+            self.instances, self.revision = saved.instances, saved.revision
+            self._confirmed_at -= saved.age
+            self._has_content = True
+
+    def save(self, *, has_changed: bool) -> None:
+        if self._path is None or (not has_changed and now() < self._save_at):
+            return
+        try:
+            save_instances(self._path, self._service, self.instances.values(), self.revision)
+            self._save_at = now() + _SAVE_INTERVAL
+        except OSError as error:
+            self._save_at = 0
+            self._runtime.transport.retry_log.write("cannot save instances in %s: %s", self._path, error.strerror)
 
     def replace(self, records: dict[bytes, Record]) -> None:
         self.instances = {key: instance for key, record in records.items() if (instance := parse_instance(record))}

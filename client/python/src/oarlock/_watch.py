@@ -10,7 +10,7 @@ from ._errors import Compacted, Error, is_temporary
 from ._stream import Stream
 from ._transport import Transport
 from ._types import Event, Guard, Leader, parse_event
-from ._wire import Data, Json, encode, get_bytes, get_int, integer, prefix_range, to_name
+from ._wire import Data, Json, encode, flag, get_bytes, get_int, integer, key_range, prefix_range, to_name
 
 _Item = TypeVar("_Item")
 
@@ -55,8 +55,17 @@ def events_by_revision(events: Json) -> list[list[Event]]:
 
 
 class KeyStream(WatchStream[list[Event]]):
-    def __init__(self, current_transport: Callable[[], Transport], prefix: Data, after: int | None) -> None:
-        super().__init__(current_transport, {"range": prefix_range(prefix)})
+    def __init__(
+        self,
+        current_transport: Callable[[], Transport],
+        prefix: Data,
+        after: int | None,
+        *,
+        exact: bool = False,
+        previous: bool = False,
+    ) -> None:
+        keys = key_range(prefix) if flag("exact", exact) else prefix_range(prefix)
+        super().__init__(current_transport, {"range": keys, "want_previous": flag("previous", previous)})
         self._prefix = prefix
         if after is not None:
             self.next_revision = int(integer("after", after, 0, 2**64 - 2)) + 1

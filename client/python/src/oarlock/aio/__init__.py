@@ -11,8 +11,9 @@ A loss cancels the ``async with`` block of a lock, which then raises `oarlock.No
 """
 
 from ._client import Client
-from ._handles import Cache, Ephemeral, Membership, Observation, Registration, Resolver, Routes, Watch
+from ._handles import Cache, Ephemeral, Lease, Membership, Observation, Registration, Resolver, Routes, Watch
 from ._holds import Hold, Lock, Shard
+from ._queue import Queue, QueueItem
 from ._waiting import Opening
 
 __all__ = [
@@ -20,10 +21,13 @@ __all__ = [
     "Client",
     "Ephemeral",
     "Hold",
+    "Lease",
     "Lock",
     "Membership",
     "Observation",
     "Opening",
+    "Queue",
+    "QueueItem",
     "Registration",
     "Resolver",
     "Routes",

@@ -2,35 +2,32 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import Self, TypeVar
+from typing import Self
 
-from .. import _kv, _lock_specs
-from .._base import BaseClient
-from .._call import Call
+from .. import _kv, _lock_queries, _lock_specs, _pool_setup
 from .._claims import LockRequest
 from .._concurrency import Outcome, start_thread
 from .._ephemeral import EphemeralKey
 from .._errors import Error
 from .._instance_key import InstanceKey
-from .._kv import WriteOptions
 from .._leading import Term
+from .._lock_queries import LockInfo
 from .._lock_specs import LockSpec
-from .._pool import PoolMember, create_pool
+from .._pool import PoolMember
+from .._pool_setup import PoolPolicy, shard_names
 from .._registry import Health, Instance, encode_instance, instance_key, parse_health
-from .._txn import Compare, Operation, TxnResult
-from .._types import CasResult, GuardLike, Leader, Record, Records
-from .._views import CacheView, ResolverView, RoutesView, View
-from .._watch import KeyStream, LeaderStream
+from .._settings import FilePath
+from .._types import Leader
+from .._views import ResolverView, RoutesView
+from .._watch import LeaderStream
 from .._wire import Data, seconds
-from ._handles import Cache, Ephemeral, Membership, Observation, Registration, Resolver, Routes, Watch, wait_for_start
+from ._handles import Ephemeral, Membership, Observation, Registration, Resolver, Routes, wait_for_start
 from ._holds import Lock, Shard, TaskRunner
-from ._waiting import Opening, run_call, wait
-
-_Result = TypeVar("_Result")
-_Follower = TypeVar("_Follower", Cache, Routes, Resolver)
+from ._key_calls import KeyCalls, follow
+from ._waiting import Opening, wait
 
 
-class Client(BaseClient):
+class Client(KeyCalls):
     """A client of an Oarlock cluster for asyncio. `oarlock.Client` describes the calls and their arguments.
 
     Keep-alives run in a thread, so a blocked event loop loses no lock. Short calls run in up to 16 threads of the
@@ -53,100 +50,6 @@ class Client(BaseClient):
             closed = Outcome[None]()
             start_thread("close", lambda: closed.run(lambda: shutdown.run(limit, caller)))
             await wait(closed)
-
-    async def get(self, key: Data) -> Record | None:
-        """Returns the record of a key, or None if it does not exist."""
-        return await self._call(lambda call: _kv.get(call, key))
-
-    async def range(self, prefix: Data) -> Records:
-        """Returns all records whose key begins with a prefix, as of one revision. The timeout applies to each page."""
-        return await self._call(lambda call: _kv.read_prefix(call, prefix))
-
-    async def put(
-        self,
-        key: Data,
-        value: Data,
-        *,
-        guard: GuardLike | None = None,
-        covered: bool = False,
-        idempotency_key: Data | None = None,
-    ) -> int:
-        """Writes a key, and returns the revision of the write."""
-        options = WriteOptions(guard, covered, idempotency_key)
-        return await self._call(lambda call: _kv.put(call, key, value, options))
-
-    async def delete(
-        self,
-        key: Data,
-        *,
-        prefix: bool = False,
-        guard: GuardLike | None = None,
-        covered: bool = False,
-        idempotency_key: Data | None = None,
-    ) -> int:
-        """Deletes a key, or with ``prefix`` all keys that begin with it. Returns the number of deleted keys."""
-        options = WriteOptions(guard, covered, idempotency_key)
-        return await self._call(lambda call: _kv.delete(call, key, options, prefix=prefix))
-
-    async def cas(
-        self,
-        key: Data,
-        mod_revision: int,
-        value: Data,
-        *,
-        guard: GuardLike | None = None,
-        covered: bool = False,
-        idempotency_key: Data | None = None,
-    ) -> CasResult:
-        """Compare and swap: writes a key if its last change was at ``mod_revision``. 0 means that it must be absent."""
-        options = WriteOptions(guard, covered, idempotency_key)
-        return await self._call(lambda call: _kv.cas(call, key, mod_revision, value, options))
-
-    async def add(
-        self,
-        key: Data,
-        delta: int = 1,
-        *,
-        guard: GuardLike | None = None,
-        covered: bool = False,
-        idempotency_key: Data | None = None,
-    ) -> int:
-        """Adds to a decimal number, and returns the sum. An absent key counts as 0."""
-        options = WriteOptions(guard, covered, idempotency_key)
-        return await self._call(lambda call: _kv.add(call, key, delta, options))
-
-    async def txn(
-        self,
-        when: Iterable[Compare] = (),
-        then: Iterable[Operation] = (),
-        otherwise: Iterable[Operation] = (),
-        *,
-        guard: GuardLike | None = None,
-        covered: bool = False,
-        idempotency_key: Data | None = None,
-    ) -> TxnResult:
-        """Runs ``then`` if all conditions hold, and else ``otherwise``, in one atomic step."""
-        options = WriteOptions(guard, covered, idempotency_key)
-        # The program's generators must run in its own thread.
-        parts = (list(when), list(then), list(otherwise))
-        return await self._call(lambda call: _kv.txn(call, *parts, options))
-
-    async def check_token(self, guard: GuardLike) -> bool:
-        """Asks the cluster whether a fencing token is current."""
-        return await self._call(lambda call: _kv.check_token(call, guard))
-
-    async def wait_until_covered(self, revision: int) -> None:
-        """Waits until a revision survives the loss of any one site."""
-        await self._call(lambda call: _kv.wait_until_covered(call, revision))
-
-    def watch(self, prefix: Data, after: int | None = None) -> Watch:
-        """Returns an asynchronous iterator over the changes below a prefix, after a revision or from its start on."""
-        return Watch(self._core, KeyStream(self._core.transport, prefix, after))
-
-    def cache(self, prefix: Data) -> Opening[Cache]:
-        """Reads the records below a prefix into a read-only mapping that follows the cluster."""
-        view = CacheView(self._core, prefix)
-        return Opening(_follow(view, Cache(view)))
 
     def lock(
         self, name: Data, *, wait: float | None = None, metadata: Data = b"", lock_delay: float = 0
@@ -221,17 +124,47 @@ class Client(BaseClient):
                     await self._call(term.check)
                 return
 
-    async def leader(self, name: Data) -> Leader | None:
+    async def describe_lock(self, name: Data, *, limit: int = 100, timeout: float | None = None) -> LockInfo:
+        """Returns the holders of a lock, semaphore or election, and up to ``limit`` waiters with their positions."""
+        own = self._core.runtime().session_id
+        return await self._call(lambda call: _lock_queries.describe_lock(call, name, limit, own), timeout)
+
+    async def request_release(
+        self, name: Data, reason: str = "", *, by: str | None = None, timeout: float | None = None
+    ) -> bool:
+        """Asks the holders to release a lock; see `Lock.release_requested`. Returns False if nobody holds it."""
+        return await self._call(lambda call: _lock_queries.request_release(call, name, reason, by), timeout)
+
+    async def leader(self, name: Data, *, timeout: float | None = None) -> Leader | None:
         """Returns the leader of an election, or None if it has none."""
-        return await self._call(lambda call: _kv.leader(call, name))
+        return await self._call(lambda call: _kv.leader(call, name), timeout)
 
     def observe(self, name: Data) -> Observation:
         """Returns an asynchronous iterator over the current leader and each later one. None stands for a vacancy."""
         return Observation(self._core, LeaderStream(self._core.transport, name))
 
-    async def create_pool(self, name: Data, slots: int) -> None:
-        """Creates a pool with the shards ``"0"``, ``"1"`` and so on. Does nothing if exactly this pool exists."""
-        await self._call(lambda call: create_pool(call, name, slots))
+    async def create_pool(
+        self,
+        name: Data,
+        slots: int | None = None,
+        *,
+        shards: Iterable[Data] | None = None,
+        policy: PoolPolicy | None = None,
+        timeout: float | None = None,
+    ) -> None:
+        """Creates a pool. Does nothing if exactly this pool exists, except that it adds missing ``shards``."""
+        names = None if shards is None else shard_names(shards)
+        await self._call(lambda call: _pool_setup.create_pool(call, name, slots, names, policy), timeout)
+
+    async def add_shards(self, pool: Data, shards: Iterable[Data], *, timeout: float | None = None) -> None:
+        """Adds shards to a pool with named shards. Existing ones stay as they are."""
+        names = shard_names(shards)
+        await self._call(lambda call: _pool_setup.add_shards(call, pool, names), timeout)
+
+    async def remove_shards(self, pool: Data, shards: Iterable[Data], *, timeout: float | None = None) -> None:
+        """Removes named shards: at once if they have no owner, and otherwise when their work has stopped."""
+        names = shard_names(shards)
+        await self._call(lambda call: _pool_setup.remove_shards(call, pool, names), timeout)
 
     def join_pool(
         self,
@@ -251,7 +184,7 @@ class Client(BaseClient):
 
         async def join() -> Membership:
             member = PoolMember(self._core.runtime(), pool, instance, address, zone, TaskRunner(work, prepare))
-            await wait_for_start(member.start(), lambda: member.leave(0))
+            await wait_for_start(member.start, lambda: member.leave(0))
             return Membership(member)
 
         return Opening(join())
@@ -259,7 +192,7 @@ class Client(BaseClient):
     def routes(self, pool: Data) -> Opening[Routes]:
         """Reads the owners of a pool's shards into a table that follows the cluster."""
         view = RoutesView(self._core, pool)
-        return Opening(_follow(view, Routes(view)))
+        return Opening(follow(view, Routes(view)))
 
     def ephemeral(self, key: Data, value: Data) -> Opening[Ephemeral]:
         """Writes a key that exists until you close it, or until this process dies or is cut off."""
@@ -296,13 +229,10 @@ class Client(BaseClient):
 
         return Opening(write())
 
-    def resolve(self, service: str) -> Opening[Resolver]:
+    def resolve(self, service: str, *, saved_file: FilePath | None = None) -> Opening[Resolver]:
         """Reads the instances of a service into a list that follows the cluster. An unknown service has none."""
-        view = ResolverView(self._core, service)
-        return Opening(_follow(view, Resolver(view)))
-
-    async def _call(self, function: Callable[[Call], _Result]) -> _Result:
-        return await run_call(self._core.runtime(), function)
+        view = ResolverView(self._core, service, saved_file)
+        return Opening(follow(view, Resolver(view)))
 
     async def _acquire(self, spec: LockSpec, queue_time: float | None) -> Lock:
         request = LockRequest(self._core.runtime(), spec, queue_time)
@@ -319,10 +249,5 @@ class Client(BaseClient):
 
 
 async def _start_key(key: EphemeralKey) -> EphemeralKey:
-    await wait_for_start(key.start(), key.close)
+    await wait_for_start(key.start, key.close)
     return key
-
-
-async def _follow(view: View, follower: _Follower) -> _Follower:
-    await wait_for_start(view.start(), view.close)
-    return follower

@@ -9,6 +9,7 @@ from .._concurrency import Outcome, now
 from .._ephemeral import EphemeralKey
 from .._http import Connection
 from .._instance_key import InstanceKey
+from .._leases import BaseLease
 from .._pool import DRAIN_TIMEOUT, PoolMember
 from .._readers import CacheReader, Reader, ResolverReader, RoutesReader
 from .._registry import Health, Instance, encode_instance, parse_health
@@ -16,17 +17,20 @@ from .._runtime import Core
 from .._stream import Stream
 from .._types import Event, Leader
 from .._views import View
-from .._wire import Data
-from ._waiting import Alarm, wait
+from .._wire import Data, seconds
+from ._waiting import Alarm, run_call, wait
 
 _Item = TypeVar("_Item")
 _View = TypeVar("_View", bound=View)
 
 
-async def wait_for_start(started: Outcome[None], undo: Callable[[], object]) -> None:
+async def wait_for_start(
+    start: Callable[[], Outcome[None]], undo: Callable[[], object], timeout: float | None = None
+) -> None:
     try:
-        await wait(started)
-        started.result()
+        started = start()
+        if await wait(started, timeout):
+            started.result()
     except BaseException:
         undo()
         raise
@@ -88,6 +92,12 @@ class _Iterator(_Closing, Generic[_Item]):
         finally:
             self._is_reading = False
         raise StopAsyncIteration
+
+    async def next(self, timeout: float) -> _Item:
+        """Returns the next item, or raises the built-in `TimeoutError`. After that, you can go on, and miss nothing."""
+        # Even without any time, the read needs some turns of the loop for what has arrived.
+        async with asyncio.timeout(max(seconds("timeout", timeout), 0.001)):
+            return await anext(self)
 
     async def close(self) -> None:
         """Ends the iteration, also if another task waits in it."""
@@ -243,3 +253,22 @@ class Registration(_OwnedKey):
         """Changes the health, for example to ``"draining"`` before a shutdown. See `oarlock.Registration`."""
         instance = dataclasses.replace(self._instance, health=parse_health(health), health_reason=reason)
         await self._write(encode_instance(instance))
+
+
+class Lease(BaseLease, _Closing):
+    """A session that only you renew. When it ends, the cluster deletes the keys that were put with it.
+
+    It outlives the client and the process. Leaving its ``async with`` block ends it.
+    """
+
+    async def renew(self, *, timeout: float | None = None) -> float:
+        """Restarts the time to live. Returns the seconds from this call's start for which it is certainly alive.
+
+        Raises:
+            Rejected: The lease has ended. The code is ``SESSION_NOT_FOUND``.
+        """
+        return await run_call(self._core.runtime(), self._state.renew, timeout)
+
+    async def close(self, *, timeout: float | None = None) -> None:
+        """Ends the lease, and deletes its keys. It may be called twice."""
+        await run_call(self._core.runtime(), self._state.close, timeout)

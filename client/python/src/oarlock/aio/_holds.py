@@ -9,6 +9,7 @@ from .._claims import Grant
 from .._concurrency import Signal, logger
 from .._errors import Invalid
 from .._holds import BaseHold
+from .._lock_queries import ReleaseRequest
 from .._pool import RESTART_PAUSE, Job
 from .._session import HoldState
 from .._wire import Data
@@ -51,6 +52,7 @@ class Lock(Hold):
         self._task: asyncio.Task[Any] | None = None
         self._cancelling = 0
         self._has_cancelled = False
+        self._release_requested: asyncio.Event | None = None
 
     async def __aenter__(self) -> Self:
         if self._task is not None:
@@ -87,6 +89,20 @@ class Lock(Hold):
     def _cancel_block(self) -> None:
         if self._task is not None and not self._grant.request.was_released:
             self._has_cancelled = self._task.cancel()
+
+    @property
+    def release_requested(self) -> asyncio.Event:
+        """An event that is set when somebody asks for the lock, by `Client.request_release` or ``oarlock lock ask``.
+
+        The first use begins to watch, from the grant on. You keep the lock until you release it.
+        """
+        self._release_requested = self._release_requested or _event_for(self._grant.release_requests().arrived)
+        return self._release_requested
+
+    @property
+    def release_request(self) -> ReleaseRequest | None:
+        """Who has asked for the lock and why, once `release_requested` is set."""
+        return self._grant.release_requests().request
 
     async def release(self) -> bool:
         """Releases the lock, or resigns. It may be called twice, and after a loss.

@@ -1,0 +1,102 @@
+"""Work queues, which the command line shares."""
+
+import asyncio
+import json
+from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
+
+import oarlock
+
+from .support import TIMEOUT, ClientTest, endpoint, run_oarlock
+
+
+class QueueTest(ClientTest):
+    def setUp(self) -> None:
+        super().setUp()
+        self.queue = self.client.queue(f"{self.name}/", attempts=2)
+
+    def command(self, verb: str, *arguments: str) -> str:
+        return run_oarlock(endpoint(), "queue", verb, self.name, *arguments)
+
+    def test_command_line_and_library_share_their_items(self) -> None:
+        self.command("put", "late", "--delay=1ms")
+        self.command("put", "urgent", "--priority=1")
+        with self.queue.claim(worker="python worker") as item:
+            self.assertEqual((item.text, item.attempt), ("urgent", 1))
+            self.assertIn("python worker", self.command("ls"))
+        dead = self.queue.claim()
+        dead.reject("no such user")
+        self.assertEqual(json.loads(self.command("stats", "--output=json"))["dead"], 1)
+        self.command("revive", dead.id)
+
+        self.queue.put("delayed", delay=0.001)
+        self.queue.put("first", priority=0)
+        output = self.command("run", "--count=3", "--", "sh", "-c", "cat; echo")
+        self.assertEqual(output.split(), ["first", "late", "delayed"])
+        self.assertEqual(self.client.count(self.name), 0)
+
+    def test_failures_use_up_the_attempts_but_releases_do_not(self) -> None:
+        self.assertIsNone(self.queue.try_claim())
+        self.assertEqual(self.queue.put("a", idempotency_key=self.name), self.queue.put("a", idempotency_key=self.name))
+        self.queue.claim().release()
+        self.queue.claim()
+        # That item was dropped.
+        with self.assertRaises(ZeroDivisionError), self.queue.claim() as item:
+            self.assertEqual(item.attempt, 1)
+            raise ZeroDivisionError
+        self.assertRaises(oarlock.Fenced, self.client.put, self.name, "", guard=item)
+        self.assertFalse(self.queue.claim().fail("again"))
+
+        self.queue.put("paused")
+        self.assertTrue(self.queue.claim().fail("later", pause=10 * TIMEOUT))
+        self.queue.put("delayed", delay=10 * TIMEOUT)
+        self.assertIsNone(self.queue.try_claim(wait=0.05))
+        self.assertEqual(self.queue.stats(), oarlock.QueueStats(waiting=1, claimed=0, delayed=1, dead=1))
+
+    def test_item_of_a_dead_worker_goes_to_the_next_and_then_aside(self) -> None:
+        self.queue.put("poison")
+        for attempt in (1, 2):
+            worker = self.new_client()
+            item = worker.queue(self.name).claim()
+            self.assertEqual(item.attempt, attempt)
+            worker._core.runtime().session().close(worker._core.call())
+            self.assertRaises(oarlock.Fenced, item.complete, [oarlock.Put(self.name, "")])
+        self.assertIsNone(self.queue.try_claim())
+        self.assertEqual((self.queue.stats().dead, self.client.get(self.name)), (1, None))
+
+    def test_waiting_workers_complete_each_item_once(self) -> None:
+        def work() -> None:
+            for _ in range(4):
+                self.queue.claim().complete([oarlock.Add(self.name)])
+
+        with mock.patch("oarlock._queue_keys._PAGE_KEYS", 2), ThreadPoolExecutor() as executor:
+            self.queue.put("held")
+            held = self.queue.claim()
+            workers = [executor.submit(work) for _ in range(3)]
+            for number in range(11):
+                self.queue.put("", delay=0.2 * (number % 2))
+            held.fail("wakes a worker", pause=0.1)
+            for worker in workers:
+                worker.result(TIMEOUT)
+        self.assertEqual([record.text for record in self.client.range(self.name)], ["12"])
+
+    def test_cancelled_task_releases_its_item(self) -> None:
+        async def main() -> None:
+            async with oarlock.aio.Client(endpoint(), timeout=TIMEOUT, session_timeout=TIMEOUT) as client:
+                queue = client.queue(self.name)
+                working = asyncio.Event()
+
+                async def work() -> None:
+                    async with queue.claim():
+                        working.set()
+                        await asyncio.Event().wait()
+
+                task = asyncio.create_task(work())
+                await queue.put("a")
+                await working.wait()
+                task.cancel()
+                async with queue.claim() as item:
+                    self.assertEqual((item.payload, item.attempt), (b"a", 1))
+                self.assertEqual(await client.count(self.name), 0)
+
+        asyncio.run(asyncio.wait_for(main(), TIMEOUT))
