@@ -13,7 +13,7 @@ fi
 failed=0
 staticcheck=$(go -C client/go/internal/tools tool -n staticcheck)
 manifests=('client/go/go.mod' 'tests/clients/*/go.mod' 'tests/conformance/zookeeper/*/go.mod' 'tests/bounds/go.mod'
-  'bench/go_client/go.mod')
+  'bench/go_client/go.mod' 'client/go/examples/*/go.mod')
 for manifest in $(git ls-files --cached --others --exclude-standard "${manifests[@]}"); do
   module=$(dirname "$manifest")
   unformatted=$(gofmt -l "$module")

@@ -187,7 +187,7 @@ func (b *clusterBinding) isSuccessor(answer endpointAnswer, answers []endpointAn
 	// A single member shows no lineage for a moment after its start, while it applies its log.
 	mayBeOwn := seen.ClusterId == own.ClusterId && seen.Lineage == ""
 	support := b.support(answer, answers)
-	// The cluster may have grown since the client saw its only member, which a given endpoint that is silent would show.
+	// If a given endpoint is only silent, the member may be restarting there.
 	wasAlone := own.Members == 1 && support == b.givenCount && !mayBeOwn
 	isGone := hasLasted(b.silentSince) || !b.silentSince.IsZero() && wasAlone
 	return b.pinnedLineage == "" && isGone && 2*support > b.givenCount

@@ -43,6 +43,7 @@ type call struct {
 	control   bool          // use the control connection
 	anonymous bool          // send no login token
 	closing   bool          // continue while the client closes
+	hasEffect bool          // the call changes something, although it has no options of a write
 	extraTime time.Duration // added to each attempt, for a member that waits on purpose or for a large request
 
 	// outlastsPause restarts the deadline at each refusal because of a pause. The context still limits the call.
@@ -94,7 +95,7 @@ func (call *call) finalError(err *Error) *Error {
 	case call.undecided && !err.stored():
 		// An earlier attempt may have been executed, whatever the last one says.
 		return err.asUnknown()
-	case call.write == nil && err.Kind == ErrUnknown:
+	case !call.undecided && call.write == nil && err.Kind == ErrUnknown:
 		// A read has no effect that could be unknown.
 		return &Error{Kind: ErrNotProposed, Code: err.Code, Message: err.Message, details: err.details}
 	}
@@ -315,7 +316,7 @@ func (call *call) attempt(ctx context.Context, l *link, token *loginToken, timeo
 	if err.details != nil {
 		l.noteAnswer()
 	}
-	if call.write != nil && err.Kind == ErrUnknown {
+	if (call.write != nil || call.hasEffect) && err.Kind == ErrUnknown {
 		call.undecided = true
 	}
 	return err

@@ -23,6 +23,12 @@
 // [Client.Shutdown] waits for such work before others take it over. [Client.Health] serves a readiness probe, and
 // the package oarlocktest makes a program lose its holds in a test.
 //
+// # The client's cluster
+//
+// The client binds itself to the cluster that most of its endpoints show at the first call, and skips members of other clusters.
+// It follows a failover or a recovery, and reports that to [Hooks]. Unless [Config].Lineage is set, it also follows a new
+// cluster that has replaced its own.
+//
 // # Contexts
 //
 // The context of a call limits that call, and not what the call returns. A [Lock] lasts until Release, and a [Cache] or

@@ -120,16 +120,7 @@ func (e *Ephemeral) writeFirst(ctx context.Context, options *pb.WriteOptions) (s
 // withdraw cleans up after a first write with an unknown outcome, without sending it again. options are those of that write.
 func (e *Ephemeral) withdraw(s *session, options *pb.WriteOptions) {
 	c := e.client
-	// This transaction changes nothing, but uses up the idempotency key, so a copy that is still on its way is not executed.
-	// The branch that is never taken makes it a write.
-	nothing := Txn{If: []Condition{Exists(e.key), Absent(e.key)}, Then: []Op{OpDelete(e.key)}}
-	request := &pb.TxnRequest{Txn: nothing.encode(), Options: options}
-	for {
-		err := c.write(s.ctx, pb.Kv_Txn_FullMethodName, request, options, new(pb.TxnResponse))
-		if err == nil || !err.temporary() || !c.sleep(s.ctx, retryPause) {
-			break
-		}
-	}
+	s.preventLateCopy(e.key, options)
 
 	if predecessor := e.writers.current; predecessor != nil {
 		if predecessor.instance != nil {
@@ -138,5 +129,21 @@ func (e *Ephemeral) withdraw(s *session, options *pb.WriteOptions) {
 		predecessor.wakeUp()
 	} else if err := e.delete(); err != nil {
 		c.log().Warn("oarlock: the key of a failed call may stay until the session ends", "key", e.key, "error", err.Message)
+	}
+}
+
+// preventLateCopy returns when a write with an unknown outcome can no longer take effect, or the session has ended. options are
+// those of that write, and key is one that it writes.
+func (s *session) preventLateCopy(key string, options *pb.WriteOptions) {
+	c := s.client
+	// This transaction changes nothing, but uses up the idempotency key, so a copy that is still on its way is not executed.
+	// The branch that is never taken makes it a write.
+	nothing := Txn{If: []Condition{Exists(key), Absent(key)}, Then: []Op{OpDelete(key)}}
+	request := &pb.TxnRequest{Txn: nothing.encode(), Options: options}
+	for {
+		err := c.write(s.ctx, pb.Kv_Txn_FullMethodName, request, options, new(pb.TxnResponse))
+		if err == nil || !err.temporary() || !c.sleep(s.ctx, retryPause) {
+			break
+		}
 	}
 }

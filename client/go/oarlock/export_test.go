@@ -1,5 +1,7 @@
 package oarlock
 
+import pb "oarlock.test/oarlock.git/client/go/oarlockpb"
+
 // ClaimCount returns the size of the session's table of claims.
 func (c *Client) ClaimCount() int {
 	s := c.session.Load()
@@ -53,4 +55,14 @@ func (c *Client) KeepAliveNow() error {
 	}
 	defer c.members.done(l)
 	return c.session.Load().sendKeepAlive(l, bootTime()).orNil()
+}
+
+// ShardCount returns the number of a pool's shards.
+func (c *Client) ShardCount(pool string) int {
+	request := &pb.DescribePoolRequest{Pool: []byte(pool), Options: new(pb.ReadOptions)}
+	response := new(pb.PoolAnswer)
+	if err := c.read(c.ctx, pb.Pools_Describe_FullMethodName, request, request.Options, response); err != nil {
+		panic(err)
+	}
+	return len(response.GetDescribed().GetShards())
 }

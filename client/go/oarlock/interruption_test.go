@@ -21,10 +21,11 @@ import (
 
 var seed = flag.Uint64("seed", rand.Uint64(), "decides when calls are cancelled")
 
-// trial is one writing call, with a name that no other trial uses.
+// trial is one call, with a name that no other trial uses.
 type trial struct {
-	client, observer *oarlock.Client
-	name, key        string
+	client, observer          *oarlock.Client
+	method, name, key, folder string
+	isRead                    bool
 
 	call func(context.Context) error
 	// hasHappened looks for the call's effect. It is nil for a call that leaves none.
@@ -82,93 +83,14 @@ func idle[H oarlock.Hold](ctx context.Context, _ H) error {
 	return nil
 }
 
-var writingCalls = []struct {
-	name    string
-	prepare func(context.Context, *trial)
-}{
-	{"put", onKey(func(ctx context.Context, r *trial) error { return errorOf(r.client.Put(ctx, r.key, nil)) })},
-	{"delete", onKey(func(ctx context.Context, r *trial) error { return errorOf(r.client.Delete(ctx, r.key)) })},
-	{"add", onKey(func(ctx context.Context, r *trial) error { return errorOf(r.client.Add(ctx, r.key, 1)) })},
-	{"swap", onKey(func(ctx context.Context, r *trial) error {
-		return errorOf(r.client.CompareAndSwap(ctx, r.key, []byte("1"), nil))
-	})},
-	{"txn", onKey(func(ctx context.Context, r *trial) error {
-		return errorOf(r.client.Txn(ctx, oarlock.Txn{Then: []oarlock.Op{oarlock.OpDelete(r.key)}}))
-	})},
-	{"ephemeral", onKey(func(ctx context.Context, r *trial) error { return r.closeLater(r.client.Ephemeral(ctx, r.key, nil)) })},
-	{"register", onKey(func(ctx context.Context, r *trial) error {
-		return r.closeLater(r.client.Register(ctx, "web", r.name, "192.0.2.1", 1))
-	})},
-	{"second-ephemeral", func(ctx context.Context, r *trial) {
-		r.finish = must(r.client.Ephemeral(ctx, r.key, []byte("1"))).Close
-		r.call = func(ctx context.Context) error { return r.closeLater(r.client.Ephemeral(ctx, r.key, nil)) }
-		r.watchValue()
-	}},
-	{"set", func(ctx context.Context, r *trial) {
-		key := must(r.client.Ephemeral(ctx, r.key, []byte("1")))
-		r.finish = key.Close
-		r.call = func(ctx context.Context) error { return key.Set(ctx, nil) }
-		r.watchValue()
-	}},
-	{"set-health", func(ctx context.Context, r *trial) {
-		registration := must(r.client.Register(ctx, "web", r.name, "192.0.2.1", 1))
-		r.finish = registration.Close
-		r.call = func(ctx context.Context) error { return registration.SetHealth(ctx, oarlock.HealthWarning, "") }
-		r.watchValue()
-	}},
-	{"lock", onLock((*oarlock.Client).Lock)},
-	{"read-lock", onLock((*oarlock.Client).ReadLock)},
-	{"write-lock", onLock((*oarlock.Client).WriteLock)},
-	{"semaphore", func(_ context.Context, r *trial) {
-		r.call = func(ctx context.Context) error { return r.releaseLater(r.client.Semaphore(ctx, r.name, 2, 1)) }
-	}},
-	{"campaign", func(ctx context.Context, r *trial) {
-		lead := must(r.observer.Campaign(ctx, r.name, ""))
-		r.finish = lead.Release
-		r.call = func(ctx context.Context) error {
-			return r.releaseLater(r.client.Campaign(ctx, r.name, "", oarlock.WithPriority(1), oarlock.WithPreempt()))
-		}
-		r.hasHappened = func() bool { return !must(r.observer.CheckToken(ctx, lead)) }
-	}},
-	{"lead", func(_ context.Context, r *trial) {
-		r.call = func(ctx context.Context) error { return r.client.Lead(ctx, r.name, idle) }
-	}},
-	{"proclaim", func(ctx context.Context, r *trial) {
-		lead := must(r.client.Campaign(ctx, r.name, "old"))
-		r.finish = lead.Release
-		r.call = func(ctx context.Context) error { return lead.Proclaim(ctx, "new") }
-		r.hasHappened = func() bool { return must(r.observer.Leader(ctx, r.name)).Value == "new" }
-	}},
-	{"create-pool", func(ctx context.Context, r *trial) {
-		r.call = func(ctx context.Context) error { return r.client.CreatePool(ctx, r.name, 1) }
-		r.hasHappened = func() bool { return r.observer.CreatePool(ctx, r.name, 2) != nil }
-	}},
-	{"join-pool", func(ctx context.Context, r *trial) {
-		must(0, r.observer.CreatePool(ctx, r.name, 1))
-		// JoinPool waits until it has left, which it cannot do during an outage.
-		result := make(chan error, 1)
-		r.call = func(ctx context.Context) error {
-			go func() { result <- r.client.JoinPool(ctx, r.name, "one", idle) }()
-			<-ctx.Done()
-			return nil
-		}
-		r.finish = func() error {
-			err := <-result
-			if _, hasOwner := must(r.observer.Routes(ctx, r.name)).Owner("0"); hasOwner {
-				return errors.New("the shard is still owned")
-			}
-			return err
-		}
-	}},
-}
-
 func prepareTrials(t *testing.T, client, observer *oarlock.Client, rounds int) []*trial {
+	folder := t.TempDir()
 	var trials []*trial
 	var preparations sync.WaitGroup
 	for round := range rounds {
-		for _, call := range writingCalls {
-			name := fmt.Sprint(call.name, "-", round)
-			r := &trial{client: client, observer: observer, name: name, key: "/oarlock/services/web/" + name}
+		for i, call := range publicCalls {
+			name := fmt.Sprint(strings.ToLower(strings.ReplaceAll(call.method, ".", "-")), "-", i, "-", round)
+			r := &trial{client: client, observer: observer, method: call.method, folder: folder, name: name, key: "/oarlock/services/web/" + name}
 			trials = append(trials, r)
 			preparations.Go(func() { call.prepare(t.Context(), r) })
 		}
@@ -193,6 +115,10 @@ func checkTrials(t *testing.T, client *oarlock.Client, trials []*trial) {
 		if r.hasHappened != nil && !errors.Is(r.err, oarlock.ErrUnknown) && r.hasHappened() != (r.err == nil) {
 			t.Errorf("%s has returned %v, which is not true", r.name, r.err)
 		}
+		var typed *oarlock.Error
+		if r.err != nil && !errors.As(r.err, &typed) || r.isRead && errors.Is(r.err, oarlock.ErrUnknown) {
+			t.Errorf("%s has returned the wrong kind of error: %#v", r.name, r.err)
+		}
 		if r.finish != nil {
 			if err := r.finish(); err != nil {
 				t.Errorf("%s: %v", r.name, err)
@@ -201,7 +127,12 @@ func checkTrials(t *testing.T, client *oarlock.Client, trials []*trial) {
 	}
 	oarlocktest.WaitFor(t, "the end of all background work", func() bool { return !client.HasKeysOrPools() && client.ClaimCount() == 0 })
 	for _, r := range trials {
-		oarlocktest.WaitFor(t, "the release of "+r.name, func() bool { return must(client.Leader(t.Context(), r.name)).Vacant() })
+		if r.isRead {
+			continue
+		}
+		oarlocktest.WaitFor(t, "the release of "+r.name, func() bool {
+			return must(client.Leader(t.Context(), r.name)).Vacant() && must(client.Queue(r.name).Stats(t.Context())).Claimed == 0
+		})
 		if record, _ := client.Get(t.Context(), r.key); record.Owner != 0 {
 			t.Errorf("%s has left its ephemeral key", r.name)
 		}
@@ -218,7 +149,7 @@ func TestCancelledCallsTellTheTruth(t *testing.T) {
 	random := seededRandom(t)
 	cluster := oarlocktest.Start(t)
 	client := cluster.Client()
-	trials := prepareTrials(t, client, cluster.Client(), 4)
+	trials := prepareTrials(t, client, cluster.Client(), 2)
 	for _, r := range trials {
 		// The moments span several orders of magnitude, so that some fall within the call on any machine.
 		r.run(t.Context(), time.Duration(random.IntN(50<<random.IntN(9)))*time.Microsecond)
@@ -231,7 +162,7 @@ func TestCallsDuringAnOutageTellTheTruth(t *testing.T) {
 	random := seededRandom(t)
 	cluster := oarlocktest.Start(t)
 	client := newTestClient(t, cluster.Endpoint, oarlock.Config{})
-	trials := prepareTrials(t, client.Client, cluster.Client(), 2)
+	trials := prepareTrials(t, client.Client, cluster.Client(), 1)
 	client.cutOff()
 	dials := client.dials.Load()
 	oarlocktest.WaitFor(t, "failed connections", func() bool { return client.dials.Load() > dials+2 })
@@ -244,8 +175,8 @@ func TestCallsDuringAnOutageTellTheTruth(t *testing.T) {
 	calls.Wait()
 	client.reconnect()
 	for _, r := range trials {
-		// Only the setters promise to continue in the background.
-		if errors.Is(r.err, oarlock.ErrUnknown) && !strings.HasPrefix(r.name, "set-") {
+		// Only the setters promise to continue in the background, and a revision may be covered without the client.
+		if errors.Is(r.err, oarlock.ErrUnknown) && !strings.Contains(r.method, ".Set") && r.method != "Client.WaitUntilCovered" {
 			t.Errorf("%s has sent nothing, but returns: %v", r.name, r.err)
 		}
 	}
@@ -260,12 +191,19 @@ func TestCallsThatContinueInTheBackgroundSaySo(t *testing.T) {
 	client := newTestClient(t, cluster.Endpoint, oarlock.Config{Timeout: time.Second})
 	lock := must(client.Lock(ctx, "lock"))
 	key := eventually(t, func() (*oarlock.Ephemeral, error) { return client.Ephemeral(ctx, "/key", nil) })
+	registration := eventually(t, func() (*oarlock.Registration, error) { return client.Register(ctx, "web", "one", "192.0.2.1", 1) })
+	observer := cluster.Client()
+	must(observer.Queue("/queue").Put(ctx, nil))
+	item := must(client.Queue("/queue").Claim(ctx))
 	client.cutOff()
-	wantError(t, key.Close(), oarlock.ErrUnknown)
-	wantError(t, lock.Release(), oarlock.ErrUnknown)
+	var calls sync.WaitGroup
+	for _, end := range []func() error{key.Close, lock.Release, registration.Close, item.Release} {
+		calls.Go(func() { wantError(t, end(), oarlock.ErrUnknown) })
+	}
+	calls.Wait()
 
 	client.reconnect()
-	observer := cluster.Client()
+	oarlocktest.WaitFor(t, "the item", func() bool { return must(observer.Queue("/queue").Stats(ctx)).Waiting == 1 })
 	must(observer.Lock(ctx, "lock", oarlock.WithWait(oarlocktest.Timeout)))
 	oarlocktest.WaitFor(t, "the deletion", func() bool { return errors.Is(errorOf(observer.Get(ctx, "/key")), oarlock.ErrNotFound) })
 }
@@ -304,4 +242,15 @@ func TestRefusedEphemeralKeepsItsPredecessor(t *testing.T) {
 	if err := first.Set(t.Context(), []byte("still here")); err != nil {
 		t.Error(err)
 	}
+}
+
+func TestEphemeralThatMayHaveDestroyedAValueSaysSo(t *testing.T) {
+	t.Parallel()
+	client, ctx := cancelAfterWrite(t, oarlocktest.Start(t))
+	must(client.Put(ctx, "/key", []byte("precious")))
+	_, err := client.Ephemeral(ctx, "/key", nil)
+	if wantError(t, err, oarlock.ErrUnknown, context.Canceled); !strings.Contains(err.Error(), `the earlier value of "/key" is lost`) {
+		t.Errorf("the error is %v", err)
+	}
+	oarlocktest.WaitFor(t, "the withdrawal", func() bool { return errors.Is(errorOf(client.Get(t.Context(), "/key")), oarlock.ErrNotFound) })
 }

@@ -2,11 +2,8 @@ package oarlock
 
 import (
 	"context"
-	"math"
 	"time"
 	"unicode/utf8"
-
-	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
 )
 
 // Shard is a shard of a pool that this instance owns. It implements [Hold], and its token is the shard's epoch.
@@ -55,16 +52,6 @@ func WithPrepare(prepare func(ctx context.Context, shard string) error) PoolOpti
 // return quickly.
 func WithOnJoin(joined func()) PoolOption {
 	return poolOption(func(m *membership) { m.onJoin = joined })
-}
-
-// CreatePool creates a pool with a fixed number of shards and the default policy. It also succeeds if exactly this pool exists.
-func (c *Client) CreatePool(ctx context.Context, name string, slots int) error {
-	if slots < 1 || int64(slots) > math.MaxUint32 {
-		return newError(ErrInvalid, "a pool cannot have %d slots", slots)
-	}
-	shards := &pb.ShardSet{Kind: &pb.ShardSet_Slots{Slots: uint32(slots)}}
-	request := &pb.CreatePoolRequest{Pool: []byte(name), Shards: shards, Options: new(pb.WriteOptions)}
-	return c.write(ctx, pb.Pools_Create_FullMethodName, request, request.Options, new(pb.PoolResponse)).orNil()
 }
 
 // JoinPool joins a pool as an instance, and calls work in a goroutine for each shard that the instance owns. The name of

@@ -205,18 +205,24 @@ type Service struct{ prefixView[Instance] }
 // Resolve reads the instances of a service, and follows their changes until Close. An unknown service has no instances, and
 // is no error. The context limits only the first read.
 func (c *Client) Resolve(ctx context.Context, service string) (*Service, error) {
-	if err := checkRegistryName("service", service); err != nil {
+	s, prefix, err := newService(service)
+	if err != nil {
 		return nil, err
-	}
-	prefix := registryPrefix + service + "/"
-	s := new(Service)
-	s.decode = func(record KeyValue) (Instance, bool) {
-		return decodeInstance(strings.TrimPrefix(record.Key, prefix), record.Value)
 	}
 	if err := s.open(ctx, c, "service", service, prefix); err != nil {
 		return nil, err
 	}
 	return s, nil
+}
+
+// newService returns a service that is not open yet, and the prefix of its keys.
+func newService(name string) (*Service, string, error) {
+	prefix := registryPrefix + name + "/"
+	s := new(Service)
+	s.decode = func(record KeyValue) (Instance, bool) {
+		return decodeInstance(strings.TrimPrefix(record.Key, prefix), record.Value)
+	}
+	return s, prefix, checkRegistryName("service", name)
 }
 
 // Instances returns the instances that may get new work, ordered by name.

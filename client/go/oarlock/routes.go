@@ -32,6 +32,7 @@ type Routes struct {
 func (c *Client) Routes(ctx context.Context, pool string) (*Routes, error) {
 	r := new(Routes)
 	r.replace(nil)
+	r.confirm()
 	filled := r.changed.wait()
 	var last atomic.Pointer[Error]
 	r.start(c, "routing table", pool, func(ctx context.Context) *Error { return r.follow(ctx, pool, &last) })
@@ -106,6 +107,18 @@ func (r *Routes) follow(ctx context.Context, pool string, last *atomic.Pointer[E
 func (r *Routes) Owner(shard string) (Owner, bool) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
+	return r.ownerLocked(shard)
+}
+
+// OwnerOfKey returns the owner of the shard to which [ShardOf] assigns a key. It reports false if that has none, or if the pool
+// has named shards.
+func (r *Routes) OwnerOfKey(key string) (Owner, bool) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return r.ownerLocked(ShardOf(key, r.slots))
+}
+
+func (r *Routes) ownerLocked(shard string) (Owner, bool) {
 	owner, ok := r.owners[shard]
 	member := r.members[owner.Instance]
 	owner.Address = member.GetAddress()
@@ -113,8 +126,7 @@ func (r *Routes) Owner(shard string) (Owner, bool) {
 	return owner, ok
 }
 
-// Slots returns the number of the pool's slots, or zero if its shards have names. In all clients, the shard of a key is the
-// decimal number XXH3_64(key) mod Slots, with seed 0.
+// Slots returns the number of the pool's slots, or zero if its shards have names. [ShardOf] needs it.
 func (r *Routes) Slots() int {
 	r.mu.RLock()
 	defer r.mu.RUnlock()

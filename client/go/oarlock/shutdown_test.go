@@ -3,6 +3,7 @@ package oarlock_test
 import (
 	"context"
 	"errors"
+	"iter"
 	"testing"
 	"time"
 
@@ -28,17 +29,32 @@ func inBackground(call func() error) <-chan error {
 
 // slowWork is work under a hold that returns only when the test allows it.
 type slowWork struct {
+	observer *oarlock.Client
+	kind     string
 	hold     oarlock.Hold
 	stopping <-chan struct{}
 	finish   context.CancelFunc
 	result   <-chan error
 }
 
-func startSlowWork(t *testing.T, client *oarlock.Client, kind, name string) *slowWork {
+// slowWorks starts work under each kind of hold in turn, each with a client of its own.
+func slowWorks(t *testing.T, cluster *oarlocktest.Cluster, kinds ...string) iter.Seq2[*oarlock.Client, *slowWork] {
+	return func(yield func(*oarlock.Client, *slowWork) bool) {
+		observer := cluster.Client()
+		for _, kind := range kinds {
+			client := cluster.Client()
+			if !yield(client, startSlowWork(t, client, observer, kind, kind)) {
+				return
+			}
+		}
+	}
+}
+
+func startSlowWork(t *testing.T, client, observer *oarlock.Client, kind, name string) *slowWork {
 	mayFinish, finish := context.WithCancel(t.Context())
 	started := make(chan *slowWork, 1)
 	work := func(ctx context.Context, hold oarlock.Hold) error {
-		started <- &slowWork{hold: hold, stopping: ctx.Done(), finish: finish}
+		started <- &slowWork{observer: observer, kind: kind, hold: hold, stopping: ctx.Done(), finish: finish}
 		<-mayFinish.Done()
 		return nil
 	}
@@ -61,12 +77,12 @@ func startSlowWork(t *testing.T, client *oarlock.Client, kind, name string) *slo
 	return w
 }
 
-func (w *slowWork) wantCurrent(t *testing.T, observer *oarlock.Client, want bool) {
+func (w *slowWork) wantCurrent(t *testing.T, want bool) {
 	t.Helper()
 	if want {
 		time.Sleep(100 * time.Millisecond) // A wrong hand-over gets the time to arrive.
 	}
-	if current := must(observer.CheckToken(t.Context(), w.hold)); current != want {
+	if current := must(w.observer.CheckToken(t.Context(), w.hold)); current != want {
 		t.Errorf("%v: current is %v", w.hold.Guard(), current)
 	}
 }
@@ -74,34 +90,28 @@ func (w *slowWork) wantCurrent(t *testing.T, observer *oarlock.Client, want bool
 func TestCloseDoesNotHandOverRunningWork(t *testing.T) {
 	t.Parallel()
 	cluster := oarlocktest.Start(t)
-	observer := cluster.Client()
-	for _, kind := range []string{"shard", "lead"} {
-		client := cluster.Client()
-		work := startSlowWork(t, client, kind, kind)
+	for client, work := range slowWorks(t, cluster, "shard", "lead") {
 		closed := inBackground(client.Close)
 		receive(t, work.stopping)
-		work.wantCurrent(t, observer, true)
+		work.wantCurrent(t, true)
 		work.finish()
 		wantError(t, receive(t, closed), nil)
 		wantError(t, receive(t, work.result), oarlock.ErrClosed)
-		work.wantCurrent(t, observer, false)
+		work.wantCurrent(t, false)
 	}
 
 	hasty := newTestClient(t, cluster.Endpoint, oarlock.Config{Timeout: time.Second})
-	work := startSlowWork(t, hasty.Client, "shard", "stuck")
+	work := startSlowWork(t, hasty.Client, cluster.Client(), "shard", "stuck")
 	wantError(t, hasty.Close(), oarlock.ErrUnknown)
-	work.wantCurrent(t, observer, true)
+	work.wantCurrent(t, true)
 }
 
 func TestShutdownWaitsForWork(t *testing.T) {
 	t.Parallel()
 	cluster := oarlocktest.Start(t)
-	observer := cluster.Client()
-	for _, kind := range []string{"shard", "lead", "lock"} {
-		client := cluster.Client()
-		work := startSlowWork(t, client, kind, kind)
+	for client, work := range slowWorks(t, cluster, "shard", "lead", "lock") {
 		closed := inBackground(func() error { return client.Shutdown(t.Context()) })
-		if kind != "lock" {
+		if work.kind != "lock" {
 			receive(t, work.stopping)
 			wantError(t, client.Lead(t.Context(), "late", idle), oarlock.ErrClosed)
 		} else {
@@ -113,27 +123,24 @@ func TestShutdownWaitsForWork(t *testing.T) {
 				return errors.Is(err, oarlock.ErrClosed)
 			})
 		}
-		work.wantCurrent(t, observer, true)
+		work.wantCurrent(t, true)
 		must(client.Put(t.Context(), "/saved", nil, oarlock.WithGuard(work.hold)))
 		work.finish()
 		wantError(t, errors.Join(receive(t, closed), receive(t, work.result), client.Close()), nil)
-		work.wantCurrent(t, observer, false)
+		work.wantCurrent(t, false)
 	}
 }
 
 func TestShutdownThatRunsOutOfTimeHandsNothingOver(t *testing.T) {
 	t.Parallel()
 	cluster := oarlocktest.Start(t)
-	observer := cluster.Client()
-	for _, kind := range []string{"shard", "lead", "lock"} {
-		client := cluster.Client()
-		work := startSlowWork(t, client, kind, kind)
+	for client, work := range slowWorks(t, cluster, "shard", "lead", "lock") {
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		wantError(t, client.Shutdown(ctx), oarlock.ErrUnknown, context.DeadlineExceeded)
 		cancel()
 		wantError(t, work.hold.Check(), oarlock.ErrNotHeld)
 		client.Close()
-		work.wantCurrent(t, observer, true)
+		work.wantCurrent(t, true)
 	}
 
 	client := newTestClient(t, cluster.Endpoint, oarlock.Config{})

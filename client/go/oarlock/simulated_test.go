@@ -51,7 +51,7 @@ func startSimulatedMember(t *testing.T) (*simulatedMember, *testClient) {
 func (m *simulatedMember) work(ctx context.Context) bool {
 	select {
 	case m.core <- struct{}{}:
-		time.Sleep(10 * time.Millisecond)
+		time.Sleep(6 * time.Millisecond)
 		<-m.core
 	case <-ctx.Done():
 	}
@@ -112,11 +112,11 @@ func TestThousandViewsShareOnePauseAndResumeAtASlowMember(t *testing.T) {
 			t.Errorf("the client has tried %d connections in 3 seconds", dials)
 		}
 
-		// The member needs 20 seconds for all watches, which is much longer than a stream may be silent.
+		// The member needs 12 seconds for all watches, which is much longer than a stream may be silent.
 		member.hasKey.Store(true)
 		member.watches.Store(0)
 		client.reconnect()
-		time.Sleep(23 * time.Second)
+		time.Sleep(14 * time.Second)
 		current := 0
 		for _, cache := range caches {
 			current += cache.Len()

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strconv"
 
+	"google.golang.org/protobuf/proto"
+
 	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
 )
 
@@ -33,6 +35,8 @@ type OpResult struct {
 	Records []KeyValue
 	// Deleted is the number of keys that [OpDelete] or [OpDeletePrefix] has deleted.
 	Deleted uint64
+	// Previous has the keys that an operation with [Op.WithPrevious] has replaced or deleted.
+	Previous []KeyValue
 	// Sum is the number after [OpAdd].
 	Sum int64
 }
@@ -97,6 +101,19 @@ func ownerIs(key string, session uint64) Condition {
 
 // Op is an operation of a [Txn].
 type Op struct{ encoded *pb.Op }
+
+// WithPrevious returns a copy of an [OpPut], [OpDelete] or [OpDeletePrefix] whose result has the keys as they were before. It
+// does not change other operations.
+func (o Op) WithPrevious() Op {
+	encoded := proto.CloneOf(o.encoded)
+	if put := encoded.GetPut(); put != nil {
+		put.WantPrevious = true
+	}
+	if deletion := encoded.GetDelete(); deletion != nil {
+		deletion.WantPrevious = true
+	}
+	return Op{encoded}
+}
 
 func (o Op) deletesEverything() bool {
 	keys := o.encoded.GetDelete().GetRange()
@@ -175,6 +192,10 @@ func (c *Client) Txn(ctx context.Context, txn Txn, opts ...WriteOption) (TxnResu
 			return TxnResult{}, newError(ErrInvalid, "the idempotency key belongs to another write, of revision %d", result.Revision)
 		}
 		decoded := OpResult{Records: appendKeyValues(nil, op.GetRange().GetRecords()), Deleted: op.GetDelete().GetDeleted()}
+		decoded.Previous = appendKeyValues(nil, op.GetDelete().GetPrevious())
+		if previous := op.GetPut().GetPrevious(); previous != nil {
+			decoded.Previous = []KeyValue{decodeKeyValue(previous)}
+		}
 		if sum := op.GetUpdatedValue(); sum != nil {
 			// The cluster has just formatted this number.
 			decoded.Sum, _ = strconv.ParseInt(string(sum), 10, 64)

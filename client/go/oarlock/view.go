@@ -30,7 +30,6 @@ func (v *view) start(c *Client, kind, name string, follow func(context.Context) 
 	v.client = c
 	v.kind = kind
 	v.name = name
-	v.confirm()
 	c.mu.Lock()
 	c.views[v] = struct{}{}
 	c.mu.Unlock()

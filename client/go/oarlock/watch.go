@@ -22,12 +22,22 @@ const (
 type Event struct {
 	Type EventType
 	KeyValue
+	// Previous is the key before the change, with [WithPrevious]. It is nil if the key did not exist, or that is compacted.
+	Previous *KeyValue
 }
 
 // WatchOption is an option of [Client.Watch].
 type WatchOption func(*watchSettings)
 
-type watchSettings struct{ start uint64 }
+type watchSettings struct {
+	start         uint64
+	wantsPrevious bool
+}
+
+// WithPrevious makes each event have the key as it was before.
+func WithPrevious() WatchOption {
+	return func(s *watchSettings) { s.wantsPrevious = true }
+}
 
 // WithAfter begins the watch with the first change after a revision, such as that of [Client.Range].
 func WithAfter(revision uint64) WatchOption {
@@ -41,13 +51,22 @@ func WithAfter(revision uint64) WatchOption {
 // it. If the next changes are compacted, or the cluster was recovered or replaced, the error is [ErrCompacted]. Read
 // the keys again then, or use [Client.Cache].
 func (c *Client) Watch(ctx context.Context, prefix string, opts ...WatchOption) iter.Seq2[[]Event, error] {
+	return c.watch(ctx, prefixRange(prefix), opts)
+}
+
+// WatchKey is like [Client.Watch] for exactly one key.
+func (c *Client) WatchKey(ctx context.Context, key string, opts ...WatchOption) iter.Seq2[[]Event, error] {
+	return c.watch(ctx, singleKey(key), opts)
+}
+
+func (c *Client) watch(ctx context.Context, keys *pb.KeyRange, opts []WatchOption) iter.Seq2[[]Event, error] {
 	var settings watchSettings
 	for _, apply := range opts {
 		apply(&settings)
 	}
 	epoch := c.epoch.Load()
 	return func(yield func([]Event, error) bool) {
-		create := &pb.WatchCreate{Range: prefixRange(prefix), StartRevision: settings.start}
+		create := &pb.WatchCreate{Range: keys, StartRevision: settings.start, WantPrevious: settings.wantsPrevious}
 		var interrupted *Error
 		err := c.watchFrames(ctx, epoch, create, func(frame *pb.WatchFrame) bool {
 			for events := range byRevision(frame.GetEvents().GetEvents()) {
@@ -73,6 +92,10 @@ func byRevision(encoded []*pb.WatchEvent) iter.Seq[[]Event] {
 			event := Event{Type: EventPut, KeyValue: decodeKeyValue(change.GetRecord())}
 			if change.GetKind() == pb.WatchEvent_DELETE {
 				event.Type = EventDelete
+			}
+			if change.GetPrevious() != nil {
+				previous := decodeKeyValue(change.GetPrevious())
+				event.Previous = &previous
 			}
 			events = append(events, event)
 			if i+1 < len(encoded) && encoded[i+1].GetRecord().GetModRevision() == event.ModRevision {

@@ -27,6 +27,7 @@ type WriteOption func(*writeSettings)
 
 type writeSettings struct {
 	guards         []Guarder
+	epoch          *clusterEpoch // the only one in which the write may be sent, or nil
 	covered        bool
 	idempotencyKey string
 }
@@ -54,6 +55,10 @@ func WithIdempotencyKey(key string) WriteOption {
 	return func(s *writeSettings) { s.idempotencyKey = key }
 }
 
+func inEpoch(epoch *clusterEpoch) WriteOption {
+	return func(s *writeSettings) { s.epoch = epoch }
+}
+
 // responseWithHeader is the response to any write, and to most reads.
 type responseWithHeader interface {
 	proto.Message
@@ -66,7 +71,7 @@ func (c *Client) writeWith(ctx context.Context, method string, request proto.Mes
 	for _, apply := range opts {
 		apply(&settings)
 	}
-	write := &call{method: method, request: request, write: options, deadline: c.callDeadline()}
+	write := &call{method: method, request: request, write: options, deadline: c.callDeadline(), epoch: settings.epoch}
 	for _, guard := range settings.guards {
 		encoded, err := guardOf(guard).encode()
 		if err != nil {

@@ -1,0 +1,139 @@
+package oarlock_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"oarlock.test/oarlock.git/client/go/oarlock"
+	"oarlock.test/oarlock.git/client/go/oarlockpb"
+	"oarlock.test/oarlock.git/client/go/oarlocktest"
+)
+
+func TestQueue(t *testing.T) {
+	runOnOneCluster(t, map[string]func(*testing.T, *oarlocktest.Cluster, *oarlock.Client){
+		"command line": testQueueWithTheCommandLine, "failures": testFailedItems, "workers": testWorkersCompleteEachItemOnce,
+		"long head": testItemBehindManyClaims, "lost response": testClaimWithALostResponse,
+	})
+}
+
+func testQueueWithTheCommandLine(t *testing.T, cluster *oarlocktest.Cluster, client *oarlock.Client) {
+	ctx := t.Context()
+	queue := client.Queue("/mail/", oarlock.WithWorkerName("gopher"))
+	id := strings.TrimSpace(cluster.Run("queue", "put", "/mail", "from the shell"))
+	item := must(queue.Claim(ctx))
+	wantEqual(t, fmt.Sprintf("%s %s %d", item.ID, item.Payload, item.Attempt), id+" from the shell 1")
+	if listed := cluster.Run("queue", "ls", "/mail"); !strings.Contains(listed, "gopher") {
+		t.Errorf("the list lacks the worker: %s", listed)
+	}
+	must(0, item.Reject(ctx, "no address"))
+	cluster.Run("queue", "revive", "/mail", id)
+
+	once := oarlock.WithIdempotencyKey("urgent")
+	wantEqual(t, must(queue.Put(ctx, []byte("urgent, "), oarlock.WithItemPriority(1), once)), must(queue.Put(ctx, []byte("urgent, "), oarlock.WithItemPriority(1), once)))
+	must(queue.Put(ctx, []byte(", delayed"), oarlock.WithDelay(time.Millisecond)))
+	must(queue.Put(ctx, nil, oarlock.WithDelay(time.Hour)))
+	output := cluster.Run("queue", "run", "/mail", "--count=3", "--ttl=60s", "--", "/bin/cat")
+	wantEqual(t, output, "urgent, from the shell, delayed")
+	wantEqual(t, must(queue.Stats(ctx)), oarlock.QueueStats{Delayed: 1})
+
+	cluster.Run("queue", "put", "/mail", "later", "--delay=300ms")
+	item = must(queue.Claim(ctx))
+	must(0, item.Complete(ctx, oarlock.OpPut("/sent", item.Payload)))
+	wantEqual(t, string(must(client.Get(ctx, "/sent")).Value), "later")
+	wantEqual(t, must(client.Query(ctx, oarlock.Query{Key: "/mail/", Prefix: true, CountOnly: true})).Count, 1)
+}
+
+func testFailedItems(t *testing.T, _ *oarlocktest.Cluster, client *oarlock.Client) {
+	ctx := t.Context()
+	queue := client.Queue("/failing", oarlock.WithAttempts(2))
+	must(queue.Put(ctx, nil))
+	must(0, must(queue.Claim(ctx)).Release())
+	item := must(queue.Claim(ctx))
+	wantEqual(t, item.Attempt, 1)
+	failed := time.Now()
+	wantEqual(t, must(item.Fail(ctx, strings.Repeat("ü", 5000), 300*time.Millisecond)), false)
+	wantError(t, item.Complete(ctx), oarlock.ErrFenced)
+	item = must(queue.Claim(ctx))
+	if time.Since(failed) < 299*time.Millisecond {
+		t.Error("the item has not paused")
+	}
+	wantEqual(t, must(item.Fail(ctx, "again", 0)), true)
+
+	// The worker dies in both attempts.
+	must(queue.Put(ctx, nil))
+	for range 2 {
+		item = must(queue.Claim(ctx))
+		client.ExpireSession()
+		wantError(t, item.Check(), oarlock.ErrNotHeld)
+		wantError(t, item.Complete(ctx), oarlock.ErrFenced)
+		wantError(t, item.Release(), nil)
+	}
+	wantEqual(t, must(queue.TryClaim(ctx)), nil)
+	wantEqual(t, must(queue.Stats(ctx)), oarlock.QueueStats{Dead: 2})
+	wantError(t, client.Shutdown(ctx), nil)
+}
+
+func testWorkersCompleteEachItemOnce(t *testing.T, _ *oarlocktest.Cluster, client *oarlock.Client) {
+	const workerCount, itemsEach = 4, 3
+	queue := client.Queue("/jobs")
+	var workers sync.WaitGroup
+	for range workerCount {
+		workers.Go(func() {
+			for range itemsEach {
+				item := must(queue.Claim(t.Context()))
+				must(0, item.Complete(t.Context(), oarlock.OpAdd("/done/"+item.ID, 1)))
+			}
+		})
+	}
+	for range workerCount * itemsEach {
+		must(queue.Put(t.Context(), nil))
+	}
+	workers.Wait()
+	wantEqual(t, must(client.Query(t.Context(), oarlock.Query{Key: "/done/", Prefix: true, CountOnly: true})).Count, workerCount*itemsEach)
+}
+
+func testItemBehindManyClaims(t *testing.T, _ *oarlocktest.Cluster, client *oarlock.Client) {
+	for batch := range 3 {
+		var ops []oarlock.Op
+		for i := range 50 {
+			id := fmt.Sprintf("001-%d%02d", batch, i)
+			ops = append(ops, oarlock.OpPut("/long/items/"+id, nil), oarlock.OpPut("/long/claims/"+id, nil))
+		}
+		must(client.Txn(t.Context(), oarlock.Txn{Then: ops}))
+	}
+	queue := client.Queue("/long")
+	must(client.Txn(t.Context(), oarlock.Txn{Then: []oarlock.Op{queue.OpPut([]byte("last"))}}))
+	wantEqual(t, string(must(queue.TryClaim(t.Context())).Payload), "last")
+}
+
+// cancelAfterWrite returns a client that cancels a context when its first transaction with a write has succeeded, and loses the
+// response to that.
+func cancelAfterWrite(t *testing.T, cluster *oarlocktest.Cluster) (*testClient, context.Context) {
+	ctx, cancel := context.WithCancel(t.Context())
+	t.Cleanup(cancel)
+	lose := func(callCtx context.Context, method string, request, response any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+		err := invoke(callCtx, method, request, response, conn, opts...)
+		if txn, _ := request.(*oarlockpb.TxnRequest); err == nil && txn.GetOptions() != nil && ctx.Err() == nil {
+			cancel()
+			return errors.New("lost")
+		}
+		return err
+	}
+	return newTestClient(t, cluster.Endpoint, oarlock.Config{DialOptions: []grpc.DialOption{grpc.WithUnaryInterceptor(lose)}}), ctx
+}
+
+func testClaimWithALostResponse(t *testing.T, cluster *oarlocktest.Cluster, client *oarlock.Client) {
+	must(client.Queue("/lost").Put(t.Context(), nil))
+	unlucky, ctx := cancelAfterWrite(t, cluster)
+	wantError(t, errorOf(unlucky.Queue("/lost").Claim(ctx)), context.Canceled)
+	limited, cancel := context.WithTimeout(t.Context(), oarlocktest.Timeout)
+	defer cancel()
+	wantEqual(t, must(client.Queue("/lost").Claim(limited)).Attempt, 1)
+}
