@@ -1,18 +1,9 @@
 """The scenarios, by topic. Importing a module registers its scenarios."""
 
-from . import cluster, giving_up, keys, locks, logins, losses, pools, python_only, registry, waiting, watches, writes
+import importlib
+import pkgutil
 
-__all__ = [
-    "cluster",
-    "giving_up",
-    "keys",
-    "locks",
-    "logins",
-    "losses",
-    "pools",
-    "python_only",
-    "registry",
-    "waiting",
-    "watches",
-    "writes",
-]
+import suite  # noqa: F401 - makes `members` importable
+
+for module in pkgutil.iter_modules(__path__):
+    importlib.import_module(f"{__name__}.{module.name}")

@@ -7,10 +7,14 @@ from typing import Any
 
 from suite.actor import Actor
 from suite.catalog import Sharing, scenario
-from suite.clusters import ApiError, Cluster, DuringUpgrade, SingleMember, TwoSites
+from suite.clusters import ApiError, Cluster, DuringUpgrade, SingleMember
 from suite.drivers import RUST
+from suite.neighborhoods import TwoSites
+from suite.places import AtFollowingSite, BehindBalancer, Place
 from suite.play import Play
 from suite.trace import expect
+
+NEEDS_ONLY_MEMBER: dict[type[Place], str] = {AtFollowingSite: "it replaces the data of a cluster's only member"}
 
 
 def kill_leader(cluster: Cluster) -> None:
@@ -67,8 +71,9 @@ async def without_a_quorum_locks_are_lost_and_waiters_wait(play: Play) -> None:
 async def covered_write_survives_a_failover(play: Play) -> None:
     leading = play.cluster.members["n1"]
     following = play.cluster.members["b1"]
+    play.allowed_changes = {"failover"}
     a = await play.actor("a")
-    hasty = await play.actor("hasty", members=["n1"], timeout=3)
+    hasty = await play.actor("hasty", servers=[leading], timeout=3)
     await hasty.reach_cluster()
     # In Rust, the lock comes back after the failover, with a new token. Its checks would then break the invariant.
     await a.lock("first", unchecked=play.driver == RUST).returns()
@@ -87,6 +92,7 @@ async def covered_write_survives_a_failover(play: Play) -> None:
 
     await play.together("fails over", fail_over)
     await a.get("/order").returns(value="shipped")
+    await a.changes_cluster("failover")
     if play.driver == RUST:
         await a.notice("lost", "first")
     else:
@@ -107,10 +113,11 @@ async def pause_left_ms(play: Play, method: str) -> int:
     return 0
 
 
-@scenario(SingleMember, Sharing.OWN_CLUSTER, is_slow=True)
+@scenario(SingleMember, Sharing.OWN_CLUSTER, is_slow=True, not_in=NEEDS_ONLY_MEMBER)
 async def default_timeouts_outlast_the_pause_after_a_restore(play: Play) -> None:
     founder = await play.actor("founder")
     await founder.call("create_pool", name="/pool", slots=1).returns()
+    await founder.kill()
     await play.together("is restored", lambda: play.cluster.restore("--pause=1h"))
     left_ms = await pause_left_ms(play, "Sessions/Close")
     expect(3_600_000 < left_ms <= 4_050_000, f"the pause lasts an eighth longer than ordered; got {left_ms} ms")
@@ -138,7 +145,7 @@ async def default_timeouts_outlast_the_pause_after_a_restore(play: Play) -> None
     await a.notice("started", "member/0")
 
 
-@scenario(DuringUpgrade, Sharing.OWN_CLUSTER)
+@scenario(DuringUpgrade, Sharing.OWN_CLUSTER, not_in={BehindBalancer: "a client must reach one particular member"})
 async def member_of_the_previous_release_serves(play: Play) -> None:
     a = await play.actor("a")
     await a.lock("first").returns()
@@ -146,14 +153,14 @@ async def member_of_the_previous_release_serves(play: Play) -> None:
     await a.call("add", key="/count", delta=1, guard="first").returns(value=1)
     await a.release("first").returns()
     await second.returns()
-    only_old = await play.actor("only-old", members=["n1"])
+    only_old = await play.actor("only-old", servers=[play.cluster.members["n1"]])
     await only_old.lock("old", name="/other", wait=0).returns()
     await only_old.call("add", key="/count", delta=1, guard="old").returns(value=2)
 
 
-@scenario()
+@scenario(only_in=Place)
 async def discovery_finds_the_other_members(play: Play) -> None:
-    a = await play.actor("a", members=["n1"], discover=True)
+    a = await play.actor("a", servers=[play.cluster.members["n1"]], discover=True)
     await a.put("/state", "1").returns()
     # A client may ask for the members in the background.
     await asyncio.sleep(3)

@@ -10,6 +10,7 @@ from suite.drivers import ALL_DRIVERS
 from suite.play import Play
 from suite.trace import Json, eventually, expect
 
+from .binding import until_wrong_cluster
 from .pools import SHARD, found_pool
 from .registry import register
 
@@ -28,8 +29,7 @@ async def expect_denial(send: Callable[[], Call]) -> Json:
 
 
 def certificate(play: Play, name: str) -> Json:
-    assert isinstance(play.cluster, Installation)
-    return play.cluster.certificate(name)
+    return play.cluster_as(Installation).certificate(name)
 
 
 async def actor_with_password(play: Play) -> Actor:
@@ -90,6 +90,37 @@ async def password_logs_in(play: Play) -> None:
 @scenario(Installation)
 async def token_file_logs_in(play: Play) -> None:
     await use_every_feature(play, await actor_with_token_file(play))
+
+
+@scenario(Installation)
+async def settings_file_gives_endpoints_certificates_and_lineage(play: Play) -> None:
+    network = await play.network("app")
+    endpoints = play.place.endpoints(network)
+    file = play.cluster_as(Installation).settings_file("app", endpoints)
+    # Without the variable, a client that ignores the file would write to whatever cluster has the default port.
+    variable = f"OARLOCK_ENDPOINTS={','.join(endpoints)}"
+    app = await play.start_driver("app", network, {"config_file": str(file)}, parent=["env", variable])
+    await app.lock("first").returns()
+    await app.put("/state", "1", guard="first").returns()
+    await app.get("foreign/key").fails(DENIED)
+
+    other_lineage = "ab" * 16
+    file.write_text(f'lineage = "{other_lineage}"\n{file.read_text()}')
+    pinned = await play.start_driver("pinned", network, {"config_file": str(file), "timeout": 2})
+    message = (await until_wrong_cluster(pinned))["message"]
+    expect(other_lineage in message, f"the message names the file's lineage: {message}")
+    expect(any(endpoint.partition("//")[2] in message for endpoint in endpoints), f"and one of its endpoints: {message}")
+
+
+@scenario(Installation)
+async def child_of_the_command_line_inherits_the_settings_file(play: Play) -> None:
+    network = await play.network("job")
+    file = play.cluster_as(Installation).settings_file("app", play.place.endpoints(network))
+    command = [str(play.cluster.programs / "oarlock"), "lock", play.path("/job"), "--ttl=120s", "--timeout=40s", "--"]
+    job = await play.start_driver("job", network, {}, parent=["env", f"OARLOCK_CONFIG={file}", *command])
+    await job.put("/state", "1").returns()
+    await job.get("foreign/key").fails(DENIED)
+    await play.until_claims(holders=1, waiters=0, name="/job")
 
 
 @scenario(Installation)

@@ -2,14 +2,14 @@
 
 import base64
 import json
-import shutil
 
-from members import wait_until
 from suite.actor import Actor
 from suite.catalog import Sharing, scenario
 from suite.clusters import SingleMember
 from suite.play import SHORT_SESSION, Play, encode
 from suite.trace import Json, eventually, expect
+
+from .cluster import NEEDS_ONLY_MEMBER
 
 # The errors of a registration that somebody else has ended. Rust's is `SessionLost`.
 ENDED = ("Rejected", "NotHeld")
@@ -192,22 +192,15 @@ async def deregistration_is_noticed_after_a_compaction(play: Play) -> None:
     expect(await instance_record(play, "one") is None, "the instance stays away")
 
 
-@scenario(SingleMember, Sharing.OWN_CLUSTER, is_slow=True)
+@scenario(SingleMember, Sharing.OWN_CLUSTER, is_slow=True, not_in=NEEDS_ONLY_MEMBER)
 async def instance_returns_to_a_cluster_that_was_founded_anew(play: Play) -> None:
+    play.allowed_changes = {"replacement"}
     a = await play.actor("a", session_timeout=STEADY_SESSION)
     # The new cluster never reaches the revision of the registration.
     for number in range(20):
         await play.put("/state", str(number))
     await register(play, a, "one", 81)
-
-    def found_anew() -> None:
-        member = play.cluster.members["n1"]
-        member.kill()
-        shutil.rmtree(member.data)
-        member.start()
-        wait_until(member.is_ready, "the member")
-
-    await play.together("is founded anew", found_anew)
+    await play.together("is founded anew", play.cluster.found_anew)
     await until_health(play, "one", "passing")
     await play.oarlock("service", "deregister", play.service, "one")
     await a.call("set_health", handle="one", health="warning").fails(ENDED)

@@ -74,6 +74,18 @@ async def own_idempotency_key_protects_a_new_client(play: Play) -> None:
 
 
 @scenario()
+async def reused_idempotency_key_keeps_its_result_with_a_warning(play: Play) -> None:
+    a = await play.actor("a")
+    key = play.service.rjust(16, "y")
+    first = await a.put("/first", "1", idempotency_key=key).returns()
+    await a.put("/first", "1", idempotency_key=key).returns(revision=first["revision"])
+    expect(await play.record("/first") is not None and not a.logged("idempotency"), "a repeated request gets no warning")
+    await a.put("/second", "2", idempotency_key=key).returns(revision=first["revision"])
+    await a.logs("idempotency")
+    expect(await play.record("/second") is None, "the other request has no effect")
+
+
+@scenario()
 async def silent_member_is_left(play: Play) -> None:
     a = await play.actor("a")
     await a.put("/state", "first-value").returns()

@@ -14,6 +14,7 @@ from collections import Counter, defaultdict
 from suite import drivers
 from suite.actor import Actor, describe
 from suite.invariant import Hold
+from suite.places import Place
 from suite.play import Play, Stage, encode
 from suite.trace import Json, ScenarioFailure, eventually, expect, now
 
@@ -195,7 +196,7 @@ async def compete(cluster: ClusterWithFaults, arguments: argparse.Namespace) -> 
     peers = PeerNetwork(list(cluster.members.values()))
     await peers.open()
     await asyncio.to_thread(cluster.start)
-    play = Play(Stage(cluster, prepared, asyncio.Semaphore(), arguments.seed, None), "", 0)
+    play = Play(Stage(Place(cluster), prepared, asyncio.Semaphore(), arguments.seed, None), "", 0)
     competition = Competition(play, cluster, peers, arguments.seed)
     problems = []
     try:

@@ -24,15 +24,12 @@ class ClusterWithFaults(Cluster):
 
     def __init__(self, programs: Path) -> None:
         super().__init__(programs)
-        for member in self._add_members("n1", "n2", "n3"):
+        for member in self.add_members("n1", "n2", "n3"):
             member.flags = {}
 
     def start(self) -> None:
-        self._found(list(self.members.values()))
-        self._wait_for_release_level()
-
-    def reserve_port(self) -> int:
-        return self._reserve_port()
+        self.found(list(self.members.values()))
+        self.wait_for_release_level()
 
     def expect_all_running(self) -> None:
         for member in self.members.values():

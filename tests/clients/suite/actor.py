@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import json
+import re
 import signal
 from collections.abc import Sequence
 from typing import Any
@@ -14,6 +15,8 @@ from .trace import Json, ScenarioFailure, Trace, eventually, expect, now, within
 ACQUIRING_CALLS = {"lock", "read_lock", "write_lock", "semaphore", "campaign"}
 # The name of the lock or election, unless a call gives another.
 LOCK = "/lock"
+# Words by which an operator finds each kind of change in a log.
+CHANGE_WARNINGS = {"failover": "fail(ed )?over", "recovery": "recover|restor", "replacement": "replace"}
 
 
 def replace_prefix(value: Any, old: str, new: str) -> Any:
@@ -88,6 +91,9 @@ class Actor:
         self.network = network
         self.holds: list[Hold] = []
         self.notices: list[Json] = []
+        # The kinds of the changes of its cluster that the library has reported.
+        self.cluster_changes: list[str] = []
+        self.log: list[str] = []
         # Breaches of the protocol, and crashes.
         self.problems: list[str] = []
         self._process = process
@@ -158,6 +164,25 @@ class Actor:
 
         return (await eventually(find, f"{self.name}'s notice {notice} of {hold}"))[0]
 
+    async def changes_cluster(self, *kinds: str) -> None:
+        """Waits until the library has reported as many changes of its cluster, and expects these kinds and a warning."""
+
+        async def has_reported() -> bool:
+            return len(self.cluster_changes) >= len(kinds)
+
+        await eventually(has_reported, f"{self.name}'s notice of a {kinds[-1]}")
+        expect(self.cluster_changes == list(kinds), f"{self.name} reports {kinds}; got {self.cluster_changes}")
+        await self.logs(CHANGE_WARNINGS[kinds[-1]])
+
+    def logged(self, pattern: str) -> list[str]:
+        return [line for line in self.log if re.search(pattern, line, re.IGNORECASE)]
+
+    async def logs(self, pattern: str) -> None:
+        async def find() -> list[str]:
+            return self.logged(pattern)
+
+        await eventually(find, f"{pattern!r} in {self.name}'s log")
+
     async def loses(self, hold: str, *causes: str) -> None:
         """Waits until the library reports the loss by itself, and expects that a check agrees."""
         notice = await self.notice("lost", hold)
@@ -187,6 +212,9 @@ class Actor:
             self._is_killed = True
             with contextlib.suppress(ProcessLookupError):
                 self._process.kill()
+            # A driver that is the child of another program ends with its input.
+            assert self._process.stdin
+            self._process.stdin.close()
         await within_step(asyncio.shield(self._readers), f"the end of {self.name}'s output")
         await self._process.wait()
 
@@ -198,7 +226,8 @@ class Actor:
     async def _read_log(self) -> None:
         assert self._process.stderr
         async for line in self._process.stderr:
-            self._trace.add(self.name, f"| {line.decode(errors='replace').rstrip()}")
+            self.log.append(line.decode(errors="replace").rstrip())
+            self._trace.add(self.name, f"| {self.log[-1]}")
 
     async def _read_output(self) -> None:
         assert self._process.stdout
@@ -234,6 +263,10 @@ class Actor:
         call.answered.set_result(answer)
 
     def _take_notice(self, notice: Json) -> None:
+        if notice["notice"] == "cluster_changed":
+            self._trace.add(self.name, f"! cluster_changed {notice['kind']}")
+            self.cluster_changes.append(notice["kind"])
+            return
         name = notice["hold"]
         if notice["notice"] == "valid":
             self._hold_by_name[name].record_valid(notice["at"])

@@ -1,23 +1,37 @@
 """The clusters on which scenarios play, and an operator's access to them."""
 
 import asyncio
+import contextlib
 import http.client
 import json
 import os
+import re
+import shutil
 import ssl
 import subprocess
 import tarfile
 import tempfile
 import tomllib
+from collections.abc import Callable, Sequence
 from pathlib import Path
+from typing import Protocol, TypeVar
 
 from members import HOST, TIMEOUT, Member, Processes, loopback_url, wait_until
 
+from .obstacles import DNS_NAME
 from .proxy import ReservedPort
 from .trace import Json, ScenarioFailure
 
-# Long enough that a loaded machine causes no election.
-TIMING_FLAGS = {"election-timeout": 3000, "heartbeat-interval": 500}
+# The timeout is so long that a loaded machine causes no election.
+MEMBER_FLAGS = {"election-timeout": 3000, "heartbeat-interval": 500, "bcrypt-cost": 4}
+
+
+class Closeable(Protocol):
+    def close(self) -> None: ...
+
+
+Resource = TypeVar("Resource", bound=Closeable)
+Neighbor = TypeVar("Neighbor", bound="Cluster")
 
 
 class ApiError(ScenarioFailure):
@@ -28,8 +42,11 @@ class Cluster:
     """Three members without TLS and users. `start`, `stop` and `oarlock` block, so the runner calls them in a thread."""
 
     scheme = "http"
-    # The requirement of tests/skip without which the cluster cannot start, if it is missing.
-    missing_requirement: str | None = None
+    # The requirement of tests/skip without which the cluster cannot start.
+    requirement: str | None = None
+    # The reason why the cluster cannot be put into another place than `direct`.
+    fixed_place: str | None = None
+    PASSWORD = "pässword with: spaces"
 
     def __init__(self, programs: Path) -> None:
         self.programs = programs
@@ -39,44 +56,67 @@ class Cluster:
         # Variables of the caller must not point the programs at another cluster.
         self._environment = {name: value for name, value in os.environ.items() if not name.startswith(("OARLOCK_", "ETCD"))}
         self._processes = Processes(logs=self.folder, environment=self._environment)
-        self._ports: list[ReservedPort] = []
+        # Is called once for each member. If it returns no ports, the member advertises its own.
+        self.advertised_ports: Callable[[], Sequence[int]] = list
+        self._resources = contextlib.ExitStack()
+        self._password_login: Json = {}
+        self._headers: dict[str, str] = {}
         self._config_file = Path(os.devnull)
         self._tls: ssl.SSLContext | None = None
 
     def start(self) -> None:
-        self._found(self._add_members("n1", "n2", "n3"))
-        self._wait_for_release_level()
+        self.found(self.add_members("n1", "n2", "n3"))
+        self.wait_for_release_level()
 
     def stop(self) -> None:
         self._processes.kill_all()
-        for port in self._ports:
-            port.close()
+        self._resources.close()
         self._temporary.cleanup()
+
+    def own(self, resource: Resource) -> Resource:
+        """Closes a resource when the cluster stops."""
+        self._resources.callback(resource.close)
+        return resource
+
+    def add_neighbor(self, kind: type[Neighbor]) -> Neighbor:
+        """Returns another cluster, which the caller starts, and which stops with this one."""
+        neighbor = kind(self.programs)
+        self._resources.callback(neighbor.stop)
+        return neighbor
+
+    @property
+    def only_member(self) -> Member:
+        (member,) = self.members.values()
+        return member
 
     def login(self) -> Json:
         """Returns the fields of `connect` with which an ordinary application logs in."""
-        return {}
+        return self._password_login
 
-    def oarlock(self, *arguments: str | Path) -> str:
+    def oarlock(self, *arguments: str | Path, at: Sequence[Member] = ()) -> str:
+        """Runs the command line with the addresses of the members `at`, or of all that run."""
         running = [member for member in self.members.values() if member.process and member.process.poll() is None]
-        endpoints = ",".join(f"{self.scheme}://{HOST}:{member.port}" for member in running)
+        endpoints = ",".join(f"{self.scheme}://{HOST}:{member.port}" for member in at or running)
         options = [f"--config-file={self._config_file}", f"--timeout={TIMEOUT}s", f"--endpoints={endpoints}"]
         return self._run(self.programs / "oarlock", *options, *arguments)
 
-    async def request(self, path: str, body: Json) -> Json:
-        """Posts JSON to the first member that accepts it."""
-        return await asyncio.to_thread(self._request, path, body)
+    async def request(self, path: str, body: Json, at: Sequence[Member] = ()) -> Json:
+        """Posts JSON to the first member that accepts it, of those in `at`, or of all."""
+        return await asyncio.to_thread(self._request, path, body, at)
 
-    def _request(self, path: str, body: Json) -> Json:
+    async def identity(self) -> Json:
+        return await self.request("/v1/api/Cluster/Identify", {})
+
+    def _request(self, path: str, body: Json, at: Sequence[Member] = ()) -> Json:
         failure = ""
-        for member in self.members.values():
+        for member in at or self.members.values():
             connection = (
                 http.client.HTTPSConnection(HOST, member.port, timeout=TIMEOUT, context=self._tls)
                 if self._tls
                 else http.client.HTTPConnection(HOST, member.port, timeout=TIMEOUT)
             )
             try:
-                connection.request("POST", path, json.dumps(body))
+                connection.request("POST", path, json.dumps(body), self._headers)
                 response = connection.getresponse()
                 text = response.read().decode()
                 if response.status == http.HTTPStatus.OK:
@@ -99,67 +139,93 @@ class Cluster:
             raise ApiError(f"{' '.join(map(str, command))} failed: {done.stderr}")
         return done.stdout
 
-    def _reserve_port(self) -> int:
-        self._ports.append(ReservedPort())
-        return self._ports[-1].number
+    def reserve_port(self) -> int:
+        return self.own(ReservedPort()).number
 
-    def _add_members(self, *names: str) -> list[Member]:
+    def add_members(self, *names: str) -> list[Member]:
         for name in names:
-            member = Member(self._processes, self.programs, name, self.folder / name, self._reserve_port(), self._reserve_port())
-            member.flags = TIMING_FLAGS
+            member = Member(self._processes, self.programs, name, self.folder / name, self.reserve_port(), self.reserve_port())
+            member.flags = MEMBER_FLAGS
+            if ports := self.advertised_ports():
+                urls = ",".join(f"{self.scheme}://{HOST}:{port}" for port in ports)
+                member.flags = {**member.flags, "advertise-client-urls": urls}
             self.members[name] = member
         return [self.members[name] for name in names]
 
-    def _found(self, founders: list[Member]) -> None:
+    def found(self, founders: list[Member]) -> None:
         for member in founders:
             member.founders = founders
             member.start()
         wait_until(lambda: all(member.is_ready() for member in founders), "the members")
 
-    def restore(self, *options: str) -> None:
-        """Replaces the only member's data by a snapshot of it."""
-        (member,) = self.members.values()
-        snapshot = self.folder / "snapshot"
-        self.oarlock("snapshot", "save", snapshot)
-        member.kill()
+    def found_anew(self) -> None:
+        """Deletes the only member's data, and starts it with the same flags."""
+        self.only_member.kill()
+        shutil.rmtree(self.only_member.data)
+        self.found([self.only_member])
+
+    def join_site_b(self, name: str) -> Member:
+        if name not in self.members:
+            self.add_members(name)
+        follower = self.members[name]
+        self.oarlock("member", "add", name, "--site=b", f"--peer-urls={follower.peer_url}")
+        follower.founders = list(self.members.values())
+        follower.flags = {**follower.flags, "initial-cluster-state": "existing"}
+        follower.start()
+        wait_until(follower.is_ready, "the member of site b")
+        return follower
+
+    def save_backup(self) -> Path:
+        backup = self.folder / "snapshot"
+        self.oarlock("snapshot", "save", backup)
+        return backup
+
+    def start_from(self, backup: Path, *options: str) -> None:
+        """Restores a backup for the only member, which does not run, and starts it."""
+        member = self.only_member
         member.data = self.folder / "restored"
         flags = [f"--{name}={member.default_flags()[name]}" for name in ("name", "data-dir", "initial-cluster")]
-        self._run(self.programs / "oarlock", "snapshot", "restore", snapshot, "--initial-cluster-token=new", *flags, *options)
-        self._found([member])
+        self._run(self.programs / "oarlock", "snapshot", "restore", backup, "--initial-cluster-token=new", *flags, *options)
+        self.found([member])
 
-    def _wait_for_release_level(self) -> None:
+    def restore(self, *options: str) -> None:
+        """Replaces the only member's data by a snapshot of it."""
+        backup = self.save_backup()
+        self.only_member.kill()
+        self.start_from(backup, *options)
+
+    def require_passwords(self) -> None:
+        """Turns authentication on, without TLS. The runner and the clients then log in as root."""
+        password_file = self.folder / "password"
+        password_file.write_text(self.PASSWORD)
+        self.oarlock("auth", "add", "root", "--role=root", "--new-password-file", password_file)
+        self.oarlock("auth", "enable")
+        self._config_file = self.folder / "root.toml"
+        endpoints = [member.url for member in self.members.values()]
+        self._config_file.write_text(f'endpoints = {json.dumps(endpoints)}\nuser = "root"\npassword-file = "password"\n')
+        self._password_login = {"user": "root", "password": self.PASSWORD}
+        token = self._request("/v1/api/Auth/Login", {"name": "root", "password": self.PASSWORD})["token"]
+        self._headers = {"Authorization": token}
+
+    def wait_for_release_level(self) -> None:
         wait_until(lambda: "the highest" in self.oarlock("upgrade"), "the release level", interval=0.3, retry_on=(ApiError,))
 
 
 class SingleMember(Cluster):
     def start(self) -> None:
-        self._found(self._add_members("n1"))
-        self._wait_for_release_level()
-
-
-class TwoSites(Cluster):
-    """The leading site has the member n1, and the site b has b1."""
-
-    def start(self) -> None:
-        self._found(self._add_members("n1"))
-        self._wait_for_release_level()
-        (follower,) = self._add_members("b1")
-        self.oarlock("member", "add", "b1", "--site=b", f"--peer-urls={follower.peer_url}")
-        follower.founders = list(self.members.values())
-        follower.flags = {**follower.flags, "initial-cluster-state": "existing"}
-        follower.start()
-        wait_until(follower.is_ready, "the member of site b")
+        self.found(self.add_members("n1"))
+        self.wait_for_release_level()
 
 
 class DuringUpgrade(Cluster):
     """The member n1 still runs the previous release."""
 
-    missing_requirement = None if os.environ.get("OARLOCK_PREVIOUS") else "previous-release"
+    requirement = "previous-release"
 
     def start(self) -> None:
-        founders = self._add_members("n1", "n2", "n3")
+        founders = self.add_members("n1", "n2", "n3")
         founders[0].command = [os.environ["OARLOCK_PREVIOUS"]]
-        self._found(founders)
+        self.found(founders)
 
 
 class Installation(Cluster):
@@ -170,20 +236,20 @@ class Installation(Cluster):
     """
 
     scheme = "https"
-    PASSWORD = "pässword with: spaces"
 
     def start(self) -> None:
         self._plan = self.folder / "prod"
-        founders = self._add_members("n1", "n2", "n3")
+        founders = self.add_members("n1", "n2", "n3")
         # `plan` refuses loopback as a member's address, but puts further hosts into its certificate.
-        hosts = [f"--member={member.name}={member.name}.invalid,{HOST}" for member in founders]
+        hosts = [f"--member={member.name}={member.name}.invalid,{HOST},{DNS_NAME}" for member in founders]
         users = [f"--user={user}" for user in ("me", "app", "agent", "gateway")]
         self._run(self.programs / "oarlock", f"--config-file={self.folder / 'own.toml'}", "plan", self._plan, *hosts, *users)
         for member in founders:
             self._configure(member)
-        self._found(founders)
-        self._use_administrator_settings()
-        self._wait_for_release_level()
+        self.found(founders)
+        # The plan's script for the roles reads the administrator's file, too.
+        self._config_file = self.settings_file("me", [member.url for member in founders]).replace(self._plan / "user-me.toml")
+        self.wait_for_release_level()
         self._add_users()
         self._tls = ssl.create_default_context(cafile=self._plan / "ca.crt")
         self._tls.load_cert_chain(self._plan / "user-me.crt", self._plan / "user-me.key")
@@ -194,6 +260,16 @@ class Installation(Cluster):
     def certificate(self, name: str) -> Json:
         files = {"cacert": "ca.crt", "cert": f"user-{name}.crt", "cert_key": f"user-{name}.key"}
         return {field: str(self._plan / file) for field, file in files.items()}
+
+    def settings_file(self, user: str, endpoints: Sequence[str]) -> Path:
+        """Returns a copy of the file that the plan has for a user, with these endpoints."""
+        planned = (self._plan / f"user-{user}.toml").read_text()
+        settings, count = re.subn(r"(?m)^endpoints = \[[^]]*\]", f"endpoints = {json.dumps(endpoints)}", planned)
+        assert count == 1, planned
+        descriptor, path = tempfile.mkstemp(".toml", dir=self._plan)
+        with open(descriptor, "w") as file:
+            file.write(settings)
+        return Path(path)
 
     def _configure(self, member: Member) -> None:
         """Gives a member the settings from its archive, with local addresses and paths."""
@@ -206,7 +282,7 @@ class Installation(Cluster):
                 (folder / entry.name).touch(mode=entry.mode)
                 (folder / entry.name).write_bytes(content.read())
         planned = tomllib.loads((folder / "oarlockd.toml").read_text().replace("/etc/oarlock", str(folder)))
-        member.metrics_url = loopback_url(self._reserve_port())
+        member.metrics_url = loopback_url(self.reserve_port())
         member.url = f"https://{HOST}:{member.port}"
         member.peer_url = f"https://{HOST}:{member.peer_port}"
         local = member.default_flags()
@@ -215,16 +291,7 @@ class Installation(Cluster):
             **{name: value for name, value in kept.items() if name not in local},
             **member.flags,
             "listen-peer-urls": member.peer_url,
-            "bcrypt-cost": 4,
         }
-
-    def _use_administrator_settings(self) -> None:
-        self._config_file = self._plan / "user-me.toml"
-        settings = self._config_file.read_text()
-        for member in self.members.values():
-            settings = settings.replace(f"https://{member.name}.invalid:2379", member.url)
-        assert ".invalid" not in settings, settings
-        self._config_file.write_text(settings)
 
     def _add_users(self) -> None:
         self._environment["PATH"] = f"{self.programs}:{os.environ['PATH']}"

@@ -39,18 +39,19 @@ class Driver:
 
 
 def prepare(name: str, programs: Path, checkout: Path, scratch: Path) -> Driver:
-    """Returns a driver that uses the library in `checkout`. Build output goes into `scratch`."""
+    """Returns the driver of `checkout`, which uses the library there. Build output goes into `scratch`."""
+    sources = checkout / SOURCES.relative_to(CHECKOUT)
     if name == RUST:
         return Driver(name, [str(programs / "client-driver")])
     if name == GO:
-        return Driver(name, [str(build_go(checkout / SOURCES.relative_to(CHECKOUT) / "go", scratch))])
+        return Driver(name, [str(build_go(sources / "go", scratch))])
     interpreter = INSTALLED / "python-gevent/bin/python" if name == GEVENT else Path(sys.executable)
     if not interpreter.exists():
         raise MissingRequirement("gevent", f"{interpreter} is missing; deploy/setup.sh --clients installs it")
     # Without cached bytecode, every start would compile the library.
     environment = {"PYTHONPATH": str(checkout / "client/python/src"), "PYTHONDONTWRITEBYTECODE": ""}
     mode = "blocking" if name == PYTHON else name
-    return Driver(name, [str(interpreter), str(SOURCES / "python/driver.py"), mode], environment)
+    return Driver(name, [str(interpreter), str(sources / "python/driver.py"), mode], environment)
 
 
 def build_go(module: Path, scratch: Path) -> Path:

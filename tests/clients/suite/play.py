@@ -7,15 +7,14 @@ import os
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Any
-
-from members import HOST
+from typing import Any, TypeVar
 
 from .actor import LOCK, Actor
 from .clusters import ApiError, Cluster
 from .drivers import Driver
 from .invariant import violations
-from .proxy import Network
+from .places import Place
+from .proxy import Network, Server
 from .trace import Json, Trace, eventually
 
 # Session timeouts in seconds. Only scenarios about the end of a session use a short one.
@@ -24,6 +23,8 @@ SHORT_SESSION = 3
 # Seconds after which a client gives a call up.
 CALL_TIMEOUT = 40
 LINE_BYTES_MAX = 1 << 26
+
+Kind = TypeVar("Kind", bound=Cluster)
 
 
 def encode(text: str) -> str:
@@ -69,7 +70,7 @@ class Rendezvous:
 class Stage:
     """The surroundings that several plays share."""
 
-    cluster: Cluster
+    place: Place
     drivers: dict[str, Driver]
     # Limits the drivers that start at the same time, so that they do not starve those that run.
     starting: asyncio.Semaphore
@@ -80,46 +81,62 @@ class Stage:
 class Play:
     def __init__(self, stage: Stage, driver: str, number: int) -> None:
         self.driver = driver
-        self.cluster = stage.cluster
+        self.place = stage.place
+        self.cluster = stage.place.cluster
         self.available_drivers = list(stage.drivers)
         self.random = random.Random(stage.seed)
         self.trace = Trace()
         # The role `application` may use names below /app/.
         self.prefix = f"/app/{number}/"
         self.service = f"service-{number}"
+        # The kinds of changes of their cluster that clients may report. Any other fails the play.
+        self.allowed_changes: set[str] = set()
         self._stage = stage
         self._actors: list[Actor] = []
 
-    async def actor(self, name: str, driver: str | None = None, members: Sequence[str] = (), **settings: Any) -> Actor:
-        """Starts a client that reaches `members`, or all, through proxies. `settings` are fields of `connect`."""
-        program = self._stage.drivers[driver or self.driver]
-        network = Network(
-            self.trace, name, {member: self.cluster.members[member].port for member in members or self.cluster.members}
-        )
+    async def actor(self, name: str, driver: str | None = None, servers: Sequence[Server] = (), **settings: Any) -> Actor:
+        """Starts a client that reaches `servers`, or those of the place, through proxies. `settings` are fields of `connect`."""
+        network = await self.network(name, servers)
+        defaults = {"endpoints": self.place.endpoints(network), **self.cluster.login()}
+        return await self.start_driver(name, network, defaults | settings, driver)
+
+    async def network(self, client: str, servers: Sequence[Server] = ()) -> Network:
+        network = self.place.network(self.trace, client, servers or self.place.servers())
         await network.open()
+        return network
+
+    async def start_driver(
+        self, name: str, network: Network, settings: Json, driver: str | None = None, parent: Sequence[str] = ()
+    ) -> Actor:
+        """Starts a client that has only `settings` to find its cluster. `parent` is a command that runs the driver."""
+        program = self._stage.drivers[driver or self.driver]
+        command = [*self.place.launcher(), *parent, *program.command]
         inherited = {key: value for key, value in os.environ.items() if not key.startswith("OARLOCK_")}
         async with self._stage.starting:
             pipe = asyncio.subprocess.PIPE
             process = await asyncio.create_subprocess_exec(
-                *program.command, env=inherited | program.environment, stdin=pipe, stdout=pipe, stderr=pipe, limit=LINE_BYTES_MAX
+                *command, env=inherited | program.environment, stdin=pipe, stdout=pipe, stderr=pipe, limit=LINE_BYTES_MAX
             )
             actor = Actor(name, process, network, self.trace, self.prefix)
             self._actors.append(actor)
-            defaults = {
-                "endpoints": [f"{self.cluster.scheme}://{HOST}:{link.port.number}" for link in network.links],
-                "session_timeout": LONG_SESSION,
-                "timeout": CALL_TIMEOUT,
-                "discover": False,
-            }
-            await actor.call("connect", None, **(defaults | self.cluster.login() | settings)).returns()
+            defaults = {"session_timeout": LONG_SESSION, "timeout": CALL_TIMEOUT, "discover": self.place.discovers}
+            await actor.call("connect", None, **(defaults | settings)).returns()
         return actor
+
+    def cluster_as(self, kind: type[Kind]) -> Kind:
+        assert isinstance(self.cluster, kind)
+        return self.cluster
 
     async def finish(self) -> list[str]:
         """Ends all drivers, and returns what they have done wrong apart from the scenario's steps."""
+        problems = []
         for actor in self._actors:
             await actor.kill()
             actor.network.close()
-        problems = [problem for actor in self._actors for problem in actor.problems]
+            problems += actor.problems
+            if unexpected := set(actor.cluster_changes) - self.allowed_changes:
+                problems.append(f"{actor.name} has reported changes of its cluster that did not happen: {unexpected}")
+        problems += await self.place.problems()
         return problems + violations([hold for actor in self._actors for hold in actor.holds], self.trace)
 
     def path(self, name: str) -> str:
@@ -142,14 +159,15 @@ class Play:
     async def api(self, method: str, **fields: Any) -> Json:
         return await self.cluster.request(f"/v1/api/{method}", fields)
 
-    async def put(self, key: str, value: str) -> int:
+    async def put(self, key: str, value: str, cluster: Cluster | None = None) -> int:
         """Writes a key without a client library, and returns the revision."""
         self.trace.add("operator", f"put {key} {value}")
-        response = await self.api("Kv/Put", key=encode(self.path(key)), value=encode(value))
+        fields = {"key": encode(self.path(key)), "value": encode(value)}
+        response = await (cluster or self.cluster).request("/v1/api/Kv/Put", fields)
         return int(response["header"]["revision"])
 
-    async def record(self, key: str) -> Json | None:
-        response = await self.api("Kv/Range", range={"key": encode(self.path(key))})
+    async def record(self, key: str, cluster: Cluster | None = None) -> Json | None:
+        response = await (cluster or self.cluster).request("/v1/api/Kv/Range", {"range": {"key": encode(self.path(key))}})
         return next(iter(response.get("records", [])), None)
 
     async def claims(self, name: str = LOCK) -> tuple[list[Json], list[Json]]:
@@ -178,6 +196,12 @@ class Play:
         for actor in self._actors:
             for hold in actor.holds:
                 hold.may_be_taken |= hold.granted_at is not None
+
+    def forget_holds(self) -> None:
+        """Exempts the present holds from comparison with later ones, because their cluster is gone, and its tokens with it."""
+        for actor in self._actors:
+            for hold in actor.holds:
+                hold.resource += " of the old cluster"
 
     async def revoke(self, claim: Json) -> None:
         self.allow_taking_away()

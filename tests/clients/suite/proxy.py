@@ -6,6 +6,8 @@ import contextlib
 import enum
 import socket
 import time
+from collections.abc import Sequence
+from typing import Protocol
 
 from members import HOST
 
@@ -23,13 +25,20 @@ class Direction(enum.Flag):
     BOTH = REQUESTS | RESPONSES
 
 
+class Server(Protocol):
+    """A member or a balancer."""
+
+    name: str
+    port: int
+
+
 class ReservedPort:
     """A port that refuses connections while nobody listens on it, and that the kernel assigns to nobody else."""
 
-    def __init__(self) -> None:
+    def __init__(self, host: str = HOST) -> None:
         self._socket = socket.socket()
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        self._socket.bind((HOST, 0))
+        self._socket.bind((host, 0))
         self.number: int = self._socket.getsockname()[1]
 
     def close(self) -> None:
@@ -62,12 +71,38 @@ class Trap:
         await asyncio.sleep(1)
 
 
+class AnswerBarrier:
+    """Holds back each response with one of some texts, until every link has one. The first link's then arrives first.
+
+    A client waits only 250 ms for further answers to a survey, which members and proxies on a loaded machine can miss.
+    """
+
+    def __init__(self, texts: Sequence[str], links: Sequence["Link"]) -> None:
+        self._texts = texts
+        self._first = links[0]
+        self._barrier = asyncio.Barrier(len(links))
+        self.has_opened = asyncio.Event()
+
+    async def wait(self, link: "Link", response: bytes) -> None:
+        if any(contains(response, text) for text in self._texts):
+            with contextlib.suppress(asyncio.BrokenBarrierError):
+                await self._barrier.wait()
+                await asyncio.sleep(0 if link is self._first else 0.02)
+                self.has_opened.set()
+
+    async def remove(self) -> None:
+        await self._barrier.abort()
+
+
 class Connection:
     def __init__(self, link: "Link", to_client: asyncio.StreamWriter, to_member: asyncio.StreamWriter) -> None:
         self.link = link
         self.to_client = to_client
         self.to_member = to_member
         self.member_has_closed = False
+        # Is cleared while the member at the other end is silent, but the balancer before it is not.
+        self.is_answered = asyncio.Event()
+        self.is_answered.set()
         self._dropped = Direction.NONE
 
     def cut(self) -> None:
@@ -93,7 +128,10 @@ class Connection:
             arrived, data = await chunks.get()
             if direction is Direction.RESPONSES and self.link.network.response_delay:
                 await asyncio.sleep(arrived + self.link.network.response_delay - time.monotonic())
+            if direction is Direction.RESPONSES and self.link.network.barrier:
+                await self.link.network.barrier.wait(self.link, data)
             await self.link.is_open[direction].wait()
+            await self.is_answered.wait()
             if direction is Direction.REQUESTS:
                 self._check_trap(data)
             is_passed_on = direction not in self._dropped and not target.is_closing()
@@ -117,13 +155,14 @@ class Connection:
 class Link:
     """The proxy between one client and one member."""
 
-    def __init__(self, network: "Network", member: str, member_port: int) -> None:
+    def __init__(self, network: "Network", server: Server, host: str, port: ReservedPort) -> None:
         self.network = network
-        self.member = member
-        self.port = ReservedPort()
+        self.member = server.name
+        self.port = port
         self.is_open = {Direction.REQUESTS: asyncio.Event(), Direction.RESPONSES: asyncio.Event()}
         self.recent_responses = b""
-        self._member_port = member_port
+        self._host = host
+        self._member_port = server.port
         self._listener: asyncio.Server | None = None
         # The task of each client's connection, which has no `Connection` until the member has accepted it.
         self._relays: dict[asyncio.Task[None], Connection | None] = {}
@@ -131,8 +170,19 @@ class Link:
     async def open(self) -> None:
         for event in self.is_open.values():
             event.set()
+        for connection in self.connections():
+            connection.is_answered.set()
         if not self._listener:
-            self._listener = await asyncio.start_server(self._accept, HOST, self.port.number)
+            self._listener = await asyncio.start_server(self._accept, self._host, self.port.number)
+
+    def connections(self) -> list[Connection]:
+        return [connection for connection in self._relays.values() if connection]
+
+    def redirect(self, server: Server) -> None:
+        """Breaks all connections, and leads new ones to another server, as if that had taken over the address."""
+        self.network.trace.add("proxy", f"at port {self.port.number} now leads to port {server.port}")
+        self._member_port = server.port
+        self.cut()
 
     def hold(self, directions: Direction) -> None:
         for direction in directions:
@@ -180,11 +230,21 @@ class Link:
 class Network:
     """The links of one client. Its faults apply to all members."""
 
-    def __init__(self, trace: Trace, client: str, member_ports: dict[str, int]) -> None:
+    def __init__(
+        self, trace: Trace, client: str, servers: Sequence[Server], addresses: Sequence[str] = (), *, is_balanced: bool = False
+    ) -> None:
+        """With `addresses`, the links differ by these, and share a port. `is_balanced` says that the server is a balancer."""
         self.trace = trace
-        self.links = [Link(self, member, port) for member, port in member_ports.items()]
+        if addresses:
+            # Only a reservation at all addresses finds a port that is free at each. Nobody listens at all of them.
+            port = ReservedPort("0.0.0.0")
+            self.links = [Link(self, server, address, port) for server, address in zip(servers, addresses, strict=True)]
+        else:
+            self.links = [Link(self, server, HOST, ReservedPort()) for server in servers]
+        self._is_balanced = is_balanced
         self.accepted_connections = 0
         self.response_delay = 0.0
+        self.barrier: AnswerBarrier | None = None
         self.trap: Trap | None = None
         self.has_sent = asyncio.Event()
         self._client = client
@@ -229,8 +289,22 @@ class Network:
     def silence_member_that_sent(self, text: str) -> None:
         links = [link for link in self.links if contains(link.recent_responses, text)]
         expect(bool(links), f"a member has sent {text!r}")
-        self._note(f"holds back all traffic of {links[0].member}")
-        links[0].hold(Direction.BOTH)
+        if self._is_balanced:
+            # A balancer leaves the connections to such a member open, and leads new ones to another.
+            self._note("holds back all traffic of its present connections")
+            for connection in links[0].connections():
+                connection.is_answered.clear()
+        else:
+            self._note(f"holds back all traffic of {links[0].member}")
+            links[0].hold(Direction.BOTH)
+
+    def redirect(self, server: Server) -> None:
+        for link in self.links:
+            link.redirect(server)
+
+    def answer_together(self, *texts: str) -> AnswerBarrier:
+        self.barrier = AnswerBarrier(texts, self.links)
+        return self.barrier
 
     def lose_response_to(self, text: str) -> Trap:
         self.trap = Trap(text, Direction.RESPONSES)

@@ -1,6 +1,7 @@
 """Plays scenarios side by side, and prints their outcomes."""
 
 import asyncio
+import collections
 import contextlib
 import itertools
 import random
@@ -12,16 +13,20 @@ from pathlib import Path
 from .catalog import Scenario, Sharing
 from .clusters import ApiError, Cluster
 from .drivers import Driver
+from .places import Place
 from .play import Play, Rendezvous, Stage, encode
 from .trace import ScenarioFailure
 
 TRACE_LINES = 80
-OWN_CLUSTERS_AT_ONCE = 1
+OWN_CLUSTERS_AT_ONCE = 2
 DRIVERS_STARTING_AT_ONCE = 3
 # More than this many plays run only while a write takes less than FAST_WRITE_SECONDS. A loaded machine then needs longer,
 # instead of losing short sessions.
 PLAYS_UNDER_LOAD = 6
 FAST_WRITE_SECONDS = 0.12
+
+# A place, and the kind of the cluster in it.
+Setting = tuple[type[Place], type[Cluster]]
 
 
 @dataclass(frozen=True)
@@ -47,6 +52,19 @@ def explain(error: Exception) -> str:
     return str(error) + "".join(f"\n  at {Path(step.filename).name}:{step.lineno}: {step.line}" for step in steps)
 
 
+@dataclass(frozen=True)
+class Booking:
+    """A scenario, with the place in which it plays, and the drivers that play it."""
+
+    scenario: Scenario
+    place: type[Place]
+    drivers: tuple[str, ...]
+
+    @property
+    def setting(self) -> Setting:
+        return self.place, self.scenario.cluster_in(self.place)
+
+
 class Schedule:
     def __init__(self, programs: Path, drivers: dict[str, Driver], seed: int, jobs: int) -> None:
         self.outcomes: list[Outcome] = []
@@ -60,47 +78,53 @@ class Schedule:
         self._starting = asyncio.Semaphore(DRIVERS_STARTING_AT_ONCE)
         self._own_clusters = asyncio.Semaphore(OWN_CLUSTERS_AT_ONCE)
         self._clusters: list[Cluster] = []
-        self._shared: dict[type[Cluster], asyncio.Task[Cluster]] = {}
+        self._shared: dict[Setting, asyncio.Task[Place]] = {}
+        self._unfinished: collections.Counter[Setting] = collections.Counter()
 
-    async def run(self, scenarios: list[Scenario]) -> None:
-        shuffled = random.Random(self._seed).sample(scenarios, len(scenarios))
-        # Even idle members cost processor time, so the other shared clusters start only when the plain one is nearly done.
-        ordered = sorted(shuffled, key=lambda scenario: (scenario.cluster is not Cluster, not scenario.is_slow))
+    async def run(self, bookings: list[Booking]) -> None:
+        shuffled = random.Random(self._seed).sample(bookings, len(bookings))
+        self._unfinished.update(booking.setting for booking in bookings if booking.scenario.sharing is not Sharing.OWN_CLUSTER)
+        # Even idle members cost processor time, so a shared cluster starts only when the one before it is nearly done.
+        ranks = {setting: rank for rank, (setting, _) in enumerate(self._unfinished.most_common())}
+        ordered = sorted(shuffled, key=lambda booking: (ranks.get(booking.setting, 0), not booking.scenario.is_slow))
         try:
             await asyncio.gather(*map(self._run_scenario, ordered))
         finally:
             for cluster in self._clusters:
                 cluster.stop()
 
-    async def _start_cluster(self, kind: type[Cluster]) -> Cluster:
-        cluster = kind(self._programs)
-        self._clusters.append(cluster)
-        await asyncio.to_thread(cluster.start)
-        return cluster
+    async def _start(self, setting: Setting) -> Place:
+        place_kind, cluster_kind = setting
+        place = place_kind(cluster_kind(self._programs))
+        self._clusters.append(place.cluster)
+        await asyncio.to_thread(place.start)
+        return place
 
-    async def _run_scenario(self, scenario: Scenario) -> None:
-        drivers = [name for name in scenario.drivers if name in self._drivers]
-        if not drivers:
-            return
+    async def _run_scenario(self, booking: Booking) -> None:
+        scenario = booking.scenario
         if scenario.sharing is Sharing.OWN_CLUSTER:
             async with self._own_clusters:
-                cluster = await self._start_cluster(scenario.cluster)
-                stage = Stage(cluster, self._drivers, self._starting, self._seed, Rendezvous(len(drivers)))
-                await asyncio.gather(*(self._play(scenario, stage, driver) for driver in drivers))
-                await asyncio.to_thread(cluster.stop)
+                place = await self._start(booking.setting)
+                stage = Stage(place, self._drivers, self._starting, self._seed, Rendezvous(len(booking.drivers)))
+                await asyncio.gather(*(self._play(scenario, stage, driver) for driver in booking.drivers))
+                await asyncio.to_thread(place.cluster.stop)
             return
-        if scenario.sharing is Sharing.MIXED_DRIVERS:
-            drivers = drivers[:1]
-        await asyncio.gather(*(self._play_in_turn(scenario, driver) for driver in drivers))
 
-    async def _play_in_turn(self, scenario: Scenario, driver: str) -> None:
+        drivers = booking.drivers[:1] if scenario.sharing is Sharing.MIXED_DRIVERS else booking.drivers
+        await asyncio.gather(*(self._play_in_turn(booking, driver) for driver in drivers))
+        self._unfinished[booking.setting] -= 1
+        if not self._unfinished[booking.setting]:
+            place = await self._shared.pop(booking.setting)
+            await asyncio.to_thread(place.cluster.stop)
+
+    async def _play_in_turn(self, booking: Booking, driver: str) -> None:
         async with self._playing:
-            if scenario.cluster not in self._shared:
-                self._shared[scenario.cluster] = asyncio.create_task(self._start_cluster(scenario.cluster))
-            cluster = await self._shared[scenario.cluster]
-            await self._wait_for_capacity(cluster)
+            if booking.setting not in self._shared:
+                self._shared[booking.setting] = asyncio.create_task(self._start(booking.setting))
+            place = await self._shared[booking.setting]
+            await self._wait_for_capacity(place.cluster)
             self._running += 1
-            await self._play(scenario, Stage(cluster, self._drivers, self._starting, self._seed, None), driver)
+            await self._play(booking.scenario, Stage(place, self._drivers, self._starting, self._seed, None), driver)
             self._running -= 1
 
     async def _wait_for_capacity(self, cluster: Cluster) -> None:
@@ -126,7 +150,8 @@ class Schedule:
         if stage.rendezvous:
             await stage.rendezvous.leave()
         label = "mixed" if scenario.sharing is Sharing.MIXED_DRIVERS else driver
-        outcome = Outcome(f"{scenario.name} [{label}]", time.monotonic() - began, problems, play.trace.tail(TRACE_LINES))
+        name = f"{scenario.name} [{label}, {stage.place.name}]"
+        outcome = Outcome(name, time.monotonic() - began, problems, play.trace.tail(TRACE_LINES))
         self.outcomes.append(outcome)
         print(outcome.summary(), flush=True)
         if problems:
