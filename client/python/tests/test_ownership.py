@@ -9,6 +9,7 @@ import random
 import sys
 import threading
 import time
+import traceback
 from concurrent.futures import ThreadPoolExecutor
 from types import FrameType
 from unittest import mock
@@ -36,6 +37,9 @@ class Interrupter:
 
     def __call__(self, frame: FrameType, event: str, _: object) -> None:
         if event in ("call", "c_return") and frame.f_globals["__name__"].startswith("oarlock"):
+            if self.steps_left == 1 and any(one.f_code.co_name == "__del__" for one, _ in traceback.walk_stack(frame)):
+                # Python would swallow the exception.
+                return
             self.steps_left -= 1
             if self.steps_left == 0:
                 raise Interrupt

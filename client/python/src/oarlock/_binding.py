@@ -167,9 +167,11 @@ class ClusterBinding:
     ) -> bool:
         # A single member shows no lineage for a moment after its start, while it applies its log.
         may_be_own = answer.identity.cluster_id == own.cluster_id and not answer.identity.lineage
-        has_single_failed = self._silent_since is not None and own.members == 1 and not may_be_own
-        is_gone = _has_lasted(self._silent_since, now) or has_single_failed
-        return self.pinned_lineage is None and is_gone and 2 * self._support(answer, answers) > self._given_count
+        support = self._support(answer, answers)
+        # If a given endpoint is only silent, the member may be restarting there.
+        is_overwritten = own.members == 1 and support == self._given_count and not may_be_own
+        is_gone = _has_lasted(self._silent_since, now) or (self._silent_since is not None and is_overwritten)
+        return self.pinned_lineage is None and is_gone and 2 * support > self._given_count
 
 
 def _has_lasted(since: float | None, now: float) -> bool:
