@@ -47,7 +47,7 @@ _LOGINS_MAX = 4
 # Seconds of pause after a member was too busy for a login. Quick retries of a fleet would keep it busy.
 _FIRST_BUSY_PAUSE = 0.2
 _LONGEST_BUSY_PAUSE = 2.0
-_LOCAL_READ = {"options": {"consistency": "SERIALIZABLE"}}
+LOCAL_READ = {"options": {"consistency": "SERIALIZABLE"}}
 
 
 class GenerationEnded(Rejected):
@@ -263,7 +263,7 @@ class Call:
 
     def list_members(self) -> Json:
         transport = self.transport
-        response = self._without_effect(LIST_MEMBERS, lambda one: transport.exchange(one, LIST_MEMBERS, _LOCAL_READ))
+        response = self._without_effect(LIST_MEMBERS, lambda one: transport.exchange(one, LIST_MEMBERS, LOCAL_READ))
         self.generation.log_clock.set_first(get_int(response.get("header", {}), "log_time_ms"))
         if self.generation is transport.generation:
             transport.learn_members(response)

@@ -9,13 +9,14 @@ from typing import TYPE_CHECKING, TypeVar
 
 from ._attempts import LogClock
 from ._binding import ChangeKind, ClusterBinding, ClusterIdentity, EndpointAnswer
+from ._call import LIST_MEMBERS, LOCAL_READ
 from ._concurrency import Outcome, RetryLog, Signal, logger, now, start_thread
 from ._errors import WRONG_CLUSTER, Error, NotProposed, Unknown, is_temporary, needs_login
 from ._events import ClusterChanged, MemberChanged
 from ._members import Choice, Generation, Link
 from ._requests import Attempt
 from ._settings import Endpoint
-from ._wire import Json, get_int
+from ._wire import Json, cluster_of, get_int, revision_of
 
 if TYPE_CHECKING:
     from ._transport import Transport
@@ -29,6 +30,7 @@ _BACKGROUND_INTERVAL = 5.0
 _MAJORITY_WAIT = 0.25
 # Seconds between first surveys, for each endpoint. This keeps them below ten connections a second.
 _FIRST_SURVEY_PAUSE = 0.15
+_FIRST_TIMELINE_END = 1 << 40
 
 
 def _in_background(name: str, function: Callable[[], _Result], outcome: Outcome[_Result]) -> None:
@@ -264,14 +266,20 @@ class ClusterTracker:
 
     def _identify(self, choice: Choice, deadline: float) -> ClusterIdentity:
         """Asks a member without credentials, because it may be a stranger's."""
-        try:
-            return _parse_identity(self._transport.exchange(Attempt(choice, "", deadline), "Cluster/Identify", {}))
-        except Unknown as error:
-            raise NotProposed(error.message, error.code or "UNAVAILABLE") from None
-        except Error as error:
-            if is_temporary(error) and not needs_login(error):
-                raise
-        # Release 0.4 lacks the method. In JSON, it does not offer `Sites.Status` either.
+        attempt = Attempt(choice, "", deadline)
+        empty: Json = {}
+        for method, request, parse in (
+            ("Cluster/Identify", empty, _parse_identity),
+            (LIST_MEMBERS, LOCAL_READ, _parse_members),
+        ):
+            try:
+                return parse(self._transport.exchange(attempt, method, request))
+            except Unknown as error:
+                raise NotProposed(error.message, error.code or "UNAVAILABLE") from None
+            except Error as error:
+                # Release 0.4 lacks the first method, and may want a login for the second.
+                if is_temporary(error) and not needs_login(error):
+                    raise
         return ClusterIdentity()
 
 
@@ -311,3 +319,11 @@ def _parse_identity(response: Json) -> ClusterIdentity:
         has_leader=bool(response.get("has_leader")),
         members=get_int(response, "members"),
     )
+
+
+def _parse_members(response: Json) -> ClusterIdentity:
+    """Release 0.4 offers no `Sites.Status` in JSON. But until a failover or a restore, the cluster id is the origin."""
+    cluster_id, revision = cluster_of(response), revision_of(response)
+    if revision >= _FIRST_TIMELINE_END:
+        return ClusterIdentity()
+    return ClusterIdentity("", cluster_id, 0, cluster_id, revision, True, len(response.get("members", [])))
