@@ -301,7 +301,12 @@ func (call *call) attempt(ctx context.Context, l *link, token *loginToken, timeo
 	}
 	failure := conn.Invoke(l.attach(ctx, token), call.method, call.request, call.response, grpc.Trailer(&result.trailer), grpc.Peer(&result.peer))
 	if failure == nil {
-		l.noteSuccess()
+		if call.worksWithoutLeader() {
+			// If this counted as a success, a member that is cut off would restart the rotation each time it is tried.
+			l.noteAnswer()
+		} else {
+			l.noteSuccess()
+		}
 		return nil
 	}
 	if deadline, _ := ctx.Deadline(); !time.Now().Before(deadline) {
@@ -320,4 +325,11 @@ func (call *call) attempt(ctx context.Context, l *link, token *loginToken, timeo
 		call.undecided = true
 	}
 	return err
+}
+
+func (call *call) worksWithoutLeader() bool {
+	if read, ok := call.request.(interface{ GetOptions() *pb.ReadOptions }); ok {
+		return read.GetOptions().GetConsistency() != pb.Consistency_LINEARIZABLE
+	}
+	return call.method == pb.Cluster_Identify_FullMethodName || call.method == pb.Sites_Status_FullMethodName
 }

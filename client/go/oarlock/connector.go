@@ -203,8 +203,6 @@ func (k *connector) approveLocked(p *identityProbe) {
 	}
 	p.link.epoch = k.client.epoch.Load()
 	p.link.replaceAt = k.pause.end
-	// An answer to Identify does not show that the member can serve calls.
-	p.link.hasSucceeded.Store(false)
 }
 
 func (k *connector) moveToLocked(l *link) {

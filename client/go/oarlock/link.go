@@ -45,7 +45,7 @@ type link struct {
 	// silentSince is the start, in Unix nanoseconds, of the first attempt that its caller gave up since the member last
 	// answered; otherwise zero.
 	silentSince atomic.Int64
-	// hasSucceeded is true once a call on this link has succeeded.
+	// hasSucceeded is true once a call that needs a leader has succeeded on this link.
 	hasSucceeded atomic.Bool
 
 	created time.Time

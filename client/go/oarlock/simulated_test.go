@@ -25,25 +25,33 @@ type simulatedMember struct {
 	pb.UnimplementedClusterServer
 
 	// core is a semaphore: the member opens one watch at a time, in the order of arrival.
-	core     chan struct{}
-	hasKey   atomic.Bool
-	isCutOff atomic.Bool // from its peers, so that it sends no heartbeats
+	core         chan struct{}
+	hasKey       atomic.Bool
+	isCutOff     atomic.Bool // from its peers, so that it sends no heartbeats
+	hangsInReads atomic.Bool
 	// stalls is the number of watches that will get no answer.
 	stalls  atomic.Int32
 	watches atomic.Int32
+	// members is its answer to ListMembers.
+	members  []*pb.Member
+	listener *bufconn.Listener
 }
 
-func startSimulatedMember(t *testing.T) (*simulatedMember, *testClient) {
-	member := &simulatedMember{core: make(chan struct{}, 1)}
-	listener := bufconn.Listen(1 << 20)
+func newSimulatedMember(t *testing.T, members []*pb.Member) *simulatedMember {
+	member := &simulatedMember{core: make(chan struct{}, 1), members: members, listener: bufconn.Listen(1 << 20)}
 	server := grpc.NewServer(grpc.WaitForHandlers(true), grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second}))
 	pb.RegisterKvServer(server, member)
 	pb.RegisterWatchServer(server, member)
 	pb.RegisterClusterServer(server, member)
-	go server.Serve(listener)
+	go server.Serve(member.listener)
 	t.Cleanup(server.Stop)
+	return member
+}
+
+func startSimulatedMember(t *testing.T) (*simulatedMember, *testClient) {
+	member := newSimulatedMember(t, nil)
 	client := newTestClient(t, "127.0.0.1:1", oarlock.Config{Timeout: 10 * time.Second, SessionTimeout: 10 * time.Second})
-	client.connect = func(ctx context.Context, _, _ string) (net.Conn, error) { return listener.DialContext(ctx) }
+	client.connect = func(ctx context.Context, _, _ string) (net.Conn, error) { return member.listener.DialContext(ctx) }
 	return member, client
 }
 
@@ -58,13 +66,17 @@ func (m *simulatedMember) work(ctx context.Context) bool {
 	return ctx.Err() == nil
 }
 
-func (*simulatedMember) Range(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error) {
+func (m *simulatedMember) Range(ctx context.Context, _ *pb.RangeRequest) (*pb.RangeResponse, error) {
+	if m.hangsInReads.Load() {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
 	return &pb.RangeResponse{Header: &pb.Header{Revision: 1}}, nil
 }
 
 func (m *simulatedMember) ListMembers(ctx context.Context, _ *pb.ListMembersRequest) (*pb.ListMembersResponse, error) {
 	m.work(ctx)
-	return new(pb.ListMembersResponse), nil
+	return &pb.ListMembersResponse{Members: m.members}, nil
 }
 
 func (m *simulatedMember) Watch(stream pb.Watch_WatchServer) error {
@@ -151,5 +163,28 @@ func TestOnlyTheSilenceOfAllStreamsFailsAMember(t *testing.T) {
 		if client.log.count("was silent") != 1 {
 			t.Error("the client has stayed with a member that is cut off")
 		}
+	})
+}
+
+// The given member has no leader, but lists the members. That must not count as a success, after which the client would begin
+// with its own site again.
+func TestOtherSiteGetsItsTurn(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		list := []*pb.Member{
+			{Site: "b", ClientUrls: []string{"http://127.0.0.1:1"}},
+			{Site: "b", ClientUrls: []string{"http://127.0.0.1:2"}},
+			{Site: "a", ClientUrls: []string{"http://127.0.0.1:3"}},
+		}
+		running := map[string]*simulatedMember{"127.0.0.1:1": newSimulatedMember(t, list), "127.0.0.1:3": newSimulatedMember(t, list)}
+		running["127.0.0.1:1"].hangsInReads.Store(true)
+		client := newTestClient(t, "127.0.0.1:1", oarlock.Config{})
+		client.connect = func(ctx context.Context, _, address string) (net.Conn, error) {
+			if running[address] == nil {
+				return nil, net.ErrClosed
+			}
+			return running[address].listener.DialContext(ctx)
+		}
+		wantError(t, errorOf(client.Query(t.Context(), oarlock.Query{Key: "/key"})), nil)
 	})
 }
