@@ -35,6 +35,7 @@ const CLIENT_VARIABLES: &[&str] = &[
     "INSTANCE",
     "ITEM",
     "KEY",
+    "LINEAGE",
     "LOCK",
     "OUTPUT",
     "POOL",

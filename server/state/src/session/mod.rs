@@ -26,6 +26,7 @@ use oarlock_types::site::SiteRecord;
 use std::ops::ControlFlow;
 
 pub(crate) mod exactly_once;
+pub(crate) mod idempotent_outcome;
 pub(crate) mod outcome;
 pub(crate) mod outcome_page;
 #[cfg(test)]
