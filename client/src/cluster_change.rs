@@ -5,6 +5,7 @@
 //! replacements.
 
 use crate::client::Client;
+use crate::error::Result;
 use futures::Stream;
 use tokio::sync::broadcast::error::RecvError;
 
@@ -37,6 +38,19 @@ impl Client {
                 }
             }
         })
+    }
+
+    /// Returns the given endpoints without those of other clusters, for programs that connect to each by itself.
+    ///
+    /// # Errors
+    /// [`Error::NotProposed`](crate::Error::NotProposed) if no cluster is the most frequent one.
+    pub async fn own_endpoints(&self) -> Result<Vec<String>> {
+        let endpoints = &self.inner.endpoints;
+        if endpoints.given.len() > 1 {
+            endpoints.given_of_own_cluster().await
+        } else {
+            Ok(endpoints.given.clone())
+        }
     }
 
     /// Asks all given endpoints for their cluster. If two differ in lineage or origin, returns a text that names them.

@@ -30,12 +30,20 @@ impl Client {
     /// # Errors
     /// [`Error::Invalid`] if the settings do not fit together; otherwise the same as for [`Client::connect`].
     pub async fn from_env() -> Result<Self> {
-        let (builder, endpoints) = Self::builder().with_settings(None, &variable)?;
+        let (builder, endpoints) = Self::builder().settings_from_env()?;
         builder.connect(endpoints).await
     }
 }
 
 impl ClientBuilder {
+    /// Adds the settings that [`Client::from_env`] reads, and returns their endpoints. Options that are set already win.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the settings do not fit together.
+    pub fn settings_from_env(self) -> Result<(Self, Vec<String>)> {
+        self.with_settings(None, &variable)
+    }
+
     /// Adds the TLS settings, login and lineage of a settings file, such as the one that `oarlock plan` hands out, and
     /// returns its endpoints. Options that are set already win, and then the variables of [`Client::from_env`].
     ///

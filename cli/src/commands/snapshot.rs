@@ -75,7 +75,8 @@ async fn save(common: &CommonArgs, file: &Path) -> Result<(), CommandError> {
     let stop = StopSignal::listen_without_exit()?;
 
     // A member may fail in the middle, for example at a damaged table.
-    let mut untried = common.endpoints.iter();
+    let endpoints = own_endpoints(common).await?;
+    let mut untried = endpoints.iter();
     let saved = loop {
         let mut unfinished = UnfinishedSnapshot::beside(file)?;
         let received = tokio::select! {
@@ -108,7 +109,8 @@ async fn save_to_stdout(common: &CommonArgs) -> Result<(), CommandError> {
     }
 
     let mut size = 0;
-    let mut untried = common.endpoints.iter();
+    let endpoints = own_endpoints(common).await?;
+    let mut untried = endpoints.iter();
     let saved = loop {
         let write = |data: &[u8]| {
             size += data.len() as u64;
@@ -181,6 +183,11 @@ async fn receive(
     }
     bar.finish_and_clear();
     Ok(ReceivedSnapshot { info: info.unwrap_or_default(), is_current })
+}
+
+/// Returns the endpoints to try. A backup of another cluster must not pass for one of this.
+async fn own_endpoints(common: &CommonArgs) -> Result<Vec<String>, CommandError> {
+    Ok(common.builder()?.connect_lazy(common.endpoints.clone())?.own_endpoints().await?)
 }
 
 /// Connects to the next endpoint that has all acknowledged writes. Without a majority none can show that.

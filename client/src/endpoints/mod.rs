@@ -1,10 +1,11 @@
 //! Endpoints of a cluster, and the connection to the one in use.
 //!
 //! All calls use one endpoint until it fails. Then the next call takes another one, and for some time avoids those that
-//! have failed recently. [`connect`] opens connections, [`silence`] detects members that do not respond,
+//! have failed recently. [`attempts`] opens connections, [`silence`] detects members that do not respond,
 //! [`slow`] leaves those that respond later than others, and [`own_site`] prefers those of the client's site.
 //! [`survey`] accepts only members of the client's cluster, by the rules in [`binding`].
 
+mod attempts;
 mod backoff;
 mod binding;
 mod channel;
@@ -34,9 +35,8 @@ use crate::site::KnownCoverage;
 use backoff::ConnectBackoff;
 use binding::ClusterBinding;
 use connect::is_secure;
-use futures::future::BoxFuture;
 use own_site::SitePreference;
-use silence::{SILENCE_MAX, SilentMembers};
+use silence::SilentMembers;
 use slow::LeftMembers;
 use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, Weak};
@@ -104,7 +104,7 @@ struct EndpointList {
     /// Lineages that the given endpoints have shown to an operator's calls.
     given_lineages: HashSet<String>,
     /// Addresses that members have named to those calls.
-    reported: HashSet<String>,
+    reported: HashMap<String, survey::ReportedAddress>,
 }
 
 impl EndpointList {
@@ -194,7 +194,7 @@ impl Endpoints {
             skipped: HashSet::new(),
             remembered_lineage: String::new(),
             given_lineages: HashSet::new(),
-            reported: HashSet::new(),
+            reported: HashMap::new(),
         };
         let connecting = tokio::sync::Mutex::new(());
         let (left, floor) = (watch::Sender::default(), RevisionFloor::default());
@@ -212,89 +212,6 @@ impl Endpoints {
             connecting,
             options,
         })
-    }
-
-    /// Returns the time limit for connecting to one endpoint. If there is only one, it gets all the time that is left.
-    pub(crate) fn connect_timeout(&self, time_left: Duration) -> Duration {
-        let longest = time_left.min(self.options.timeout);
-        if self.lock().urls.len() > 1 { longest.min(self.silent.limit(time_left)) } else { longest }
-    }
-
-    /// Returns the connection in use, or opens a new one within `timeout`. An error means that nothing was sent.
-    pub(crate) async fn connection(&self, timeout: Duration) -> Result<EndpointConnection> {
-        match self.current_connection() {
-            Some(connection) => Ok(connection),
-            None => self.boxed_connect(timeout).await,
-        }
-    }
-
-    /// Returns a boxed future for the reason that the module `rpc` explains, and because hardly any call needs it.
-    fn boxed_connect(&self, timeout: Duration) -> BoxFuture<'_, Result<EndpointConnection>> {
-        Box::pin(self.connect(timeout))
-    }
-
-    async fn connect(&self, timeout: Duration) -> Result<EndpointConnection> {
-        let asked = Instant::now();
-        let _one_at_a_time = self.connecting.lock().await;
-        if let Some(connection) = self.current_connection() {
-            return Ok(connection);
-        }
-        // All who have waited for an attempt share its failure, so their number does not change the rate of attempts.
-        if let Some(error) = self.failure_since(asked) {
-            return Err(error);
-        }
-
-        self.wait_for_backoff().await;
-        let (url, generation) = {
-            let list = self.lock();
-            (list.urls[list.at].clone(), list.generation)
-        };
-        let begun = Instant::now();
-        let limits = OpenLimits { connect: timeout, answer: timeout + timeout.min(SILENCE_MAX) };
-        let opened = self.open(&url, limits).await;
-        if opened.is_err() && (timeout..limits.answer).contains(&begun.elapsed()) {
-            // The connection itself has timed out. A missing answer is counted where it is noticed.
-            self.silent.note_silence();
-        }
-        let channel = self.note_attempt(&url, opened)?;
-
-        // A move to another cluster has begun a new generation, which this connection may serve.
-        let mut list = self.lock();
-        let is_in_use = list.urls[list.at] == url && channel.epoch == self.epoch() && list.channel.is_none();
-        if is_in_use {
-            list.channel = Some(channel.clone());
-        }
-        let generation = if is_in_use { list.generation } else { generation };
-        Ok(EndpointConnection { channel, generation, is_first_use: true })
-    }
-
-    async fn wait_for_backoff(&self) {
-        let pause = self.lock().backoff.time_to_wait();
-        if !pause.is_zero() {
-            tokio::time::sleep(pause).await;
-        }
-    }
-
-    /// Records the result of an attempt to connect, and chooses the next endpoint after a failure.
-    fn note_attempt(&self, url: &str, opened: Result<MemberChannel>) -> Result<MemberChannel> {
-        let Err(error) = &opened else {
-            self.lock().backoff = ConnectBackoff::default();
-            return opened;
-        };
-        self.note_failure(url);
-
-        let mut list = self.lock();
-        let count = list.urls.len();
-        list.backoff.note_failure(error, count);
-        if !self.is_given(url) && list.channel.is_none() {
-            list.return_to_given(&self.given);
-        }
-        opened
-    }
-
-    /// Returns the error of the latest attempt to connect, if it has failed at this time or later.
-    pub(crate) fn failure_since(&self, time: Instant) -> Option<Error> {
-        self.lock().backoff.failure_since(time)
     }
 
     fn is_given(&self, url: &str) -> bool {
@@ -315,36 +232,6 @@ impl Endpoints {
     /// Returns the lineage of the client's cluster; empty if it is not known.
     pub(crate) fn lineage(&self) -> String {
         self.lock().binding.own().map(|own| own.lineage.clone()).unwrap_or_default()
-    }
-
-    fn current_connection(&self) -> Option<EndpointConnection> {
-        let list = self.lock();
-        let channel = list.channel.clone()?;
-        Some(EndpointConnection { channel, generation: list.generation, is_first_use: false })
-    }
-
-    /// Opens a separate connection to an endpoint, for one stream. The member must answer within `answer_timeout`.
-    pub(crate) async fn connect_stream(&self, url: &str, answer_timeout: Duration) -> Result<MemberChannel> {
-        let opened =
-            self.open(url, OpenLimits { connect: self.options.timeout, answer: answer_timeout }).await;
-        self.note_attempt(url, opened)
-    }
-
-    /// Returns the best endpoint for a separate connection, after the pause that failed attempts have caused.
-    pub(crate) async fn next_url_for_stream(&self) -> String {
-        self.wait_for_backoff().await;
-        self.url_for_stream()
-    }
-
-    fn url_for_stream(&self) -> String {
-        let list = self.lock();
-        // During an outage, the endpoint in use may be a given one that is tried ahead of its turn.
-        let at = if list.channel.is_none() && list.backoff.has_failed() {
-            list.at
-        } else {
-            list.order(list.at)[0]
-        };
-        list.urls[at].clone()
     }
 
     /// Returns the endpoint in use.

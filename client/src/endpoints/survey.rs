@@ -32,6 +32,13 @@ pub(crate) struct OpenLimits {
 
 const SURVEY_LIMITS: OpenLimits = OpenLimits { connect: SURVEY_TIME, answer: SURVEY_TIME };
 
+/// Cluster that an operator's calls accept at an address that a member has named.
+#[derive(PartialEq, Eq)]
+pub(super) enum ReportedAddress {
+    OwnCluster,
+    AnyCluster,
+}
+
 /// Answers of a survey, each with its endpoint.
 #[derive(Default)]
 struct SurveyAnswers {
@@ -82,7 +89,12 @@ impl Endpoints {
         url: &str,
         limits: OpenLimits,
     ) -> Result<(MemberChannel, ClusterIdentity)> {
-        let channel = self.options.connect(url, limits.connect).await?;
+        let begun = Instant::now();
+        let connected = self.options.connect(url, limits.connect).await;
+        if connected.is_err() && begun.elapsed() >= limits.connect {
+            self.silent.note_silence();
+        }
+        let channel = connected?;
         let Ok(identity) = timeout(limits.answer, identify(&channel)).await else {
             self.silent.note_silence();
             return Err(not_sent(&format!("{url} gives no sign of life")));
@@ -117,9 +129,7 @@ impl Endpoints {
         self.choose(&answers);
         if let Some(disagreement) = answers.disagreement() {
             if self.lock().binding.own().is_none() && self.lock().binding.pinned_lineage().is_none() {
-                let message =
-                    format!("{disagreement}; nothing was done. List the members of one cluster only");
-                return Err(Error::NotProposed { code: ErrorCode::WrongCluster, message });
+                return Err(tie(&disagreement));
             }
             if let Some(own) = self.lock().binding.own() {
                 log::warn!("{disagreement}. The client uses {}; list only its members", describe(own));
@@ -183,9 +193,36 @@ impl Endpoints {
         self.choose(&self.ask_all(urls).await);
     }
 
+    /// Connects to an endpoint whose site a failover has left behind. Also returns the client's timeline.
+    pub(crate) async fn connect_to_earlier_timeline(&self, url: &str) -> Option<(MemberChannel, u64)> {
+        let own = self.lock().binding.own().cloned().filter(|own| own.timeline > 0)?;
+        let (channel, seen) = self.ask(url, SURVEY_LIMITS).await.ok()?;
+        let is_earlier =
+            seen.lineage == own.lineage && seen.origin == own.origin && seen.timeline < own.timeline;
+        is_earlier.then(|| (channel.expecting(&seen, self.epoch()), own.timeline))
+    }
+
     /// Describes two given endpoints of different clusters, if there are such.
     pub(crate) async fn compare_given(&self) -> Option<String> {
         self.ask_all(self.given.clone()).await.disagreement()
+    }
+
+    /// Returns the given endpoints without those that belong to another cluster than the client's.
+    pub(crate) async fn given_of_own_cluster(&self) -> Result<Vec<String>> {
+        let survey = self.ask_all(self.given.clone()).await;
+        self.choose(&survey);
+        let Some(own) = self.lock().binding.own().cloned() else {
+            return survey.disagreement().map_or_else(|| Ok(self.given.clone()), |text| Err(tie(&text)));
+        };
+
+        let mut urls = self.given.clone();
+        for (url, answer) in survey.urls.iter().zip(&survey.answers) {
+            if !may_be_same_cluster(&own, &answer.identity) {
+                log::warn!("{url} is not used, because it belongs to {}", describe(&answer.identity));
+                urls.retain(|given| given != url);
+            }
+        }
+        Ok(urls)
     }
 
     async fn ask_all(&self, urls: Vec<String>) -> SurveyAnswers {
@@ -270,7 +307,9 @@ impl Endpoints {
             false
         } else {
             let lineages = &list.given_lineages;
-            list.reported.contains(&url) && !lineages.is_empty() && !lineages.contains(&identity.lineage)
+            list.reported.get(&url) == Some(&ReportedAddress::OwnCluster)
+                && !lineages.is_empty()
+                && !lineages.contains(&identity.lineage)
         };
         if is_foreign { Err(wrong_cluster(&url, &identity, &list.binding)) } else { Ok(channel) }
     }
@@ -278,9 +317,22 @@ impl Endpoints {
     /// Returns those of the URLs in a member's answer that an operator's calls may use.
     pub(crate) fn follow_reported(&self, reported: &[String]) -> Vec<String> {
         let urls = self.acceptable(reported);
-        self.lock().reported.extend(urls.iter().cloned());
+        for url in &urls {
+            self.lock().reported.entry(url.clone()).or_insert(ReportedAddress::OwnCluster);
+        }
         urls
     }
+
+    /// Lets an operator's calls use these reported URLs whatever their lineage is.
+    pub(crate) fn allow_any_cluster_at(&self, reported: &[String]) {
+        let urls = self.acceptable(reported);
+        self.lock().reported.extend(urls.into_iter().map(|url| (url, ReportedAddress::AnyCluster)));
+    }
+}
+
+fn tie(disagreement: &str) -> Error {
+    let message = format!("{disagreement}; nothing was done. List the members of one cluster only");
+    Error::NotProposed { code: ErrorCode::WrongCluster, message }
 }
 
 impl EndpointList {

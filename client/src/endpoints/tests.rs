@@ -96,12 +96,17 @@ async fn a_thousand_watches_share_their_attempts_to_connect() {
     let client = crate::Client::builder().connect_lazy([listener.local_addr().expect("bound").to_string()]);
     let client = client.expect("a URL");
     let _watches: Vec<_> = (0..1_000).map(|_| client.watch("/key").start()).collect();
+    let refuse_five = async || {
+        for _ in 0..5 {
+            drop(listener.accept().await.expect("a connection"));
+        }
+    };
 
+    // The first pauses are shorter.
+    refuse_five().await;
     let begun = Instant::now();
-    for _ in 0..10 {
-        drop(listener.accept().await.expect("a connection"));
-    }
-    assert!(begun.elapsed() >= Duration::from_secs(1), "ten attempts took {:?}", begun.elapsed());
+    refuse_five().await;
+    assert!(begun.elapsed() >= Duration::from_millis(500), "five attempts took {:?}", begun.elapsed());
 }
 
 #[test]

@@ -31,6 +31,7 @@ mod seen;
 mod slow_member;
 mod state;
 mod stream;
+mod stream_end;
 mod task;
 mod watches;
 

@@ -1,10 +1,12 @@
 //! Stream between a session and one member.
 
 use super::attaching::AttachingSession;
+use crate::client::Client;
 use crate::credentials::LoginToken;
 use crate::endpoints::{MESSAGE_BYTES_MAX, MemberChannel};
 use crate::error::{Error, Result};
 use crate::liveness_probe::LivenessProbe;
+use crate::site::first_revision_of;
 use futures::FutureExt;
 use oarlock_proto::v1::{self, sessions_client::SessionsClient};
 use std::convert::Infallible;
@@ -40,7 +42,11 @@ impl SessionStream {
         token: &LoginToken,
     ) -> Result<(Self, LivenessProbe, v1::Welcome)> {
         let client = session.client;
-        let channel = client.inner.endpoints.connect_stream(url, 2 * silence_limit).await?;
+        let connected = client.inner.endpoints.connect_stream(url, 2 * silence_limit).await;
+        if connected.as_ref().is_err_and(Error::is_wrong_cluster) {
+            tokio::spawn(Self::report_later_timeline(client.clone(), url.to_owned(), hello.clone()));
+        }
+        let channel = connected?;
         if channel.epoch.lineages != session.lineages {
             // The new cluster may have a session of the same id.
             let cause = "another cluster has replaced the one that had it".to_owned();
@@ -58,6 +64,20 @@ impl SessionStream {
         };
         probe.reset();
         Ok((Self { frames, incoming, channel }, probe, welcome))
+    }
+
+    /// Tells a site that has missed a failover of the later timeline. Its operator needs that number to take over again.
+    /// The member refuses the session because of the revision that it has seen.
+    async fn report_later_timeline(client: Client, url: String, hello: v1::Hello) {
+        let Some((channel, timeline)) = client.inner.endpoints.connect_to_earlier_timeline(&url).await else {
+            return;
+        };
+        let hello =
+            v1::Hello { seen_revision: hello.seen_revision.max(first_revision_of(timeline)), ..hello };
+        let token = client.login_token();
+        let _ =
+            tokio::time::timeout(client.inner.options.deadline, Self::attach_over(channel, hello, &token))
+                .await;
     }
 
     async fn attach_over(

@@ -11,9 +11,10 @@ use super::pipeline::{PROBE_ID, Pipeline};
 use super::seen::SeenHistory;
 use super::slow_member::SlowMemberCheck;
 use super::state::{SessionState, SessionValidity};
-use super::stream::{SessionStream, StreamBroken};
+use super::stream::SessionStream;
+use super::stream_end::{StreamEnd, stream_end};
 use super::watches::{NewWatches, SessionWatches};
-use crate::calls::PAUSED_RETRY;
+use crate::calls::{PAUSED_RETRY, not_sent};
 use crate::client::Client;
 use crate::credentials::LoginToken;
 use crate::error::{Error, Result};
@@ -71,26 +72,6 @@ pub(super) struct SessionTask {
     close_id: Option<u64>,
     /// Token with which the latest stream was opened. The whole stream belongs to the token's user.
     token: LoginToken,
-}
-
-/// Reason why a stream has ended.
-enum StreamEnd {
-    /// The session was closed, or all its handles were dropped.
-    Finished,
-    /// The servers say that the session has ended, for this reason.
-    Lost(String),
-    /// The connection or the member failed: try another endpoint.
-    Disconnected,
-    /// The client has left the member, which is slower than another one, or in a cluster that it no longer uses.
-    Moved,
-    /// The servers require a login, or a new one. Contains their refusal.
-    LoginRequired(Error),
-}
-
-impl From<StreamBroken> for StreamEnd {
-    fn from(StreamBroken: StreamBroken) -> Self {
-        Self::Disconnected
-    }
 }
 
 type StreamResult = std::result::Result<(), StreamEnd>;
@@ -228,7 +209,11 @@ impl SessionTask {
             }
             Ok(Err(error)) if self.needs_login(&error) => Err(StreamEnd::LoginRequired(error)),
             Ok(Err(error)) => Err(stream_end(error)),
-            Err(_late) => Err(StreamEnd::Disconnected),
+            Err(_late) => {
+                let error = not_sent(&format!("{url} has not taken the session in time"));
+                self.client.inner.endpoints.note_unreachable(url, &error);
+                Err(StreamEnd::Disconnected)
+            }
         }
     }
 
@@ -485,20 +470,6 @@ fn probe_read() -> v1::ClientOp {
         Some(v1::ReadOptions { consistency: v1::Consistency::Serializable.into(), ..Default::default() });
     let range = v1::RangeRequest { range, options, ..Default::default() };
     v1::ClientOp { id: PROBE_ID, op: Some(Op::Range(range)), ..Default::default() }
-}
-
-/// Returns what happens to the session when a member refuses its whole stream.
-fn stream_end(error: Error) -> StreamEnd {
-    match error {
-        Error::Rejected { code: v1::ErrorCode::SessionNotFound, message, .. } => StreamEnd::Lost(message),
-        // The secret is wrong, or the server does not support this protocol version. Other endpoints would refuse, too.
-        Error::Invalid { message } => StreamEnd::Lost(message),
-        Error::SessionLost { cause, .. } => StreamEnd::Lost(cause),
-        Error::NotProposed { .. }
-        | Error::Rejected { .. }
-        | Error::NotHeld { .. }
-        | Error::Unknown { .. } => StreamEnd::Disconnected,
-    }
 }
 
 /// Returns whether the response to a close means that the session has ended.

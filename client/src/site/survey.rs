@@ -111,6 +111,9 @@ impl Client {
     async fn ask_site(&self, endpoint: String, limit: Duration) -> (Result<SiteAnswer>, Vec<v1::Member>) {
         let error = match self.site_status_of(&endpoint, limit).await {
             Ok(status) => {
+                // A former member that has founded a cluster of its own must be found, too.
+                let former = status.former_members.iter().flat_map(|member| member.client_urls.clone());
+                self.inner.endpoints.allow_any_cluster_at(&Vec::from_iter(former));
                 let members = [&status.members[..], &status.former_members[..]].concat();
                 return (Ok(SiteAnswer { endpoint, status }), members);
             }

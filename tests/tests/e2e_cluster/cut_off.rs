@@ -1,5 +1,6 @@
 //! Tests a member that clients still reach, but that has lost its majority, and so may have old data.
 
+use crate::identity::addresses::start_with_cut_off_member;
 use oarlock_proto::v1::{self, watch_client::WatchClient};
 use oarlock_test_cluster::{Cluster, Oarlock};
 use std::time::Duration;
@@ -29,17 +30,18 @@ async fn a_member_without_a_leader_ends_its_watches() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_comes_from_a_member_with_a_leader_or_has_a_warning() {
-    let mut old = Cluster::start(2, &[]).await;
-    old.members[1].kill();
-    // Stands for the members on the other side of a partition.
-    let current = Cluster::start(1, &[]).await;
-    let revision = Oarlock::new(&current.endpoints()).json(&["put", "/new", "1"])["revision"].clone();
-    let file = |name: &str| old.directory().join(name).display().to_string();
+    let (cluster, endpoints) = start_with_cut_off_member().await;
+    let revision = Oarlock::new(&endpoints[1..]).json(&["put", "/new", "1"])["revision"].clone();
+    let file = |name: &str| cluster.directory().join(name).display().to_string();
+    assert_eq!(Oarlock::new(&endpoints).json(&["snapshot", "save", &file("current")])["revision"], revision);
 
-    let both = Oarlock::new(&[old.members[0].client_url(), current.members[0].client_url()]);
-    assert_eq!(both.json(&["snapshot", "save", &file("current")])["revision"], revision);
+    // Another cluster has a leader, too, but its data is not what was meant.
+    let other = Cluster::start(1, &[]).await;
+    let mixed = [&other.endpoints()[..], &endpoints].concat();
+    assert_eq!(Oarlock::new(&mixed).json(&["snapshot", "save", &file("mixed")])["revision"], revision);
+    Oarlock::new(&mixed[..2]).fails(NOT_DONE, &["snapshot", "save", &file("tie")]);
 
-    let saved = Oarlock::new(&old.endpoints()[..1]).run(&["snapshot", "save", &file("old")]);
+    let saved = Oarlock::new(&endpoints[..1]).run(&["snapshot", "save", &file("old")]);
     assert!(saved.code == 0 && saved.err.contains("may lack the latest writes"), "{saved:?}");
     assert!(saved.err.contains("Its state is from 2"), "{saved:?}");
 }
@@ -63,17 +65,13 @@ async fn a_password_gives_the_status_and_a_backup_without_a_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upgrade_is_resumed_at_a_member_with_a_majority_or_not_at_all() {
-    let mut old = Cluster::start(2, &[]).await;
-    old.members[1].kill();
-    // Stands for the members on the other side of a partition.
-    let current = Cluster::start(1, &[]).await;
-    let majority = Oarlock::new(&current.endpoints());
+    let (_cluster, endpoints) = start_with_cut_off_member().await;
+    let majority = Oarlock::new(&endpoints[1..]);
     assert!(majority.json(&["upgrade", "hold"])["held"].is_string());
 
-    let failure = Oarlock::new(&old.endpoints()[..1]).fails(NOT_DONE, &["--timeout=3s", "upgrade", "resume"]);
+    let failure = Oarlock::new(&endpoints[..1]).fails(NOT_DONE, &["--timeout=3s", "upgrade", "resume"]);
     assert!(failure.contains("reaches a majority, so nothing was done"), "{failure}");
-    Oarlock::new(&[old.members[0].client_url(), current.members[0].client_url()])
-        .text(&["upgrade", "resume"]);
+    Oarlock::new(&endpoints).text(&["upgrade", "resume"]);
     assert!(majority.json(&["upgrade"])["held"].is_null());
 }
 

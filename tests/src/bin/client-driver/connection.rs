@@ -41,13 +41,13 @@ impl DriverConnection {
         if call.has("lineage") {
             builder = builder.lineage(call.text("lineage")?);
         }
-        let mut endpoints = Vec::new();
-        if call.has("config_file") {
-            (builder, endpoints) = builder.settings_file(call.text("config_file")?)?;
-        }
-        if call.has("endpoints") {
-            endpoints = call.field("endpoints")?;
-        }
+        let (builder, endpoints) = if call.has("config_file") {
+            builder.settings_file(call.text("config_file")?)?
+        } else if call.has("endpoints") {
+            (builder, call.field("endpoints")?)
+        } else {
+            builder.settings_from_env()?
+        };
 
         let client = builder.connect_lazy(endpoints)?;
         tokio::spawn(client.cluster_changes().for_each(async |change| {

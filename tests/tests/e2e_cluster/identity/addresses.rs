@@ -56,6 +56,23 @@ async fn start_behind_proxies() -> (Cluster, Vec<ProxiedName>) {
     (cluster, names)
 }
 
+/// Starts three members, of which only clients reach one. Returns its endpoint, and that of the leader.
+pub(crate) async fn start_with_cut_off_member() -> (Cluster, [String; 2]) {
+    let (mut cluster, names) = start_behind_proxies().await;
+    let leader = cluster.leader().await;
+    let follower = (leader + 1) % cluster.members.len();
+    assert_answers(&cluster.members[follower], "kept").await;
+    cluster.members[follower].stop(TIMEOUT).await;
+
+    // The other two keep the connections that they have.
+    let nowhere = free_ports(1)[0];
+    names.iter().for_each(|name| name.point_to(nowhere));
+    cluster.members[follower].start();
+    cluster.members[follower].wait_for_log("serving clients").await;
+    let endpoints = [follower, leader].map(|member| cluster.members[member].client_url());
+    (cluster, endpoints)
+}
+
 /// Restarts n3, and then n1, while all calls for n3 go to `port`. The calls of n3 arrive.
 async fn assert_survives_calls_to(port: impl FnOnce(&Cluster) -> u16) {
     let (mut cluster, names) = start_behind_proxies().await;

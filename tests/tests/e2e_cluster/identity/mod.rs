@@ -1,6 +1,6 @@
 //! Tests that one mistake of an operator stops no healthy member, and that the command in each message repairs it.
 
-mod addresses;
+pub(crate) mod addresses;
 mod copies;
 mod forcing;
 mod founders;

@@ -102,7 +102,7 @@ pub fn application_path(method: &MethodDescriptor) -> Option<String> {
         ("Sessions", name) => name != "Stream",
         ("Kv" | "Watch" | "Locks" | "Pools", _)
         | ("Auth", "Login")
-        | ("Cluster", "ListMembers")
+        | ("Cluster", "ListMembers" | "Identify")
         | ("Sites", "WaitUntilCovered") => true,
         _ => false,
     };
