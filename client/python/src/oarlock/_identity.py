@@ -9,12 +9,11 @@ from typing import TYPE_CHECKING, TypeVar
 
 from ._attempts import LogClock
 from ._binding import ChangeKind, ClusterBinding, ClusterIdentity, EndpointAnswer
-from ._call import LIST_MEMBERS, LOCAL_READ
 from ._concurrency import Outcome, RetryLog, Signal, logger, now, start_thread
 from ._errors import WRONG_CLUSTER, Error, NotProposed, Unknown, is_temporary, needs_login
 from ._events import ClusterChanged, MemberChanged
 from ._members import Choice, Generation, Link
-from ._requests import Attempt
+from ._requests import SITES_STATUS, Attempt
 from ._settings import Endpoint
 from ._wire import Json, cluster_of, get_int, revision_of
 
@@ -30,7 +29,6 @@ _BACKGROUND_INTERVAL = 5.0
 _MAJORITY_WAIT = 0.25
 # Seconds between first surveys, for each endpoint. This keeps them below ten connections a second.
 _FIRST_SURVEY_PAUSE = 0.15
-_FIRST_TIMELINE_END = 1 << 40
 
 
 def _in_background(name: str, function: Callable[[], _Result], outcome: Outcome[_Result]) -> None:
@@ -267,13 +265,9 @@ class ClusterTracker:
     def _identify(self, choice: Choice, deadline: float) -> ClusterIdentity:
         """Asks a member without credentials, because it may be a stranger's."""
         attempt = Attempt(choice, "", deadline)
-        empty: Json = {}
-        for method, request, parse in (
-            ("Cluster/Identify", empty, _parse_identity),
-            (LIST_MEMBERS, LOCAL_READ, _parse_members),
-        ):
+        for method, parse in (("Cluster/Identify", _parse_identity), (SITES_STATUS, _parse_sites)):
             try:
-                return parse(self._transport.exchange(attempt, method, request))
+                return parse(self._transport.exchange(attempt, method, {}))
             except Unknown as error:
                 raise NotProposed(error.message, error.code or "UNAVAILABLE") from None
             except Error as error:
@@ -321,9 +315,15 @@ def _parse_identity(response: Json) -> ClusterIdentity:
     )
 
 
-def _parse_members(response: Json) -> ClusterIdentity:
-    """Release 0.4 offers no `Sites.Status` in JSON. But until a failover or a restore, the cluster id is the origin."""
-    cluster_id, revision = cluster_of(response), revision_of(response)
-    if revision >= _FIRST_TIMELINE_END:
-        return ClusterIdentity()
-    return ClusterIdentity("", cluster_id, 0, cluster_id, revision, True, len(response.get("members", [])))
+def _parse_sites(response: Json) -> ClusterIdentity:
+    """Takes the identity of a member of release 0.4 from its `Sites.Status`."""
+    breaks = response.get("breaks")
+    is_settled = "order" not in response and "successor" not in response
+    return ClusterIdentity(
+        origin=get_int(breaks[0], "cluster_id") if breaks else cluster_of(response),
+        timeline=get_int(response, "timeline"),
+        cluster_id=cluster_of(response),
+        revision=revision_of(response),
+        has_leader=get_int(response, "leader_id") != 0 and is_settled,
+        members=len(response.get("members", [])),
+    )

@@ -12,6 +12,7 @@ from ._wire import Json
 
 NO_API = "UNIMPLEMENTED"
 CANCELLED = "CANCELLED"
+SITES_STATUS = "Sites/Status"
 # The server's share of an attempt's time. The rest is for its answer, which says whether anything happened.
 _SERVER_SHARE = 0.75
 
@@ -43,8 +44,9 @@ def send_request(connection: Connection, attempt: Attempt, method: str, request:
     body = json.dumps(request, separators=(",", ":")).encode()
     authorization = f"Authorization: {attempt.token}\r\n" if attempt.token else ""
     expected = f"Grpc-Metadata-oarlock-cluster: {attempt.expected_cluster}\r\n" if attempt.expected_cluster else ""
+    path = "/v1/sites/status" if method == SITES_STATUS else f"/v1/api/{method}"
     head = (
-        f"POST /v1/api/{method} HTTP/1.1\r\nHost: {attempt.endpoint.authority}\r\n{authorization}{expected}"
+        f"POST {path} HTTP/1.1\r\nHost: {attempt.endpoint.authority}\r\n{authorization}{expected}"
         f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n"
     )
     try:
