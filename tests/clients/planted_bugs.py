@@ -5,6 +5,7 @@ Takes the folder of the programs, and parts of the names of bugs. When a library
 """
 
 import argparse
+import re
 import shutil
 import subprocess
 import sys
@@ -42,9 +43,7 @@ BUGS = [
             "if call.write == nil || call.undecided {",
             "if call.write != nil { rand.Read(call.write.Idempotency.Key) }; if call.write == nil || call.undecided {",
         ),
-        python=Edit(
-            "_transport.py", '"idempotency": idempotency,', '"idempotency": {**idempotency, "key": encode(os.urandom(16))},'
-        ),
+        python=Edit("_call.py", '"idempotency": idempotency,', '"idempotency": {**idempotency, "key": encode(os.urandom(16))},'),
     ),
     PlantedBug(
         "writes have no deadline",
@@ -104,6 +103,48 @@ BUGS = [
             "_claims.py", 'claim = self._claims[number] = _Claim(self, number, get_name(report, "name"), None)', "continue"
         ),
     ),
+    PlantedBug(
+        "first_answer_wins: a new client takes the cluster that answers first",
+        "binding::tie_between_two_clusters",
+        go=Edit("survey.go", "if k.binding.hasMajority(answers) {", "if true {"),
+        python=Edit("_identity.py", "_MAJORITY_WAIT = 0.25", "_MAJORITY_WAIT = 0.0"),
+    ),
+    PlantedBug(
+        "highest_timeline_wins: a later timeline attracts the client, whatever its origin",
+        "binding::copies_at_given_endpoints",
+        go=Edit("binding.go", "case seen.Origin == own.Origin && isLaterTimeline", "case isLaterTimeline"),
+        python=Edit("_binding.py", "elif seen.origin == own.origin and seen.is_later_than", "elif seen.is_later_than"),
+    ),
+    PlantedBug(
+        "discovered_trusted: the client follows a recovery at a discovered address",
+        "binding::copies_attract_nobody_through_discovery",
+        go=Edit("binding.go", "if !answer.isGiven || !seen.HasLeader {", "if !seen.HasLeader {"),
+        python=Edit("_binding.py", "answer.is_given and seen.has_leader", "seen.has_leader"),
+    ),
+    PlantedBug(
+        "replacement_refused: a fresh server at the given port locks the client out",
+        "moves::unpinned_client_follows_a_fresh_server",
+        go=Edit("binding.go", 'return b.pinnedLineage == "" && isGone', "return false && isGone"),
+        python=Edit("_binding.py", "return self.pinned_lineage is None and is_gone", "return False and is_gone"),
+    ),
+    PlantedBug(
+        "cache_survives_move: streams resume by revision in another cluster",
+        "moves::views_read_again",
+        go=Edit("connector.go", "c.epoch.Store(next)", "_ = next"),
+        python=Edit("_identity.py", 'if change in ("recovery", "replacement"):', "if False:"),
+    ),
+    PlantedBug(
+        "given_tried_last: the client tries all discovered addresses before the given one",
+        "balancers::restart_of_the_balancer",
+        go=Edit("members.go", "} else if m.prefersGiven {", "} else if false {"),
+        python=Edit("_members.py", "if not was_reached and choice.endpoint not in self._given:", "if False:"),
+    ),
+    PlantedBug(
+        "identity_checked_afterwards: calls name no expected cluster",
+        "binding::member_refuses_a_call",
+        go=Edit("link.go", 'if l.expectedCluster != "" {', "if false {"),
+        python=Edit("_requests.py", "if attempt.expected_cluster else", "if False else"),
+    ),
 ]
 
 
@@ -120,9 +161,10 @@ def plant(copy: Path, driver: str, edit: Edit) -> None:
 def first_error(programs: Path, copy: Path, driver: str, scenario: str) -> str | None:
     """Plays a scenario, and returns why it has failed."""
     runner = Path(__file__).with_name("run.py")
-    command = [sys.executable, str(runner), str(programs), scenario, f"--driver={driver}", f"--checkout={copy}"]
+    options = [f"--driver={driver}", f"--checkout={copy}", "--place=direct"]
+    command = [sys.executable, str(runner), str(programs), scenario, *options]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
-    if "test result: " not in done.stdout:
+    if not re.search(r"(?m)^(ok|FAILED) .*\]$", done.stdout):
         sys.exit(f"the scenario did not run:\n{done.stdout}{done.stderr}")
     return next((line for line in done.stdout.splitlines() if line.startswith("error: ")), None)
 

@@ -77,7 +77,8 @@ async def copies_attract_nobody_through_discovery(play: Play) -> None:
     await until_discovered(a)
     a.network.refuse()
     put = a.put("/state", "1")
-    await put.keeps_waiting(LONG_OUTAGE)
+    # Only the background surveys ask all addresses here, and the first may come too early for a recovery.
+    await put.keeps_waiting(2 * LONG_OUTAGE)
     await a.network.heal()
     await put.returns()
     await expect_only_in(play, "/state", cluster, *cluster.lookalikes)

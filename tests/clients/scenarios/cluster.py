@@ -19,8 +19,10 @@ NEEDS_ONLY_MEMBER: dict[type[Place], str] = {AtFollowingSite: "it replaces the d
 
 def kill_leader(cluster: Cluster) -> None:
     statuses: list[dict[str, Any]] = json.loads(cluster.oarlock("status", "--output=json"))
-    (leader,) = [status["name"] for status in statuses if status.get("role") == "leader"]
-    cluster.members[leader].kill()
+    # The status also lists the members of a foreign cluster at an advertised address.
+    endpoints = [status["endpoint"] for status in statuses if status.get("role") == "leader"]
+    (leader,) = [member for member in cluster.members.values() if member.url in endpoints]
+    leader.kill()
 
 
 @scenario(Cluster, Sharing.OWN_CLUSTER)

@@ -101,8 +101,12 @@ async def silent_member_is_left(play: Play) -> None:
 async def write_without_any_response_is_unknown(play: Play) -> None:
     a = await play.actor("a", timeout=3)
     await a.reach_cluster()
+    # A client that has to identify a member first would send nothing without responses.
+    trap = a.network.lose_response_to("surely-sent")
+    put = a.put("/state", "surely-sent")
+    await trap.sprung()
     a.network.hold(Direction.RESPONSES)
-    await a.put("/state", "written").fails("Unknown")
+    await put.fails("Unknown")
     await eventually(lambda: play.record("/state"), "the write's effect")
 
 

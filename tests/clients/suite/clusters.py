@@ -168,11 +168,14 @@ class Cluster:
         if name not in self.members:
             self.add_members(name)
         follower = self.members[name]
-        self.oarlock("member", "add", name, "--site=b", f"--peer-urls={follower.peer_url}")
+        add = ("member", "add", name, "--site=b", f"--peer-urls={follower.peer_url}")
+        wait_until(lambda: self.oarlock(*add) is not None, "the addition", interval=0.3, retry_on=(ApiError,))
         follower.founders = list(self.members.values())
         follower.flags = {**follower.flags, "initial-cluster-state": "existing"}
         follower.start()
         wait_until(follower.is_ready, "the member of site b")
+        # Until a new member has caught up once, writes count as covered without it.
+        wait_until(lambda: "catching up" not in self.oarlock("site", "status"), "site b", interval=0.3, retry_on=(ApiError,))
         return follower
 
     def save_backup(self) -> Path:

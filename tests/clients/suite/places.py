@@ -101,10 +101,9 @@ class BesideForeignCluster(Place):
         self.cluster.start()
 
     async def problems(self) -> list[str]:
-        status = await self._foreign.request("/v1/api/Cluster/Status", {})
-        everything = await self._foreign.request("/v1/api/Kv/Range", {"range": {"key": "AA==", "range_end": "AA=="}})
-        if int(status.get("sessions", 0)) or everything.get("records"):
-            return ["the foreign cluster has keys or sessions, from this play or from one beside it"]
+        # Each write, lock and shard takes a revision. An empty cluster has the first.
+        if int((await self._foreign.identity())["revision"]) > 1:
+            return ["the foreign cluster has changed, by this play or by one beside it"]
         return []
 
 

@@ -58,7 +58,7 @@ class Rendezvous:
         assert self._action
         try:
             await self._action()
-        except (ApiError, AssertionError) as error:
+        except Exception as error:  # noqa: BLE001 - every waiting play must fail with it, or it would wait for ever
             for done in waiting:
                 done.set_exception(error)
         else:

@@ -88,8 +88,12 @@ class Schedule:
         ranks = {setting: rank for rank, (setting, _) in enumerate(self._unfinished.most_common())}
         ordered = sorted(shuffled, key=lambda booking: (ranks.get(booking.setting, 0), not booking.scenario.is_slow))
         try:
-            await asyncio.gather(*map(self._run_scenario, ordered))
+            async with asyncio.TaskGroup() as scenarios:
+                for booking in ordered:
+                    scenarios.create_task(self._run_scenario(booking))
         finally:
+            # A thread that still starts a cluster would leave members behind.
+            await asyncio.get_running_loop().shutdown_default_executor()
             for cluster in self._clusters:
                 cluster.stop()
 
