@@ -65,14 +65,16 @@ async fn a_password_gives_the_status_and_a_backup_without_a_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upgrade_is_resumed_at_a_member_with_a_majority_or_not_at_all() {
-    let (_cluster, endpoints) = start_with_cut_off_member().await;
+    let (mut cluster, endpoints) = start_with_cut_off_member().await;
     let majority = Oarlock::new(&endpoints[1..]);
     assert!(majority.json(&["upgrade", "hold"])["held"].is_string());
+    Oarlock::new(&endpoints[..1]).text(&["upgrade", "resume"]);
+    assert!(majority.json(&["upgrade"])["held"].is_null());
 
+    let others = cluster.members.iter_mut().filter(|member| member.client_url() != endpoints[0]);
+    others.for_each(|member| member.kill());
     let failure = Oarlock::new(&endpoints[..1]).fails(NOT_DONE, &["--timeout=3s", "upgrade", "resume"]);
     assert!(failure.contains("reaches a majority, so nothing was done"), "{failure}");
-    Oarlock::new(&endpoints).text(&["upgrade", "resume"]);
-    assert!(majority.json(&["upgrade"])["held"].is_null());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
