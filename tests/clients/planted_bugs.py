@@ -24,6 +24,8 @@ class Edit:
     file: str
     old: str
     new: str
+    # Removes a second protection, which would hide the bug.
+    also: "Edit | None" = None
 
 
 @dataclass(frozen=True)
@@ -136,7 +138,12 @@ BUGS = [
     PlantedBug(
         "given_tried_last: the client tries all discovered addresses before the given one",
         "balancers::restart_of_the_balancer",
-        go=Edit("members.go", "} else if m.prefersGiven {", "} else if false {"),
+        go=Edit(
+            "members.go",
+            "} else if m.prefersGiven {",
+            "} else if false {",
+            also=Edit("survey.go", "if isInOutage {", "if isInOutage && false {"),
+        ),
         python=Edit("_members.py", "if not was_reached and choice.endpoint not in self._given:", "if False:"),
     ),
     PlantedBug(
@@ -151,11 +158,12 @@ BUGS = [
 def plant(copy: Path, driver: str, edit: Edit) -> None:
     for folder in COPIED:
         shutil.copytree(CHECKOUT / folder, copy / folder, dirs_exist_ok=True)
-    file = copy / SOURCES[driver] / edit.file
-    text = file.read_text()
-    if text.count(edit.old) != 1:
-        sys.exit(f"{SOURCES[driver]}/{edit.file} must contain this exactly once: {edit.old!r}")
-    file.write_text(text.replace(edit.old, edit.new))
+    for step in filter(None, (edit, edit.also)):
+        file = copy / SOURCES[driver] / step.file
+        text = file.read_text()
+        if text.count(step.old) != 1:
+            sys.exit(f"{SOURCES[driver]}/{step.file} must contain this exactly once: {step.old!r}")
+        file.write_text(text.replace(step.old, step.new))
 
 
 def first_error(programs: Path, copy: Path, driver: str, scenario: str) -> str | None:

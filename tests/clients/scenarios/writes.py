@@ -1,12 +1,26 @@
 """A write happens at most once, and its error says whether it may have happened."""
 
 import asyncio
+from typing import Any
 
+from suite.actor import Actor, Call
 from suite.catalog import scenario
 from suite.drivers import ALL_DRIVERS
 from suite.play import Play
-from suite.proxy import Direction
+from suite.proxy import Direction, Trap
 from suite.trace import eventually, expect
+
+
+async def put_into(trap: Trap, actor: Actor) -> Call:
+    """Returns a put that the trap has caught. On a loaded machine, a short timeout may end one before it is sent."""
+
+    async def caught() -> Call | None:
+        put = actor.put("/state", trap.text)
+        outcomes: list[asyncio.Future[Any]] = [trap.caught, put.answered]
+        await asyncio.wait(outcomes, return_when=asyncio.FIRST_COMPLETED)
+        return put if trap.caught.done() else None
+
+    return await eventually(caught, f"a request with {trap.text!r}")
 
 
 @scenario(drivers=ALL_DRIVERS)
@@ -48,7 +62,7 @@ async def write_that_arrives_after_its_deadline_has_no_effect(play: Play) -> Non
     a = await play.actor("a", timeout=2)
     await a.reach_cluster()
     trap = a.network.withhold_request_with("late-value")
-    put = a.put("/state", "late-value")
+    put = await put_into(trap, a)
     connection = await trap.sprung()
     a.network.refuse(spared=connection)
     await put.fails("Unknown")
@@ -102,9 +116,7 @@ async def write_without_any_response_is_unknown(play: Play) -> None:
     a = await play.actor("a", timeout=3)
     await a.reach_cluster()
     # A client that has to identify a member first would send nothing without responses.
-    trap = a.network.lose_response_to("surely-sent")
-    put = a.put("/state", "surely-sent")
-    await trap.sprung()
+    put = await put_into(a.network.lose_response_to("surely-sent"), a)
     a.network.hold(Direction.RESPONSES)
     await put.fails("Unknown")
     await eventually(lambda: play.record("/state"), "the write's effect")
@@ -115,7 +127,7 @@ async def refusals_after_a_lost_response_leave_the_write_unknown(play: Play) -> 
     a = await play.actor("a", timeout=3)
     await a.reach_cluster()
     trap = a.network.lose_response_to("maybe-written")
-    put = a.put("/state", "maybe-written")
+    put = await put_into(trap, a)
     connection = await trap.sprung()
     a.network.refuse(spared=connection)
     await put.fails("Unknown")

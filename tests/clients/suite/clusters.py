@@ -143,7 +143,10 @@ class Cluster:
         return self.own(ReservedPort()).number
 
     def add_members(self, *names: str) -> list[Member]:
+        """Returns the members with these names. New ones get ports, but do not start."""
         for name in names:
+            if name in self.members:
+                continue
             member = Member(self._processes, self.programs, name, self.folder / name, self.reserve_port(), self.reserve_port())
             member.flags = MEMBER_FLAGS
             if ports := self.advertised_ports():
@@ -165,9 +168,7 @@ class Cluster:
         self.found([self.only_member])
 
     def join_site_b(self, name: str) -> Member:
-        if name not in self.members:
-            self.add_members(name)
-        follower = self.members[name]
+        (follower,) = self.add_members(name)
         add = ("member", "add", name, "--site=b", f"--peer-urls={follower.peer_url}")
         wait_until(lambda: self.oarlock(*add) is not None, "the addition", interval=0.3, retry_on=(ApiError,))
         follower.founders = list(self.members.values())

@@ -57,12 +57,12 @@ class BesideDevelopmentCluster(SingleMember):
 
 
 class BehindFirewall(SingleMember):
-    """One member that advertises as many addresses as five members with two each. A firewall drops connections to all."""
+    """One member that advertises twenty addresses. A firewall drops the connections to all."""
 
     fixed_place = OWN_SURROUNDINGS
 
     def start(self) -> None:
-        self.advertised_ports = lambda: [self.own(BlackHole()).port for _ in range(10)]
+        self.advertised_ports = lambda: [self.own(BlackHole()).port for _ in range(20)]
         super().start()
 
 
@@ -119,6 +119,7 @@ class PreviousReleaseWithNeighbor(PreviousRelease):
 
     def start(self) -> None:
         self.foreign = self.add_neighbor(PreviousRelease)
-        self.foreign.start()
+        self.foreign.add_members("n1")
         self.advertised_ports = lambda: [self.foreign.only_member.port]
         super().start()
+        self.foreign.start()

@@ -18,6 +18,8 @@ class Place:
     requirement: str | None = None
     # Whether clients look for further members. No advertised address then leads to the cluster, past a client's proxies.
     discovers = False
+    # Whether an attempt at an advertised address takes seconds. On a loaded machine, short timeouts cannot spare those.
+    drops_packets = False
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
@@ -55,6 +57,7 @@ class BehindBalancer(Place):
     name = "haproxy"
     requirement = "haproxy"
     discovers = True
+    drops_packets = True
 
     def start(self) -> None:
         cluster = self.cluster
@@ -96,9 +99,11 @@ class BesideForeignCluster(Place):
 
     def start(self) -> None:
         self._foreign = self.cluster.add_neighbor(SingleMember)
-        self._foreign.start()
+        self._foreign.add_members("n1")
         self.cluster.advertised_ports = lambda: [self._foreign.only_member.port]
         self.cluster.start()
+        # Only now, so that the wait for the release level cannot get the foreign cluster's answer.
+        self._foreign.start()
 
     async def problems(self) -> list[str]:
         # Each write, lock and shard takes a revision. An empty cluster has the first.

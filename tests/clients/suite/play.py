@@ -119,7 +119,9 @@ class Play:
             )
             actor = Actor(name, process, network, self.trace, self.prefix)
             self._actors.append(actor)
-            defaults = {"session_timeout": LONG_SESSION, "timeout": CALL_TIMEOUT, "discover": self.place.discovers}
+            is_hurried = "session_timeout" in settings or "timeout" in settings
+            discovers = self.place.discovers and not (is_hurried and self.place.drops_packets)
+            defaults = {"session_timeout": LONG_SESSION, "timeout": CALL_TIMEOUT, "discover": discovers}
             await actor.call("connect", None, **(defaults | settings)).returns()
         return actor
 
