@@ -5,6 +5,7 @@
 //! replacements.
 
 use crate::client::Client;
+use crate::endpoints::OpenLimits;
 use crate::error::Result;
 use futures::Stream;
 use tokio::sync::broadcast::error::RecvError;
@@ -51,6 +52,15 @@ impl Client {
         } else {
             Ok(endpoints.given.clone())
         }
+    }
+
+    /// Checks that an endpoint belongs to the client's cluster and timeline, without sending credentials.
+    ///
+    /// # Errors
+    /// [`Error::NotProposed`](crate::Error::NotProposed) if it does not, or does not answer.
+    pub async fn check_endpoint(&self, endpoint: &str) -> Result<()> {
+        let timeout = self.inner.options.connect.timeout;
+        self.inner.endpoints.open(endpoint, OpenLimits { connect: timeout, answer: timeout }).await.map(drop)
     }
 
     /// Asks all given endpoints for their cluster. If two differ in lineage or origin, returns a text that names them.

@@ -3,7 +3,8 @@
 //! A survey asks several endpoints at once for their cluster. [`binding`](super::binding) decides what follows.
 
 use super::binding::{
-    ClusterChangeKind, ClusterIdentity, EndpointAnswer, MemberVerdict, OUTAGE_MIN, may_be_same_cluster,
+    ClusterChangeKind, ClusterIdentity, EndpointAnswer, MemberVerdict, OUTAGE_MIN, is_unknown,
+    may_be_same_cluster,
 };
 use super::channel::MemberChannel;
 use super::identify::{describe, identify, wrong_cluster};
@@ -74,11 +75,8 @@ impl Endpoints {
             accepted = self.accept(channel, &identity);
         }
 
-        if let Err(error) = &accepted
-            && is_bound
-            && self.lock().skipped.insert(url.to_owned())
-        {
-            log::warn!("{error}");
+        if accepted.is_err() && is_bound && self.lock().skipped.insert(url.to_owned()) {
+            log::warn!("{url} is not used for now, because it belongs to {}", describe(&identity));
         }
         accepted
     }
@@ -207,7 +205,7 @@ impl Endpoints {
         self.ask_all(self.given.clone()).await.disagreement()
     }
 
-    /// Returns the given endpoints without those that belong to another cluster than the client's.
+    /// Returns the given endpoints without those that belong to another cluster, or to an earlier timeline.
     pub(crate) async fn given_of_own_cluster(&self) -> Result<Vec<String>> {
         let survey = self.ask_all(self.given.clone()).await;
         self.choose(&survey);
@@ -217,7 +215,10 @@ impl Endpoints {
 
         let mut urls = self.given.clone();
         for (url, answer) in survey.urls.iter().zip(&survey.answers) {
-            if !may_be_same_cluster(&own, &answer.identity) {
+            let seen = &answer.identity;
+            let is_left_behind =
+                !is_unknown(seen) && seen.cluster_id != own.cluster_id && seen.timeline < own.timeline;
+            if is_left_behind || !may_be_same_cluster(&own, seen) {
                 log::warn!("{url} is not used, because it belongs to {}", describe(&answer.identity));
                 urls.retain(|given| given != url);
             }

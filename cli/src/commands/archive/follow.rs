@@ -3,7 +3,7 @@
 use super::archiver::{Archiver, FailureLog};
 use crate::args::CommonArgs;
 use crate::error::CommandError;
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt};
 use oarlock_client::milliseconds::now_ms;
 use oarlock_client::wire::AppliedState;
 use oarlock_client::{Client, Error};
@@ -79,7 +79,9 @@ pub(super) async fn probe(common: &CommonArgs) -> Result<(), CommandError> {
     let mut result = client.follow_log(0).await.map(drop);
     for endpoint in client.endpoints() {
         // A member before release 0.3 has no such call, and another member may.
-        if result.as_ref().is_err_and(|error| !error.is_passing()) {
+        if result.as_ref().is_err_and(|error| !error.is_passing())
+            && client.check_endpoint(&endpoint).await.is_ok()
+        {
             result = client_of(common, &endpoint)?.follow_log(0).await.map(drop).or(result);
         }
     }
@@ -129,7 +131,7 @@ impl LogFollower<'_> {
             let mut lacking = Vec::new();
             self.was_fed = false;
             for endpoint in &endpoints {
-                match self.follow_member(endpoint).await {
+                match self.follow_member(cluster, endpoint).await {
                     MemberFailure::Failed(_) => {}
                     MemberFailure::LacksEntry(state) => lacking.push(state),
                     MemberFailure::Refused(error) => refusals.push(error),
@@ -156,10 +158,19 @@ impl LogFollower<'_> {
         }
     }
 
-    /// Follows a member until it fails.
-    async fn follow_member(&mut self, endpoint: &str) -> MemberFailure {
+    /// Follows a member until it fails, or no longer belongs to the client's cluster.
+    async fn follow_member(&mut self, cluster: &Client, endpoint: &str) -> MemberFailure {
         loop {
-            let Err(end) = self.follow_stream(endpoint).await;
+            let checked = cluster.check_endpoint(endpoint).await;
+            let mut changes = std::pin::pin!(cluster.cluster_changes());
+            let end = match checked {
+                Err(error) => FollowEnd::failed(error.to_string()),
+                // A site that is cut off goes on feeding the archive after a failover.
+                Ok(()) => tokio::select! {
+                    Err(end) = self.follow_stream(endpoint) => end,
+                    _ = changes.next() => FollowEnd::Reopen,
+                },
+            };
             self.archiver.source.send_replace(None);
             let flushed = self.archiver.with_writer(|writer| writer.flush(now_ms()));
             match flushed.map_or_else(FollowEnd::Unwritable, |()| end) {
