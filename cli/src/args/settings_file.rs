@@ -1,4 +1,4 @@
-//! Where the command line finds its settings file. The client library parses it.
+//! Search for the settings file of the command line. The client library parses it.
 
 use crate::error::CommandError;
 use crate::text;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 /// Time for which the own cluster must fail before a client follows a recovery or a replacement.
 pub(super) const OUTAGE_MIN: Duration = Duration::from_secs(5);
 
-/// What a member says about its cluster. A member of release 0.4 that tells nothing has the cluster id 0.
+/// Identity of a member's cluster. A member of release 0.4 that tells nothing has the cluster id 0.
 pub(crate) type ClusterIdentity = v1::IdentifyResponse;
 
 /// Kind of a move to another cluster id or lineage.

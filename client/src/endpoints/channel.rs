@@ -12,7 +12,7 @@ use tonic::transport::Channel;
 /// Numbers of a client's moves to other clusters. Work that began in another epoch must check what is still true.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ClusterEpoch {
-    /// All moves, also by a failover.
+    /// Number of moves of any kind, including failovers.
     pub(crate) moves: u32,
     /// Recoveries and replacements. Earlier revisions and outcomes of writes mean nothing after one.
     pub(crate) origins: u32,

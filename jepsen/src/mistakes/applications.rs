@@ -20,7 +20,7 @@ const PACE: Duration = Duration::from_millis(500);
 /// Number of checks during one hold of the lock.
 const CHECKS_PER_HOLD: usize = 3;
 
-/// What the applications have seen since they were last judged.
+/// Observations of the applications since they were last judged.
 #[derive(Default)]
 struct ApplicationRecord {
     /// Acknowledged keys, by the application's name.

@@ -104,7 +104,7 @@ pub(super) struct InformerState<T> {
     pub(super) undecodable: BTreeMap<Bytes, String>,
     /// Number of the client's recoveries and replacements when the records were read.
     origins: u32,
-    /// That number for the records that replace them next.
+    /// Number of the client's recoveries and replacements when the next listing was read.
     pub(super) next_origins: u32,
 }
 
