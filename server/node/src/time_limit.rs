@@ -22,6 +22,12 @@ impl TimeLimit {
         self.deadline_us <= now_us
     }
 
+    /// Extends the deadline by the last `us` microseconds, or by the part of them since the request arrived.
+    pub fn postpone(&mut self, us: u64, now_us: u64) {
+        let latest_us = now_us + self.timeout_ms * 1_000;
+        self.deadline_us += us.min(latest_us.saturating_sub(self.deadline_us));
+    }
+
     /// Time for which the request has waited, in milliseconds.
     pub fn waited_ms(&self, now_us: u64) -> u64 {
         let left_ms = self.deadline_us.saturating_sub(now_us) / 1_000;

@@ -136,8 +136,8 @@ impl Applier {
         let stands = !self.heavy_entry.is_none();
         if let Some(since_us) = self.heavy_entry_tick_us.filter(|_| stands) {
             let passed_us = now.mono_us.saturating_sub(since_us);
-            self.reads.postpone(passed_us);
-            writes.postpone(passed_us);
+            self.reads.postpone(passed_us, now.mono_us);
+            writes.postpone(passed_us, now.mono_us);
         }
         writes.postpone_for_checks(now.mono_us);
         self.heavy_entry_tick_us = stands.then_some(now.mono_us);

@@ -63,8 +63,8 @@ impl PendingReads {
     }
 
     /// Extends all deadlines by this number of microseconds.
-    pub fn postpone(&mut self, us: u64) {
-        self.waiting.values_mut().flatten().for_each(|read| read.limit.deadline_us += us);
+    pub fn postpone(&mut self, us: u64, now_us: u64) {
+        self.waiting.values_mut().flatten().for_each(|read| read.limit.postpone(us, now_us));
     }
 
     /// Removes the reads whose deadline has passed, and returns their refusals.

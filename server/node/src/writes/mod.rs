@@ -327,24 +327,24 @@ impl PendingWrites {
     }
 
     /// Extends all deadlines by this number of microseconds.
-    pub fn postpone(&mut self, us: u64) {
+    pub fn postpone(&mut self, us: u64, now_us: u64) {
         let under_way = self.handed_out.iter_mut().chain(&mut self.queued);
-        under_way.for_each(|write| write.limit.deadline_us += us);
-        self.postpone_waiting(us);
+        under_way.for_each(|write| write.limit.postpone(us, now_us));
+        self.postpone_waiting(us, now_us);
     }
 
     /// Extends the deadlines of the waiting writes if the time since the last tick was spent on long checks.
     pub fn postpone_for_checks(&mut self, now_us: u64) {
         let since_us = self.last_tick_us.replace(now_us).unwrap_or(now_us);
         if self.has_long_check {
-            self.postpone_waiting(now_us - since_us);
+            self.postpone_waiting(now_us - since_us, now_us);
         }
     }
 
-    fn postpone_waiting(&mut self, us: u64) {
+    fn postpone_waiting(&mut self, us: u64, now_us: u64) {
         self.has_long_check = false;
         self.waiting.retain(|write| {
-            write.limit.deadline_us += us;
+            write.limit.postpone(us, now_us);
             true
         });
     }

@@ -202,6 +202,38 @@ fn only_a_check_that_is_unfinished_at_a_tick_extends_deadlines() {
 }
 
 #[test]
+fn a_check_that_the_limits_hold_up_extends_no_deadline() {
+    let mut writes = none();
+    for _ in 0..4 {
+        let mut costly = write(ORIGIN);
+        costly.weight.cost = 4_000;
+        writes.add(costly, 0).expect("there is room");
+    }
+    let mut weighed = write(Origin { conn: 8, tag: 1 });
+    weighed.check = Some(Box::new(WriteCheck::Scanning(oarlock_types::command::KeyRange::Key("/".into()))));
+    let deadline_us = weighed.limit.deadline_us;
+    writes.add(weighed, 0).expect("there is room");
+    writes.add(write(Origin { conn: 9, tag: 1 }), 0).expect("there is room");
+    writes.postpone_for_checks(0);
+
+    let (has_more, _) =
+        writes.give_turns(0, |write| WriteCheckStep::Worked(usize::from(write.check.is_some())));
+    assert!(!has_more, "the check goes on only at the next input");
+    writes.postpone_for_checks(deadline_us);
+    assert_eq!(writes.expire(deadline_us, MemberId(1)).len(), 6);
+}
+
+#[test]
+fn time_before_a_write_arrived_does_not_extend_its_deadline() {
+    let mut writes = none();
+    let mut late = write(ORIGIN);
+    late.limit.deadline_us = 9_000;
+    writes.add(late, 8_000).expect("there is room");
+    writes.postpone(8_500, 8_500);
+    assert_eq!([9_499, 9_500].map(|now_us| writes.expire(now_us, MemberId(1)).len()), [0, 1]);
+}
+
+#[test]
 fn where_members_are_far_more_is_under_way() {
     let mut writes = none();
     writes.set_latency(1_500);

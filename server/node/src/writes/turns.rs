@@ -162,12 +162,14 @@ impl PendingWrites {
         // The end of a session is here only to be weighed, so the limits of other writes must not hold it up.
         let has_session_end = self.vital().requests > 0
             && self.waiting.iter().any(|write| write.check.is_some() && write.is_vital());
-        // Only a check that goes on at a tick extends deadlines. Otherwise a short one in each tick would suspend them.
-        self.has_long_check = false;
+        let (mut has_unfinished_check, mut waits_for_scan) = (false, false);
         let mut waiting = std::mem::take(&mut self.waiting);
         let has_more = waiting.serve(self.in_progress.round_cost.div_ceil(2), |mut write| {
             let step = check(&mut write);
-            self.has_long_check |= write.check.is_some() && !matches!(step, WriteCheckStep::Refused(_));
+            if write.check.is_some() {
+                has_unfinished_check |= matches!(step, WriteCheckStep::Worked(_));
+                waits_for_scan |= matches!(step, WriteCheckStep::Waits);
+            }
             match step {
                 WriteCheckStep::Refused(refusal) => {
                     self.budgets.leave(&write);
@@ -192,6 +194,9 @@ impl PendingWrites {
             }
         });
         self.waiting = waiting;
+
+        // Only checks that keep the member busy extend deadlines. One that the limits hold up would suspend them.
+        self.has_long_check = waits_for_scan || (has_unfinished_check && has_more);
         (has_more || self.queued.len() > queued, refused)
     }
 }
