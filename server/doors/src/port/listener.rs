@@ -112,7 +112,11 @@ impl Protocol for ListenerContext {
             let mut begun = [0; 4];
             socket.peek(&mut begun).await?;
             let answer = match &begun {
-                b"PRI " => refusal_in_http2(),
+                b"PRI " => {
+                    // Some clients show the reason only to a call that they have sent. Others send none before a response.
+                    let _ = timeout(PLAINTEXT_TIMEOUT / 4, skip_to_first_call(&mut socket)).await;
+                    refusal_in_http2()
+                }
                 _ => format!("{HTTP1_ERROR_HEAD}{PLAINTEXT_ERROR}\n").into_bytes(),
             };
             socket.write_all(&answer).await?;
@@ -177,6 +181,20 @@ impl ListenerContext {
             debug!(self.logger, "client connection did not come about"; "address" => %from, "error" => %error);
         }
     }
+}
+
+/// Reads and discards what an HTTP/2 client sends before its first HEADERS frame.
+async fn skip_to_first_call(socket: &mut TcpStream) -> io::Result<()> {
+    const PREFACE_BYTES: u32 = 24;
+    const HEADERS: u8 = 1;
+
+    let (mut skipped, mut head) = (PREFACE_BYTES, [0; 9]);
+    while head[3] != HEADERS {
+        tokio::io::copy(&mut (&mut *socket).take(skipped.into()), &mut tokio::io::sink()).await?;
+        socket.read_exact(&mut head).await?;
+        skipped = u32::from_be_bytes([0, head[0], head[1], head[2]]);
+    }
+    Ok(())
 }
 
 /// Encodes [`PLAINTEXT_ERROR`] for HTTP/2 clients: an empty SETTINGS frame, and a GOAWAY frame with the error
