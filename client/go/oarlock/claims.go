@@ -117,7 +117,11 @@ func (s *session) applyClaimStates(message *pb.ClaimStates) {
 		}
 		switch state := report.GetState().(type) {
 		case *pb.ClaimState_Waiting:
-			c.update(revision, claimWaiting, 0, "")
+			// One write queues and grants a candidate that preempts, and its response may have come first. Among
+			// changes, only a loss ends a grant.
+			if c.state != claimGranted || message.GetWhole() {
+				c.update(revision, claimWaiting, 0, "")
+			}
 		case *pb.ClaimState_Token:
 			c.update(revision, claimGranted, state.Token, "")
 		case *pb.ClaimState_Lost:

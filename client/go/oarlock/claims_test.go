@@ -111,6 +111,7 @@ func TestStreamEndsHold(t *testing.T) {
 		mustBeFreed bool
 	}{
 		"same token":     {whole(9, granted(5)), "", false},
+		"won by preempt": {changes(5, waiting(), granted(5)), "", false},
 		"older message":  {whole(4), "", false},
 		"missing":        {whole(9), CauseUnobserved, false},
 		"other token":    {whole(9, granted(8)), CauseUnobserved, true},

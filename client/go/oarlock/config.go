@@ -120,7 +120,7 @@ func (c *Config) complete() error {
 	case c.Timeout < time.Millisecond:
 		return fmt.Errorf("the Timeout is %v; it needs a unit, as in 10*time.Second", c.Timeout)
 	case c.Lineage != "" && !lineagePattern.MatchString(c.Lineage):
-		return errors.New("the Lineage (OARLOCK_LINEAGE) must have 32 hexadecimal digits, as in the output of \"oarlock status\"")
+		return errors.New("the Lineage (OARLOCK_LINEAGE) must have 32 hexadecimal digits, as in the output of \"oarlock status -o json\"")
 	case (c.CertFile == "") != (c.KeyFile == ""):
 		return errors.New("a client certificate needs both CertFile and KeyFile (OARLOCK_CERT and OARLOCK_CERT_KEY)")
 	case c.User != "" && !hasPassword:

@@ -116,5 +116,5 @@ func describeCluster(identity *clusterIdentity) string {
 	if isUnknown(identity) {
 		return "an unknown cluster of release 0.4"
 	}
-	return fmt.Sprintf("lineage %s, origin %d, timeline %d", cmp.Or(identity.Lineage, "none"), identity.Origin, identity.Timeline)
+	return fmt.Sprintf("lineage %s, origin %x, timeline %d", cmp.Or(identity.Lineage, "none"), identity.Origin, identity.Timeline)
 }
