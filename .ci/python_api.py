@@ -44,13 +44,22 @@ def load(path: str) -> griffe.Module:
 
 def compare(old: str, new: str) -> None:
     changes = griffe.find_breaking_changes(load(old), load(new))
-    findings = [change.explain(griffe.ExplanationStyle.MARKDOWN) for change in changes if not is_new_version(change)]
+    breaks = (change for change in changes if not is_new_version(change) and not is_timeout_from_settings(change))
+    findings = [change.explain(griffe.ExplanationStyle.MARKDOWN) for change in breaks]
     if findings:
         sys.exit("\n".join(findings))
 
 
 def is_new_version(change: griffe.Breakage) -> bool:
     return bool(change.obj.name == "__version__" and change.kind is griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE)
+
+
+def is_timeout_from_settings(change: griffe.Breakage) -> bool:
+    """A client's default of None lets the settings name the timeout. Without them, it is the earlier default."""
+    if change.kind is not griffe.BreakageKind.PARAMETER_CHANGED_DEFAULT or change.obj.name != "__init__":
+        return False
+    old, new = change.old_value, change.new_value
+    return (old.name, str(old.default), str(new.default)) == ("timeout", "10", "None")
 
 
 if __name__ == "__main__":

@@ -18,6 +18,7 @@ from members import wait_until
 
 import oarlock
 from oarlock._claims import ClaimTable
+from oarlock._concurrency import Signal
 from oarlock._wire import encode
 
 from .support import TIMEOUT, ClientTest, endpoint
@@ -46,6 +47,19 @@ class Interrupter:
 
 
 class InterruptTest(ClientTest):
+    def test_interrupted_signal_loses_no_callback(self) -> None:
+        for step in range(1, 20):
+            first, second = Signal(), Signal()
+            first.subscribe(second.set)
+            try:
+                sys.setprofile(Interrupter(step))
+                first.set()
+            except Interrupt:
+                first.set()
+            finally:
+                sys.setprofile(None)
+            self.assertTrue(second.is_set, f"step {step}")
+
     def test_interrupt_at_any_step_leaves_the_lock_free(self) -> None:
         # The program may keep its variable, so the garbage collector cannot be what releases a lock.
         kept = []

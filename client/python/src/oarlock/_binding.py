@@ -26,7 +26,7 @@ class ClusterIdentity(NamedTuple):
     def __str__(self) -> str:
         if self.is_unknown:
             return "an unknown cluster"
-        return f"lineage {self.lineage or 'none'}, origin {self.origin}, timeline {self.timeline}"
+        return f"lineage {self.lineage or 'none'}, origin {self.origin:x}, timeline {self.timeline}"
 
     @property
     def is_unknown(self) -> bool:

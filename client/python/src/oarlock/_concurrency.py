@@ -79,7 +79,8 @@ class Signal:
     """An event with callbacks, for which both threads and tasks can wait.
 
     It needs no mutex, because removing an item from a dict is atomic. So it works in signal handlers, in finalizers and
-    after a fork. A callback runs once, in any thread, and must not wait.
+    after a fork. A callback runs in any thread, and must not wait. It runs once, unless an interrupt ends `set`: then
+    the next call runs it again.
     """
 
     __slots__ = ("_callbacks", "is_set")
@@ -90,12 +91,13 @@ class Signal:
 
     def set(self) -> None:
         self.is_set = True
-        while True:
+        for callback in reversed(self._callbacks.copy()):
             try:
-                callback, _ = self._callbacks.popitem()
-            except KeyError:
-                return
-            callback()
+                if self.unsubscribe(callback):
+                    callback()
+            except BaseException:
+                self._callbacks[callback] = None
+                raise
 
     def clear(self) -> None:
         """Resets a signal that has one waiter. The waiter calls this before it looks at the state."""
@@ -116,7 +118,11 @@ class Signal:
         deadline = math.inf if timeout is None else now() + timeout
         waiter = threading.Lock()
         waiter.acquire()
-        wake = waiter.release
+
+        def wake() -> None:
+            with contextlib.suppress(RuntimeError):
+                waiter.release()
+
         try:
             self.subscribe(wake)
             while not self.is_set and (left := deadline - now()) > 0:

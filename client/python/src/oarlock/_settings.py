@@ -207,7 +207,7 @@ def parse_lineage(text: str | None) -> str | None:
     if not isinstance(text, str | None):
         raise TypeError(f"lineage must be str, not {type(text).__name__}")
     if text and not re.fullmatch("[0-9a-fA-F]{32}", text.strip()):
-        raise Invalid("lineage must have 32 hexadecimal digits, as `oarlock status` shows it")
+        raise Invalid("lineage must have 32 hexadecimal digits, as `oarlock status -o json` shows it")
     return text.strip().lower() if text else None
 
 
