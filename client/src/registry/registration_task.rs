@@ -95,6 +95,8 @@ pub(super) struct RegistrationTask {
     former_owner: FormerOwner,
     /// The timeline in which the previous session was opened.
     timeline_before: u64,
+    /// Number of replacements of the cluster that the client had followed then.
+    replacements_before: u32,
 }
 
 /// Owners from which the key may be taken over.
@@ -166,6 +168,7 @@ impl RegistrationTask {
             critical_since: None,
             former_owner: FormerOwner::Anybody,
             timeline_before: 0,
+            replacements_before: 0,
         }
     }
 
@@ -214,6 +217,12 @@ impl RegistrationTask {
     /// Returns the reason for the end of the registration.
     async fn run_under_session(&mut self) -> std::result::Result<String, RegistrationEnd> {
         let session = self.source.session().await.map_err(RegistrationEnd::Retry)?;
+        // In another cluster, the registration begins anew. The key there may be its own, from an earlier stay.
+        let replacements = self.source.client().inner.endpoints.epoch().lineages;
+        if std::mem::replace(&mut self.replacements_before, replacements) != replacements {
+            self.former_owner = FormerOwner::Anybody;
+        }
+
         let mut known = self.claim(&session).await?;
         self.refresh_target().await?;
         self.former_owner =

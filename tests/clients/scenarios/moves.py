@@ -12,7 +12,7 @@ from suite.trace import eventually, expect
 from .binding import LONG_OUTAGE, expect_only_in, until_discovered
 from .cluster import NEEDS_ONLY_MEMBER
 from .pools import POOL, found_pool
-from .registry import register
+from .registry import STEADY_SESSION, instance_record, register
 
 
 async def fill(play: Play, actor: Actor, port: int) -> None:
@@ -97,6 +97,28 @@ async def unpinned_client_follows_a_fresh_server_at_its_given_port(play: Play) -
     # The session lasts longer than a step, so the client must have ended it by itself.
     new = await eventually(lambda: play.record("/alive", cluster.foreign), "the return of the ephemeral key")
     expect(new["owner"] != old["owner"], "the key has a new session")
+
+
+@scenario(WithLookalikes, is_slow=True)
+async def registration_returns_with_its_first_cluster(play: Play) -> None:
+    play.allowed_changes = {"replacement"}
+    cluster = play.cluster_as(WithLookalikes)
+    a = await play.actor("a", session_timeout=STEADY_SESSION)
+    await register(play, a, "one", 81)
+    old = await eventually(lambda: instance_record(play, "one"), "the instance")
+
+    async def is_at_foreign() -> bool:
+        keys = {"range": {"key": old["key"]}}
+        return bool((await cluster.foreign.request("/v1/api/Kv/Range", keys)).get("records"))
+
+    async def has_new_owner() -> bool:
+        return (await instance_record(play, "one") or old)["owner"] != old["owner"]
+
+    a.network.redirect(cluster.foreign.only_member)
+    await eventually(is_at_foreign, "the instance in the other cluster")
+    # The first cluster still has the record, under a session that is two sessions old.
+    a.network.redirect(cluster.only_member)
+    await eventually(has_new_owner, "the return of the instance")
 
 
 @scenario(SingleMember, Sharing.OWN_CLUSTER, is_slow=True, not_in=NEEDS_ONLY_MEMBER)
