@@ -56,9 +56,16 @@ fn failure(answers: &[StatusAnswer]) -> Option<CommandError> {
     if let Some(refusal) = errors.find(|error| is_refusal(error)) {
         return Some(refusal.clone().into());
     }
-    let message = "no member answers".to_owned();
-    let is_unanswered = answers.iter().all(|(_, status)| status.is_err());
-    is_unanswered.then(|| Error::NotProposed { code: ErrorCode::Unavailable, message }.into())
+    if answers.iter().any(|(_, status)| status.is_ok()) {
+        return None;
+    }
+
+    let mut errors = answers.iter().filter_map(|(_, status)| status.as_ref().err());
+    let foreign =
+        errors.find(|error| matches!(error, Error::NotProposed { code: ErrorCode::WrongCluster, .. }));
+    let silence =
+        Error::NotProposed { code: ErrorCode::Unavailable, message: "no member answers".to_owned() };
+    Some(foreign.cloned().unwrap_or(silence).into())
 }
 
 fn is_refusal(error: &Error) -> bool {
@@ -157,7 +164,7 @@ fn print(common: &CommonArgs, answers: &[StatusAnswer]) {
     if clusters.len() > 1 {
         eprintln!(
             "warning: the endpoints belong to {} different clusters, and older clients may write to any of them; \
-             list the members of one cluster only",
+             list the members of one cluster only, and check their --advertise-client-urls",
             clusters.len()
         );
     }

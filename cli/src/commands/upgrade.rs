@@ -33,8 +33,8 @@ pub async fn run(common: &CommonArgs, args: UpgradeArgs) -> Result<ExitCode, Com
 async fn ask(client: &Client) -> Result<Upgrade, CommandError> {
     let _ = client.discover().await;
     let endpoints = client.endpoints();
-    let asked = endpoints.iter().map(|endpoint| client.status_of(endpoint, ANSWER_TIMEOUT));
-    let answers = futures::future::join_all(asked).await;
+    let answers =
+        futures::future::join_all(endpoints.iter().map(|endpoint| ask_member(client, endpoint))).await;
     let errors = answers.iter().filter_map(|answer| answer.as_ref().err());
     // A refusal says more than a silent member, and has its own exit code.
     let failure = errors.min_by_key(|error| error.is_passing()).cloned();
@@ -47,6 +47,13 @@ async fn ask(client: &Client) -> Result<Upgrade, CommandError> {
     };
     // A member of release 0.1 does not report levels, because it knows only the first one.
     Ok(status.upgrade.unwrap_or_default())
+}
+
+/// Asks an endpoint for its status, unless it belongs to another cluster.
+async fn ask_member(client: &Client, endpoint: &str) -> Result<StatusResponse, Error> {
+    let late = |_| Error::Unknown { message: format!("{endpoint} did not answer within {ANSWER_TIMEOUT:?}") };
+    tokio::time::timeout(ANSWER_TIMEOUT, client.check_endpoint(endpoint)).await.map_err(late)??;
+    client.status_of(endpoint, ANSWER_TIMEOUT).await
 }
 
 fn rank(status: &StatusResponse) -> (u32, bool) {

@@ -11,6 +11,7 @@ mod binding;
 mod channel;
 mod connect;
 mod identify;
+mod operator;
 mod own_site;
 mod rotating_dns;
 mod silence;
@@ -22,6 +23,7 @@ mod tests;
 pub use binding::ClusterChangeKind;
 pub(crate) use channel::{ClusterEpoch, MemberChannel};
 pub(crate) use connect::{ConnectOptions, MESSAGE_BYTES_MAX};
+pub(crate) use operator::LineageVotes;
 pub(crate) use rotating_dns::RotatingResolver;
 pub(crate) use slow::{MemberInUse, SecondMember};
 pub(crate) use survey::OpenLimits;
@@ -101,10 +103,10 @@ struct EndpointList {
     skipped: HashSet<String>,
     /// Lineage of the addresses from an earlier run; empty if it is not known.
     remembered_lineage: String,
-    /// Lineages that the given endpoints have shown to an operator's calls.
-    given_lineages: HashSet<String>,
+    /// Lineage that each endpoint has shown to an operator's calls.
+    lineages: HashMap<String, String>,
     /// Addresses that members have named to those calls.
-    reported: HashMap<String, survey::ReportedAddress>,
+    reported: HashMap<String, operator::ReportedAddress>,
 }
 
 impl EndpointList {
@@ -193,7 +195,7 @@ impl Endpoints {
             surveyed: None,
             skipped: HashSet::new(),
             remembered_lineage: String::new(),
-            given_lineages: HashSet::new(),
+            lineages: HashMap::new(),
             reported: HashMap::new(),
         };
         let connecting = tokio::sync::Mutex::new(());

@@ -33,13 +33,6 @@ pub(crate) struct OpenLimits {
 
 const SURVEY_LIMITS: OpenLimits = OpenLimits { connect: SURVEY_TIME, answer: SURVEY_TIME };
 
-/// Cluster that an operator's calls accept at an address that a member has named.
-#[derive(PartialEq, Eq)]
-pub(super) enum ReportedAddress {
-    OwnCluster,
-    AnyCluster,
-}
-
 /// Answers of a survey, each with its endpoint.
 #[derive(Default)]
 struct SurveyAnswers {
@@ -287,51 +280,9 @@ impl Endpoints {
         // Fails if nobody listens.
         let _ = self.changes.send(change);
     }
-
-    /// Connects to one endpoint for an operator, who must also reach earlier timelines and abandoned members. So only
-    /// the lineage is compared: with the pinned one, and at a reported address with those of the given endpoints.
-    pub(crate) async fn open_for_operator(
-        &self,
-        endpoint: &str,
-        limits: OpenLimits,
-    ) -> Result<MemberChannel> {
-        let url = self.options.urls(&[endpoint.to_owned()]).into_iter().next().unwrap_or_default();
-        let (channel, identity) = self.ask(&url, limits).await?;
-
-        let mut list = self.lock();
-        let is_foreign = if let Some(pinned) = list.binding.pinned_lineage() {
-            pinned != identity.lineage
-        } else if identity.lineage.is_empty() {
-            false
-        } else if self.is_given(&url) {
-            list.given_lineages.insert(identity.lineage.clone());
-            false
-        } else {
-            let lineages = &list.given_lineages;
-            list.reported.get(&url) == Some(&ReportedAddress::OwnCluster)
-                && !lineages.is_empty()
-                && !lineages.contains(&identity.lineage)
-        };
-        if is_foreign { Err(wrong_cluster(&url, &identity, &list.binding)) } else { Ok(channel) }
-    }
-
-    /// Returns those of the URLs in a member's answer that an operator's calls may use.
-    pub(crate) fn follow_reported(&self, reported: &[String]) -> Vec<String> {
-        let urls = self.acceptable(reported);
-        for url in &urls {
-            self.lock().reported.entry(url.clone()).or_insert(ReportedAddress::OwnCluster);
-        }
-        urls
-    }
-
-    /// Lets an operator's calls use these reported URLs whatever their lineage is.
-    pub(crate) fn allow_any_cluster_at(&self, reported: &[String]) {
-        let urls = self.acceptable(reported);
-        self.lock().reported.extend(urls.into_iter().map(|url| (url, ReportedAddress::AnyCluster)));
-    }
 }
 
-fn tie(disagreement: &str) -> Error {
+pub(super) fn tie(disagreement: &str) -> Error {
     let message = format!("{disagreement}; nothing was done. List the members of one cluster only");
     Error::NotProposed { code: ErrorCode::WrongCluster, message }
 }

@@ -95,18 +95,14 @@ async fn a_thousand_watches_share_their_attempts_to_connect() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let client = crate::Client::builder().connect_lazy([listener.local_addr().expect("bound").to_string()]);
     let client = client.expect("a URL");
-    let _watches: Vec<_> = (0..1_000).map(|_| client.watch("/key").start()).collect();
-    let refuse_five = async || {
-        for _ in 0..5 {
-            drop(listener.accept().await.expect("a connection"));
-        }
-    };
-
-    // The first pauses are shorter.
-    refuse_five().await;
     let begun = Instant::now();
-    refuse_five().await;
-    assert!(begun.elapsed() >= Duration::from_millis(500), "five attempts took {:?}", begun.elapsed());
+    let _watches: Vec<_> = (0..1_000).map(|_| client.watch("/key").start()).collect();
+
+    // An attempt connects twice if its first connection ends before the request. So these follow six pauses or more.
+    for _ in 0..14 {
+        drop(listener.accept().await.expect("a connection"));
+    }
+    assert!(begun.elapsed() >= Duration::from_millis(600), "they took {:?}", begun.elapsed());
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Asks all members for the status of the sites. After a failover they differ, so no single member will do.
 
 use crate::client::Client;
-use crate::endpoints::OpenLimits;
+use crate::endpoints::{LineageVotes, OpenLimits};
 use crate::error::{Error, Result};
 use crate::member_discovery::SERIALIZABLE_MEMBERS;
 use crate::rpc::{self, CallConnection, ResponseFuture};
@@ -12,6 +12,8 @@ use tokio::time::{Instant, timeout_at};
 
 /// Time that the other members still get after the latest answer.
 const STRAGGLER_TIME: Duration = Duration::from_secs(2);
+/// Time that the given endpoints get to contradict the lineage of an answer that is enough.
+const LINEAGE_TIME: Duration = Duration::from_millis(250);
 
 /// Answer of one member.
 pub(super) struct SiteAnswer {
@@ -66,7 +68,7 @@ impl Client {
     }
 
     /// Asks the members until one gives an answer that `is_enough`, or all have had their time. Returns at least one
-    /// answer, the best first.
+    /// answer, the best first. That has the lineage of most given endpoints.
     pub(super) async fn survey(
         &self,
         is_enough: impl Fn(&v1::SiteStatusResponse) -> bool,
@@ -76,6 +78,8 @@ impl Client {
         let mut pending: FuturesUnordered<_> =
             asked.iter().map(|url| self.ask_site(url.clone(), limit)).collect();
         let (mut answers, mut failure, mut end) = (Vec::<SiteAnswer>::new(), None::<Error>, last);
+        let votes = |answer: &SiteAnswer| self.inner.endpoints.lineage_votes(&answer.endpoint);
+
         while let Ok(Some((answer, members))) = timeout_at(end, pending.next()).await {
             let urls: Vec<String> = members.into_iter().flat_map(|member| member.client_urls).collect();
             for url in self.inner.endpoints.follow_reported(&urls) {
@@ -86,24 +90,27 @@ impl Client {
             }
             match answer {
                 Ok(answer) => {
-                    let is_last = is_enough(&answer.status);
                     if answers.iter().all(|known| identity(&known.status) != identity(&answer.status)) {
                         answers.push(answer);
                     }
-                    if is_last {
-                        break;
-                    }
-                    end = last.min(Instant::now() + STRAGGLER_TIME);
+                    let enough = answers.iter().filter(|known| is_enough(&known.status)).map(votes);
+                    let patience =
+                        match enough.filter(LineageVotes::is_winner).map(|votes| votes.agreeing).max() {
+                            Some(agreeing) if 2 * agreeing > self.inner.endpoints.given.len() => break,
+                            Some(_) => LINEAGE_TIME,
+                            None => STRAGGLER_TIME,
+                        };
+                    end = last.min(Instant::now() + patience);
                 }
                 // A refusal, such as that of a password, says more than a member that is away.
                 Err(error) if failure.as_ref().is_none_or(Error::is_passing) => failure = Some(error),
                 Err(_) => {}
             }
         }
-        if answers.is_empty() {
-            return Err(nobody_answers(failure, limit));
-        }
-        answers.sort_by_key(|answer| std::cmp::Reverse(rank(&answer.status)));
+
+        answers.sort_by_key(|answer| std::cmp::Reverse((votes(answer).is_winner(), rank(&answer.status))));
+        let best = answers.first().ok_or_else(|| nobody_answers(failure, limit))?;
+        votes(best).check(&best.endpoint)?;
         Ok(answers)
     }
 

@@ -4,6 +4,7 @@ mod answers;
 mod atomic;
 mod bench;
 mod doctor;
+mod foreign_cluster;
 mod groups;
 mod health;
 mod holds;

@@ -191,7 +191,8 @@ impl LogFollower<'_> {
             MemberFailure::LacksEntry(_) => ("entry", "it no longer has the next entry".to_owned()),
             MemberFailure::Refused(error) | MemberFailure::Refounded(error) => ("refusal", error.to_string()),
         };
-        let message = format!("{endpoint}: {reason}; trying the next member");
+        let place = if reason.contains(endpoint) { String::new() } else { format!("{endpoint}: ") };
+        let message = format!("{place}{reason}; trying the next member");
         self.failures.note(&format!("{kind} at {endpoint}"), message);
     }
 
