@@ -3,6 +3,7 @@
 mod discovery;
 mod fleet;
 mod following;
+mod interruptions;
 mod locks;
 mod offline;
 mod pools;

@@ -89,13 +89,22 @@ impl MemberTask {
         leaving.left_over = self.shards.owned().into_keys().collect();
         let lost = self.shards.leave();
         self.deliver_later(lost);
+
+        // A join behind the leave would make a member for which nobody works.
+        if let Some(joining) = self.joining.take() {
+            joining.abort();
+        }
+
         let (pool, instance, session) = self.identity();
         let op = Op::Leave(v1::LeavePoolRequest { pool, instance, session: session.id(), options: None });
         let deadline = session.deadline();
         let ask = async move {
-            let late = |_| Error::Unknown { message: format!("no answer to the leave within {deadline:?}") };
-            let left = tokio::time::timeout(deadline, session.send_pool_op(op)).await;
-            CompletedRequest::Left(left.map_err(late).flatten())
+            // The leave goes on after the deadline, because the session may outlast an outage.
+            let leave = tokio::spawn(async move { session.send_pool_op(op).await });
+            let left = tokio::time::timeout(deadline, leave).await.ok().and_then(std::result::Result::ok);
+            let late =
+                || Err(Error::Unknown { message: format!("no answer to the leave within {deadline:?}") });
+            CompletedRequest::Left(left.unwrap_or_else(late))
         };
         self.work.push(ask.boxed());
     }

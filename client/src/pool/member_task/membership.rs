@@ -77,6 +77,9 @@ impl MemberTask {
     }
 
     pub(super) fn ask_join(&mut self, pause: Duration) {
+        if self.shards.has_left() {
+            return;
+        }
         let generation = self.next_generation();
         self.join.session = self.session.id();
         let (session, join) = (self.session.clone(), self.join.clone());
@@ -84,7 +87,9 @@ impl MemberTask {
             tokio::time::sleep(pause).await;
             CompletedRequest::Joined(generation, session.send_pool_op(Op::Join(join)).await)
         };
-        self.work.push(ask.boxed());
+        let (ask, joining) = futures::future::abortable(ask);
+        self.joining = Some(joining);
+        self.work.push(ask.map(|done| done.unwrap_or(CompletedRequest::Nothing)).boxed());
     }
 
     pub(super) fn ask_read(&mut self, pause: Duration) {

@@ -15,7 +15,7 @@ use super::owned::Owned;
 use crate::error::{Error, Result};
 use crate::session::{Session, SessionValidity, SessionWatch, WatchMessage};
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{AbortHandle, BoxFuture};
 use futures::stream::{FuturesUnordered, StreamExt};
 use oarlock_proto::v1;
 use std::collections::VecDeque;
@@ -37,6 +37,8 @@ pub(super) struct MemberTask {
     /// Number of joins and reads, by which outdated responses are recognised.
     generation: u64,
     join: v1::JoinPoolRequest,
+    /// Handle that keeps the latest join from being sent, if it has not been sent yet.
+    joining: Option<AbortHandle>,
     shards: ShardAssignments,
     owned: Owned,
     watch: Option<SessionWatch>,
@@ -116,6 +118,7 @@ impl MemberTask {
             is_opening: false,
             generation: 0,
             join,
+            joining: None,
             shards,
             owned,
             watch: None,
