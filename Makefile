@@ -102,7 +102,7 @@ test-all: test ## the quick tests and all others that belong in CI: databases, f
 
 # Tests and programs look for each other in one folder. This one has hard links to the unoptimized programs, and to the
 # optimized server.
-test-programs test-rest test-optimized bounds: export TEST_PROGRAMS := $(TARGET)/tested
+test-programs test-rest test-optimized bounds places: export TEST_PROGRAMS := $(TARGET)/tested
 test-programs: dev-tests optimized-tests
 	@rm -rf $(TEST_PROGRAMS) && mkdir -p $(TEST_PROGRAMS) && cp -al $(DEV_BIN)/examples $(TEST_PROGRAMS)/
 	@find $(DEV_BIN) -maxdepth 1 -type f -executable -exec ln -t $(TEST_PROGRAMS) {} + && ln -f $(BIN)/oarlockd $(TEST_PROGRAMS)/
@@ -157,6 +157,10 @@ ifndef ONLY
 	$(GO_CLIENT_TESTS)
 	$(PYTHON_CLIENT_TESTS)
 endif
+
+places: setup-tests test-programs previous #t the client scenarios in all five places, and with the previous release's libraries
+	OARLOCK_PREVIOUS=$$(./deploy/previous.sh) ./tests/clients/run.py $(TEST_PROGRAMS) --place all
+	./tests/clients/previous_libraries.sh $(TEST_PROGRAMS)
 
 # Each test builds the programs that it starts, with these flags.
 quick: export TEST_CARGO_FLAGS := $(DEV_FLAGS)
@@ -218,7 +222,7 @@ release: #r the same as `make packages`, but compiled for speed and for glibc 2.
 
 NIGHTLY := check-clone check-packages compat console test-all test-optimized conformance findings offline recovery planted \
   fuzz "soak MINUTES=270" "long-faults MINUTES=30" zookeeper-faults "atomic MINUTES=60" "services MINUTES=60" soak-clients \
-  soak-workers mistakes flipped-bits bounds "controls MINUTES=30"
+  soak-workers mistakes flipped-bits bounds places "controls MINUTES=30"
 nightly-parts:
 	@printf '%s\n' $(NIGHTLY)
 

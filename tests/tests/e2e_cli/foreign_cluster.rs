@@ -7,9 +7,10 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_for_single_members_leave_a_foreign_cluster_alone() {
-    let (own, foreign) =
-        tokio::join!(Cluster::start(2, &["--site", "ours"]), Cluster::start(1, &["--site", "theirs"]));
+    let (own, foreign) = tokio::join!(Cluster::start(2, &[]), Cluster::start(1, &[]));
     tokio::join!(own.wait_risen(PATIENCE), foreign.wait_risen(PATIENCE));
+    Oarlock::new(&own.endpoints()).text(&["site", "rename", "main", "ours"]);
+    Oarlock::new(&foreign.endpoints()).text(&["site", "rename", "main", "theirs"]);
     own.wait_equal_digests(PATIENCE).await;
     let all = [foreign.endpoints(), own.endpoints()].concat();
     let file = own.directory().join("backup").display().to_string();
