@@ -32,7 +32,7 @@ use oarlock_base::observe::Metrics;
 use oarlock_proto::internal::peer::ProbeReply;
 use oarlock_state::{Machine, RecoveryKind, RecoveryPlan};
 use oarlock_types::command::{ClusterMember, QueryReply};
-use oarlock_types::{EntryBody, MemberId, Query};
+use oarlock_types::{Command, EntryBody, MemberId, Query};
 use slog::{Logger, info, warn};
 use std::collections::BTreeSet;
 use std::io;
@@ -172,6 +172,8 @@ struct ListedMembers {
     in_state: Vec<ClusterMember>,
     /// Members after all changes in the log.
     in_log: Vec<ClusterMember>,
+    /// Further addresses at which members may be: from moves in the log, and from `--initial-cluster`.
+    other_urls: Vec<Url>,
 }
 
 fn open(
@@ -187,26 +189,40 @@ fn open(
         Ok(_) | Err(_) => Vec::new(),
     };
     let (mut in_log, mut conf_state) = (in_state.clone(), machine.conf_state().clone());
+    let mut other_urls = config.addresses.other_founders.clone();
     consensus::replay(&*stores.log, machine.applied(), &mut |entry| {
-        if let EntryBody::Membership(change) = consensus::decode_entry(entry, &conf_state)?.body {
-            let is_changed =
-                |node| change.remove.contains(&node) || change.put.iter().any(|put| put.node == node);
-            in_log.retain(|member| !is_changed(member.node));
-            in_log.extend(change.put);
-            conf_state = change.conf_state;
+        match consensus::decode_entry(entry, &conf_state)?.body {
+            EntryBody::Membership(change) => {
+                let is_changed =
+                    |node| change.remove.contains(&node) || change.put.iter().any(|put| put.node == node);
+                in_log.retain(|member| !is_changed(member.node));
+                in_log.extend(change.put);
+                conf_state = change.conf_state;
+            }
+            EntryBody::Proposals { proposals, .. } => {
+                for proposal in proposals {
+                    if let Command::UpdateMember { peer_urls, .. } = proposal.command {
+                        other_urls.extend(valid_urls(&peer_urls));
+                    }
+                }
+            }
+            EntryBody::Empty => {}
         }
         Ok(())
     })?;
-    Ok((stores, ListedMembers { in_state, in_log }))
+    Ok((stores, ListedMembers { in_state, in_log, other_urls }))
+}
+
+fn valid_urls(texts: &[String]) -> impl Iterator<Item = Url> {
+    texts.iter().filter_map(|url| Url::parse("peer-urls", url).ok())
 }
 
 /// Asks the other members again and again. Returns a reason to refuse as soon as there is one: the operator may not know
 /// that they work, and would split the cluster in two.
 async fn search_for_objection(local: &HandshakeIdentity, listed: &ListedMembers) -> Option<String> {
     let others = listed.in_log.iter().chain(&listed.in_state).filter(|member| member.node != local.node);
-    let urls =
-        others.flat_map(|member| &member.peer_urls).filter_map(|url| Url::parse("peer-urls", url).ok());
-    let urls: BTreeSet<Url> = urls.collect();
+    let urls = others.flat_map(|member| valid_urls(&member.peer_urls));
+    let urls: BTreeSet<Url> = urls.chain(listed.other_urls.iter().cloned()).collect();
 
     let deadline = Instant::now() + SEARCH_TIME;
     loop {

@@ -2,7 +2,7 @@
 
 use super::{TIMEOUT, advised, assert_waits, finding, rejoin, start_with_key, wait_for_finding};
 use crate::accidents::{assert_answers, at};
-use oarlock_test_cluster::{Cluster, MemberProcess, eventually};
+use oarlock_test_cluster::{Cluster, MemberProcess, eventually, free_ports};
 
 const FORCE: &str = "--force-new-cluster";
 
@@ -21,6 +21,26 @@ async fn recover() -> Cluster {
     cluster.members.iter_mut().for_each(MemberProcess::kill);
     force(&mut cluster.members[2]).await;
     cluster
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_flag_is_refused_also_if_only_the_log_has_the_others_addresses() {
+    let mut cluster = start_with_key(3).await;
+    for (position, port) in free_ports(2).into_iter().enumerate() {
+        cluster.members[position].kill();
+        cluster.members[position].options.peer_port = port;
+        cluster.members[position].start();
+        cluster.wait_ready(TIMEOUT).await;
+        let url = format!("http://127.0.0.1:{port}");
+        let is_recorded =
+            async || cluster.list_members(2).await.iter().any(|one| one.peer_urls == [url.as_str()]);
+        eventually(TIMEOUT, "the new address is recorded", is_recorded).await;
+    }
+
+    cluster.members[2].kill();
+    cluster.members[2].options.flags.push(FORCE.to_owned());
+    cluster.members[2].start();
+    cluster.members[2].wait_for_log("--force-new-cluster is refused").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
