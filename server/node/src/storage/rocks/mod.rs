@@ -39,6 +39,9 @@ const STATE: &str = "state";
 const CURRENT: &str = "CURRENT";
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
 const BLOCK_BYTES: usize = 8 << 10;
+/// Number of entries of an index that store their common prefix once. A long key fills a block by itself, so an index of
+/// such keys would otherwise be as large as its table, and all of it in memory.
+const INDEX_RESTART_ENTRIES: i32 = 16;
 const PARTITION_BYTES: usize = 8 << 10;
 /// Number of levels, including the first. A read asks one table in each level, and a new database would soon have
 /// tables in all levels, so there are only as many as needed: history fills the last level, and changing records pass
@@ -233,6 +236,7 @@ fn table_options(cache: &Cache, guide: TableIndex) -> BlockBasedOptions {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);
     table.set_block_size(BLOCK_BYTES);
+    table.set_index_block_restart_interval(INDEX_RESTART_ENTRIES);
     match guide {
         TableIndex::Whole => table.set_bloom_filter(BLOOM_BITS_PER_KEY, false),
         TableIndex::Partitioned => {

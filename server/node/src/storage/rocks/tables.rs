@@ -285,16 +285,18 @@ mod tests {
 
     #[test]
     fn long_keys_do_not_stay_in_memory() -> StorageResult<()> {
-        let dir = tempfile::tempdir().expect("a temporary directory");
-        let base = RocksBase::create(&dir.path().join("state"), &RocksOptions::default())?;
-        let key = |number: u32| Bytes::from(format!("k{number:x<8000}"));
-        base.write(&mut (1_000..2_000).map(|number| (key(number), Some(Bytes::new()))))?;
-        for number in 1_000..2_000 {
-            assert!(base.get(&key(number))?.is_some());
-        }
+        let long_ends: fn(u32) -> String = |number| format!("k{number:x<8000}");
+        for key in [long_ends, |number| format!("k{number:x>8000}")] {
+            let dir = tempfile::tempdir().expect("a temporary directory");
+            let base = RocksBase::create(&dir.path().join("state"), &RocksOptions::default())?;
+            base.write(&mut (1_000..2_000).map(|number| (key(number).into(), Some(Bytes::new()))))?;
+            for number in 1_000..2_000 {
+                assert!(base.get(key(number).as_bytes())?.is_some());
+            }
 
-        let bytes = base.db.property_int_value_cf(base.state(), "rocksdb.estimate-table-readers-mem");
-        assert!(matches!(bytes, Ok(Some(1..1_000_000))), "{bytes:?} bytes for 8 MB of keys");
+            let bytes = base.db.property_int_value_cf(base.state(), "rocksdb.estimate-table-readers-mem");
+            assert!(matches!(bytes, Ok(Some(1..1_000_000))), "{bytes:?} bytes for 8 MB of keys");
+        }
         Ok(())
     }
 
