@@ -35,7 +35,8 @@ struct TakenSnapshot {
 impl SnapshotSource for MemberSnapshots {
     fn snapshot(&self) -> io::Result<Box<dyn StateSnapshot>> {
         let Ok(permit) = self.permits.clone().try_acquire_owned() else {
-            return Err(io::Error::other(
+            return Err(io::Error::new(
+                io::ErrorKind::ResourceBusy,
                 "--memory-limit-bytes has no room for another backup; try again later",
             ));
         };

@@ -70,6 +70,9 @@ impl FileParts<'_> {
 }
 
 fn unreadable(error: &io::Error) -> Status {
+    if error.kind() == io::ErrorKind::ResourceBusy {
+        return Status::unavailable(format!("etcdserver: {error}"));
+    }
     Status::internal(format!("etcdserver: the state could not be read: {error}"))
 }
 

@@ -48,6 +48,9 @@ fn unreadable(error: &io::Error) -> Status {
     if error.kind() == io::ErrorKind::InvalidData {
         return status(errors::plain(&Refusal::damaged_table()));
     }
+    if error.kind() == io::ErrorKind::ResourceBusy {
+        return errors::unavailable(&error.to_string());
+    }
     status(errors::internal(format!("the snapshot could not be read: {error}")))
 }
 
