@@ -74,11 +74,11 @@ class ServiceTest(ClientTest):
             with probe.getresponse() as response:
                 return response.status == 200
 
-        wait_until(lambda: self.client.get("/billing/runs"), "the leader's work")
+        wait_until(lambda: self.client.get("/app/runs"), "the leader's work")
         wait_until(is_ready, "readiness")
         service.terminate()
         self.assertEqual(service.wait(TIMEOUT), 0)
-        self.assertIsNone(self.client.leader("billing"))
+        self.assertIsNone(self.client.leader("/app/billing"))
 
     def test_unit_test_of_the_service_passes(self) -> None:
         folder = Path(self.enterContext(tempfile.TemporaryDirectory()))

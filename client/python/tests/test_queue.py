@@ -53,6 +53,16 @@ class QueueTest(ClientTest):
         self.assertIsNone(self.queue.try_claim(wait=0.05))
         self.assertEqual(self.queue.stats(), oarlock.QueueStats(waiting=1, claimed=0, delayed=1, dead=1))
 
+    def test_interrupt_that_closes_the_client_costs_no_attempt(self) -> None:
+        self.queue.put("a")
+        for _ in range(3):
+            worker = self.new_client()
+            # The request's thread has not sent its release when the client closes.
+            with mock.patch("oarlock._queue_claims.ItemRequest._release"), self.assertRaises(KeyboardInterrupt):
+                with worker, worker.queue(self.name).claim() as item:
+                    raise KeyboardInterrupt
+            self.assertEqual(item.attempt, 1)
+
     def test_item_of_a_dead_worker_goes_to_the_next_and_then_aside(self) -> None:
         self.queue.put("poison")
         for attempt in (1, 2):

@@ -162,6 +162,7 @@ class ItemRequest:
                 finally:
                     self._release()
         finally:
+            self._runtime.item_releases.pop(self._mark, None)
             self.ended.set()
 
     def _claim_or_wait(self, session: Session) -> None:
@@ -186,6 +187,7 @@ class ItemRequest:
         keys = self._keys
         name = keys.id_of("items", record.key)
         self._claimed = (name, session)
+        self._runtime.item_releases[self._mark] = keys.release(name, self._mark)
         try:
             response = session.write_until_decided("Kv/Txn", {"txn": keys.claim(record, self._mark, session.id)})
         except (Rejected, Invalid, NotProposed):

@@ -15,7 +15,7 @@ from ._session import Session
 from ._settings import Settings
 from ._shutdown import Shutdown
 from ._transport import Transport
-from ._wire import positive_seconds
+from ._wire import Json, positive_seconds
 
 if TYPE_CHECKING:
     from ._claims import ClaimTable
@@ -70,6 +70,8 @@ class Runtime:
         self._resources: dict[Resource, Core | None] = {}
         # The end of each lock's block and each call of `work` that is running, with its thread or task.
         self.running_work: dict[Signal, object] = {}
+        # Transactions that return the queues' items that may be claimed, by the marks of their claims.
+        self.item_releases: dict[str, Json] = {}
         # Called under the mutex a few times a second, while there is a session.
         self.periodic_checks: set[Callable[[], None]] = set()
         self._session: Session | None = None
@@ -159,11 +161,12 @@ class Runtime:
             session = self._session
             is_alive = session is not None and not session.ended.is_set
             work = self.running_work.copy()
+            releases = list(self.item_releases.copy().values())
             self._end("closed")
         self.transport.close()
         for workers in (self.acquirers, self.background, self.callers):
             workers.close()
-        return Shutdown(self.transport, session if is_alive else None, work) if is_alive or work else None
+        return Shutdown(self.transport, session if is_alive else None, work, releases) if is_alive or work else None
 
     def _end(self, cause: str) -> None:
         self.closed.set()

@@ -5,20 +5,24 @@ import threading
 from collections.abc import Mapping
 
 from ._concurrency import Signal, logger, now
-from ._errors import Error
+from ._errors import Error, Rejected
 from ._session import Session
 from ._transport import Transport
+from ._wire import Json
 
 # Seconds that the cluster gets for closing the session, even if no time is left.
 _SHORTEST_CALL = 1.0
 
 
 class Shutdown:
-    def __init__(self, transport: Transport, session: Session | None, work: Mapping[Signal, object]) -> None:
+    def __init__(
+        self, transport: Transport, session: Session | None, work: Mapping[Signal, object], releases: list[Json]
+    ) -> None:
         self._closed_transport = transport
         self._settings = transport.settings
         self._session = session
         self._work = work
+        self._releases = releases
 
     def run(self, timeout: float | None, caller: object) -> None:
         deadline = now() + (self._settings.timeout if timeout is None else timeout)
@@ -39,7 +43,12 @@ class Shutdown:
             elif session:
                 # Soon after its validity, the session expires anyway.
                 left = min(deadline, session.valid_until + _SHORTEST_CALL) - now()
-                session.close(transport.call(min(self._settings.timeout, max(left, _SHORTEST_CALL))))
+                call = transport.call(min(self._settings.timeout, max(left, _SHORTEST_CALL)))
+                # The end of the session would count as a failed attempt of each item that is still claimed.
+                for release in self._releases:
+                    with contextlib.suppress(Rejected):
+                        call.write("Kv/Txn", {"txn": release})
+                session.close(call)
         except Error as error:
             logger.debug("the session is left to expire: %s", error)
         finally:
