@@ -13,6 +13,7 @@ use oarlock_client::{Client, Error, Leader, Leadership, Observed, Session};
 use serde_json::{Map, Value, json};
 use std::process::ExitCode;
 use std::time::Duration;
+use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 /// Shortest and longest pause before the next candidacy. The pause doubles each time.
@@ -27,7 +28,9 @@ pub async fn run(common: &CommonArgs, verb: ElectVerb) -> Result<ExitCode, Comma
         ElectVerb::Run { name, value, priority, preempt, again, hold } => {
             lock::warn_if_no_command(&hold.command);
             let value = value.unwrap_or_else(|| lock::metadata(&hold.acquire));
-            Candidacy { common, name, value, priority, preempt, hold }.run(again).await
+            Candidacy { common, client: OnceCell::new(), name, value, priority, preempt, hold }
+                .run(again)
+                .await
         }
         ElectVerb::Leader { name } => leader(common, name).await,
         ElectVerb::Observe { name } => observe(common, name).await,
@@ -38,6 +41,7 @@ pub async fn run(common: &CommonArgs, verb: ElectVerb) -> Result<ExitCode, Comma
 
 struct Candidacy<'a> {
     common: &'a CommonArgs,
+    client: OnceCell<Client>,
     name: String,
     value: String,
     priority: u32,
@@ -75,7 +79,7 @@ impl Candidacy<'_> {
 
     /// Opens a session for one term. Returns the exit code of the command.
     async fn session(&self, stop: &StopSignal) -> Result<u8, CommandError> {
-        let session = lock::open(self.common, self.hold.acquire.ttl(), stop).await?;
+        let session = lock::open_again(self.common, &self.client, self.hold.acquire.ttl(), stop).await?;
         let ended = self.term(&session, stop).await;
         let code = ended.and_then(|ended| ended.code(&session));
         lock::close_quickly(session).await;

@@ -11,11 +11,12 @@ use crate::text;
 use futures::StreamExt;
 use oarlock_client::lock::{Busy, Hold, Lock, Lost, ObjectInfo, Waiting};
 use oarlock_client::wire::ErrorCode;
-use oarlock_client::{Error, Session, Token};
+use oarlock_client::{Client, Error, Session, Token};
 use std::convert::Infallible;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Duration;
+use tokio::sync::OnceCell;
 
 /// Time limit for closing a session that is no longer needed.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
@@ -100,8 +101,18 @@ fn capacity(name: &str, word: Option<&str>) -> Result<u64, CommandError> {
 
 /// Opens the session for a hold.
 pub async fn open(common: &CommonArgs, ttl: Duration, stop: &StopSignal) -> Result<Session, CommandError> {
+    open_again(common, &OnceCell::new(), ttl, stop).await
+}
+
+/// Opens one of several sessions. They share a client, because a new one would not know the cluster of the others.
+pub async fn open_again(
+    common: &CommonArgs,
+    client: &OnceCell<Client>,
+    ttl: Duration,
+    stop: &StopSignal,
+) -> Result<Session, CommandError> {
     let open = async {
-        let builder = common.connect().await?.session().timeout(ttl);
+        let builder = client.get_or_try_init(|| common.connect()).await?.session().timeout(ttl);
         Ok(builder.outlast_pause(!common.has_timeout_flag()).open().await?)
     };
     stop.run_unless_stopped("opening a session", open).await

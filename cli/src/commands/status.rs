@@ -164,7 +164,7 @@ fn print(common: &CommonArgs, answers: &[StatusAnswer]) {
     if clusters.len() > 1 {
         eprintln!(
             "warning: the endpoints belong to {} different clusters, and older clients may write to any of them; \
-             list the members of one cluster only, and check their --advertise-client-urls",
+             list the members of one cluster only",
             clusters.len()
         );
     }

@@ -1,9 +1,13 @@
-//! Tests that commands which ask single members act on the cluster of most endpoints, and on none after a tie.
+//! Tests of commands whose endpoints include a member of another cluster.
 
-use oarlock_test_cluster::{Cluster, Oarlock};
+use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, eventually};
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(60);
+
+async fn revision_of(cluster: &Cluster) -> u64 {
+    cluster.members[0].status().await.expect("it serves").header.unwrap_or_default().revision
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_for_single_members_leave_a_foreign_cluster_alone() {
@@ -16,16 +20,16 @@ async fn commands_for_single_members_leave_a_foreign_cluster_alone() {
     let file = own.directory().join("backup").display().to_string();
 
     // A member that answers late has no vote, so a loaded machine may need another run.
-    let eventually = |endpoints: &[String], command: &[&str], is_expected: &dyn Fn(i32, &str) -> bool| {
+    let expect = |endpoints: &[String], command: &[&str], is_expected: &dyn Fn(i32, &str) -> bool| {
         let runs = std::iter::repeat_with(|| Oarlock::new(endpoints).run(command)).take(5);
         let mut runs = runs.inspect(|ran| println!("{command:?}: {ran:?}"));
         assert!(runs.any(|ran| is_expected(ran.code, &format!("{}{}", ran.out, ran.err))), "{command:?}");
     };
-    eventually(&all, &["site", "status"], &|code, text| {
+    expect(&all, &["site", "status"], &|code, text| {
         code == 0 && text.contains("ours") && !text.contains("theirs") && text.contains("different clusters")
     });
     for command in [&["site", "status"][..], &["upgrade"], &["snapshot", "save", &file]] {
-        eventually(&all[..2], command, &|code, text| code != 0 && text.contains("one cluster only"));
+        expect(&all[..2], command, &|code, text| code != 0 && text.contains("one cluster only"));
         let _ = std::fs::remove_file(&file);
     }
 
@@ -33,4 +37,31 @@ async fn commands_for_single_members_leave_a_foreign_cluster_alone() {
     let pinned = Oarlock::new(&all[..1]).command(&["status"]).env("OARLOCK_LINEAGE", lineage).output();
     let pinned = pinned.expect("it runs");
     assert!(String::from_utf8_lossy(&pinned.stderr).contains("pinned to lineage"), "{pinned:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_candidate_stays_with_its_cluster_from_term_to_term() {
+    let (mut own, mut foreign) = tokio::join!(Cluster::start(2, &[]), Cluster::start(1, &[]));
+    tokio::join!(own.wait_risen(PATIENCE), foreign.wait_risen(PATIENCE));
+    own.wait_equal_digests(PATIENCE).await;
+    let oarlock = Oarlock::new(&[own.endpoints(), foreign.endpoints()].concat());
+    let log = own.directory().join("candidate.log");
+    let count = |text| std::fs::read_to_string(&log).expect("it was created").matches(text).count();
+
+    // The foreign member is away while the candidate chooses, so that no late answer decides.
+    let revision = revision_of(&foreign).await;
+    foreign.members[0].kill();
+    let mut command = oarlock.command(&["--timeout", "2s", "elect", "run", "e", "--again", "--", "true"]);
+    let mut candidate =
+        command.stderr(std::fs::File::create(&log).expect("created")).spawn().expect("it starts");
+    eventually(PATIENCE, "the first term", async || count("you are the leader") > 0).await;
+    own.members.iter_mut().for_each(MemberProcess::kill);
+    foreign.members[0].start();
+    foreign.wait_ready(PATIENCE).await;
+
+    let rounds = count("a candidate again");
+    eventually(PATIENCE, "two more rounds", async || count("a candidate again") >= rounds + 2).await;
+    candidate.kill().expect("it runs");
+    candidate.wait().expect("it ends");
+    assert_eq!(revision_of(&foreign).await, revision);
 }
