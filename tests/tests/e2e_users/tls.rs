@@ -33,7 +33,7 @@ async fn a_cluster_serves_over_tls_alone() {
     cluster.wait_ready(PATIENCE).await;
 
     let oarlock = |name: &str| {
-        let mut command = Oarlock::new(&cluster.endpoints()).command(&["get", "/k", "--timeout", "3s"]);
+        let mut command = Oarlock::new(&cluster.endpoints()).command(&["get", "/k", "--timeout", "30s"]);
         command.env("OARLOCK_CACERT", certificates.file("ca.crt"));
         if !name.is_empty() {
             command.env("OARLOCK_CERT", certificates.file(&format!("{name}.crt")));
@@ -43,7 +43,10 @@ async fn a_cluster_serves_over_tls_alone() {
         format!("{}{}", String::from_utf8_lossy(&ran.stdout), String::from_utf8_lossy(&ran.stderr))
     };
     assert_eq!(oarlock("user-app").trim(), "w");
-    assert!(oarlock("").contains("certificate"), "{}", oarlock(""));
+    // A client waits only a moment for the refusal, and reports a later one as a closed connection.
+    let refusals = [""; 3].map(oarlock);
+    assert!(refusals.iter().all(|refusal| refusal.starts_with("oarlock: ")), "{refusals:?}");
+    assert!(refusals.iter().any(|refusal| refusal.contains("certificate")), "{refusals:?}");
 
     let url = cluster.members[0].client_url();
     assert!(certificates.curl(Some("app"), &[&format!("{url}/readyz")]).contains("ok"));
