@@ -58,9 +58,9 @@ class QueueTest(ClientTest):
         for _ in range(3):
             worker = self.new_client()
             # The request's thread has not sent its release when the client closes.
-            with mock.patch("oarlock._queue_claims.ItemRequest._release"), self.assertRaises(KeyboardInterrupt):
-                with worker, worker.queue(self.name).claim() as item:
-                    raise KeyboardInterrupt
+            late_release = mock.patch("oarlock._queue_claims.ItemRequest._release")
+            with late_release, self.assertRaises(KeyboardInterrupt), worker, worker.queue(self.name).claim() as item:
+                raise KeyboardInterrupt
             self.assertEqual(item.attempt, 1)
 
     def test_item_of_a_dead_worker_goes_to_the_next_and_then_aside(self) -> None:

@@ -112,7 +112,7 @@ async def registration_returns_with_its_first_cluster(play: Play) -> None:
         return bool((await cluster.foreign.request("/v1/api/Kv/Range", keys)).get("records"))
 
     async def has_new_owner() -> bool:
-        return (await instance_record(play, "one") or old)["owner"] != old["owner"]
+        return bool((await instance_record(play, "one") or old)["owner"] != old["owner"])
 
     a.network.redirect(cluster.foreign.only_member)
     await eventually(is_at_foreign, "the instance in the other cluster")
