@@ -71,6 +71,9 @@ rules! {
         [(STORAGE, "mpsc::channel()")] => "a.rs:1",
         [("server/src/contests.rs", "mpsc::channel::<u8>()")] => "contests.rs:1",
     }
+    style::no_program_contains_the_path_of_its_checkout {
+        [("tests/tests/a.rs", concat!("env", "!(\"CARGO_MANIFEST_DIR\")"))] => "a.rs",
+    }
     style::everything_is_built_in_one_selection {
         [("Makefile", "cargo build --workspace\ncargo run -p oarlock-cli")] => "-p oarlock-cli",
         [("Makefile", "all:")] => "builds nothing",

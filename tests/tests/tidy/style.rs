@@ -1,6 +1,6 @@
 //! Rules for single files, and for the Makefile.
 
-use crate::tree::Tree;
+use crate::tree::{Source, Tree};
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -36,6 +36,13 @@ pub fn every_queue_is_bounded(tree: &Tree) -> Vec<String> {
     let words = ["unbounded", "mpsc::channel()", "mpsc::channel::<"];
     let is_unbounded = |line: &str| words.iter().any(|word| line.contains(word));
     tree.production("server/").flat_map(|source| source.search(is_unbounded)).collect()
+}
+
+/// Several checkouts share what is compiled, so a program must ask for its checkout at run time.
+pub fn no_program_contains_the_path_of_its_checkout(tree: &Tree) -> Vec<String> {
+    let has_path = |source: &Source<'_>| source.text.contains(concat!("env", "!(\"CARGO_MANIFEST_"));
+    let found = tree.sources().filter(has_path);
+    found.map(|source| format!("{}: call `oarlock_test_cluster::root` instead", source.path)).collect()
 }
 
 /// The Makefile must build the whole workspace. A selection of packages changes the features of shared libraries, which

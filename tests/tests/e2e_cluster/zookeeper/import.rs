@@ -1,7 +1,7 @@
 //! Tests `oarlock zookeeper import` and `verify` with files that ZooKeeper has written; see `files/README.md`.
 
 use super::{PERSISTENT, address, connect, start};
-use oarlock_test_cluster::{Certificates, Cluster, Oarlock, free_ports};
+use oarlock_test_cluster::{Certificates, Cluster, Oarlock, free_ports, root};
 use serde_json::Value;
 use std::fs;
 use std::ops::Range;
@@ -26,7 +26,7 @@ struct EnsembleCopy(TempDir);
 impl EnsembleCopy {
     fn of(version: &str) -> Self {
         let copy = Self(tempfile::tempdir().expect("there is space"));
-        let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/e2e_cluster/zookeeper/files");
+        let files = root().join("tests/tests/e2e_cluster/zookeeper/files");
         copy.shell(&format!("tar -xzf '{}/{version}.tar.gz' --no-same-owner && mkdir out", files.display()));
         copy
     }
