@@ -19,13 +19,14 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// Longest time to wait for a server's verdict on the client's certificate. Most servers send something at
-/// once.
+/// Time to wait for a server's verdict on the client's certificate. Most servers send something at once.
 const VERDICT_TIMEOUT: Duration = Duration::from_millis(300);
+/// A distant or busy server gets this multiple of the handshake's duration in addition.
+const VERDICT_HANDSHAKES: u32 = 3;
 
 /// Largest number of reads for that verdict. A limit is needed because a closed connection stays readable.
 const READS_MAX: usize = 16;
@@ -181,13 +182,14 @@ impl Tls {
         let name = ServerName::try_from(host.to_owned())
             .map_err(|_| invalid(format!("no certificate can be for {host:?}")))?;
         let connected = async {
+            let begun = Instant::now();
             let mut stream = TlsConnector::from(current.config).connect(name, stream).await?;
             // Only wait for HTTP/2: its servers send the first message. Other protocols wait for the client,
             // so this would wait in vain.
             if current.identity.was_requested.load(Relaxed)
                 && stream.get_ref().1.alpn_protocol() == Some(b"h2")
             {
-                wait_for_verdict(&mut stream).await?;
+                wait_for_verdict(&mut stream, begun.elapsed()).await?;
             }
             Ok(stream)
         };
@@ -327,7 +329,7 @@ impl ResolvesClientCert for ClientIdentity {
 /// Waits for the server's verdict on the client's certificate. With TLS 1.3 the server checks it when the
 /// handshake is already complete for the client, so a rejection would arrive in place of the first response.
 /// Completes when the server has sent anything, or nothing for some time.
-async fn wait_for_verdict(stream: &mut TlsStream<TcpStream>) -> io::Result<()> {
+async fn wait_for_verdict(stream: &mut TlsStream<TcpStream>, handshake: Duration) -> io::Result<()> {
     let received = async {
         for _ in 0..READS_MAX {
             if !stream.get_ref().1.wants_read() {
@@ -339,7 +341,7 @@ async fn wait_for_verdict(stream: &mut TlsStream<TcpStream>) -> io::Result<()> {
         }
         Ok(())
     };
-    timeout(VERDICT_TIMEOUT, received).await.unwrap_or(Ok(()))
+    timeout(VERDICT_TIMEOUT + handshake * VERDICT_HANDSHAKES, received).await.unwrap_or(Ok(()))
 }
 
 /// Creates the error for a certificate and a key that cannot be used together.

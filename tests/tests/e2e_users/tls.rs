@@ -43,10 +43,8 @@ async fn a_cluster_serves_over_tls_alone() {
         format!("{}{}", String::from_utf8_lossy(&ran.stdout), String::from_utf8_lossy(&ran.stderr))
     };
     assert_eq!(oarlock("user-app").trim(), "w");
-    // A client waits only a moment for the refusal, and reports a later one as a closed connection.
-    let refusals = [""; 3].map(oarlock);
-    assert!(refusals.iter().all(|refusal| refusal.starts_with("oarlock: ")), "{refusals:?}");
-    assert!(refusals.iter().any(|refusal| refusal.contains("certificate")), "{refusals:?}");
+    let refusal = oarlock("");
+    assert!(refusal.contains("certificate"), "{refusal}");
 
     let url = cluster.members[0].client_url();
     assert!(certificates.curl(Some("app"), &[&format!("{url}/readyz")]).contains("ok"));

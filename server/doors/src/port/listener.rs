@@ -188,7 +188,8 @@ async fn skip_to_first_call(socket: &mut TcpStream) -> io::Result<()> {
     const PREFACE_BYTES: u32 = 24;
     const HEADERS: u8 = 1;
 
-    let (mut skipped, mut head) = (PREFACE_BYTES, [0; 9]);
+    let mut skipped = PREFACE_BYTES;
+    let mut head = [0; 9];
     while head[3] != HEADERS {
         tokio::io::copy(&mut (&mut *socket).take(skipped.into()), &mut tokio::io::sink()).await?;
         socket.read_exact(&mut head).await?;

@@ -162,7 +162,8 @@ impl PendingWrites {
         // The end of a session is here only to be weighed, so the limits of other writes must not hold it up.
         let has_session_end = self.vital().requests > 0
             && self.waiting.iter().any(|write| write.check.is_some() && write.is_vital());
-        let (mut has_unfinished_check, mut waits_for_scan) = (false, false);
+        let mut has_unfinished_check = false;
+        let mut waits_for_scan = false;
         let mut waiting = std::mem::take(&mut self.waiting);
         let has_more = waiting.serve(self.in_progress.round_cost.div_ceil(2), |mut write| {
             let step = check(&mut write);
