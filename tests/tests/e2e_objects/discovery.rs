@@ -532,6 +532,22 @@ async fn dns_goes_on_while_the_cluster_does_not() {
 }
 
 #[tokio::test]
+async fn a_member_with_old_data_sends_resolvers_to_the_others() {
+    let (cluster, ports) = with_dns(3, &["--dns-max-age", "5s"]).await;
+    let body = json!({ "address": "10.0.0.1", "port": 80, "ttl": 600 });
+    put(&cluster.members[0], "/web/a", body).await.is(201);
+    until_dns(ports[2], "web.service.oarlock.", RecordType::A, &["10.0.0.1"]).await;
+
+    cluster.members[..2].iter().for_each(MemberProcess::pause);
+    until_dns(ports[2], "web.service.oarlock.", RecordType::A, &[]).await;
+    let (reply, _) = dig(ports[2], "web.service.oarlock.", RecordType::A).await;
+    assert_eq!(reply.metadata.response_code, ResponseCode::ServFail);
+
+    cluster.members[..2].iter().for_each(MemberProcess::resume);
+    until_dns(ports[2], "web.service.oarlock.", RecordType::A, &["10.0.0.1"]).await;
+}
+
+#[tokio::test]
 async fn with_authentication_everybody_sees_what_they_may() {
     let (cluster, ports) = with_dns(1, &["--bcrypt-cost", "4"]).await;
     let member = &cluster.members[0];

@@ -4,6 +4,7 @@ use super::{ConfigError, Settings};
 use hickory_proto::rr::Name;
 use oarlock_proto::registry;
 use std::net::IpAddr;
+use std::time::Duration;
 
 const LISTEN: &str = "dns-listen";
 const DOMAIN: &str = "dns-domain";
@@ -12,6 +13,8 @@ const TTL: &str = "dns-ttl";
 const DOMAIN_BYTES_MAX: usize = 100;
 /// Maximum time to live of an answer, in seconds.
 const TTL_MAX: u64 = 24 * 3600;
+/// Lowest limit on the age of answers. During an election, the data of all members is a few seconds old.
+const AGE_LIMIT_MIN: Duration = Duration::from_secs(5);
 
 /// Settings of the DNS server for service discovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +33,9 @@ pub struct Dns {
     /// Percentage of usable instances below which an answer contains all instances, because then a fault of the health
     /// checks is more likely than so many failed instances. 0 turns this off.
     pub panic_percent: u8,
+    /// Age of the member's data above which every query fails, so that resolvers ask another member. `None`: old answers
+    /// are given for ever, which is better than none while the cluster has no majority.
+    pub age_max: Option<Duration>,
     /// Answers queries, which carry no credentials, even while authentication is on.
     pub anonymous: bool,
 }
@@ -60,6 +66,7 @@ impl Dns {
             zone,
             answers_max: answers_max as usize,
             panic_percent: panic_percent as u8,
+            age_max: settings.dns_max_age.as_deref().map(age_max).transpose()?,
             anonymous: settings.dns_anonymous.unwrap_or(false),
         })
     }
@@ -108,6 +115,14 @@ fn ttl(text: &str) -> Result<u32, ConfigError> {
         .ok_or_else(|| ConfigError::bad(TTL, format!("is {text:?}; write a time of at most 24h, such as 5s")))
 }
 
+fn age_max(text: &str) -> Result<Duration, ConfigError> {
+    let age = text.parse().map(Duration::from_secs).or_else(|_| humantime::parse_duration(text));
+    age.ok().filter(|age| *age >= AGE_LIMIT_MIN).ok_or_else(|| {
+        let how = format!("write a time of at least {AGE_LIMIT_MIN:?}, such as 15s");
+        ConfigError::bad("dns-max-age", format!("is {text:?}; {how}"))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -138,6 +153,7 @@ mod tests {
             assert!(of(|settings| settings.dns_domain = Some(domain.into())).is_err(), "{domain}");
         }
         assert!(of(|settings| settings.dns_ttl = Some("soon".into())).is_err());
+        assert!(of(|settings| settings.dns_max_age = Some("0".into())).is_err());
         assert!(of(|settings| settings.dns_max_answers = Some(0)).is_err());
         assert!(of(|settings| settings.dns_panic_threshold = Some(101)).is_err());
     }

@@ -228,6 +228,8 @@ settings! {
     dns_domain: String, "DOMAIN";
     /// How long answers of DNS may be kept [default: 5s]
     dns_ttl: String, "TIME";
+    /// A member whose data is older than this answers DNS queries with SERVFAIL [default: no limit]
+    dns_max_age: String, "TIME";
     /// Instances of this zone come first in answers of DNS [default: no zone]
     dns_zone: String, "ZONE";
     /// Records in one answer of DNS, at most [default: 32]

@@ -14,8 +14,8 @@ use oarlock_types::{Caller, Query, Rejection, Revision};
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// Age of the member's state above which it does not name a leader by itself.
-const AGE_MAX: Duration = Duration::from_secs(5);
+/// Age of the member's state above which it does not name a leader by itself, nor say that a name does not exist.
+pub(super) const AGE_MAX: Duration = Duration::from_secs(5);
 
 /// The leader of an election.
 pub struct ElectedLeader {

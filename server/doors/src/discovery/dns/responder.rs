@@ -126,7 +126,8 @@ impl DnsResponder {
             let found = self.cache.service(service).inspect_err(|_| is_incomplete.set(true));
             found.map(|found| found.instances).unwrap_or_default()
         };
-        let registered = RegisteredServices { of: &of, revision: self.cache.revision().get(), leader };
+        let revision = self.cache.revision().get();
+        let registered = RegisteredServices { of: &of, revision, age: self.cache.age(), leader };
         let reply_from = |source| reply::reply(packet, transport, source, &registered, &mut rand::rng());
 
         let mut reply = reply_from(source);

@@ -13,6 +13,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 fn dns(change: impl FnOnce(&mut Dns)) -> Dns {
     let mut dns = Config::from_settings(Settings::default(), |_| false).expect("defaults are good").dns;
@@ -52,7 +53,7 @@ fn query(name: &str, kind: RecordType) -> Message {
 fn send(packet: &[u8], transport: DnsTransport, dns: Dns, web: &Arc<Instances>) -> DnsReply {
     let zone = Zone::new(dns, vec![IpAddr::from([127, 0, 0, 1])]);
     let of = |service: &str| if service == "web" { web.clone() } else { Arc::default() };
-    let registered = RegisteredServices { of: &of, revision: 77, leader: None };
+    let registered = RegisteredServices { of: &of, revision: 77, age: Duration::ZERO, leader: None };
     reply::reply(packet, transport, Ok(Some(&zone)), &registered, &mut StdRng::seed_from_u64(1))
 }
 
@@ -303,4 +304,44 @@ proptest! {
         let reply = send(&packet, DnsTransport::Udp, dns(|_| {}), &web());
         prop_assert!(reply.packet.len() <= 1232);
     }
+}
+
+#[test]
+fn a_tag_chooses_instances() {
+    let tagged = instances(&[
+        ("a", r#""address":"10.0.0.1","port":80,"tags":["v2"]"#),
+        ("b", r#""address":"10.0.0.2","port":81"#),
+        ("c", r#""address":"10.0.0.3","port":82,"tags":["v3"],"health":"critical""#),
+    ]);
+    let ask = |name: &str, kind| {
+        let packet = query(name, kind).to_vec().expect("encoded");
+        let reply = send(&packet, DnsTransport::Tcp, dns(|_| {}), &tagged);
+        (reply.result, answers(&Message::from_vec(&reply.packet).expect("a reply")))
+    };
+    assert_eq!(ask("v2.web.service.oarlock.", RecordType::A).1, ["10.0.0.1"]);
+    assert_eq!(ask("_web._v2.service.oarlock.", RecordType::SRV).1, ["0 100 80 a.web.instance.oarlock."]);
+    assert_eq!(ask("_web._tcp.service.oarlock.", RecordType::SRV).1.len(), 2);
+    assert_eq!(ask("v3.web.service.oarlock.", RecordType::A).0, "nodata");
+    assert_eq!(ask("v4.web.service.oarlock.", RecordType::A).0, "nxdomain");
+}
+
+#[test]
+fn old_data_never_says_that_a_service_does_not_exist() {
+    let result = |name: &str, age_s, limit_s: Option<u64>| {
+        let zone = Zone::new(dns(|dns| dns.age_max = limit_s.map(Duration::from_secs)), Vec::new());
+        let of = |service: &str| if service == "web" { web() } else { Arc::default() };
+        let registered =
+            RegisteredServices { of: &of, revision: 77, age: Duration::from_secs(age_s), leader: None };
+        let packet = query(&format!("{name}.oarlock."), RecordType::A).to_vec().expect("encoded");
+        reply::reply(&packet, DnsTransport::Tcp, Ok(Some(&zone)), &registered, &mut StdRng::seed_from_u64(1))
+            .result
+    };
+    for new in
+        ["db.service", "v2.web.service", "_db._tcp", "z1.zone.db.service", "x.web.instance", "db.instance"]
+    {
+        assert_eq!([result(new, 5, None), result(new, 6, None)], ["nxdomain", "servfail"], "{new}");
+    }
+    assert_eq!(result("example.com", 3600, None), "nxdomain");
+    assert_eq!(result("web.service", 3600, None), "answered");
+    assert_eq!([15, 16].map(|age_s| result("web.service", age_s, Some(15))), ["answered", "servfail"]);
 }

@@ -1,9 +1,9 @@
 //! Answers DNS questions from the registered services. Has no side effects.
 
-use super::names::{self, NameMeaning};
+use super::names::{self, NameMeaning, ServiceName};
 use super::records;
 use crate::discovery::filter::{Filter, WantedHealth};
-use crate::discovery::leader::leader_address;
+use crate::discovery::leader::{AGE_MAX, leader_address};
 use crate::discovery::roster::{Instances, Roster};
 use crate::discovery::table::InstanceEntry;
 use hickory_proto::op::{Message, Query, ResponseCode};
@@ -13,6 +13,7 @@ use oarlock_base::config::Dns;
 use rand::Rng;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// TTL of the zone's own records in seconds.
 const APEX_TTL: u32 = 3600;
@@ -48,6 +49,8 @@ pub struct RegisteredServices<'r> {
     pub of: &'r dyn Fn(&str) -> Arc<Instances>,
     /// Revision of the registry. Its low 32 bits are the zone's serial number.
     pub revision: u64,
+    /// Upper limit of the age of that revision.
+    pub age: Duration,
     /// Value of the leader, if the question is for an election that has one.
     pub leader: Option<&'r [u8]>,
 }
@@ -80,7 +83,12 @@ impl Zone {
         let Some(place) = names::name_meaning(asked.name(), &self.domain).filter(|_| !foreign) else {
             return DnsAnswer { code: ResponseCode::Refused, ..DnsAnswer::default() };
         };
-        let mut answer = match &place {
+        let failure = DnsAnswer { code: ResponseCode::ServFail, ..DnsAnswer::default() };
+        if self.options.age_max.is_some_and(|limit| registered.age > limit) {
+            return failure;
+        }
+
+        let found = match &place {
             NameMeaning::Nothing => None,
             NameMeaning::EmptyNonTerminal => Some(DnsAnswer::default()),
             NameMeaning::Apex => Some(self.apex(asked, registered.revision)),
@@ -95,16 +103,22 @@ impl Zone {
                 let living = !(registered.of)(service).is_empty();
                 living.then(DnsAnswer::default)
             }
-            NameMeaning::Service { service, zone } => {
-                self.service(asked, (service, zone.as_deref()), &(registered.of)(service), chance)
-            }
-            NameMeaning::Ports { service } => self.ports(asked, service, &(registered.of)(service), chance),
+            NameMeaning::Service(name) => self.service(asked, name, &(registered.of)(&name.service), chance),
+            NameMeaning::Ports(name) => self.ports(asked, name, &(registered.of)(&name.service), chance),
             NameMeaning::Instance { service, instance } => {
                 (registered.of)(service).get(instance).map(|entry| self.instance(asked, service, entry))
             }
             NameMeaning::Leader { .. } => registered.leader.map(|value| self.leader(asked, value)),
+        };
+
+        // Resolvers believe NXDOMAIN, and ask no other member. But the name may be newer than this member's data. A
+        // leader was read from a majority in that case.
+        let may_be_new = !matches!(place, NameMeaning::Nothing | NameMeaning::Leader { .. });
+        if found.is_none() && may_be_new && registered.age > AGE_MAX {
+            return failure;
         }
-        .unwrap_or(DnsAnswer { code: ResponseCode::NXDomain, ..DnsAnswer::default() });
+
+        let mut answer = found.unwrap_or(DnsAnswer { code: ResponseCode::NXDomain, ..DnsAnswer::default() });
         if answer.code == ResponseCode::NoError && asked.query_type() == RecordType::ANY {
             // RFC 8482: a query for ANY gets a minimal answer.
             let all = RData::HINFO(HINFO::new("RFC8482".into(), String::new()));
@@ -157,31 +171,31 @@ impl Zone {
     }
 
     /// Returns the instances to choose from: usable ones, or all if the share of usable ones is below the panic
-    /// threshold.
-    fn candidates(&self, instances: &Instances) -> Arc<Roster> {
-        let usable = instances.roster(&Filter::default());
-        let panics = usable.entries().len() * 100 < instances.len() * usize::from(self.options.panic_percent);
-        // The unusable instances of a name may belong to a site that the operator has taken the traffic from.
-        if panics && !instances.is_name() {
-            instances.roster(&Filter { health: WantedHealth::Any, tags: Vec::new() })
-        } else {
-            usable
+    /// threshold. `None` if no instance has the tag, or there is none.
+    fn candidates(&self, instances: &Instances, tag: Option<&str>) -> Option<Arc<Roster>> {
+        let roster =
+            |health| instances.roster(&Filter { health, tags: Vec::from_iter(tag.map(str::to_owned)) });
+        let count = if tag.is_some() { roster(WantedHealth::Any).entries().len() } else { instances.len() };
+        if count == 0 {
+            return None;
         }
+
+        let usable = roster(WantedHealth::Usable);
+        let panics = usable.entries().len() * 100 < count * usize::from(self.options.panic_percent);
+        // The unusable instances of a name may belong to a site that the operator has taken the traffic from.
+        Some(if panics && !instances.is_name() { roster(WantedHealth::Any) } else { usable })
     }
 
-    /// Answers a question for a service. Returns `None` if it has no instances.
+    /// Answers a question for a service. Returns `None` if it has no such instances.
     fn service(
         &self,
         asked: &Query,
-        (service, zone): (&str, Option<&str>),
+        name: &ServiceName,
         instances: &Instances,
         chance: &mut impl Rng,
     ) -> Option<DnsAnswer> {
-        if instances.is_empty() {
-            return None;
-        }
-        let zone = zone.or(self.options.zone.as_deref());
-        let found = self.candidates(instances);
+        let found = self.candidates(instances, name.tag.as_deref())?;
+        let zone = name.zone.as_deref().or(self.options.zone.as_deref());
         let most = self.options.answers_max;
         let (given, all) = match asked.query_type() {
             RecordType::A | RecordType::AAAA | RecordType::CNAME
@@ -199,7 +213,7 @@ impl Zone {
                 let texts = found.texts(records::attributes);
                 (records::once(texts.best(zone, most, chance), |texts| records::text(texts)), texts.len())
             }
-            RecordType::SRV => return Some(self.targets(asked, service, &found, zone, chance)),
+            RecordType::SRV => return Some(self.targets(asked, &name.service, &found, zone, chance)),
             _ => (Vec::new(), 0),
         };
         let answers = self.matching(asked, given, self.ttl());
@@ -217,13 +231,13 @@ impl Zone {
     fn ports(
         &self,
         asked: &Query,
-        service: &str,
+        name: &ServiceName,
         instances: &Instances,
         chance: &mut impl Rng,
     ) -> Option<DnsAnswer> {
         match asked.query_type() {
-            RecordType::SRV => self.service(asked, (service, None), instances, chance),
-            _ => (!instances.is_empty()).then(DnsAnswer::default),
+            RecordType::SRV => self.service(asked, name, instances, chance),
+            _ => self.candidates(instances, name.tag.as_deref()).map(|_| DnsAnswer::default()),
         }
     }
 
