@@ -69,8 +69,9 @@ pub fn shell_word(word: &str) -> String {
 
 /// The name of this machine; empty if it cannot be read.
 pub fn host_name() -> String {
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    name.trim().to_owned()
+    let ask_uname = |_| std::process::Command::new("uname").arg("-n").output().map(|ran| ran.stdout);
+    let name = std::fs::read("/proc/sys/kernel/hostname").or_else(ask_uname).unwrap_or_default();
+    String::from_utf8_lossy(&name).trim().to_owned()
 }
 
 /// True if a shell would find a program for this word.

@@ -298,6 +298,14 @@ groups:
           description: Run `oarlock doctor` for the cause and the remedy.
           runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#set-aside
 
+      - alert: OarlockJobOverdue
+        expr: oarlock_standard:findings{code="job-overdue"} > 0
+        labels: {severity: warning, finding: job-overdue}
+        annotations:
+          summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: A job has not succeeded in the expected time"
+          description: Run `oarlock doctor` for the cause and the remedy.
+          runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#job-overdue
+
       - alert: OarlockSiteBehind
         expr: oarlock_standard:findings{code="site-behind"} > 0
         labels: {severity: warning, finding: site-behind}
@@ -369,6 +377,14 @@ groups:
           summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: Member {{ or $labels.member \"the cluster\" }} has much less memory than the others"
           description: Run `oarlock doctor` for the cause and the remedy.
           runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#memory-unequal
+
+      - alert: OarlockJobFailing
+        expr: oarlock_standard:findings{code="job-failing"} > 0
+        labels: {severity: info, finding: job-failing}
+        annotations:
+          summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: A job has failed, was cut off, or is blocked by an earlier run"
+          description: Run `oarlock doctor` for the cause and the remedy.
+          runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#job-failing
 
       - alert: OarlockOneMachine
         expr: oarlock_standard:findings{code="one-machine"} > 0

@@ -346,6 +346,28 @@ tests:
       - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="set-aside", severity="at-risk"}', value: 1}]}
       - *silent
 
+  - name: job-overdue
+    interval: 1m
+    input_series:
+      - *n1
+      - *n2
+      - {series: 'oarlock_findings{instance="n1", code="job-overdue"}', values: 0 0 0 1 0}
+      - {series: 'oarlock_findings{instance="n2", code="job-overdue"}', values: 0 0 0 1 0}
+    promql_expr_test:
+      - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="job-overdue", severity="at-risk"}', value: 1}]}
+      - *silent
+
+  - name: job-failing
+    interval: 1m
+    input_series:
+      - *n1
+      - *n2
+      - {series: 'oarlock_findings{instance="n1", code="job-failing"}', values: 0 0 0 1 0}
+      - {series: 'oarlock_findings{instance="n2", code="job-failing"}', values: 0 0 0 1 0}
+    promql_expr_test:
+      - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="job-failing", severity="advice"}', value: 1}]}
+      - *silent
+
   - name: site-behind
     interval: 1m
     input_series:

@@ -269,6 +269,13 @@ groups:
           summary: Requests of a replicated service are set aside
           manual: docs/findings.md#set-aside
 
+      - alert: job-overdue
+        expr: oarlock:findings{code="job-overdue"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: A job has not succeeded in the expected time
+          manual: docs/findings.md#job-overdue
+
       - alert: site-behind
         expr: oarlock:findings{code="site-behind"} > 0
         labels: {severity: at-risk}
@@ -331,6 +338,13 @@ groups:
         annotations:
           summary: Member {{ or $labels.member "the cluster" }} has much less memory than the others
           manual: docs/findings.md#memory-unequal
+
+      - alert: job-failing
+        expr: oarlock:findings{code="job-failing"} > 0
+        labels: {severity: advice}
+        annotations:
+          summary: A job has failed, was cut off, or is blocked by an earlier run
+          manual: docs/findings.md#job-failing
 
       - alert: one-machine
         expr: oarlock:findings{code="one-machine"} > 0

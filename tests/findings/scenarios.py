@@ -331,6 +331,15 @@ def set_aside(stage):
     check(stage, "set-aside", deploy_another_function, end, "/replicated/shop")
 
 
+@causes("job-failing", "job-overdue")
+def jobs(stage):
+    stage.start(1)
+    run = lambda name, *words: stage.spawn("job", stage.command("once", name, *words)).wait()
+    check(stage, "job-failing", lambda: run("report/1", "--", "false"), lambda: run("report/2", "--", "true"), "jobs")
+    expect = lambda name, time: run(name, f"--expect-every={time}", "--", "true")
+    check(stage, "job-overdue", lambda: expect("report/3", "1s"), lambda: expect("report/4", "1h"), "jobs")
+
+
 @causes("archive-old")
 def archive_old(stage):
     first, *_ = stage.start(3)

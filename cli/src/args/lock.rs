@@ -1,5 +1,6 @@
 //! Verbs of locks, semaphores and elections.
 
+use super::limits::CommandLimits;
 use clap::{Args, Subcommand};
 use oarlock_client::lock::Claim;
 use std::time::Duration;
@@ -15,7 +16,7 @@ pub struct AcquireArgs {
     /// Do not wait: fail with exit code 4 if it is taken.
     #[arg(long = "try", conflicts_with = "wait")]
     pub at_once: bool,
-    /// Wait for at most this long, then fail with exit code 4.
+    /// Wait for at most this long, then fail with exit code 4. This includes waiting for a cluster that is down.
     #[arg(long, value_parser = crate::text::time)]
     pub wait: Option<Duration>,
     /// Text that others see about you [default: host name and process id].
@@ -32,6 +33,11 @@ impl AcquireArgs {
         self.ttl.unwrap_or(TTL_DEFAULT)
     }
 
+    /// Returns these options with what is left of `--wait` after a delay.
+    pub fn after(&self, delay: Duration) -> Self {
+        Self { wait: self.wait.map(|wait| wait.saturating_sub(delay)), ..self.clone() }
+    }
+
     /// Time for which nobody gets the lock after the holder's session has expired.
     pub fn lock_delay(&self) -> Duration {
         self.lock_delay.unwrap_or_default()
@@ -44,6 +50,9 @@ pub struct HoldArgs {
     /// Options for acquiring the lock.
     #[command(flatten)]
     pub acquire: AcquireArgs,
+    /// Time limits of the command.
+    #[command(flatten)]
+    pub limits: CommandLimits,
     /// The command to run. Without one, oarlock holds on until you interrupt it.
     ///
     /// The command gets the fencing token in OARLOCK_TOKEN, and a value for --guard in OARLOCK_GUARD. If the

@@ -1,5 +1,6 @@
 //! Flags of `once`.
 
+use super::limits::CommandLimits;
 use super::lock::AcquireArgs;
 use clap::{Args, ValueEnum};
 use std::time::Duration;
@@ -16,7 +17,7 @@ pub struct OnceArgs {
     #[arg(required_unless_present = "list")]
     pub name: Option<String>,
     /// List the recorded runs, failed ones first. With a name, list only those that begin with it.
-    #[arg(long, conflicts_with_all = ["command", "attempts", "overlap", "retry_after"])]
+    #[arg(long, conflicts_with_all = ["command", "attempts", "overlap", "retry_after", "expect_every"])]
     pub list: bool,
     /// Behavior while another run of the same job is running.
     ///
@@ -38,12 +39,20 @@ pub struct OnceArgs {
     /// When no attempt is left, the exit code is 4.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub attempts: Option<u32>,
+    /// Doctor and the alerts report the job if it has not succeeded for this long, such as 26h for a daily one.
+    ///
+    /// The job is the name up to its last slash. To retire it, delete the key /oarlock/jobs/JOB.
+    #[arg(long, value_name = "TIME", value_parser = super::limits::time_above_zero)]
+    pub expect_every: Option<Duration>,
     /// Retention time of the run's record: a time, or `forever`. After that, the job can run again.
     #[arg(long, default_value = "90days", value_parser = retention)]
     pub keep: Duration,
     /// Options for the lock that is held while the command runs.
     #[command(flatten)]
     pub acquire: AcquireArgs,
+    /// Time limits of the command.
+    #[command(flatten)]
+    pub limits: CommandLimits,
     /// The command. The job is done when it ends with exit code 0.
     ///
     /// The command gets the number of the attempt in OARLOCK_ATTEMPT, the fencing token in OARLOCK_TOKEN, and
@@ -59,7 +68,7 @@ pub enum OverlapPolicy {
     Allow,
     /// Wait until the other run has ended.
     Wait,
-    /// Run nothing, record nothing, and exit with 0.
+    /// Run nothing, print a warning, and exit with 0.
     Skip,
 }
 

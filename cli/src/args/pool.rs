@@ -1,5 +1,6 @@
 //! Flags of the verbs on shard pools.
 
+use super::limits::CommandLimits;
 use clap::{Args, Subcommand, ValueEnum};
 use oarlock_client::pool::{Policy, Spread};
 use std::time::Duration;
@@ -280,6 +281,9 @@ pub struct PoolJoinArgs {
     /// flag, oarlock answers as soon as it has passed on the event.
     #[arg(long)]
     pub answers: bool,
+    /// Time limits of the command.
+    #[command(flatten)]
+    pub limits: CommandLimits,
     /// The command. It reads events about its shards as JSON lines on standard input.
     ///
     /// It has OARLOCK_POOL, OARLOCK_INSTANCE, OARLOCK_SESSION and OARLOCK_ENDPOINTS in its environment, and

@@ -1,5 +1,6 @@
 //! Flags of the verbs on recipes: queue, barrier.
 
+use super::limits::CommandLimits;
 use clap::{Args, Subcommand};
 use std::time::Duration;
 
@@ -83,6 +84,9 @@ pub struct QueueRunArgs {
     /// Session timeout: another worker gets the item this long after a crash.
     #[arg(long, default_value = "10s", value_parser = crate::text::time)]
     pub ttl: Duration,
+    /// Time limits of the command.
+    #[command(flatten)]
+    pub limits: CommandLimits,
     /// The command, whose standard input is the item.
     ///
     /// OARLOCK_ITEM, OARLOCK_ATTEMPT, OARLOCK_SESSION, OARLOCK_KEY and OARLOCK_TOKEN are in its environment.
@@ -104,6 +108,9 @@ pub enum BarrierVerb {
         /// Session timeout: the barrier of a command is lifted this long after a crash.
         #[arg(long, default_value = "10s", value_parser = crate::text::time)]
         ttl: Duration,
+        /// Time limits of the command.
+        #[command(flatten)]
+        limits: CommandLimits,
         /// The command to run while the barrier is up.
         #[arg(last = true)]
         command: Vec<String>,
@@ -154,6 +161,9 @@ pub struct BarrierEnterArgs {
     /// Session timeout: the others continue this long after a crash.
     #[arg(long, default_value = "10s", value_parser = crate::text::time)]
     pub ttl: Duration,
+    /// Time limits of the command.
+    #[command(flatten)]
+    pub limits: CommandLimits,
     /// The command to run. Without one, oarlock stays until it is interrupted or removed.
     ///
     /// It has OARLOCK_SESSION and OARLOCK_GENERATION in its environment.

@@ -1,6 +1,7 @@
 //! Flags of `service` and `agent`.
 
 use super::CheckTlsArgs;
+use super::limits::CommandLimits;
 use clap::{Args, Subcommand, ValueEnum};
 use oarlock_client::registry::{Check, Health};
 use std::path::PathBuf;
@@ -126,6 +127,9 @@ pub struct RegisterArgs {
     /// Time for finishing requests after an interrupt, before the command is stopped.
     #[arg(long, default_value = "2s", value_parser = crate::text::time)]
     pub drain: Duration,
+    /// Time limits of the command.
+    #[command(flatten)]
+    pub limits: CommandLimits,
     /// The command; the instance is registered while it runs.
     ///
     /// When you stop oarlock, it drains the instance, sends SIGTERM to the command, waits for it, and

@@ -1,5 +1,6 @@
 //! Flags of the verbs on sessions and what they own: session, ephemeral.
 
+use super::limits::CommandLimits;
 use clap::{Args, Subcommand};
 use std::time::Duration;
 
@@ -47,6 +48,9 @@ pub struct EphemeralArgs {
     /// Wait until the key does not exist, and then create it, like a simple lock.
     #[arg(long)]
     pub exclusive: bool,
+    /// Time limits of the command.
+    #[command(flatten)]
+    pub limits: CommandLimits,
     /// The command to run while the key exists. Without one, the key stays until you interrupt oarlock.
     ///
     /// It has OARLOCK_SESSION, OARLOCK_KEY and OARLOCK_TOKEN in its environment, and is stopped if the key is

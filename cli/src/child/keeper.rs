@@ -2,24 +2,24 @@
 //! that the command started, when this program orders it, when the command has ended, when this program dies
 //! in any way, and at the latest when the hold expires, even if this program hangs or is stopped.
 //!
-//! The process is a second copy of this program, started with [`KEEPER_FLAG`] and the number of a socket. Over the
-//! socket it reads orders, one a line ([`KeeperOrder`]), and writes one line: empty once the command runs, or else
-//! the reason why it does not.
+//! The process is a second copy of this program, started with [`KEEPER_FLAG`], the number of a socket, this
+//! program's process id, and the [`KeeperLimits`].
+//!
+//! Over the socket it reads orders, one a line ([`KeeperOrder`]). It writes one line: empty once
+//! the command runs, or else the reason why it does not. At its end it may add [`CUT_OFF`].
 
-use super::{SIGNAL_CODE_BASE, tree};
-use crate::stop::is_ignored;
+use super::{SIGNAL_CODE_BASE, TIME_LIMIT_CODE, tree};
+use crate::stop::{ENDING_SIGNALS, is_ignored};
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
-use nix::sys::prctl;
-use nix::sys::signal::Signal;
+use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::time::{ClockId, clock_gettime};
-use nix::unistd::{Pid, dup2_stdin, dup2_stdout};
+use nix::unistd::{Pid, dup2_stdin, dup2_stdout, getppid};
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::Error;
 use std::os::fd::{FromRawFd, OwnedFd, RawFd};
-use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, ExitCode};
+use std::process::{Command, ExitCode};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
@@ -29,15 +29,32 @@ use tokio::signal::unix::{SignalKind, signal};
 pub(super) const KEEPER_FLAG: &str = "--keep-command";
 /// Name of the process. It differs from `oarlock`, so that `pkill -9 oarlock` does not end the keeper, too.
 pub(super) const PROCESS_NAME: &str = "hold-keeper";
+/// Report that the command has ended by itself, but processes that it had started were told to end.
+pub(super) const CUT_OFF: &str = "cut off\n";
 
-/// Time between SIGTERM and SIGKILL, unless the hold expires before.
-pub(super) const GRACE: Duration = Duration::from_secs(5);
-/// Interval of checks for processes that still run after SIGTERM. Most ends are noticed at once, by SIGCHLD.
+/// Interval of checks for processes that outlive the command. Most ends are noticed at once, by SIGCHLD.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval of these checks after SIGKILL.
 const KILL_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// Time after SIGKILL when remaining processes are given up, such as those of another user.
 const GIVE_UP: Duration = Duration::from_secs(5);
+/// Stands for "never". It is short enough to be added to any time.
+pub(super) const NEVER: Duration = Duration::from_secs(100 * 366 * 24 * 3600);
+
+/// Time limits that a keeper applies by itself.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct KeeperLimits {
+    /// Time between SIGTERM and SIGKILL, and between the command's end and the SIGTERM for what it has left running.
+    pub grace: Duration,
+    /// Time after which the command is told to end.
+    pub max_time: Duration,
+}
+
+impl KeeperLimits {
+    pub(super) fn to_arguments(self) -> [String; 2] {
+        [self.grace, self.max_time].map(|time| time.as_micros().to_string())
+    }
+}
 
 /// An order to the keeper.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,23 +63,26 @@ pub(super) enum KeeperOrder {
     Valid(Duration),
     /// Ask everything to end, and kill at this time what still runs.
     End(Duration),
+    /// Send this signal to the command itself if it survives that, and else ask this program to stop.
+    Forward(Signal),
 }
 
 impl KeeperOrder {
     pub(super) fn to_line(self) -> String {
-        let (word, time) = match self {
-            Self::Valid(until) => ("valid", until),
-            Self::End(at) => ("end", at),
-        };
-        format!("{word} {}\n", time.as_micros())
+        match self {
+            Self::Valid(until) => format!("valid {}\n", until.as_micros()),
+            Self::End(at) => format!("end {}\n", at.as_micros()),
+            Self::Forward(signal) => format!("forward {signal}\n"),
+        }
     }
 
     fn parse(line: &str) -> Option<Self> {
-        let (word, time) = line.split_once(' ')?;
-        let time = Duration::from_micros(time.parse().ok()?);
+        let (word, rest) = line.split_once(' ')?;
+        let time = rest.parse().ok().map(Duration::from_micros);
         match word {
-            "valid" => Some(Self::Valid(time)),
-            "end" => Some(Self::End(time)),
+            "valid" => time.map(Self::Valid),
+            "end" => time.map(Self::End),
+            "forward" => rest.parse().ok().map(Self::Forward),
             _ => None,
         }
     }
@@ -78,63 +98,79 @@ pub fn main(mut arguments: impl Iterator<Item = OsString>) -> Option<ExitCode> {
     if arguments.next()? != KEEPER_FLAG {
         return None;
     }
-    let socket = arguments.next().and_then(|word| word.to_str()?.parse().ok());
-    let command: Vec<OsString> = arguments.collect();
-    let kept = match socket.filter(|_| !command.is_empty()) {
-        Some(socket) => run(socket, &command),
-        None => Err(Error::other("it is for this program's own use")),
-    };
-    Some(kept.map(ExitCode::from).unwrap_or_else(|error| {
+    Some(run(arguments).map(ExitCode::from).unwrap_or_else(|error| {
         eprintln!("oarlock: cannot keep the command: {error}");
         ExitCode::FAILURE
     }))
 }
 
-fn run(socket: RawFd, command: &[OsString]) -> Result<u8, Error> {
-    // Orphans in the tree become children of this process, so that it can end them.
-    prctl::set_child_subreaper(true)?;
-    prctl::set_name(c"hold-keeper")?;
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(keep(socket, command))
+fn run(mut arguments: impl Iterator<Item = OsString>) -> Result<u8, Error> {
+    let misuse = || Error::other("it is for this program's own use");
+    let mut number =
+        || arguments.next().and_then(|word| word.to_str()?.parse::<u64>().ok()).ok_or_else(misuse);
+    let socket = RawFd::try_from(number()?).map_err(|_| misuse())?;
+    let parent = Pid::from_raw(i32::try_from(number()?).map_err(|_| misuse())?);
+    let grace = Duration::from_micros(number()?);
+    let max_time = Duration::from_micros(number()?);
+    let mut command = Command::new(arguments.next().ok_or_else(misuse)?);
+    command.args(arguments);
+
+    tree::adopt_orphans()?;
+    #[cfg(target_os = "linux")]
+    {
+        nix::sys::prctl::set_name(c"hold-keeper")?;
+        die_with_parent(&mut command);
+    }
+
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(keep(socket, parent, command, KeeperLimits { grace, max_time }))
 }
 
-async fn keep(socket: RawFd, command: &[OsString]) -> Result<u8, Error> {
-    let mut orders = adopt_socket(socket)?;
-    // The terminal sends these signals to the command, too. This process must outlive it.
-    let outlived = [Signal::SIGINT, Signal::SIGQUIT, Signal::SIGHUP, Signal::SIGTSTP];
-    let outlived = outlived.into_iter().filter(|signal| !is_ignored(*signal));
-    let _handlers = outlived
-        .map(|number| signal(SignalKind::from_raw(number as libc::c_int)))
-        .collect::<Result<Vec<_>, _>>()?;
+async fn keep(socket: RawFd, parent: Pid, mut command: Command, limits: KeeperLimits) -> Result<u8, Error> {
+    let mut socket = adopt_socket(socket)?;
+    // A terminal or systemd sends these signals to the command, too. This process must outlive it.
+    let outlived = ENDING_SIGNALS.iter().chain(&[Signal::SIGTSTP]).filter(|signal| !is_ignored(**signal));
+    let outlived = outlived.map(|number| signal(SignalKind::from_raw(*number as libc::c_int)));
+    let _handlers = outlived.collect::<Result<Vec<_>, _>>()?;
     let mut terminated = signal(SignalKind::terminate())?;
     let mut children = signal(SignalKind::child())?;
-    let child = match spawn(command) {
+
+    let child = match command.spawn() {
         Ok(child) => child,
         Err(error) => {
-            orders.write_all(format!("{error}\n").as_bytes()).await?;
+            socket.write_all(format!("{error}\n").as_bytes()).await?;
             return Ok(1);
         }
     };
     // The program that started this process may have died meanwhile; the loop below notices it.
-    let _ = orders.write_all(b"\n").await;
+    let _ = socket.write_all(b"\n").await;
     let command = i32::try_from(child.id()).map(Pid::from_raw).map_err(Error::other)?;
+
     // Let go of the command's input and output, so that they close when the command ends.
     let nothing = File::options().read(true).write(true).open("/dev/null")?;
     dup2_stdin(&nothing)?;
     dup2_stdout(&nothing)?;
+
+    let (orders, mut reports) = socket.into_split();
     let mut orders = BufReader::new(orders).lines();
-    let mut keeper = HoldKeeper { command, code: None, valid_until: None, kill_at: None, is_orphaned: false };
-    loop {
+    let mut keeper = HoldKeeper::new(command, parent, limits);
+    let code = loop {
         let pause = match keeper.check() {
-            ProcessCheck::Done(code) => return Ok(code),
+            ProcessCheck::Done(code) => break code,
             ProcessCheck::Again(pause) => pause,
         };
         tokio::select! {
             _ = children.recv() => {}
-            _ = terminated.recv() => tree::signal_descendants(Signal::SIGTERM),
+            _ = terminated.recv() => keeper.terminate(),
             order = orders.next_line(), if !keeper.is_orphaned => keeper.receive(order.ok().flatten().as_deref()),
             () = tokio::time::sleep(pause) => {}
         }
+    };
+
+    if keeper.has_cut_off {
+        let _ = reports.write_all(CUT_OFF.as_bytes()).await;
     }
+    Ok(code)
 }
 
 /// Takes over the socket, and keeps the command from inheriting it.
@@ -148,13 +184,12 @@ fn adopt_socket(socket: RawFd) -> Result<UnixStream, Error> {
     UnixStream::from_std(socket)
 }
 
+#[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "what is set between fork and exec has no safe way in the standard library")]
-fn spawn(command: &[OsString]) -> Result<Child, Error> {
-    let mut child = Command::new(&command[0]);
-    child.args(&command[1..]);
+fn die_with_parent(command: &mut Command) {
+    use std::os::unix::process::CommandExt;
     // SAFETY: prctl is one system call, which is allowed between fork and exec; it allocates nothing.
-    unsafe { child.pre_exec(|| prctl::set_pdeathsig(Signal::SIGKILL).map_err(Error::from)) };
-    child.spawn()
+    unsafe { command.pre_exec(|| nix::sys::prctl::set_pdeathsig(Signal::SIGKILL).map_err(Error::from)) };
 }
 
 /// Result of a check of the process tree.
@@ -165,77 +200,147 @@ enum ProcessCheck {
     Again(Duration),
 }
 
-/// State of this process while it keeps a command.
+/// State of this process while it keeps a command. Times are those of [`now`].
 struct HoldKeeper {
     /// Process id of the command itself.
     command: Pid,
+    /// Process id of the program that started this process.
+    parent: Pid,
+    limits: KeeperLimits,
+    started: Duration,
     /// Exit code of the command, once it has ended.
     code: Option<u8>,
+    /// Time until which the processes that the command has left running may finish undisturbed.
+    leftovers_until: Option<Duration>,
     valid_until: Option<Duration>,
     kill_at: Option<Duration>,
     /// True once the program that started this process is dead.
     is_orphaned: bool,
+    /// True if the command was told to end because of its time limit.
+    is_over_time: bool,
+    /// True if processes that had outlived the command got a signal.
+    has_cut_off: bool,
 }
 
 impl HoldKeeper {
+    fn new(command: Pid, parent: Pid, limits: KeeperLimits) -> Self {
+        Self {
+            command,
+            parent,
+            limits,
+            started: now(),
+            code: None,
+            leftovers_until: None,
+            valid_until: None,
+            kill_at: None,
+            is_orphaned: false,
+            is_over_time: false,
+            has_cut_off: false,
+        }
+    }
+
     fn receive(&mut self, line: Option<&str>) {
         match line.map(KeeperOrder::parse) {
             Some(Some(KeeperOrder::Valid(until))) => self.valid_until = Some(until),
             Some(Some(KeeperOrder::End(at))) => self.end(at),
+            Some(Some(KeeperOrder::Forward(signal))) => self.forward(signal),
             Some(None) => {}
             None => {
                 self.is_orphaned = true;
-                self.end(now() + GRACE);
+                self.end(now() + self.limits.grace);
             }
+        }
+    }
+
+    fn forward(&self, signal: Signal) {
+        // Once a process is reaped, another one may have its id.
+        if self.code.is_none() && tree::survives(self.command, signal) {
+            let _ = kill(self.command, signal);
+        } else if self.kill_at.is_none() && getppid() == self.parent {
+            let _ = kill(self.parent, Signal::SIGTERM);
         }
     }
 
     fn end(&mut self, at: Duration) {
         if self.kill_at.is_none() {
-            tree::signal_descendants(Signal::SIGTERM);
+            self.terminate();
         }
         self.kill_at = Some(self.kill_at.map_or(at, |before| before.min(at)));
     }
 
+    fn terminate(&mut self) {
+        self.has_cut_off |= self.code.is_some();
+        tree::signal_descendants(Signal::SIGTERM);
+    }
+
     fn check(&mut self) -> ProcessCheck {
         self.reap();
-        if let Some(code) = self.code {
-            let left = tree::running_descendants();
-            if left.is_empty() {
-                return ProcessCheck::Done(code);
-            }
-            if self.kill_at.is_none() {
-                let left: Vec<String> = left.iter().map(ToString::to_string).collect();
-                eprintln!("the command is done; ending what it left running: {}", left.join(", "));
-                self.end(now() + GRACE);
-            }
+        let code = if self.is_over_time { TIME_LIMIT_CODE } else { self.code.unwrap_or(1) };
+        if self.code.is_some() && tree::running_descendants().is_empty() {
+            // The last ones may have died since. They would remain as zombies of a worker that runs for months.
+            self.reap();
+            return ProcessCheck::Done(code);
         }
-        let deadline = self.valid_until.into_iter().chain(self.kill_at).min();
-        let Some(deadline) = deadline else { return ProcessCheck::Again(Duration::MAX) };
+
         let now = now();
+        if self.kill_at.is_none() {
+            self.end_if_due(now);
+        }
+
+        // The end of the hold wins over every grace: the next holder may start then.
+        let deadline = self.valid_until.into_iter().chain(self.kill_at).min().unwrap_or(now + NEVER);
         if now >= deadline + GIVE_UP {
             eprintln!("oarlock: what the command started cannot be killed, and goes on");
-            return ProcessCheck::Done(self.code.unwrap_or(1));
+            return ProcessCheck::Done(code);
         }
         if now >= deadline {
+            self.has_cut_off |= self.code.is_some();
             tree::signal_descendants(Signal::SIGKILL);
             return ProcessCheck::Again(KILL_CHECK_INTERVAL);
         }
-        let left = deadline - now;
-        ProcessCheck::Again(if self.kill_at.is_some() { left.min(CHECK_INTERVAL) } else { left })
+
+        let is_ending = self.kill_at.is_some() || self.code.is_some();
+        let next = if is_ending { now + CHECK_INTERVAL } else { self.started + self.limits.max_time };
+        ProcessCheck::Again(next.min(deadline).saturating_sub(now))
+    }
+
+    /// Tells everything to end if the run's time is over, or that of the processes that the command has left running.
+    fn end_if_due(&mut self, now: Duration) {
+        let KeeperLimits { grace, max_time } = self.limits;
+        if now >= self.started + max_time {
+            let max_time = humantime::format_duration(max_time);
+            eprintln!("the command has run for {max_time}, which is its --max-time; stopping it");
+            self.is_over_time = true;
+            self.end(now + grace);
+        } else if self.leftovers_until.is_some_and(|until| now >= until) {
+            let left: Vec<String> = tree::running_descendants().iter().map(ToString::to_string).collect();
+            eprintln!(
+                "warning: the command has ended; stopping the processes that it left running ({}), whose work may be \
+                 incomplete. Let the command wait for them, or raise --grace",
+                left.join(", ")
+            );
+            self.end(now + grace);
+        }
     }
 
     /// Reaps children that have ended: orphans of the tree, and the command, whose exit code is remembered.
     fn reap(&mut self) {
         loop {
-            let (process, code) = match waitpid(Pid::from_raw(-1), Some(WaitPidFlag::WNOHANG)) {
-                Ok(WaitStatus::Exited(process, code)) => (process, u8::try_from(code).unwrap_or(1)),
-                Ok(WaitStatus::Signaled(process, signal, _)) => (process, SIGNAL_CODE_BASE + signal as u8),
+            // A command that exits may rely on others to finish its work, as in `tee >(gzip >file)`. One that a signal
+            // has killed has no such plan, and its successor waits.
+            let (process, code, linger) = match waitpid(Pid::from_raw(-1), Some(WaitPidFlag::WNOHANG)) {
+                Ok(WaitStatus::Exited(process, code)) => {
+                    (process, u8::try_from(code).unwrap_or(1), self.limits.grace)
+                }
+                Ok(WaitStatus::Signaled(process, signal, _)) => {
+                    (process, SIGNAL_CODE_BASE + signal as u8, Duration::ZERO)
+                }
                 Ok(WaitStatus::StillAlive) | Err(_) => return,
                 Ok(_) => continue,
             };
             if process == self.command {
                 self.code = Some(code);
+                self.leftovers_until = Some(now() + linger);
             }
         }
     }
@@ -247,8 +352,11 @@ mod tests {
 
     #[test]
     fn orders_are_read_as_they_are_written() {
-        for order in [KeeperOrder::Valid(Duration::from_micros(17)), KeeperOrder::End(Duration::from_secs(3))]
-        {
+        for order in [
+            KeeperOrder::Valid(Duration::from_micros(17)),
+            KeeperOrder::End(NEVER),
+            KeeperOrder::Forward(Signal::SIGHUP),
+        ] {
             assert_eq!(KeeperOrder::parse(order.to_line().trim_end()), Some(order));
         }
         assert_eq!(KeeperOrder::parse("fly 3"), None);

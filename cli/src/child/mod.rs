@@ -6,25 +6,28 @@ mod tree;
 
 pub use keeper::main as keep;
 
+use crate::args::CommandLimits;
 use crate::error::CommandError;
-use crate::stop::StopSignal;
-use keeper::{GRACE, KeeperOrder, now};
+use crate::stop::{RELOAD_SIGNALS, SignalDiversion, StopSignal};
+use keeper::{KeeperLimits, KeeperOrder, NEVER, now};
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
-use nix::sys::prctl;
 use nix::sys::signal::Signal;
 use oarlock_client::{Error, Session};
 use std::future::Future;
 use std::os::fd::AsRawFd;
 use std::os::unix::process::ExitStatusExt;
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::UnixStream;
-use tokio::net::unix::OwnedWriteHalf;
+use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::process::{Child, ChildStdin, ChildStdout};
 use tokio::task::JoinHandle;
 
+/// Default of `--grace`.
+const GRACE: Duration = Duration::from_secs(5);
 /// Time that a command gets to end after its hold was lost without warning. Another client may hold it
 /// already.
 const LOST_GRACE: Duration = Duration::from_secs(1);
@@ -35,8 +38,10 @@ const NOTICE_MAX: Duration = Duration::from_secs(1);
 /// Longest and shortest pause between messages that tell the keeper how long the hold is valid.
 const VALIDITY_INTERVAL_MAX: Duration = Duration::from_millis(500);
 const VALIDITY_INTERVAL_MIN: Duration = Duration::from_millis(20);
-/// Stands for "no limit" in messages to the keeper.
-const NO_LIMIT: Duration = Duration::from_secs(366 * 24 * 3600);
+/// Time limit for reading the report of a keeper that has ended. Another child may have inherited its socket.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Exit code of a command that was stopped at its time limit, as with `timeout`.
+pub const TIME_LIMIT_CODE: u8 = 124;
 /// A command that a signal has killed has this exit code plus the signal's number, as in shells.
 const SIGNAL_CODE_BASE: u8 = 128;
 
@@ -49,6 +54,8 @@ pub fn signal_of(code: u8) -> Option<Signal> {
 pub enum CommandEnd {
     /// Exit code of a command that ended by itself.
     Done(u8),
+    /// Exit code of a command that ended by itself, but left processes running that had to be stopped.
+    CutOff(u8),
     /// Exit code of a command that this program ended after it was interrupted.
     Interrupted(u8),
     /// Reason for the loss of the hold or the session, after which the command was ended.
@@ -62,7 +69,7 @@ impl CommandEnd {
     /// The session was lost before.
     pub fn code(self, session: &Session) -> Result<u8, CommandError> {
         match self {
-            Self::Done(code) | Self::Interrupted(code) => Ok(code),
+            Self::Done(code) | Self::CutOff(code) | Self::Interrupted(code) => Ok(code),
             Self::Lost(cause) => Err(Error::SessionLost { session: session.id(), cause }.into()),
         }
     }
@@ -80,6 +87,10 @@ pub struct CommandSpec<'a> {
     pub stdout: Stdio,
     /// Start a process group of its own, so that Ctrl-C at the terminal interrupts only this program.
     pub own_process_group: bool,
+    /// Time limits of the command.
+    pub limits: CommandLimits,
+    /// Signals that are passed on to the command instead of ending this program.
+    pub forwarded: Option<(&'a StopSignal, &'static [Signal])>,
 }
 
 impl<'a> CommandSpec<'a> {
@@ -91,7 +102,25 @@ impl<'a> CommandSpec<'a> {
             stdin: Stdio::inherit(),
             stdout: Stdio::inherit(),
             own_process_group: false,
+            limits: CommandLimits::default(),
+            forwarded: None,
         }
+    }
+
+    /// Sets the time limits of the command.
+    pub fn with_limits(self, limits: CommandLimits) -> Self {
+        Self { limits, ..self }
+    }
+
+    /// Passes signals to reload on to the command. One that would kill it makes this program stop it in order instead.
+    pub fn forwarding(self, stop: &'a StopSignal) -> Self {
+        Self { forwarded: Some((stop, &RELOAD_SIGNALS)), ..self }
+    }
+
+    /// Like [`forwarding`](Self::forwarding), for a command whose exit code is recorded. Many scripts catch SIGHUP only
+    /// to clean up, and then exit with 0 although their work is not finished.
+    pub fn forwarding_except_hangup(self, stop: &'a StopSignal) -> Self {
+        Self { forwarded: Some((stop, &[Signal::SIGUSR1, Signal::SIGUSR2])), ..self }
     }
 
     /// Starts the command.
@@ -103,35 +132,76 @@ impl<'a> CommandSpec<'a> {
             return Err(CommandError::Usage("there is no command to run; write it behind --".into()));
         };
         let failed = |error: std::io::Error| CommandError::Local(format!("cannot start a process: {error}"));
+        let limits = KeeperLimits {
+            grace: self.limits.grace.unwrap_or(GRACE).min(NEVER),
+            max_time: self.limits.max_time.unwrap_or(NEVER).min(NEVER),
+        };
+
         // If the keeper is killed, its children pass to this process, which then ends them.
-        let _ = prctl::set_child_subreaper(true);
+        let _ = tree::adopt_orphans();
         let (ours, theirs) = UnixStream::pair().map_err(failed)?;
         fcntl(&theirs, FcntlArg::F_SETFD(FdFlag::empty())).map_err(|error| failed(error.into()))?;
-        let mut keeper = tokio::process::Command::new("/proc/self/exe");
+        let mut keeper = tokio::process::Command::new(own_program().map_err(failed)?);
         keeper.arg0(keeper::PROCESS_NAME).arg(keeper::KEEPER_FLAG).arg(theirs.as_raw_fd().to_string());
-        keeper.args(self.command).envs(self.environment).stdin(self.stdin).stdout(self.stdout);
-        keeper.envs(crate::args::typed_password_variable());
+        keeper.arg(std::process::id().to_string()).args(limits.to_arguments()).args(self.command);
+        keeper.envs(self.environment).envs(crate::args::typed_password_variable());
+        keeper.stdin(self.stdin).stdout(self.stdout);
         if self.own_process_group {
             keeper.process_group(0);
         }
+
+        // Before the start, so that no signal finds the command running and not yet protected.
+        let (reports, orders) = ours.into_split();
+        let orders = Arc::new(orders);
+        orders.writable().await.map_err(failed)?;
+        let forwarding = self.forwarded.map(|(stop, signals)| forward(stop, signals, orders.clone()));
         let mut process = keeper.spawn().map_err(failed)?;
         drop(theirs);
-        let (answer, orders) = ours.into_split();
-        let mut problem = String::new();
-        BufReader::new(answer).read_line(&mut problem).await.map_err(failed)?;
-        if problem != "\n" {
+
+        let mut reports = BufReader::new(reports);
+        let mut report = String::new();
+        reports.read_line(&mut report).await.map_err(failed)?;
+        if report != "\n" {
             let _ = process.wait().await;
-            return Err(CommandError::local("run", program.as_ref(), problem.trim()));
+            return Err(CommandError::local("run", program.as_ref(), report.trim()));
         }
-        let (stdin, stdout) = (process.stdin.take(), process.stdout.take());
-        Ok(RunningCommand { process, orders: Arc::new(orders), validity_task: None, stdin, stdout })
+
+        Ok(RunningCommand {
+            stdin: process.stdin.take(),
+            stdout: process.stdout.take(),
+            process,
+            grace: limits.grace,
+            _forwarding: forwarding,
+            orders,
+            reports,
+            validity_task: None,
+        })
     }
+}
+
+fn forward(stop: &StopSignal, signals: &'static [Signal], orders: Arc<OwnedWriteHalf>) -> SignalDiversion {
+    stop.divert(move |signal| {
+        let is_forwarded = signals.contains(&signal);
+        if is_forwarded {
+            send_order(&orders, KeeperOrder::Forward(signal));
+        }
+        is_forwarded
+    })
+}
+
+/// Returns the path of this program. On Linux, it stays valid while a package replaces the file.
+fn own_program() -> std::io::Result<PathBuf> {
+    if cfg!(target_os = "linux") { Ok("/proc/self/exe".into()) } else { std::env::current_exe() }
 }
 
 /// A running command.
 pub struct RunningCommand {
+    /// The keeper.
     process: Child,
+    grace: Duration,
+    _forwarding: Option<SignalDiversion>,
     orders: Arc<OwnedWriteHalf>,
+    reports: BufReader<OwnedReadHalf>,
     validity_task: Option<JoinHandle<()>>,
     /// Standard input of the command, if it is a pipe.
     pub stdin: Option<ChildStdin>,
@@ -146,7 +216,7 @@ impl RunningCommand {
         let orders = self.orders.clone();
         let validity_task = tokio::spawn(async move {
             loop {
-                let left = left().unwrap_or(NO_LIMIT);
+                let left = left().unwrap_or(NEVER);
                 // When no time is left, the caller decides how the command ends.
                 if !left.is_zero() {
                     send_order(&orders, KeeperOrder::Valid(now() + left));
@@ -178,6 +248,13 @@ impl RunningCommand {
         Ok(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1))
     }
 
+    /// Returns whether processes that outlived the command had to be stopped. Call it after [`wait`](Self::wait).
+    async fn was_cut_off(&mut self) -> bool {
+        let mut report = String::new();
+        let _ = tokio::time::timeout(REPORT_TIMEOUT, self.reports.read_line(&mut report)).await;
+        report == keeper::CUT_OFF
+    }
+
     /// Asks the command to end, and waits for it. It is killed after `grace`, or when `at_once` completes.
     ///
     /// # Errors
@@ -200,7 +277,7 @@ impl RunningCommand {
     /// # Errors
     /// As [`wait`](Self::wait).
     pub async fn interrupt(&mut self, stop: &StopSignal) -> Result<u8, CommandError> {
-        self.end(GRACE, stop.requested_twice()).await
+        self.end(self.grace, stop.requested_twice()).await
     }
 
     /// Ends the command because its hold is lost.
@@ -242,7 +319,7 @@ pub async fn run(
             () = stop.requested() => CommandEnd::Interrupted(0),
         });
     }
-    let running = start.spawn().await?;
+    let running = start.forwarding(stop).spawn().await?;
     supervise(running, session, stop, lost).await
 }
 
@@ -258,13 +335,27 @@ pub async fn supervise(
 ) -> Result<CommandEnd, CommandError> {
     let valid = session.clone();
     running.while_valid(move || Some(valid.valid_for()));
+    let mut loss = std::pin::pin!(cause_of_loss(session, lost));
+
+    tokio::select! {
+        biased;
+        code = running.wait() => {
+            let end = if running.was_cut_off().await { CommandEnd::CutOff } else { CommandEnd::Done };
+            return code.map(end);
+        }
+        () = stop.requested() => {}
+        cause = &mut loss => {
+            running.end_after_loss(&cause).await;
+            return Ok(CommandEnd::Lost(cause));
+        }
+    }
+
+    // The terminal sends the signal to the command, too. A signal to this process alone is meant for both. The grace
+    // may be long, so a loss must still cut it short.
     let cause = tokio::select! {
         biased;
-        code = running.wait() => return Ok(CommandEnd::Done(code?)),
-        // The terminal sends the signal to the command, too. A signal to this process alone is meant for
-        // both.
-        () = stop.requested() => return Ok(CommandEnd::Interrupted(running.interrupt(stop).await?)),
-        cause = cause_of_loss(session, lost) => cause,
+        code = running.interrupt(stop) => return code.map(CommandEnd::Interrupted),
+        cause = loss => cause,
     };
     running.end_after_loss(&cause).await;
     Ok(CommandEnd::Lost(cause))

@@ -3,6 +3,7 @@
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getpid, getsid};
 use std::collections::BTreeMap;
+use std::process::{Command, Stdio};
 
 /// A process, as `/proc/PID/stat` describes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -10,6 +11,25 @@ struct Process {
     parent: i32,
     session: i32,
     is_dead: bool,
+}
+
+/// Makes orphans below this process its children, so that they stay in the tree. Only Linux can do that.
+pub(super) fn adopt_orphans() -> nix::Result<()> {
+    #[cfg(target_os = "linux")]
+    nix::sys::prctl::set_child_subreaper(true)?;
+    Ok(())
+}
+
+/// Returns whether a process catches or ignores a signal. False if that cannot be found out.
+pub(super) fn survives(process: Pid, signal: Signal) -> bool {
+    let status = std::fs::read(format!("/proc/{process}/status")).unwrap_or_default();
+    ["SigCgt:", "SigIgn:"].iter().any(|mask| is_in_mask(&String::from_utf8_lossy(&status), mask, signal))
+}
+
+fn is_in_mask(status: &str, name: &str, signal: Signal) -> bool {
+    let mask = status.lines().find_map(|line| line.strip_prefix(name));
+    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
+    mask >> (signal as i32 - 1) & 1 == 1
 }
 
 /// Running processes below this one. Processes with a session of their own, such as daemons and children of
@@ -30,7 +50,7 @@ pub(super) fn signal_descendants(signal: Signal) {
 }
 
 fn all_processes() -> BTreeMap<i32, Process> {
-    let Ok(entries) = std::fs::read_dir("/proc") else { return BTreeMap::new() };
+    let Ok(entries) = std::fs::read_dir("/proc") else { return listed_by_ps().unwrap_or_default() };
     let read = |entry: std::fs::DirEntry| {
         let id = entry.file_name().to_str()?.parse().ok()?;
         // Names of processes are bytes, not always UTF-8.
@@ -38,6 +58,25 @@ fn all_processes() -> BTreeMap<i32, Process> {
         Some((id, parse(&String::from_utf8_lossy(&stat))?))
     };
     entries.flatten().filter_map(read).collect()
+}
+
+/// Lists the processes on a system without `/proc`, such as macOS.
+fn listed_by_ps() -> Option<BTreeMap<i32, Process>> {
+    let mut ps = Command::new("ps");
+    let ps =
+        ps.args(["-A", "-o", "pid=", "-o", "ppid=", "-o", "stat="]).stdout(Stdio::piped()).spawn().ok()?;
+    let listed = ps.wait_with_output().ok()?.stdout;
+
+    // `ps` itself has no session any more, and so is left out.
+    let read = |line: &str| {
+        let mut fields = line.split_whitespace();
+        let id = fields.next()?.parse().ok()?;
+        let parent = fields.next()?.parse().ok()?;
+        let is_dead = fields.next()?.starts_with('Z');
+        let session = getsid(Some(Pid::from_raw(id))).ok()?.as_raw();
+        Some((id, Process { parent, session, is_dead }))
+    };
+    Some(String::from_utf8_lossy(&listed).lines().filter_map(read).collect())
 }
 
 /// Parses `ID (NAME) STATE PARENT GROUP SESSION …`, where the name may contain spaces and brackets.
@@ -64,6 +103,21 @@ fn descendants(all: &BTreeMap<i32, Process>, top: i32, session: i32) -> Vec<i32>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_signal_is_known_by_its_bit() {
+        let status = "Name:\tx\nSigIgn:\t0000000000001001\nSigCgt:\t0000000000000002\n";
+        assert!(
+            is_in_mask(status, "SigIgn:", Signal::SIGHUP) && is_in_mask(status, "SigCgt:", Signal::SIGINT)
+        );
+        assert!(!is_in_mask(status, "SigIgn:", Signal::SIGINT) && !is_in_mask("", "SigIgn:", Signal::SIGHUP));
+    }
+
+    #[test]
+    fn ps_describes_a_process_as_proc_does() {
+        let own = getpid().as_raw();
+        assert_eq!(listed_by_ps().expect("there is a ps")[&own], all_processes()[&own]);
+    }
 
     #[test]
     fn a_name_may_hold_anything() {

@@ -2,7 +2,7 @@
 
 use super::listing::print_list;
 use super::lock;
-use crate::args::{BarrierEnterArgs, BarrierVerb, CommonArgs};
+use crate::args::{BarrierEnterArgs, BarrierVerb, CommandLimits, CommonArgs};
 use crate::child::{self, CommandEnd, CommandSpec};
 use crate::error::{CommandError, ExitResult};
 use crate::output::{self, say};
@@ -15,11 +15,14 @@ use oarlock_client::recipes::{Barrier, DoubleBarrier};
 use serde_json::json;
 use std::process::ExitCode;
 use std::time::Duration;
+use tokio::sync::OnceCell;
 
 /// Runs a verb on barriers.
 pub async fn run(common: &CommonArgs, verb: BarrierVerb) -> ExitResult {
     match verb {
-        BarrierVerb::Raise { key, reason, ttl, command } => raise(common, key, reason, ttl, command).await,
+        BarrierVerb::Raise { key, reason, ttl, limits, command } => {
+            raise(common, key, reason, ttl, limits, command).await
+        }
         BarrierVerb::Lift { key } => lift(common, key).await,
         BarrierVerb::Wait { key, patience } => wait(common, key, patience).await,
         BarrierVerb::Enter(args) => enter(common, args).await,
@@ -33,6 +36,7 @@ async fn raise(
     key: String,
     reason: String,
     ttl: Duration,
+    limits: CommandLimits,
     command: Vec<String>,
 ) -> ExitResult {
     let is_up = || CommandError::ConditionFailed(format!("the barrier {key} is up already"));
@@ -55,7 +59,7 @@ async fn raise(
             return Err(is_up());
         }
         let environment = vec![("OARLOCK_SESSION", session.id().to_string()), ("OARLOCK_KEY", key.clone())];
-        let start = CommandSpec::new(&command, environment);
+        let start = CommandSpec::new(&command, environment).with_limits(limits);
         let ended = child::run(start, &session, &stop, child::session_lost(&session)).await?;
         ended.code(&session).map(ExitCode::from)
     };
@@ -109,12 +113,14 @@ async fn wait(common: &CommonArgs, key: String, patience: Option<Duration>) -> E
     Ok(ExitCode::SUCCESS)
 }
 
-async fn enter(common: &CommonArgs, args: BarrierEnterArgs) -> ExitResult {
+async fn enter(common: &CommonArgs, mut args: BarrierEnterArgs) -> ExitResult {
     if args.size == 0 {
         return Err(CommandError::Usage("--size must be at least 1".into()));
     }
     let stop = StopSignal::listen()?;
-    let session = lock::open(common, args.ttl, &stop).await?;
+    let (session, outage) =
+        lock::open_within(common, &OnceCell::new(), args.ttl, args.patience, &stop).await?;
+    args.patience = args.patience.map(|patience| patience.saturating_sub(outage));
     let barrier = DoubleBarrier::new(&session, args.path.clone(), args.size);
     let outcome = match stop.run_unless_stopped("waiting for the others", enter_within(&barrier, &args)).await
     {
@@ -151,8 +157,8 @@ async fn stay(
     print_event(common, "entered", session, generation);
     let environment =
         vec![("OARLOCK_SESSION", session.id().to_string()), ("OARLOCK_GENERATION", generation.to_string())];
-    let running =
-        child::run(CommandSpec::new(&args.command, environment), session, stop, child::session_lost(session));
+    let start = CommandSpec::new(&args.command, environment).with_limits(args.limits);
+    let running = child::run(start, session, stop, child::session_lost(session));
     let ended = tokio::select! {
         ended = running => ended?,
         () = inside.gone(), if args.command.is_empty() => CommandEnd::Done(0),

@@ -80,7 +80,11 @@ async fn before_restart(common: &CommonArgs, client: &Client, ignored: &[String]
 fn restart_blocker(diagnosis: &DiagnoseResponse) -> Option<String> {
     // A member that was stopped a moment ago is only a pending finding, and is missing all the same.
     let mut findings = diagnosis.findings.iter().chain(&diagnosis.pending);
-    if let Some(finding) = findings.find(|finding| severity(finding) > Severity::Advice) {
+    // A restart does not make a late job worse, and its owner must not be able to hold up an upgrade.
+    let is_harmless = |finding: &DiagnosedFinding| finding.code == FindingCode::JobOverdue.name();
+    if let Some(finding) =
+        findings.find(|finding| severity(finding) > Severity::Advice && !is_harmless(finding))
+    {
         return Some(finding.says.clone());
     }
     // The others count a member that hangs as running for another second or two. Only its own facts prove it.

@@ -1,12 +1,12 @@
 //! elect: runs a command while leading, and shows who leads.
 
 use super::{etcd_holders, lock, lock_admin};
-use crate::args::{CommonArgs, ElectVerb, HoldArgs};
+use crate::args::{AcquireArgs, CommonArgs, ElectVerb, HoldArgs};
 use crate::child::{self, CommandEnd, CommandSpec};
 use crate::error::CommandError;
 use crate::guard;
 use crate::output::{self, insert_bytes, print_json, say};
-use crate::stop::StopSignal;
+use crate::stop::{RELOAD_SIGNALS, StopSignal};
 use futures::StreamExt;
 use oarlock_client::lock::ObjectKind;
 use oarlock_client::{Client, Error, Leader, Leadership, Observed, Session};
@@ -53,6 +53,10 @@ impl Candidacy<'_> {
     /// Runs for one term, or for one term after another until interrupted.
     async fn run(self, again: bool) -> Result<ExitCode, CommandError> {
         let stop = StopSignal::listen()?;
+        // logrotate and `systemctl reload` do not know which host leads, and must not end the standbys.
+        let has_command = !self.hold.command.is_empty();
+        let _standing_by = stop.divert(move |signal| has_command && RELOAD_SIGNALS.contains(&signal));
+
         let mut pause = PAUSE_MIN;
         loop {
             let begun = Instant::now();
@@ -79,19 +83,24 @@ impl Candidacy<'_> {
 
     /// Opens a session for one term. Returns the exit code of the command.
     async fn session(&self, stop: &StopSignal) -> Result<u8, CommandError> {
-        let session = lock::open_again(self.common, &self.client, self.hold.acquire.ttl(), stop).await?;
-        let ended = self.term(&session, stop).await;
+        let (session, acquire) = lock::open_for(self.common, &self.client, &self.hold.acquire, stop).await?;
+        let ended = self.term(&session, &acquire, stop).await;
         let code = ended.and_then(|ended| ended.code(&session));
         lock::close_quickly(session).await;
         code
     }
 
     /// Waits until elected, and runs the command.
-    async fn term(&self, session: &Session, stop: &StopSignal) -> Result<CommandEnd, CommandError> {
+    async fn term(
+        &self,
+        session: &Session,
+        acquire: &AcquireArgs,
+        stop: &StopSignal,
+    ) -> Result<CommandEnd, CommandError> {
         lock::warn_in_jeopardy(session, "your session");
         lock_admin::warn_of_etcd_queue(session.client(), &self.name).await;
         let leadership = tokio::select! {
-            elected = self.elected(session) => elected?,
+            elected = self.elected(session, acquire) => elected?,
             never = lock::explain_pause(session, &self.name) => match never {},
             () = stop.requested() => return Ok(CommandEnd::Interrupted(0)),
         };
@@ -105,23 +114,25 @@ impl Candidacy<'_> {
             ("OARLOCK_SESSION", session.id().to_string()),
         ];
         let lost = leadership.lost();
-        let start = CommandSpec::new(&self.hold.command, variables);
+        let start = CommandSpec::new(&self.hold.command, variables).with_limits(self.hold.limits);
         let lost = async { lock::loss_text(&lost.await, leadership.refusal()) };
         let ended = child::run(start, session, stop, lost).await?;
         match ended {
-            CommandEnd::Done(_) | CommandEnd::Interrupted(_) => leadership.resign().await?,
+            CommandEnd::Done(_) | CommandEnd::CutOff(_) | CommandEnd::Interrupted(_) => {
+                leadership.resign().await?
+            }
             CommandEnd::Lost(_) => {}
         }
         Ok(ended)
     }
 
-    async fn elected(&self, session: &Session) -> Result<Leadership, CommandError> {
+    async fn elected(&self, session: &Session, acquire: &AcquireArgs) -> Result<Leadership, CommandError> {
         let mut campaign = session.election(self.name.clone()).campaign(self.value.clone());
-        campaign = campaign.priority(self.priority).lock_delay(self.hold.acquire.lock_delay());
+        campaign = campaign.priority(self.priority).lock_delay(acquire.lock_delay());
         if self.preempt {
             campaign = campaign.preempt();
         }
-        if self.hold.acquire.at_once {
+        if acquire.at_once {
             return campaign.try_lead().await?.map_err(|busy| {
                 let reason = match busy.holders.as_slice() {
                     [] => "is not free: the lock delay of its last leader may not be over".to_owned(),
@@ -132,13 +143,12 @@ impl Candidacy<'_> {
         }
 
         // The cluster takes no candidates during a pause or an outage, so `--wait` must limit this step, too.
-        let limit =
-            self.hold.acquire.wait.map_or(Duration::MAX, |wait| wait.saturating_add(self.common.timeout));
+        let limit = acquire.wait.map_or(Duration::MAX, |wait| wait.saturating_add(self.common.timeout));
         let no_answer =
             |_| Error::Unknown { message: format!("no answer within {limit:?}; the candidacy is given up") };
         let candidate = tokio::time::timeout(limit, campaign.stand()).await.map_err(no_answer)??;
         eprintln!("you are a candidate in {}: claim {}", self.name, candidate.claim());
-        let Some(patience) = self.hold.acquire.wait else { return Ok(candidate.elected().await?) };
+        let Some(patience) = acquire.wait else { return Ok(candidate.elected().await?) };
         let late = || {
             CommandError::ConditionFailed(format!(
                 "you were not elected in {} within {patience:?}",

@@ -52,7 +52,7 @@ async fn run_with_key(
         ("OARLOCK_TOKEN", token.revision.to_string()),
         ("OARLOCK_GUARD", guard::format_token(&token)),
     ];
-    let start = CommandSpec::new(&args.command, environment);
+    let start = CommandSpec::new(&args.command, environment).with_limits(args.limits);
     let ended = child::run(start, session, stop, child::session_lost(session)).await?;
     ended.code(session).map(ExitCode::from)
 }

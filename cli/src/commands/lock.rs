@@ -1,6 +1,6 @@
 //! lock and semaphore: run a command while holding one.
 
-use super::{lock_admin, lock_intent};
+use super::{lock_admin, lock_intent, outage};
 use crate::args::{AcquireArgs, CommonArgs, HoldArgs, LockArgs, LockRunArgs, LockVerb, SemaphoreArgs};
 use crate::child::{self, CommandSpec};
 use crate::error::CommandError;
@@ -49,7 +49,7 @@ async fn hold(common: &CommonArgs, args: LockRunArgs) -> Result<ExitCode, Comman
         check_names(&args.names)?;
     }
     let stop = StopSignal::listen()?;
-    let session = open(common, args.hold.acquire.ttl(), &stop).await?;
+    let (session, acquire) = open_for(common, &OnceCell::new(), &args.hold.acquire, &stop).await?;
     for name in &args.names {
         lock_admin::warn_of_etcd_queue(session.client(), name).await;
     }
@@ -60,7 +60,7 @@ async fn hold(common: &CommonArgs, args: LockRunArgs) -> Result<ExitCode, Comman
     };
     let together = args.names.iter().map(one).reduce(Lock::and);
     let lock = together.ok_or_else(|| CommandError::Usage("name a lock".into()))?;
-    run_with_lock(session, lock, &args.names, &args.hold, &stop).await
+    run_with_lock(session, lock, &args.names, &HoldArgs { acquire, ..args.hold }, &stop).await
 }
 
 /// Refuses names that look like a lock and a command without the `--` between them. All of them would be
@@ -82,9 +82,9 @@ fn check_names(names: &[String]) -> Result<(), CommandError> {
 pub async fn semaphore(common: &CommonArgs, args: SemaphoreArgs) -> Result<ExitCode, CommandError> {
     let capacity = capacity(&args.name, args.capacity.as_deref())?;
     let stop = StopSignal::listen()?;
-    let session = open(common, args.hold.acquire.ttl(), &stop).await?;
+    let (session, acquire) = open_for(common, &OnceCell::new(), &args.hold.acquire, &stop).await?;
     let lock = session.semaphore(args.name.clone(), capacity).weight(args.weight);
-    run_with_lock(session, lock, &[args.name], &args.hold, &stop).await
+    run_with_lock(session, lock, &[args.name], &HoldArgs { acquire, ..args.hold }, &stop).await
 }
 
 /// Parses the capacity of a semaphore. If there is none, the name may be meant as a verb.
@@ -99,23 +99,37 @@ fn capacity(name: &str, word: Option<&str>) -> Result<u64, CommandError> {
     })
 }
 
-/// Opens the session for a hold.
+/// Opens the session for a hold. Only `--timeout` makes it wait for the cluster.
 pub async fn open(common: &CommonArgs, ttl: Duration, stop: &StopSignal) -> Result<Session, CommandError> {
-    open_again(common, &OnceCell::new(), ttl, stop).await
+    open_within(common, &OnceCell::new(), ttl, None, stop).await.map(|(session, _)| session)
 }
 
-/// Opens one of several sessions. They share a client, because a new one would not know the cluster of the others.
-pub async fn open_again(
+/// Opens the session for a lock. Returns it with the options for the rest of the wait.
+pub async fn open_for(
+    common: &CommonArgs,
+    client: &OnceCell<Client>,
+    args: &AcquireArgs,
+    stop: &StopSignal,
+) -> Result<(Session, AcquireArgs), CommandError> {
+    let (session, outage) = open_within(common, client, args.ttl(), args.wait, stop).await?;
+    Ok((session, args.after(outage)))
+}
+
+/// Opens a session, and waits for a cluster that is down. Also returns the whole seconds that it has waited.
+///
+/// Several sessions share `client`, because a new one would not know the cluster of the others.
+pub async fn open_within(
     common: &CommonArgs,
     client: &OnceCell<Client>,
     ttl: Duration,
+    wait: Option<Duration>,
     stop: &StopSignal,
-) -> Result<Session, CommandError> {
-    let open = async {
+) -> Result<(Session, Duration), CommandError> {
+    let open = || async {
         let builder = client.get_or_try_init(|| common.connect()).await?.session().timeout(ttl);
         Ok(builder.outlast_pause(!common.has_timeout_flag()).open().await?)
     };
-    stop.run_unless_stopped("opening a session", open).await
+    stop.run_unless_stopped("opening a session", outage::outlast(outage::limit(common, wait), open)).await
 }
 
 /// A description of this process, for others to read.
@@ -144,7 +158,7 @@ async fn run_with_lock(
 ) -> Result<ExitCode, CommandError> {
     warn_if_no_command(&args.command);
     let outcome = match acquire(&session, lock, names, &args.acquire, stop).await {
-        Ok(hold) => run_under(&session, hold, names, &args.command, stop).await,
+        Ok(hold) => run_under(&session, hold, names, args, stop).await,
         Err(failure) => Err(failure),
     };
     // Closing the session also takes a waiting request out of the queue. Otherwise it would stay there until
@@ -157,7 +171,7 @@ async fn run_under(
     session: &Session,
     hold: Hold,
     names: &[String],
-    command: &[String],
+    args: &HoldArgs,
     stop: &StopSignal,
 ) -> Result<ExitCode, CommandError> {
     check_read_permission(session, &hold.guards()).await?;
@@ -168,7 +182,8 @@ async fn run_under(
         hold.guard().revision
     );
     let lost = hold.lost();
-    let start = CommandSpec::new(command, prepare_command(session, &hold, &names.join(" ")));
+    let start = CommandSpec::new(&args.command, prepare_command(session, &hold, &names.join(" ")))
+        .with_limits(args.limits);
     let ended = child::run(start, session, stop, async { loss_text(&lost.await, hold.refusal()) }).await?;
     let code = ended.code(session)?;
     hold.release().await?;

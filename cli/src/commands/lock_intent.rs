@@ -4,7 +4,7 @@
 //! locks called `release` or `list`. A command behind `--` shows that the user wants to hold a lock, and so does an
 //! option such as `--ttl` with a single name. Clap also passes on real verbs if an option stands before them.
 
-use crate::args::{AcquireArgs, LockRunArgs, LockVerb};
+use crate::args::{AcquireArgs, CommandLimits, LockRunArgs, LockVerb};
 use crate::error::CommandError;
 use crate::text::shell_word;
 
@@ -42,7 +42,10 @@ const OFTEN_MISTYPED: [&str; 10] =
 /// The first word is a verb that does not exist, or that does not fit the other words.
 pub fn verb_of(mut args: LockRunArgs) -> Result<LockVerb, CommandError> {
     let has_command = !args.hold.command.is_empty();
-    let has_options = args.read || args.write || args.hold.acquire != AcquireArgs::default();
+    let has_options = args.read
+        || args.write
+        || args.hold.acquire != AcquireArgs::default()
+        || args.hold.limits != CommandLimits::default();
     let Some((word, rest)) = args.names.split_first() else { return Ok(LockVerb::Run(args)) };
     let exact = intent_of(word);
     let Some(intent) = exact.or_else(|| intent_of_typo(word, rest.len())) else {

@@ -34,6 +34,7 @@ mod missing_features;
 pub mod monitor;
 pub mod name;
 pub mod once;
+mod outage;
 mod outage_reader;
 #[cfg(feature = "atomic")]
 pub mod outbox;

@@ -17,6 +17,7 @@ use serde_json::{Map, Value, json};
 use std::process::{ExitCode, Stdio};
 use std::time::{Duration, SystemTime};
 use tokio::io::AsyncWriteExt;
+use tokio::sync::OnceCell;
 
 /// Runs a verb on queues.
 pub async fn run(common: &CommonArgs, verb: QueueVerb) -> ExitResult {
@@ -75,7 +76,8 @@ fn print_change(common: &CommonArgs, what: &str, id: &str) -> ExitResult {
 /// last command that failed.
 async fn run_worker(common: &CommonArgs, args: QueueRunArgs) -> ExitResult {
     let stop = StopSignal::listen()?;
-    let session = lock::open(common, args.ttl, &stop).await?;
+    // `--wait` applies to each item anew, so the outage is not deducted from it.
+    let (session, _) = lock::open_within(common, &OnceCell::new(), args.ttl, args.wait, &stop).await?;
     let name = args.name.clone().unwrap_or_else(|| format!("process {}", std::process::id()));
     let queue = Queue::new(&session, args.path.clone()).attempts(args.attempts);
     let mut worker = queue.worker(&session, name);
@@ -130,8 +132,9 @@ async fn process_item(
         ("OARLOCK_TOKEN", claim.token().revision.to_string()),
         ("OARLOCK_GUARD", guard::format_token(&claim.token())),
     ];
-    let mut running =
-        CommandSpec { stdin: Stdio::piped(), ..CommandSpec::new(&args.command, environment) }.spawn().await?;
+    let start =
+        CommandSpec::new(&args.command, environment).with_limits(args.limits).forwarding_except_hangup(stop);
+    let mut running = CommandSpec { stdin: Stdio::piped(), ..start }.spawn().await?;
     let input = running.stdin.take();
     let payload = claim.payload().clone();
     let feeding = tokio::spawn(async move {
@@ -143,13 +146,15 @@ async fn process_item(
     let ended = child::supervise(running, session, stop, child::session_lost(session)).await?;
     feeding.abort();
     let (id, attempt) = (claim.id().to_owned(), claim.attempt());
+    let is_cut_off = matches!(ended, CommandEnd::CutOff(_));
     let (code, became) = match ended {
         CommandEnd::Lost(_) => return ended.code(session),
-        CommandEnd::Done(0) => {
+        // Another attempt would be cut off as well, and would repeat the rest of the work.
+        CommandEnd::Done(0) | CommandEnd::CutOff(0) => {
             claim.complete().await?;
             (0, "completed")
         }
-        CommandEnd::Done(code) if !stop.is_requested() => {
+        CommandEnd::Done(code) | CommandEnd::CutOff(code) if !stop.is_requested() => {
             let reason = format!("the command ended with exit code {code}");
             match claim.fail_for(&reason, args.pause).await? {
                 Fate::Again => (code, "again"),
@@ -157,15 +162,20 @@ async fn process_item(
             }
         }
         // A signal to end may have reached the command, too.
-        CommandEnd::Done(code) | CommandEnd::Interrupted(code) => {
+        CommandEnd::Done(code) | CommandEnd::CutOff(code) | CommandEnd::Interrupted(code) => {
             claim.release().await?;
             (code, "given back")
         }
     };
     if common.is_json() {
-        output::print_json(&json!({ "item": id, "attempt": attempt, "exit_code": code, "became": became }));
+        let mut result = json!({ "item": id, "attempt": attempt, "exit_code": code, "became": became });
+        if is_cut_off {
+            result["cut_off"] = json!(true);
+        }
+        output::print_json(&result);
     } else {
-        eprintln!("{id}: attempt {attempt} ended with exit code {code}: {became}");
+        let remark = if is_cut_off { ", but processes were cut off" } else { "" };
+        eprintln!("{id}: attempt {attempt} ended with exit code {code}: {became}{remark}");
     }
     Ok(if stop.is_requested() { 0 } else { code })
 }

@@ -2,6 +2,7 @@
 //!
 //! Other releases read them, too, so fields are only ever added, each with a default.
 
+pub mod jobs;
 pub mod monitor;
 pub mod runs;
 pub mod shim;

@@ -102,6 +102,7 @@ codes! {
     TransactionInDoubt = "transaction-in-doubt", AtRisk, "A branch of a transaction stays in doubt";
     UnknownCalls = "unknown-calls", AtRisk, "Calls with an unknown outcome wait for an operator";
     SetAside = "set-aside", AtRisk, "Requests of a replicated service are set aside";
+    JobOverdue = "job-overdue", AtRisk, "A job has not succeeded in the expected time";
     SiteBehind = "site-behind", AtRisk, "A following site is behind";
     SiteRemoved = "site-removed", AtRisk, "Members that a failover has removed have not returned";
     SiteVotes = "site-votes", AtRisk, "A following site has voting members";
@@ -111,6 +112,7 @@ codes! {
     VersionsDiffer = "versions-differ", Advice, "The members run different versions";
     ForceFlagSet = "force-flag-set", Advice, "Member {member} still has --force-new-cluster";
     MemoryUnequal = "memory-unequal", Advice, "Member {member} has much less memory than the others";
+    JobFailing = "job-failing", Advice, "A job has failed, was cut off, or is blocked by an earlier run";
     OneMachine = "one-machine", Advice, "The cluster stops if one machine fails";
     EvenMembers = "even-members", Advice, "The number of voting members is even";
     OpenAccess = "open-access", Advice, "Clients can connect without authentication";

@@ -232,15 +232,30 @@ pub struct FormerMemberFacts {
     pub takes_writes: bool,
 }
 
-/// Facts from the records of quotas, transactions, replicated services and shims.
+/// Facts from the records of quotas, transactions, replicated services, shims and jobs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecordFacts {
     /// Quotas that have reached a limit, each as its scope, such as `user "app"`.
     pub full_quotas: Vec<String>,
     /// Work that waits for an operator.
     pub stuck_work: Vec<StuckWork>,
+    /// Jobs that have had a problem, or must succeed regularly.
+    pub jobs: Vec<JobFacts>,
     /// Records that were not read.
     pub unchecked: Vec<UncheckedPart>,
+}
+
+/// Status of a job of `oarlock once`. Times are milliseconds since 1970.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct JobFacts {
+    /// Name of the job; `None` if the reader may not see it.
+    pub name: Option<String>,
+    /// What went wrong since the last success.
+    pub problem: Option<String>,
+    /// Time after which the problem does not count.
+    pub expires_ms: Option<u64>,
+    /// Time by which the job must have succeeded again.
+    pub due_ms: Option<u64>,
 }
 
 /// Progress of an archive, from the last report of its archiver.

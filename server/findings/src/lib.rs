@@ -28,8 +28,8 @@ mod wording;
 pub use code::{FindingCode, Severity};
 pub use diagnosis::{COUNTS_AFTER_MS, Diagnosis, Finding, FindingTimer};
 pub use facts::{
-    ArchiveFacts, CertificateFacts, ClusterFacts, FormerMemberFacts, HISTORY_MS, MemberAnswer, MemberFacts,
-    ObservedMember, RecordFacts, SiteFacts, StuckKind, StuckWork, UncheckedPart,
+    ArchiveFacts, CertificateFacts, ClusterFacts, FormerMemberFacts, HISTORY_MS, JobFacts, MemberAnswer,
+    MemberFacts, ObservedMember, RecordFacts, SiteFacts, StuckKind, StuckWork, UncheckedPart,
 };
 pub use halt::HaltFacts;
 pub use identity::{AccusationGround, IdentityConflict, overrule_command};

@@ -230,6 +230,14 @@ rules! {
         => ["unknown-calls /root"];
     a_request_is_set_aside: 3, |c| c.records.stuck_work = vec![stuck(StuckKind::RequestsSetAside, None)]
         => ["set-aside /root"];
+    a_job_is_overdue: 3, |c| c.records.jobs = vec![JobFacts { due_ms: Some(c.now_ms - 1), ..JobFacts::default() }]
+        => ["job-overdue jobs"];
+    a_job_is_due_now: 3, |c| c.records.jobs = vec![JobFacts { due_ms: Some(c.now_ms), ..JobFacts::default() }] => [];
+    a_job_has_failed: 3, |c| c.records.jobs = vec![JobFacts { problem: Some("no".into()), ..JobFacts::default() }]
+        => ["job-failing jobs"];
+    a_job_failed_long_ago: 3, |c| {
+        c.records.jobs = vec![JobFacts { problem: Some("no".into()), expires_ms: Some(c.now_ms), ..JobFacts::default() }];
+    } => [];
     sites_lag: 3, |c| c.sites = vec![site("a", None), site("b", Some(1_000)), site("c", Some(1_001)), site("d", None)]
         => ["site-behind c", "site-behind d"];
     a_site_is_gone_while_nobody_writes: 3, |c| c.sites = vec![SiteFacts { is_reachable: false, ..site("b", Some(0)) }]

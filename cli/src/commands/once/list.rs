@@ -29,6 +29,7 @@ impl ListedRun {
             JobState::Interrupted => (0, "interrupted"),
             JobState::Started if self.is_abandoned => (0, "crashed"),
             JobState::Started => (1, "running"),
+            JobState::Done if self.record.cut_off => (0, "cut off"),
             JobState::Done => (2, "done"),
         }
     }

@@ -10,6 +10,7 @@
 mod list;
 mod overlap;
 mod record;
+mod status;
 
 use super::lock;
 use crate::args::{AcquireArgs, CommonArgs, OnceArgs, OverlapPolicy};
@@ -24,23 +25,28 @@ use oarlock_client::{Client, Error, Session, key};
 use overlap::RunAdmission;
 use record::{JobRecord, JobState, PREFIX};
 use serde_json::json;
+use status::JobEvent;
 use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime};
+use tokio::sync::OnceCell;
 
 /// The cluster's limit on the name of a lock.
 const LOCK_NAME_BYTES_MAX: usize = 1024;
 /// Time in which a signal that this process has received reaches [`StopSignal`].
 const SIGNAL_DELAY_MAX: Duration = Duration::from_millis(100);
+/// Outcome of a run whose command has succeeded, but had left processes running.
+const CUT_OFF: &str = "has ended with exit code 0, but processes that it left running were cut off";
 
 /// Runs the command unless the job is done. Ends with the command's exit code, or with 0 if it was done before.
-pub async fn run(common: &CommonArgs, args: OnceArgs) -> ExitResult {
-    let name = args.name.as_deref().unwrap_or_default();
+pub async fn run(common: &CommonArgs, mut args: OnceArgs) -> ExitResult {
+    let name = &args.name.take().unwrap_or_default();
     if args.list {
         return list::run(common, name).await;
     }
     check(name, &args)?;
     let stop = StopSignal::listen()?;
-    let session = lock::open(common, args.acquire.ttl(), &stop).await?;
+    let (session, acquire) = lock::open_for(common, &OnceCell::new(), &args.acquire, &stop).await?;
+    args.acquire = acquire;
     let job =
         OnceJob { common, session: &session, name, key: format!("{PREFIX}{name}"), args: &args, stop: &stop };
     let outcome = job.run().await;
@@ -104,7 +110,7 @@ impl OnceJob<'_> {
             self.check_attempts(previous)?;
             self.wait_before_retry(previous, &clock).await?;
         }
-        let job_hold = match overlap::admit(self).await? {
+        let job_hold = match overlap::admit(self, &clock).await? {
             RunAdmission::Start(job_hold) => job_hold,
             RunAdmission::Skip(reason) => return self.skip_overlapping(previous.as_ref(), &reason),
         };
@@ -115,7 +121,7 @@ impl OnceJob<'_> {
         }
         let _ = hold.release().await;
         tokio::select! {
-            () = record::remove_expired(client, clock.now_ms()) => {}
+            () = record::remove_expired(client, self.name, clock.now_ms()) => {}
             () = self.stop.requested() => {}
         }
         Ok(ExitCode::from(code))
@@ -148,7 +154,8 @@ impl OnceJob<'_> {
         if self.common.is_json() {
             output::print_json(&json!({ "name": name, "ran": false, "skipped": reason, "record": null }));
         } else {
-            self.inform(&format!("{name} is skipped: {reason}"));
+            // Even with `--quiet`: a run that hangs would otherwise end the job unnoticed.
+            eprintln!("{name} is skipped: {reason}");
         }
         Ok(ExitCode::SUCCESS)
     }
@@ -211,14 +218,24 @@ impl OnceJob<'_> {
         let by = lock::metadata(&self.args.acquire);
         let record = |state| JobRecord::new(state, attempt, by.clone(), clock.now_ms(), self.args.keep);
         self.write(hold, Some(&record(JobState::Started))).await?;
+        status::note(self, &JobEvent::Started, clock.now_ms()).await;
         self.inform(&format!("running {name}: attempt {attempt}, fencing token {}", hold.guard().revision));
         let mut variables = lock::prepare_command(self.session, hold, &self.key);
         variables.push(("OARLOCK_ATTEMPT", attempt.to_string()));
-        let running = match CommandSpec::new(&self.args.command, variables).spawn().await {
+        let start = CommandSpec::new(&self.args.command, variables)
+            .with_limits(self.args.limits)
+            .forwarding_except_hangup(self.stop);
+        let running = match start.spawn().await {
             Ok(running) => running,
             Err(failure) => {
                 // A host that lacks the program must not use up an attempt.
                 self.write(hold, previous.as_ref()).await?;
+                status::note(
+                    self,
+                    &JobEvent::Problem(format!("{name} could not be started")),
+                    clock.now_ms(),
+                )
+                .await;
                 return Err(failure);
             }
         };
@@ -228,23 +245,42 @@ impl OnceJob<'_> {
             let (lost, index, _) = losses.await;
             lock::loss_text(&lost, holds[index].refusal())
         };
-        let ended = child::supervise(running, self.session, self.stop, lost);
-        let (state, code) = match ended.await? {
-            CommandEnd::Done(0) if self.is_signalled().await => (JobState::Interrupted, 0),
-            CommandEnd::Done(0) => (JobState::Done, 0),
-            CommandEnd::Done(exit_code) => (JobState::Failed { exit_code }, exit_code),
+        let ended = child::supervise(running, self.session, self.stop, lost).await?;
+
+        let cut_off = matches!(ended, CommandEnd::CutOff(_));
+        let (state, code) = match ended {
+            CommandEnd::Done(0) | CommandEnd::CutOff(0) if self.is_signalled().await => {
+                (JobState::Interrupted, 0)
+            }
+            // A run that was cut off is not repeated: the next attempt would end the same way, on every host.
+            CommandEnd::Done(0) | CommandEnd::CutOff(0) => (JobState::Done, 0),
+            CommandEnd::Done(exit_code) | CommandEnd::CutOff(exit_code) => {
+                (JobState::Failed { exit_code }, exit_code)
+            }
             CommandEnd::Interrupted(code) => (JobState::Interrupted, code),
             lost @ CommandEnd::Lost(_) => return lost.code(self.session),
         };
-        let result = record(state);
-        self.write(hold, Some(&result)).await.inspect_err(|_| {
+        self.finish(hold, &JobRecord { cut_off, ..record(state) }, code).await
+    }
+
+    /// Records and reports the result of an attempt. Returns the command's exit code.
+    async fn finish(&self, hold: &Hold, result: &JobRecord, code: u8) -> Result<u8, CommandError> {
+        let name = self.name;
+        self.write(hold, Some(result)).await.inspect_err(|_| {
             eprintln!(
                 "the command ended with exit code {code}, but that may not be recorded: {name} may run again"
             );
         })?;
-        let outcome = if state == JobState::Done { "is done" } else { "has not succeeded" };
-        self.report(&result, true, outcome);
-        if state == JobState::Interrupted && code == 0 {
+
+        let (outcome, event) = match result.state {
+            JobState::Done if result.cut_off => (CUT_OFF, JobEvent::Problem(format!("{name} {CUT_OFF}"))),
+            JobState::Done => ("is done", JobEvent::Succeeded),
+            _ => ("has not succeeded", JobEvent::Problem(format!("{name}: {}", result.describe_failure()))),
+        };
+        status::note(self, &event, result.at_unix_ms).await;
+        self.report(result, true, outcome);
+
+        if result.state == JobState::Interrupted && code == 0 {
             // Many programs end with 0 after SIGTERM, although their work is not finished.
             return Err(CommandError::ConditionFailed(format!("interrupted while running {name}")));
         }
@@ -266,9 +302,10 @@ impl OnceJob<'_> {
     }
 
     fn report(&self, record: &JobRecord, ran_here: bool, outcome: &str) {
+        let is_trouble = record.state != JobState::Done || (ran_here && record.cut_off);
         if self.common.is_json() {
             output::print_json(&json!({ "name": self.name, "ran": ran_here, "record": record }));
-        } else if !(self.args.quiet && record.state == JobState::Done) {
+        } else if is_trouble || !self.args.quiet {
             eprintln!("{} {outcome}", self.name);
         }
     }

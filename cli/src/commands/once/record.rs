@@ -7,6 +7,7 @@ use crate::text::shell_word;
 use futures::TryStreamExt;
 use oarlock_client::wire::ErrorCode;
 use oarlock_client::{Client, Error, KeyValue, compare, key, op, prefix};
+use oarlock_proto::records::jobs::{JOBS_PREFIX, JobStatus};
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, SystemTime};
 
@@ -39,19 +40,22 @@ pub(super) enum JobState {
 pub(super) struct JobRecord {
     #[serde(flatten)]
     pub state: JobState,
+    /// True if processes that the command had left running were stopped.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cut_off: bool,
     /// Number of the last attempt, from 1.
     pub attempt: u32,
     /// The runner of that attempt.
     pub by: String,
     pub at_unix_ms: u64,
     /// `None` if the record is kept for ever.
-    expires_unix_ms: Option<u64>,
+    pub expires_unix_ms: Option<u64>,
 }
 
 impl JobRecord {
     pub fn new(state: JobState, attempt: u32, by: String, now_ms: u64, keep: Duration) -> Self {
         let expires_unix_ms = u64::try_from(keep.as_millis()).ok().and_then(|keep| now_ms.checked_add(keep));
-        Self { state, attempt, by, at_unix_ms: now_ms, expires_unix_ms }
+        Self { state, cut_off: false, attempt, by, at_unix_ms: now_ms, expires_unix_ms }
     }
 
     pub fn to_json(&self) -> String {
@@ -76,6 +80,9 @@ impl JobRecord {
     /// Says how an attempt ended that did not succeed, to the next holder of the lock.
     pub fn describe_failure(&self) -> String {
         let end = match self.state {
+            JobState::Failed { exit_code: child::TIME_LIMIT_CODE } => {
+                format!("failed with exit code {}, as at a time limit", child::TIME_LIMIT_CODE)
+            }
             JobState::Failed { exit_code } => match child::signal_of(exit_code) {
                 Some(signal) => format!("failed with exit code {exit_code} ({signal})"),
                 None => format!("failed with exit code {exit_code}"),
@@ -99,24 +106,41 @@ pub(super) async fn read(client: &Client, key: &str, now_ms: u64) -> Result<Opti
     Ok(Some(record).filter(|record| !record.is_expired(now_ms)))
 }
 
-/// Deletes the expired records of all jobs. A failure is only printed, because the job's result does not depend on it.
-pub(super) async fn remove_expired(client: &Client, now_ms: u64) {
-    // A user who may use only its own jobs leaves the removal to others.
-    if let Ok(Err(error)) = tokio::time::timeout(REMOVAL_TIME_MAX, scan(client, now_ms)).await
-        && error.code() != Some(ErrorCode::PermissionDenied)
-    {
-        eprintln!("cannot remove expired records below {PREFIX}: {error}");
+/// Deletes expired records and statuses. A failure is only printed, because the job's result does not depend on it.
+pub(super) async fn remove_expired(client: &Client, run: &str, now_ms: u64) {
+    let is_old_record =
+        |value: &[u8]| serde_json::from_slice(value).is_ok_and(|one: JobRecord| one.is_expired(now_ms));
+    let is_old_status = |value: &[u8]| {
+        serde_json::from_slice(value)
+            .is_ok_and(|one: JobStatus| one.expires_unix_ms.is_some_and(|end| end <= now_ms))
+    };
+    let removal = async {
+        remove_permitted(client, PREFIX, run, &is_old_record).await;
+        remove_permitted(client, JOBS_PREFIX, run, &is_old_status).await;
+    };
+    let _ = tokio::time::timeout(REMOVAL_TIME_MAX, removal).await;
+}
+
+/// Scans the widest folder on the way from `root` to this run that the user may use. Nobody else may clean it up.
+async fn remove_permitted(client: &Client, root: &str, run: &str, is_expired: &dyn Fn(&[u8]) -> bool) {
+    let folders = run.match_indices('/').map(|(slash, _)| &run[..=slash]);
+    for folder in std::iter::once("").chain(folders) {
+        match scan(client, &format!("{root}{folder}"), is_expired).await {
+            Ok(()) => return,
+            Err(error) if error.code() == Some(ErrorCode::PermissionDenied) => {}
+            Err(error) => return eprintln!("cannot remove expired records below {root}: {error}"),
+        }
     }
 }
 
-async fn scan(client: &Client, now_ms: u64) -> Result<(), Error> {
+async fn scan(client: &Client, folder: &str, is_expired: &dyn Fn(&[u8]) -> bool) -> Result<(), Error> {
     // With many records, only some runs read them all. So the average cost of a run does not grow.
-    let count = client.range(prefix(PREFIX)).count().await?;
-    if rand::random_range(0..count.max(1)) >= SCANNED_PER_RUN {
+    let count = client.range(prefix(folder.to_owned())).count().await?;
+    if count == 0 || rand::random_range(0..count) >= SCANNED_PER_RUN {
         return Ok(());
     }
     let remove_if_expired = |stored: KeyValue| async move {
-        if serde_json::from_slice::<JobRecord>(&stored.value).is_ok_and(|record| record.is_expired(now_ms)) {
+        if is_expired(&stored.value) {
             // The job may have started again in the meantime.
             let unchanged = compare::mod_revision(stored.key.clone()).eq(stored.mod_revision);
             client.txn().when(unchanged).then(op::delete(key(stored.key))).await?;
@@ -124,7 +148,7 @@ async fn scan(client: &Client, now_ms: u64) -> Result<(), Error> {
         Ok(())
     };
     client
-        .range(prefix(PREFIX))
+        .range(prefix(folder.to_owned()))
         .stream()
         .try_for_each_concurrent(CONCURRENT_REMOVALS, remove_if_expired)
         .await

@@ -26,6 +26,7 @@ add_user() { # name, role
 add_role application
 client auth grant application readwrite /app/ --prefix
 client auth grant application readwrite /oarlock/once/app/ --prefix
+client auth grant application readwrite /oarlock/jobs/app/ --prefix
 client auth grant application read '' --prefix --kind service
 
 # `oarlock agent` and `oarlock service register` register services.

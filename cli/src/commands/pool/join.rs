@@ -20,8 +20,6 @@ use tokio::process::{ChildStdin, ChildStdout};
 
 /// Time from the end of its input to SIGTERM, for a command that has no shards any more.
 const INPUT_GRACE: Duration = Duration::from_secs(2);
-/// Time between SIGTERM and SIGKILL.
-const GRACE: Duration = Duration::from_secs(5);
 
 /// Takes part in the pool until the command ends or this program is interrupted. Ends with the command's exit code.
 pub async fn run(common: &CommonArgs, args: PoolJoinArgs) -> Result<ExitCode, CommandError> {
@@ -79,7 +77,7 @@ async fn run_with_command(
     member: &mut Member,
     stop: &StopSignal,
 ) -> Result<ExitCode, CommandError> {
-    let mut running = command_spec(common, args, session).spawn().await?;
+    let mut running = command_spec(common, args, session).forwarding(stop).spawn().await?;
     let mut input = running.stdin.take();
     let owned = CommandShards::default();
     if let Some(output) = running.stdout.take() {
@@ -203,6 +201,7 @@ fn command_spec<'a>(common: &CommonArgs, args: &'a PoolJoinArgs, session: u64) -
         // Ctrl-C at the terminal is for this program only: the command goes on while its shards are handed
         // over.
         own_process_group: true,
+        limits: args.limits,
         ..CommandSpec::new(&args.command, environment)
     }
 }
@@ -261,7 +260,7 @@ async fn read_confirmations(output: ChildStdout, handle: MemberHandle, owned: Co
 async fn finish(running: &mut RunningCommand, stop: &StopSignal) -> Result<ExitCode, CommandError> {
     let code = tokio::select! {
         code = running.wait() => code,
-        () = tokio::time::sleep(INPUT_GRACE) => running.end(GRACE, stop.requested_twice()).await.map(|_| 0),
+        () = tokio::time::sleep(INPUT_GRACE) => running.interrupt(stop).await.map(|_| 0),
     };
     code.map(ExitCode::from)
 }

@@ -1,60 +1,125 @@
 //! service register: keeps an instance registered until this program ends, or while a command runs.
 
 use super::{own_address, register_args};
-use crate::args::{CommonArgs, RegisterArgs};
+use crate::args::{CommandLimits, CommonArgs, RegisterArgs};
 use crate::child::{CommandSpec, RunningCommand};
+use crate::commands::outage;
 use crate::error::CommandError;
 use crate::output::{self, say};
 use crate::stop::StopSignal;
 use futures::{Stream, StreamExt};
-use oarlock_client::registry::{Registration, RegistrationState};
+use oarlock_client::Client;
+use oarlock_client::registry::{Check, Instance, Register, Registration, RegistrationState};
 use serde_json::json;
+use std::convert::Infallible;
+use std::net::Ipv4Addr;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// Time between SIGTERM and SIGKILL for the command.
+/// Default of `--grace`.
 const GRACE: Duration = Duration::from_secs(10);
+/// Pause after the cluster has refused the instance of a command that runs already.
+const REFUSED_PAUSE: Duration = Duration::from_secs(10);
 
 /// Registers the instance, and keeps it registered.
 pub(super) async fn run(common: &CommonArgs, args: RegisterArgs) -> Result<ExitCode, CommandError> {
-    let mut record = register_args::record(&args)?;
-    let checks = register_args::checks(&args)?;
     let stop = StopSignal::listen()?;
-    let client = stop.run_unless_stopped("connecting", common.connect()).await?;
+    if !args.command.is_empty() {
+        return run_command(common, &args, &stop).await.map(ExitCode::from);
+    }
+
+    let registering = outage::outlast(outage::limit(common, None), || register(common, &args));
+    let (registration, _) = stop.run_unless_stopped("registering", registering).await?;
+    wait_registered(&mut changes(registration.states()), &stop).await?;
+    drain_all(&[&registration], args.drain, &stop).await;
+    registration.deregister().await?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Makes one attempt to connect and to register, and prints the result.
+async fn register(common: &CommonArgs, args: &RegisterArgs) -> Result<Registration, CommandError> {
+    let mut record = register_args::record(args)?;
+    let checks = register_args::checks(args)?;
+    let client = common.connect().await?;
     if args.address.is_none() {
-        record.address = stop.run_unless_stopped("connecting", own_address::find(&client)).await?.to_string();
+        record.address = own_address::find(&client).await?.to_string();
     }
-    let registry = client.registry();
-    let mut register = registry.register(&args.service, &args.instance, record).timeout(args.ttl);
-    for check in checks {
-        register = register.check(check);
-    }
-    if let Some(target) = &args.target {
-        register = register.target(target);
-    }
-    if let Some(critical) = args.remove_after {
-        register = register.remove_after(critical);
-    }
-    let start = async { Ok(register.start().await?) };
-    let registration = stop.run_unless_stopped("registering", start).await?;
+
+    let registration = prepare(&client, args, record, checks).start().await?;
     print_registration(common, &registration);
-    let mut states = changes(registration.states());
-    if args.command.is_empty() {
-        let kept = wait_registered(&mut states, &stop).await;
-        if kept.is_ok() {
-            drain_all(&[&registration], args.drain, &stop).await;
-            registration.deregister().await?;
+    Ok(registration)
+}
+
+fn prepare(client: &Client, args: &RegisterArgs, record: Instance, checks: Vec<Check>) -> Register {
+    let mut register = client.registry().register(&args.service, &args.instance, record).timeout(args.ttl);
+    register = checks.into_iter().fold(register, Register::check);
+    register = args.target.iter().fold(register, Register::target);
+    args.remove_after.into_iter().fold(register, Register::remove_after)
+}
+
+/// Finds invalid names, addresses and checks without the cluster.
+fn validate(common: &CommonArgs, args: &RegisterArgs) -> Result<(), CommandError> {
+    let address = args.address.clone().unwrap_or_else(|| Ipv4Addr::LOCALHOST.to_string());
+    let record = Instance { address, ..register_args::record(args)? };
+    let client = common.builder()?.connect_lazy(common.endpoints.clone())?;
+    Ok(prepare(&client, args, record, register_args::checks(args)?).validate()?)
+}
+
+/// Runs the command, whether or not the cluster can be reached. Returns its exit code.
+async fn run_command(
+    common: &CommonArgs,
+    args: &RegisterArgs,
+    stop: &StopSignal,
+) -> Result<u8, CommandError> {
+    // A refusal is the user's mistake, and starts nothing. An outage must not keep a service down.
+    let mut registration = match stop.run_unless_stopped("registering", register(common, args)).await {
+        Ok(registration) => Some(registration),
+        Err(error) if outage::is_outage(&error) => {
+            validate(common, args)?;
+            eprintln!("warning: starting the command, and registering it later: {error}");
+            None
         }
-        return kept.map(|()| ExitCode::SUCCESS);
-    }
+        Err(error) => return Err(error),
+    };
+
     let environment =
         vec![("OARLOCK_SERVICE", args.service.clone()), ("OARLOCK_INSTANCE", args.instance.clone())];
-    let code = match CommandSpec::new(&args.command, environment).spawn().await {
-        Ok(running) => supervise(&registration, running, &mut states, &stop, args.drain).await,
-        Err(failure) => Err(failure),
+    let limits = CommandLimits { grace: args.limits.grace.or(Some(GRACE)), ..args.limits };
+    let code =
+        match CommandSpec::new(&args.command, environment).with_limits(limits).forwarding(stop).spawn().await
+        {
+            Ok(running) => supervise(common, args, &mut registration, running, stop).await,
+            Err(failure) => Err(failure),
+        };
+
+    if let Some(registration) = registration {
+        registration.deregister().await?;
+    }
+    code
+}
+
+/// Registers the instance unless that has happened, and prints the changes of its state. Never completes.
+async fn keep_registered(
+    common: &CommonArgs,
+    args: &RegisterArgs,
+    registration: &mut Option<Registration>,
+) -> Infallible {
+    let mut states = loop {
+        if let Some(registration) = registration {
+            break changes(registration.states());
+        }
+        match outage::outlast(Duration::MAX, || register(common, args)).await {
+            Ok((late, _)) => *registration = Some(late),
+            Err(refusal) => {
+                eprintln!("not registered: {refusal}. Trying again");
+                tokio::time::sleep(REFUSED_PAUSE).await;
+            }
+        }
     };
-    registration.deregister().await?;
-    code.map(ExitCode::from)
+    while let Some(state) = states.next().await {
+        print_state(&state);
+    }
+    std::future::pending().await
 }
 
 fn print_registration(common: &CommonArgs, registration: &Registration) {
@@ -150,25 +215,26 @@ fn print_state(state: &RegistrationState) {
 /// Waits for the command, whatever happens to the registration. Ends the command when this program is told to
 /// stop.
 async fn supervise(
-    registration: &Registration,
+    common: &CommonArgs,
+    args: &RegisterArgs,
+    registration: &mut Option<Registration>,
     mut running: RunningCommand,
-    states: &mut (impl Stream<Item = RegistrationState> + Unpin),
     stop: &StopSignal,
-    drain: Duration,
 ) -> Result<u8, CommandError> {
-    loop {
-        tokio::select! {
-            code = running.wait() => return code,
-            () = stop.requested() => break,
-            Some(state) = states.next() => print_state(&state),
-        }
-    }
-    let draining = [registration];
     tokio::select! {
         code = running.wait() => return code,
-        () = drain_all(&draining, drain, stop) => {}
+        () = stop.requested() => {}
+        never = keep_registered(common, args, registration) => match never {},
     }
-    running.end(GRACE, stop.requested_twice()).await
+
+    if let Some(registration) = registration {
+        let draining = [&*registration];
+        tokio::select! {
+            code = running.wait() => return code,
+            () = drain_all(&draining, args.drain, stop) => {}
+        }
+    }
+    running.interrupt(stop).await
 }
 
 #[cfg(test)]

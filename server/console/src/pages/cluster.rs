@@ -135,6 +135,8 @@ fn details_link(code: FindingCode) -> Markup {
         FindingCode::TransactionDamaged
         | FindingCode::TransactionInDoubt
         | FindingCode::UnknownCalls
+        | FindingCode::JobOverdue
+        | FindingCode::JobFailing
         | FindingCode::SetAside => ("work", "Show the unfinished work"),
         FindingCode::QuotaFull => ("access", "Show the quotas"),
         FindingCode::OpenAccess => ("access", "Show users and roles"),

@@ -1,4 +1,4 @@
-//! Unfinished work of transactions, replicated services, shims and queues.
+//! Unfinished work of transactions, replicated services, shims, queues and jobs.
 //!
 //! Members never talk to databases or services. This page reads the records that the client libraries keep as keys.
 
@@ -13,6 +13,7 @@ use crate::widgets::TableColumn::{Actions, Number, Text};
 use crate::widgets::{PageContent, Tone, empty, heading, link, none, notice, section, short_table, state};
 use bytes::Bytes;
 use maud::{Markup, html};
+use oarlock_proto::records::jobs::{JOBS_PREFIX, JobStatus};
 use oarlock_proto::records::shim::OpenRecord;
 use oarlock_types::Revision;
 use oarlock_types::command::{KeyRange, KeyValue};
@@ -22,6 +23,8 @@ use serde_json::Value;
 const ROOTS_MAX: usize = 20;
 /// Number of records that are read from one folder.
 const RECORDS_MAX: usize = 200;
+/// Number of statuses of jobs that are read. Most of them are of jobs without a problem.
+const JOBS_MAX: usize = 1000;
 /// Number of rows of a section.
 const ROWS_MAX: usize = 40;
 /// Number of items up to which a queue is counted, because counting reads them.
@@ -37,6 +40,7 @@ enum WorkUrgency {
     Unknown,
     SetAside,
     InDoubt,
+    Overdue,
     Failing,
     Unchecked,
     Open,
@@ -75,6 +79,7 @@ pub async fn list(visit: &Visit) -> PageResult<PageContent> {
         ("Requests of replicated services", reader().requests().await),
         ("Transactions over databases", reader().transactions().await),
         ("Queues", reader().queues().await),
+        ("Jobs", reader().jobs().await),
     ];
     // What the caller may see comes first.
     sections.sort_by_key(|(_, content)| content.is_err());
@@ -336,6 +341,30 @@ impl WorkReader<'_> {
         })
     }
 
+    async fn jobs(mut self) -> PageResult<Markup> {
+        let now_ms = oarlock_base::wall_clock::now_ms();
+        let reply = self.visit.records(KeyRange::prefix(JOBS_PREFIX.as_bytes()), JOBS_MAX, false).await?;
+        self.is_partial |= reply.more;
+
+        for KeyValue { key, value, .. } in reply.records {
+            let status: JobStatus = serde_json::from_slice(&value).unwrap_or_default();
+            let (urgency, since_ms) = match status.due_unix_ms {
+                Some(due_ms) if status.is_overdue(now_ms) => (WorkUrgency::Overdue, due_ms),
+                _ if status.has_problem(now_ms) => (WorkUrgency::Failing, status.at_unix_ms),
+                _ => continue,
+            };
+            let reason = match status.problem.as_str() {
+                "" => "No run has succeeded in the expected time.".to_owned(),
+                problem => format!("{problem}."),
+            };
+            let job = key.slice(JOBS_PREFIX.len()..);
+            let remedy = hint(&command("once --list", &[&job]));
+            let since_us = since_ms.saturating_mul(1000);
+            self.rows.push(WorkRow { urgency, key, title: name(&job), reason, since_us, remedy });
+        }
+        Ok(self.finish("Jobs", "No job of oarlock once has failed or is overdue."))
+    }
+
     fn partial_notice(&self) -> Markup {
         let text =
             html! { "There are more records than this page reads. The command line lists all of them." };
@@ -350,6 +379,7 @@ impl WorkReader<'_> {
                 WorkUrgency::Unknown => (Tone::Bad, "unknown"),
                 WorkUrgency::SetAside => (Tone::Warning, "set aside"),
                 WorkUrgency::InDoubt => (Tone::Warning, "in doubt"),
+                WorkUrgency::Overdue => (Tone::Warning, "overdue"),
                 WorkUrgency::Failing => (Tone::Warning, "failing"),
                 WorkUrgency::Unchecked => (Tone::Plain, "unchecked"),
                 WorkUrgency::Open => (Tone::Plain, "open"),

@@ -1,4 +1,4 @@
-//! Finds full quotas, and work that waits for an operator.
+//! Finds full quotas, the statuses of jobs, and work that waits for an operator.
 //!
 //! The server never talks to databases or services. It reads the records that their clients keep below the default
 //! roots, which `client/atomic/src/records.rs`, `client/replicated/src/records.rs` and
@@ -6,9 +6,10 @@
 
 use super::{RECORDS_PAUSE_MAX, read_state};
 use bytes::Bytes;
-use oarlock_findings::{RecordFacts, StuckKind, StuckWork, UncheckedPart};
+use oarlock_findings::{JobFacts, RecordFacts, StuckKind, StuckWork, UncheckedPart};
 use oarlock_node::handle::Handle;
 use oarlock_node::request::Refusal;
+use oarlock_proto::records::jobs::{JOBS_PREFIX, JobStatus};
 use oarlock_proto::records::shim::OpenRecord;
 use oarlock_types::Query;
 use oarlock_types::command::{KeyRange, QueryReply, RangeQuery, RangeReply, successor};
@@ -21,7 +22,7 @@ use std::time::Duration;
 const TRANSACTIONS: &str = "/atomic/";
 const SERVICES: &str = "/replicated/";
 const SHIMS: &str = "/shims/";
-/// Prefixes of all records that are read.
+/// Prefixes of the records of unfinished work.
 pub(super) const PREFIXES: [&str; 3] = [TRANSACTIONS, SERVICES, SHIMS];
 
 /// Folders of a transaction root that hold no other root.
@@ -32,6 +33,8 @@ const FOLDERS_MAX: usize = 1_000;
 /// Limits on the records that are read from one folder.
 const RECORDS_MAX: u64 = 2_000;
 const BYTES_MAX: u64 = 2 << 20;
+/// Length to which the name and the problem of a job are cut. Every survey copies them.
+const JOB_TEXT_CHARACTERS_MAX: usize = 200;
 /// Each read, record and byte lengthens the pause before the next scan, by about 100 times its processor time. The
 /// elapsed time would not do, because it also grows when the member is busy with other work.
 const PAUSE_PER_READ: Duration = Duration::from_millis(5);
@@ -104,6 +107,7 @@ pub(super) async fn read(handle: &Handle) -> Result<(RecordFacts, Duration), Ref
     for root in scan.folders(SHIMS).await? {
         scan.shim(&root).await?;
     }
+    scan.jobs().await?;
     Ok((scan.facts, scan.pause))
 }
 
@@ -181,6 +185,19 @@ impl RecordScan<'_> {
                 (true, _) => None,
             });
         self.note(StuckKind::UnknownShimCalls, root, unknown.collect());
+        Ok(())
+    }
+
+    async fn jobs(&mut self) -> Result<(), Refusal> {
+        let shortened = |text: &str| text.chars().take(JOB_TEXT_CHARACTERS_MAX).collect::<String>();
+        for (name, status) in self.records::<JobStatus>(JOBS_PREFIX, "").await? {
+            self.facts.jobs.push(JobFacts {
+                name: Some(shortened(&String::from_utf8_lossy(&name))),
+                problem: Some(shortened(&status.problem)).filter(|problem| !problem.is_empty()),
+                expires_ms: status.expires_unix_ms,
+                due_ms: status.due_unix_ms,
+            });
+        }
         Ok(())
     }
 

@@ -6,6 +6,7 @@ use super::records::{PREFIXES, name, read_range};
 use oarlock_findings::{RecordFacts, UncheckedPart};
 use oarlock_node::handle::Handle;
 use oarlock_node::request::Refusal;
+use oarlock_proto::records::jobs::JOBS_PREFIX;
 use oarlock_types::auth::kind::ResourceKind;
 use oarlock_types::auth::{AuthQuery, AuthReply, ROOT_ROLE};
 use oarlock_types::command::{KeyRange, QueryReply, RangeQuery};
@@ -21,12 +22,7 @@ pub(super) async fn restrict(
     let Some(user) = caller.name().filter(|_| handle.auth_enabled()) else { return Ok(()) };
     for prefix in PREFIXES {
         let range = KeyRange::prefix(prefix.as_bytes());
-        let explain =
-            AuthQuery::Explain { user: user.to_owned(), kind: ResourceKind::Key, range: range.clone() };
-        let reading = match read_state(handle, Query::Auth(explain)).await? {
-            QueryReply::Auth(AuthReply::Explanation(explanation)) => explanation.reading,
-            _ => Vec::new(),
-        };
+        let reading = reading_roles(handle, user, &range).await?;
         if reading.iter().any(|role| role == ROOT_ROLE) {
             return Ok(());
         }
@@ -43,10 +39,27 @@ pub(super) async fn restrict(
             facts.unchecked.push(UncheckedPart { subject: name(prefix), reason });
         }
     }
+    // That a job fails is no secret: `/metrics` has it.
+    if reading_roles(handle, user, &KeyRange::prefix(JOBS_PREFIX.as_bytes())).await?.is_empty() {
+        for job in &mut facts.jobs {
+            job.name = None;
+            job.problem =
+                job.problem.take().map(|_| format!("{user} may not read its status below {JOBS_PREFIX}"));
+        }
+    }
     // The number of full quotas is no secret: `/metrics` has it.
     if !facts.full_quotas.is_empty() {
         facts.full_quotas =
             vec![format!("{} of the tenants (log in as root to see their names)", facts.full_quotas.len())];
     }
     Ok(())
+}
+
+/// Returns the roles with which a user may read all keys of a range.
+async fn reading_roles(handle: &Handle, user: &str, range: &KeyRange) -> Result<Vec<String>, Refusal> {
+    let explain = AuthQuery::Explain { user: user.to_owned(), kind: ResourceKind::Key, range: range.clone() };
+    Ok(match read_state(handle, Query::Auth(explain)).await? {
+        QueryReply::Auth(AuthReply::Explanation(explanation)) => explanation.reading,
+        _ => Vec::new(),
+    })
 }

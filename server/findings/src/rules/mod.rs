@@ -2,6 +2,7 @@
 
 mod cluster;
 mod connections;
+mod jobs;
 mod member;
 mod memory;
 mod recurring;
@@ -29,6 +30,7 @@ pub(crate) fn findings(facts: &ClusterFacts) -> Vec<Finding> {
         recurring::findings,
         sites::findings,
         work::findings,
+        jobs::findings,
         setup::findings,
         zookeeper::findings,
     ];

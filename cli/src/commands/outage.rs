@@ -1,0 +1,48 @@
+//! Waits for a cluster that is down when a job or a daemon starts.
+
+use crate::args::CommonArgs;
+use crate::error::CommandError;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// First and longest pause between two attempts. The pause doubles each time.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(4);
+
+/// Returns how long a command waits for the cluster: for its `--wait`, or else for a `--timeout` that was typed.
+pub fn limit(common: &CommonArgs, wait: Option<Duration>) -> Duration {
+    wait.or(common.has_timeout_flag().then_some(common.timeout)).unwrap_or_default()
+}
+
+/// Returns whether an error may end with the outage.
+pub fn is_outage(error: &CommandError) -> bool {
+    matches!(error, CommandError::Client(error) if error.is_passing())
+}
+
+/// Repeats an attempt while the cluster is out of reach, and begins none after `limit`. Returns its result, and the whole
+/// seconds before it began.
+pub async fn outlast<T, F: Future<Output = Result<T, CommandError>>>(
+    limit: Duration,
+    attempt: impl Fn() -> F,
+) -> Result<(T, Duration), CommandError> {
+    let begun = Instant::now();
+    let mut pause = PAUSE_MIN;
+    loop {
+        let waited = Duration::from_secs(begun.elapsed().as_secs());
+        let error = match attempt().await {
+            Ok(result) => return Ok((result, waited)),
+            Err(error) => error,
+        };
+
+        // The jobs of many hosts start in the same second.
+        let jittered = pause.mul_f64(rand::random_range(0.5..1.0));
+        if !is_outage(&error) || begun.elapsed() + jittered >= limit {
+            return Err(error);
+        }
+        if pause == PAUSE_MIN {
+            eprintln!("waiting for the cluster: {error}");
+        }
+        tokio::time::sleep(jittered).await;
+        pause = (pause * 2).min(PAUSE_MAX);
+    }
+}

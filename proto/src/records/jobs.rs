@@ -1,0 +1,32 @@
+//! The status of a job of `oarlock once`. It exists only while the job has a problem, or must succeed regularly.
+
+use serde::{Deserialize, Serialize};
+
+/// Prefix of the keys of all statuses. The rest is the name of the job's runs up to their last slash, without that.
+pub const JOBS_PREFIX: &str = "/oarlock/jobs/";
+
+/// Value of a job's key. Times are the cluster's, in milliseconds since 1970.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct JobStatus {
+    /// What went wrong since the last success, as a sentence without a full stop; empty if nothing did.
+    pub problem: String,
+    /// Time of the latest change.
+    pub at_unix_ms: u64,
+    /// Time by which the job must have succeeded again.
+    pub due_unix_ms: Option<u64>,
+    /// Time after which the status does not count, and may be deleted; `None` for a job that is due at some time.
+    pub expires_unix_ms: Option<u64>,
+}
+
+impl JobStatus {
+    /// Returns whether the job has a problem that counts at this time.
+    pub fn has_problem(&self, now_ms: u64) -> bool {
+        !self.problem.is_empty() && self.expires_unix_ms.is_none_or(|expires| now_ms < expires)
+    }
+
+    /// Returns whether the job should have succeeded before this time.
+    pub fn is_overdue(&self, now_ms: u64) -> bool {
+        self.due_unix_ms.is_some_and(|due| due < now_ms)
+    }
+}

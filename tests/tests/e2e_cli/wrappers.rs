@@ -1,0 +1,285 @@
+//! Runs the same scripts and signals under every verb that runs a command, and compares them with `flock`.
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use oarlock_test_cluster::{Cluster, Oarlock, eventually_blocking};
+use std::fs;
+use std::os::unix::process::ExitStatusExt;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+/// All verbs that run a command. `NAME` stands for a name that no other run has.
+const WRAPPERS: [&str; 10] = [
+    "lock NAME",
+    "once NAME",
+    "semaphore NAME 1",
+    "elect run NAME",
+    "ephemeral NAME v",
+    "barrier raise NAME",
+    "barrier enter NAME --size 1",
+    "queue run NAME",
+    "service register web NAME --drain 0s",
+    "pool join NAME --instance i",
+];
+/// Shell code that reports that it runs, and waits. It looks for signals ten times a second.
+const WAIT: &str = "echo >ready; until [ -e stop ]; do sleep 0.1; done";
+
+/// A script that runs in a folder of its own. Dropping it kills the wrapper.
+struct WrappedScript {
+    process: Child,
+    folder: tempfile::TempDir,
+}
+
+impl WrappedScript {
+    /// Starts a script under a wrapper with further flags.
+    fn start(oarlock: &Oarlock, wrapper: &str, flags: &str, script: &str) -> Self {
+        let name = format!("n{}", rand::random::<u64>());
+        if wrapper.starts_with("queue") {
+            oarlock.text(&["queue", "put", &name, "x", "--timeout", "1m"]);
+        } else if wrapper.starts_with("pool") {
+            oarlock.text(&["pool", "create", &name, "--slots", "1", "--timeout", "1m"]);
+        }
+        let words = format!("{} {flags} --ttl 1m --timeout 1m --", wrapper.replace("NAME", &name));
+        Self::under(oarlock.command(&words.split_whitespace().collect::<Vec<_>>()), script)
+    }
+
+    fn under(mut wrapper: Command, script: &str) -> Self {
+        let folder = tempfile::tempdir().expect("there is space");
+        let log = fs::File::create(folder.path().join("log")).expect("the folder is ours");
+        wrapper.args(["bash", "-c", script]).current_dir(folder.path()).stdout(Stdio::null()).stderr(log);
+        Self { process: wrapper.spawn().expect("it is installed"), folder }
+    }
+
+    fn read(&self, file: &str) -> String {
+        fs::read_to_string(self.folder.path().join(file)).unwrap_or_default()
+    }
+
+    fn wait_for(&self, file: &str, text: &str) {
+        eventually_blocking(PATIENCE, &format!("{file} has {text:?}"), || self.read(file).contains(text));
+    }
+
+    fn signal(&self, signal: Signal) {
+        kill(Pid::from_raw(self.process.id() as i32), signal).expect("it is our child");
+    }
+
+    fn let_finish(&self) {
+        fs::write(self.folder.path().join("stop"), "").expect("the folder is ours");
+    }
+
+    /// Waits for the wrapper's end, and returns its exit code as a shell shows it.
+    fn code(&mut self) -> i32 {
+        eventually_blocking(PATIENCE, "the wrapper ends", || {
+            self.process.try_wait().expect("a child").is_some()
+        });
+        let status = self.process.wait().expect("a child");
+        status.code().or(status.signal().map(|signal| 128 + signal)).expect("it has ended")
+    }
+}
+
+impl Drop for WrappedScript {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{:?} printed: {}", std::thread::current().name(), self.read("log"));
+        }
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+/// Checks all wrappers side by side.
+async fn for_each_wrapper(check: impl Fn(&Oarlock, &str) + Sync) {
+    let cluster = Cluster::start(1, &[]).await;
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    std::thread::scope(|threads| {
+        for wrapper in WRAPPERS {
+            let thread = std::thread::Builder::new().name(wrapper.to_owned());
+            thread.spawn_scoped(threads, || check(&oarlock, wrapper)).expect("there are threads");
+        }
+    });
+}
+
+/// Runs a script under `flock`. Returns its exit code, and the file `out` as the next holder of the lock finds it.
+fn under_flock(script: &str) -> (i32, String) {
+    let mut flock = Command::new("flock");
+    flock.arg("lock");
+    let mut ran = WrappedScript::under(flock, script);
+    let code = ran.code();
+    let next = Command::new("flock").args(["lock", "cat", "out"]).current_dir(ran.folder.path()).output();
+    (code, String::from_utf8_lossy(&next.expect("it is installed").stdout).into_owned())
+}
+
+#[test]
+fn every_verb_with_a_command_is_listed() {
+    // The reference of the commands is generated from their help.
+    let mut verbs = Vec::new();
+    for page in fs::read_dir(oarlock_test_cluster::root().join("docs/commands")).expect("it exists").flatten()
+    {
+        let text = fs::read_to_string(page.path()).expect("a page");
+        let usages = text.lines().filter_map(|line| line.strip_prefix("Usage: oarlock "));
+        let with_command = usages.filter(|usage| usage.contains("-- <COMMAND>"));
+        verbs.extend(
+            with_command.map(|usage| usage.split(['[', '<']).next().unwrap_or_default().trim().to_owned()),
+        );
+    }
+
+    verbs.retain(|verb| verb != "lock run");
+    assert_eq!(verbs.len(), WRAPPERS.len(), "{verbs:?}");
+    assert!(verbs.iter().all(|verb| WRAPPERS.iter().any(|one| one.starts_with(verb))), "{verbs:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
+async fn scripts_leave_the_same_files_and_exit_codes_as_under_flock() {
+    let scripts = [
+        "seq 50000 | tee >(sleep 0.5; tail -n 1 >out) >/dev/null",
+        "(sleep 0.5; echo late >out) & exit 3",
+        "( (sleep 0.5; echo orphan >out) & ); true",
+        "set -o pipefail; yes | head -n 1 >out",
+    ];
+    let expected = scripts.map(under_flock);
+    assert!(expected.iter().all(|(_, out)| !out.is_empty()), "{expected:?}");
+
+    for_each_wrapper(|oarlock, wrapper| {
+        for (script, expected) in scripts.iter().zip(&expected) {
+            let mut ran = WrappedScript::start(oarlock, wrapper, "--grace 1m", script);
+            assert_eq!(&(ran.code(), ran.read("out")), expected, "{script}");
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn signals_to_reload_reach_a_command_that_handles_them() {
+    let script = format!("for name in HUP USR1 USR2; do trap \"echo SIG$name >>out\" $name; done; {WAIT}");
+    for_each_wrapper(|oarlock, wrapper| {
+        let mut running = WrappedScript::start(oarlock, wrapper, "", &script);
+        running.wait_for("ready", "\n");
+
+        let is_recorded = wrapper.starts_with("once") || wrapper.starts_with("queue");
+        for signal in [Signal::SIGUSR1, Signal::SIGUSR2, Signal::SIGHUP] {
+            running.signal(signal);
+            if signal != Signal::SIGHUP || !is_recorded {
+                running.wait_for("out", signal.as_str());
+            }
+        }
+
+        if is_recorded {
+            running.code();
+            assert!(!running.read("out").contains("SIGHUP"));
+        } else {
+            running.let_finish();
+            assert_eq!(running.code(), 0);
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
+async fn other_signals_stop_the_command_in_order() {
+    let script = format!("trap 'echo SIGTERM >out; exit 9' TERM; {WAIT}");
+    for_each_wrapper(|oarlock, wrapper| {
+        // A worker that has given its item back, and a member that has handed its shards over, have succeeded.
+        let code = if wrapper.starts_with("queue") || wrapper.starts_with("pool") { 0 } else { 9 };
+        for signal in [Signal::SIGTERM, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGHUP, Signal::SIGUSR1] {
+            let mut running = WrappedScript::start(oarlock, wrapper, "--grace 1m", &script);
+            running.wait_for("ready", "\n");
+            running.signal(signal);
+            let result = (running.code(), running.read("out"));
+            assert_eq!(result, (code, "SIGTERM\n".to_owned()), "{signal}");
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
+async fn a_run_ends_at_its_limit_and_leftovers_after_the_grace() {
+    for_each_wrapper(|oarlock, wrapper| {
+        let mut stubborn =
+            WrappedScript::start(oarlock, wrapper, "--max-time 1s --grace 1s", "trap '' TERM; sleep 600");
+        let mut leaving = WrappedScript::start(oarlock, wrapper, "--grace 1s", "sleep 600 & echo $! >out");
+        assert_eq!(stubborn.code(), 124);
+        assert_eq!(leaving.code(), 0);
+        assert!(leaving.read("log").contains("left running"));
+        assert!(!Path::new("/proc").join(leaving.read("out").trim()).exists());
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
+async fn a_long_grace_lasts_only_while_the_lock_is_held() {
+    let cluster = Cluster::start(1, &[]).await;
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    let script = format!("trap 'echo SIGTERM >out' TERM; {WAIT}");
+    let mut running = WrappedScript::start(&oarlock, "lock x", "--grace 1h", &script);
+    running.wait_for("ready", "\n");
+    running.signal(Signal::SIGTERM);
+    running.wait_for("out", "SIGTERM");
+
+    // The default would have killed it by now.
+    std::thread::sleep(Duration::from_millis(5500));
+    assert!(running.process.try_wait().expect("a child").is_none());
+    let log = running.read("log");
+    let claim = log.split("claim ").nth(1).and_then(|rest| rest.split(',').next()).expect("it is printed");
+    oarlock.text(&["lock", "revoke", "x", claim]);
+    assert_eq!(running.code(), 8);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_standby_survives_signals_to_reload() {
+    let cluster = Cluster::start(1, &[]).await;
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    let leader = WrappedScript::start(&oarlock, "elect run e", "", WAIT);
+    leader.wait_for("ready", "\n");
+    let standby = WrappedScript::start(&oarlock, "elect run e", "", WAIT);
+    standby.wait_for("log", "you are a candidate");
+
+    [Signal::SIGHUP, Signal::SIGUSR1].into_iter().for_each(|signal| standby.signal(signal));
+    leader.let_finish();
+    standby.wait_for("ready", "\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn jobs_wait_for_the_cluster_and_services_start_without_it() {
+    let mut cluster = Cluster::start(1, &[]).await;
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    oarlock.text(&["pool", "create", "p", "--slots", "1"]);
+    oarlock.text(&["queue", "put", "q", "x"]);
+    cluster.members[0].kill();
+    let start = |words: &str, script| {
+        WrappedScript::under(oarlock.command(&Vec::from_iter(words.split(' ').chain(["--"]))), script)
+    };
+
+    assert_eq!(start("once at-once", "true").code(), 6);
+    assert_eq!(start("once too-late --wait 1s", "true").code(), 6);
+    assert_eq!(start("service register no_name! 1", "true").code(), 2);
+    let mut jobs = [
+        "lock l --wait 2m",
+        "once o --wait 2m",
+        "semaphore s 1 --wait 2m",
+        "elect run e --wait 2m",
+        "queue run q --wait 2m",
+        "barrier enter d --size 1 --for 2m",
+        "barrier raise b --timeout 2m",
+        "ephemeral k v --timeout 2m",
+        "pool join p --instance i --timeout 2m",
+    ]
+    .map(|words| start(words, "echo ran >out"));
+    jobs.iter().for_each(|job| job.wait_for("log", "waiting for the cluster"));
+    let mut service = start("service register web 1 --port 80", WAIT);
+    service.wait_for("ready", "\n");
+
+    cluster.members[0].start();
+    for job in &mut jobs {
+        assert_eq!((job.code(), job.read("out")), (0, "ran\n".to_owned()));
+    }
+    let is_registered = || oarlock.run(&["service", "resolve", "web"]).out.contains("127.0.0.1:80");
+    eventually_blocking(PATIENCE, "it is registered", is_registered);
+    service.let_finish();
+    assert_eq!(service.code(), 0);
+    assert!(!is_registered());
+}
