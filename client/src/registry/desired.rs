@@ -25,6 +25,13 @@ impl DesiredRegistration {
         Self { number: 1, record, checks: vec![unknown; checks], health_override: None, leave: false }
     }
 
+    /// Begins with the worst result of an earlier registration's checks, and with its override.
+    pub(super) fn inherit_health(&mut self, earlier: Self) {
+        let worst = earlier.checks.into_iter().max_by_key(|result| result.health);
+        self.checks.fill(worst.unwrap_or_else(|| CheckResult::new(Health::Passing, "")));
+        self.health_override = earlier.health_override;
+    }
+
     /// Returns the record to write: with the worst health of all sources, and the reason that belongs to it.
     pub(super) fn record(&self) -> Instance {
         let own = CheckResult::new(self.record.health, self.record.health_reason.clone());

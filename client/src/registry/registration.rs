@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::task::{AbortHandle, JoinHandle};
 
 /// State of a registration.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,12 +50,21 @@ pub struct Register {
     checks: Vec<Check>,
     remove_after: Option<Duration>,
     target: Option<String>,
+    predecessor: Option<DesiredRegistration>,
 }
 
 impl Register {
     pub(super) fn new(source: SessionSource, service: &str, instance: &str, record: Instance) -> Self {
-        let (service, instance) = (service.to_owned(), instance.to_owned());
-        Self { source, service, instance, record, checks: Vec::new(), remove_after: None, target: None }
+        Self {
+            source,
+            service: service.to_owned(),
+            instance: instance.to_owned(),
+            record,
+            checks: Vec::new(),
+            remove_after: None,
+            target: None,
+            predecessor: None,
+        }
     }
 
     /// Sets how long the cluster waits for a sign of life of this process before it removes the instance.
@@ -84,6 +93,14 @@ impl Register {
     /// only while the name points at it. The caller needs permission to read the name's key.
     pub fn target(mut self, target: impl Into<String>) -> Self {
         self.target = Some(target.into());
+        self
+    }
+
+    /// Changes a registered instance without a gap: until its own checks have results, this registration has the health
+    /// of the earlier one, and it keeps an operator's override. Keep the earlier one until it has
+    /// [ended](RegistrationState::Ended), which happens when this one has taken the record over.
+    pub fn succeeding(mut self, earlier: &Registration) -> Self {
+        self.predecessor = Some(earlier.desired.borrow().clone());
         self
     }
 
@@ -119,7 +136,11 @@ impl Register {
     /// [`Error::Invalid`] for invalid names, addresses and checks.
     pub fn start_in_background(self) -> Result<Registration> {
         self.validate()?;
-        let desired = Arc::new(watch::Sender::new(DesiredRegistration::new(self.record, self.checks.len())));
+        let mut desired = DesiredRegistration::new(self.record, self.checks.len());
+        if let Some(predecessor) = self.predecessor {
+            desired.inherit_health(predecessor);
+        }
+        let desired = Arc::new(watch::Sender::new(desired));
         let reports = Arc::new(watch::Sender::new(None));
         let (status, state) = watch::channel(RegistrationStatus::pending("it is being registered"));
         let deadline = self.source.client().inner.options.deadline;
@@ -139,7 +160,12 @@ impl Register {
             reports.clone(),
             status,
         );
-        tokio::spawn(task.run());
+        // Nobody would read the results of checks after the registration's end.
+        let probes: Vec<_> = checks.iter().map(JoinHandle::abort_handle).collect();
+        tokio::spawn(async move {
+            task.run().await;
+            probes.iter().for_each(AbortHandle::abort);
+        });
         let (service, instance) = (self.service, self.instance);
         Ok(Registration { service, instance, desired, reports, state, checks, deadline })
     }

@@ -1,5 +1,6 @@
 //! Tests of the command line with real members: its output, the locks that it holds, and the processes that it starts.
 
+mod agent_reload;
 mod answers;
 mod atomic;
 mod bench;

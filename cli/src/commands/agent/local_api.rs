@@ -8,6 +8,7 @@
 //! Every program that reaches this address may use it. Web pages could reach it through a browser on this
 //! machine, so their requests are refused.
 
+use super::services::Registrations;
 use super::state_json;
 use crate::error::CommandError;
 use axum::Router;
@@ -24,8 +25,6 @@ use std::sync::Arc;
 
 /// Longest reason, in bytes.
 const REASON_BYTES_MAX: usize = 4096;
-
-type Registrations = Arc<[Registration]>;
 
 /// Serves until the listener fails. Without an address, serves nothing and waits for ever.
 pub(super) async fn serve(at: Option<SocketAddr>, routes: Router) -> Result<(), CommandError> {
@@ -69,7 +68,7 @@ fn is_of_page(headers: &HeaderMap) -> bool {
 }
 
 async fn list(State(registrations): State<Registrations>) -> Json<Value> {
-    let document = |registration: &Registration| {
+    let document = |registration: &Arc<Registration>| {
         let record = registration.record();
         let mut document = state_json(&registration.state());
         document["service"] = json!(registration.service());
@@ -78,7 +77,7 @@ async fn list(State(registrations): State<Registrations>) -> Json<Value> {
         document["health_reason"] = json!(record.health_reason);
         document
     };
-    Json(registrations.iter().map(document).collect())
+    Json(registrations.borrow().iter().map(document).collect())
 }
 
 async fn report(
@@ -95,8 +94,8 @@ async fn report(
             return Err((StatusCode::BAD_REQUEST, why));
         }
     };
-    let named = |one: &&Registration| one.service() == service && one.instance() == instance;
-    let Some(registration) = registrations.iter().find(named) else {
+    let named = |one: &&Arc<Registration>| one.service() == service && one.instance() == instance;
+    let Some(registration) = registrations.borrow().iter().find(named).cloned() else {
         let why = format!("this agent does not keep {service}/{instance}\n");
         return Err((StatusCode::NOT_FOUND, why));
     };

@@ -6,6 +6,7 @@ mod journal;
 mod monitor;
 mod offline;
 mod outbox;
+mod reload;
 mod replica;
 mod resource_check;
 mod shim;
@@ -25,6 +26,7 @@ use crate::args::CheckTlsArgs;
 use crate::error::CommandError;
 use crate::{text, toml_file};
 use oarlock_client::registry::{Check, Instance};
+use reload::FixedSettings;
 use resource_check::resource_check;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,6 +88,9 @@ pub struct Config {
     /// The settings as `--check` prints them, without secrets.
     #[serde(skip)]
     pub in_effect: toml::Table,
+    /// The settings that a reload does not apply, as they are written.
+    #[serde(skip)]
+    fixed: FixedSettings,
 }
 
 /// A database that takes part in transactions.
@@ -176,6 +181,7 @@ impl Config {
     fn parse(text: &str) -> Result<Self, String> {
         let mut config: Self = toml_file::parse(text, &USER_TABLES)?;
         config.in_effect = toml_file::parse(text, &USER_TABLES)?;
+        config.fixed = FixedSettings::of(&config.in_effect);
         in_effect::hide_secrets(&mut config.in_effect);
         for (name, time) in [("session_timeout", config.session_timeout), ("drain", config.drain)] {
             config.in_effect.insert(name.to_owned(), humantime::format_duration(time).to_string().into());
