@@ -4,27 +4,31 @@
 //! program and leave a session behind that nobody uses.
 
 use crate::error::CommandError;
-use std::sync::Arc;
+use nix::sys::signal::Signal;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{self, SignalKind};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// Signals that end a process by default, without those that report a fault in it.
-const ENDING_SIGNALS: [libc::c_int; 12] = [
-    libc::SIGHUP,
-    libc::SIGINT,
-    libc::SIGQUIT,
-    libc::SIGTERM,
-    libc::SIGUSR1,
-    libc::SIGUSR2,
-    libc::SIGALRM,
-    libc::SIGVTALRM,
-    libc::SIGPROF,
-    libc::SIGXCPU,
-    libc::SIGIO,
-    libc::SIGPWR,
+pub const ENDING_SIGNALS: &[Signal] = &[
+    Signal::SIGHUP,
+    Signal::SIGINT,
+    Signal::SIGQUIT,
+    Signal::SIGTERM,
+    Signal::SIGUSR1,
+    Signal::SIGUSR2,
+    Signal::SIGALRM,
+    Signal::SIGVTALRM,
+    Signal::SIGPROF,
+    Signal::SIGXCPU,
+    Signal::SIGIO,
+    #[cfg(target_os = "linux")]
+    Signal::SIGPWR,
 ];
+/// Signals that tell a daemon to read its settings again, or to reopen its log.
+pub const RELOAD_SIGNALS: [Signal; 3] = [Signal::SIGHUP, Signal::SIGUSR1, Signal::SIGUSR2];
 /// Signals within this time count as one: a closed terminal and its shell both send one.
 const SAME_REQUEST: Duration = Duration::from_millis(50);
 /// Time from the second signal to the end of this program, whatever it still waits for.
@@ -36,6 +40,32 @@ const EXIT_CODE: i32 = 130;
 #[derive(Clone)]
 pub struct StopSignal {
     count: watch::Receiver<u32>,
+    diversions: Arc<Mutex<Vec<SignalHandler>>>,
+}
+
+/// A function that gets a signal, and returns whether it has dealt with it. If not, the signal ends this program.
+type SignalHandler = Box<dyn Fn(Signal) -> bool + Send>;
+
+/// Keeps a handler of [`StopSignal::divert`] in effect.
+pub struct SignalDiversion(Arc<Mutex<Vec<SignalHandler>>>);
+
+impl Drop for SignalDiversion {
+    fn drop(&mut self) {
+        locked(&self.0).pop();
+    }
+}
+
+/// The requests to reload that a daemon has received.
+pub struct ReloadSignal {
+    hangups: unix::Signal,
+    _diversion: SignalDiversion,
+}
+
+impl ReloadSignal {
+    /// Completes at the next SIGHUP, or at once if one has arrived since the last call.
+    pub async fn requested(&mut self) {
+        self.hangups.recv().await;
+    }
 }
 
 impl StopSignal {
@@ -61,29 +91,50 @@ impl StopSignal {
     /// The signal handlers cannot be installed.
     pub fn listen_without_exit() -> Result<Self, CommandError> {
         let (sender, count) = watch::channel(0);
-        let sender = Arc::new(sender);
-        let last = Arc::new(std::sync::Mutex::new(None::<Instant>));
-        for number in ENDING_SIGNALS {
+        let stop = Self { count, diversions: Arc::default() };
+        let last_request = Arc::new(Mutex::new(None::<Instant>));
+        let had_terminal = has_terminal();
+
+        for &signal in ENDING_SIGNALS {
             // `nohup` had this signal ignored, so that this program survives the terminal.
-            if number == libc::SIGHUP && is_ignored(number) {
+            if signal == Signal::SIGHUP && is_ignored(signal) {
                 continue;
             }
-            let mut heard = signal(SignalKind::from_raw(number))
-                .map_err(|error| CommandError::Local(format!("cannot listen to signals: {error}")))?;
-            let (sender, last) = (sender.clone(), last.clone());
+            let mut heard = listen_to(signal)?;
+            let sender = sender.clone();
+            let last_request = last_request.clone();
+            let stop = stop.clone();
             tokio::spawn(async move {
                 while heard.recv().await.is_some() {
-                    // Nothing panics while this lock is held.
-                    let mut last = last.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-                    let is_news =
-                        last.replace(Instant::now()).is_none_or(|last| last.elapsed() > SAME_REQUEST);
-                    if is_news {
-                        sender.send_modify(|count| *count += 1);
+                    let is_hangup = signal == Signal::SIGHUP && had_terminal && has_lost_terminal().await;
+                    if !is_hangup && locked(&stop.diversions).last().is_some_and(|handler| handler(signal)) {
+                        continue;
+                    }
+                    let before = locked(&last_request).replace(Instant::now());
+                    if before.is_none_or(|before| before.elapsed() > SAME_REQUEST) {
+                        // Further signals that a closed terminal has caused are the same request.
+                        sender.send_modify(|count| *count += u32::from(!is_hangup || *count == 0));
                     }
                 }
             });
         }
-        Ok(Self { count })
+        Ok(stop)
+    }
+
+    /// Like [`listen`](Self::listen), but SIGHUP asks for a reload, unless it comes from a closed terminal.
+    ///
+    /// # Errors
+    /// The signal handlers cannot be installed.
+    pub fn listen_as_daemon() -> Result<(Self, ReloadSignal), CommandError> {
+        let stop = Self::listen()?;
+        let diversion = stop.divert(|signal| signal == Signal::SIGHUP);
+        Ok((stop, ReloadSignal { hangups: listen_to(Signal::SIGHUP)?, _diversion: diversion }))
+    }
+
+    /// Lets `handler` see each signal first. Only the latest diversion applies, and it must be dropped first.
+    pub fn divert(&self, handler: impl Fn(Signal) -> bool + Send + 'static) -> SignalDiversion {
+        locked(&self.diversions).push(Box::new(handler));
+        SignalDiversion(self.diversions.clone())
     }
 
     /// True once this program was told to end.
@@ -122,26 +173,33 @@ impl StopSignal {
     }
 }
 
+fn listen_to(signal: Signal) -> Result<unix::Signal, CommandError> {
+    unix::signal(SignalKind::from_raw(signal as libc::c_int))
+        .map_err(|error| CommandError::Local(format!("cannot listen to signals: {error}")))
+}
+
+fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    // Nothing panics while these locks are held.
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn has_terminal() -> bool {
+    std::fs::File::open("/dev/tty").is_ok()
+}
+
+async fn has_lost_terminal() -> bool {
+    // The kernel sends the signal first, and then takes the terminal away.
+    tokio::time::sleep(SAME_REQUEST).await;
+    !has_terminal()
+}
+
 /// True if this process was started with a signal ignored.
-pub fn is_ignored(signal: libc::c_int) -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    ignores(&status, signal)
-}
-
-fn ignores(status: &str, signal: libc::c_int) -> bool {
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
-    mask >> (signal - 1) & 1 == 1
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_ignored_signal_is_known_by_its_bit() {
-        let status = "Name:\tx\nSigIgn:\t0000000000001001\nSigCgt:\t0000000000000002\n";
-        assert!(ignores(status, libc::SIGHUP) && ignores(status, libc::SIGPIPE));
-        assert!(!ignores(status, libc::SIGINT) && !ignores("", libc::SIGHUP));
+#[expect(unsafe_code, reason = "the standard library cannot read the action of a signal")]
+pub fn is_ignored(signal: Signal) -> bool {
+    // SAFETY: zeros are a valid `sigaction`, and without a new action the call only writes into this one.
+    unsafe {
+        let mut action: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(signal as libc::c_int, std::ptr::null(), &raw mut action) == 0
+            && action.sa_sigaction == libc::SIG_IGN
     }
 }

@@ -100,10 +100,11 @@ fn run(socket: RawFd, command: &[OsString]) -> Result<u8, Error> {
 async fn keep(socket: RawFd, command: &[OsString]) -> Result<u8, Error> {
     let mut orders = adopt_socket(socket)?;
     // The terminal sends these signals to the command, too. This process must outlive it.
-    let outlived = [libc::SIGINT, libc::SIGQUIT, libc::SIGHUP, libc::SIGTSTP];
+    let outlived = [Signal::SIGINT, Signal::SIGQUIT, Signal::SIGHUP, Signal::SIGTSTP];
     let outlived = outlived.into_iter().filter(|signal| !is_ignored(*signal));
-    let _handlers =
-        outlived.map(|number| signal(SignalKind::from_raw(number))).collect::<Result<Vec<_>, _>>()?;
+    let _handlers = outlived
+        .map(|number| signal(SignalKind::from_raw(number as libc::c_int)))
+        .collect::<Result<Vec<_>, _>>()?;
     let mut terminated = signal(SignalKind::terminate())?;
     let mut children = signal(SignalKind::child())?;
     let child = match spawn(command) {
