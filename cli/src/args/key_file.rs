@@ -32,7 +32,8 @@ pub struct ImportArgs {
     pub from_prefix: Option<String>,
     /// Delete the keys below the prefix that the file lacks.
     ///
-    /// Keys with a session or a time to live stay. A file without keys or without a prefix is refused.
+    /// Keys with a session or a time to live stay. A file without keys or without a prefix is refused, and so
+    /// is an import that would delete other applications' keys, as `--prefix /` or `--prefix /prod` can.
     #[arg(long)]
     pub prune: bool,
     /// Show what would change, and change nothing.

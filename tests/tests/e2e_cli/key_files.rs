@@ -170,6 +170,56 @@ async fn a_file_with_a_fault_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pruning_never_deletes_the_keys_of_other_applications() {
+    let (cluster, _oarlock, client) = start().await;
+    for key in ["/app/old", "/billing/rate", "/node1", "/node3", "/prod-eu/a", "/prod/old", "/products/7"] {
+        client.put(key, "1").await.expect("it is written");
+    }
+    let of_consul = |keys: &[&str]| {
+        Value::from_iter(keys.iter().map(|key| json!({ "key": key, "flags": 0, "value": "" }))).to_string()
+    };
+    let exported = |prefix: &str, key: &str| {
+        json!({ "oarlock_export": 1, "prefix": prefix, "keys": [{ "key": key, "value": "1" }] }).to_string()
+    };
+    let prune = |file: &str, flags: &str| {
+        import(&cluster, file, &Vec::from_iter(flags.split(' ').chain(["--prune"])))
+    };
+    let app = of_consul(&["app/", "app/port"]);
+    let stage = exported("/stage", "/stage/a");
+
+    let before = contents(&client, "").await;
+    for (file, flags, advice) in [
+        (&app, "--prefix /", "--from-prefix app/ --prefix /app/."),
+        (&app, "--prefix /app/", "--from-prefix app/ --prefix /app/."),
+        (&app, "--from-prefix app/ --prefix /", "delete /app/old, but the file has no key in that folder"),
+        (&of_consul(&["app/a", "apple/a"]), "--prefix /", "delete /billing/rate"),
+        (&stage, "--prefix /prod", "--from-prefix /stage/ --prefix /prod/."),
+        (&exported("/prod", "/prod/a"), "--dry-run", "delete /prod-eu/a"),
+    ] {
+        let refused = prune(file, flags);
+        assert!(refused.code == USAGE && refused.err.contains(advice), "{flags}: {refused:?}");
+    }
+    assert_eq!(contents(&client, "").await, before);
+
+    // The advised flags work, and so do imports that can only mean what they do.
+    for (file, flags, deleted) in [
+        (&app, "--from-prefix app/ --prefix /app/", "/app/old"),
+        (&stage, "--from-prefix /stage/ --prefix /prod/", "/prod/old"),
+        (&exported("/node", "/node1"), "--prefix /node", "/node3"),
+        (&exported("/stage", "/stage/b"), "--prefix /billing", "/billing/rate"),
+        (&of_consul(&["a/1", "b/1"]), "--prefix /app/", "/app/port"),
+    ] {
+        let pruned = prune(file, flags);
+        assert!(
+            pruned.code == 0 && pruned.out.contains(&format!("delete  {deleted}\n")),
+            "{flags}: {pruned:?}"
+        );
+    }
+    let repeated = import(&cluster, &app, &["--prefix", "/app/"]).err;
+    assert!(repeated.contains("becomes /app/app/") && repeated.contains("folders become"), "{repeated}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_of_sessions_and_own_records_are_left_alone() {
     let (cluster, oarlock, _client) = start().await;
     for key in ["/changed", "/gone", "/oarlock/once/a", "/same", "/taken"] {

@@ -1,12 +1,14 @@
 //! Differences between a file and the cluster, and the checks that the cluster will accept them.
 
 use super::KEY_BYTES_MAX;
+use super::prune::PruneScope;
 use super::rename::PrefixReplacement;
 use super::sort::SortedFileKeys;
 use crate::args::ImportArgs;
 use crate::commands::bulk_write::{self, PlannedWrite, StoredWrites, WriteRecorder, temporary_file_error};
 use crate::error::CommandError;
 use crate::output::{self, escaped_line, say};
+use bytes::Bytes;
 use futures::stream::{self, LocalBoxStream};
 use futures::{StreamExt, TryStreamExt};
 use indicatif::ProgressBar;
@@ -139,32 +141,36 @@ impl<'a> ImportPlanner<'a> {
     pub async fn plan(
         mut self,
         keys: SortedFileKeys,
+        scope: &PruneScope,
         refused: impl Fn(String) -> CommandError,
     ) -> Result<ImportPlan, CommandError> {
         self.bar.set_length(keys.count);
         let mut records = self.present_keys(&keys).map_err(&refused)?;
         let mut next_record = records.try_next().await?;
-        let mut previous_key = None;
+        let mut previous_key: Option<Bytes> = None;
         for write in keys.writes {
             let write = write.map_err(temporary_file_error)?;
-            if previous_key.replace(write.key.clone()).is_some_and(|previous| previous == write.key) {
+            let key = self.replacement.apply(&write.key).map_err(&refused)?;
+            if previous_key.as_ref() == Some(&key) {
                 return Err(refused(format!("it has the key {} twice", escaped_line(&write.key))));
             }
-            let key = self.replacement.apply(&write.key).map_err(&refused)?;
             let mut present = None;
             while let Some(record) = next_record.take_if(|record| record.key <= key) {
                 next_record = records.try_next().await?;
                 if record.key == key {
                     present = Some(record);
                 } else {
-                    self.plan_key_of_cluster(record).await?;
+                    let in_scope = scope.check(&record.key, [previous_key.as_deref(), Some(&key)]);
+                    self.plan_key_of_cluster(record, in_scope.map_err(&refused)).await?;
                 }
             }
+            previous_key = Some(key.clone());
             self.plan_key_of_file(PlannedWrite { key, ..write }, present).await?;
             self.bar.inc(1);
         }
         while let Some(record) = next_record {
-            self.plan_key_of_cluster(record).await?;
+            let in_scope = scope.check(&record.key, [previous_key.as_deref(), None]);
+            self.plan_key_of_cluster(record, in_scope.map_err(&refused)).await?;
             next_record = records.try_next().await?;
         }
         self.check_permissions().await?;
@@ -213,8 +219,13 @@ impl<'a> ImportPlanner<'a> {
         Ok(())
     }
 
-    /// Decides about a key that the file lacks. What an export leaves out is never pruned.
-    async fn plan_key_of_cluster(&mut self, record: KeyValue) -> Result<(), CommandError> {
+    /// Decides about a key that the file lacks. What an export leaves out is never pruned, so `in_scope` counts
+    /// only for other keys.
+    async fn plan_key_of_cluster(
+        &mut self,
+        record: KeyValue,
+        in_scope: Result<(), CommandError>,
+    ) -> Result<(), CommandError> {
         if !self.args.prune || self.is_own_record(&record.key) {
             return Ok(());
         }
@@ -222,6 +233,7 @@ impl<'a> ImportPlanner<'a> {
             self.skip(&record.key, OWNED);
             return Ok(());
         }
+        in_scope?;
         let KeyValue { key, mod_revision, .. } = record;
         self.add(PlannedWrite { key, mod_revision, value: None, expires: false }).await
     }

@@ -2,6 +2,7 @@
 
 use super::changes::{ImportCounts, ImportPlan, ImportPlanner, KeyActionPrinter};
 use super::parse::{self, KeyFile};
+use super::prune::PruneScope;
 use super::rename::PrefixReplacement;
 use crate::args::{CommonArgs, ImportArgs};
 use crate::commands::bulk_write::{
@@ -28,11 +29,13 @@ pub async fn run(common: &CommonArgs, args: ImportArgs) -> ExitResult {
         check_pruning(&file, &replacement).map_err(refused)?;
     }
     warn_of_losses(&file);
+    replacement.warn_of_repeated_folder(&file);
     let undo_prefix = undo_prefix(&file, &replacement);
+    let scope = PruneScope::of(&file, &replacement);
     let client = common.connect().await?;
     let mut printer = KeyActionPrinter::new(common.is_json());
     let planner = ImportPlanner::new(&client, &args, &replacement, &mut printer)?;
-    let plan = planner.plan(file.keys, refused).await?;
+    let plan = planner.plan(file.keys, &scope, refused).await?;
     let planned = plan.counts;
     let mut done = ImportCounts { create: 0, update: 0, delete: 0, ..planned };
     let mut progress = WriteProgress::default();
@@ -109,6 +112,10 @@ fn warn_of_losses(file: &KeyFile) {
     }
     if file.facts.with_flags > 0 {
         eprintln!("warning: Oarlock does not store Consul's flags of {}", keys_text(file.facts.with_flags));
+    }
+    if file.facts.folders > 0 {
+        let folders = keys_text(file.facts.folders);
+        eprintln!("note: Consul's folders become empty keys that end with a slash: {folders}");
     }
     if file.facts.is_partial {
         eprintln!("warning: etcd had more keys than the file has");

@@ -11,13 +11,14 @@
 //! ```
 //!
 //! An import reads the file ([`encoding`], [`parse`]), sorts its keys on disk ([`sort`]), gives them their new names
-//! ([`rename`]), and compares them with the cluster's ([`changes`]). Only then does it write.
+//! ([`rename`]), and compares them with the cluster's ([`changes`], [`prune`]). Only then does it write.
 
 mod changes;
 mod encoding;
 pub mod export;
 pub mod import;
 mod parse;
+mod prune;
 mod rename;
 mod sort;
 

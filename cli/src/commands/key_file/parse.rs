@@ -38,6 +38,8 @@ pub struct KeyFileFacts {
     pub with_lease: u64,
     /// Number of Consul's keys whose flags are dropped.
     pub with_flags: u64,
+    /// Number of Consul's folders: keys that end with a slash, and have no value.
+    pub folders: u64,
 }
 
 /// Reads a whole file. `name` is for messages.
@@ -175,6 +177,7 @@ impl KeyFileParser<'_> {
                 .to_owned());
         };
         self.facts.with_flags += u64::from(flags != 0);
+        self.facts.folders += u64::from(key.ends_with('/') && value.is_empty());
         self.add(key.into_bytes(), decode("value", &value)?)
     }
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 /// Replacement of one prefix by another. It keeps the order of keys.
 pub struct PrefixReplacement {
     /// Prefix of all keys in the file.
-    from: String,
+    pub from: String,
     /// Prefix of all keys in the cluster.
     pub to: String,
 }
@@ -60,6 +60,18 @@ impl PrefixReplacement {
             ));
         }
         Ok(Self { from, to })
+    }
+
+    /// Warns if the folder of a Consul's keys is also the end of the new prefix, as in `/app/app/port`.
+    pub fn warn_of_repeated_folder(&self, file: &KeyFile) {
+        let Some((lowest, highest)) = &file.keys.bounds else { return };
+        let folder = format!("{}/", self.to.trim_end_matches('/').rsplit('/').next().unwrap_or_default());
+        let is_repeated = [lowest, highest].iter().all(|key| key.starts_with(folder.as_bytes()));
+        if self.from.is_empty() && self.to.len() > 1 && is_repeated {
+            let key = escaped_line(lowest);
+            let folder = shell_word(&folder);
+            eprintln!("warning: {key} becomes {}{key}. To avoid that, add --from-prefix {folder}", self.to);
+        }
     }
 
     /// Returns the name in the cluster for a key of the file.
