@@ -90,6 +90,14 @@ groups:
           description: Run `oarlock doctor` for the cause and the remedy.
           runbook_url: file:///usr/share/doc/oarlock/docs/monitoring.md#alerts
 
+      - alert: OarlockRenderFailing
+        expr: oarlock_render_failing_seconds > 300
+        labels: {severity: warning, finding: render-failing}
+        annotations:
+          summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: A rendered file has not been updated or reloaded for five minutes"
+          description: Run `oarlock doctor` for the cause and the remedy.
+          runbook_url: file:///usr/share/doc/oarlock/docs/guides/config-files.md#when-something-fails
+
       - alert: OarlockNoMajority
         expr: oarlock_standard:findings{code="no-majority"} > 0
         labels: {severity: critical, finding: no-majority}

@@ -174,6 +174,18 @@ tests:
       - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="peers-apart", severity="at-risk"}', value: 1}]}
       - *silent
 
+  - name: render-failing
+    interval: 1m
+    input_series:
+      - {series: 'oarlock_render_failing_seconds{instance="web1", step="update"}', values: 0 250 310 0}
+    promql_expr_test:
+      - {eval_time: 1m, expr: ALERTS, exp_samples: []}
+      - eval_time: 2m
+        expr: count by (alertname, severity, instance) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="render-failing", severity="at-risk", instance="web1"}', value: 1}
+      - {eval_time: 3m, expr: ALERTS, exp_samples: []}
+
   - name: archiver-failing
     interval: 1m
     input_series:

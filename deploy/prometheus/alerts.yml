@@ -87,6 +87,13 @@ groups:
           summary: An archiver is down, or its archive is more than a minute old
           manual: docs/monitoring.md#alerts
 
+      - alert: render-failing
+        expr: oarlock_render_failing_seconds > 300
+        labels: {severity: at-risk}
+        annotations:
+          summary: A rendered file has not been updated or reloaded for five minutes
+          manual: docs/guides/config-files.md#when-something-fails
+
       - alert: no-majority
         expr: oarlock:findings{code="no-majority"} > 0
         labels: {severity: broken}

@@ -110,6 +110,8 @@ def alerts() -> list[Alert]:
               "findings.md#what-is-not-checked", "5m"),
         Alert("archiver-failing", "at-risk", "An archiver is down, or its archive is more than a minute old",
               ARCHIVER_FAILING, "monitoring.md#alerts", "1m"),
+        Alert("render-failing", "at-risk", "A rendered file has not been updated or reloaded for five minutes",
+              "oarlock_render_failing_seconds > 300", "guides/config-files.md#when-something-fails"),
     ]
     for name, severity, summary in re.findall(r'^    \w+ = "(.+?)", (\w+), "(.+)";$', CODES.read_text(), re.MULTILINE):
         summary = summary.replace("{member}", '{{ or $labels.member "the cluster" }}')

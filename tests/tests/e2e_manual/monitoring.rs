@@ -39,7 +39,7 @@ fn every_finding_has_an_alert_with_a_test() {
     let names = alerts.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
     assert_eq!(
         names
-            .filter(|name| !["no-answer", "unchecked", "archiver-failing"].contains(name))
+            .filter(|name| !["no-answer", "unchecked", "archiver-failing", "render-failing"].contains(name))
             .collect::<Vec<_>>(),
         expected(|code| code.name().into())
     );
@@ -113,14 +113,16 @@ fn metrics_in(query: &str) -> Vec<&str> {
     metrics
 }
 
-/// Returns the metrics of a query that no member or archiver serves. Another test checks `docs/metrics.md`.
+/// Returns the metrics of a query that no member, archiver or `render` serves. Another test checks `docs/metrics.md`.
 fn unknown_metrics(query: &str) -> Vec<String> {
     let page = read("docs/metrics.md");
     let section = page.split("\n## ").find(|section| section.starts_with("Metrics of a member"));
     let alerts = read(ALERTS);
     let recorded = alerts.lines().filter_map(|line| line.trim().strip_prefix("- record: "));
-    let mut known: BTreeSet<String> =
-        recorded.chain(["up", "oarlock_archive_age_seconds"]).map(str::to_owned).collect();
+    let mut known: BTreeSet<String> = recorded
+        .chain(["up", "oarlock_archive_age_seconds", "oarlock_render_failing_seconds"])
+        .map(str::to_owned)
+        .collect();
     for row in section.expect("the page has it").lines().filter_map(|line| line.strip_prefix("| `")) {
         let (name, rest) = row.split_once("` | ").expect("a name and a type");
         let endings: &[&str] =

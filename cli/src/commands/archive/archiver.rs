@@ -103,7 +103,7 @@ impl FailureLog {
 /// Archives until a signal, or until no member can ever feed this archive.
 pub async fn run(common: &CommonArgs, args: ArchiveRunArgs) -> Result<(), CommandError> {
     let stop = StopSignal::listen()?;
-    let listener = metrics::bind(args.metrics_listen.as_deref()).await?;
+    let listener = crate::metrics::bind(args.metrics_listen.as_deref()).await?;
     // A wrong address or login must not leave a directory. An existing archive waits for its cluster instead.
     if !args.to.exists() {
         follow::probe(common).await?;
@@ -131,7 +131,8 @@ pub async fn run(common: &CommonArgs, args: ArchiveRunArgs) -> Result<(), Comman
     let mut running_upkeep = upkeep.clone().lock_owned().await;
     tasks.spawn(async move { running_upkeep.run().await });
     if let Some(listener) = listener {
-        tasks.spawn(metrics::serve(listener, archiver.clone()).map(task_ended));
+        let archiver = archiver.clone();
+        tasks.spawn(crate::metrics::serve(listener, move || metrics::collect(&archiver)).map(task_ended));
     }
     let ended = tokio::select! {
         error = follow::run(common, &archiver) => Err(error),

@@ -101,6 +101,7 @@ pub fn template_value(document: serde_json::Value) -> Value {
     }
 }
 
-fn invalid(message: String) -> Error {
+/// Creates the error for a wrong use of a filter or a function.
+pub fn invalid(message: String) -> Error {
     Error::new(ErrorKind::InvalidOperation, message)
 }

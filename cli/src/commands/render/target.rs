@@ -1,13 +1,14 @@
 //! Checks and replaces the rendered file, and reloads the program that uses it.
 
+use super::attributes::{FileAttributes, set_mode};
 use crate::args::RenderArgs;
 use crate::error::CommandError;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use std::ffi::OsString;
 use std::fs::{self, File, Metadata};
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -26,6 +27,10 @@ pub struct TargetFile {
     path: PathBuf,
     check: Option<String>,
     reload: Option<String>,
+    /// The mode of `--mode`.
+    mode: Option<u32>,
+    /// The attributes that the file had when it was last seen. A file that somebody deletes gets them back.
+    attributes: Option<FileAttributes>,
 }
 
 impl TargetFile {
@@ -43,13 +48,18 @@ impl TargetFile {
                 return Err(CommandError::Usage(format!("{path} is the template itself")));
             }
         }
-        if args.check.as_ref().is_some_and(|check| !check.contains(NEW_FILE_VARIABLE)) {
+        // The systemd unit passes empty commands for those that are not set.
+        let check = args.check.clone().filter(|check| !check.is_empty());
+        let reload = args.reload.clone().filter(|reload| !reload.is_empty());
+        if check.as_ref().is_some_and(|check| !check.contains(NEW_FILE_VARIABLE)) {
             eprintln!(
                 "warning: the check runs while {path} is still the old file. It must read \"${NEW_FILE_VARIABLE}\"; \
                  put the command in single quotes"
             );
         }
-        Ok(Self { path: args.to.clone(), check: args.check.clone(), reload: args.reload.clone() })
+        // The first rendering may have to wait long for the cluster. It reports a file that cannot be read.
+        let attributes = File::open(&args.to).and_then(|file| FileAttributes::of(&file)).ok();
+        Ok(Self { path: args.to.clone(), check, reload, mode: args.mode, attributes })
     }
 
     /// The path as the user gave it.
@@ -58,15 +68,12 @@ impl TargetFile {
     }
 
     /// Replaces the file if its content differs and the check passes. Returns whether it did.
-    pub async fn replace(&self, content: &[u8]) -> Result<bool, CommandError> {
+    pub async fn replace(&mut self, content: &[u8]) -> Result<bool, CommandError> {
         let path = self.real_path()?;
-        let old = match fs::read(&path) {
-            Ok(old) if old == content => return Ok(false),
-            Ok(_) => Some(fs::metadata(&path).map_err(|error| CommandError::local("read", &path, error))?),
-            Err(error) if error.kind() == ErrorKind::NotFound => None,
-            Err(error) => return Err(CommandError::local("read", &path, error)),
-        };
-        let new = write_beside(&path, content, old.as_ref())?;
+        if self.inspect(&path, content)? {
+            return Ok(false);
+        }
+        let new = self.write_beside(&path, content)?;
         if let Some(check) = &self.check {
             let checked = run_shell(shell(check).env(NEW_FILE_VARIABLE, &*new)).await;
             checked.map_err(|reason| CommandError::ConditionFailed(format!("the check {reason}")))?;
@@ -87,6 +94,56 @@ impl TargetFile {
             _ => CommandError::local("replace", &path, failed.error),
         })?;
         Ok(true)
+    }
+
+    /// Returns true if the file has this content already. Remembers its attributes, and corrects its mode.
+    fn inspect(&mut self, path: &Path, content: &[u8]) -> Result<bool, CommandError> {
+        let cannot_read = |error: io::Error| CommandError::local("read", path, error);
+        let mut file = match File::open(path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
+            opened => opened.map_err(cannot_read)?,
+        };
+        let mut old = Vec::new();
+        file.read_to_end(&mut old).map_err(cannot_read)?;
+        let attributes = self.attributes.insert(FileAttributes::of(&file).map_err(cannot_read)?);
+
+        let is_equal = old == content;
+        if let Some(mode) = self.mode
+            && is_equal
+            && mode != attributes.mode
+        {
+            set_mode(&file, path, mode)?;
+        }
+        Ok(is_equal)
+    }
+
+    /// Writes a temporary file in the directory of `path`, with the attributes of the old file.
+    fn write_beside(&self, path: &Path, content: &[u8]) -> Result<TempPath, CommandError> {
+        // Checks such as `systemd-analyze verify` choose the format by the extension. Without a check it is left out,
+        // because some programs load every file with that extension, even a hidden one.
+        let mut suffix = OsString::from(".new");
+        if let Some(extension) = self.path.extension().filter(|_| self.check.is_some()) {
+            suffix.push(".");
+            suffix.push(extension);
+        }
+
+        // Nobody else may open the file before it has its mode, because it may hold secrets.
+        let first_mode = if self.attributes.is_some() || self.mode.is_some() { 0o600 } else { 0o666 };
+        let create = |path: &Path| File::options().write(true).create_new(true).mode(first_mode).open(path);
+        let directory = path.parent().unwrap_or(path);
+        let cannot_write = |error: io::Error| CommandError::local("write a file in", directory, error);
+        let name = hidden_name(path);
+        let created = tempfile::Builder::new().prefix(&name).suffix(&suffix).make_in(directory, create);
+        let (mut file, new) = created.map_err(cannot_write)?.into_parts();
+        file.write_all(content).map_err(cannot_write)?;
+
+        match (&self.attributes, self.mode) {
+            (Some(old), mode) => old.copy_to(&file, path, mode)?,
+            (None, Some(mode)) => set_mode(&file, path, mode)?,
+            (None, None) => {}
+        }
+        file.sync_all().map_err(cannot_write)?;
+        Ok(new)
     }
 
     /// Runs the reload command, if it has not succeeded since the file was last replaced.
@@ -128,29 +185,6 @@ fn reload_marker(path: &Path) -> PathBuf {
     let mut name = hidden_name(path);
     name.push("reload");
     path.with_file_name(name)
-}
-
-/// Writes a temporary file in the directory of `path`, with the owner and the mode of the old file.
-fn write_beside(path: &Path, content: &[u8], old: Option<&Metadata>) -> Result<TempPath, CommandError> {
-    let directory = path.parent().unwrap_or(path);
-    let cannot_write = |error: io::Error| CommandError::local("write a file in", directory, error);
-    // Nobody else may open the file before it has the old mode, because it may hold secrets.
-    let mode = if old.is_some() { 0o600 } else { 0o666 };
-    let create = |path: &Path| File::options().write(true).create_new(true).mode(mode).open(path);
-    let name = hidden_name(path);
-    let created = tempfile::Builder::new().prefix(&name).suffix(".new").make_in(directory, create);
-    let (mut file, new) = created.map_err(cannot_write)?.into_parts();
-    file.write_all(content).map_err(cannot_write)?;
-    if let Some(old) = old {
-        let own = file.metadata().map_err(cannot_write)?;
-        if (own.uid(), own.gid()) != (old.uid(), old.gid()) {
-            fchown(&file, Some(old.uid()), Some(old.gid()))
-                .map_err(|error| CommandError::local("keep the owner and group of", path, error))?;
-        }
-        file.set_permissions(old.permissions()).map_err(cannot_write)?;
-    }
-    file.sync_all().map_err(cannot_write)?;
-    Ok(new)
 }
 
 /// Prepares a shell command. Its output goes to standard error, because standard output is for results. It has no

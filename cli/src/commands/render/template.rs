@@ -3,8 +3,9 @@
 //! The template engine is synchronous, so it runs on a thread of its own. Its functions send their requests to the task
 //! that reads the cluster, and wait for the answers.
 
-use super::filters;
+use super::filters::invalid;
 use super::view::{TemplateData, TemplateInput};
+use super::{filters, jinja};
 use crate::error::CommandError;
 use crate::text;
 use minijinja::syntax::SyntaxConfig;
@@ -12,6 +13,7 @@ use minijinja::value::Kwargs;
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, Value};
 use oarlock_client::Client;
 use oarlock_client::wire::ErrorCode;
+use std::env::VarError;
 use std::path::Path;
 use tokio::sync::{mpsc, oneshot};
 
@@ -51,7 +53,24 @@ impl FileTemplate {
         environment.set_auto_escape_callback(|_| AutoEscape::None);
         environment.set_fuel(Some(FUEL));
         filters::add_to(&mut environment);
-        environment.add_template_owned(name.clone(), source).map_err(|error| failure(&error))?;
+        jinja::add_to(&mut environment);
+        environment.add_function("env", variable);
+        for line in jinja::lines_that_compare_text(&source) {
+            eprintln!(
+                "warning: {name}, line {line}: a text is compared with a number; convert it with `| int`"
+            );
+        }
+        if let Err(error) = environment.add_template_owned(name.clone(), source.clone()) {
+            // Text that was copied from a web page often has these, and they look like spaces.
+            let line = error.line().and_then(|line| source.lines().nth(line.saturating_sub(1)));
+            if line.is_some_and(|line| line.contains('\u{a0}')) {
+                return Err(CommandError::Usage(format!(
+                    "{}. The line has a no-break space",
+                    failure(&error)
+                )));
+            }
+            return Err(failure(&error));
+        }
         Ok(Self { environment, name })
     }
 
@@ -86,10 +105,7 @@ impl FileTemplate {
     ) -> Result<Result<String, CommandError>, CommandError> {
         let (sender, mut requests) = mpsc::channel(1);
         let mut environment = self.environment.clone();
-        add_function(&mut environment, "key", TemplateInput::Key, sender.clone());
-        add_function(&mut environment, "keys", TemplateInput::Prefix, sender.clone());
-        add_function(&mut environment, "service", TemplateInput::Service, sender.clone());
-        add_function(&mut environment, "leader", TemplateInput::Leader, sender);
+        add_functions(&mut environment, &sender);
         let name = self.name.clone();
         let mut engine = tokio::task::spawn_blocking(move || environment.get_template(&name)?.render(()));
         let rendered = loop {
@@ -106,29 +122,78 @@ impl FileTemplate {
     }
 }
 
-/// Adds a function that takes a name and, optionally, `default=`.
-fn add_function(
-    environment: &mut Environment<'static>,
-    function: &'static str,
-    input_of: fn(String) -> TemplateInput,
-    requests: mpsc::Sender<InputRequest>,
-) {
-    environment.add_function(function, move |name: Value, options: Kwargs| -> Result<Value, Error> {
-        let invalid = |message: String| Error::new(ErrorKind::InvalidOperation, message);
-        let name = name.as_str().ok_or_else(|| invalid(format!("{function}() needs a name in quotes")))?;
-        let default = if options.has("default") { Some(options.get::<Value>("default")?) } else { None };
-        options.assert_all_used()?;
-        let input = input_of(name.to_owned());
-        input.check().map_err(invalid)?;
-        let (answer, found) = oneshot::channel();
-        // If the request cannot be sent, `answer` is dropped with it, and the next line fails.
-        let _ = requests.blocking_send((input.clone(), answer));
-        let found = found.blocking_recv().map_err(|_| invalid("the rendering was given up".into()))?;
-        found.or(default).ok_or_else(|| {
-            let message = format!("{}; to allow that, give {function}() a `default=`", input.absence());
-            invalid(message).with_source(InputMissing)
-        })
+/// Adds the functions that read the cluster.
+fn add_functions(environment: &mut Environment<'static>, requests: &mpsc::Sender<InputRequest>) {
+    type InputOf = fn(String, &Kwargs) -> Result<TemplateInput, Error>;
+    let with_name: [(&str, InputOf); 4] = [
+        ("key", |name, _| Ok(TemplateInput::Key(name))),
+        ("keys", |name, _| Ok(TemplateInput::Prefix(name))),
+        ("service", |name, options| Ok(TemplateInput::Service { name, tag: tag(options)? })),
+        ("leader", |name, _| Ok(TemplateInput::Leader(name))),
+    ];
+    for (function, input_of) in with_name {
+        let requests = requests.clone();
+        environment.add_function(function, move |name: Value, options: Kwargs| {
+            let name =
+                name.as_str().ok_or_else(|| invalid(format!("{function}() needs a name in quotes")))?;
+            read(function, &input_of(name.to_owned(), &options)?, &options, &requests)
+        });
+    }
+
+    let requests = requests.clone();
+    environment.add_function("services", move |options: Kwargs| {
+        read("services", &TemplateInput::Services { tag: tag(&options)? }, &options, &requests)
     });
+}
+
+/// Returns the argument `tag=`. A misspelled variable must not turn the filter off.
+fn tag(options: &Kwargs) -> Result<Option<String>, Error> {
+    if !options.has("tag") {
+        return Ok(None);
+    }
+    match options.get::<Value>("tag")?.as_str() {
+        Some(tag) if !tag.is_empty() => Ok(Some(tag.to_owned())),
+        _ => Err(invalid("`tag=` needs a tag in quotes".into())),
+    }
+}
+
+/// Asks for an input, and waits for the answer.
+fn read(
+    function: &str,
+    input: &TemplateInput,
+    options: &Kwargs,
+    requests: &mpsc::Sender<InputRequest>,
+) -> Result<Value, Error> {
+    let default = default_value(options)?;
+    input.check().map_err(invalid)?;
+    let (answer, found) = oneshot::channel();
+    // If the request cannot be sent, `answer` is dropped with it, and the next line fails.
+    let _ = requests.blocking_send((input.clone(), answer));
+    let found = found.blocking_recv().map_err(|_| invalid("the rendering was given up".into()))?;
+    found.or(default).ok_or_else(|| missing(function, &input.absence()))
+}
+
+/// The function `env`, which returns a variable of this process.
+fn variable(name: &str, options: Kwargs) -> Result<Value, Error> {
+    let default = default_value(&options)?;
+    match std::env::var(name) {
+        Ok(text) => Ok(Value::from(text)),
+        Err(VarError::NotPresent) => {
+            default.ok_or_else(|| missing("env", &format!("the variable {name:?} is not set")))
+        }
+        Err(VarError::NotUnicode(_)) => Err(invalid(format!("the variable {name:?} is not UTF-8"))),
+    }
+}
+
+/// Returns the argument `default=`, which must be the last one that the function has not taken yet.
+fn default_value(options: &Kwargs) -> Result<Option<Value>, Error> {
+    let default = if options.has("default") { Some(options.get::<Value>("default")?) } else { None };
+    options.assert_all_used()?;
+    Ok(default)
+}
+
+fn missing(function: &str, absence: &str) -> Error {
+    invalid(format!("{absence}; to allow that, give {function}() a `default=`")).with_source(InputMissing)
 }
 
 /// Converts an error of the engine to a message that begins with its place in the template.

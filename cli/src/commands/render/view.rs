@@ -18,6 +18,8 @@ use std::net::IpAddr;
 
 /// Longest name of a service or an instance.
 const NAME_BYTES_MAX: usize = 63;
+/// Prefix of the records of all instances.
+const SERVICES: &str = "/oarlock/services/";
 
 /// Something in the cluster that a template reads.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,7 +29,17 @@ pub enum TemplateInput {
     /// The keys below a prefix.
     Prefix(String),
     /// The healthy instances of a service.
-    Service(String),
+    Service {
+        /// The service's name.
+        name: String,
+        /// The tag that the instances must have.
+        tag: Option<String>,
+    },
+    /// The healthy instances of all services.
+    Services {
+        /// The tag that the instances must have.
+        tag: Option<String>,
+    },
     /// The value of an election's leader.
     Leader(String),
 }
@@ -37,19 +49,29 @@ impl TemplateInput {
     pub fn check(&self) -> Result<(), String> {
         match self {
             Self::Key(name) | Self::Leader(name) if name.is_empty() => Err("the name is empty".into()),
-            Self::Service(name) if !is_dns_label(name) => {
+            Self::Service { name, .. } if !is_dns_label(name) => {
                 Err(format!("{name:?} cannot be a service, whose name has letters a-z, digits and hyphens"))
             }
-            Self::Key(_) | Self::Prefix(_) | Self::Service(_) | Self::Leader(_) => Ok(()),
+            Self::Key(_)
+            | Self::Prefix(_)
+            | Self::Service { .. }
+            | Self::Services { .. }
+            | Self::Leader(_) => Ok(()),
         }
     }
 
     /// Says that nothing was found.
     pub fn absence(&self) -> String {
+        let tagged = |tag: &Option<String>| {
+            tag.as_ref().map(|tag| format!(" with the tag {tag:?}")).unwrap_or_default()
+        };
         match self {
             Self::Key(name) => format!("the key {name:?} does not exist"),
             Self::Prefix(name) => format!("no key begins with {name:?}"),
-            Self::Service(name) => format!("the service {name:?} has no healthy instance"),
+            Self::Service { name, tag } => {
+                format!("the service {name:?} has no healthy instance{}", tagged(tag))
+            }
+            Self::Services { tag } => format!("no service has a healthy instance{}", tagged(tag)),
             Self::Leader(name) => format!("nobody leads {name:?}"),
         }
     }
@@ -59,7 +81,8 @@ impl TemplateInput {
         match self {
             Self::Key(name) => Some(key(name.clone())),
             Self::Prefix(name) => Some(prefix(name.clone())),
-            Self::Service(name) => Some(prefix(service_prefix(name))),
+            Self::Service { name, .. } => Some(prefix(service_prefix(name))),
+            Self::Services { .. } => Some(prefix(SERVICES)),
             Self::Leader(_) => None,
         }
     }
@@ -103,9 +126,13 @@ impl TemplateData {
             TemplateInput::Leader(election) => return self.leader(election).await,
             TemplateInput::Key(_) => self.records(&input).await?.first().map(text_of).transpose()?,
             TemplateInput::Prefix(name) => map_of(name, &self.records(&input).await?)?,
-            TemplateInput::Service(name) => {
+            TemplateInput::Service { name, tag } => {
                 let records = self.records(&input).await?;
-                self.healthy_instances(name, &records)
+                self.healthy_instances(name, tag.as_ref(), &records)
+            }
+            TemplateInput::Services { tag } => {
+                let records = self.records(&input).await?;
+                self.healthy_services(tag.as_ref(), &records)
             }
         };
         self.values.insert(input, found.clone());
@@ -151,9 +178,26 @@ impl TemplateData {
         Ok(Some(Value::from(text)))
     }
 
+    /// Returns the healthy instances by the names of their services. Services without one are left out.
+    fn healthy_services(&mut self, tag: Option<&String>, records: &[KeyValue]) -> Option<Value> {
+        let mut services = Vec::new();
+        for of_service in records.chunk_by(|one, other| service_of(one) == service_of(other)) {
+            let Some(service) = service_of(&of_service[0]) else { continue };
+            services.extend(
+                self.healthy_instances(service, tag, of_service).map(|instances| (service, instances)),
+            );
+        }
+        (!services.is_empty()).then(|| Value::from_pairs(services))
+    }
+
     /// Returns the instances that should get requests, by name. A bad record must not keep all others from the file,
     /// so it is left out with a warning.
-    fn healthy_instances(&mut self, service: &str, records: &[KeyValue]) -> Option<Value> {
+    fn healthy_instances(
+        &mut self,
+        service: &str,
+        tag: Option<&String>,
+        records: &[KeyValue],
+    ) -> Option<Value> {
         let start = service_prefix(service).len();
         let mut leave_out = |name: &str, reason: &str| {
             let instance = escaped_line(format!("{service}/{name}").as_bytes());
@@ -163,6 +207,7 @@ impl TemplateData {
         for record in records {
             let name = String::from_utf8_lossy(&record.key[start..]).into_owned();
             match parse_instance(&name, &record.value) {
+                Ok(instance) if tag.is_some_and(|tag| !instance.tags.contains(tag)) => {}
                 Ok(instance) if instance.health.is_usable() => instances.push((name, instance)),
                 Ok(_) => {}
                 Err(reason) => leave_out(&name, &reason),
@@ -194,7 +239,14 @@ async fn read_leaders(
 }
 
 fn service_prefix(service: &str) -> String {
-    format!("/oarlock/services/{service}/")
+    format!("{SERVICES}{service}/")
+}
+
+/// Returns the service of an instance's record; `None` if the key names no valid one.
+fn service_of(record: &KeyValue) -> Option<&str> {
+    let rest = &record.key[SERVICES.len()..];
+    let slash = rest.iter().position(|byte| *byte == b'/')?;
+    std::str::from_utf8(&rest[..slash]).ok().filter(|name| is_dns_label(name))
 }
 
 fn is_dns_label(name: &str) -> bool {
@@ -234,14 +286,18 @@ fn instance_value(name: &str, instance: &Instance) -> Value {
     template_value(fields)
 }
 
-/// Returns the values of keys by their names without the prefix; `None` if there are no keys.
+/// Returns the values of keys by their names without the prefix; `None` if there are no keys. Leaves out the
+/// keys that stand for folders, as Consul has them.
 fn map_of(start: &str, records: &[KeyValue]) -> Result<Option<Value>, CommandError> {
     let mut pairs = Vec::new();
     for record in records {
+        if record.key.ends_with(b"/") && (record.value.is_empty() || record.key.len() == start.len()) {
+            continue;
+        }
         let name = utf8(&record.key[start.len()..], || format!("the key {}", escaped_line(&record.key)))?;
         pairs.push((name, text_of(record)?));
     }
-    Ok((!pairs.is_empty()).then(|| Value::from_pairs(pairs)))
+    Ok((!records.is_empty()).then(|| Value::from_pairs(pairs)))
 }
 
 fn text_of(record: &KeyValue) -> Result<Value, CommandError> {

@@ -1,7 +1,10 @@
 //! Renderings that follow changes.
 
 use super::{RenderFixture, TIMEOUT};
+use nix::sys::signal::Signal;
 use oarlock_client::op;
+use oarlock_test_cluster::{free_ports, wait_for_value};
+use std::io::Write;
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -37,6 +40,50 @@ async fn a_signal_ends_a_check_that_hangs_and_leaves_no_file() {
     assert!(new_file.exists());
     assert!(render.stop(TIMEOUT / 2).await.is_some_and(|status| status.success()));
     assert!(!new_file.exists() && !fixture.path("out").exists());
+}
+
+/// Returns true if the metrics at `address` say that a step fails.
+fn is_failing(address: &str, step: &str) -> bool {
+    let mut connection = std::net::TcpStream::connect(address).expect("it listens");
+    connection.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").expect("it reads");
+    let response = std::io::read_to_string(connection).expect("it answers");
+    let series = format!(r#"oarlock_render_failing_seconds{{file="out",step="{step}"}} "#);
+    let value = response.lines().find_map(|line| line.strip_prefix(&series)).expect(&response);
+    value.parse::<f64>().expect("a number") > 0.0
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hangup_loads_a_template_that_works_and_metrics_show_what_fails() {
+    let fixture = RenderFixture::start(1).await;
+    let address = format!("127.0.0.1:{}", free_ports(1)[0]);
+    let flags = ["--metrics-listen", &address, "--check", r#"! grep -q bad "$OARLOCK_NEW_FILE""#];
+    let mut render = fixture.follow("old {{ key('/a', default='') }}", &flags);
+    fixture.wait_for("out", |out| out == "old ").await;
+    assert!(!is_failing(&address, "template") && !is_failing(&address, "update"));
+
+    // The old template keeps following changes, in whichever way the new one is broken.
+    for (broken, cause) in
+        [("{% if", "syntax error"), ("{{ typo }}", "undefined"), ("bad", "the check has failed")]
+    {
+        fixture.write("template", broken);
+        render.signal(Signal::SIGHUP);
+        fixture.wait_for("log", |log| log.contains(cause) && log.contains("previous template stays")).await;
+        fixture.put("/a", cause).await;
+        fixture.wait_for("out", |out| out == format!("old {cause}")).await;
+        assert!(is_failing(&address, "template"));
+    }
+
+    fixture.write("template", "new {{ key('/a') }}");
+    render.signal(Signal::SIGHUP);
+    fixture.wait_for("log", |log| log.contains("the new template is in effect")).await;
+    assert!(fixture.read("out").starts_with("new ") && !is_failing(&address, "template"));
+
+    for (value, expected) in [("bad", true), ("good", false)] {
+        fixture.put("/a", value).await;
+        wait_for_value(TIMEOUT, async || is_failing(&address, "update"), |failing| *failing == expected)
+            .await;
+    }
+    assert!(render.stop(TIMEOUT).await.is_some_and(|status| status.success()));
 }
 
 /// The writer never pauses for as long as ends a burst. Each of its transactions sets two keys and an instance's port to

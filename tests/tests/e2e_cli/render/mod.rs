@@ -1,5 +1,6 @@
 //! Tests `oarlock render`.
 
+mod attributes;
 mod follow;
 mod nginx;
 mod once;

@@ -11,6 +11,7 @@ async fn templates_get_keys_instances_and_leaders_as_text() {
     let fixture = RenderFixture::start(1).await;
     keys_and_leaders(&fixture).await;
     instances(&fixture).await;
+    habits_from_consul_and_jinja(&fixture).await;
     quoting(&fixture).await;
     encodings(&fixture);
 }
@@ -59,6 +60,42 @@ async fn instances(fixture: &RenderFixture) {
     );
 }
 
+async fn habits_from_consul_and_jinja(fixture: &RenderFixture) {
+    for (key, value) in [("/env/", ""), ("/env/A", "x, y"), ("/env/sub/", ""), ("/empty/", ""), ("/n", "9\n")]
+    {
+        fixture.put(key, value).await;
+    }
+    fixture.put("/oarlock/services/api/a", r#"{"address":"127.0.0.1","port":1}"#).await;
+    fixture
+        .put("/oarlock/services/api/b", r#"{"address":"127.0.0.1","port":2,"tags":["v2"],"weight":0}"#)
+        .await;
+    for (template, expected) in [
+        ("{% for name, value in keys('/env/').items() %}{{ name }}={{ value }};{% endfor %}", "A=x, y;"),
+        ("{{ keys('/empty/') | length }}", "0"),
+        ("{% set env = keys('/env/') %}{{ env.keys() | first }} {{ env.values() | first }}", "A x, y"),
+        (
+            "{% set env = keys('/env/') %}{{ env.get('A') }} {{ env.get('B', 1) }} {{ env.get('B') }}",
+            "x, y 1 null",
+        ),
+        (
+            "{{ '+'.join(key('/env/A').split(', ')).upper() }} {{ key('/n').strip().startswith('9') }}",
+            "X+Y true",
+        ),
+        ("{{ '/a/'.lstrip('/') }} {{ '/a/'.rstrip('/') }} {{ 'ab'.endswith('a') }}", "a/ /a false"),
+        ("{{ key('/n') | int > 100 }} {{ key('/n') | float }} {{ 'x' | int(default=3) }}", "false 9.0 3"),
+        (
+            "{% for name, all in services() | items %}{{ name }}={{ all | length }} {% endfor %}",
+            "api=1 web=2 ",
+        ),
+        ("{{ services(tag='v2') | join }} {{ service('api', tag='v2')[0].name }}", "api b"),
+        ("{{ env('OARLOCK_CONFIG') }} {{ env('NOT_SET', default='-') }}", "/dev/null -"),
+    ] {
+        assert_eq!(fixture.rendered(template), expected, "{template}");
+    }
+    let compared = fixture.once("{{ key('/n') | int > 1 }}\n{{ key('/n') > 100 }}", &[]).err;
+    assert!(compared.contains("line 2: a text is compared") && !compared.contains("line 1"), "{compared}");
+}
+
 async fn quoting(fixture: &RenderFixture) {
     let value = "it's \"a\" \\ `b`; }\n# ü\u{85}";
     fixture.put("/odd", value).await;
@@ -97,11 +134,17 @@ async fn a_failure_leaves_the_file_and_says_why() {
         ("{{ leader('billing') }}", 3, "nobody leads"),
         ("{{ service('Web', default=[]) }}", 2, "cannot be a service"),
         ("{{ key('/binary') }}", 2, "/binary is not UTF-8"),
+        ("{{ service('web', tag='v2') }}", 3, "with the tag \"v2\""),
+        ("{{ service('web', tag=typo, default=[]) }}", 2, "needs a tag"),
+        ("{{ services() }}", 3, "no service has"),
+        ("{{ env('NOT_SET') }}", 3, "is not set"),
+        ("{{ typo | int }}", 2, "undefined"),
         ("{{ typo }}", 2, "undefined"),
         ("{{ typo | json }}", 2, "undefined"),
         ("{{ typo | shell }}", 2, "undefined"),
         ("{{ '$host' | nginx }}", 2, "reads as a variable"),
         ("{{ range service \"web\" }}", 2, "not Go's"),
+        ("{%\u{a0}if true %}{% endif %}", 2, "no-break space"),
         ("", 2, "is empty"),
         ("{% for a in range(99999) %}{% for b in range(99999) %}{% endfor %}{% endfor %}", 2, "steps"),
     ] {
