@@ -28,11 +28,11 @@ impl NeededPermission {
         let readwrite =
             |names: &[String], flags| Self { right: Some("readwrite"), names: names.to_vec(), flags };
         let one = |name: &String, flags| readwrite(std::slice::from_ref(name), flags);
-        let key = |name| one(name, "--kind key");
+        let key = |name: &String| one(name, "--kind key");
         let folder = |path: &String| Self::for_folder(path);
         Some(match verb {
-            Verb::Add(add) => key(&add.key),
-            Verb::Cas(cas) => key(&cas.key),
+            Verb::Add(add) => key(&add.key.to_string()),
+            Verb::Cas(cas) => key(&cas.key.to_string()),
             Verb::Ephemeral(ephemeral) => key(&ephemeral.key),
             Verb::Barrier(BarrierVerb::Raise { key: name, .. }) => key(name),
             Verb::Barrier(BarrierVerb::Enter(enter)) => folder(&enter.path),

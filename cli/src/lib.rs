@@ -1,6 +1,6 @@
 //! The command-line tool `oarlock`. Results go to standard output, messages for people to standard error.
 //!
-//! This is a library only so that tests can use [`command`], and the [`EXAMPLES`] in its help.
+//! This is a library only so that tests can use [`command`], [`check_empty_names`], and the [`EXAMPLES`] in its help.
 
 /// Replaces the standard macro in this crate, which panics if standard error cannot be written. A full disk under a
 /// cron job's log must not stop the job.
@@ -21,6 +21,7 @@ mod guard;
 mod metrics;
 mod moment;
 mod output;
+mod read_only;
 mod stop;
 mod table;
 mod text;
@@ -31,9 +32,10 @@ use args::{Arguments, Verb};
 use error::CommandError;
 use futures::future::LocalBoxFuture;
 use grant_advice::NeededPermission;
+use read_only::ReadOnlyCommand;
 use std::process::ExitCode;
 
-pub use args::{EXAMPLES, command};
+pub use args::{EXAMPLES, check_empty_names, command};
 
 /// Runs the command line of this process, and returns its exit code.
 pub fn main() -> ExitCode {
@@ -54,6 +56,7 @@ pub fn main() -> ExitCode {
         export(arguments.common.child_variables());
     }
     let permission = NeededPermission::of(&arguments.verb);
+    let read_only = ReadOnlyCommand::of(&arguments.verb);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let outcome = match runtime {
         Ok(runtime) => runtime.block_on(boxed(arguments)),
@@ -62,6 +65,9 @@ pub fn main() -> ExitCode {
     outcome.unwrap_or_else(|mut failure| {
         if let Some(permission) = permission {
             permission.advise(&mut failure);
+        }
+        if let Some(read_only) = read_only {
+            read_only.correct(&mut failure);
         }
         failure.report(is_json)
     })

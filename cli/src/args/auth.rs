@@ -1,6 +1,6 @@
 //! Flags of `auth`: users, roles and permissions.
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Arg, ArgAction, Args, Subcommand, ValueEnum};
 use oarlock_client::wire::permission::{Kind, Right};
 use std::path::PathBuf;
 
@@ -125,13 +125,15 @@ pub struct NewPassword {
     pub new_password_file: Option<PathBuf>,
 }
 
-/// The keys or names that a permission covers.
+/// The keys or names that a permission covers. The flag `--all` stands for the empty prefix.
 #[derive(Clone, Debug, Args)]
+#[command(arg(Arg::new("all").long("all").action(ArgAction::SetTrue).conflicts_with("key").help("All names, in place of KEY")))]
 pub struct PermissionTarget {
     /// A key, or the name of a lock, an election, a pool or a service.
+    #[arg(required_unless_present = "all", default_value = "", hide_default_value = true)]
     pub key: String,
     /// All that begin with KEY.
-    #[arg(long)]
+    #[arg(long, default_value_if("all", "true", "true"))]
     pub prefix: bool,
     /// What has this name. Without it, keys, locks, elections and pools.
     #[arg(long, value_enum, ignore_case = true)]

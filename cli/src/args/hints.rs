@@ -79,11 +79,16 @@ const FLAGS: &[(&[&str], &[&str], &str)] = &[
     (&["service register"], &["--tcp"], "for a health check: --check tcp=HOST:PORT"),
 ];
 
+/// Message for an argument that is not text.
+const NOT_TEXT: &str = "an argument is not UTF-8. Only the keys of get, put, delete, ls, cas, add, watch and history may \
+    be binary. For a binary value, write - and send it to standard input\n";
+
 /// Replaces misleading tips in an error about an unknown command or flag. `words` is the whole command line.
 pub(super) fn improve(mut error: clap::Error, root: &Command, words: &[OsString]) -> clap::Error {
     let kind = match error.kind() {
         ErrorKind::InvalidSubcommand => ContextKind::InvalidSubcommand,
         ErrorKind::UnknownArgument => ContextKind::InvalidArg,
+        ErrorKind::InvalidUtf8 => return clap::Error::raw(ErrorKind::InvalidUtf8, NOT_TEXT),
         _ => return error,
     };
     let Some(unknown) = error.get(kind).map(ToString::to_string) else { return error };

@@ -1,5 +1,6 @@
 //! Flags of the verbs on keys: put, get, delete, ls, cas, add, txn, watch, history.
 
+use super::KeyArg;
 use crate::moment::Moment;
 use clap::Args;
 use std::path::PathBuf;
@@ -9,7 +10,7 @@ use std::time::Duration;
 #[derive(Debug, Args)]
 pub struct PutArgs {
     /// The key.
-    pub key: String,
+    pub key: KeyArg,
     /// The value; `-` reads it from standard input.
     #[arg(allow_negative_numbers = true)]
     pub value: String,
@@ -40,7 +41,7 @@ pub struct PutArgs {
 #[derive(Debug, Args)]
 pub struct GetArgs {
     /// The key, or the prefix with --prefix.
-    pub key: String,
+    pub key: KeyArg,
     /// List all keys that begin with KEY, with their values, as `oarlock ls` does.
     #[arg(long)]
     pub prefix: bool,
@@ -66,7 +67,7 @@ pub struct GetArgs {
 pub struct DeleteArgs {
     /// The key, or the prefix with --prefix.
     #[arg(required_unless_present = "all")]
-    pub key: Option<String>,
+    pub key: Option<KeyArg>,
     /// Delete all keys that begin with KEY. More than 10,000 keys are deleted in several steps.
     ///
     /// An empty prefix means every key. Without --all, the command then asks at a terminal, and warns in a script.
@@ -97,7 +98,7 @@ pub struct DeleteArgs {
 pub struct LsArgs {
     /// The prefix. Default: all keys.
     #[arg(default_value = "")]
-    pub prefix: String,
+    pub prefix: KeyArg,
     /// List at most this many keys.
     #[arg(long)]
     pub limit: Option<u64>,
@@ -128,7 +129,7 @@ pub struct LsArgs {
 #[derive(Debug, Args)]
 pub struct CasArgs {
     /// The key.
-    pub key: String,
+    pub key: KeyArg,
     /// The revision of the key's last change, or 0 if the key must not exist.
     pub mod_revision: u64,
     /// The new value.
@@ -140,7 +141,7 @@ pub struct CasArgs {
 #[derive(Debug, Args)]
 pub struct AddArgs {
     /// The key.
-    pub key: String,
+    pub key: KeyArg,
     /// The number to add.
     #[arg(default_value_t = 1, allow_negative_numbers = true)]
     pub delta: i64,
@@ -180,7 +181,7 @@ pub struct TxnArgs {
 #[derive(Debug, Args)]
 pub struct WatchArgs {
     /// The key, or the prefix with --prefix.
-    pub key: String,
+    pub key: KeyArg,
     /// All keys that begin with KEY.
     #[arg(long)]
     pub prefix: bool,
@@ -208,7 +209,7 @@ pub struct WatchArgs {
 #[derive(Debug, Args)]
 pub struct HistoryArgs {
     /// The key, or the prefix with --prefix.
-    pub key: String,
+    pub key: KeyArg,
     /// All keys that begin with KEY, including deleted ones.
     #[arg(long)]
     pub prefix: bool,

@@ -19,6 +19,7 @@ mod lock;
 mod login;
 mod monitor;
 mod name;
+mod names;
 mod once;
 mod outbox;
 mod plan;
@@ -63,6 +64,7 @@ pub use lock::{AcquireArgs, ElectVerb, HoldArgs, LockArgs, LockRunArgs, LockVerb
 pub use login::{LoginArgs, ask_secretly, login_hint, typed_password_variable};
 pub use monitor::MonitorVerb;
 pub use name::NameVerb;
+pub use names::{KeyArg, check_empty_names};
 pub use once::{OnceArgs, OverlapPolicy};
 pub use outbox::OutboxArgs;
 #[cfg(feature = "atomic")]
@@ -374,6 +376,9 @@ pub fn command() -> clap::Command {
 pub fn parse_command_line() -> Result<Arguments, ExitCode> {
     let words: Vec<OsString> = std::env::args_os().collect();
     let read = parse_words(command, &words).and_then(|matches| {
+        for warning in check_empty_names(&Arguments::command(), &matches)? {
+            eprintln!("warning: {warning}");
+        }
         let mut arguments =
             Arguments::from_arg_matches(&matches).map_err(|error| error.format(&mut command()))?;
         arguments.common.settings.note_flags(&matches);

@@ -79,7 +79,7 @@ pub fn changes(
     let mut archive = archive::open(directory)?;
     let stop = StopSignal::listen()?;
     let since_ms = args.since.as_ref().map_or(0, Moment::unix_ms);
-    let name = args.key.as_bytes();
+    let name = &args.key.0[..];
     let mut take = |event: &Event, stamp_ms: u64| {
         let is_named = if args.prefix { event.key.starts_with(name) } else { event.key == name };
         if event.keyspace == Keyspace::Kv && is_named {

@@ -131,12 +131,12 @@ fn print_time_left(common: &CommonArgs, record: &KeyValue, time_left: Option<Dur
 /// Removes keys.
 pub async fn delete(common: &CommonArgs, args: DeleteArgs) -> ExitResult {
     let name = args.key.clone().unwrap_or_default();
-    if args.all && !name.is_empty() {
+    if args.all && !name.0.is_empty() {
         let message =
             format!("--all means every key; for those that begin with {name:?}, use --prefix alone");
         return Err(CommandError::Usage(message));
     }
-    let is_empty_prefix = args.prefix && name.is_empty();
+    let is_empty_prefix = args.prefix && name.0.is_empty();
     let range = if args.prefix || args.all { prefix(name) } else { key(name) };
     let client = common.connect().await?;
     if args.dry_run {

@@ -177,9 +177,14 @@ pub fn relative(unix_ms: u64) -> Markup {
 }
 
 /// Returns a command line for bash: `oarlock`, the words, and the names in quotes. It is empty if a name is very long,
-/// or contains a zero byte, at which the shell would cut it.
+/// contains a zero byte, at which the shell would cut it, or is binary where the command takes only UTF-8.
 pub fn command(words: &str, names: &[&[u8]]) -> String {
     if names.iter().any(|name| name.contains(&0) || name.len() > COMMAND_NAME_MAX) {
+        return String::new();
+    }
+    let takes_any_bytes =
+        ["get", "put", "ls", "history"].contains(&words.split(' ').next().unwrap_or_default());
+    if !takes_any_bytes && names.iter().any(|name| str::from_utf8(name).is_err()) {
         return String::new();
     }
     let end_of_flags = if names.iter().any(|name| name.starts_with(b"-")) { " --" } else { "" };

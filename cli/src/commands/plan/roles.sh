@@ -34,7 +34,7 @@ client auth grant agent readwrite '' --prefix --kind service
 
 # People on call read everything, and change nothing. They also need the built-in role operator.
 add_role on-call
-client auth grant on-call read '' --prefix
+client auth grant on-call read --all
 client auth grant on-call read '' --prefix --kind service
 
 # Members take turns to restart, when their packages are upgraded.

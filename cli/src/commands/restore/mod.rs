@@ -193,6 +193,7 @@ fn warn(plan: &RestorePlan, args: &PrefixRestoreArgs) {
     }
     scope::warn_of_exclusions(args);
     plan.scope.warn();
+    plan.quotas.warn_if_unchecked();
     if let Some(key) = &plan.lowered_number {
         eprintln!(
             "warning: the number in {} goes down. A counter for unique ids would give out its ids again; leave such \

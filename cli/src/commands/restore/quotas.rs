@@ -1,6 +1,7 @@
 //! Checks before the first write that the result of a restore fits the quotas. Otherwise it would delete the new keys,
 //! and bring back only some of the earlier ones.
 
+use crate::commands::bulk_write::is_full_step;
 use crate::error::CommandError;
 use crate::output;
 use crate::text::shell_word;
@@ -40,13 +41,20 @@ impl QuotaUnit {
 }
 
 /// Usage of the quotas after a restore.
-pub struct QuotaForecast(Vec<ForecastLimit>);
+pub struct QuotaForecast {
+    /// `None` if the user may not see quotas.
+    limits: Option<Vec<ForecastLimit>>,
+    /// Number of writes so far.
+    writes: usize,
+    /// Size of the keys and values that they put.
+    bytes: u64,
+}
 
 impl QuotaForecast {
-    /// Begins with the present usage. The forecast is empty for a user who may not see quotas.
+    /// Begins with the present usage.
     pub async fn begin(client: &Client) -> Result<Self, Error> {
         let quotas = match client.quotas().await {
-            Err(Error::Rejected { .. }) => Vec::new(),
+            Err(Error::Rejected { .. }) => return Ok(Self { limits: None, writes: 0, bytes: 0 }),
             listed => listed?,
         };
         let mut limits = Vec::new();
@@ -66,12 +74,15 @@ impl QuotaForecast {
                 });
             }
         }
-        Ok(Self(limits))
+        Ok(Self { limits: Some(limits), writes: 0, bytes: 0 })
     }
 
     /// Counts that the record `now` of a key is replaced by `then`.
     pub fn replace(&mut self, key: &[u8], now: Option<&KeyValue>, then: Option<&KeyValue>) {
-        for forecast in self.0.iter_mut().filter(|forecast| key.starts_with(&forecast.prefix)) {
+        self.writes += 1;
+        self.bytes += QuotaUnit::Bytes.amount_of(then);
+        for forecast in self.limits.iter_mut().flatten().filter(|forecast| key.starts_with(&forecast.prefix))
+        {
             let freed = forecast.unit.amount_of(now);
             let added = forecast.unit.amount_of(then);
             // Others may have written since the usage was read.
@@ -80,9 +91,25 @@ impl QuotaForecast {
         }
     }
 
+    /// Warns if a quota that the user cannot see might stop the restore halfway. One transaction is refused whole, and
+    /// deletions are never refused.
+    pub fn warn_if_unchecked(&self) {
+        let has_several_steps = is_full_step(self.writes, usize::try_from(self.bytes).unwrap_or(usize::MAX));
+        if self.limits.is_none() && self.bytes > 0 && has_several_steps {
+            eprintln!(
+                "warning: you may not see quotas. If the result exceeds one, this restore stops halfway. To find out \
+                 first, have a user with the role root run it with --dry-run"
+            );
+        }
+    }
+
     /// Fails if a quota would refuse a write of the restore.
     pub fn check(&self) -> Result<(), CommandError> {
-        let exceeded = self.0.iter().find(|forecast| forecast.has_growth && forecast.needed > forecast.limit);
+        let exceeded = self
+            .limits
+            .iter()
+            .flatten()
+            .find(|forecast| forecast.has_growth && forecast.needed > forecast.limit);
         let Some(ForecastLimit { prefix, unit, limit, needed, .. }) = exceeded else { return Ok(()) };
         let prefix = shell_word(&output::escaped_line(prefix));
         let unit = unit.word();

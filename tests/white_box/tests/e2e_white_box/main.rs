@@ -5,6 +5,7 @@ use oarlock_types::{ReleaseLevel, limits};
 
 mod help;
 mod mentions;
+mod names;
 mod out_of_service;
 mod peers;
 mod rebuild;
