@@ -20,9 +20,9 @@ pub enum ArchiveVerb {
     /// The exit code is 1 if another archiver writes to the directory, and 2 if the directory has the archive of
     /// another cluster. A cluster that was restored, or recovered with --force-new-cluster, needs a new directory.
     Run(ArchiveRunArgs),
-    /// Show which moments an archive can restore, and its gaps. The exit code is 3 if it can restore none.
+    /// Show which moments an archive can restore, and its gaps.
     ///
-    /// Does not read the files' contents; `oarlock archive check` does.
+    /// The exit code is 3 if it can restore none, and otherwise 4 if a file is missing or unusable. Does not read the files' contents; `oarlock archive check` does.
     Status {
         /// The archive's directory.
         dir: PathBuf,

@@ -2,6 +2,7 @@
 
 pub mod agent;
 mod agent_file;
+mod alarms;
 #[cfg(feature = "server")]
 pub mod archive;
 #[cfg(feature = "server")]

@@ -9,6 +9,7 @@ use crate::stop::StopSignal;
 use futures::TryStreamExt;
 use indicatif::{ProgressBar, ProgressStyle};
 use oarlock_client::milliseconds::now_ms;
+use oarlock_client::site::timeline_of;
 use oarlock_client::{Client, wire};
 use serde_json::{Value, json};
 use std::fs::File;
@@ -27,16 +28,27 @@ struct ReceivedSnapshot {
     info: wire::SnapshotInfo,
     /// True if a majority has confirmed that the member had all acknowledged writes.
     is_current: bool,
+    /// The timeline of a failover that has replaced the history of the snapshot.
+    replaced_by: Option<u64>,
 }
 
 impl ReceivedSnapshot {
     fn to_json(&self, file: &str, bytes: u64) -> Value {
         let wire::SnapshotInfo { revision, index, .. } = self.info;
-        json!({ "file": file, "revision": revision, "index": index, "bytes": bytes, "current": self.is_current })
+        json!({ "file": file, "revision": revision, "index": index, "bytes": bytes, "current": self.is_current,
+            "replaced_by_timeline": self.replaced_by })
     }
 
     fn warn_unless_current(&self) {
         if self.is_current {
+            return;
+        }
+        if let Some(timeline) = self.replaced_by {
+            eprintln!(
+                "warning: this backup is of an abandoned history: a failover has begun timeline {timeline} at another \
+                 site. It lacks all writes since then, and may have some that the failover has dropped. For the present \
+                 data, save a backup at the site that leads; see `oarlock site status`"
+            );
             return;
         }
         // Members before release 0.3 report no time.
@@ -182,7 +194,18 @@ async fn receive(
         bar.inc(chunk.data.len() as u64);
     }
     bar.finish_and_clear();
-    Ok(ReceivedSnapshot { info: info.unwrap_or_default(), is_current })
+
+    let info = info.unwrap_or_default();
+    let replaced_by = if is_current { None } else { later_timeline(&client, info.revision).await };
+    Ok(ReceivedSnapshot { info, is_current, replaced_by })
+}
+
+/// Returns the latest timeline that a member knows of, if it is later than that of `revision`.
+async fn later_timeline(client: &Client, revision: u64) -> Option<u64> {
+    let statuses = client.with_deadline(CONFIRM_TIME).site_statuses().await.ok()?;
+    let known =
+        statuses.iter().flat_map(|status| [Some(status.timeline), status.successor, status.told_timeline]);
+    known.flatten().max().filter(|latest| *latest > timeline_of(revision))
 }
 
 /// Returns the endpoints to try. A backup of another cluster must not pass for one of this.

@@ -1,5 +1,6 @@
 //! status: shows the members and their state in a table.
 
+use super::alarms::{MemberAlarm, alarm_of};
 use crate::args::{CommonArgs, StatusArgs};
 use crate::error::CommandError;
 use crate::output::{self, say};
@@ -7,8 +8,9 @@ use crate::table;
 use futures::stream::{FuturesUnordered, StreamExt};
 use oarlock_client::wire::{ErrorCode, StatusResponse, status_response::Role};
 use oarlock_client::{Client, Error};
+use oarlock_tls::Tls;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -34,12 +36,14 @@ pub async fn run(common: &CommonArgs, args: StatusArgs) -> Result<ExitCode, Comm
         }
         connected => connected?,
     };
+    let tls = common.tls.tls()?.unwrap_or_else(Tls::new);
     loop {
         let members = ask_all(&client, ANSWER_TIMEOUT.min(common.timeout / 2)).await;
+        let alarms = ask_for_alarms(&tls, &members).await;
         if args.watch.is_some() && !common.is_json() {
             output::write(format_args!("\x1b[2J\x1b[H")); // clears the screen, cursor to the top left
         }
-        print(common, &members);
+        print(common, &members, &alarms);
         let failure = failure(&members);
         let Some(pause) = args.watch else { return failure.map_or(Ok(ExitCode::SUCCESS), Err) };
         if let Some(failure) = failure {
@@ -73,6 +77,18 @@ fn is_refusal(error: &Error) -> bool {
 }
 
 type StatusAnswer = (String, Result<StatusResponse, Error>);
+
+/// Alarms by the endpoints of their members.
+type EndpointAlarms<'a> = BTreeMap<&'a str, MemberAlarm>;
+
+/// Asks those members that have answered.
+async fn ask_for_alarms<'a>(tls: &Tls, answers: &'a [StatusAnswer]) -> EndpointAlarms<'a> {
+    let asked = answers.iter().filter(|(_, status)| status.is_ok()).map(|(endpoint, _)| async move {
+        let alarm = tokio::time::timeout(ANSWER_TIMEOUT, alarm_of(tls, endpoint)).await.ok()??;
+        Some((endpoint.as_str(), alarm))
+    });
+    futures::future::join_all(asked).await.into_iter().flatten().collect()
+}
 
 async fn ask_all(client: &Client, patience: Duration) -> Vec<StatusAnswer> {
     let known = client.endpoints();
@@ -144,10 +160,10 @@ fn one_per_member(answers: Vec<StatusAnswer>, places: Vec<Vec<SocketAddr>>) -> V
     answers.into_iter().filter(is_first).collect()
 }
 
-fn print(common: &CommonArgs, answers: &[StatusAnswer]) {
+fn print(common: &CommonArgs, answers: &[StatusAnswer], alarms: &EndpointAlarms<'_>) {
     let clusters: BTreeSet<_> = answers.iter().filter_map(|answer| cluster_of(answer, answers)).collect();
     if common.is_json() {
-        output::print_json(&Value::Array(answers.iter().map(as_json).collect()));
+        output::print_json(&Value::Array(answers.iter().map(|answer| as_json(answer, alarms)).collect()));
     } else if clusters.len() > 1 {
         // Members that did not answer come last, because their cluster is unknown.
         for cluster in clusters.iter().copied().map(Some).chain([None]) {
@@ -160,6 +176,14 @@ fn print(common: &CommonArgs, answers: &[StatusAnswer]) {
         }
     } else {
         print_table(&answers.iter().collect::<Vec<_>>());
+    }
+    for (endpoint, status) in answers {
+        if let (Ok(status), Some(alarm)) = (status, alarms.get(endpoint.as_str())) {
+            eprintln!(
+                "warning: {} {}, and refuses writes; see `oarlock doctor`",
+                status.name, alarm.condition
+            );
+        }
     }
     if clusters.len() > 1 {
         eprintln!(
@@ -241,7 +265,7 @@ fn role(status: &StatusResponse) -> &'static str {
     }
 }
 
-fn as_json((endpoint, status): &StatusAnswer) -> Value {
+fn as_json((endpoint, status): &StatusAnswer, alarms: &EndpointAlarms<'_>) -> Value {
     let status = match status {
         Ok(status) => status,
         Err(error) => return json!({ "endpoint": endpoint, "error": error.to_string() }),
@@ -269,6 +293,7 @@ fn as_json((endpoint, status): &StatusAnswer) -> Value {
         "sessions": status.sessions,
         "watches": status.watches,
         "digest": status.digest,
+        "alarm": alarms.get(endpoint.as_str()).map(|alarm| alarm.name),
         "lineage": status.lineage,
         "version": status.version,
         "unoptimized": status.unoptimized,

@@ -38,8 +38,17 @@ impl EnsembleFiles {
         report: &mut dyn FnMut(ReadEvent<'_>),
     ) -> Result<Self, UnusableFile> {
         let mut others = Vec::new();
+        let mut first_logs = Vec::new();
         for directory in directories.iter().rev() {
-            others.push(RankedServer::read(directory)?);
+            let server = RankedServer::read(directory)?;
+            // One server must not count twice for a majority, under whichever paths it is named.
+            let first_log = server.files.logs.values().next().and_then(|log| log.canonicalize().ok());
+            if first_log.is_some() && first_logs.contains(&first_log) {
+                let reason = "its files are named twice. Name one directory for each server";
+                return Err(UnusableFile::new(directory, reason));
+            }
+            first_logs.push(first_log);
+            others.push(server);
         }
         // Of equal servers, the first that was named is taken.
         others.sort_by_key(|server| (server.epoch, server.last_zxid));

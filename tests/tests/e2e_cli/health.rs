@@ -142,6 +142,7 @@ async fn the_quota_is_named_before_and_after_it_stops_the_writes() {
     let oarlock = Oarlock::new(&cluster.endpoints());
     let client = Client::connect(cluster.endpoints()).await.expect("it listens").with_deadline(PATIENCE);
     let deadline = Instant::now() + PATIENCE;
+    assert!(oarlock.json(&["status"])[0]["alarm"].is_null());
     let mut warning = None;
     let mut number = 0;
     let refusal = loop {
@@ -160,6 +161,9 @@ async fn the_quota_is_named_before_and_after_it_stops_the_writes() {
     };
     assert!(warning.is_some_and(|says| says.contains("% of its quota")), "no warning came first");
     assert!(refusal.ends_with("and --quota-backend-bytes allows 976 KiB."), "{refusal}");
+    let status = oarlock.run(&["status"]);
+    assert!(status.code == 0 && status.err.contains("n1 is out of space"), "{status:?}");
+    assert_eq!(oarlock.json(&["status"])[0]["alarm"], "NOSPACE");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -62,6 +62,8 @@ async fn a_removed_site_is_a_finding_until_it_is_forgotten() {
         .expect("it listens");
     assert!(refusal.contains("Use that site's members") && !refusal.contains("retry"), "{refusal}");
     assert!(at_b.fails(REFUSED, &["watch", "/key", "--revision", "1"]).contains("A failover or a recovery"));
+    let saved = sites.oarlock("a").run(&["snapshot", "save", "-"]);
+    assert!(saved.code == 0 && saved.err.contains("a failover has begun timeline 1"), "{}", saved.err);
 
     sites.kill("a");
     assert!(at_b.fails(REFUSED, &["site", "return", "a"]).contains("`oarlock site forget a`"));

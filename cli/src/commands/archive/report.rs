@@ -16,7 +16,7 @@ use std::path::Path;
 const MISSING_START_REMEDY: &str = ". If this is a copy, copy the *.start file from the original. Otherwise restart the \
     archiver with a new directory, and keep this one for as long as you need its moments";
 
-/// Prints the ranges, the gaps and the known problems. Fails if no moment can be restored.
+/// Prints the ranges, the gaps and the known problems. Fails if there is a problem, or no moment can be restored.
 pub fn status(common: &CommonArgs, dir: &Path) -> Result<(), CommandError> {
     let archive = open(dir)?;
     print(common, dir, &archive);
@@ -26,8 +26,13 @@ pub fn status(common: &CommonArgs, dir: &Path) -> Result<(), CommandError> {
             "{dir} has no usable snapshot, so no moment can be restored"
         )));
     }
+    let dir = shell_word(&dir.display().to_string());
+    if !archive.problems().is_empty() {
+        let message =
+            format!("the archive has a problem; to see its effect, run: oarlock archive check {dir}");
+        return Err(CommandError::ConditionFailed(message));
+    }
     if !common.is_json() {
-        let dir = shell_word(&dir.display().to_string());
         say!("the files' contents were not read; to find damaged files, run: oarlock archive check {dir}");
     }
     Ok(())

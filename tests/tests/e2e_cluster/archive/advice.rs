@@ -15,6 +15,7 @@ async fn status_points_to_check_and_check_names_a_remedy() {
     for file in archive.files(".start") {
         std::fs::remove_file(file).expect("removed");
     }
+    assert!(archive.oarlock.fails(4, &["archive", "status", &archive.dir]).contains("has a problem"));
     let checked = archive.oarlock.fails(1, &["archive", "check", &archive.dir]);
     assert!(checked.contains("*.start is missing"), "{checked}");
     assert!(checked.contains("restart the archiver with a new directory"), "{checked}");

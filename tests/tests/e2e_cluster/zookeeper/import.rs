@@ -417,6 +417,12 @@ fn the_servers_are_compared_with_each_other() {
     let foreign = import(&[&EnsembleCopy::of("3.6.4").path("zk2")]);
     assert!(foreign.code == LOCAL && foreign.err.contains("different ensembles"), "{}", foreign.err);
 
+    copy.shell("ln -s zk3 again");
+    for twice in ["zk3", "again"] {
+        let refused = import(&[&copy.path("zk1"), &copy.path(twice)]);
+        assert!(refused.code == LOCAL && refused.err.contains("named twice"), "{}", refused.err);
+    }
+
     // Without a digest, only another server shows that the last log of an epoch is missing.
     copy.shell("rm zk3/data/version-2/snapshot.2*");
     assert!(!import(&[&copy.path("zk1")]).err.contains("warning"));

@@ -1,0 +1,37 @@
+//! Asks members whether an alarm stops their writes. Unlike doctor's findings, `/health` needs no role.
+
+use axum::body::{Body, to_bytes};
+use hyper_util::client::legacy::Client as HttpClient;
+use hyper_util::rt::TokioExecutor;
+use oarlock_tls::Tls;
+use oarlock_tls::http::Connector;
+use serde_json::Value;
+
+/// Largest response, in bytes.
+const RESPONSE_BYTES_MAX: usize = 64 * 1024;
+
+/// A reason why a member that runs refuses writes.
+#[derive(Clone, Copy)]
+pub struct MemberAlarm {
+    /// The name that etcd has for it.
+    pub name: &'static str,
+    /// The state of the member, for a sentence.
+    pub condition: &'static str,
+}
+
+const ALARMS: [MemberAlarm; 2] = [
+    MemberAlarm { name: "NOSPACE", condition: "is out of space" },
+    MemberAlarm { name: "CORRUPT", condition: "has an alarm for damaged data" },
+];
+
+/// Returns the alarm of the member at `endpoint`; `None` if it has none, or does not say.
+pub async fn alarm_of(tls: &Tls, endpoint: &str) -> Option<MemberAlarm> {
+    let http: HttpClient<Connector, Body> =
+        HttpClient::builder(TokioExecutor::new()).build(Connector::new(tls, None));
+    let response = http.get(format!("{endpoint}/health?serializable=true").parse().ok()?).await.ok()?;
+    let body = to_bytes(Body::new(response.into_body()), RESPONSE_BYTES_MAX).await.ok()?;
+
+    let health: Value = serde_json::from_slice(&body).ok()?;
+    let reason = health["reason"].as_str()?;
+    ALARMS.into_iter().find(|alarm| reason.contains(alarm.name))
+}
