@@ -280,7 +280,7 @@ def transactions(stage):
     acknowledge = lambda: stage.oarlock("atomic", "damage", "--config=agent.toml", "--acknowledge", forced[0])
     check(stage, "transaction-damaged", force, acknowledge, Bank.ROOT)
     bank.sql("ALTER ROLE app NOLOGIN", "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'app'")
-    wait_for("the root is unchecked", lambda: "cannot reach a database" in stage.oarlock("doctor", codes=(0, 4)))
+    wait_for("the root is unchecked", lambda: "cannot reach a database (bank)" in stage.oarlock("doctor", codes=(0, 4)))
 
 
 @causes("unknown-calls")

@@ -29,10 +29,13 @@ impl InDoubtPublisher {
         &mut self,
         branches: usize,
         oldest: Option<Duration>,
-        unreachable: usize,
+        unreachable: Vec<String>,
     ) -> oarlock_client::Result<()> {
-        let record =
-            InDoubtRecord { unreachable: unreachable as u64, ..record(branches, oldest, SystemTime::now()) };
+        let record = InDoubtRecord {
+            unreachable: unreachable.len() as u64,
+            unreachable_names: unreachable,
+            ..record(branches, oldest, SystemTime::now())
+        };
         let session = match self.session.take().filter(|session| !session.is_over()) {
             Some(session) => session,
             None => {
@@ -41,7 +44,7 @@ impl InDoubtPublisher {
             }
         };
         let session = self.session.insert(session);
-        if !self.published.is_some_and(|published| is_same(published, record)) {
+        if !self.published.as_ref().is_some_and(|published| is_same(published, &record)) {
             self.published = None;
             session.put_ephemeral(self.keys.in_doubt(session.id()), records::write(&record)).await?;
             self.published = Some(record);
@@ -63,12 +66,13 @@ fn record(branches: usize, oldest: Option<Duration>, now: SystemTime) -> InDoubt
     since.map_or_else(InDoubtRecord::default, |since| InDoubtRecord {
         branches: branches as u64,
         since: micros(since),
-        unreachable: 0,
+        ..InDoubtRecord::default()
     })
 }
 
-fn is_same(a: InDoubtRecord, b: InDoubtRecord) -> bool {
-    (a.branches, a.unreachable) == (b.branches, b.unreachable) && a.since.abs_diff(b.since) < SAME_SINCE_US
+fn is_same(a: &InDoubtRecord, b: &InDoubtRecord) -> bool {
+    (a.branches, &a.unreachable_names) == (b.branches, &b.unreachable_names)
+        && a.since.abs_diff(b.since) < SAME_SINCE_US
 }
 
 #[cfg(test)]
@@ -85,9 +89,12 @@ mod tests {
             )
         };
         assert_eq!(at(3, 40, 100), InDoubtRecord::default());
-        assert_eq!(at(3, 6_000, 100), InDoubtRecord { branches: 3, since: 94_000_000, unreachable: 0 });
-        assert!(is_same(at(3, 6_000, 100), at(3, 66_020, 160)));
-        assert!(!is_same(at(3, 6_000, 100), at(2, 66_000, 160)));
-        assert!(!is_same(at(3, 6_000, 100), at(3, 30_000, 160)));
+        assert_eq!(
+            at(3, 6_000, 100),
+            InDoubtRecord { branches: 3, since: 94_000_000, ..InDoubtRecord::default() }
+        );
+        assert!(is_same(&at(3, 6_000, 100), &at(3, 66_020, 160)));
+        assert!(!is_same(&at(3, 6_000, 100), &at(2, 66_000, 160)));
+        assert!(!is_same(&at(3, 6_000, 100), &at(3, 30_000, 160)));
     }
 }

@@ -104,7 +104,7 @@ pub(crate) struct DamageRecord {
 }
 
 /// Record `in-doubt/{session}`. It is only for operators; the protocol never reads it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct InDoubtRecord {
     /// Number of branches in doubt; 0 unless one of them has been so for some seconds.
     pub(crate) branches: u64,
@@ -112,6 +112,9 @@ pub(crate) struct InDoubtRecord {
     pub(crate) since: u64,
     /// Number of databases that did not answer. Their branches are not counted.
     pub(crate) unreachable: u64,
+    /// Names of those databases. Release 0.4 writes and reads only their number.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unreachable_names: Vec<String>,
 }
 
 impl TransactionKeys {

@@ -318,8 +318,8 @@ impl ResolverContext {
                     let branches = latest.values().map(|(report, _)| report.in_doubt).sum();
                     let is_unreachable = |event: &Event| matches!(event, Event::Unreachable { .. });
                     let unreachable =
-                        latest.values().filter(|(report, _)| report.events.iter().any(is_unreachable));
-                    let unreachable = unreachable.count();
+                        latest.iter().filter(|(_, (report, _))| report.events.iter().any(is_unreachable));
+                    let unreachable = unreachable.map(|(name, _)| name.clone()).collect();
                     // The next pass tries again, and the passes report that Oarlock is unreachable.
                     let _ = publisher.publish(branches, oldest_in_doubt(&latest), unreachable).await;
                 }

@@ -54,6 +54,8 @@ struct InDoubtFields {
     since: u64,
     #[serde(default)]
     unreachable: u64,
+    #[serde(default)]
+    unreachable_names: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -133,11 +135,13 @@ impl RecordScan<'_> {
         self.note(StuckKind::DamagedBranches, root, times.collect());
         // Several resolvers may report the same branches.
         let reports = self.records::<InDoubtFields>(root, "in-doubt/").await?;
-        if reports.values().map(|report| report.unreachable).min().is_some_and(|count| count > 0) {
-            self.skip(
-                root,
-                "Some branches in doubt were not checked: its resolvers cannot reach a database.",
-            );
+        let most_complete = reports.values().min_by_key(|report| report.unreachable);
+        if let Some(report) = most_complete.filter(|report| report.unreachable > 0) {
+            // Resolvers of release 0.4 report no names.
+            let names = report.unreachable_names.join(", ");
+            let names = if names.is_empty() { names } else { format!(" ({names})") };
+            let reason = "Some branches in doubt were not checked: its resolvers cannot reach a database";
+            self.skip(root, &format!("{reason}{names}."));
         }
         match reports.values().max_by_key(|report| report.branches) {
             None => self.skip(root, "Branches in doubt were not checked: no resolver reports them."),
