@@ -10,7 +10,8 @@ use oarlock_proto::records::monitor::MonitoredDatabase;
 #[derive(Default)]
 pub(super) struct MarkedDatabases {
     #[cfg(feature = "atomic")]
-    databases: std::collections::BTreeMap<String, JournalDatabase>,
+    /// The hosts of each database.
+    databases: std::collections::BTreeMap<String, Vec<JournalDatabase>>,
 }
 
 #[cfg(feature = "atomic")]
@@ -22,7 +23,7 @@ impl MarkedDatabases {
         for (name, url) in known.urls().iter().filter(|(_, url)| !url.starts_with("amqp")) {
             let wrong =
                 |error| CommandError::Usage(format!("the database {name:?} has a wrong address: {error}"));
-            marked.databases.insert(name.clone(), JournalDatabase::open(url).map_err(wrong)?);
+            marked.databases.insert(name.clone(), JournalDatabase::open_each_host(url).map_err(wrong)?);
         }
         Ok(marked)
     }
@@ -32,19 +33,27 @@ impl MarkedDatabases {
     }
 
     pub(super) async fn read(&self) -> Vec<MonitoredDatabase> {
-        let reads = self.databases.iter().map(|(name, database)| Self::read_one(name, database));
+        let reads = self.databases.iter().map(|(name, hosts)| Self::read_hosts(name, hosts));
         futures::future::join_all(reads).await
     }
 
-    async fn read_one(name: &str, database: &JournalDatabase) -> MonitoredDatabase {
+    /// Returns the largest lag among a database's hosts, because the primary's would hide a replica that is cut off.
+    async fn read_hosts(name: &str, hosts: &[JournalDatabase]) -> MonitoredDatabase {
+        let lags = futures::future::join_all(hosts.iter().map(Self::lag_seconds)).await;
+        MonitoredDatabase {
+            name: name.to_owned(),
+            lag_seconds: lags.iter().flatten().copied().reduce(f64::max),
+            error: lags.into_iter().find_map(Result::err),
+        }
+    }
+
+    async fn lag_seconds(database: &JournalDatabase) -> Result<f64, String> {
         let no_marks = || "it has no marks; an agent with [journal] writes them".to_owned();
         // The read goes on after our timeout, because only its own timeout replaces a connection that hangs.
         let database = database.clone();
         let read = tokio::spawn(async move { database.newest_mark().await });
         let mark = super::in_time(read).await.and_then(|read| read.map_err(|failure| failure.to_string()));
-        let mark = mark.and_then(|mark| mark.ok_or_else(no_marks));
-        let lag_seconds = mark.as_ref().ok().map(|mark| mark.age().as_secs_f64());
-        MonitoredDatabase { name: name.to_owned(), lag_seconds, error: mark.err() }
+        Ok(mark?.ok_or_else(no_marks)?.age().as_secs_f64())
     }
 }
 

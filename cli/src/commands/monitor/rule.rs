@@ -137,7 +137,12 @@ impl MonitorRule {
     /// Reduces the result of a query to the value that is furthest in the direction of the limit.
     pub(super) fn worst_of(&self, result: PrometheusResult) -> RuleMeasurement {
         let worst = result.values.into_iter().reduce(if self.is_upper_limit { f64::max } else { f64::min });
-        match (worst, result.warning) {
+        self.measurement(worst, result.warning)
+    }
+
+    /// Judges a value whose source may have warned that data is missing.
+    pub(super) fn measurement(&self, worst: Option<f64>, warning: Option<String>) -> RuleMeasurement {
+        match (worst, warning) {
             (Some(value), None) => RuleMeasurement::Value(value),
             (Some(value), Some(warning)) if self.is_beyond_limit(value) => {
                 RuleMeasurement::Partial(value, warning)

@@ -195,7 +195,7 @@ impl MonitorWorker {
         };
         let leaderless = self.note_leader(&summary);
         for (rule, answer) in self.rules.iter_mut().zip(answers) {
-            let measured = answer.unwrap_or_else(|| {
+            let measured = answer.or_else(|| partial_lag(rule, &summary)).unwrap_or_else(|| {
                 look_up(&rule.measure, &summary, services.as_deref().ok(), leaderless).into()
             });
             let (reading, proposal) = rule.evaluate(&measured, Instant::now(), summary.unix_ms);
@@ -263,6 +263,13 @@ async fn publish(term: Term, key: String, mut latest: LatestSummary) -> Result<(
             return Ok(());
         }
     }
+}
+
+/// Returns the lag that a rule measures, if only some hosts of its database have answered.
+fn partial_lag(rule: &MonitorRule, summary: &MonitorSummary) -> Option<RuleMeasurement> {
+    let RuleMeasure::DatabaseLag(name) = &rule.measure else { return None };
+    let database = summary.databases.iter().find(|database| database.name == *name)?;
+    Some(rule.measurement(Some(database.lag_seconds?), Some(database.error.clone()?)))
 }
 
 /// Returns the value of a measure that is part of every summary. `services` is `None` if the registry was not read.

@@ -4,8 +4,8 @@ use super::refs::REFS_HEADER;
 use crate::error::Error;
 use crate::message::Message;
 use crate::outbox::kept::{self, KEPT_END};
-use crate::outbox::open_for_sql;
 use crate::outbox::portable_sql::{PortableSql, SqlDialect, SqlParameter, SqlRow};
+use crate::outbox::{open_for_sql, open_hosts_for_sql};
 use crate::resource::Failure;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -24,6 +24,8 @@ const OUTBOX_COLUMNS: &str =
 #[derive(Clone)]
 pub struct JournalDatabase {
     url: Arc<str>,
+    /// Position in the address of the only host that is used; `None` if any of them may be.
+    host: Option<usize>,
     connection: Arc<Mutex<Arc<dyn PortableSql>>>,
 }
 
@@ -77,7 +79,27 @@ impl JournalDatabase {
     /// # Errors
     /// [`Error::Invalid`] if the address is wrong, or if its password cannot be read.
     pub fn open(url: &str) -> Result<Self, Error> {
-        Ok(Self { url: url.into(), connection: Arc::new(Mutex::new(open_for_sql(url)?)) })
+        Ok(Self { url: url.into(), host: None, connection: Arc::new(Mutex::new(open_for_sql(url)?)) })
+    }
+
+    /// Opens each host of an address by itself, to compare the marks of a primary and its replicas.
+    ///
+    /// # Errors
+    /// Those of [`open`](Self::open).
+    pub fn open_each_host(url: &str) -> Result<Vec<Self>, Error> {
+        let of_host = |(host, connection)| Self {
+            url: url.into(),
+            host: Some(host),
+            connection: Arc::new(Mutex::new(connection)),
+        };
+        Ok(open_hosts_for_sql(url)?.into_iter().enumerate().map(of_host).collect())
+    }
+
+    fn open_again(&self) -> Result<Arc<dyn PortableSql>, Error> {
+        match self.host {
+            Some(host) => Ok(open_hosts_for_sql(&self.url)?.swap_remove(host)),
+            None => open_for_sql(&self.url),
+        }
     }
 
     fn connection(&self) -> Arc<dyn PortableSql> {
@@ -97,7 +119,7 @@ impl JournalDatabase {
         if let Ok(result) = tokio::time::timeout(timeout, statement).await {
             return result;
         }
-        if let Ok(new) = open_for_sql(&self.url) {
+        if let Ok(new) = self.open_again() {
             *self.connection.lock().unwrap_or_else(PoisonError::into_inner) = new;
         }
         Err(Failure::Unreachable {

@@ -148,6 +148,20 @@ impl PostgresConnector {
         self.servers.len() > 1
     }
 
+    /// Returns a connector for each host of the address.
+    pub(crate) fn of_each_host(&self) -> Vec<Self> {
+        let of_host = |host: &PostgresHost| Self {
+            address: format!("PostgreSQL at {}", host.name).into(),
+            servers: Arc::new([PostgresHost {
+                name: host.name.clone(),
+                config: host.config.clone(),
+                refuses_options: AtomicBool::new(false),
+            }]),
+            ..self.clone()
+        };
+        self.servers.iter().map(of_host).collect()
+    }
+
     /// Connects like [`connect`](Self::connect), with additional connection options. With `accepts_replica`, connects
     /// to a replica if no primary is reachable.
     pub(super) async fn open(

@@ -121,6 +121,33 @@ async fn the_lag_of_a_replica_is_the_age_of_its_newest_mark() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
+async fn a_primary_in_the_same_url_does_not_hide_the_lag_of_its_replica() {
+    let Some(primary) = block_in_place(|| postgres(&[])) else { return };
+    let cluster = Cluster::start(1, &[]).await;
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    oarlock.text(&["atomic", "init", "--resource", &format!("bank={}", primary.url())]);
+    let Some(mut replica) = block_in_place(|| postgres_replica(&primary, &[])) else { return };
+    let replica_url = replica.url();
+    let replica_host = replica_url.split(['@', '/']).nth(3).expect("the URL has a user and a host");
+    let url = primary.url().replace('@', &format!("@{replica_host},"));
+    let behind = rule("behind", "database_lag = 'bank'\nabove = '3s'");
+    let file = format!("[[resource]]\nname = 'bank'\nurl = '{url}'\n[journal]\n{}{behind}", monitor("b"));
+    let _agent = AgentWithFile::start(&oarlock, &file);
+    summary(&oarlock, "b", |summary| summary["rules"][0]["state"] == "ok").await;
+
+    let pause = ["--no-psqlrc", &replica_url, "--command", "SELECT pg_wal_replay_pause()"];
+    assert!(Command::new("psql").args(pause).output().expect("it comes with the server").status.success());
+    summary(&oarlock, "b", |summary| summary["proposals"][0]["rule"] == "behind").await;
+
+    // A replica that dies has not caught up.
+    block_in_place(|| replica.kill());
+    let silent = summary(&oarlock, "b", |summary| summary["rules"][0]["value"].is_null()).await;
+    assert!(silent["databases"][0]["error"].to_string().contains(replica_host), "{silent}");
+    assert_eq!(silent["proposals"][0]["rule"], "behind");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Prometheus, nginx or Python"]
 async fn a_rule_asks_prometheus() {
     if Command::new("prometheus").arg("--version").output().is_err() {
