@@ -65,6 +65,17 @@ pub(super) fn outdated_run(runbook: &Runbook, index: usize) -> String {
     )
 }
 
+pub(super) fn lost_effect(record: &RunbookRecord, index: usize, missing: &str) -> String {
+    format!(
+        "{} cannot be resumed, because {missing}. No step has run now.\n\
+         If the run can go on without that effect, type: {} --skip {}\n{}",
+        status::summary(record),
+        resume_command(),
+        index + 1,
+        start_again()
+    )
+}
+
 pub(super) fn already_done(record: &RunbookRecord) -> String {
     format!("nothing to do: {} is done. {}", status::summary(record), start_again())
 }

@@ -8,7 +8,7 @@ use super::readiness::RunbookReadiness;
 use super::record::{RunbookProgress, RunbookRecord, RunbookState};
 use super::runner::{RunbookStepError, is_done};
 use super::shell::{ShellPurpose, StepShell};
-use super::{RunbookInvocation, advice};
+use super::{RunbookInvocation, advice, effects};
 use crate::error::CommandError;
 use crate::output::{self, escaped_line};
 use crate::table;
@@ -20,15 +20,18 @@ pub(super) async fn run(invocation: &RunbookInvocation<'_>) -> Result<(), Comman
     let mut notes = Vec::new();
     let outage = invocation.outage().await?;
     let is_outage = outage.is_some();
-    let (record, status) = match outage {
+    let (mut record, status) = match outage {
         Some(status) => (invocation.record_during_outage(&status)?, status),
         None => next_run(invocation, &mut notes).await?,
     };
+    effects::verify_before_resuming(invocation, None, &mut record).await?;
+
     let test = RunbookReadiness::test(invocation, &status, &record, is_outage);
     let mut readiness = invocation.stop.run_unless_stopped("testing the runbook", test).await?;
     match invocation.preflight(&status, is_outage).problems(&record).await {
         Ok(mut problems) => {
             problems.retain(|problem| !readiness.problems.contains(problem));
+            readiness.warnings.retain(|warning| !problems.contains(warning));
             readiness.problems.extend(problems);
         }
         // The list of all missing permissions says more than the first refusal.

@@ -1,14 +1,31 @@
-//! Checks that a run that is done still has its effects.
+//! Checks that the finished steps of a run still have their effects, before anybody relies on its record.
 //!
-//! Later steps undo earlier ones on purpose, such as a maintenance page. So a run notes at its end which checks hold,
-//! and only these must hold when somebody types the command again.
+//! Later steps undo earlier ones on purpose, such as a maintenance page. So a run notes which checks hold when it ends
+//! or fails, and these must hold when somebody types the command again. A runner that is killed notes nothing. Then
+//! the order of the steps decides: see [`EffectExpectation`].
 
-use super::RunbookInvocation;
 use super::file::{Runbook, RunbookAction};
-use super::record::RunbookRecord;
+use super::record::{RunbookRecord, RunbookStepState};
 use super::runner::{RunbookStepError, is_done};
 use super::shell::{RunbookLock, ShellPurpose, StepShell};
+use super::{RunbookInvocation, advice, traffic};
 use crate::error::CommandError;
+use oarlock_proto::records::runs::LEFT_OUT;
+use std::collections::BTreeMap;
+
+/// Detail of a step whose effect was [`EffectExpectation::Unknown`], and is gone.
+pub(super) const PERHAPS_UNDONE: &str = "its check fails now; a later step may have undone it on purpose";
+
+/// What a resumed run may expect of a finished step.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum EffectExpectation {
+    /// The remaining steps rely on the effect, so the run cannot go on without it.
+    Required,
+    /// A later step may have undone the effect on purpose, and the runner was killed before it could note that.
+    Unknown,
+    /// The run does not need the effect any more.
+    Obsolete,
+}
 
 /// Runs the checks of all steps that have succeeded, and notes the results in the record.
 pub(super) async fn note(
@@ -20,8 +37,105 @@ pub(super) async fn note(
         if step.has_succeeded() {
             step.holds_at_end = holds(invocation, lock, index).await?.ok().flatten();
         }
+        if step.holds_at_end == Some(true) && step.detail == PERHAPS_UNDONE {
+            step.detail.clear();
+        }
     }
     Ok(())
+}
+
+/// Forgets which checks have held, because the action that begins now may undo their effects.
+pub(super) fn forget_notes(record: &mut RunbookRecord) {
+    for step in &mut record.steps {
+        step.holds_at_end.take_if(|holds| *holds);
+    }
+}
+
+/// Fails if an unfinished run has lost an effect that its remaining steps rely on. With `--skip`, the operator accepts
+/// that loss, and the step counts as left out.
+pub(super) async fn verify_before_resuming(
+    invocation: &RunbookInvocation<'_>,
+    lock: Option<&RunbookLock>,
+    record: &mut RunbookRecord,
+) -> Result<(), CommandError> {
+    let runbook = invocation.runbook;
+    for index in 0..record.steps.len() {
+        let expectation = expectation(runbook, record, index);
+        if expectation == EffectExpectation::Obsolete {
+            continue;
+        }
+        let holds = match &runbook.steps[index].action {
+            RunbookAction::Names(names) => Ok(Some(names_hold(invocation, index, names).await?)),
+            _ => holds(invocation, lock, index).await?,
+        };
+        let Some(missing) = describe_missing(runbook, index, holds) else { continue };
+
+        if invocation.args.skip.contains(&(index + 1)) {
+            record.steps[index].state = RunbookStepState::Skipped;
+            LEFT_OUT.clone_into(&mut record.steps[index].detail);
+        } else if expectation == EffectExpectation::Unknown {
+            eprintln!("warning: {}: {PERHAPS_UNDONE}", runbook.title(index));
+            record.steps[index].holds_at_end = Some(false);
+            PERHAPS_UNDONE.clone_into(&mut record.steps[index].detail);
+        } else {
+            return Err(CommandError::ConditionFailed(advice::lost_effect(record, index, &missing)));
+        }
+    }
+    Ok(())
+}
+
+fn expectation(runbook: &Runbook, record: &RunbookRecord, index: usize) -> EffectExpectation {
+    use RunbookAction::{Command, Failover, Names, Reconcile, Return, Switchover};
+    let step = &runbook.steps[index];
+    let noted = record.steps[index].holds_at_end;
+    if !record.steps[index].has_succeeded() || step.may_fail {
+        return EffectExpectation::Obsolete;
+    }
+
+    let later = runbook.steps.iter().zip(&record.steps).skip(index + 1);
+    let begun = later.filter(|(_, recorded)| recorded.state != RunbookStepState::Pending);
+    let begun: Vec<&RunbookAction> = begun.map(|(step, _)| &step.action).collect();
+    let has_command_begun = begun.iter().any(|action| matches!(action, Command { .. }));
+    match &step.action {
+        // Only a failover undoes a return, and `outdated_site_step` finds that. A silent member must not stop the run.
+        Return { .. } | Reconcile { .. } => EffectExpectation::Obsolete,
+        // A later step of the same kind has replaced the effect.
+        _ if begun.iter().any(|later| replaces(later, &step.action)) => EffectExpectation::Obsolete,
+        // A command may have moved the name or the lead itself.
+        Names(_) | Failover { .. } | Switchover { .. } if has_command_begun && noted == Some(false) => {
+            EffectExpectation::Obsolete
+        }
+        Names(_) | Failover { .. } | Switchover { .. } => EffectExpectation::Required,
+        // Nothing that the run has done since can have undone the command.
+        Command { .. } if begun.iter().all(|later| matches!(later, Reconcile { .. })) => {
+            EffectExpectation::Required
+        }
+        Command { .. } => match noted {
+            Some(true) => EffectExpectation::Required,
+            Some(false) => EffectExpectation::Obsolete,
+            None => EffectExpectation::Unknown,
+        },
+    }
+}
+
+/// Returns whether the names of a step point where it has left them, or where the operator has pointed them ahead of a
+/// later step.
+async fn names_hold(
+    invocation: &RunbookInvocation<'_>,
+    index: usize,
+    names: &BTreeMap<String, String>,
+) -> Result<bool, CommandError> {
+    for name in names.keys() {
+        let present = invocation.client.registry().name(name).await?.target;
+        let is_planned = invocation.runbook.steps[index..].iter().any(|step| match &step.action {
+            RunbookAction::Names(planned) => present.is_some() && planned.get(name) == present.as_ref(),
+            _ => false,
+        });
+        if !is_planned {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Describes the first effect of a finished run that is gone, or that cannot be confirmed.
@@ -36,14 +150,21 @@ pub(super) async fn first_missing(
         {
             continue;
         }
-        let title = runbook.title(index);
-        match holds(invocation, Some(lock), index).await? {
-            Ok(Some(false)) => return Ok(Some(format!("the effect of {title} is gone"))),
-            Err(reason) => return Ok(Some(format!("the effect of {title} is unknown: {reason}"))),
-            Ok(_) => {}
+        if let Some(missing) = describe_missing(runbook, index, holds(invocation, Some(lock), index).await?) {
+            return Ok(Some(missing));
         }
     }
-    Ok(None)
+    let unserved = traffic::first_unserved(invocation.client, runbook, record).await?;
+    Ok(unserved.map(|(_, reason)| reason))
+}
+
+fn describe_missing(runbook: &Runbook, index: usize, holds: Result<Option<bool>, String>) -> Option<String> {
+    let title = runbook.title(index);
+    match holds {
+        Ok(Some(false)) => Some(format!("the effect of {title} is gone")),
+        Err(reason) => Some(format!("the effect of {title} is unknown: {reason}")),
+        Ok(_) => None,
+    }
 }
 
 /// Runs the check of a step. The inner error is the reason why the check has no result.
@@ -52,8 +173,9 @@ async fn holds(
     lock: Option<&RunbookLock>,
     index: usize,
 ) -> Result<Result<Option<bool>, String>, CommandError> {
-    let RunbookInvocation { client, runbook, stop, .. } = invocation;
-    let shell = StepShell { directory: runbook.directory(), stop, lock, purpose: ShellPurpose::Review };
+    let RunbookInvocation { client, runbook, stop, args, .. } = invocation;
+    let purpose = if args.dry_run { ShellPurpose::DryRun } else { ShellPurpose::Review };
+    let shell = StepShell { directory: runbook.directory(), stop, lock, purpose };
     match is_done(client, &shell, &runbook.steps[index], true).await {
         Ok(holds) => Ok(Ok(holds)),
         Err(RunbookStepError::Failed(reason)) => Ok(Err(reason)),
@@ -64,14 +186,22 @@ async fn holds(
 /// Returns whether no later step is meant to undo a step. This serves for records without notes, as those of release 0.3.
 fn is_last_of_its_kind(runbook: &Runbook, index: usize) -> bool {
     use RunbookAction::{Failover, Names, Switchover};
-    let mut later = runbook.steps[index + 1..].iter().map(|step| &step.action);
-    match &runbook.steps[index].action {
-        Names(names) => !later.any(
-            |action| matches!(action, Names(other) if other.keys().any(|name| names.contains_key(name))),
-        ),
-        Failover { .. } | Switchover { .. } => {
-            !later.any(|action| matches!(action, Failover { .. } | Switchover { .. }))
+    let action = &runbook.steps[index].action;
+    let later = &runbook.steps[index + 1..];
+    match action {
+        Names(_) | Failover { .. } | Switchover { .. } => {
+            !later.iter().any(|step| replaces(&step.action, action))
         }
-        _ => later.next().is_none(),
+        _ => later.is_empty(),
+    }
+}
+
+/// Returns whether a later action moves the same name as an earlier one, or the lead once more.
+fn replaces(later: &RunbookAction, earlier: &RunbookAction) -> bool {
+    use RunbookAction::{Failover, Names, Switchover};
+    match (later, earlier) {
+        (Names(later), Names(earlier)) => later.keys().any(|name| earlier.contains_key(name)),
+        (Failover { .. } | Switchover { .. }, Failover { .. } | Switchover { .. }) => true,
+        _ => false,
     }
 }

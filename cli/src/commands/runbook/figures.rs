@@ -1,5 +1,6 @@
 //! The last lines of a run, and its metrics: the time without service, the loss, and what has failed or was left out.
 
+use super::effects::PERHAPS_UNDONE;
 use super::record::{RunbookRecord, RunbookStepState, seconds_between};
 use crate::metrics::LabeledGauge;
 use crate::output::escaped_line;
@@ -27,6 +28,7 @@ pub(super) fn loose_ends(record: &RunbookRecord) -> Vec<String> {
         let what = match step.state {
             RunbookStepState::Ignored => "failed:",
             RunbookStepState::Skipped if !step.has_succeeded() => "was",
+            _ if step.detail == PERHAPS_UNDONE => "no longer holds:",
             RunbookStepState::Done if step.open_findings > 0 => "needs you:",
             _ => continue,
         };

@@ -166,6 +166,11 @@ impl Runbook {
         self.steps.iter().enumerate().find_map(|(index, step)| Some((index, step.failover_site()?)))
     }
 
+    /// Returns whether this is a planned switch, which begins without an outage.
+    pub fn is_planned(&self) -> bool {
+        self.steps.iter().any(|step| step.is_lossless)
+    }
+
     /// Puts the file, and the line if there is one, in front of a message.
     pub fn message(&self, line: Option<usize>, text: &str) -> String {
         let line = line.map(|line| format!("line {line}: ")).unwrap_or_default();

@@ -3,7 +3,7 @@
 use super::permissions::RunbookNeed;
 use crate::error::CommandError;
 #[cfg(feature = "atomic")]
-use oarlock_atomic::journal::{DatabaseReport, JournalDatabaseState};
+use oarlock_atomic::journal::{DatabaseReport, JournalDatabaseState, JournalMark};
 use oarlock_client::Client;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -48,6 +48,16 @@ pub(super) async fn database_problems(client: &Client, config: &Path) -> Result<
         Some(format!("the database {} cannot be reconciled: {}", database.name, database.reason?))
     };
     Ok(unusable.filter_map(problem).collect())
+}
+
+/// Returns the time of the newest mark that the cluster had at a revision, unless that history is compacted.
+#[cfg(feature = "atomic")]
+pub(super) async fn mark_time_at(client: &Client, config: &Path, revision: u64) -> Option<u64> {
+    let (marks, _) = crate::commands::journal::names_in_cluster(client, config).ok()?;
+    let page = client.range(oarlock_client::prefix(marks)).at(revision).await.ok()?;
+    let marks =
+        page.records.iter().filter_map(|stored| serde_json::from_slice::<JournalMark>(&stored.value).ok());
+    marks.filter_map(|mark| u64::try_from(mark.time_ms).ok()).max()
 }
 
 /// Repairs the losses since `since_ms`. Findings that only a person can resolve do not keep the service down.
@@ -119,6 +129,11 @@ pub(super) fn needs(_: &Client, _: &Path) -> Result<Vec<RunbookNeed>, CommandErr
 #[cfg(not(feature = "atomic"))]
 pub(super) async fn database_problems(_: &Client, _: &Path) -> Result<Vec<String>, CommandError> {
     Err(CommandError::Usage(NO_DRIVERS.to_owned()))
+}
+
+#[cfg(not(feature = "atomic"))]
+pub(super) async fn mark_time_at(_: &Client, _: &Path, _: u64) -> Option<u64> {
+    None
 }
 
 #[cfg(not(feature = "atomic"))]

@@ -27,6 +27,7 @@ mod shell;
 mod sites;
 mod state_file;
 mod status;
+mod traffic;
 
 use super::lock;
 use crate::args::{CommonArgs, RunbookRunArgs, RunbookVerb};
@@ -36,6 +37,7 @@ use crate::stop::StopSignal;
 use file::{Runbook, RunbookAction};
 use oarlock_client::wire::SiteStatusResponse;
 use oarlock_client::{Client, Session};
+use oarlock_proto::records::runs::RunbookOrigin;
 use origin::RunbookKinship;
 use preflight::RunbookPreflight;
 use record::{RunbookProgress, RunbookRecord, RunbookState, RunbookStepState, key_of};
@@ -72,6 +74,14 @@ pub async fn run(common: &CommonArgs, verb: RunbookVerb) -> ExitResult {
 /// Validates the file of a runbook, and returns whether it orders a failover.
 pub fn orders_failover(path: &Path) -> Result<bool, CommandError> {
     Ok(Runbook::load(path)?.failover().is_some())
+}
+
+fn other_runbook(record: &RunbookRecord, origin: &RunbookOrigin) -> CommandError {
+    CommandError::ConditionFailed(format!(
+        "{}.\n{}",
+        advice::other_file(record, origin),
+        advice::start_again()
+    ))
 }
 
 /// Invocation of `oarlock runbook run`.
@@ -131,7 +141,8 @@ impl RunbookInvocation<'_> {
                 status.leading_site,
                 path.display()
             );
-            let record = self.record_during_outage(&status)?;
+            let mut record = self.record_during_outage(&status)?;
+            effects::verify_before_resuming(self, None, &mut record).await?;
             self.preflight(&status, true).check(&record).await?;
             RunbookRunner { invocation: self, store: RunbookStore::File(&file), record }
                 .run_steps(failover + 1)
@@ -199,6 +210,9 @@ impl RunbookInvocation<'_> {
         let again = self.args.again && !had_outage && !other_has_worked;
         let mut record = self.prepare_record(self.current_run(stored, &status, again))?;
         if record.state == RunbookState::Done && record.unfinished().is_empty() {
+            if !other_has_worked && let Some(origin) = origin::unconfirmable_copy(&record, self.runbook) {
+                return Err(other_runbook(&record, origin));
+            }
             return self.confirm_finished_run(&lock, record, &status).await;
         }
         let failed = record.steps.iter().position(|step| step.state == RunbookStepState::Failed);
@@ -211,9 +225,16 @@ impl RunbookInvocation<'_> {
         if let Some(index) = self.outdated_site_step(&record, &status) {
             return Err(CommandError::ConditionFailed(advice::outdated_run(self.runbook, index)));
         }
+        if !had_outage {
+            effects::verify_before_resuming(self, Some(&lock), &mut record).await?;
+        }
         self.preflight(&status, false).check(&record).await?;
+
         if !record.by.is_empty() && !had_outage {
             eprintln!("resuming {}", status::summary(&record));
+        }
+        if record.by.is_empty() && record.outage_unix_ms.is_none() && !self.runbook.is_planned() {
+            record.outage_unix_ms = traffic::unserved_since_unix_ms(self.client, self.runbook).await;
         }
         record.timeline = status.timeline;
         let mut runner = RunbookRunner { invocation: self, store: RunbookStore::Cluster(&lock), record };
@@ -272,10 +293,7 @@ impl RunbookInvocation<'_> {
         match RunbookKinship::of(&record, self.runbook) {
             RunbookKinship::SameFile => {}
             RunbookKinship::Copy(origin) => eprintln!("note: {}", advice::other_file(&record, origin)),
-            RunbookKinship::OtherRunbook(origin) => {
-                let advice = advice::other_file(&record, origin);
-                return Err(CommandError::ConditionFailed(format!("{advice}.\n{}", advice::start_again())));
-            }
+            RunbookKinship::OtherRunbook(origin) => return Err(other_runbook(&record, origin)),
         }
         record
             .match_steps(self.runbook)

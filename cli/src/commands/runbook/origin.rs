@@ -3,7 +3,7 @@
 //! A runbook has copies at all sites, and may be edited during a run. So neither another path nor other steps alone
 //! prove that a record belongs to another runbook.
 
-use super::file::Runbook;
+use super::file::{Runbook, RunbookAction};
 use super::record::{RunbookRecord, RunbookState};
 use oarlock_proto::records::runs::RunbookOrigin;
 
@@ -11,6 +11,17 @@ use oarlock_proto::records::runs::RunbookOrigin;
 pub(super) fn origin_of(runbook: &Runbook) -> RunbookOrigin {
     let path = runbook.path.canonicalize().unwrap_or_else(|_| runbook.path.clone());
     RunbookOrigin { host: crate::text::host_name(), path: path.to_string_lossy().into_owned() }
+}
+
+/// Returns the file of a run that is done, if it is in another directory, and has a command without a check. Nothing
+/// can show then that the run has done this file's work. Copies at other sites usually have the same path.
+pub(super) fn unconfirmable_copy<'a>(
+    record: &'a RunbookRecord,
+    runbook: &Runbook,
+) -> Option<&'a RunbookOrigin> {
+    let has_unchecked_command =
+        runbook.steps.iter().any(|step| matches!(step.action, RunbookAction::Command { check: None, .. }));
+    record.file.as_ref().filter(|origin| has_unchecked_command && origin.path != origin_of(runbook).path)
 }
 
 /// Relation of a record to the file that the operator has named.

@@ -2,7 +2,7 @@
 
 use super::file::{Runbook, RunbookAction, RunbookStep};
 use super::record::RunbookRecord;
-use super::{journal, shell, sites};
+use super::{journal, shell, sites, traffic};
 use crate::error::CommandError;
 use oarlock_client::Client;
 use oarlock_client::wire::SiteStatusResponse;
@@ -42,7 +42,7 @@ impl RunbookPreflight<'_> {
         for index in record.unfinished() {
             let step = &self.runbook.steps[index];
             problems.extend(self.order_problem(index).map(|problem| (step.line, problem)));
-            problems.extend(self.step_problems(step, targets_by).await?);
+            problems.extend(self.step_problems(record, index, targets_by).await?);
             if matches!(&step.action, RunbookAction::Return { site } if !sites::has_returned(self.status, site))
             {
                 targets_by = None;
@@ -60,12 +60,14 @@ impl RunbookPreflight<'_> {
         })
     }
 
-    /// Returns the problems of a step, with their lines. Its targets must be registered by `targets_by`, if that is set.
+    /// Returns the problems of a step, with their lines. Its targets must be ready by `targets_by`, if that is set.
     async fn step_problems(
         &self,
-        step: &RunbookStep,
+        record: &RunbookRecord,
+        index: usize,
         targets_by: Option<Instant>,
     ) -> Result<Vec<(usize, String)>, CommandError> {
+        let step = &self.runbook.steps[index];
         let mut problems = Vec::new();
         match &step.action {
             RunbookAction::Command { run, check } => {
@@ -78,7 +80,9 @@ impl RunbookPreflight<'_> {
                 let (Some(deadline), false) = (targets_by, step.may_fail) else { return Ok(problems) };
                 for (name, target) in names {
                     problems.extend(
-                        self.target_problem(name, target, deadline).await?.map(|why| (step.line, why)),
+                        self.target_problem(record, index, name, target, deadline)
+                            .await?
+                            .map(|why| (step.line, why)),
                     );
                 }
             }
@@ -100,19 +104,26 @@ impl RunbookPreflight<'_> {
 
     async fn target_problem(
         &self,
+        record: &RunbookRecord,
+        index: usize,
         name: &str,
         target: &str,
         deadline: Instant,
     ) -> Result<Option<String>, CommandError> {
         loop {
-            match self.client.registry().name(name).await.and_then(|status| status.check_target(target)) {
-                Ok(()) => return Ok(None),
-                Err(oarlock_client::Error::Invalid { .. }) if Instant::now() < deadline => {
-                    sleep(POLL_INTERVAL).await
+            let status = self.client.registry().name(name).await;
+            let problem = match status.and_then(|status| status.check_target(target).map(|()| status)) {
+                Ok(status) if traffic::needs_healthy_target(self.runbook, record, index, &status, target) => {
+                    traffic::health_problem(&status, target)
                 }
-                Err(oarlock_client::Error::Invalid { message }) => return Ok(Some(message)),
+                Ok(_) => None,
+                Err(oarlock_client::Error::Invalid { message }) => Some(message),
                 Err(error) => return Err(error.into()),
+            };
+            if problem.is_none() || Instant::now() >= deadline {
+                return Ok(problem);
             }
+            sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -71,3 +71,63 @@ pub(super) fn has_unguarded_lines(command: &str) -> bool {
     let ends: Vec<&str> = lines.filter(|line| !is_continued(line)).collect();
     ends.len() > 1 && !ends[0].starts_with("set -e")
 }
+
+/// Returns a warning for each way in which a command can go on after a failure, even under `sh -e`.
+pub(super) fn failures_hidden_from_errexit(command: &str) -> Vec<&'static str> {
+    const CONDITIONS: [&str; 6] = ["if", "elif", "while", "until", "!", "case"];
+    let statements = statements(command);
+    // The failure of a condition is no error, and `||` handles one.
+    let is_unhandled = |statement: &&String| {
+        let first = statement.split_whitespace().next().unwrap_or_default();
+        !CONDITIONS.contains(&first) && !statement.contains("||")
+    };
+    // The patterns of `case` have a `|`, too.
+    let has_pipe = |statement: &String| {
+        let is_pattern = statement.contains(')') && !statement.contains('(');
+        statement.contains('|') && !is_pattern
+    };
+
+    let mut warnings = Vec::new();
+    if !command.contains("pipefail") && statements.iter().filter(is_unhandled).any(has_pipe) {
+        warnings.push(
+            "despite exit_on_error, only the last program of a pipe can fail the command. Use a file instead of the \
+             pipe, or bash -o pipefail",
+        );
+    }
+    // The exit code of the last statement is that of the command.
+    if statements.iter().rev().skip(1).filter(is_unhandled).any(|statement| statement.contains("&&")) {
+        warnings.push(
+            "despite exit_on_error, the next line runs after a failure before &&. Give each program its own line, or \
+             add || exit",
+        );
+    }
+    warnings
+}
+
+/// Splits a command at line ends and semicolons. Leaves out comments, and whatever is quoted or escaped.
+fn statements(command: &str) -> Vec<String> {
+    let mut statements = Vec::new();
+    let mut current = String::new();
+    let mut quote = None;
+    let mut chars = command.chars().peekable();
+    while let Some(c) = chars.next() {
+        match (quote, c) {
+            (Some(open), _) if c == open => quote = None,
+            (None | Some('"'), '\\') => drop(chars.next()),
+            (Some(_), _) => {}
+            (None, '\'' | '"') => {
+                quote = Some(c);
+                current.push('_');
+            }
+            (None, '#') if current.is_empty() || current.ends_with(char::is_whitespace) => {
+                while chars.next_if(|next| *next != '\n').is_some() {}
+            }
+            (None, '\n') if ["&&", "|"].iter().any(|end| current.trim_end().ends_with(end)) => {}
+            (None, '\n' | ';') => statements.push(std::mem::take(&mut current)),
+            (None, _) => current.push(c),
+        }
+    }
+    statements.push(current);
+    statements.retain(|statement| !statement.trim().is_empty());
+    statements
+}

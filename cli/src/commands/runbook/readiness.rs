@@ -4,7 +4,7 @@
 use super::file::{RunbookAction, RunbookStep, ShellLine};
 use super::permissions::{RunbookNeed, RunbookUser, is_denied};
 use super::record::{RunbookRecord, key_of};
-use super::{RunbookInvocation, journal, program, shell};
+use super::{RunbookInvocation, journal, program, shell, traffic};
 use crate::error::CommandError;
 use crate::output::escaped_line;
 use oarlock_client::Error;
@@ -60,13 +60,15 @@ impl<'a> RunbookReadiness<'a> {
                 for command in std::iter::once(run).chain(check).chain(&step.dry_run) {
                     self.test_command(command).await;
                 }
+                self.test_hidden_failures(run);
                 self.needs(line, step.needs_keys.iter().cloned().map(RunbookNeed::Keys)).await?;
             }
             RunbookAction::Names(names) => {
-                for name in names.keys() {
+                for (name, target) in names {
                     let pointer = RunbookNeed::Key(format!("/oarlock/names/{name}"));
                     self.needs(line, [pointer, RunbookNeed::Keys(format!("/oarlock/services/{name}/"))])
                         .await?;
+                    self.test_health(line, name, target).await;
                 }
             }
             RunbookAction::Failover { site, pause } => {
@@ -136,6 +138,25 @@ impl<'a> RunbookReadiness<'a> {
             && let Some(problem) = program::interpreter_problem(&directory.join(first))
         {
             self.fail(line, &format!("the script {first} {problem}"));
+        }
+    }
+
+    /// Warns of failures that `sh -e` lets pass. Checks are left alone: there, pipes and `&&` are meant as conditions.
+    fn test_hidden_failures(&mut self, command: &ShellLine) {
+        if command.exit_on_error.unwrap_or_else(|| command.text.trim_start().starts_with("set -e")) {
+            for advice in program::failures_hidden_from_errexit(&command.text) {
+                self.warn(Some(command.line), advice);
+            }
+        }
+    }
+
+    /// Warns of an unhealthy target. The preflight decides whether a run may begin nevertheless.
+    async fn test_health(&mut self, line: Option<usize>, name: &str, target: &str) {
+        if self.user.is_some()
+            && let Ok(status) = self.invocation.client.registry().name(name).await
+            && let Some(problem) = traffic::health_problem(&status, target)
+        {
+            self.warn(line, &problem);
         }
     }
 

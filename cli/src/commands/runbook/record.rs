@@ -104,7 +104,12 @@ impl RunbookProgress for RunbookRecord {
             steps.map(|(_, recorded)| recorded)
         };
         let begin = self.outage_unix_ms.or_else(|| names_steps(true).find_map(|step| step.started_unix_ms));
-        let end = names_steps(false).filter_map(|step| step.ended_unix_ms).max();
+        // A step with a remark has found no healthy target, so service is only known to be back now.
+        let has_remark =
+            |step: &RunbookStepRecord| step.state == RunbookStepState::Done && !step.detail.is_empty();
+        let served =
+            |step: &RunbookStepRecord| if has_remark(step) { Some(now_ms()) } else { step.ended_unix_ms };
+        let end = names_steps(false).filter_map(served).max();
         let end = end.filter(|end| Some(*end) >= begin).unwrap_or_else(now_ms);
         self.seconds_without_service = begin.map(|begin| seconds_between(begin, end));
         if is_lossless(self, runbook) {
@@ -118,9 +123,11 @@ impl RunbookProgress for RunbookRecord {
 
     fn note_last_mark(&mut self, runbook: &Runbook, unix_ms: Option<u64>) {
         let moves_traffic = runbook.steps.iter().any(|step| matches!(step.action, RunbookAction::Names(_)));
-        let is_planned = runbook.steps.iter().any(|step| step.is_lossless);
-        if moves_traffic && !is_planned && self.outage_unix_ms.is_none() {
-            self.outage_unix_ms = unix_ms.filter(|unix_ms| *unix_ms < self.started_unix_ms);
+        let follows_failover = runbook.failover().is_some() && self.outage_unix_ms.is_some();
+        if moves_traffic && !runbook.is_planned() && !follows_failover {
+            // The health checks may have found the outage earlier, or later.
+            let last_mark = unix_ms.filter(|unix_ms| *unix_ms < self.started_unix_ms);
+            self.outage_unix_ms = last_mark.into_iter().chain(self.outage_unix_ms).min();
         }
     }
 

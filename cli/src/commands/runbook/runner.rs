@@ -5,7 +5,7 @@ use super::origin::origin_of;
 use super::record::{RunbookProgress, RunbookRecord, RunbookState, RunbookStepState, key_of};
 use super::shell::{RunbookLock, ShellPurpose, StepShell, must_stop};
 use super::state_file::RunbookStateFile;
-use super::{RunbookInvocation, effects, journal, sites};
+use super::{RunbookInvocation, effects, journal, sites, traffic};
 use crate::commands::lock;
 use crate::error::CommandError;
 use crate::output::escaped_line;
@@ -94,24 +94,41 @@ impl<'a> RunbookRunner<'a> {
         self.record.state = RunbookState::Running;
         self.save().await?;
         for index in self.record.unfinished().into_iter().filter(|index| *index < end) {
-            let (state, detail) = match self.run_step(index).await {
-                Ok(outcome) => outcome,
+            match self.run_step(index).await {
+                Ok((state, detail)) => self.record_outcome(index, state, &detail).await?,
                 Err(RunbookStepError::Stopped(error)) => return Err(error),
-                Err(RunbookStepError::Failed(why)) if self.runbook().steps[index].may_fail => {
-                    (RunbookStepState::Ignored, why)
-                }
-                Err(RunbookStepError::Failed(why)) => (RunbookStepState::Failed, why),
-            };
-            self.record_outcome(index, state, &detail).await?;
-            if state == RunbookStepState::Failed {
-                return Err(self.invocation.step_failure(&self.record, index));
+                Err(RunbookStepError::Failed(why)) => self.fail_step(index, &why).await?,
             }
         }
         Ok(())
     }
 
-    /// Records the end of the run.
+    /// Records the failure of a step, and returns it as an error unless the step may fail.
+    async fn fail_step(&mut self, index: usize, reason: &str) -> Result<(), CommandError> {
+        if self.runbook().steps[index].may_fail {
+            return self.record_outcome(index, RunbookStepState::Ignored, reason).await;
+        }
+        self.record_outcome(index, RunbookStepState::Failed, reason).await?;
+
+        // A run can be resumed without the notes, so their loss must not hide the step's failure.
+        if effects::note(self.invocation, self.lock(), &mut self.record).await.is_ok() {
+            let _ = self.save().await;
+        }
+        Err(self.invocation.step_failure(&self.record, index))
+    }
+
+    /// Records the end of the run. If one of its names serves nobody, the step that has pointed it fails instead.
     pub async fn finish(mut self) -> Result<RunbookRecord, CommandError> {
+        let RunbookInvocation { client, runbook, stop, .. } = *self.invocation;
+        loop {
+            let unserved = tokio::select! {
+                error = must_stop(stop, self.lock()) => return Err(error),
+                unserved = traffic::wait_until_served(client, runbook, &self.record) => unserved?,
+            };
+            let Some((index, reason)) = unserved else { break };
+            self.fail_step(index, &reason).await?;
+        }
+
         self.record.finish(self.runbook());
         effects::note(self.invocation, self.lock(), &mut self.record).await?;
         self.save().await?;
@@ -151,6 +168,10 @@ impl<'a> RunbookRunner<'a> {
                 true => (RunbookStepState::Done, "the interrupted attempt had completed it".to_owned()),
                 false => (RunbookStepState::Skipped, "nothing to do".to_owned()),
             });
+        }
+
+        if !matches!(step.action, RunbookAction::Reconcile { .. }) {
+            effects::forget_notes(&mut self.record);
         }
         let recorded = &mut self.record.steps[index];
         recorded.state = RunbookStepState::Running;
@@ -198,9 +219,9 @@ impl<'a> RunbookRunner<'a> {
                             .send()
                             .await?;
                     }
-                    Ok::<_, Error>(())
+                    traffic::wait_for_targets(client, names, step.timeout).await
                 };
-                self.call(step, point).await
+                return self.call(step, point).await;
             }
             RunbookAction::Failover { site, pause } => {
                 self.call(step, sites::failover(client, site, *pause)).await

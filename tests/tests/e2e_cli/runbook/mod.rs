@@ -3,6 +3,8 @@
 mod databases;
 mod dry_run;
 mod results;
+mod resuming;
+mod traffic;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;

@@ -4,9 +4,10 @@ use super::{CONDITION, PATIENCE, RunbookDirectory, killed, status, unchecked_ste
 use oarlock_test_cluster::{Cluster, Oarlock, TwoSites};
 use serde_json::{Value, json};
 
-const PROMOTE: &str = "[[step]]\nname = 'promote'\ncheck = 'test -e promoted'\nrun = 'touch promoted'\n";
+pub(super) const PROMOTE: &str =
+    "[[step]]\nname = 'promote'\ncheck = 'test -e promoted'\nrun = 'touch promoted'\n";
 
-async fn one_member() -> (Cluster, Oarlock) {
+pub(super) async fn one_member() -> (Cluster, Oarlock) {
     let cluster = Cluster::start(1, &[]).await;
     cluster.wait_risen(PATIENCE).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
@@ -45,6 +46,11 @@ async fn another_file_with_the_same_name_is_refused() {
     other.write("drill.toml", &runbook);
     other.run(&oarlock, 0, &[]);
     assert_eq!(other.effects(), "");
+
+    // The run is done, and no check can tell whether it has done the work of a second team's copy.
+    let second_team = RunbookDirectory::new(&runbook);
+    assert!(second_team.run(&oarlock, CONDITION, &[]).err.contains("another file"));
+    assert!(other.run(&oarlock, 0, &[]).err.contains("nothing to do"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -100,6 +106,31 @@ async fn exit_on_error_lets_each_line_fail_a_command() {
     directory.write("drill.toml", format!("exit_on_error = true\n{step}exit_on_error = false\n"));
     directory.run(&oarlock, 0, &[]);
     assert_eq!(directory.effects(), "promoted promoted");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dry_run_warns_of_failures_that_exit_on_error_misses() {
+    let (_cluster, oarlock) = one_member().await;
+    for (command, expected) in [
+        ("false | tee fence.log\necho promoted", Some("of a pipe")),
+        ("false |\n  tee fence.log", Some("of a pipe")),
+        ("false && echo fenced\necho promoted", Some("before &&")),
+        ("false &&\n  echo fenced; echo promoted", Some("before &&")),
+        ("echo fenced\ntrue && echo promoted\n# The end", None),
+        ("false && echo fenced || exit\necho promoted", None),
+        ("if true | false && true; then echo fenced; fi\necho promoted", None),
+        ("echo 'a | b' \"c && d\" \\| # e | f\necho promoted", None),
+        ("case x in\na | b) echo fenced ;;\nesac", None),
+    ] {
+        let runbook = format!("exit_on_error = true\n[[step]]\nrun = '''\n{command}\n'''\n");
+        let printed = RunbookDirectory::new(&runbook).run(&oarlock, 0, &["--dry-run"]).err;
+        assert_eq!(
+            printed.matches("warning: ").count(),
+            usize::from(expected.is_some()),
+            "{command}: {printed}"
+        );
+        assert!(expected.is_none_or(|words| printed.contains(words)), "{command}: {printed}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
