@@ -1,7 +1,7 @@
 """The shop of the game day: python3 shop.py ADDRESS OTHER_ADDRESS
 
 POST /orders stores an order, and a message in the outbox. The agent delivers that message to POST /reservations, which
-reserves the goods in the second database.
+reserves the goods in the second database. GET /health logs in to both databases.
 """
 
 import sys
@@ -16,7 +16,9 @@ address, other_address = sys.argv[1:]
 
 def connect(port):
     hosts = f"{address},{other_address}"
-    connection = psycopg2.connect(host=hosts, port=port, user="shop", dbname="postgres", target_session_attrs="read-write")
+    connection = psycopg2.connect(
+        host=hosts, port=port, user="shop", dbname="postgres", target_session_attrs="read-write", connect_timeout=10
+    )
     return closing(connection)
 
 
@@ -35,6 +37,15 @@ def reserve(message_id, item):
 
 
 class Shop(BaseHTTPRequestHandler):
+    def do_GET(self) -> None:
+        try:
+            with connect(ORDERS), connect(STORAGE):
+                self.send_response_only(200)
+        except psycopg2.OperationalError:
+            self.send_response_only(503)
+        self.send_header("Content-Length", "0")
+        self.end_headers()
+
     def do_POST(self):
         item = self.rfile.read(int(self.headers.get("Content-Length", 0))).decode()
         try:

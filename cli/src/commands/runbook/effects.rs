@@ -93,14 +93,22 @@ fn expectation(runbook: &Runbook, record: &RunbookRecord, index: usize) -> Effec
     }
 
     let later = runbook.steps.iter().zip(&record.steps).skip(index + 1);
+    // A names step that has only begun leaves the old target or its own, and `names_hold` accepts both.
+    let is_replaced = later.clone().any(|(later, recorded)| {
+        let may_have_acted = match later.action {
+            Names(_) => recorded.state.is_finished(),
+            _ => recorded.state != RunbookStepState::Pending,
+        };
+        may_have_acted && replaces(&later.action, &step.action)
+    });
     let begun = later.filter(|(_, recorded)| recorded.state != RunbookStepState::Pending);
     let begun: Vec<&RunbookAction> = begun.map(|(step, _)| &step.action).collect();
     let has_command_begun = begun.iter().any(|action| matches!(action, Command { .. }));
     match &step.action {
         // Only a failover undoes a return, and `outdated_site_step` finds that. A silent member must not stop the run.
         Return { .. } | Reconcile { .. } => EffectExpectation::Obsolete,
-        // A later step of the same kind has replaced the effect.
-        _ if begun.iter().any(|later| replaces(later, &step.action)) => EffectExpectation::Obsolete,
+        // A later step of the same kind has taken its place.
+        _ if is_replaced => EffectExpectation::Obsolete,
         // A command may have moved the name or the lead itself.
         Names(_) | Failover { .. } | Switchover { .. } if has_command_begun && noted == Some(false) => {
             EffectExpectation::Obsolete

@@ -5,8 +5,8 @@ use super::journal;
 use super::record::{RunbookRecord, is_responder};
 use crate::output::escaped_line;
 use crate::text::shell_word;
-use oarlock_client::registry::{Listed, NameStatus};
-use oarlock_client::{Client, Error};
+use oarlock_client::registry::{Health, Instance, Listed, NameStatus};
+use oarlock_client::{Client, Error, KeyValue};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -17,6 +17,10 @@ const STEP_WAIT: Duration = Duration::from_secs(10);
 /// Time that a run waits for usable instances after its last step.
 const FINAL_WAIT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Number of an instance's earlier records that are read to find the beginning of an outage.
+const EARLIER_RECORDS_MAX: usize = 100;
+/// Time limit for that search, which delays the first step.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 /// Words with which the health check `resource` fails on a replica of PostgreSQL and of MySQL.
 const REPLICA_REASONS: [&str; 2] = ["is a replica", "read-only: a replica"];
 
@@ -134,6 +138,10 @@ pub(super) async fn wait_until_served(
 ///
 /// Records of instances have no time, but a revision. The journal's marks at that revision tell the time.
 pub(super) async fn unserved_since_unix_ms(client: &Client, runbook: &Runbook) -> Option<u64> {
+    tokio::time::timeout(SEARCH_TIMEOUT, search_history(client, runbook)).await.ok()?
+}
+
+async fn search_history(client: &Client, runbook: &Runbook) -> Option<u64> {
     let mut revisions = Vec::new();
     let mut config = None;
     for step in &runbook.steps {
@@ -157,8 +165,24 @@ async fn unserved_since_revision(client: &Client, name: &str) -> Option<u64> {
     }
     let mut revision = None;
     for listed in instances_of(&status, status.target.as_deref()?) {
-        let stored = client.get(format!("/oarlock/services/{name}/{}", listed.id)).await.ok()??;
-        revision = revision.max(Some(stored.mod_revision));
+        let key = format!("/oarlock/services/{name}/{}", listed.id);
+        revision = revision.max(Some(critical_since_revision(client, &key).await?));
     }
     revision
+}
+
+/// Returns the revision since which an instance has been critical. Each new reason rewrites its record.
+async fn critical_since_revision(client: &Client, key: &str) -> Option<u64> {
+    let is_critical = |stored: &KeyValue| {
+        serde_json::from_slice::<Instance>(&stored.value)
+            .is_ok_and(|record| record.health == Health::Critical)
+    };
+    let mut revision = client.get(key.to_owned()).await.ok()??.mod_revision;
+    for _ in 0..EARLIER_RECORDS_MAX {
+        match client.get(key.to_owned()).at(revision - 1).await {
+            Ok(Some(earlier)) if is_critical(&earlier) => revision = earlier.mod_revision,
+            _ => break,
+        }
+    }
+    Some(revision)
 }

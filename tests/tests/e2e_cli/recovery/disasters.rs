@@ -1,5 +1,6 @@
 //! Each kind of disaster, and the way back. No acknowledged order may vanish, and there are never two primaries.
 
+use super::SITE_A;
 use super::game_day::{DATABASES, GameDay, runbook_command};
 use std::ops::RangeInclusive;
 use std::time::Instant;
@@ -173,4 +174,72 @@ fn three_rounds_there_and_back() {
         }
         day.expect_handed_back(&lost);
     }
+}
+
+#[test]
+#[ignore = "takes three minutes: make recovery"]
+fn site_b_is_lost_as_the_standby_and_then_while_it_serves() {
+    let Some(mut day) = GameDay::start() else { return };
+    day.order("apples");
+    day.expect_items("b", "apples");
+    day.run(&format!("./game-day kill b; export OARLOCK_ENDPOINTS={SITE_A}"));
+    day.fails("./check-postgres a primary", "has not answered");
+    // Site b could have taken over behind a broken link, so somebody must say that it is off.
+    day.run(r#"echo 'on() { [ "$1" = a ] || return 255; "${@:2}"; }' >>sites.sh"#);
+    day.fails(&runbook_command("standby-lost"), "DATABASES_OFF=b");
+    day.run(&format!("DATABASES_OFF=b {}", runbook_command("standby-lost")));
+    assert_eq!(day.order("bread"), "127.0.1.1");
+    day.run("sed -i '$d' sites.sh; ./game-day restart b; ./rewind-postgres b");
+    day.expect_handed_back(&[]);
+
+    day.run("until ./check-shop a && oarlock runbook run switchover.toml --dry-run; do sleep 1; done");
+    day.runbook("switchover");
+    assert_eq!(day.order("cheese"), "127.0.1.2");
+    day.expect_items("a", "apples bread cheese");
+    day.run("./game-day kill b");
+    day.runbook("failover-to-a");
+    assert_eq!(day.order("dates"), "127.0.1.1");
+    day.run("./game-day restart b; oarlock site return b; ./rewind-postgres b");
+    day.expect_handed_back(&[]);
+}
+
+#[test]
+#[ignore = "takes a minute: make recovery"]
+fn a_planned_switch_does_not_begin_while_the_other_shop_is_dead() {
+    let Some(mut day) = GameDay::start_light() else { return };
+    day.run("kill -KILL $(cat data/b/shop.pid)");
+    day.run("until oarlock service resolve orders --all | grep 'shop-b.*critical'; do sleep 0.2; done");
+    for flags in ["--dry-run", ""] {
+        day.fails(
+            &format!("{} {flags}", runbook_command("switchover")),
+            "no instance of orders at b is healthy",
+        );
+    }
+    day.run("./check-shop a; oarlock site status | grep 'a  *leads'");
+
+    // In an outage, the run goes as far as it can, but does not report the end of the outage.
+    day.run("./game-day crash a");
+    let printed = day.fails(&runbook_command("database-failover"), "(test the shop) failed");
+    assert!(!printed.contains("without service"), "{printed}");
+    day.run("./game-day restart b; until oarlock service resolve orders; do sleep 0.2; done");
+    day.run(&format!("{} && ./game-day order apples", runbook_command("database-failover")));
+}
+
+#[test]
+#[ignore = "takes two minutes: make recovery"]
+fn the_outage_begins_when_logins_hang_although_old_connections_work() {
+    let Some(mut day) = GameDay::start_light() else { return };
+    day.order("apples");
+    day.run("kill -STOP $(head -qn 1 data/a/*/postmaster.pid)");
+    day.run("while oarlock service resolve orders; do sleep 0.2; done");
+    let noticed = Instant::now();
+    day.run("sleep 20");
+    let waited = noticed.elapsed().as_secs_f64();
+
+    day.run("kill -KILL $(head -qn 1 data/a/*/postmaster.pid)");
+    day.run(&runbook_command("database-failover"));
+    let record = day.record("database-failover");
+    let before_run = record["started_unix_ms"].as_f64().zip(record["outage_unix_ms"].as_f64());
+    assert!(before_run.is_some_and(|(started, outage)| (started - outage) / 1e3 >= waited), "{record}");
+    assert!(record["seconds_without_service"].as_f64() > Some(waited), "{record}");
 }

@@ -73,8 +73,13 @@ impl GameDay {
 
     /// Starts both sites with one member each, without TLS and users, as the manual does.
     pub fn start_light() -> Option<Self> {
+        Self::start_light_at("a")
+    }
+
+    /// Does the same, with this site leading and serving.
+    pub fn start_light_at(site: &str) -> Option<Self> {
         let mut day = Self::open()?;
-        day.run("./game-day start; export OARLOCK_ENDPOINTS=127.0.1.2:2379");
+        day.run(&format!("./game-day start {site}; export OARLOCK_ENDPOINTS=127.0.1.2:2379"));
         Some(day)
     }
 

@@ -3,6 +3,7 @@
 
 mod disasters;
 mod game_day;
+mod interruptions;
 mod postgres;
 
 use game_day::{GameDay, ReplicationCut, runbook_command};
