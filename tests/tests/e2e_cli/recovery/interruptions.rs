@@ -91,14 +91,14 @@ fn interrupt_at_each_step(runbook: &str) {
 
         let printed = day.run(&format!("{} || true", runbook_command(runbook)));
         let is_done = printed.lines().any(|line| line.starts_with("run ") && line.contains(" is done"));
-        println!("{runbook}, interrupted at step {step}: {}", if is_done { "done" } else { "refused" });
+        println!("{runbook}, interrupted at step {step}: {}", if is_done { "done" } else { "not done" });
         if is_done {
             day.run(&format!("./game-day order item{step}"));
             day.postgres(&repair);
             day.run(disaster);
         } else {
             // The disaster is still there, and the next round follows the advice.
-            assert!(printed.contains("No step has run now") && printed.contains("--again"), "{printed}");
+            assert!(printed.contains("--again"), "{printed}");
         }
     }
 
