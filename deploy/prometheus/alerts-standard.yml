@@ -234,6 +234,30 @@ groups:
           description: Run `oarlock doctor` for the cause and the remedy.
           runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#certificate-name
 
+      - alert: OarlockClientCertificateEnds
+        expr: oarlock_standard:findings{code="client-certificate-ends"} > 0
+        labels: {severity: warning, finding: client-certificate-ends}
+        annotations:
+          summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: The certificate of a client expires soon, or has expired"
+          description: Run `oarlock doctor` for the cause and the remedy.
+          runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#client-certificate-ends
+
+      - alert: OarlockTrustDiffers
+        expr: oarlock_standard:findings{code="trust-differs"} > 0
+        labels: {severity: warning, finding: trust-differs}
+        annotations:
+          summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: The members have different CAs or revocation lists"
+          description: Run `oarlock doctor` for the cause and the remedy.
+          runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#trust-differs
+
+      - alert: OarlockMemberMissing
+        expr: oarlock_standard:findings{code="member-missing"} > 0
+        labels: {severity: warning, finding: member-missing}
+        annotations:
+          summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: A new or replaced member has not joined"
+          description: Run `oarlock doctor` for the cause and the remedy.
+          runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#member-missing
+
       - alert: OarlockFilesLow
         expr: oarlock_standard:findings{code="files-low"} > 0
         labels: {severity: warning, finding: files-low}
@@ -353,6 +377,14 @@ groups:
           summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: The members run different versions"
           description: Run `oarlock doctor` for the cause and the remedy.
           runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#versions-differ
+
+      - alert: OarlockChangeUnfinished
+        expr: oarlock_standard:findings{code="change-unfinished"} > 0
+        labels: {severity: info, finding: change-unfinished}
+        annotations:
+          summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: A change of members, settings or the CA is unfinished"
+          description: Run `oarlock doctor` for the cause and the remedy.
+          runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#change-unfinished
 
       - alert: OarlockForceFlagSet
         expr: oarlock_standard:findings{code="force-flag-set"} > 0

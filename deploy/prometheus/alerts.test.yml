@@ -258,6 +258,39 @@ tests:
       - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="certificate-name", severity="at-risk"}', value: 1}]}
       - *silent
 
+  - name: client-certificate-ends
+    interval: 1m
+    input_series:
+      - *n1
+      - *n2
+      - {series: 'oarlock_findings{instance="n1", code="client-certificate-ends"}', values: 0 0 0 1 0}
+      - {series: 'oarlock_findings{instance="n2", code="client-certificate-ends"}', values: 0 0 0 1 0}
+    promql_expr_test:
+      - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="client-certificate-ends", severity="at-risk"}', value: 1}]}
+      - *silent
+
+  - name: trust-differs
+    interval: 1m
+    input_series:
+      - *n1
+      - *n2
+      - {series: 'oarlock_findings{instance="n1", code="trust-differs"}', values: 0 0 0 1 0}
+      - {series: 'oarlock_findings{instance="n2", code="trust-differs"}', values: 0 0 0 1 0}
+    promql_expr_test:
+      - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="trust-differs", severity="at-risk"}', value: 1}]}
+      - *silent
+
+  - name: member-missing
+    interval: 1m
+    input_series:
+      - *n1
+      - *n2
+      - {series: 'oarlock_findings{instance="n1", code="member-missing"}', values: 0 0 0 1 0}
+      - {series: 'oarlock_findings{instance="n2", code="member-missing"}', values: 0 0 0 1 0}
+    promql_expr_test:
+      - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="member-missing", severity="at-risk"}', value: 1}]}
+      - *silent
+
   - name: files-low
     interval: 1m
     input_series:
@@ -421,6 +454,17 @@ tests:
       - {series: 'oarlock_findings{instance="n2", code="versions-differ"}', values: 0 0 0 1 0}
     promql_expr_test:
       - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="versions-differ", severity="advice"}', value: 1}]}
+      - *silent
+
+  - name: change-unfinished
+    interval: 1m
+    input_series:
+      - *n1
+      - *n2
+      - {series: 'oarlock_findings{instance="n1", code="change-unfinished"}', values: 0 0 0 1 0}
+      - {series: 'oarlock_findings{instance="n2", code="change-unfinished"}', values: 0 0 0 1 0}
+    promql_expr_test:
+      - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="change-unfinished", severity="advice"}', value: 1}]}
       - *silent
 
   - name: force-flag-set

@@ -213,6 +213,27 @@ groups:
           summary: A certificate of {{ or $labels.member "the cluster" }} is not valid for its address
           manual: docs/findings.md#certificate-name
 
+      - alert: client-certificate-ends
+        expr: oarlock:findings{code="client-certificate-ends"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: The certificate of a client expires soon, or has expired
+          manual: docs/findings.md#client-certificate-ends
+
+      - alert: trust-differs
+        expr: oarlock:findings{code="trust-differs"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: The members have different CAs or revocation lists
+          manual: docs/findings.md#trust-differs
+
+      - alert: member-missing
+        expr: oarlock:findings{code="member-missing"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: A new or replaced member has not joined
+          manual: docs/findings.md#member-missing
+
       - alert: files-low
         expr: oarlock:findings{code="files-low"} > 0
         labels: {severity: at-risk}
@@ -317,6 +338,13 @@ groups:
         annotations:
           summary: The members run different versions
           manual: docs/findings.md#versions-differ
+
+      - alert: change-unfinished
+        expr: oarlock:findings{code="change-unfinished"} > 0
+        labels: {severity: advice}
+        annotations:
+          summary: A change of members, settings or the CA is unfinished
+          manual: docs/findings.md#change-unfinished
 
       - alert: force-flag-set
         expr: oarlock:findings{code="force-flag-set"} > 0

@@ -1,5 +1,8 @@
 //! Names and severities of all findings. Scripts and alerts rely on the names, so they never change.
 
+/// Subject of the finding `change-unfinished` while clients use certificates of a CA that is being replaced.
+pub const OLD_CLIENTS_SUBJECT: &str = "clients of the old CA";
+
 /// Severity of a finding. A worse one compares as greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
@@ -94,6 +97,9 @@ codes! {
     BackendQuotaLow = "backend-quota-low", AtRisk, "The state of {member} is near --quota-backend-bytes";
     CertificateEnds = "certificate-ends", AtRisk, "A certificate of {member} expires soon, or has expired";
     CertificateName = "certificate-name", AtRisk, "A certificate of {member} is not valid for its address";
+    ClientCertificateEnds = "client-certificate-ends", AtRisk, "The certificate of a client expires soon, or has expired";
+    TrustDiffers = "trust-differs", AtRisk, "The members have different CAs or revocation lists";
+    MemberMissing = "member-missing", AtRisk, "A new or replaced member has not joined";
     FilesLow = "files-low", AtRisk, "Member {member} is near its limit of connections";
     QuotaFull = "quota-full", AtRisk, "A quota is used up";
     LateHeartbeats = "late-heartbeats", AtRisk, "The leader {member} sends its heartbeats late";
@@ -109,6 +115,7 @@ codes! {
     ZnodeReplyLarge = "znode-reply-large", AtRisk, "Replies to ZooKeeper clients are larger than they accept by default";
     UpgradeWaits = "upgrade-waits", Advice, "The release level cannot rise";
     VersionsDiffer = "versions-differ", Advice, "The members run different versions";
+    ChangeUnfinished = "change-unfinished", Advice, "A change of members, settings or the CA is unfinished";
     ForceFlagSet = "force-flag-set", Advice, "Member {member} still has --force-new-cluster";
     MemoryUnequal = "memory-unequal", Advice, "Member {member} has much less memory than the others";
     OneMachine = "one-machine", Advice, "The cluster stops if one machine fails";

@@ -3,6 +3,7 @@
 use crate::halt::HaltFacts;
 use crate::identity::IdentityConflict;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// Period over which members count faults that recur. It covers three of Kubernetes' longest pauses between restarts.
 pub const HISTORY_MS: u64 = 15 * 60_000;
@@ -32,6 +33,8 @@ pub struct ClusterFacts {
     pub sites: Vec<SiteFacts>,
     /// Members that a failover has removed, and that have not returned.
     pub former_members: Vec<FormerMemberFacts>,
+    /// Names of the members whose invitations are open.
+    pub invited: Vec<String>,
     /// True if another site has taken over, so that the observer's part of the cluster takes no more writes.
     pub is_superseded: bool,
     /// Archives whose archivers have reported to the cluster, and were not stopped on purpose.
@@ -176,6 +179,12 @@ pub struct MemberFacts {
     pub lost_audit_lines: u64,
     /// Certificates that the member shows.
     pub certificates: Vec<CertificateFacts>,
+    /// Clients with outdated certificates, and clients with current ones that another member reports as outdated.
+    pub client_certificates: Vec<ClientCertificateFacts>,
+    /// CAs and revocations for clients; `None` if the member asks for no certificates, or does not report them.
+    pub trust: Option<TrustFacts>,
+    /// Names and quoted values of the settings that the member has read from its settings file, without secrets.
+    pub file_settings: BTreeMap<String, String>,
     /// URLs without TLS at which other machines can reach the member.
     pub clear_text_urls: Vec<String>,
     /// True if the member listens for ZooKeeper's clients.
@@ -204,6 +213,38 @@ pub struct CertificateFacts {
     pub ends_ms: u64,
     /// Advertised hosts of the member for which the certificate is not valid.
     pub missing_hosts: Vec<String>,
+}
+
+/// The certificate that a client has shown last.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClientCertificateFacts {
+    /// Common name in the certificate.
+    pub name: String,
+    /// IP address of the client.
+    pub address: String,
+    /// Time of the handshake, in milliseconds since 1970.
+    pub shown_ms: u64,
+    /// Expiry, in milliseconds since 1970.
+    pub ends_ms: u64,
+    /// True if the client has used the certificate shortly before its expiry.
+    pub ends_soon: bool,
+    /// True if the certificate is of a CA that is being replaced.
+    pub is_of_old_authority: bool,
+}
+
+/// The CAs that a member trusts, and the certificates that it refuses.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TrustFacts {
+    /// Names of the CAs that `oarlock certs` has made.
+    pub own_authorities: Vec<String>,
+    /// Start of the validity of the CA that expires last, in milliseconds since 1970.
+    pub begins_ms: u64,
+    /// Expiry of that CA, in milliseconds since 1970.
+    pub ends_ms: u64,
+    /// Number of revoked certificates.
+    pub revoked: u64,
 }
 
 /// Progress of a site.

@@ -25,11 +25,12 @@ mod tests;
 mod verdict;
 mod wording;
 
-pub use code::{FindingCode, Severity};
+pub use code::{FindingCode, OLD_CLIENTS_SUBJECT, Severity};
 pub use diagnosis::{COUNTS_AFTER_MS, Diagnosis, Finding, FindingTimer};
 pub use facts::{
-    ArchiveFacts, CertificateFacts, ClusterFacts, FormerMemberFacts, HISTORY_MS, MemberAnswer, MemberFacts,
-    ObservedMember, RecordFacts, SiteFacts, StuckKind, StuckWork, UncheckedPart,
+    ArchiveFacts, CertificateFacts, ClientCertificateFacts, ClusterFacts, FormerMemberFacts, HISTORY_MS,
+    MemberAnswer, MemberFacts, ObservedMember, RecordFacts, SiteFacts, StuckKind, StuckWork, TrustFacts,
+    UncheckedPart,
 };
 pub use halt::HaltFacts;
 pub use identity::{AccusationGround, IdentityConflict, overrule_command};

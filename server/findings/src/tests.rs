@@ -78,6 +78,27 @@ fn set_validity(cluster: &mut ClusterFacts, age_ms: u64, left_ms: u64) {
     certificate.ends_ms = NOW_MS + left_ms;
 }
 
+/// Lets all members trust these CAs, and returns what n2 trusts.
+fn trust<'a>(cluster: &'a mut ClusterFacts, authorities: &[&str]) -> &'a mut TrustFacts {
+    let own_authorities: Vec<String> = authorities.iter().map(ToString::to_string).collect();
+    let trust = TrustFacts { own_authorities, ends_ms: NOW_MS + 90 * DAY_MS, ..TrustFacts::default() };
+    (1..=3).for_each(|id| member(cluster, id).trust = Some(trust.clone()));
+    member(cluster, 2).trust.as_mut().expect("just set")
+}
+
+fn client<'a>(cluster: &'a mut ClusterFacts, name: &str) -> &'a mut ClientCertificateFacts {
+    let clients = &mut member(cluster, 2).client_certificates;
+    clients.push(ClientCertificateFacts { name: name.into(), ..ClientCertificateFacts::default() });
+    &mut clients[0]
+}
+
+/// Gives the first members a setting in their files.
+fn set(cluster: &mut ClusterFacts, name: &str, values: &[&str]) {
+    for (id, value) in (1..).zip(values) {
+        member(cluster, id).file_settings.insert(name.into(), format!("{value:?}"));
+    }
+}
+
 fn stuck(kind: StuckKind, since_ms: Option<u64>) -> StuckWork {
     StuckWork { kind, root: "/root".into(), count: 2, since_ms }
 }
@@ -203,6 +224,26 @@ rules! {
     a_scrub_has_found_damage: 3, |c| member(c, 2).has_wrong_records = true => ["damaged-data n2"];
     no_write_is_committed: 3, |c| member(c, 1).are_commits_stalled = true => ["no-majority cluster"];
     a_certificate_ends_soon: 3, |c| member(c, 2).certificates[0].ends_ms -= 1 => ["certificate-ends n2"];
+    a_client_has_renewed: 3, |c| client(c, "app").ends_soon = false => [];
+    a_clients_certificate_ends: 3, |c| client(c, "app").ends_soon = true => ["client-certificate-ends clients"];
+    all_trust_the_same: 3, |c| trust(c, &["a"]).revoked = 0 => [];
+    the_ca_ends_soon: 3, |c| trust(c, &["a"]).ends_ms -= 1 => ["certificate-ends cluster"];
+    one_member_knows_a_revocation: 3, |c| trust(c, &["a"]).revoked = 1 => ["trust-differs cluster"];
+    one_member_lacks_the_new_ca: 3, |c| trust(c, &["b", "a"]).own_authorities.truncate(1)
+        => ["trust-differs cluster", "change-unfinished CA"];
+    a_client_lacks_the_new_ca: 3, |c| { trust(c, &["b", "a"]); client(c, "app").is_of_old_authority = true }
+        => ["change-unfinished clients of the old CA"];
+    members_get_the_new_ca_later: 3, |c| { trust(c, &["b", "a"]); client(c, "n1").is_of_old_authority = true }
+        => ["change-unfinished CA"];
+    a_replacement_has_not_joined: 2, |c| c.invited = vec!["n3".into()] => ["member-missing cluster", "even-members cluster"];
+    its_invitation_has_expired: 2, |c| set(c, "initial-cluster", &["a=x,b=y,c=z"])
+        => ["member-missing cluster", "even-members cluster"];
+    two_members_are_planned: 2, |c| set(c, "initial-cluster", &["a=x,a=y,b=z"]) => ["even-members cluster"];
+    a_whole_cluster_has_invited: 3, |c| c.invited = vec!["n4".into()] => ["change-unfinished invitations"];
+    a_setting_differs: 3, |c| set(c, "log-level", &["info", "info", "debug"]) => ["change-unfinished settings"];
+    addresses_may_differ: 3, |c| { set(c, "name", &["a", "b", "c"]); set(c, "dns-listen", &["a", "b", "c"]) } => [];
+    a_member_lacks_a_port: 3, |c| { set(c, "name", &["a", "b", "c"]); set(c, "dns-listen", &["a", "b"]) }
+        => ["change-unfinished settings"];
     a_certificate_has_ended: 3, |c| member(c, 2).certificates[0].ends_ms = 5 => ["certificate-ends n2"];
     a_certificate_lacks_a_host: 3, |c| member(c, 2).certificates[0].missing_hosts = vec!["h".into()]
         => ["certificate-name n2"];

@@ -17,6 +17,13 @@ pub(super) fn describe(name: &str, given: &GivenSetting) -> String {
     format!("{name} = {}  # {source}", toml::Value::String(given.value.clone()))
 }
 
+/// Returns the name and the quoted value in a line of [`describe`], if the setting is from the settings file.
+pub(super) fn file_setting(line: &str) -> Option<(String, String)> {
+    let (setting, source) = line.rsplit_once("  # ")?;
+    let (name, value) = setting.split_once(" = ")?;
+    source.contains(", line ").then(|| (name.to_owned(), value.to_owned()))
+}
+
 /// Returns a warning for a path with a part that only a shell would replace, such as `$HOME` or `~app`.
 pub(super) fn unexpanded_path(name: &str, given: &GivenSetting) -> Option<String> {
     let path = &given.value;

@@ -194,6 +194,11 @@ pub struct Config {
 }
 
 impl Config {
+    /// Returns the names and quoted values of the settings from the settings file, without secrets.
+    pub fn file_settings(&self) -> impl Iterator<Item = (String, String)> {
+        self.in_effect.iter().filter_map(|line| in_effect::file_setting(line))
+    }
+
     /// Returns the absolute path of the data directory, for commands in messages.
     pub fn shown_data_dir(&self) -> String {
         std::path::absolute(&self.data_dir).as_ref().unwrap_or(&self.data_dir).display().to_string()

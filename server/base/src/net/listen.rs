@@ -240,7 +240,7 @@ async fn open(
 
     let start = move || async move {
         // The box frees the state of the TLS handshake afterwards.
-        let stream = Box::pin(secure(socket, opening, protocol)).await;
+        let stream = Box::pin(secure(socket, from, opening, protocol)).await;
         protocol.serve(stream, from).await;
     };
     let tls_bytes = if opening.certificate_store().is_some() { TLS_BYTES } else { 0 };
@@ -252,6 +252,7 @@ async fn open(
 
 async fn secure(
     socket: TcpStream,
+    from: SocketAddr,
     opening: &TransportSecurity,
     protocol: &impl Protocol,
 ) -> io::Result<NetStream> {
@@ -260,6 +261,9 @@ async fn secure(
     let late = |_| io::Error::from(io::ErrorKind::TimedOut);
     if timeout(HANDSHAKE_TIME, speaks_tls(&socket)).await.map_err(late)?? {
         let (tls, certificate) = timeout(HANDSHAKE_TIME, shelf.accept(socket)).await.map_err(late)??;
+        if let Some(certificate) = &certificate {
+            certificate.record_use(from.ip());
+        }
         return Ok(NetStream::secure(tls.into(), certificate));
     }
     if let TransportSecurity::Either(_) = opening {

@@ -1,13 +1,14 @@
 //! A verified certificate of a client or member.
 
 use super::certificate_store::CertificateStore;
+use super::client_certificates::ConnectionGuard;
 use super::handshake_setup::CertificateVerifier;
 use oarlock_tls::facts::{Facts, is_for};
 use rustls_pki_types::CertificateDer;
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 use tokio::time::sleep;
 
@@ -26,6 +27,8 @@ pub struct Certificate {
     shelf: Arc<CertificateStore>,
     /// True once a request on the connection had a token, which counts instead of the certificate.
     is_overridden: AtomicBool,
+    /// Tells the store that the connection is open.
+    connection: OnceLock<ConnectionGuard>,
 }
 
 impl Certificate {
@@ -35,7 +38,21 @@ impl Certificate {
         judge: Arc<CertificateVerifier>,
         shelf: Arc<CertificateStore>,
     ) -> Self {
-        Self { chain, facts, judge, shelf, is_overridden: AtomicBool::new(false) }
+        Self {
+            chain,
+            facts,
+            judge,
+            shelf,
+            is_overridden: AtomicBool::new(false),
+            connection: OnceLock::new(),
+        }
+    }
+
+    /// Records that the client at this address uses the certificate, for as long as this value exists.
+    pub(crate) fn record_use(&self, address: IpAddr) {
+        let authority = self.judge.trust.own_authority_of(&self.chain[0]);
+        let clients = self.shelf.clients();
+        self.connection.get_or_init(|| clients.record(&self.facts, authority, address, SystemTime::now()));
     }
 
     /// Returns the user in the certificate's common name, if certificates authenticate users at this port.

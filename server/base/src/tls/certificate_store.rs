@@ -1,8 +1,10 @@
 //! Certificate and trusted authorities of a port, reloaded when their files change.
 
 use super::certificate::Certificate;
+use super::client_certificates::ClientCertificates;
 use super::handshake_pace::HandshakePace;
 use super::handshake_setup::{CertificateVerifier, HandshakeSetup, PortIdentity};
+use super::trust::TrustSummary;
 use crate::config::{ConnectionTls, ServedCertificate};
 use crate::observe::log_rate_limit::LogRateLimit;
 use oarlock_tls::facts::Facts;
@@ -39,6 +41,7 @@ pub struct CertificateStore {
     logger: Logger,
     /// Rate limit for log lines about certificates that name no user.
     unknown_users: LogRateLimit,
+    clients: ClientCertificates,
 }
 
 impl CertificateStore {
@@ -63,6 +66,7 @@ impl CertificateStore {
             pace: HandshakePace::default(),
             logger: logger.clone(),
             unknown_users: LogRateLimit::default(),
+            clients: ClientCertificates::default(),
         };
         shelf.warn_of_names(logger);
         Ok(Arc::new(shelf))
@@ -76,6 +80,16 @@ impl CertificateStore {
     /// Returns the expiry of the certificate.
     pub fn until(&self) -> SystemTime {
         self.current.borrow().until
+    }
+
+    /// Returns the certificates that the other ends have shown.
+    pub fn clients(&self) -> &ClientCertificates {
+        &self.clients
+    }
+
+    /// Returns the CAs and revocations that are in use; `None` if the port asks for no certificates.
+    pub fn trust(&self) -> Option<Arc<TrustSummary>> {
+        self.current.borrow().judge.as_ref().map(|judge| judge.trust.clone())
     }
 
     /// Returns the hosts under which others know this member, but for which its certificate is not valid.

@@ -1,6 +1,7 @@
 //! TLS configuration of a port, made from the settings and their files.
 
 use super::self_signed;
+use super::trust::TrustSummary;
 use crate::config::{ConnectionTls, ServedCertificate};
 use oarlock_tls::TlsError;
 use oarlock_tls::client::unfit;
@@ -108,6 +109,7 @@ pub(super) struct CertificateVerifier {
     common_names: Vec<String>,
     hosts: Vec<String>,
     stamps: Vec<Stamp>,
+    pub(super) trust: Arc<TrustSummary>,
 }
 
 impl CertificateVerifier {
@@ -116,16 +118,18 @@ impl CertificateVerifier {
         let roots = Arc::new(files::authorities(authorities)?);
         let mut verifier =
             WebPkiClientVerifier::builder_with_provider(roots, security.rules.provider.clone());
-        if let Some(file) = &security.revoked {
+        let lists = security.revoked.as_deref().map(files::revocations).transpose()?.unwrap_or_default();
+        let trust = Arc::new(TrustSummary::new(files::certificates(authorities)?, &lists));
+        if !lists.is_empty() {
             verifier = verifier
-                .with_crls(files::revocations(file)?)
+                .with_crls(lists)
                 .only_check_end_entity_revocation()
                 .allow_unknown_revocation_status();
         }
         let verifier =
             verifier.build().map_err(|error| TlsError(format!("certificates cannot be judged: {error}")))?;
         let (common_names, hosts) = (security.common_names.clone(), security.hosts.clone());
-        Ok(Self { verifier, common_names, hosts, stamps })
+        Ok(Self { verifier, common_names, hosts, stamps, trust })
     }
 
     fn stamps(security: &ConnectionTls) -> Vec<Stamp> {

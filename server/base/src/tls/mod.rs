@@ -6,6 +6,7 @@
 //! | [`CertificateStore`] | the configuration in use; reloads changed files while the member runs |
 //! | [`Certificate`] | a verified certificate of the other end |
 //! | [`Authorities`] | finds the authority that signed this member's certificate |
+//! | `ClientCertificates`, `TrustSummary` | the clients' certificates and the trusted CAs, for findings |
 //! | `HandshakePace` | limits the time that handshakes take from other work |
 //!
 //! [`oarlock_tls::Tls`] secures outgoing connections.
@@ -13,11 +14,13 @@
 pub mod authority;
 pub mod certificate;
 pub mod certificate_store;
+pub mod client_certificates;
 mod handshake_pace;
 mod handshake_setup;
 mod self_signed;
 #[cfg(test)]
 mod tests;
+pub mod trust;
 
 pub use authority::Authorities;
 pub use certificate::Certificate;

@@ -13,6 +13,7 @@
 //! | `visibility` | removes the facts that a caller may not see |
 
 mod archives;
+mod clients;
 mod crashes;
 mod own_facts;
 mod peers;

@@ -1,6 +1,7 @@
 //! Collects the facts about the local member: log, disk, certificates and connections.
 
 use super::archives::ArchiveReports;
+use super::clients::{ClientReports, trust_facts};
 use super::crashes::CrashHistory;
 use super::recurring::RecentFaults;
 use super::{lock, millis};
@@ -13,6 +14,7 @@ use oarlock_base::net::shutdown::ConnectionShutdown;
 use oarlock_base::observe::Metrics;
 use oarlock_base::observe::log::lost_lines;
 use oarlock_base::observe::sync_times::SyncTotals;
+use oarlock_base::tls::CertificateStore;
 use oarlock_base::wall_clock::{now_ms, to_unix_ms};
 use oarlock_findings::{CertificateFacts, MemberFacts};
 use oarlock_node::agreement::StateTrust;
@@ -62,6 +64,7 @@ pub(super) struct OwnFacts {
     /// Members that have answered the last survey.
     answering: Mutex<BTreeSet<MemberId>>,
     pub(super) archives: ArchiveReports,
+    clients: ClientReports,
 }
 
 /// Values of the counters at one moment.
@@ -103,6 +106,7 @@ impl OwnFacts {
             memory_limit_bytes: config.memory.limit_bytes as u64,
             has_force_flag: config.force_new_cluster,
             lacks_retention: config.compaction == AutoCompaction::Off,
+            file_settings: config.file_settings().collect(),
             ..MemberFacts::default()
         };
         Self {
@@ -119,6 +123,7 @@ impl OwnFacts {
             connections: OnceLock::new(),
             answering: Mutex::default(),
             archives: ArchiveReports::default(),
+            clients: ClientReports::default(),
         }
     }
 
@@ -178,6 +183,7 @@ impl OwnFacts {
         let connections = self.connections.get().map(|limit| limit.usage()).unwrap_or_default();
         let answering = lock(&self.answering).clone();
         let reached = answering.into_iter().filter(|member| self.transport.is_connected(*member));
+        let store = self.client_store();
         let faults = lock(&self.faults);
         MemberFacts {
             now_ms: now_ms(),
@@ -224,6 +230,8 @@ impl OwnFacts {
             lost_log_lines: now.lost_log_lines.saturating_sub(kept.lost_log_lines),
             lost_audit_lines: now.lost_audit_lines.saturating_sub(kept.lost_audit_lines),
             certificates: self.certificates(),
+            client_certificates: store.as_ref().map(|store| self.clients.collect(store)).unwrap_or_default(),
+            trust: store.as_deref().and_then(trust_facts),
             archives: self.archives.aged(),
             large_znode_replies: self.large_znode_replies(),
             ..self.fixed.clone()
@@ -247,6 +255,18 @@ impl OwnFacts {
             }
         }
         replies
+    }
+
+    /// Takes what the other members report about clients' certificates.
+    pub(super) fn merge_clients<'a>(&self, others: impl Iterator<Item = &'a MemberFacts>) {
+        if let Some(store) = self.client_store() {
+            self.clients.merge(&store, others);
+        }
+    }
+
+    fn client_store(&self) -> Option<Arc<CertificateStore>> {
+        let mut shown = self.metrics.certificates.shown().into_iter();
+        shown.find(|(whom, _)| *whom == "clients").map(|(_, store)| store)
     }
 
     fn certificates(&self) -> Vec<CertificateFacts> {

@@ -75,6 +75,7 @@ impl MemberSurvey {
             damage_alarms: alarms(AlarmKind::Corrupt),
             sites: site_facts(&sites),
             former_members: self.former_members(&sites),
+            invited: self.handle.invited_names(now_ms()),
             is_superseded: sites.successor.is_some(),
             archives: self.own.archives.aged().into_iter().filter(|archive| !archive.is_stopped).collect(),
             ..ClusterFacts::default()
@@ -109,10 +110,13 @@ impl MemberSurvey {
         let answers: BTreeMap<MemberId, MemberAnswer> = join_all(questions).await.into_iter().collect();
         let answering = answers.iter().filter(|(_, answer)| !matches!(answer, MemberAnswer::Silent(_)));
         self.own.set_answering(answering.map(|(node, _)| *node).collect());
-        for answer in answers.values() {
-            if let MemberAnswer::Facts { facts, .. } = answer {
-                facts.archives.iter().for_each(|report| self.own.archives.merge(report.clone()));
-            }
+        let reported = answers.values().filter_map(|answer| match answer {
+            MemberAnswer::Facts { facts, .. } => Some(&**facts),
+            MemberAnswer::OlderRelease | MemberAnswer::Silent(_) => None,
+        });
+        self.own.merge_clients(reported.clone());
+        for report in reported.flat_map(|facts| &facts.archives) {
+            self.own.archives.merge(report.clone());
         }
         answers
     }

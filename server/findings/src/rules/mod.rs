@@ -1,5 +1,6 @@
 //! The rules. Each looks at the facts of one moment; [`crate::FindingTimer`] adds the time.
 
+mod changes;
 mod cluster;
 mod connections;
 mod member;
@@ -22,6 +23,7 @@ const CLUSTER: &str = "cluster";
 /// Returns the findings of all rules, the worst first.
 pub(crate) fn findings(facts: &ClusterFacts) -> Vec<Finding> {
     let groups = [
+        changes::findings,
         cluster::findings,
         connections::findings,
         member::findings,

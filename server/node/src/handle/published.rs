@@ -75,6 +75,12 @@ impl Handle {
         self.shared.auth_enabled.store(enabled, Relaxed);
     }
 
+    /// Returns the names of the members whose invitations can still be used at `now_ms`.
+    pub fn invited_names(&self, now_ms: u64) -> Vec<String> {
+        let cluster = self.cluster_slot();
+        cluster.invitations.iter().filter(|one| one.is_open(now_ms)).map(|one| one.name.clone()).collect()
+    }
+
     fn status_slot(&self) -> MutexGuard<'_, Arc<MemberStatus>> {
         self.shared.status.lock().expect("no code panics while it holds the status")
     }
