@@ -11,6 +11,7 @@ macro_rules! eprintln {
 }
 
 mod args;
+mod certificate_expiry;
 mod child;
 mod client_log;
 mod commands;
@@ -52,6 +53,10 @@ pub fn main() -> ExitCode {
             return failure.report(is_json);
         }
         export(arguments.common.child_variables());
+        // Only now may there be a second thread.
+        if let Some(path) = arguments.common.tls.certificate_file() {
+            certificate_expiry::watch(path.to_owned());
+        }
     }
     let permission = NeededPermission::of(&arguments.verb);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
@@ -134,7 +139,7 @@ async fn run(arguments: Arguments) -> Result<ExitCode, CommandError> {
         Verb::Auth(verb) => auth::run(&common, verb).await,
         Verb::Quota(verb) => quota::run(&common, verb).await,
         Verb::Certs(verb) => certs::run(&common, verb),
-        Verb::Plan(plan) => commands::plan::run(&common, plan),
+        Verb::Plan(plan) => commands::plan::run(&common, plan).await,
         Verb::MoveLeader(target) => cluster::move_leader(&common, target).await,
         Verb::Compact(compact) => cluster::compact(&common, compact).await,
         Verb::Snapshot(verb) => snapshot::run(&common, verb).await,

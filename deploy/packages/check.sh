@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Uses the packages in the folder DIST as docs/install.md says: deploy/packages/check.sh DIST [PART...]
 #
-# The parts are the files in check/: debian, cluster, tarball, image, kubernetes. They run in containers, on a network
-# without a way out, and change nothing on this machine. This needs root, and deploy/setup.sh --check-packages.
+# The parts are the files in check/: debian, cluster, life, tarball, image, kubernetes. They run in containers, on a
+# network without a way out, and change nothing on this machine. This needs root, and deploy/setup.sh --check-packages.
 # Debian is downloaded from this machine's own apt source. If OARLOCK_CHECK_DEBIAN names a folder, it is kept there.
 set -euo pipefail
 here=$(dirname "$(realpath "$0")")
@@ -20,10 +20,10 @@ fi
 
 [ -e "${1:-}/SHA256SUMS" ] ||
   { echo "usage: $0 DIST [PART...], where DIST is the folder of \`make packages\`" >&2; exit 2; }
-[ "$(id -u)" -eq 0 ] || exec sudo --preserve-env=OARLOCK_SERVERS,OARLOCK_REQUIRE,OARLOCK_CHECK_DEBIAN "$0" "$@"
+[ "$(id -u)" -eq 0 ] || exec sudo --preserve-env=OARLOCK_SERVERS,OARLOCK_REQUIRE,OARLOCK_CHECK_DEBIAN,OARLOCK_CHECK_SEED "$0" "$@"
 dist=$(realpath "$1")
 shift
-all=(debian cluster tarball image kubernetes)
+all=(debian cluster life tarball image kubernetes)
 [ $# -gt 0 ] || set -- "${all[@]}"
 for part; do
   [[ " ${all[*]} " == *" $part "* ]] || { echo "there is no part $part; there are: ${all[*]}" >&2; exit 2; }
@@ -54,7 +54,7 @@ bootstrap() { # name, option...
   mv "$debian/$1.new" "$debian/$1"
 }
 bootstrap bare
-bootstrap server --include=systemd,systemd-sysv,dbus,openssh-server,sudo
+bootstrap server --include=systemd,systemd-sysv,dbus,openssh-server,openssl,sudo
 
 failed=()
 for part; do

@@ -3,8 +3,12 @@
 
 import base64
 import contextlib
+import functools
 import importlib
+import shutil
+import signal
 import socket
+import ssl
 import sys
 from typing import Any
 
@@ -61,6 +65,55 @@ def memory_low(stage: Any) -> None:
     stage.silent("memory-low")
 
 
+def unfinished_members(stage: Any) -> None:
+    stage.start(3)
+    scenarios.wait_for_release_level(stage)
+    invite = functools.partial(stage.oarlock, "member", "invite", "n4", "--peer-urls=http://127.0.0.1:1")
+    uninvite = functools.partial(stage.oarlock, "member", "uninvite", "n4")
+    scenarios.check(stage, "change-unfinished", invite, uninvite)
+
+    name = stage.founders.pop().name
+    # Exit code 3: an earlier attempt has removed it.
+    scenarios.wait_for(f"{name} is removed", lambda: stage.oarlock("member", "remove", name, codes=(0, 3)) is not None)
+    scenarios.check(stage, "member-missing", invite, uninvite)
+
+
+def client_certificates(stage: Any) -> None:
+    members = stage.prepare(3)
+    certs = stage.folder / "certs"
+    for member in members:
+        scenarios.certify(stage, member)
+        member.flags |= {"trusted-ca-file": certs / "ca.crt", "client-crl-file": certs / f"{member.name}.crl"}
+
+    def copy_list(receivers: list[Any]) -> None:
+        for member in receivers:
+            shutil.copy(certs / "revoked.crl", certs / f"{member.name}.crl")
+            if member.process:
+                member.process.send_signal(signal.SIGHUP)
+
+    def connect_as_app(age_days: int) -> None:
+        (certs / "user-app.crt").unlink(missing_ok=True)
+        clock = {"LD_PRELOAD": scenarios.faketime_library(), "FAKETIME": f"-{age_days}d"}
+        stage.oarlock("certs", "make", "certs", "--user=app", environment=clock)
+        context = ssl.create_default_context(cafile=certs / "ca.crt")
+        context.load_cert_chain(certs / "user-app.crt", certs / "user-app.key")
+        scenarios.http(f"{members[0].url}/version", tls=context)
+
+    def revoke() -> None:
+        stage.oarlock("certs", "revoke", "certs", "--user=app")
+        copy_list(members[:1])
+
+    copy_list(members)
+    stage.oarlock("certs", "make", "certs", "--user=me")
+    stage.login += [f"--cert={certs / 'user-me.crt'}", f"--cert-key={certs / 'user-me.key'}"]
+    stage.tls.load_cert_chain(certs / "user-me.crt", certs / "user-me.key")
+    stage.start()
+    scenarios.check(stage, "client-certificate-ends", lambda: connect_as_app(360), lambda: connect_as_app(0))
+    scenarios.check(stage, "trust-differs", revoke, lambda: copy_list(members))
+
+
+scenarios.causes("change-unfinished", "member-missing")(unfinished_members)
+scenarios.causes("client-certificate-ends", "trust-differs")(client_certificates)
 scenarios.causes("memory-unequal")(memory_unequal)
 scenarios.causes("memory-low")(memory_low)
 scenarios.causes("force-flag-set")(force_flag)

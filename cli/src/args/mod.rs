@@ -45,7 +45,7 @@ pub use atomic::AtomicArgs;
 pub use atomic::{AtomicVerb, DatabasesArgs, ForceArgs, ResourceArg};
 pub use auth::{AuthVerb, KindArg, NewPassword, PermissionTarget};
 pub use call_outcome::CallOutcomeArgs;
-pub use certs::{CertsMakeArgs, CertsVerb};
+pub use certs::{CertsMakeArgs, CertsVerb, MemberHosts};
 pub use check_tls::CheckTlsArgs;
 pub use cluster::{
     CompactArgs, DevArgs, InviteArgs, MemberVerb, MoveLeaderArgs, ReplaceArgs, RestoreArgs, SalvageArgs,
@@ -67,7 +67,7 @@ pub use once::{OnceArgs, OverlapPolicy};
 pub use outbox::OutboxArgs;
 #[cfg(feature = "atomic")]
 pub use outbox::{OutboxVerb, RelayArgs};
-pub use plan::ClusterPlanArgs;
+pub use plan::{ClusterPlanArgs, MembersChangeArgs};
 pub use pool::{PoolDrainArgs, PoolJoinArgs, PoolPlanArgs, PoolVerb};
 pub use quota::{QuotaKind, QuotaOfArgs, QuotaVerb, SetQuotaArgs};
 pub use recipes::{BarrierEnterArgs, BarrierVerb, QueueRunArgs, QueueVerb};
@@ -328,16 +328,16 @@ pub enum Verb {
     /// Create, inspect and revoke TLS certificates. Needs no cluster.
     #[command(subcommand)]
     Certs(CertsVerb),
-    /// Write the certificates and settings for a new cluster with TLS.
+    /// Write the certificates and settings for a cluster with TLS, and keep them up to date.
     ///
-    /// Connects to nothing. The directory gets an archive for each member, a settings file for each user, the script
-    /// roles.sh, and ca.key, which you must keep secret and never copy to a member.
+    /// The directory gets an archive for each member, a settings file for each user, the script roles.sh, and ca.key,
+    /// which you must keep secret and never copy to a member. Each run renews all certificates in it that expire within
+    /// 30 days. `oarlock-setup` applies an archive on its machine; the script apply.sh does that over ssh.
     ///
-    /// Your own settings file gets a context. If the file has no other cluster, oarlock then connects to this one, and
-    /// no longer to 127.0.0.1.
+    /// With --member, it plans a new cluster, and connects to nothing. Your own settings file gets a context. If the
+    /// file has no other cluster, oarlock then connects to this one, and no longer to 127.0.0.1.
     ///
-    /// You can run the command again with the same members, for example to add users. It keeps the CA, renews only
-    /// certificates that expire soon, and never changes what your settings file already contains.
+    /// Without --member, it asks the running cluster for its members, and updates the endpoints of that context.
     Plan(ClusterPlanArgs),
     /// Hand leadership to another member.
     MoveLeader(MoveLeaderArgs),

@@ -118,7 +118,8 @@ fn advice(invitation: &Invitation, invited: &NewInvitation, members: &[Member]) 
         parts.push(format!(
             "Members speak TLS with each other, so {name} needs a certificate for {hosts}, of the same authority as \
              theirs. If that was made by `oarlock certs`, this makes it, and says which flags use it:\n  oarlock certs \
-             make DIRECTORY --member {name}={hosts}"
+             make DIRECTORY --member {name}={hosts}\nFor a cluster of `oarlock plan`, run this instead, and apply the \
+             archive with `oarlock-setup`:\n  oarlock plan DIRECTORY --add {name}={hosts}"
         ));
     } else if members.iter().flat_map(|member| &member.peer_urls).any(is_secure) {
         parts.push(format!(

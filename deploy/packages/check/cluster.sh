@@ -1,28 +1,8 @@
 # shellcheck shell=bash disable=SC2154,SC2016 # others set the variables; quoted commands run elsewhere
 # Three machines with systemd: the five commands of docs/install.md, and upgrades of the running cluster.
 members=(n1 n2 n3)
-
-# Runs a command as the operator, a user with sudo on a fourth machine.
-operator() { on desk "runuser --login me --shell /bin/bash --command $(printf %q "set -e; $*")"; }
-
-machines() {
-  local number
-  add_machine desk 9 server
-  boot desk
-  on desk "useradd --create-home me; echo 'me ALL=NOPASSWD: ALL' >/etc/sudoers.d/me"
-  cp "$dist"/*.deb desk/root/home/me/
-  operator "mkdir .ssh; ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519"
-  for number in 1 2 3; do
-    add_machine n$number $number server
-    install -D -m 600 desk/root/home/me/.ssh/id_ed25519.pub n$number/root/root/.ssh/authorized_keys
-    echo "10.0.0.$number $(cat n$number/root/etc/ssh/ssh_host_ed25519_key.pub)" >>desk/root/home/me/.ssh/known_hosts
-    boot n$number
-  done
-}
-
-has_three_voters() {
-  [ "$(operator oarlock --output json status | jq -c 'map(.role) | sort')" = '["follower","follower","leader"]' ]
-}
+# shellcheck source=deploy/packages/check/desk.sh
+. "$here/check/desk.sh"
 
 five_commands() {
   local commands began=$SECONDS
@@ -172,7 +152,7 @@ upgrade_without_majority() {
   ok "a machine finishes booting while its cluster has no majority"
   on n2 systemctl start --no-block oarlock
   on n3 systemctl start --no-block oarlock
-  eventually has_three_voters
+  eventually has_voters 3
 }
 
 restart_with_authentication() {
@@ -189,7 +169,8 @@ restart_with_authentication() {
   ok "with authentication on, oarlock-restart names the permission that it needs, and works with it"
 }
 
-machines
+add_desk
+add_servers 1 2 3
 five_commands
 refuses_strangers
 upgrade_under_writes

@@ -7,7 +7,7 @@ trap 'echo "FAILED: ${BASH_SOURCE[0]##*/}:$LINENO: $BASH_COMMAND" >&2' ERR
 set -E
 # The caller's settings must not lead to one of the caller's clusters.
 # shellcheck disable=SC2034 # for the parts
-servers=$OARLOCK_SERVERS require=${OARLOCK_REQUIRE:-}
+servers=$OARLOCK_SERVERS require=${OARLOCK_REQUIRE:-} seed=${OARLOCK_CHECK_SEED:-$RANDOM}
 unset "${!OARLOCK_@}" "${!ETCD@}" KUBECONFIG
 export HOME=$work LC_ALL=C.UTF-8
 
@@ -61,7 +61,7 @@ lacks() { # file
 
 # Prints the first block of commands below a heading of docs/install.md.
 commands_below() { # heading
-  awk -v heading="## $1" '$0 == heading { found = 1 } inside && /^```/ { exit } inside { print; lines++ }
+  awk -v heading="## $1" '$0 == heading || $0 == "#" heading { found = 1 } inside && /^```/ { exit } inside { print; lines++ }
     found && /^```sh/ { inside = 1 } END { exit !lines }' "$checkout/docs/install.md"
 }
 

@@ -3,6 +3,8 @@
 
 SETTINGS=/etc/oarlock/oarlockd.toml
 CLIENT_SETTINGS=/etc/oarlock/client.toml
+# Earlier packages wrote this file instead of client.toml.
+CLIENT_VARIABLES=/etc/oarlock/client.env
 PATH=${prefix:?}/bin:/usr/sbin:/usr/bin:/sbin:/bin
 
 fail() { # line...
@@ -15,6 +17,18 @@ fail() { # line...
 require_root() { [ "$(id -u)" -eq 0 ] || fail "only root may do this: use sudo"; }
 
 has_systemd() { [ -d /run/systemd/system ]; }
+
+# The caller's own variables may name another cluster.
+client() {
+  if [ -e "$CLIENT_SETTINGS" ]; then
+    env -i PATH="$PATH" oarlock --config-file "$CLIENT_SETTINGS" "$@"
+  else
+    # shellcheck disable=SC2016 # the inner shell expands them
+    env -i PATH="$PATH" OARLOCK_CONFIG=/dev/null sh -c '. "$0" && exec oarlock "$@"' "$CLIENT_VARIABLES" "$@"
+  fi
+}
+
+count_voters() { client --output json member ls | tr '}' '\n' | grep -c '"kind":"voter"'; }
 
 # Checks settings as the service reads them: as its user, in its directory, and without the caller's variables. Prints
 # errors and warnings.

@@ -4,6 +4,7 @@ mod answers;
 mod atomic;
 mod bench;
 mod doctor;
+mod doctor_changes;
 mod foreign_cluster;
 mod groups;
 mod health;

@@ -42,7 +42,7 @@ fn a_plan_can_be_repeated_but_not_with_other_members() {
     );
     assert_eq!(
         tar(home, &["-tf", "prod/n2.tar"]),
-        "oarlockd.toml\nca.crt\nmember.crt\nmember.key\nclient.toml\n"
+        "oarlockd.toml\nca.crt\nmember.crt\nmember.key\nclient.toml\nplanned-settings\nrevoked.crl\n"
     );
     for secret in ["prod/n2.tar", ".config/oarlock.toml"] {
         assert_eq!(fs::metadata(home.join(secret)).expect(secret).permissions().mode() & 0o777, 0o600);
@@ -101,4 +101,67 @@ fn a_planned_member_serves_its_users_and_nobody_else() {
     let child = [r#"cd / && "$0" get /k"#, program.to_str().expect("a path is text")];
     let ran = run(home, &lock.split(' ').chain(child).collect::<Vec<_>>());
     assert_eq!((ran.code, ran.out.as_str()), (0, "v\n"), "{ran:?}");
+}
+
+/// With `--member`, the plan connects to nothing.
+const OFFLINE_PLAN: &str = "plan prod --member n1=10.0.0.1 --user me";
+
+fn days_left(home: &Path, file: &str) -> i64 {
+    let shown: serde_json::Value =
+        serde_json::from_str(&succeeds(home, &format!("certs show prod/{file} --output json")))
+            .expect("JSON");
+    shown["days"].as_i64().expect("a number")
+}
+
+#[test]
+fn a_plan_renews_every_certificate_in_its_folder_except_revoked_ones() {
+    let home = tempfile::tempdir().expect("made");
+    let home = home.path();
+    succeeds(home, &format!("{OFFLINE_PLAN} --days 20"));
+    succeeds(home, "certs make prod --user app --user gone --member n4=10.0.0.4 --days 20");
+    fs::copy(home.join("prod/user-gone.crt"), home.join("first.crt")).expect("copied");
+    succeeds(home, "certs make prod --user gone --days 20");
+
+    let printed = succeeds(home, &format!("{OFFLINE_PLAN} --revoke gone"));
+    assert!(printed.contains("new certificates: n1, me, app, n4\nrevoked: gone "), "{printed}");
+    for file in ["member-n1.crt", "member-n4.crt", "user-me.crt", "user-app.crt"] {
+        assert!(days_left(home, file) > 360, "{file}");
+    }
+    assert!(days_left(home, "user-gone.crt") < 20);
+
+    // The certificate from before the renewal has the same key.
+    tar(home, &["-xf", "prod/n1.tar", "--no-same-owner"]);
+    for (file, is_revoked) in
+        [("first.crt", true), ("prod/user-gone.crt", true), ("prod/user-app.crt", false)]
+    {
+        let flags = ["verify", "-crl_check", "-CAfile", "ca.crt", "-CRLfile", "revoked.crl", file];
+        let verified =
+            Command::new("openssl").args(flags).current_dir(home).output().expect("it is installed");
+        let verified = CommandOutput::from(verified);
+        let outcome = (verified.code != 0, verified.err.contains("revoked"));
+        assert_eq!(outcome, (is_revoked, is_revoked), "{file}: {verified:?}");
+    }
+    assert_eq!(run(home, &["plan", "prod", "--revoke", "nobody"]).code, 3);
+}
+
+#[test]
+fn a_plan_keeps_shared_settings_and_refuses_those_of_one_member() {
+    let home = tempfile::tempdir().expect("made");
+    let home = home.path();
+    let settings = || tar(home, &["-xOf", "prod/n1.tar", "oarlockd.toml", "planned-settings"]);
+    succeeds(home, &format!("{OFFLINE_PLAN} --set auto_compaction_retention=1h --set log-level=debug"));
+    succeeds(home, &format!("{OFFLINE_PLAN} --unset log-level"));
+    let planned = settings();
+    assert!(
+        planned.contains("\nauto-compaction-retention = \"1h\"\n") && !planned.contains("24h"),
+        "{planned}"
+    );
+    assert!(planned.contains("\nauto-compaction-retention\n") && !planned.contains("log-level"), "{planned}");
+
+    for wrong in ["name=n2", "data_dir=/x", "initial-cluster=x", "log-level", "a b=1", "log-level=a\nb"] {
+        let refused = run(home, &["plan", "prod", "--set", wrong]);
+        assert!(refused.code == 2 && refused.err.contains("--set: "), "{wrong}: {refused:?}");
+    }
+    assert_eq!(settings(), planned);
+    assert!(run(home, &["plan", "new"]).err.contains("needs --member") && !home.join("new").exists());
 }

@@ -1,5 +1,6 @@
 //! Follows `docs/install.md` from empty machines to a restore, and checks the result of each step.
 
+mod changes;
 mod features;
 
 use oarlock_tests::documentation::page::Page;

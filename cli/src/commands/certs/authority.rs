@@ -1,5 +1,7 @@
 //! A certificate authority in a directory, with the certificates and keys of members and users.
 
+use super::replacement::{OLD_FILES, ReplacementStage};
+use super::serials;
 use crate::error::CommandError;
 use oarlock_tls::facts::{self, Facts, is_for, is_signed_by, names_issuer};
 use oarlock_tls::{files, keys};
@@ -65,16 +67,23 @@ pub struct SignedCertificate {
     pub is_new: bool,
 }
 
-/// A certificate authority, and its directory.
-pub struct CertificateAuthority {
-    directory: PathBuf,
-    issuer: Issuer<'static, KeyPair>,
+/// When a certificate that is still valid is replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Renewal {
+    /// Shortly before its expiry.
+    WhenDue,
+    Now,
 }
 
-impl CertificateAuthority {
-    /// Opens the authority in a directory.
-    pub fn open(directory: &Path) -> Result<Self, CommandError> {
-        let (certificate, key) = (directory.join("ca.crt"), directory.join("ca.key"));
+/// The key of a CA, and the file with its certificate.
+struct Signer {
+    issuer: Issuer<'static, KeyPair>,
+    certificate: PathBuf,
+}
+
+impl Signer {
+    fn open(directory: &Path, names: [&str; 2]) -> Result<Self, CommandError> {
+        let [certificate, key] = names.map(|name| directory.join(name));
         let chain =
             files::certificates(&certificate).map_err(|error| CommandError::Local(error.to_string()))?;
         let issuer = Issuer::from_ca_cert_der(&chain[0], read_key(&key)?);
@@ -90,28 +99,75 @@ impl CertificateAuthority {
                        the CA's own tools, or with openssl";
             return Err(unusable(&certificate, why));
         }
-        Ok(Self { directory: directory.to_owned(), issuer })
+        Ok(Self { issuer, certificate })
+    }
+
+    fn may_revoke(&self) -> bool {
+        let usages = self.issuer.key_usages();
+        usages.is_empty() || usages.contains(&KeyUsagePurpose::CrlSign)
+    }
+}
+
+/// Returns the certificate and the key of a new CA for a directory, in PEM.
+pub(super) fn make_authority(directory: &Path) -> Result<(String, String), CommandError> {
+    // Each authority has a name of its own. Members that trust two authorities need it to tell their revocation
+    // lists apart.
+    let name = format!("Oarlock authority {:08x}", rand::random::<u32>());
+    let mut parameters = params(&[], &name, AUTHORITY_DAYS)?;
+    parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| unusable(directory, error))?;
+    let made = parameters.self_signed(&key).map_err(|error| unusable(directory, error))?;
+    Ok((made.pem(), key.serialize_pem()))
+}
+
+/// A certificate authority, and its directory.
+pub struct CertificateAuthority {
+    directory: PathBuf,
+    current: Signer,
+    /// The CA that is being replaced, and how far that is.
+    old: Option<(Signer, ReplacementStage)>,
+}
+
+impl CertificateAuthority {
+    /// Opens the authority in a directory.
+    pub fn open(directory: &Path) -> Result<Self, CommandError> {
+        let current = Signer::open(directory, ["ca.crt", "ca.key"])?;
+        let old = match ReplacementStage::of(directory) {
+            Some(stage) => Some((Signer::open(directory, OLD_FILES)?, stage)),
+            None => None,
+        };
+        Ok(Self { directory: directory.to_owned(), current, old })
     }
 
     /// Opens the authority in a directory, or makes one if there is none.
     pub fn open_or_make(directory: &Path) -> Result<Self, CommandError> {
         let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory);
         made.map_err(|error| CommandError::local("make", directory, error))?;
-        let (certificate, key) = (directory.join("ca.crt"), directory.join("ca.key"));
-        if certificate.exists() || key.exists() {
-            return Self::open(directory);
+        if !directory.join("ca.crt").exists() && !directory.join("ca.key").exists() {
+            let (certificate, key) = make_authority(directory)?;
+            write_private(&directory.join("ca.key"), key)?;
+            write_private(&directory.join("ca.crt"), certificate)?;
         }
-        // Each authority has a name of its own. Members that trust two authorities need it to tell their revocation
-        // lists apart.
-        let name = format!("Oarlock authority {:08x}", rand::random::<u32>());
-        let mut parameters = params(&[], &name, AUTHORITY_DAYS)?;
-        parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let own = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| unusable(&key, error))?;
-        let made = parameters.self_signed(&own).map_err(|error| unusable(&certificate, error))?;
-        write_private(&key, own.serialize_pem())?;
-        write_private(&certificate, made.pem())?;
         Self::open(directory)
+    }
+
+    fn signer(&self, kind: OwnerKind) -> &Signer {
+        match (&self.old, kind) {
+            (Some((old, ReplacementStage::UsersMoved)), OwnerKind::Member) => old,
+            _ => &self.current,
+        }
+    }
+
+    /// True if the directory has the owner's key.
+    pub fn has_key_of(&self, owner: &CertificateOwner) -> bool {
+        self.directory.join(owner.file("key")).exists()
+    }
+
+    /// True if the owner's latest certificate is revoked.
+    pub fn has_revoked(&self, owner: &CertificateOwner) -> Result<bool, CommandError> {
+        let (facts, _) = self.inspect(&self.directory.join(owner.file("crt")), owner)?;
+        facts.map_or(Ok(false), |facts| self.is_revoked(&facts))
     }
 
     /// Path of the authority's certificate.
@@ -122,14 +178,28 @@ impl CertificateAuthority {
     /// Returns the owner's certificate if it is still good, and otherwise makes a new one. A renewed
     /// certificate keeps its hosts, and its key, so that the two always match while files are being replaced.
     pub fn sign(&self, owner: &CertificateOwner, days: u32) -> Result<SignedCertificate, CommandError> {
+        self.renew(owner, days, Renewal::WhenDue)
+    }
+
+    /// Like [`sign`](Self::sign), but may also replace a certificate that is still good.
+    pub fn renew(
+        &self,
+        owner: &CertificateOwner,
+        days: u32,
+        renewal: Renewal,
+    ) -> Result<SignedCertificate, CommandError> {
         let certificate = self.directory.join(owner.file("crt"));
         let key = self.directory.join(owner.file("key"));
         let (facts, is_good) = self.inspect(&certificate, owner)?;
-        if is_good && key.exists() {
+        if is_good && key.exists() && renewal == Renewal::WhenDue {
             return Ok(SignedCertificate { certificate, key, is_new: false });
         }
         let is_revoked = match &facts {
-            Some(facts) => self.is_revoked(facts)?,
+            Some(facts) => {
+                // Release 0.4 did not record its certificates.
+                serials::record(&self.directory, &owner.file("crt"), &facts.serial)?;
+                self.is_revoked(facts)?
+            }
             None => false,
         };
         let has_key = key.try_exists().map_err(|error| CommandError::local("read", &key, error))?;
@@ -155,7 +225,10 @@ impl CertificateAuthority {
             }
             OwnerKind::User => vec![ExtendedKeyUsagePurpose::ClientAuth],
         };
-        let made = parameters.signed_by(&own, &self.issuer).map_err(|error| unusable(&certificate, error))?;
+        let issuer = &self.signer(owner.kind).issuer;
+        let made = parameters.signed_by(&own, issuer).map_err(|error| unusable(&certificate, error))?;
+        let serial = Facts::of(made.der()).map_err(|error| unusable(&certificate, error))?.serial;
+        serials::record(&self.directory, &owner.file("crt"), &serial)?;
         write_private(&certificate, made.pem())?;
         Ok(SignedCertificate { certificate, key, is_new: true })
     }
@@ -167,7 +240,9 @@ impl CertificateAuthority {
     fn inspect(&self, path: &Path, owner: &CertificateOwner) -> Result<(Option<Facts>, bool), CommandError> {
         let Ok(chain) = files::certificates(path) else { return Ok((None, false)) };
         let Ok(facts) = Facts::of(&chain[0]) else { return Ok((None, false)) };
-        let Ok(own) = files::certificates(&self.certificate()) else { return Ok((Some(facts), false)) };
+        let Ok(own) = files::certificates(&self.signer(owner.kind).certificate) else {
+            return Ok((Some(facts), false));
+        };
         let is_good = facts.until > SystemTime::now() + RENEWAL_PERIOD
             && is_signed_by(&chain[0], &own[0])
             && owner.hosts.iter().all(|host| facts.names.contains(host) || is_for(&chain[0], host))
@@ -187,7 +262,10 @@ impl CertificateAuthority {
         }
         let lists = files::revocations(&path).map_err(|error| CommandError::Local(error.to_string()))?;
         let read = lists.iter().map(facts::revoked).collect::<Result<Vec<_>, _>>();
-        Ok(read.map_err(|error| unusable(&path, error))?.concat())
+        let mut serials = read.map_err(|error| unusable(&path, error))?.concat();
+        serials.sort();
+        serials.dedup();
+        Ok(serials)
     }
 
     fn is_revoked(&self, facts: &Facts) -> Result<bool, CommandError> {
@@ -197,15 +275,13 @@ impl CertificateAuthority {
     /// Writes an empty revocation list if there is none. Members need the file at their start, long before the first
     /// revocation.
     pub fn begin_revocation_list(&self) -> Result<(), CommandError> {
-        let usages = self.issuer.key_usages();
-        let may_sign = usages.is_empty() || usages.contains(&KeyUsagePurpose::CrlSign);
-        if may_sign && !self.revocation_list_path().exists() {
+        if self.current.may_revoke() && !self.revocation_list_path().exists() {
             self.revoke(&[])?;
         }
         Ok(())
     }
 
-    /// Adds the owners' certificates to the revocation list, and returns its path.
+    /// Adds the owners' certificates to the revocation list, also their earlier ones, and returns its path.
     pub fn revoke(&self, owners: &[CertificateOwner]) -> Result<PathBuf, CommandError> {
         let mut revoked = self.revoked_serials()?;
         for owner in owners {
@@ -213,10 +289,12 @@ impl CertificateAuthority {
             let chain =
                 files::certificates(&path).map_err(|error| CommandError::NotFound(error.to_string()))?;
             let serial = Facts::of(&chain[0]).map_err(|error| unusable(&path, error))?.serial;
-            if !revoked.contains(&serial) {
-                revoked.push(serial);
-            }
+            revoked.push(serial);
+            revoked.extend(serials::of(&self.directory, &owner.file("crt"))?);
         }
+        revoked.sort();
+        revoked.dedup();
+
         let now = SystemTime::now();
         let one = |serial: &Vec<u8>| RevokedCertParams {
             serial_number: SerialNumber::from_slice(serial),
@@ -233,7 +311,9 @@ impl CertificateAuthority {
             key_identifier_method: KeyIdMethod::Sha256,
         };
         let path = self.revocation_list_path();
-        let signed = list.signed_by(&self.issuer).and_then(|list| list.pem());
+        let old = self.old.iter().map(|(old, _)| old).filter(|old| old.may_revoke());
+        let signers = [&self.current].into_iter().chain(old);
+        let signed: Result<String, _> = signers.map(|signer| list.signed_by(&signer.issuer)?.pem()).collect();
         write_private(&path, &signed.map_err(|error| unusable(&path, error))?)?;
         Ok(path)
     }
@@ -308,12 +388,12 @@ mod tests {
 
         let list = open().revoke(&[user]).expect("revoked");
         assert_eq!(open().revoke(&[owner(OwnerKind::User, &[])]).expect("again"), list);
-        assert_eq!(open().revoked_serials().expect("a list").len(), 1);
+        assert_eq!(open().revoked_serials().expect("a list").len(), 3, "also the two earlier ones");
         let before = std::fs::read(&soon.key).expect("written");
         assert!(open().sign(&owner(OwnerKind::User, &[]), 365).expect("signed").is_new);
         assert_ne!(std::fs::read(&soon.key).expect("written"), before, "somebody else may have the old key");
         open().revoke(&[owner(OwnerKind::User, &[]), owner(OwnerKind::Member, &[])]).expect("revoked");
-        assert_eq!(open().revoked_serials().expect("a list").len(), 3);
+        assert_eq!(open().revoked_serials().expect("a list").len(), 6);
     }
 
     #[test]

@@ -1,15 +1,18 @@
 //! certs: makes and manages an authority and its certificates, for clusters without another one.
 
 mod authority;
+mod replacement;
+mod serials;
 
-pub(super) use authority::write_private;
+pub(super) use authority::{CertificateAuthority, CertificateOwner, OwnerKind, Renewal, write_private};
+pub(super) use replacement::{ReplacementStage, advance_replacement};
 
 use crate::args::{CertsMakeArgs, CertsVerb, CommonArgs};
 use crate::error::CommandError;
 use crate::output::{self, say};
 use crate::table;
 use crate::text::shell_word;
-use authority::{CertificateAuthority, CertificateOwner, OwnerKind, SignedCertificate};
+use authority::SignedCertificate;
 use oarlock_tls::facts::Facts;
 use oarlock_tls::files;
 use serde_json::{Value, json};
@@ -41,11 +44,6 @@ pub fn run(common: &CommonArgs, verb: CertsVerb) -> Result<ExitCode, CommandErro
     Ok(ExitCode::SUCCESS)
 }
 
-/// Makes the certificates like `certs make`, and prints nothing.
-pub fn make_quietly(args: &CertsMakeArgs) -> Result<(), CommandError> {
-    sign_all(args, &owners_of(args)?).map(drop)
-}
-
 fn owners_of(args: &CertsMakeArgs) -> Result<Vec<CertificateOwner>, CommandError> {
     let members = args
         .members
@@ -55,19 +53,11 @@ fn owners_of(args: &CertsMakeArgs) -> Result<Vec<CertificateOwner>, CommandError
     members.chain(users).collect()
 }
 
-fn sign_all(
-    args: &CertsMakeArgs,
-    owners: &[CertificateOwner],
-) -> Result<(CertificateAuthority, Vec<SignedCertificate>), CommandError> {
-    let authority = CertificateAuthority::open_or_make(&args.directory)?;
-    authority.begin_revocation_list()?;
-    let all = owners.iter().map(|owner| authority.sign(owner, args.days)).collect::<Result<_, _>>()?;
-    Ok((authority, all))
-}
-
 fn make(common: &CommonArgs, args: &CertsMakeArgs) -> Result<(), CommandError> {
     let owners = owners_of(args)?;
-    let (authority, all) = sign_all(args, &owners)?;
+    let authority = CertificateAuthority::open_or_make(&args.directory)?;
+    authority.begin_revocation_list()?;
+    let all = owners.iter().map(|owner| authority.sign(owner, args.days)).collect::<Result<Vec<_>, _>>()?;
     let has_settings = super::plan::write_user_settings(&args.directory, &args.users)?;
     if common.is_json() {
         let all: Vec<Value> = all.iter().map(as_json).collect();

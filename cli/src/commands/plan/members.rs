@@ -9,7 +9,7 @@ const PEER_PORT: u16 = 2380;
 const METRICS_PORT: u16 = 2381;
 
 /// A member, and the host at which clients and other members reach it.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundingMember {
     pub name: String,
     /// A host name, or an IP address without brackets.
@@ -19,7 +19,7 @@ pub struct FoundingMember {
 impl FoundingMember {
     /// Checks name and host, which become parts of file names, URLs and shell commands.
     pub fn new(name: &str, host: &str) -> Result<Self, CommandError> {
-        let usage = |cause: &str| Err(CommandError::Usage(format!("--member {name}={host}: {cause}")));
+        let usage = |cause: &str| Err(CommandError::Usage(format!("the member {name}={host}: {cause}")));
         let is_word = |word: &str| {
             word.starts_with(|c: char| c.is_ascii_alphanumeric())
                 && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
@@ -40,6 +40,18 @@ impl FoundingMember {
         Ok(Self { name: name.to_owned(), host })
     }
 
+    /// The member with these peer URLs; `None` if a plan cannot describe it.
+    pub fn at(name: &str, peer_urls: &[String]) -> Option<Self> {
+        let [url] = peer_urls else { return None };
+        let host = url.strip_prefix("https://")?.strip_suffix(&format!(":{PEER_PORT}"))?;
+        Self::new(name, host).ok()
+    }
+
+    /// The URL at which the other members reach this one.
+    pub fn peer_url(&self) -> String {
+        self.url(PEER_PORT)
+    }
+
     /// The host as it is written before a colon: an IPv6 address in brackets.
     pub fn bracketed_host(&self) -> String {
         if self.host.contains(':') { format!("[{}]", self.host) } else { self.host.clone() }
@@ -58,7 +70,7 @@ pub fn endpoints_of(initial_cluster: &str) -> Vec<String> {
 }
 
 /// A cluster that `oarlock plan` prepares. Its members are ordered by name.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct PlannedCluster {
     pub members: Vec<FoundingMember>,
 }
@@ -84,6 +96,20 @@ impl PlannedCluster {
             return Err(CommandError::Usage(format!("the member {} {cause}", one.name)));
         }
         Ok(Self { members })
+    }
+
+    /// Reads a result of [`initial_cluster`](Self::initial_cluster).
+    pub fn parse(initial_cluster: &str) -> Option<Self> {
+        let members = initial_cluster.trim().split(',').map(|member| {
+            let (name, url) = member.split_once('=')?;
+            FoundingMember::at(name, &[url.to_owned()])
+        });
+        Self::new(members.collect::<Option<_>>()?).ok()
+    }
+
+    /// The member with this name.
+    pub fn member(&self, name: &str) -> Option<&FoundingMember> {
+        self.members.iter().find(|member| member.name == name)
     }
 
     /// The value of `--initial-cluster`.

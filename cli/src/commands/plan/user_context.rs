@@ -1,6 +1,7 @@
-//! Adds a planned cluster to the user's settings file, without changing what the file contains already.
+//! Adds a planned cluster to the user's settings file, without changing what the user has written.
 
 use crate::args::{ClientSettingsFile, ClusterSettings};
+use crate::commands::certs::write_private;
 use std::fs::{DirBuilder, File};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -83,6 +84,26 @@ impl NewContext {
             .map_err(|_| format!("{shown} is written so that no section can be appended"))?;
         append(path, &added).map_err(|error| format!("cannot write {shown}: {error}"))?;
         Ok(SavedContext { is_new: true, is_default })
+    }
+
+    /// Gives the context the current endpoints, if its lines are still as `oarlock plan` wrote them for `old`.
+    ///
+    /// # Errors
+    /// The reason why the user has to change the endpoints by hand.
+    pub fn update_endpoints(&self, path: &Path, old: &[String]) -> Result<(), String> {
+        let lines = |endpoints: &[String]| {
+            let cacert = Value::from(&*self.files[0]);
+            format!("\nendpoints = {}\ncacert = {cacert}\n", Value::from(endpoints.to_vec()))
+        };
+        // The file may be a link into a repository of settings.
+        let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+        let text =
+            if path.is_file() { std::fs::read_to_string(&path).unwrap_or_default() } else { String::new() };
+        if !text.contains(&lines(old)) {
+            return Err(format!("{} has no unchanged context of this plan", path.display()));
+        }
+        write_private(&path, text.replace(&lines(old), &lines(&self.endpoints)))
+            .map_err(|error| error.to_string())
     }
 
     /// True if `existing` reaches this cluster. The user may have changed its login.

@@ -1,8 +1,9 @@
 //! Files for the users of a planned cluster: their settings, and the script that adds the usual roles.
 
 use super::MEMBERS_FILE;
+use super::certificates::owners_in;
 use super::members::{self, PlannedCluster};
-use crate::commands::certs::write_private;
+use crate::commands::certs::{OwnerKind, write_private};
 use crate::error::CommandError;
 use crate::text::shell_word;
 use std::io::ErrorKind;
@@ -24,6 +25,20 @@ pub fn write_roles(
     let script = ROLES_TEMPLATE.replacen("\"MEMBERS\"", &format!("\"{}\"", names.join(" ")), 1);
     let script = script.replacen("=ADMINISTRATOR", &format!("={}", shell_word(administrator)), 1);
     write_private(&directory.join(ROLES_FILE), script)
+}
+
+/// Returns the administrator that the script names.
+pub fn administrator(directory: &Path) -> Result<String, CommandError> {
+    let path = directory.join(ROLES_FILE);
+    let script = std::fs::read_to_string(&path).unwrap_or_default();
+    let named = script.lines().find_map(|line| line.strip_prefix("administrator="));
+    let mut users = owners_in(directory)?.into_iter().filter(|owner| owner.kind == OwnerKind::User);
+    users.find(|user| named == Some(&*shell_word(&user.name))).map(|user| user.name).ok_or_else(|| {
+        CommandError::Usage(format!(
+            "{} does not name a user with a certificate; run `oarlock plan` once with --member and --user",
+            path.display()
+        ))
+    })
 }
 
 /// Writes `user-NAME.toml` for each user. Returns false, and writes nothing, if the folder has no plan.

@@ -3,6 +3,7 @@
 //! A client is a name at an address. Its latest handshake counts, also one with another member. So a renewed file ends
 //! a finding with the next connection, while older connections stay open until their certificate expires.
 
+use super::trust::TrustSummary;
 use oarlock_tls::facts::Facts;
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -15,10 +16,11 @@ const SOON: Duration = Duration::from_secs(14 * 86_400);
 const LAST_PART: u32 = 4;
 /// Lifetime up to which a program is assumed to renew a certificate. Connections of healthy clients outlive those.
 const AUTOMATIC_LIFETIME: Duration = Duration::from_secs(7 * 86_400);
-/// Time for which a client with an outdated certificate is remembered without a connection. It covers a daily job.
-const OUTDATED_KEPT: Duration = Duration::from_secs(25 * 3600);
-/// The same for other clients. Within this time, the other members learn that the client has a new certificate.
-const CURRENT_KEPT: Duration = Duration::from_secs(60);
+/// Time for which a client is remembered without a connection. It covers a daily job.
+const KEPT: Duration = Duration::from_secs(25 * 3600);
+/// The same for clients with current certificates, while half of the room is used. Within this time, the other members
+/// learn that the client has a new certificate.
+const KEPT_IF_CROWDED: Duration = Duration::from_secs(60);
 /// Number of clients above which further ones are not remembered.
 const CLIENTS_MAX: usize = 20_000;
 
@@ -54,6 +56,7 @@ struct KnownClient {
     handshake_time: SystemTime,
     since: SystemTime,
     until: SystemTime,
+    serial: Vec<u8>,
     /// Name of the CA, if `oarlock certs` has made it.
     authority: Option<String>,
     /// Last time at which the client had a connection.
@@ -62,14 +65,14 @@ struct KnownClient {
 }
 
 impl KnownClient {
-    fn handshake(&self, old_authorities: &[String]) -> ClientHandshake {
+    fn handshake(&self, trust: &TrustSummary) -> ClientHandshake {
         let lifetime = self.until.duration_since(self.since).unwrap_or_default();
         let used = if lifetime > AUTOMATIC_LIFETIME { self.connected } else { self.handshake_time };
         ClientHandshake {
             time: self.handshake_time,
             until: self.until,
             ends_soon: used + SOON.min(lifetime / LAST_PART) > self.until,
-            is_of_old_authority: self.authority.as_ref().is_some_and(|name| old_authorities.contains(name)),
+            is_of_old_authority: self.authority.as_ref().is_some_and(|name| trust.is_old_authority(name)),
         }
     }
 }
@@ -90,7 +93,7 @@ impl ClientCertificates {
         let key = (facts.common_name.as_ref().unwrap_or(&facts.subject).clone(), address);
         let mut clients = self.lock();
         let connections = match clients.get(&key) {
-            Some(known) if known.until == facts.until => known.connections.clone(),
+            Some(known) if known.serial == facts.serial => known.connections.clone(),
             None if clients.len() >= CLIENTS_MAX => return ConnectionGuard::default(),
             _ => ConnectionGuard::default(),
         };
@@ -98,6 +101,7 @@ impl ClientCertificates {
             handshake_time: now,
             since: facts.since,
             until: facts.until,
+            serial: facts.serial.clone(),
             authority,
             connected: now,
             connections: connections.clone(),
@@ -106,21 +110,24 @@ impl ClientCertificates {
         connections
     }
 
-    /// Returns the handshakes that `is_wanted` accepts, and forgets clients that have left. Call it about once a second.
+    /// Returns the handshakes that `is_wanted` accepts, and forgets clients that have left or are revoked. Call it
+    /// about once a second.
     pub fn select(
         &self,
-        old_authorities: &[String],
+        trust: &TrustSummary,
         now: SystemTime,
         is_wanted: impl Fn(&ClientKey, &ClientHandshake) -> bool,
     ) -> Vec<(ClientKey, ClientHandshake)> {
         let mut selected = Vec::new();
-        self.lock().retain(|key, client| {
+        let mut clients = self.lock();
+        let is_crowded = clients.len() > CLIENTS_MAX / 2;
+        clients.retain(|key, client| {
             if Arc::strong_count(&client.connections.0) > 1 {
                 client.connected = now;
             }
-            let handshake = client.handshake(old_authorities);
-            let kept = if handshake.is_outdated() { OUTDATED_KEPT } else { CURRENT_KEPT };
-            let stays = now <= client.connected + kept;
+            let handshake = client.handshake(trust);
+            let kept = if is_crowded && !handshake.is_outdated() { KEPT_IF_CROWDED } else { KEPT };
+            let stays = now <= client.connected + kept && !trust.revoked.contains(&client.serial);
             if stays && is_wanted(key, &handshake) {
                 selected.push((key.clone(), handshake));
             }
@@ -160,13 +167,15 @@ mod tests {
             since: day(validity[0]),
             until: day(validity[1]),
             is_authority: false,
-            serial: Vec::new(),
+            serial: validity[1].to_be_bytes().into(),
         };
-        clients.record(&facts, Some("old".into()), ADDRESS, day(today))
+        clients.record(&facts, None, ADDRESS, day(today))
     }
 
     fn is_reported(clients: &ClientCertificates, today: u64) -> bool {
-        !clients.select(&[], day(today), |_, handshake| handshake.is_outdated()).is_empty()
+        !clients
+            .select(&TrustSummary::default(), day(today), |_, handshake| handshake.is_outdated())
+            .is_empty()
     }
 
     #[test]
@@ -191,11 +200,19 @@ mod tests {
     }
 
     #[test]
+    fn a_revoked_client_needs_no_new_certificate() {
+        let clients = ClientCertificates::default();
+        drop(connect(&clients, [0, 365], 360));
+        let mut trust = TrustSummary::default();
+        trust.revoked.insert(365_u64.to_be_bytes().into());
+        assert_eq!(clients.select(&trust, day(360), |_, _| true), []);
+    }
+
+    #[test]
     fn a_short_certificate_counts_only_in_a_handshake() {
         let clients = ClientCertificates::default();
         let _open = connect(&clients, [0, 7], 1);
         assert!(!is_reported(&clients, 6));
-        assert!(clients.select(&["old".into()], day(6), |_, _| true)[0].1.is_of_old_authority);
         drop(connect(&clients, [0, 7], 6));
         assert!(is_reported(&clients, 6));
     }

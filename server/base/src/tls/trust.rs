@@ -15,8 +15,8 @@ pub struct TrustSummary {
     own_authorities: Vec<(String, CertificateDer<'static>)>,
     /// Start and end of the validity of the CA that expires last.
     pub validity: Option<(SystemTime, SystemTime)>,
-    /// Number of revoked certificates.
-    pub revoked: usize,
+    /// Serial numbers of the revoked certificates.
+    pub revoked: BTreeSet<Vec<u8>>,
 }
 
 impl TrustSummary {
@@ -33,14 +33,18 @@ impl TrustSummary {
 
         let named = all.into_iter().filter_map(|(facts, one)| Some((facts.common_name?, one)));
         let own_authorities = named.filter(|(name, _)| name.starts_with(OWN_AUTHORITY)).collect();
-        let serials: BTreeSet<_> =
-            lists.iter().filter_map(|list| facts::revoked(list).ok()).flatten().collect();
-        Self { own_authorities, validity, revoked: serials.len() }
+        let revoked = lists.iter().filter_map(|list| facts::revoked(list).ok()).flatten().collect();
+        Self { own_authorities, validity, revoked }
     }
 
     /// Returns the names of the CAs that `oarlock certs` has made, the newest first.
     pub fn own_authorities(&self) -> Vec<String> {
         self.own_authorities.iter().map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Returns whether `oarlock certs` has made a CA with this name, and a newer one is trusted, too.
+    pub(super) fn is_old_authority(&self, name: &str) -> bool {
+        self.own_authorities.iter().skip(1).any(|(own, _)| own == name)
     }
 
     /// Returns the name of a certificate's CA, if `oarlock certs` has made that.

@@ -19,12 +19,11 @@ pub(super) struct ClientReports(Mutex<BTreeSet<ClientKey>>);
 impl ClientReports {
     /// Returns the outdated certificates that expire first, and the current ones of clients that others report.
     pub(super) fn collect(&self, store: &CertificateStore) -> Vec<ClientCertificateFacts> {
-        let authorities = store.trust().map(|trust| trust.own_authorities()).unwrap_or_default();
-        let old_authorities = authorities.get(1..).unwrap_or_default();
+        let Some(trust) = store.trust() else { return Vec::new() };
         let reported = lock(&self.0).clone();
         let is_wanted =
             |key: &ClientKey, handshake: &ClientHandshake| handshake.is_outdated() || reported.contains(key);
-        let selected = store.clients().select(old_authorities, SystemTime::now(), is_wanted);
+        let selected = store.clients().select(&trust, SystemTime::now(), is_wanted);
 
         let (mut outdated, current): (Vec<_>, Vec<_>) =
             selected.into_iter().partition(|(_, handshake)| handshake.is_outdated());
@@ -66,6 +65,6 @@ pub(super) fn trust_facts(store: &CertificateStore) -> Option<TrustFacts> {
         own_authorities: trust.own_authorities(),
         begins_ms: to_unix_ms(since),
         ends_ms: to_unix_ms(until),
-        revoked: trust.revoked as u64,
+        revoked: trust.revoked.len() as u64,
     })
 }

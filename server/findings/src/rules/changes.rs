@@ -24,13 +24,15 @@ pub(super) fn findings(facts: &ClusterFacts) -> Vec<Finding> {
     rules.into_iter().filter_map(|rule| rule(facts)).collect()
 }
 
-/// Returns each client once, with the certificate that expires first, in the order of expiry.
+/// Returns each client once, with the certificate that expires first, in the order of expiry. Leaves out the
+/// commands that use a member's certificate, because that is renewed with the member.
 fn clients(
     facts: &ClusterFacts,
     is_wanted: impl Fn(&ClientCertificateFacts) -> bool,
 ) -> Vec<&ClientCertificateFacts> {
     let all = facts.reporting().flat_map(|(_, facts)| &facts.client_certificates);
-    let mut all: Vec<_> = all.filter(|client| is_wanted(client)).collect();
+    let is_member = |name: &str| facts.members.iter().any(|member| member.name == name);
+    let mut all: Vec<_> = all.filter(|client| is_wanted(client) && !is_member(&client.name)).collect();
     all.sort_by_key(|client| (client.ends_ms, &client.name, &client.address));
     let mut seen = BTreeSet::new();
     all.retain(|client| seen.insert((client.name.clone(), client.address.clone())));
@@ -140,9 +142,7 @@ fn old_authority(facts: &ClusterFacts) -> Option<Finding> {
         return None;
     }
 
-    // Members get their new certificates after the clients.
-    let is_member = |name: &str| facts.members.iter().any(|member| member.name == name);
-    let waiting = clients(facts, |client| client.is_of_old_authority && !is_member(&client.name));
+    let waiting = clients(facts, |client| client.is_of_old_authority);
     let waiting = listed(waiting.iter().map(|client| format!("{:?} at {}", client.name, client.address)));
     let follows = "Whoever has the key of the old CA can still connect.";
     Some(if waiting.is_empty() {

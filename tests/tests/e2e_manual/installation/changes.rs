@@ -1,0 +1,30 @@
+//! Changes the running cluster with `oarlock plan`. `make check-packages ONLY=life` does all tasks, under systemd.
+
+use oarlock_tests::installation::{Installation, scratch};
+
+#[test]
+#[ignore = "needs user namespaces"]
+fn the_plan_follows_and_replaces_members() {
+    let scratch = scratch();
+    let Some(mut installation) = Installation::start_cluster(scratch.path()) else { return };
+    let has_three_voters = |members: &str| members.matches("voter").count() == 3;
+
+    // n2 is replaced by hand, and its machine keeps the old data.
+    installation.wait_for("oarlock member replace n2", |_| true);
+    installation.follow("Change a running cluster");
+    installation.wait_for("oarlock member ls", has_three_voters);
+    installation.succeeds("ssh root@10.0.0.2 'ls -d /var/lib/oarlock/replaced-*/member'");
+
+    installation.wait_for("oarlock member remove n3", |_| true);
+    let printed =
+        installation.wait_for("oarlock plan prod", |printed| !printed.contains("keeps its members"));
+    assert!(printed.contains("n3 has left the plan"), "{printed}");
+    installation.wait_for("oarlock plan prod --add n4=10.0.0.9", |_| true);
+    installation.succeeds("sh prod/apply.sh");
+    installation.wait_for("oarlock member ls", has_three_voters);
+    for file in ["prod/initial-cluster.txt", "prod/user-app.toml", "~/.config/oarlock.toml"] {
+        let text = installation.succeeds(&format!("cat {file}"));
+        assert!(text.contains("10.0.0.9") && !text.contains("10.0.0.3"), "{file}: {text}");
+    }
+    installation.succeeds("ssh root@10.0.0.9 oarlock lock oarlock/restart -- true");
+}
