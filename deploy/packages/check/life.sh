@@ -207,6 +207,20 @@ replace_ca() {
   equal "the members' processes" "$(processes)" "$before"
 }
 
+# The other forms of the tasks, after all of them.
+move_and_shrink() {
+  add_servers 7
+  install_packages 7
+  succeeds operator 'oarlock plan prod --replace n5=10.0.0.7 && sh prod/apply.sh'
+  eventually is_finished
+  succeeds operator 'oarlock plan prod --remove n5 && oarlock plan prod --remove n4 --revoke n2 && sh prod/apply.sh'
+  numbers=(1 2 3)
+  eventually serves_planned_certificate 2
+  eventually is_finished
+  eventually clients_are_undisturbed
+  ok "a member moves to another machine, two leave, and one gets a new key"
+}
+
 add_desk
 add_servers "${numbers[@]}" 8
 succeeds operator "$(commands_below "Three members with TLS")"
@@ -228,3 +242,4 @@ while [ ${#tasks[@]} -gt 0 ]; do
   keeps_local_changes
   ok "$task, in $((SECONDS - task_began)) s: doctor finds nothing unfinished, and the clients have kept their sessions"
 done
+move_and_shrink
