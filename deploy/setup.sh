@@ -17,13 +17,21 @@ missing=()
 need() { # command that succeeds if the package is there, package
   if ! eval "$1" >/dev/null 2>&1; then missing+=("$2"); fi
 }
+# libclang-cpp.so is another library, and often there without this one. As in bindgen, LIBCLANG_PATH names the library
+# or its folder.
+has_libclang() {
+  local folder
+  [ ! -f "${LIBCLANG_PATH:-}" ] || return 0
+  for folder in ${LIBCLANG_PATH:+"$LIBCLANG_PATH"} /usr/lib* /usr/lib*/* /usr/lib*/llvm*/lib* /usr/local/lib*; do
+    if compgen -G "$folder/libclang.so*" || compgen -G "$folder/libclang-[0-9]*.so*"; then return 0; fi
+  done
+  return 1
+}
 need "command -v c++" g++
 need "command -v make" make
 need "command -v protoc" protobuf-compiler # the raft crate's schemas are compiled with it
 need "ls /usr/include/google/protobuf/descriptor.proto" libprotobuf-dev # schemas that the crate etcd-client of the tests imports
-# RocksDB's bindings. libclang-cpp.so is another library, and often there without this one.
-need "ls /usr/lib/llvm-*/lib/libclang.so* || ls /usr/lib/*/libclang-[0-9]*.so* || ls ${LIBCLANG_PATH:-/usr/lib*}/libclang.so*" \
-  libclang-dev
+need has_libclang libclang-dev # for RocksDB's bindings
 need "command -v curl" curl
 need "! command -v mvn || command -v unzip" unzip # unpacks RocksDB's own build, which mvn downloads
 if [ "${1:-}" = --quick-tests ] || [ "${1:-}" = --tests ]; then
@@ -126,11 +134,11 @@ without_services() { # command...
   done
 }
 
-if [ ${#missing[@]} -gt 0 ]; then
-  if ! command -v apt-get >/dev/null; then
-    echo "This machine has no apt-get. Install what Debian has in these packages, and try again: ${missing[*]}" >&2
-    exit 1
-  fi
+if [ ${#missing[@]} -gt 0 ] && ! command -v apt-get >/dev/null; then
+  echo "This machine has no apt-get. Install what Debian has in these packages, unless it is elsewhere: ${missing[*]}" >&2
+  # Other systems keep files in other places, so only a missing tool of every build is a reason to stop.
+  for tool in c++ make protoc; do command -v $tool >/dev/null || exit 1; done
+elif [ ${#missing[@]} -gt 0 ]; then
   echo "installing: ${missing[*]}"
   if [ "$(id -u)" -eq 0 ]; then
     sudo=

@@ -79,6 +79,20 @@ fn without_apt_get_the_setup_names_what_is_missing() {
 }
 
 #[test]
+fn without_apt_get_the_setup_goes_on_if_the_build_has_its_tools() {
+    let tools = machine_with(&["bash", "dirname"]);
+    for tool in ["c++", "make", "protoc", "cargo"] {
+        symlink("/bin/true", tools.path().join(tool)).expect("the directory is ours");
+    }
+
+    // Without `ls`, the script finds no file in Debian's places.
+    let output = Command::new(root().join("deploy/setup.sh")).env("PATH", tools.path()).output();
+    let output = output.expect("the script can be run");
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && errors.contains("libprotobuf-dev"), "{errors}");
+}
+
+#[test]
 fn the_build_of_another_checkout_is_not_taken_for_current() {
     let target = tempfile::tempdir().expect("a temporary directory");
     let fingerprints =
