@@ -37,7 +37,7 @@ FAST = $(CARGO_TARGET_DIR)/$(HOST)/speed
 COUNTS := $(abspath $(CARGO_TARGET_DIR))/pgo.profdata
 # The folder for the histories and reports of fault tests.
 STORE ?= $(HOME)/.cache/oarlock/jepsen
-# The folder for Debian packages, tarball, Dockerfile and Kubernetes manifests.
+# The folder for Debian packages, tarball, Dockerfile, Helm chart and Kubernetes manifests.
 DIST ?= dist
 
 .PHONY: $(shell sed -nE 's/^([a-z][a-z -]*):.*/\1/p' Makefile)
@@ -176,7 +176,7 @@ fmt: ## rewrite the formatting
 	cargo fmt --all
 	cargo fmt --manifest-path tests/fuzz/Cargo.toml
 
-lint: setup ## check formatting, and run clippy, ruff, mypy, shellcheck, go vet, staticcheck and actionlint
+lint: setup ## check formatting, and run clippy, ruff, mypy, shellcheck, go vet, staticcheck, actionlint and helm lint
 	@./deploy/setup.sh --lint
 	@failed=0; check() { echo "$$*"; "$$@" || failed=1; }; \
 	check cargo clippy $(DEV_FLAGS) --workspace --all-targets -- -D warnings; \
@@ -186,6 +186,7 @@ lint: setup ## check formatting, and run clippy, ruff, mypy, shellcheck, go vet,
 	check ./deploy/lint-scripts.sh; \
 	check ./.ci/lint-go.sh; \
 	check ./.ci/lint-workflows.sh; \
+	check ./deploy/packages/manifests.sh --check; \
 	exit $$failed
 
 build: setup-optimized ## build oarlockd and oarlock, optimized
@@ -205,7 +206,7 @@ fast: setup-optimized
 	$(FAST_BUILD) $(SERVED) $(MEASURED)
 	$(if $(MEASURED_EXAMPLE),$(FAST_BUILD) --example $(MEASURED_EXAMPLE))
 
-packages: build #r Debian packages, a tarball, a Dockerfile and Kubernetes manifests, in dist: docs/install.md
+packages: build #r Debian packages, a tarball, a Dockerfile, a Helm chart and manifests, in dist: docs/install.md
 	@./deploy/setup.sh --packages
 	./deploy/packages/build.sh $(BIN) "$(DIST)"
 

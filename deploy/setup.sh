@@ -181,6 +181,9 @@ if [ "${1:-}" = --lint ]; then
     "$folder/bin/pip" install --quiet --disable-pip-version-check ruff==0.17.8 mypy==2.5.0
   fi
 fi
+if [ "${1:-}" = --lint ] || [ "${1:-}" = --check-packages ]; then
+  newer kubernetes-helm 4.2 bin/helm
+fi
 if [ "${1:-}" = --fuzz ] && ! cargo fuzz --version >/dev/null 2>&1; then
   cargo install --locked --debug cargo-fuzz@0.13.2
 fi
@@ -201,6 +204,23 @@ fi
 if [ "${1:-}" = --tests ] || [ "${1:-}" = --clients ] || [ "${1:-}" = --lint ] || [ "${1:-}" = --conformance ]; then
   # For the clients of etcd, ZooKeeper and Oarlock. A Go that is installed is used if it is new enough.
   (cd tests/conformance/go && GOTOOLCHAIN=local go list -m >/dev/null 2>&1) || newer go 1.26 bin/go
+fi
+crds="${OARLOCK_SERVERS:-$HOME/.cache/oarlock/servers}/crds" # of the custom resources that the Helm chart creates
+download_crd() { # Go module, file in it
+  local module
+  [ ! -e "$crds/${2##*/}" ] || return 0
+  if module=$(cd / && PATH=$PATH:$crds/../go-1.26/bin go mod download -json "$1" | jq -er .Dir); then
+    install -D -m 644 -t "$crds" "$module/$2"
+  else
+    echo "$1 cannot be downloaded; what needs it is skipped" >&2
+  fi
+}
+if [ "${1:-}" = --check-packages ]; then
+  mkdir -p "$crds"
+  command -v go >/dev/null || newer go 1.26 bin/go
+  download_crd github.com/cert-manager/cert-manager@v1.19.1 deploy/crds/cert-manager.io_certificates.yaml
+  download_crd github.com/prometheus-operator/prometheus-operator@v0.86.1 \
+    example/prometheus-operator-crd/monitoring.coreos.com_servicemonitors.yaml
 fi
 if [ "${1:-}" = --tests ] || [ "${1:-}" = --clients ]; then
   folder="${OARLOCK_SERVERS:-$HOME/.cache/oarlock/servers}/python-gevent"

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Packs the programs oarlock and oarlockd of the folder BIN into the folder OUT: deploy/packages/build.sh BIN OUT
 #
-# Writes two Debian packages, a tarball, a Dockerfile, Kubernetes manifests, REQUIREMENTS and SHA256SUMS.
+# Writes two Debian packages, a tarball, a Dockerfile, a Helm chart, Kubernetes manifests, REQUIREMENTS and SHA256SUMS.
 # Compiles nothing. DEBFULLNAME and DEBEMAIL name the maintainer of the packages.
 set -euo pipefail
 [ $# -eq 2 ] || { echo "usage: $0 BIN OUT" >&2; exit 2; }
@@ -125,13 +125,13 @@ pack_tarball
 fill $source/Dockerfile >"$new/Dockerfile"
 # Only the public CAs: the bundle in /etc may also have private ones of this machine.
 awk 1 /usr/share/ca-certificates/mozilla/*.crt >"$new/ca-certificates.crt"
-mkdir "$new/kubernetes"
-for manifest in "$source"/kubernetes/*.yaml; do fill "$manifest" >"$new/kubernetes/${manifest##*/}"; done
-cp -r "$source/kubernetes/zookeeper" "$new/kubernetes/"
+$source/pack-kubernetes.sh "$version" "$new"
 (cd "$new" && find . -type f -printf '%P\n' | sort | xargs sha256sum >"$work/sums" && mv "$work/sums" SHA256SUMS)
 
 # Patterns such as oarlock*.deb must find one version only.
 rm -f "$out"/oarlock{,-server}_*.deb "$out"/oarlock-*-linux-*.tar.gz
+# Helm would install a template that an earlier version left.
+rm -rf "$out/helm/templates"
 cp -r "$new/." "$out/"
 cat "$out/REQUIREMENTS"
 echo "The packages are in $out; docs/install.md says how to install them:"

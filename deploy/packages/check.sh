@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Uses the packages in the folder DIST as docs/install.md says: deploy/packages/check.sh DIST [PART...]
+# Uses the packages in the folder DIST as the manual says: deploy/packages/check.sh DIST [PART...]
 #
-# The parts are the files in check/: debian, cluster, tarball, image, kubernetes. They run in containers, on a network
-# without a way out, and change nothing on this machine. This needs root, and deploy/setup.sh --check-packages.
+# The parts are the files in check/: debian, cluster, tarball, image, kubernetes, helm. They run in containers, on a
+# network without a way out, and change nothing on this machine. This needs root, and deploy/setup.sh --check-packages.
 # Debian is downloaded from this machine's own apt source. If OARLOCK_CHECK_DEBIAN names a folder, it is kept there.
 set -euo pipefail
 here=$(dirname "$(realpath "$0")")
@@ -23,7 +23,7 @@ fi
 [ "$(id -u)" -eq 0 ] || exec sudo --preserve-env=OARLOCK_SERVERS,OARLOCK_REQUIRE,OARLOCK_CHECK_DEBIAN "$0" "$@"
 dist=$(realpath "$1")
 shift
-all=(debian cluster tarball image kubernetes)
+all=(debian cluster tarball image kubernetes helm)
 [ $# -gt 0 ] || set -- "${all[@]}"
 for part; do
   [[ " ${all[*]} " == *" $part "* ]] || { echo "there is no part $part; there are: ${all[*]}" >&2; exit 2; }

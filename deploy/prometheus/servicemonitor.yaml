@@ -1,4 +1,5 @@
-# Makes the Prometheus Operator scrape the members of deploy/packages/kubernetes. Apply it in their namespace.
+# Generated from deploy/packages/helm by deploy/packages/manifests.sh.
+# Makes the Prometheus Operator scrape the members. It belongs in their namespace.
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:

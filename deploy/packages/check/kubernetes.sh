@@ -1,54 +1,17 @@
 # shellcheck shell=bash disable=SC2154 # check.sh and common.sh set the variables
-# The manifests, with the commands of docs/install.md, on a real API server and controller manager. The API server
-# stores its objects in Oarlock. kubelet.sh starts the pods.
-if lacks "$servers/kubernetes-1.34/bin/kube-apiserver"; then return; fi
-# shellcheck source=deploy/packages/check/containers.sh
-. "$here/check/containers.sh"
-# shellcheck source=deploy/packages/check/kubelet.sh
-. "$here/check/kubelet.sh"
+# The manifests, with the commands of docs/kubernetes.md.
+if lacks "$servers/kubernetes-1.34/bin/kube-apiserver" || lacks "$servers/kubernetes-helm-4.2/bin/helm"; then return; fi
+# shellcheck source=deploy/packages/check/control-plane.sh
+. "$here/check/control-plane.sh"
 pods=(oarlock-0 oarlock-1 oarlock-2)
 
-start_control_plane() {
-  local token
-  token=$(openssl rand -hex 16)
-  echo "$token,admin,admin,system:masters" >tokens.csv
-  openssl genrsa -out accounts.key 2048 2>/dev/null
-  oarlockd --data-dir store --listen-client-urls http://127.0.0.1:2379 2>store.log &
-  kube-apiserver --etcd-servers http://127.0.0.1:2379 --bind-address 127.0.0.1 --advertise-address 10.0.0.254 \
-    --cert-dir api --token-auth-file tokens.csv --service-cluster-ip-range 10.1.0.0/24 \
-    --service-account-issuer oarlock-check --service-account-key-file accounts.key \
-    --service-account-signing-key-file accounts.key 2>api.log &
-  eventually test -s api/apiserver.key
-  succeeds kubectl config set-cluster check --server https://127.0.0.1:6443 --certificate-authority api/apiserver.crt
-  succeeds kubectl config set-credentials admin --token "$token"
-  succeeds kubectl config set-context check --cluster check --user admin
-  succeeds kubectl config use-context check
-  eventually kubectl get --raw /readyz
-  kube-controller-manager --kubeconfig .kube/config --leader-elect=false --secure-port 0 \
-    --controllers statefulset,serviceaccount,pvc-protection,disruption 2>controllers.log &
-}
-
-has_voters() { # count
-  in_pod oarlock-0 oarlock --output json status |
-    jq -e "map(select(.role == \"leader\" or .role == \"follower\")) | length == $1"
-}
-
-has_its_data() { # pod
-  succeeds in_pod "$1" oarlock get /greeting
-  says hello
+install_manifests() { # folder
+  follow "Make certificates"
+  type_commands "kubectl apply -k $1; kubectl apply -f $1/first-start.yaml; $(steps_below Install | grep -v ^helm)"
 }
 
 first_start() {
-  local commands pod
-  ln -s "$dist" dist
-  commands=$(commands_below Kubernetes)
-  bash -ec "$commands" >commands.log 2>&1 &
-  local typing=$!
-  eventually bash -c 'kubectl --namespace oarlock get secret oarlock-tls || { cat commands.log; false; }'
-  for pod in "${pods[@]}"; do start_pod "$pod"; done
-  for pod in "${pods[@]}"; do wait_until_ready "$pod"; done
-  wait $typing || fail "the commands of the page" "$(cat commands.log)"
-  if grep -i '^warning' commands.log; then fail "the API server has warnings"; fi
+  install_manifests dist/kubernetes
   fails kubectl --namespace oarlock run unrestricted --image oarlock
   says 'violates PodSecurity "restricted'
   equal "the pods' image" "$(pod_field oarlock-0 '.spec.containers[0].image')" "$(oarlock --version | tr ' ' :)"
@@ -64,31 +27,6 @@ first_start() {
   ok "members started as their pods say form a cluster, which requires a certificate"
 }
 
-replace_pod() { # pod
-  delete_pod "$1"
-  start_pod "$1"
-}
-
-lose_volume() { # pod
-  succeeds kubectl --namespace oarlock delete --wait=false persistentvolumeclaim "data-$1"
-  eventually kubectl --namespace oarlock wait --timeout 5s --for delete persistentvolumeclaim "data-$1"
-  replace_pod "$1"
-}
-
-has_ended() { ! kill -0 "${pod_process[$1]}"; }
-
-refuses_to_start() { # pod
-  eventually has_ended "$1"
-  succeeds pod_log "$1"
-  says 'oarlock member (invite|replace)'
-}
-
-invite() { # pod, command that prints the invitation
-  (in_pod oarlock-0 "${@:2}") >"$1" 2>invite.log || fail "${*:2}" "$(cat invite.log)"
-  succeeds kubectl --namespace oarlock delete secret oarlock-invitations --ignore-not-found
-  succeeds kubectl --namespace oarlock create secret generic oarlock-invitations --from-file "$1"
-}
-
 rolling_restart() {
   local pod
   for pod in "${pods[@]}"; do
@@ -99,21 +37,31 @@ rolling_restart() {
   ok "pods come back with their data at new addresses, without first-start.yaml"
 }
 
-lost_volume() {
-  lose_volume oarlock-1
-  refuses_to_start oarlock-1
-  invite oarlock-1 oarlock member replace oarlock-1
-  replace_pod oarlock-1
-  wait_until_ready oarlock-1
+# Copies the manifests into the folder `edited`, with these components, and without the namespace, which exists.
+with_components() { # list
+  rm -rf edited
+  cp -rL dist/kubernetes edited
+  sed -i "/namespace.yaml/d; s/^# components:.*/components: [$1]/" edited/kustomization.yaml
+}
+
+# The manual's steps without the archiver, and with the component in place of Helm's value.
+restore_from_file() {
+  local commands
+  (in_pod oarlock-0 oarlock snapshot save -) >backup.oar 2>backup.log
+  succeeds in_pod oarlock-0 oarlock snapshot check - <backup.oar
+  succeeds in_pod oarlock-0 oarlock put /greeting mistake
+
+  with_components maintenance
+  commands=$(steps_below "Restore the cluster" | sed -e '/oarlock-archiver-0/d' \
+    -e 's|^helm.*maintenance=true|kubectl apply -k edited|' -e 's|^helm.*maintenance=false|kubectl apply -k dist/kubernetes|' \
+    -e 's|exec \(.*restore\) /tmp/archive --at "[^"]*"|exec -i \1 - <backup.oar|')
+  type_commands "$commands"
   eventually has_voters 3
-  has_its_data oarlock-1
-  replace_pod oarlock-1
-  wait_until_ready oarlock-1
-  ok "a pod that lost its volume refuses to start, comes back by an invitation, and restarts with the used one"
+  has_its_data oarlock-2
+  ok "a pod checks a backup file, and the cluster is restored from it"
 }
 
 no_second_cluster() {
-  succeeds kubectl --namespace oarlock delete secret oarlock-invitations
   delete_pod oarlock-0
   lose_volume oarlock-1
   lose_volume oarlock-2
@@ -137,21 +85,65 @@ forgotten_first_start() {
   ok "with first-start.yaml left in place, they wait for the third, and then ask for invitations"
 }
 
-zookeeper_component() {
-  cp -rL dist/kubernetes with-zookeeper
-  sed -i 's/^# components:/components:/' with-zookeeper/kustomization.yaml
-  succeeds kubectl apply --dry-run=server -k with-zookeeper --output yaml
-  says 'zookeeper-listen=0.0.0.0:2181'
-  says 'oarlock-zookeeper: allowed'
-  ok "the API server takes the manifests with ZooKeeper's port"
+# Prints the specs of the objects on standard input as the API server would store them.
+stored_specs() {
+  kubectl create --dry-run=server --output json -f - | jq -S '{(.kind + .metadata.name): .spec}' |
+    jq -S -s 'add | del(.[].clusterIP, .[].clusterIPs)'
 }
 
-build_image
-PATH=$servers/kubernetes-1.34/bin:$work/bundle/rootfs/usr/local/bin:$PATH
+# The components are written by hand. This must run before the objects exist.
+components_match_the_chart() {
+  local component value
+  for component in zookeeper maintenance zookeeper,maintenance; do
+    value=${component/zookeeper/zookeeper.enabled=true}
+    with_components "$component"
+    kubectl kustomize edited | stored_specs >component.json
+    helm template oarlock dist/helm --set "${value/maintenance/maintenance=true}" | stored_specs >chart.json
+    succeeds grep -E '2181|infinity' component.json
+    succeeds diff component.json chart.json
+  done
+  ok "the API server takes the components, and they do what the chart's values do"
+}
+
+# The pods run today's programs throughout: other tests upgrade those.
+from_the_previous_release() {
+  local commit before
+  commit=$(sed -n 's/^commit=//p' "$checkout/deploy/previous.sh")
+  git config --global safe.directory '*' # root may not own the checkout
+  if ! git -C "$checkout" archive --prefix previous/ "$commit:deploy/packages/kubernetes" >previous.tar; then
+    skip "this clone lacks commit $commit"
+    return
+  fi
+  tar -xf previous.tar
+  sed -i 's/@VERSION@/previous/' previous/kustomization.yaml
+  delete_cluster
+  install_manifests previous
+  succeeds in_pod oarlock-0 oarlock put /greeting hello
+
+  type_commands 'kubectl apply -k dist/kubernetes'
+  roll_out
+  succeeds in_pod oarlock-0 touch /tmp/file
+  has_its_data oarlock-0
+  ok "the manifests apply to a running cluster of the previous release's"
+
+  before=${pod_uid[*]}
+  # With server-side apply, each later upgrade would conflict with the fields that kubectl has set.
+  type_commands 'helm install oarlock dist/helm --take-ownership --server-side=false'
+  roll_out
+  equal "the pods" "${pod_uid[*]}" "$before"
+  type_commands 'helm upgrade oarlock dist/helm --set image.tag=next'
+  roll_out
+  has_its_data oarlock-0
+  ok "Helm takes that cluster over without a restart, and can upgrade it"
+}
+
 start_control_plane
+follow Prepare
+components_match_the_chart
 first_start
-zookeeper_component
 rolling_restart
 lost_volume
+restore_from_file
 no_second_cluster
 forgotten_first_start
+from_the_previous_release

@@ -1,9 +1,13 @@
+# Generated from deploy/packages/helm by deploy/packages/manifests.sh.
 # Lets pods without data found a cluster. Delete this ConfigMap when the cluster runs. From then on, a pod without data
 # can only join with an invitation, so the pods found no second cluster even if all of them lose their volumes.
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: oarlock-first-start
+  # With Helm, no upgrade or rollback brings a hook of the installation back.
+  annotations:
+    helm.sh/hook: pre-install
 data:
   OARLOCK_INITIAL_CLUSTER: >-
     oarlock-0=https://oarlock-0.members:2380,

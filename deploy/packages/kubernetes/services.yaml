@@ -1,3 +1,4 @@
+# Generated from deploy/packages/helm by deploy/packages/manifests.sh.
 # Gives each pod a name, such as oarlock-0.members.
 apiVersion: v1
 kind: Service

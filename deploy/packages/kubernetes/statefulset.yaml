@@ -1,3 +1,4 @@
+# Generated from deploy/packages/helm by deploy/packages/manifests.sh.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -15,6 +16,7 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/name: oarlock
+        app.kubernetes.io/part-of: oarlock
     spec:
       automountServiceAccountToken: false
       # The service's variables, such as OARLOCK_PORT, would look like settings.
@@ -38,13 +40,19 @@ spec:
                     app.kubernetes.io/name: oarlock
       containers:
         - name: oarlock
-          image: oarlock
+          image: "oarlock:@VERSION@"
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
           args:
             - --name=$(POD_NAME)
             - --data-dir=/var/lib/oarlock/data
             # A member without data takes its invitation if there is one, and else the list in first-start.yaml. With
             # neither, it does not start.
             - --join-token-file=/etc/oarlock/invitations/$(POD_NAME)
+            # 0.0.0.0 includes IPv6.
             - --listen-client-urls=https://0.0.0.0:2379
             - --advertise-client-urls=https://$(POD_NAME).members.$(POD_NAMESPACE).svc:2379
             - --listen-peer-urls=https://0.0.0.0:2380
@@ -57,25 +65,7 @@ spec:
             - --peer-cert-file=/etc/oarlock/tls/member-$(POD_NAME).crt
             - --peer-key-file=/etc/oarlock/tls/member-$(POD_NAME).key
             - --peer-trusted-ca-file=/etc/oarlock/tls/ca.crt
-            - --auto-compaction-retention=24h
-          envFrom:
-            - configMapRef:
-                name: oarlock-first-start
-                optional: true
-          env:
-            - name: POD_NAME
-              valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            - name: POD_NAMESPACE
-              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
-            # For `kubectl exec oarlock-0 -- oarlock status`.
-            - {name: OARLOCK_ENDPOINTS, value: "https://127.0.0.1:2379"}
-            - {name: OARLOCK_CACERT, value: /etc/oarlock/tls/ca.crt}
-            - {name: OARLOCK_CERT, value: "/etc/oarlock/tls/member-$(POD_NAME).crt"}
-            - {name: OARLOCK_CERT_KEY, value: "/etc/oarlock/tls/member-$(POD_NAME).key"}
-          ports:
-            - {name: client, containerPort: 2379}
-            - {name: peer, containerPort: 2380}
-            - {name: metrics, containerPort: 2381}
+            - "--auto-compaction-retention=24h"
           # A member that joins or reads a long log needs time before it answers.
           startupProbe:
             httpGet: {path: /livez, port: metrics}
@@ -90,23 +80,42 @@ spec:
             httpGet: {path: /readyz, port: metrics}
             periodSeconds: 2
             timeoutSeconds: 5
+          envFrom:
+            - configMapRef:
+                name: oarlock-first-start
+                optional: true
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: POD_NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            # For `kubectl exec oarlock-0 -- oarlock status`. The certificate need not be for 127.0.0.1.
+            - {name: OARLOCK_ENDPOINTS, value: "https://$(POD_NAME).members.$(POD_NAMESPACE).svc:2379"}
+            - {name: OARLOCK_CACERT, value: /etc/oarlock/tls/ca.crt}
+            - {name: OARLOCK_CERT, value: "/etc/oarlock/tls/member-$(POD_NAME).crt"}
+            - {name: OARLOCK_CERT_KEY, value: "/etc/oarlock/tls/member-$(POD_NAME).key"}
+          ports:
+            - {name: client, containerPort: 2379}
+            - {name: peer, containerPort: 2380}
+            - {name: metrics, containerPort: 2381}
           resources:
-            requests: {cpu: 100m, memory: 256Mi}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
+            requests:
+              cpu: 100m
+              memory: 256Mi
           volumeMounts:
             - {name: data, mountPath: /var/lib/oarlock}
             # The whole Secret: Kubernetes never renews files that are mounted with subPath.
             - {name: tls, mountPath: /etc/oarlock/tls, readOnly: true}
             - {name: invitations, mountPath: /etc/oarlock/invitations, readOnly: true}
+            # For commands such as `oarlock snapshot check`. No sizeLimit, because exceeding it would evict the member.
+            - {name: tmp, mountPath: /tmp}
       volumes:
         - name: tls
           secret: {secretName: oarlock-tls, defaultMode: 0440}
         - name: invitations
           secret: {secretName: oarlock-invitations, defaultMode: 0440, optional: true}
+        - name: tmp
+          emptyDir: {}
   volumeClaimTemplates:
     - metadata:
         name: data
