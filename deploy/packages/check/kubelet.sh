@@ -50,9 +50,9 @@ prepare_volumes() { # pod
 resolve_command() { # pod
   local maps
   maps=$(get configmaps)
-  jq --argjson maps "${maps:-null}" --argjson entrypoint "$(image_setting args)" '
+  jq --argjson maps "${maps:-null}" --argjson entrypoint "$(image_setting args)" --arg address "${pod_address[$1]}" '
     def expand($known): gsub("\\$\\((?<name>\\w+)\\)"; $known[.name] // error("no variable \(.name)"));
-    . as $pod | .spec.containers[0]
+    .status.podIP = $address | . as $pod | .spec.containers[0]
     | ([.envFrom[]?.configMapRef as $wanted | ($maps.items // [] | map(select(.metadata.name == $wanted.name))[0].data)
         // if $wanted.optional then {} else error("no ConfigMap \($wanted.name)") end] | add) as $first
     | (reduce .env[] as $one ($first; . as $known | .[$one.name] =

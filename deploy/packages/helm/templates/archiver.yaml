@@ -44,9 +44,12 @@ spec:
             - run
             - --to=/var/lib/oarlock/archive
             - --keep={{ .Values.archiver.keep }}
-            - --metrics-listen=0.0.0.0:2382
+            # Here 0.0.0.0 would leave out IPv6, and [::] would need it.
+            - --metrics-listen=$(POD_IP):2382
           {{- end }}
           env:
+            - name: POD_IP
+              valueFrom: {fieldRef: {fieldPath: status.podIP}}
             # Every cluster has these three pods.
             - name: OARLOCK_ENDPOINTS
               value: {{ range until 3 }}{{ if . }},{{ end }}https://oarlock-{{ . }}.members.{{ $.Release.Namespace }}.svc:2379{{ end }}
