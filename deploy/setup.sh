@@ -17,13 +17,21 @@ missing=()
 need() { # command that succeeds if the package is there, package
   if ! eval "$1" >/dev/null 2>&1; then missing+=("$2"); fi
 }
+# libclang-cpp.so is another library, and often there without this one. As in bindgen, LIBCLANG_PATH names the library
+# or its folder.
+has_libclang() {
+  local folder
+  [ ! -f "${LIBCLANG_PATH:-}" ] || return 0
+  for folder in ${LIBCLANG_PATH:+"$LIBCLANG_PATH"} /usr/lib* /usr/lib*/* /usr/lib*/llvm*/lib* /usr/local/lib*; do
+    if compgen -G "$folder/libclang.so*" || compgen -G "$folder/libclang-[0-9]*.so*"; then return 0; fi
+  done
+  return 1
+}
 need "command -v c++" g++
 need "command -v make" make
 need "command -v protoc" protobuf-compiler # the raft crate's schemas are compiled with it
 need "ls /usr/include/google/protobuf/descriptor.proto" libprotobuf-dev # schemas that the crate etcd-client of the tests imports
-# RocksDB's bindings. libclang-cpp.so is another library, and often there without this one.
-need "ls /usr/lib/llvm-*/lib/libclang.so* || ls /usr/lib/*/libclang-[0-9]*.so* || ls ${LIBCLANG_PATH:-/usr/lib*}/libclang.so*" \
-  libclang-dev
+need has_libclang libclang-dev # for RocksDB's bindings
 need "command -v curl" curl
 need "! command -v mvn || command -v unzip" unzip # unpacks RocksDB's own build, which mvn downloads
 if [ "${1:-}" = --quick-tests ] || [ "${1:-}" = --tests ]; then
@@ -126,11 +134,11 @@ without_services() { # command...
   done
 }
 
-if [ ${#missing[@]} -gt 0 ]; then
-  if ! command -v apt-get >/dev/null; then
-    echo "This machine has no apt-get. Install what Debian has in these packages, and try again: ${missing[*]}" >&2
-    exit 1
-  fi
+if [ ${#missing[@]} -gt 0 ] && ! command -v apt-get >/dev/null; then
+  echo "This machine has no apt-get. Install what Debian has in these packages, unless it is elsewhere: ${missing[*]}" >&2
+  # Other systems keep files in other places, so only a missing tool of every build is a reason to stop.
+  for tool in c++ make protoc; do command -v $tool >/dev/null || exit 1; done
+elif [ ${#missing[@]} -gt 0 ]; then
   echo "installing: ${missing[*]}"
   if [ "$(id -u)" -eq 0 ]; then
     sudo=
@@ -173,6 +181,9 @@ if [ "${1:-}" = --lint ]; then
     "$folder/bin/pip" install --quiet --disable-pip-version-check ruff==0.17.8 mypy==2.5.0
   fi
 fi
+if [ "${1:-}" = --lint ] || [ "${1:-}" = --check-packages ]; then
+  newer kubernetes-helm 4.2 bin/helm
+fi
 if [ "${1:-}" = --fuzz ] && ! cargo fuzz --version >/dev/null 2>&1; then
   cargo install --locked --debug cargo-fuzz@0.13.2
 fi
@@ -193,6 +204,23 @@ fi
 if [ "${1:-}" = --tests ] || [ "${1:-}" = --clients ] || [ "${1:-}" = --lint ] || [ "${1:-}" = --conformance ]; then
   # For the clients of etcd, ZooKeeper and Oarlock. A Go that is installed is used if it is new enough.
   (cd tests/conformance/go && GOTOOLCHAIN=local go list -m >/dev/null 2>&1) || newer go 1.26 bin/go
+fi
+crds="${OARLOCK_SERVERS:-$HOME/.cache/oarlock/servers}/crds" # of the custom resources that the Helm chart creates
+download_crd() { # Go module, file in it
+  local module
+  [ ! -e "$crds/${2##*/}" ] || return 0
+  if module=$(cd / && PATH=$PATH:$crds/../go-1.26/bin go mod download -json "$1" | jq -er .Dir); then
+    install -D -m 644 -t "$crds" "$module/$2"
+  else
+    echo "$1 cannot be downloaded; what needs it is skipped" >&2
+  fi
+}
+if [ "${1:-}" = --check-packages ]; then
+  mkdir -p "$crds"
+  command -v go >/dev/null || newer go 1.26 bin/go
+  download_crd github.com/cert-manager/cert-manager@v1.19.1 deploy/crds/cert-manager.io_certificates.yaml
+  download_crd github.com/prometheus-operator/prometheus-operator@v0.86.1 \
+    example/prometheus-operator-crd/monitoring.coreos.com_servicemonitors.yaml
 fi
 if [ "${1:-}" = --tests ] || [ "${1:-}" = --clients ]; then
   folder="${OARLOCK_SERVERS:-$HOME/.cache/oarlock/servers}/python-gevent"
