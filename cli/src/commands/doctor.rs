@@ -21,6 +21,9 @@ const PENDING: &str = "JUST NOW";
 /// Findings about the majority, which `--before-restart` exists to protect.
 const MAJORITY_CODES: [FindingCode; 3] =
     [FindingCode::NoMajority, FindingCode::NoLeader, FindingCode::MajorityAtRisk];
+/// Findings that a restart does not make worse, or even ends. They must not hold up an upgrade.
+const UNAFFECTED_CODES: [FindingCode; 3] =
+    [FindingCode::JobOverdue, FindingCode::ClientCertificateEnds, FindingCode::TrustDiffers];
 /// Smallest number of voters that keeps a majority without one of them.
 const VOTERS_MIN: usize = 3;
 /// Shortest pause of `--watch`. A member answers with the same result for that long.
@@ -80,8 +83,8 @@ async fn before_restart(common: &CommonArgs, client: &Client, ignored: &[String]
 fn restart_blocker(diagnosis: &DiagnoseResponse) -> Option<String> {
     // A member that was stopped a moment ago is only a pending finding, and is missing all the same.
     let mut findings = diagnosis.findings.iter().chain(&diagnosis.pending);
-    // A restart does not make a late job worse, and its owner must not be able to hold up an upgrade.
-    let is_harmless = |finding: &DiagnosedFinding| finding.code == FindingCode::JobOverdue.name();
+    let is_harmless =
+        |finding: &DiagnosedFinding| UNAFFECTED_CODES.iter().any(|code| code.name() == finding.code);
     if let Some(finding) =
         findings.find(|finding| severity(finding) > Severity::Advice && !is_harmless(finding))
     {

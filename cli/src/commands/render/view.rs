@@ -12,14 +12,13 @@ use futures::future::try_join_all;
 use minijinja::Value;
 use oarlock_client::registry::Instance;
 use oarlock_client::{Client, KeyRange, KeyValue, Leader, key, prefix};
+use oarlock_proto::registry::PREFIX as SERVICES;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 /// Longest name of a service or an instance.
 const NAME_BYTES_MAX: usize = 63;
-/// Prefix of the records of all instances.
-const SERVICES: &str = "/oarlock/services/";
 
 /// Something in the cluster that a template reads.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
