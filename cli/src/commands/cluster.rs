@@ -29,7 +29,7 @@ pub async fn member(common: &CommonArgs, verb: MemberVerb) -> Result<ExitCode, C
         }
         MemberVerb::Remove { member } => {
             let id = text::member_id(&client, &member).await?;
-            let members = client.remove_member(id).await?;
+            let members = super::member_removal::remove(&client, id, common.timeout).await?;
             if members.iter().any(|member| is_named_site(&member.site)) {
                 eprintln!(
                     "if {member} was out of reach, delete its data directory before it runs again: members that have \

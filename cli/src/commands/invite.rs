@@ -1,6 +1,7 @@
 //! member invite, replace, invitations, uninvite: manage invitations of new members.
 
 use super::cluster::is_named_site;
+use super::member_removal::{self, MemberSuccessor};
 use crate::args::{CommonArgs, InviteArgs, ReplaceArgs};
 use crate::error::CommandError;
 use crate::output::{self, say};
@@ -36,7 +37,8 @@ pub async fn replace(common: &CommonArgs, client: &Client, args: ReplaceArgs) ->
     let valid_for = check_validity(args.valid_for)?;
     let id = text::member_id(client, &args.member).await?;
     let peer_urls = text::list(&args.peer_urls.join(","));
-    let invited = client.replace_member(id, args.name.unwrap_or_default(), peer_urls, valid_for).await?;
+    let successor = MemberSuccessor { name: args.name.unwrap_or_default(), peer_urls, valid_for };
+    let invited = member_removal::replace(client, id, successor, common.timeout).await?;
     if !common.is_json() {
         eprintln!("removed {id:x}");
     }

@@ -30,6 +30,7 @@ mod listing;
 pub mod lock;
 pub mod lock_admin;
 mod lock_intent;
+mod member_removal;
 #[cfg(not(all(feature = "server", feature = "atomic")))]
 mod missing_features;
 pub mod monitor;

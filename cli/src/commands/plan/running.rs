@@ -3,9 +3,10 @@
 use super::members::{FoundingMember, PlannedCluster};
 use crate::args::MembersChangeArgs;
 use crate::commands::certs::ReplacementStage;
+use crate::commands::member_removal::{self, MemberSuccessor};
 use crate::error::CommandError;
 use futures::future::join_all;
-use oarlock_client::{Client, Tls};
+use oarlock_client::{Client, Error, Tls};
 use oarlock_findings::OLD_CLIENTS_SUBJECT;
 use oarlock_tls::files;
 use std::collections::BTreeMap;
@@ -97,7 +98,7 @@ impl RunningCluster {
         let wanted = found.changed(planned, change)?;
         if let Some(name) = &change.remove {
             if let Some(id) = found.ids.get(name) {
-                self.client.remove_member(*id).await?;
+                member_removal::remove(&self.client, *id, self.timeout).await?;
             } else if found.invited_sites.contains_key(name) {
                 self.client.withdraw_invitation(name.clone()).await?;
             }
@@ -105,24 +106,38 @@ impl RunningCluster {
 
         let mut invitations = Invitations::new();
         for member in &wanted.members {
-            let name = member.name.clone();
-            let urls = vec![member.peer_url()];
-            let is_replaced = change.replace.as_ref().is_some_and(|replaced| replaced.name == name);
-            let is_removed = change.remove.as_ref() == Some(&name);
-            let site = found.invited_sites.get(&name).filter(|site| !site.is_empty());
-            let invited = match (found.ids.get(&name).filter(|_| !is_removed), site) {
-                (Some(id), _) if is_replaced => {
-                    self.client.replace_member(*id, name, urls, INVITATION_TIME).await?
-                }
-                (Some(_), _) => continue,
-                (None, Some(site)) => {
-                    self.client.invite_member_at(site.clone(), name, urls, INVITATION_TIME).await?
-                }
-                (None, None) => self.client.invite_member(name, urls, INVITATION_TIME).await?,
+            let name = &member.name;
+            let is_replaced = change.replace.as_ref().is_some_and(|replaced| replaced.name == *name);
+            let is_removed = change.remove.as_ref() == Some(name);
+            let secret = match found.ids.get(name).filter(|_| !is_removed) {
+                Some(id) if is_replaced => self.replace(*id, member).await?,
+                Some(_) => continue,
+                None => self.invite(member, found.invited_sites.get(name).cloned()).await?,
             };
-            invitations.insert(member.name.clone(), invited.join_token);
+            invitations.insert(name.clone(), secret);
         }
         Ok((wanted, invitations))
+    }
+
+    /// Invites a member, and returns the secret line. An earlier invitation of that name becomes useless.
+    async fn invite(&self, member: &FoundingMember, site: Option<String>) -> Result<String, Error> {
+        let name = member.name.clone();
+        let urls = vec![member.peer_url()];
+        let invited = match site.filter(|site| !site.is_empty()) {
+            Some(site) => self.client.invite_member_at(site, name, urls, INVITATION_TIME).await?,
+            None => self.client.invite_member(name, urls, INVITATION_TIME).await?,
+        };
+        Ok(invited.join_token)
+    }
+
+    /// Replaces a member, and returns the secret line of its successor.
+    async fn replace(&self, id: u64, member: &FoundingMember) -> Result<String, Error> {
+        let successor = MemberSuccessor {
+            name: member.name.clone(),
+            peer_urls: vec![member.peer_url()],
+            valid_for: INVITATION_TIME,
+        };
+        Ok(member_removal::replace(&self.client, id, successor, self.timeout).await?.join_token)
     }
 
     /// Adds a user for each member that has none, if `roles.sh` has run.
@@ -193,6 +208,20 @@ impl Membership {
         PlannedCluster { members: self.members }
     }
 
+    /// Refuses a second replacement that would leave the data on one member, while the first one is unfinished.
+    fn check_spare_member(&self, replaced: &str) -> Result<(), CommandError> {
+        let waiting = self.members.iter().find(|member| !self.ids.contains_key(&member.name));
+        match waiting {
+            Some(FoundingMember { name, .. }) if self.ids.len() == 2 && self.ids.contains_key(replaced) => {
+                Err(CommandError::ConditionFailed(format!(
+                    "without {replaced}, only one member would have the data, because {name} has not joined yet. Apply \
+                     the plan on {name} first"
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Returns the members after a change.
     fn changed(
         &self,
@@ -211,6 +240,7 @@ impl Membership {
             take(name)?;
         }
         if let Some(replaced) = &change.replace {
+            self.check_spare_member(&replaced.name)?;
             let old = take(&replaced.name)?;
             members.push(FoundingMember::new(&old.name, replaced.hosts.first().unwrap_or(&old.host))?);
         }

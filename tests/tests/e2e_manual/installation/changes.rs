@@ -10,10 +10,17 @@ fn the_plan_follows_and_replaces_members() {
     let has_three_voters = |members: &str| members.matches("voter").count() == 3;
 
     // n2 is replaced by hand, and its machine keeps the old data.
-    installation.wait_for("oarlock member replace n2", |_| true);
+    installation.wait_for("oarlock --timeout 1m member replace n2", |_| true);
+    installation.wait_for("oarlock plan prod --replace n3 2>&1 || true", |printed| {
+        printed.contains("n2 has not joined")
+    });
     installation.follow("Change a running cluster");
     installation.wait_for("oarlock member ls", has_three_voters);
     installation.succeeds("ssh root@10.0.0.2 'ls -d /var/lib/oarlock/replaced-*/member'");
+
+    // The plan asks n1 first, which may end before it replies.
+    installation.succeeds("oarlock plan prod --replace n1 --timeout 1m && sh prod/apply.sh");
+    installation.wait_for("oarlock member ls", has_three_voters);
 
     installation.wait_for("oarlock member remove n3", |_| true);
     let printed =
