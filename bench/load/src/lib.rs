@@ -34,6 +34,7 @@ mod login;
 mod options;
 mod pace;
 mod plot;
+#[cfg_attr(not(target_os = "linux"), path = "coarse_timer.rs")]
 mod precise_timer;
 mod process_usage;
 mod progress;
