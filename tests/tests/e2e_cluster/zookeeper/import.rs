@@ -392,9 +392,10 @@ fn doubts_about_files_are_not_passed_over() {
     };
     copy.shell("mkdir other; cp zk/logs/version-2/log.100000001 other");
     assert!(warnings(&["zk", "other"]).contains("check that both belong to one ensemble"));
-    assert!(!warnings(&["zk", "zk"]).contains("warning"));
-    copy.shell("echo 9 >zk/data/version-2/currentEpoch");
-    assert!(warnings(&["zk", "zk"]).contains("has no log.900000001"));
+    copy.shell("cp -r zk twin");
+    assert!(!warnings(&["zk", "twin"]).contains("warning"));
+    copy.shell("echo 9 | tee zk/data/version-2/currentEpoch >twin/data/version-2/currentEpoch");
+    assert!(warnings(&["zk", "twin"]).contains("has no log.900000001"));
     edit(&copy.last_log(), |log| log.truncate(transactions(log)[0].end + 1));
     assert!(warnings(&["zk"]).contains("Compare its size"));
 
