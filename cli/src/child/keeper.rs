@@ -17,9 +17,12 @@ use nix::time::{ClockId, clock_gettime};
 use nix::unistd::{Pid, dup2_stdin, dup2_stdout, getppid};
 use std::ffi::OsString;
 use std::fs::File;
+use std::future::poll_fn;
 use std::io::Error;
 use std::os::fd::{FromRawFd, OwnedFd, RawFd};
 use std::process::{Command, ExitCode};
+use std::task::Poll;
+use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
@@ -38,6 +41,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const KILL_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// Time after SIGKILL when remaining processes are given up, such as those of another user.
 const GIVE_UP: Duration = Duration::from_secs(5);
+/// Time for which unwritten messages delay the end of this process.
+const FLUSH_TIME_MAX: Duration = Duration::from_secs(1);
 /// Stands for "never". It is short enough to be added to any time.
 pub(super) const NEVER: Duration = Duration::from_secs(100 * 366 * 24 * 3600);
 
@@ -129,9 +134,12 @@ fn run(mut arguments: impl Iterator<Item = OsString>) -> Result<u8, Error> {
 async fn keep(socket: RawFd, parent: Pid, mut command: Command, limits: KeeperLimits) -> Result<u8, Error> {
     let mut socket = adopt_socket(socket)?;
     // A terminal or systemd sends these signals to the command, too. This process must outlive it.
-    let outlived = ENDING_SIGNALS.iter().chain(&[Signal::SIGTSTP]).filter(|signal| !is_ignored(**signal));
+    let outlived =
+        ENDING_SIGNALS.iter().filter(|signal| **signal != Signal::SIGTERM && !is_ignored(**signal));
     let outlived = outlived.map(|number| signal(SignalKind::from_raw(*number as libc::c_int)));
-    let _handlers = outlived.collect::<Result<Vec<_>, _>>()?;
+    let mut outlived = outlived.collect::<Result<Vec<_>, _>>()?;
+    let _suspended =
+        (!is_ignored(Signal::SIGTSTP)).then(|| signal(SignalKind::from_raw(libc::SIGTSTP))).transpose()?;
     let mut terminated = signal(SignalKind::terminate())?;
     let mut children = signal(SignalKind::child())?;
 
@@ -159,14 +167,22 @@ async fn keep(socket: RawFd, parent: Pid, mut command: Command, limits: KeeperLi
             ProcessCheck::Done(code) => break code,
             ProcessCheck::Again(pause) => pause,
         };
+        let group_signal = poll_fn(|context| {
+            let has_arrived = outlived.iter_mut().any(|signal| signal.poll_recv(context).is_ready());
+            if has_arrived { Poll::Ready(()) } else { Poll::Pending }
+        });
+        // Signals come before the ends of processes, which they may have caused.
         tokio::select! {
-            _ = children.recv() => {}
+            biased;
+            () = group_signal => keeper.has_cut_off |= keeper.code.is_some(),
             _ = terminated.recv() => keeper.terminate(),
             order = orders.next_line(), if !keeper.is_orphaned => keeper.receive(order.ok().flatten().as_deref()),
+            _ = children.recv() => {}
             () = tokio::time::sleep(pause) => {}
         }
     };
 
+    keeper.messages.flush().await;
     if keeper.has_cut_off {
         let _ = reports.write_all(CUT_OFF.as_bytes()).await;
     }
@@ -190,6 +206,24 @@ fn die_with_parent(command: &mut Command) {
     use std::os::unix::process::CommandExt;
     // SAFETY: prctl is one system call, which is allowed between fork and exec; it allocates nothing.
     unsafe { command.pre_exec(|| nix::sys::prctl::set_pdeathsig(Signal::SIGKILL).map_err(Error::from)) };
+}
+
+/// Prints messages without waiting. A stopped terminal or a full pipe must not keep the command alive.
+#[derive(Default)]
+struct KeeperMessages(Vec<JoinHandle<()>>);
+
+impl KeeperMessages {
+    fn print(&mut self, message: String) {
+        self.0.extend(std::thread::Builder::new().spawn(move || eprintln!("{message}")));
+    }
+
+    /// Gives the messages a moment to be written, before this process ends.
+    async fn flush(&self) {
+        let deadline = now() + FLUSH_TIME_MAX;
+        while now() < deadline && !self.0.iter().all(JoinHandle::is_finished) {
+            tokio::time::sleep(KILL_CHECK_INTERVAL).await;
+        }
+    }
 }
 
 /// Result of a check of the process tree.
@@ -220,6 +254,7 @@ struct HoldKeeper {
     is_over_time: bool,
     /// True if processes that had outlived the command got a signal.
     has_cut_off: bool,
+    messages: KeeperMessages,
 }
 
 impl HoldKeeper {
@@ -236,6 +271,7 @@ impl HoldKeeper {
             is_orphaned: false,
             is_over_time: false,
             has_cut_off: false,
+            messages: KeeperMessages::default(),
         }
     }
 
@@ -290,7 +326,7 @@ impl HoldKeeper {
         // The end of the hold wins over every grace: the next holder may start then.
         let deadline = self.valid_until.into_iter().chain(self.kill_at).min().unwrap_or(now + NEVER);
         if now >= deadline + GIVE_UP {
-            eprintln!("oarlock: what the command started cannot be killed, and goes on");
+            self.messages.print("oarlock: what the command started cannot be killed, and goes on".to_owned());
             return ProcessCheck::Done(code);
         }
         if now >= deadline {
@@ -309,16 +345,17 @@ impl HoldKeeper {
         let KeeperLimits { grace, max_time } = self.limits;
         if now >= self.started + max_time {
             let max_time = humantime::format_duration(max_time);
-            eprintln!("the command has run for {max_time}, which is its --max-time; stopping it");
+            self.messages
+                .print(format!("the command has run for {max_time}, which is its --max-time; stopping it"));
             self.is_over_time = true;
             self.end(now + grace);
         } else if self.leftovers_until.is_some_and(|until| now >= until) {
             let left: Vec<String> = tree::running_descendants().iter().map(ToString::to_string).collect();
-            eprintln!(
+            self.messages.print(format!(
                 "warning: the command has ended; stopping the processes that it left running ({}), whose work may be \
                  incomplete. Let the command wait for them, or raise --grace",
                 left.join(", ")
-            );
+            ));
             self.end(now + grace);
         }
     }

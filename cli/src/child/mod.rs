@@ -282,9 +282,11 @@ impl RunningCommand {
 
     /// Ends the command because its hold is lost.
     pub async fn end_after_loss(&mut self, cause: &str) {
+        // The order comes first, because printing blocks while a terminal is stopped or a pipe is full. Late writes of
+        // the command do no harm: its fencing token is refused.
+        send_order(&self.orders, KeeperOrder::End(now() + LOST_GRACE));
         eprintln!("lost: {cause}; stopping the command");
-        // Late writes of the command do no harm: its fencing token is refused.
-        let _ = self.end(LOST_GRACE, std::future::pending()).await;
+        let _ = self.wait().await;
     }
 }
 

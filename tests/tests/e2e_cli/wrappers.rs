@@ -4,7 +4,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use oarlock_test_cluster::{Cluster, Oarlock, eventually_blocking};
 use std::fs;
-use std::os::unix::process::ExitStatusExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -282,4 +282,64 @@ async fn jobs_wait_for_the_cluster_and_services_start_without_it() {
     service.let_finish();
     assert_eq!(service.code(), 0);
     assert!(!is_registered());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_pipe_keeps_no_command_alive() {
+    let cluster = Cluster::start(1, &[]).await;
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    for (name, limit) in [("limited", "1s"), ("revoked", "1h")] {
+        let file = cluster.directory().join(name);
+        let script = r#"trap '' TERM; yes >&2 & sleep 0.2; echo $$ >"$0"; sleep 600"#;
+        let words =
+            ["lock", name, "--ttl", "5m", "--max-time", limit, "--grace", "1s", "--", "sh", "-c", script];
+        let mut unread = oarlock.start(oarlock.command(&words).arg(&file));
+        let process = || fs::read_to_string(&file).unwrap_or_default().trim().to_owned();
+        eventually_blocking(PATIENCE, "it runs", || !process().is_empty());
+
+        if name == "revoked" {
+            let claim = oarlock.json(&["lock", "why", name])["holders"][0]["claim"].clone();
+            oarlock.text(&["lock", "revoke", name, claim.as_str().expect("a claim")]);
+        }
+        eventually_blocking(PATIENCE, name, || !Path::new("/proc").join(process()).exists());
+        drop(unread.stderr.take());
+        unread.wait().expect("a child");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_signal_that_kills_the_leftovers_is_no_plain_success() {
+    let cluster = Cluster::start(1, &[]).await;
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    let mut once = oarlock.command(&["once", "o", "--grace", "5m", "--"]);
+    once.process_group(0);
+    let mut job =
+        WrappedScript::under(once, "(while kill -0 $$; do sleep 0.1; done; echo >ready; exec sleep 600) &");
+    job.wait_for("ready", "\n");
+
+    // `oarlock` is the last to learn of the signal.
+    job.signal(Signal::SIGSTOP);
+    kill(Pid::from_raw(-(job.process.id() as i32)), Signal::SIGUSR2).expect("it is our group");
+    std::thread::sleep(Duration::from_millis(500));
+    job.signal(Signal::SIGCONT);
+    job.code();
+    let state = oarlock.json(&["once", "--list"])["state"].clone();
+    assert!(state == "cut off" || state == "interrupted", "{state}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
+async fn a_success_during_an_outage_is_recorded_afterwards() {
+    let mut cluster = Cluster::start(1, &[]).await;
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    let words = ["once", "o", "--ttl", "2m", "--wait", "2m", "--timeout", "3s", "--"];
+    let mut job = WrappedScript::under(oarlock.command(&words), WAIT);
+    job.wait_for("ready", "\n");
+
+    cluster.members[0].kill();
+    job.let_finish();
+    job.wait_for("log", "waiting for the cluster");
+    cluster.members[0].start();
+    assert_eq!(job.code(), 0);
+    assert_eq!(oarlock.json(&["once", "--list"])["state"], "done");
 }

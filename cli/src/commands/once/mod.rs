@@ -12,7 +12,7 @@ mod overlap;
 mod record;
 mod status;
 
-use super::lock;
+use super::{lock, outage};
 use crate::args::{AcquireArgs, CommonArgs, OnceArgs, OverlapPolicy};
 use crate::child::{self, CommandEnd, CommandSpec};
 use crate::error::{CommandError, ExitResult};
@@ -266,7 +266,7 @@ impl OnceJob<'_> {
     /// Records and reports the result of an attempt. Returns the command's exit code.
     async fn finish(&self, hold: &Hold, result: &JobRecord, code: u8) -> Result<u8, CommandError> {
         let name = self.name;
-        self.write(hold, Some(result)).await.inspect_err(|_| {
+        self.write_result(hold, result).await.inspect_err(|_| {
             eprintln!(
                 "the command ended with exit code {code}, but that may not be recorded: {name} may run again"
             );
@@ -285,6 +285,25 @@ impl OnceJob<'_> {
             return Err(CommandError::ConditionFailed(format!("interrupted while running {name}")));
         }
         Ok(code)
+    }
+
+    /// Writes the result even after an outage, because the job would otherwise run again. No session expires without a
+    /// majority, and the guard refuses the write if the lock was lost.
+    async fn write_result(&self, hold: &Hold, result: &JobRecord) -> Result<(), CommandError> {
+        let write = || async { Ok(self.write(hold, Some(result)).await?) };
+        match write().await {
+            Err(error) if outage::is_outage(&error) && !self.stop.is_requested() => {
+                let limit = self.args.acquire.wait.unwrap_or_default().max(self.session.valid_for());
+                if limit.is_zero() {
+                    return Err(error);
+                }
+                self.stop
+                    .run_unless_stopped("recording the result", outage::outlast(limit, write))
+                    .await
+                    .map(drop)
+            }
+            first => first,
+        }
     }
 
     /// Returns whether this process got a signal. If the command got it too, its exit can be noticed first.

@@ -92,8 +92,10 @@ async fn run_command(
             Err(failure) => Err(failure),
         };
 
-    if let Some(registration) = registration {
-        registration.deregister().await?;
+    if let Some(registration) = registration
+        && let Err(error) = registration.deregister().await
+    {
+        eprintln!("warning: the instance disappears only with its session: {error}");
     }
     code
 }

@@ -43,8 +43,9 @@ pub(super) async fn restrict(
     if reading_roles(handle, user, &KeyRange::prefix(JOBS_PREFIX.as_bytes())).await?.is_empty() {
         for job in &mut facts.jobs {
             job.name = None;
-            job.problem =
-                job.problem.take().map(|_| format!("{user} may not read its status below {JOBS_PREFIX}"));
+            job.problem = job.problem.take().map(|_| {
+                format!("its name and the cause are shown only to those who may read {JOBS_PREFIX}")
+            });
         }
     }
     // The number of full quotas is no secret: `/metrics` has it.
