@@ -9,7 +9,7 @@
 //! the command runs, or else the reason why it does not. At its end it may add [`CUT_OFF`].
 
 use super::{SIGNAL_CODE_BASE, TIME_LIMIT_CODE, tree};
-use crate::stop::{ENDING_SIGNALS, is_ignored};
+use crate::stop::{ENDING_SIGNALS, RELOAD_SIGNALS, is_ignored};
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
@@ -17,11 +17,9 @@ use nix::time::{ClockId, clock_gettime};
 use nix::unistd::{Pid, dup2_stdin, dup2_stdout, getppid};
 use std::ffi::OsString;
 use std::fs::File;
-use std::future::poll_fn;
 use std::io::Error;
 use std::os::fd::{FromRawFd, OwnedFd, RawFd};
 use std::process::{Command, ExitCode};
-use std::task::Poll;
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -134,12 +132,9 @@ fn run(mut arguments: impl Iterator<Item = OsString>) -> Result<u8, Error> {
 async fn keep(socket: RawFd, parent: Pid, mut command: Command, limits: KeeperLimits) -> Result<u8, Error> {
     let mut socket = adopt_socket(socket)?;
     // A terminal or systemd sends these signals to the command, too. This process must outlive it.
-    let outlived =
-        ENDING_SIGNALS.iter().filter(|signal| **signal != Signal::SIGTERM && !is_ignored(**signal));
+    let outlived = ENDING_SIGNALS.iter().chain(&[Signal::SIGTSTP]).filter(|signal| !is_ignored(**signal));
     let outlived = outlived.map(|number| signal(SignalKind::from_raw(*number as libc::c_int)));
-    let mut outlived = outlived.collect::<Result<Vec<_>, _>>()?;
-    let _suspended =
-        (!is_ignored(Signal::SIGTSTP)).then(|| signal(SignalKind::from_raw(libc::SIGTSTP))).transpose()?;
+    let _handlers = outlived.collect::<Result<Vec<_>, _>>()?;
     let mut terminated = signal(SignalKind::terminate())?;
     let mut children = signal(SignalKind::child())?;
 
@@ -167,14 +162,7 @@ async fn keep(socket: RawFd, parent: Pid, mut command: Command, limits: KeeperLi
             ProcessCheck::Done(code) => break code,
             ProcessCheck::Again(pause) => pause,
         };
-        let group_signal = poll_fn(|context| {
-            let has_arrived = outlived.iter_mut().any(|signal| signal.poll_recv(context).is_ready());
-            if has_arrived { Poll::Ready(()) } else { Poll::Pending }
-        });
-        // Signals come before the ends of processes, which they may have caused.
         tokio::select! {
-            biased;
-            () = group_signal => keeper.has_cut_off |= keeper.code.is_some(),
             _ = terminated.recv() => keeper.terminate(),
             order = orders.next_line(), if !keeper.is_orphaned => keeper.receive(order.ok().flatten().as_deref()),
             _ = children.recv() => {}
@@ -289,8 +277,11 @@ impl HoldKeeper {
     }
 
     fn forward(&self, signal: Signal) {
-        // Once a process is reaped, another one may have its id.
-        if self.code.is_none() && tree::survives(self.command, signal) {
+        // A command that has ended needs no signal, and another process may have its id. Its result must not be lost.
+        if self.code.is_some() {
+            return;
+        }
+        if tree::survives(self.command, signal) {
             let _ = kill(self.command, signal);
         } else if self.kill_at.is_none() && getppid() == self.parent {
             let _ = kill(self.parent, Signal::SIGTERM);
@@ -370,6 +361,8 @@ impl HoldKeeper {
                     (process, u8::try_from(code).unwrap_or(1), self.limits.grace)
                 }
                 Ok(WaitStatus::Signaled(process, signal, _)) => {
+                    // Sent to the whole group, these signals kill leftovers without interrupting the run.
+                    self.has_cut_off |= process != self.command && RELOAD_SIGNALS.contains(&signal);
                     (process, SIGNAL_CODE_BASE + signal as u8, Duration::ZERO)
                 }
                 Ok(WaitStatus::StillAlive) | Err(_) => return,

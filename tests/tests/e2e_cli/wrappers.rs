@@ -328,6 +328,21 @@ async fn a_signal_that_kills_the_leftovers_is_no_plain_success() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_signal_to_reload_leaves_a_finished_command_done() {
+    let cluster = Cluster::start(1, &[]).await;
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    let script = format!("(while kill -0 $$; do sleep 0.1; done; {WAIT}) &");
+    let mut job = WrappedScript::start(&oarlock, "once o", "--grace 5m", &script);
+    job.wait_for("ready", "\n");
+
+    job.signal(Signal::SIGUSR1);
+    std::thread::sleep(Duration::from_millis(500));
+    job.let_finish();
+    assert_eq!(job.code(), 0);
+    assert_eq!(oarlock.json(&["once", "--list"])["state"], "done");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long"]
 async fn a_success_during_an_outage_is_recorded_afterwards() {
     let mut cluster = Cluster::start(1, &[]).await;

@@ -208,13 +208,13 @@ impl Membership {
         PlannedCluster { members: self.members }
     }
 
-    /// Refuses a second replacement that would leave the data on one member, while the first one is unfinished.
-    fn check_spare_member(&self, replaced: &str) -> Result<(), CommandError> {
+    /// Refuses a removal that would leave the data on one member, while a replacement is unfinished.
+    fn check_spare_member(&self, removed: &str) -> Result<(), CommandError> {
         let waiting = self.members.iter().find(|member| !self.ids.contains_key(&member.name));
         match waiting {
-            Some(FoundingMember { name, .. }) if self.ids.len() == 2 && self.ids.contains_key(replaced) => {
+            Some(FoundingMember { name, .. }) if self.ids.len() == 2 && self.ids.contains_key(removed) => {
                 Err(CommandError::ConditionFailed(format!(
-                    "without {replaced}, only one member would have the data, because {name} has not joined yet. Apply \
+                    "without {removed}, only one member would have the data, because {name} has not joined yet. Apply \
                      the plan on {name} first"
                 )))
             }
@@ -237,6 +237,7 @@ impl Membership {
                 .ok_or_else(|| CommandError::NotFound(format!("there is no member {name:?}; --add adds one")))
         };
         if let Some(name) = &change.remove {
+            self.check_spare_member(name)?;
             take(name)?;
         }
         if let Some(replaced) = &change.replace {

@@ -178,7 +178,6 @@ async fn ownership_expires(valid: &Owned, owned: &CommandShards, notice: Duratio
 
 /// Begins to leave the pool by handing everything over.
 fn hand_over(handle: MemberHandle, patience: Duration) {
-    eprintln!("handing over all shards, for at most {}", humantime::format_duration(patience));
     tokio::spawn(async move {
         match handle.drain(patience).await {
             Ok(left) if left.is_empty() => {}
@@ -186,6 +185,8 @@ fn hand_over(handle: MemberHandle, patience: Duration) {
             Err(error) => eprintln!("{error}"),
         }
     });
+    // Last, because printing may block.
+    eprintln!("handing over all shards, for at most {}", humantime::format_duration(patience));
 }
 
 fn command_spec<'a>(common: &CommonArgs, args: &'a PoolJoinArgs, session: u64) -> CommandSpec<'a> {

@@ -11,9 +11,10 @@ fn the_plan_follows_and_replaces_members() {
 
     // n2 is replaced by hand, and its machine keeps the old data.
     installation.wait_for("oarlock --timeout 1m member replace n2", |_| true);
-    installation.wait_for("oarlock plan prod --replace n3 2>&1 || true", |printed| {
-        printed.contains("n2 has not joined")
-    });
+    for flag in ["--replace", "--remove"] {
+        let refused = format!("oarlock plan prod {flag} n3 2>&1 || true");
+        installation.wait_for(&refused, |printed| printed.contains("n2 has not joined"));
+    }
     installation.follow("Change a running cluster");
     installation.wait_for("oarlock member ls", has_three_voters);
     installation.succeeds("ssh root@10.0.0.2 'ls -d /var/lib/oarlock/replaced-*/member'");
