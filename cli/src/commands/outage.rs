@@ -19,17 +19,18 @@ pub fn is_outage(error: &CommandError) -> bool {
     matches!(error, CommandError::Client(error) if error.is_passing())
 }
 
-/// Repeats an attempt while the cluster is out of reach, and begins none after `limit`. Returns its result, and the whole
-/// seconds before it began.
+/// Repeats an attempt while the cluster is out of reach. Only the first attempt may last beyond `limit`. Returns the
+/// result, and the whole seconds before its attempt began.
 pub async fn outlast<T, F: Future<Output = Result<T, CommandError>>>(
     limit: Duration,
     attempt: impl Fn() -> F,
 ) -> Result<(T, Duration), CommandError> {
     let begun = Instant::now();
     let mut pause = PAUSE_MIN;
+    let mut waited = Duration::ZERO;
+    let mut outcome = attempt().await;
     loop {
-        let waited = Duration::from_secs(begun.elapsed().as_secs());
-        let error = match attempt().await {
+        let error = match outcome {
             Ok(result) => return Ok((result, waited)),
             Err(error) => error,
         };
@@ -44,5 +45,9 @@ pub async fn outlast<T, F: Future<Output = Result<T, CommandError>>>(
         }
         tokio::time::sleep(jittered).await;
         pause = (pause * 2).min(PAUSE_MAX);
+
+        waited = Duration::from_secs(begun.elapsed().as_secs());
+        let left = limit.saturating_sub(begun.elapsed());
+        outcome = tokio::time::timeout(left, attempt()).await.map_err(|_| error)?;
     }
 }
