@@ -16,7 +16,9 @@ pub fn watch(path: PathBuf) {
         loop {
             std::thread::sleep(CHECK_EVERY);
             let expired = expiry(&path).filter(|until| *until < SystemTime::now());
-            if let Some(until) = expired.filter(|_| expired != reported) {
+            if expired != reported
+                && let Some(until) = expired
+            {
                 eprintln!(
                     "warning: the certificate {} expired at {}, so the cluster refuses this program. Replace the \
                      file; no restart is needed",

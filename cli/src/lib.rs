@@ -1,6 +1,6 @@
 //! The command-line tool `oarlock`. Results go to standard output, messages for people to standard error.
 //!
-//! This is a library only so that tests can use [`command`], [`check_empty_names`], and the [`EXAMPLES`] in its help.
+//! The crate is a library only so that tests can use [`command`], [`check_empty_names`], and the [`EXAMPLES`] in its help.
 
 /// Replaces the standard macro in this crate, which panics if standard error cannot be written. A full disk under a
 /// cron job's log must not stop the job.

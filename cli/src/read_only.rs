@@ -37,10 +37,14 @@ impl ReadOnlyCommand {
                 Some(LockVerb::Why { .. }) => None,
                 _ => return None,
             },
+
+            // These only read in some of their forms.
             Verb::Restore(restore) if restore.dry_run => None,
             Verb::Import(import) if import.dry_run => None,
             Verb::Delete(delete) if delete.dry_run => None,
             Verb::Upgrade(upgrade) if upgrade.verb.is_none() => None,
+
+            // These always only read.
             Verb::Get(_)
             | Verb::Watch(_)
             | Verb::History(_)

@@ -1,4 +1,4 @@
-//! One rule for the keys, prefixes and names in the arguments of all commands.
+//! Checks the keys, prefixes and names in the arguments of all commands.
 //!
 //! An empty argument usually comes from a variable that is not set. So a positional argument must not be empty, unless
 //! [`rule_for_empty`] says what that means. The commands on keys take any bytes ([`KeyArg`]); all other names are UTF-8.

@@ -9,7 +9,7 @@ pub const JOBS_PREFIX: &str = "/oarlock/jobs/";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct JobStatus {
-    /// What went wrong since the last success, as a sentence without a full stop; empty if nothing did.
+    /// The latest problem since the last success, as a sentence without a full stop; empty if there was none.
     pub problem: String,
     /// Time of the latest change.
     pub at_unix_ms: u64,

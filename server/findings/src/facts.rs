@@ -291,7 +291,7 @@ pub struct RecordFacts {
 pub struct JobFacts {
     /// Name of the job; `None` if the reader may not see it.
     pub name: Option<String>,
-    /// What went wrong since the last success.
+    /// The latest problem since the last success.
     pub problem: Option<String>,
     /// Time after which the problem does not count.
     pub expires_ms: Option<u64>,

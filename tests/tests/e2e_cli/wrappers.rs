@@ -10,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(60);
-/// All verbs that run a command. `NAME` stands for a name that no other run has.
+/// The verbs that run a command. `NAME` stands for a name that no other run has.
 const WRAPPERS: [&str; 10] = [
     "lock NAME",
     "once NAME",

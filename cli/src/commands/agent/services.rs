@@ -75,7 +75,7 @@ impl KeptInstance {
     }
 }
 
-/// All instances that the agent keeps registered.
+/// The set of instances that the agent keeps registered.
 pub(super) struct AgentServices {
     registry: Registry,
     is_json: bool,

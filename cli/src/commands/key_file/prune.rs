@@ -65,6 +65,8 @@ impl PruneScope {
         let is_imported = |start: &[u8]| neighbors.iter().flatten().any(|other| other.starts_with(start));
         let advice = match self {
             Self::Exact => return Ok(()),
+
+            // The export has covered only its own folder.
             Self::OneFolder { exported, to } => {
                 let folder = format!("{to}{exported}");
                 if lossless_text(key).starts_with(&folder) {
@@ -78,6 +80,8 @@ impl PruneScope {
                     shell_word(meant)
                 )
             }
+
+            // A top folder counts as covered if the file has a key in it.
             Self::Root => {
                 let slash = key.iter().skip(1).position(|byte| *byte == b'/');
                 if slash.is_none_or(|slash| is_imported(&key[..slash + 2])) {
@@ -86,6 +90,8 @@ impl PruneScope {
                 "but the file has no key in that folder. Import each folder with its own --from-prefix and --prefix"
                     .to_owned()
             }
+
+            // The byte after the prefix tells `/prod/a` from `/products`.
             Self::OpenEnded { from, to, separator } => {
                 if key.get(..=to.len()).is_none_or(is_imported) {
                     return Ok(());

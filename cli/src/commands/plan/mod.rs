@@ -26,7 +26,7 @@ use archive::ArchivedFile;
 use certificates::CertificateChanges;
 use members::{FoundingMember, PlannedCluster};
 use oarlock_client::milliseconds::now_ms;
-use running::{Invitations, Membership, RunningCluster};
+use running::{Invitations, PlanMembership, RunningCluster};
 use serde_json::{Value, json};
 use settings::SharedSettings;
 use std::io::ErrorKind;
@@ -39,7 +39,7 @@ const MEMBERS_FILE: &str = "initial-cluster.txt";
 /// Script in the plan's folder that applies the archives.
 const APPLY_FILE: &str = "apply.sh";
 
-/// All that the files of a plan are made from.
+/// The desired state from which a plan's files are written.
 struct Plan {
     directory: PathBuf,
     cluster: PlannedCluster,
@@ -198,7 +198,7 @@ async fn change_cluster(
         && !args.force
         && let Some(stage) = ReplacementStage::of(directory)
     {
-        let joined = running.membership(before).await.map_or_else(|_| before.clone(), Membership::joined);
+        let joined = running.membership(before).await.map_or_else(|_| before.clone(), PlanMembership::joined);
         running.check_stage(directory, &joined, stage).await?;
     }
 

@@ -31,7 +31,7 @@ pub struct RunningCluster {
 }
 
 /// The members of a plan, compared with those of the cluster.
-pub struct Membership {
+pub struct PlanMembership {
     /// The members, and the invited ones that the plan knows.
     members: Vec<FoundingMember>,
     /// Ids of those that have joined.
@@ -56,13 +56,13 @@ impl RunningCluster {
     }
 
     /// Asks for the members. Changes nothing.
-    pub async fn membership(&self, planned: &PlannedCluster) -> Result<Membership, CommandError> {
+    pub async fn membership(&self, planned: &PlannedCluster) -> Result<PlanMembership, CommandError> {
         // In this order, a member that joins meanwhile is in at least one of the lists.
         let invitations = self.client.invitations().await?;
         let joined = self.client.members().await?;
 
         let mut found =
-            Membership { members: Vec::new(), ids: BTreeMap::new(), invited_sites: BTreeMap::new() };
+            PlanMembership { members: Vec::new(), ids: BTreeMap::new(), invited_sites: BTreeMap::new() };
         for member in joined {
             if let Some(described) = FoundingMember::at(&member.name, &member.peer_urls) {
                 found.members.push(described);
@@ -91,7 +91,7 @@ impl RunningCluster {
     pub async fn change(
         &self,
         planned: &PlannedCluster,
-        found: &Membership,
+        found: &PlanMembership,
         change: &MembersChangeArgs,
     ) -> Result<(PlannedCluster, Invitations), CommandError> {
         // All mistakes in the flags are found before the first change.
@@ -109,10 +109,10 @@ impl RunningCluster {
             let name = &member.name;
             let is_replaced = change.replace.as_ref().is_some_and(|replaced| replaced.name == *name);
             let is_removed = change.remove.as_ref() == Some(name);
-            let secret = match found.ids.get(name).filter(|_| !is_removed) {
-                Some(id) if is_replaced => self.replace(*id, member).await?,
-                Some(_) => continue,
-                None => self.invite(member, found.invited_sites.get(name).cloned()).await?,
+            let secret = match found.ids.get(name) {
+                Some(id) if is_replaced && !is_removed => self.replace(*id, member).await?,
+                Some(_) if !is_removed => continue,
+                _ => self.invite(member, found.invited_sites.get(name).cloned()).await?,
             };
             invitations.insert(name.clone(), secret);
         }
@@ -200,7 +200,7 @@ impl RunningCluster {
     }
 }
 
-impl Membership {
+impl PlanMembership {
     /// Returns the members that have joined.
     pub fn joined(mut self) -> PlannedCluster {
         self.members.retain(|member| self.ids.contains_key(&member.name));

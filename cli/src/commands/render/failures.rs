@@ -31,13 +31,13 @@ struct LastingFailure {
 }
 
 /// The steps that fail at present.
-pub struct FailureLog {
+pub struct RenderFailures {
     file: String,
     is_json: bool,
     failures: Mutex<BTreeMap<RenderStep, LastingFailure>>,
 }
 
-impl FailureLog {
+impl RenderFailures {
     /// Creates the log for the target `file`.
     pub fn new(common: &CommonArgs, file: String) -> Self {
         Self { file, is_json: common.is_json(), failures: Mutex::default() }

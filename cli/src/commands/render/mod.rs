@@ -28,7 +28,7 @@ use crate::error::{CommandError, ExitResult};
 use crate::metrics;
 use crate::output::{self, say};
 use crate::stop::StopSignal;
-use failures::{FailureLog, RenderStep};
+use failures::{RenderFailures, RenderStep};
 use oarlock_client::Client;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -112,7 +112,7 @@ impl FileRenderer<'_> {
     ) -> Result<(), CommandError> {
         let (stop, mut hangup) = StopSignal::listen_as_daemon()?;
         let path = target.path().display().to_string();
-        let log = Arc::new(FailureLog::new(self.common, path.clone()));
+        let log = Arc::new(RenderFailures::new(self.common, path.clone()));
         if let Some(listener) = metrics::bind(args.metrics_listen.as_deref()).await? {
             let log = log.clone();
             tokio::spawn(metrics::serve(listener, move || log.metrics()));
@@ -158,7 +158,7 @@ impl FileRenderer<'_> {
         &mut self,
         templates: &mut TemplateVersions,
         target: &mut TargetFile,
-        log: &FailureLog,
+        log: &RenderFailures,
     ) -> Result<bool, CommandError> {
         if let Some(next) = &templates.next {
             let updated = self.update(next, target).await;

@@ -122,7 +122,9 @@ impl TargetFile {
         // Checks such as `systemd-analyze verify` choose the format by the extension. Without a check it is left out,
         // because some programs load every file with that extension, even a hidden one.
         let mut suffix = OsString::from(".new");
-        if let Some(extension) = self.path.extension().filter(|_| self.check.is_some()) {
+        if self.check.is_some()
+            && let Some(extension) = self.path.extension()
+        {
             suffix.push(".");
             suffix.push(extension);
         }

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 /// Detail of a step whose effect was [`EffectExpectation::Unknown`], and is gone.
 pub(super) const PERHAPS_UNDONE: &str = "its check fails now; a later step may have undone it on purpose";
 
-/// What a resumed run may expect of a finished step.
+/// The degree to which a resumed run relies on a finished step's effect.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum EffectExpectation {
     /// The remaining steps rely on the effect, so the run cannot go on without it.
