@@ -218,7 +218,7 @@ impl RegistrationTask {
     async fn run_under_session(&mut self) -> std::result::Result<String, RegistrationEnd> {
         let session = self.source.session().await.map_err(RegistrationEnd::Retry)?;
         // In another cluster, the registration begins anew. The key there may be its own, from an earlier stay.
-        let replacements = self.source.client().inner.endpoints.epoch().lineages;
+        let replacements = self.replacements();
         if std::mem::replace(&mut self.replacements_before, replacements) != replacements {
             self.former_owner = FormerOwner::Anybody;
         }
@@ -257,6 +257,11 @@ impl RegistrationTask {
                 () = self.withdrawal(&known) => {}
                 true = lapse_changes(&mut validity, is_lapsed) => {}
                 item = watch.next() => {
+                    // The watch may reach another cluster before the session does. The key there was not taken away.
+                    if self.replacements() != replacements {
+                        let cause = "another cluster has replaced the one that had it".into();
+                        return Err(RegistrationEnd::Retry(Error::SessionLost { session: session.id(), cause }));
+                    }
                     let ended = || Error::Unknown { message: "the watch ended".into() };
                     let item = item.unwrap_or_else(|| Err(ended())).map_err(RegistrationEnd::Retry)?;
                     self.handle_item(&mut known, item)?;
@@ -267,6 +272,11 @@ impl RegistrationTask {
                 }
             }
         }
+    }
+
+    /// Returns the number of replacements of the cluster that the client has followed.
+    fn replacements(&self) -> u32 {
+        self.source.client().inner.endpoints.epoch().lineages
     }
 
     async fn refresh_target(&mut self) -> std::result::Result<(), RegistrationEnd> {

@@ -12,7 +12,7 @@ from suite.trace import eventually, expect
 from .binding import LONG_OUTAGE, expect_only_in, until_discovered
 from .cluster import NEEDS_ONLY_MEMBER
 from .pools import POOL, found_pool
-from .registry import STEADY_SESSION, instance_record, register
+from .registry import STEADY_SESSION, register
 
 
 async def fill(play: Play, actor: Actor, port: int) -> None:
@@ -104,21 +104,25 @@ async def registration_returns_with_its_first_cluster(play: Play) -> None:
     play.allowed_changes = {"replacement"}
     cluster = play.cluster_as(WithLookalikes)
     a = await play.actor("a", session_timeout=STEADY_SESSION)
-    await register(play, a, "one", 81)
-    old = await eventually(lambda: instance_record(play, "one"), "the instance")
+    # For each instance, its watch and its session race to the other cluster.
+    instances = 24
+    for number in range(instances):
+        await register(play, a, f"instance-{number}", 81)
+    keys = {"key": encode(f"/oarlock/services/{play.service}/"), "range_end": encode(f"/oarlock/services/{play.service}0")}
 
-    async def is_at_foreign() -> bool:
-        keys = {"range": {"key": old["key"]}}
-        return bool((await cluster.foreign.request("/v1/api/Kv/Range", keys)).get("records"))
+    async def owners_at(asked: Cluster) -> list[str]:
+        response = await asked.request("/v1/api/Kv/Range", {"range": keys})
+        return [record["owner"] for record in response.get("records", [])]
 
-    async def has_new_owner() -> bool:
-        return bool((await instance_record(play, "one") or old)["owner"] != old["owner"])
+    async def has_all_instances(asked: Cluster, former_owners: list[str]) -> bool:
+        return sum(owner not in former_owners for owner in await owners_at(asked)) == instances
 
+    first_owners = await owners_at(cluster)
     a.network.redirect(cluster.foreign.only_member)
-    await eventually(is_at_foreign, "the instance in the other cluster")
-    # The first cluster still has the record, under a session that is two sessions old.
+    await eventually(lambda: has_all_instances(cluster.foreign, []), "the instances in the other cluster")
+    # The first cluster still has the records, under sessions that are two sessions old.
     a.network.redirect(cluster.only_member)
-    await eventually(has_new_owner, "the return of the instance")
+    await eventually(lambda: has_all_instances(cluster, first_owners), "the return of the instances")
 
 
 @scenario(SingleMember, Sharing.OWN_CLUSTER, is_slow=True, not_in=NEEDS_ONLY_MEMBER)
