@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// Verbs of `certs`.
 #[derive(Debug, Subcommand)]
@@ -59,6 +60,23 @@ pub struct CertsMakeArgs {
     /// Days for which certificates are good. The authority is good for ten years.
     #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3650))]
     pub days: u32,
+    /// The same as a time, such as 8h.
+    #[arg(long, value_name = "TIME", conflicts_with = "days", value_parser = certificate_lifetime)]
+    pub valid_for: Option<Duration>,
+}
+
+impl CertsMakeArgs {
+    /// Returns the time for which new certificates are valid.
+    pub fn lifetime(&self) -> Duration {
+        self.valid_for.unwrap_or(Duration::from_hours(24) * self.days)
+    }
+}
+
+fn certificate_lifetime(word: &str) -> Result<Duration, String> {
+    // A bare number would mean seconds, but days to most who type it.
+    let lifetimes = Duration::from_mins(1)..=Duration::from_hours(3650 * 24);
+    let lifetime = humantime::parse_duration(word).ok().filter(|time| lifetimes.contains(time));
+    lifetime.ok_or_else(|| "write a time with a unit, from 1m to 3650d".into())
 }
 
 /// A member with the hosts on which others reach it.

@@ -18,8 +18,7 @@ use std::time::{Duration, SystemTime};
 use tempfile::NamedTempFile;
 
 const DAY: Duration = Duration::from_secs(86_400);
-/// Days for which an authority is valid.
-const AUTHORITY_DAYS: u32 = 3650;
+const AUTHORITY_LIFETIME: Duration = DAY.saturating_mul(3650);
 /// Certificates that expire within this time are renewed.
 const RENEWAL_PERIOD: Duration = DAY.saturating_mul(30);
 /// Certificates are valid from this long before now, because clocks differ.
@@ -113,7 +112,7 @@ pub(super) fn make_authority(directory: &Path) -> Result<(String, String), Comma
     // Each authority has a name of its own. Members that trust two authorities need it to tell their revocation
     // lists apart.
     let name = format!("Oarlock authority {:08x}", rand::random::<u32>());
-    let mut parameters = params(&[], &name, AUTHORITY_DAYS)?;
+    let mut parameters = params(&[], &name, AUTHORITY_LIFETIME)?;
     parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| unusable(directory, error))?;
@@ -177,15 +176,19 @@ impl CertificateAuthority {
 
     /// Returns the owner's certificate if it is still good, and otherwise makes a new one. A renewed
     /// certificate keeps its hosts, and its key, so that the two always match while files are being replaced.
-    pub fn sign(&self, owner: &CertificateOwner, days: u32) -> Result<SignedCertificate, CommandError> {
-        self.renew(owner, days, Renewal::WhenDue)
+    pub fn sign(
+        &self,
+        owner: &CertificateOwner,
+        lifetime: Duration,
+    ) -> Result<SignedCertificate, CommandError> {
+        self.renew(owner, lifetime, Renewal::WhenDue)
     }
 
     /// Like [`sign`](Self::sign), but may also replace a certificate that is still good.
     pub fn renew(
         &self,
         owner: &CertificateOwner,
-        days: u32,
+        lifetime: Duration,
         renewal: Renewal,
     ) -> Result<SignedCertificate, CommandError> {
         let certificate = self.directory.join(owner.file("crt"));
@@ -217,7 +220,7 @@ impl CertificateAuthority {
                 hosts.push(host.clone());
             }
         }
-        let mut parameters = params(&hosts, &owner.name, days)?;
+        let mut parameters = params(&hosts, &owner.name, lifetime)?;
         parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         parameters.extended_key_usages = match owner.kind {
             OwnerKind::Member => {
@@ -304,7 +307,7 @@ impl CertificateAuthority {
         };
         let list = CertificateRevocationListParams {
             this_update: (now - CLOCK_TOLERANCE).into(),
-            next_update: (now + DAY * AUTHORITY_DAYS).into(),
+            next_update: (now + AUTHORITY_LIFETIME).into(),
             crl_number: SerialNumber::from(revoked.len() as u64),
             issuing_distribution_point: None,
             revoked_certs: revoked.iter().map(one).collect(),
@@ -331,13 +334,14 @@ fn read_key(path: &Path) -> Result<KeyPair, CommandError> {
 }
 
 /// Parameters that all certificates share.
-fn params(hosts: &[String], name: &str, days: u32) -> Result<CertificateParams, CommandError> {
+fn params(hosts: &[String], name: &str, lifetime: Duration) -> Result<CertificateParams, CommandError> {
     let mut parameters = CertificateParams::new(hosts.to_vec()).map_err(|error| {
         CommandError::Usage(format!("no certificate can be for {}: {error}", hosts.join(", ")))
     })?;
     let now = SystemTime::now();
-    (parameters.not_before, parameters.not_after) =
-        ((now - CLOCK_TOLERANCE).into(), (now + DAY * days).into());
+    // Members warn in the last quarter of a lifetime, and a short certificate must not begin there.
+    parameters.not_before = (now - CLOCK_TOLERANCE.min(lifetime / 24)).into();
+    parameters.not_after = (now + lifetime).into();
     parameters.distinguished_name = rcgen::DistinguishedName::new();
     parameters.distinguished_name.push(DnType::CommonName, name);
     // A serial number must be positive, without a zero byte in front.
@@ -371,26 +375,27 @@ mod tests {
         let open =
             || CertificateAuthority::open_or_make(&directory.path().join("certs")).expect("an authority");
         let (member, user) = (owner(OwnerKind::Member, &["n1.example"]), owner(OwnerKind::User, &[]));
-        let first = open().sign(&member, 365).expect("signed");
+        let first = open().sign(&member, DAY * 365).expect("signed");
         let before = std::fs::read(&first.key).expect("written");
-        assert!(first.is_new && !open().sign(&member, 365).expect("good").is_new);
-        let more = open().sign(&owner(OwnerKind::Member, &["n1.example", "10.0.0.1"]), 365).expect("signed");
+        assert!(first.is_new && !open().sign(&member, DAY * 365).expect("good").is_new);
+        let more =
+            open().sign(&owner(OwnerKind::Member, &["n1.example", "10.0.0.1"]), DAY * 365).expect("signed");
         assert!(more.is_new, "it is for another host now");
         assert_eq!(std::fs::read(&more.key).expect("written"), before, "the key is the same");
-        let soon = open().sign(&user, 7).expect("signed");
-        assert!(soon.is_new && open().sign(&user, 365).expect("signed").is_new, "it ended soon");
-        assert!(!open().sign(&user, 365).expect("good").is_new);
+        let soon = open().sign(&user, DAY * 7).expect("signed");
+        assert!(soon.is_new && open().sign(&user, DAY * 365).expect("signed").is_new, "it ended soon");
+        assert!(!open().sign(&user, DAY * 365).expect("good").is_new);
 
         for file in ["ca.crt", "ca.key"] {
             std::fs::remove_file(directory.path().join("certs").join(file)).expect("it was there");
         }
-        assert!(open().sign(&user, 365).expect("signed").is_new, "another authority has signed it");
+        assert!(open().sign(&user, DAY * 365).expect("signed").is_new, "another authority has signed it");
 
         let list = open().revoke(&[user]).expect("revoked");
         assert_eq!(open().revoke(&[owner(OwnerKind::User, &[])]).expect("again"), list);
         assert_eq!(open().revoked_serials().expect("a list").len(), 3, "also the two earlier ones");
         let before = std::fs::read(&soon.key).expect("written");
-        assert!(open().sign(&owner(OwnerKind::User, &[]), 365).expect("signed").is_new);
+        assert!(open().sign(&owner(OwnerKind::User, &[]), DAY * 365).expect("signed").is_new);
         assert_ne!(std::fs::read(&soon.key).expect("written"), before, "somebody else may have the old key");
         open().revoke(&[owner(OwnerKind::User, &[]), owner(OwnerKind::Member, &[])]).expect("revoked");
         assert_eq!(open().revoked_serials().expect("a list").len(), 6);
@@ -403,10 +408,10 @@ mod tests {
             let directory = tempfile::tempdir().expect("made");
             let authority = CertificateAuthority::open_or_make(directory.path()).expect("an authority");
             let user = owner(OwnerKind::User, &[]);
-            authority.sign(&user, days).expect("signed");
+            authority.sign(&user, DAY * days).expect("signed");
             let list = authority.revoke(&[owner(OwnerKind::User, &[])]).expect("revoked");
             std::fs::write(&list, "half of a list").expect("written");
-            let error = authority.sign(&user, 365).err().expect("it may be revoked");
+            let error = authority.sign(&user, DAY * 365).err().expect("it may be revoked");
             assert!(error.to_string().contains("revoked.crl"), "{error}");
         }
     }
@@ -424,7 +429,8 @@ mod tests {
         let authority = CertificateAuthority::open_or_make(directory.path()).expect("an authority");
         authority.begin_revocation_list().expect("written");
         assert_eq!(files::revocations(&authority.revocation_list_path()).expect("a list").len(), 1);
-        let sign = |hosts: &[&str]| authority.sign(&owner(OwnerKind::Member, hosts), 365).expect("signed");
+        let sign =
+            |hosts: &[&str]| authority.sign(&owner(OwnerKind::Member, hosts), DAY * 365).expect("signed");
         sign(&["n1.example", "*.pods.example"]);
         assert!(!sign(&["*.pods.example"]).is_new);
         let chain = files::certificates(&sign(&["fd00::6"]).certificate).expect("written");

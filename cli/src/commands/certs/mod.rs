@@ -57,7 +57,8 @@ fn make(common: &CommonArgs, args: &CertsMakeArgs) -> Result<(), CommandError> {
     let owners = owners_of(args)?;
     let authority = CertificateAuthority::open_or_make(&args.directory)?;
     authority.begin_revocation_list()?;
-    let all = owners.iter().map(|owner| authority.sign(owner, args.days)).collect::<Result<Vec<_>, _>>()?;
+    let all =
+        owners.iter().map(|owner| authority.sign(owner, args.lifetime())).collect::<Result<Vec<_>, _>>()?;
     let has_settings = super::plan::write_user_settings(&args.directory, &args.users)?;
     if common.is_json() {
         let all: Vec<Value> = all.iter().map(as_json).collect();

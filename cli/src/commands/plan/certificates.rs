@@ -94,7 +94,7 @@ pub fn update(
 
     let renewal = if args.renew { Renewal::Now } else { Renewal::WhenDue };
     for owner in owners {
-        if authority.renew(&owner, wanted.days, renewal)?.is_new {
+        if authority.renew(&owner, wanted.lifetime(), renewal)?.is_new {
             changes.renewed.push((owner.kind, owner.name.clone()));
         }
         if owner.kind == OwnerKind::User {

@@ -145,7 +145,7 @@ async fn update(
     let administrator = users::administrator(directory)?;
     // The administrator's own certificate may have expired.
     let own = CertificateOwner::new(OwnerKind::User, &administrator, &[])?;
-    let is_own_new = CertificateAuthority::open(directory)?.sign(&own, args.certificates.days)?.is_new;
+    let is_own_new = CertificateAuthority::open(directory)?.sign(&own, args.certificates.lifetime())?.is_new;
 
     let running = RunningCluster::new(directory, &before, &administrator, common.timeout)?;
     let (cluster, invitations) = change_cluster(args, &running, &before).await?;

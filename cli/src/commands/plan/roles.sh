@@ -25,6 +25,8 @@ add_user() { # name, role
 # An application has the keys, locks, elections and pools below /app/, runs `oarlock once app/...`, and finds services.
 add_role application
 client auth grant application readwrite /app/ --prefix
+# Only elections that are named like a service have a name in DNS, such as app-billing.leader.oarlock.
+client auth grant application readwrite app- --prefix --kind election
 client auth grant application readwrite /oarlock/once/app/ --prefix
 client auth grant application readwrite /oarlock/jobs/app/ --prefix
 client auth grant application read '' --prefix --kind service

@@ -54,8 +54,13 @@ pub use self::zookeeper::ZooKeeperSettings;
 use self::setting_sources::expand_home;
 use clap::{CommandFactory, Parser};
 use std::ffi::OsString;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use thiserror::Error;
+
+/// Allowed values of `--scrub-interval`.
+const SCRUB_INTERVALS: RangeInclusive<Duration> = Duration::from_secs(10)..=Duration::from_hours(365 * 24);
 
 /// An error in the settings, or a request for help or the version.
 #[derive(Debug, Error)]
@@ -165,6 +170,8 @@ pub struct Config {
     pub compaction: AutoCompaction,
     /// A shortage of space may shorten the retention.
     pub may_compact_early: bool,
+    /// Pause between two checks of all stored data.
+    pub scrub_interval: Duration,
     /// Authentication of clients: tokens and password hashing.
     pub authentication: Authentication,
     /// Version and limits that clients of the etcd API see.
@@ -304,6 +311,7 @@ impl Config {
             memory,
             compaction: AutoCompaction::from_settings(&settings)?,
             may_compact_early: settings.early_compaction.unwrap_or(true),
+            scrub_interval: scrub_interval(&settings)?,
             authentication: Authentication::from_settings(&settings)?,
             emulation: Emulation::from_settings(&settings)?,
             dns: Dns::from_settings(&settings)?,
@@ -321,6 +329,14 @@ impl Config {
             name,
         })
     }
+}
+
+fn scrub_interval(settings: &Settings) -> Result<Duration, ConfigError> {
+    let text = settings.scrub_interval.as_deref().unwrap_or("24h");
+    let interval = humantime::parse_duration(text).ok().filter(|time| SCRUB_INTERVALS.contains(time));
+    interval.ok_or_else(|| {
+        ConfigError::bad("scrub-interval", format!("is {text:?}; write a time from 10s to 365d, such as 24h"))
+    })
 }
 
 fn member_name(settings: &Settings) -> Result<String, ConfigError> {

@@ -114,6 +114,8 @@ settings! {
     auto_compaction_retention: String, "AMOUNT";
     /// Shorten the retention if that ends a majority's shortage of disk space or quota [default: true]
     early_compaction: bool, "true|false";
+    /// Time between two checks of all stored data for damage; at least 10s [default: 24h]
+    scrub_interval: String, "TIME";
     /// Bytes of the largest request [default: 1572864]
     #[arg(value_parser = units::bytes)]
     max_request_bytes: u64, "BYTES";

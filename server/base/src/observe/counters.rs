@@ -40,6 +40,8 @@ pub struct Metrics {
     pub rounds: Counter,
     /// Turns that took more than a tenth of a second.
     pub slow_rounds: Counter,
+    /// Complete reads of the state, in search of damage.
+    pub scrubs: Counter,
     /// Requests and peer messages handled in one turn.
     pub round_inputs: Histogram,
     /// Duration of a turn in seconds, including the sync of the log. Other work on the node's thread waits for that
@@ -82,6 +84,7 @@ impl Default for Metrics {
             late_heartbeats: Counter::default(),
             rounds: Counter::default(),
             slow_rounds: Counter::default(),
+            scrubs: Counter::default(),
             round_inputs: Histogram::new(exponential_buckets(1.0, 4.0, 9)),
             round_seconds: Histogram::new(exponential_buckets(0.000_05, 2.0, 16)),
             sync_times: SyncTimes::new(sync_seconds.clone()),

@@ -223,8 +223,9 @@ fn member_row(cluster: &ClusterFacts, member: &ObservedMember) -> Markup {
     };
     let or_none = |text: Option<String>| text.map_or_else(none, |text| html! { (text) });
     let certificates = known.map_or(&[][..], |facts| &facts.certificates);
-    let ends =
-        certificates.iter().map(|one| html! { (relative(one.ends_ms)) " (" (prose(&one.shown_to)) ")" });
+    let ends = certificates
+        .iter()
+        .map(|one| html! { (relative(one.ends_ms)) " (shown to " (prose(&one.shown_to)) ")" });
     html! {
         td { b { (name(&member.name)) } @if !member.site.is_empty() { " " span.muted { (name(&member.site)) } } }
         td { (condition) }

@@ -58,6 +58,7 @@ impl Exposition {
         counters("late_heartbeats", "Heartbeats that this leader sent late", &metrics.late_heartbeats);
         counters("rounds", "Rounds of the node", &metrics.rounds);
         counters("slow_rounds", "Rounds of more than a tenth of a second", &metrics.slow_rounds);
+        counters("scrubs", "Checks of all records for damage", &metrics.scrubs);
         counters("client_received_bytes", "Bytes read from clients", &metrics.client_bytes.received);
         counters("client_sent_bytes", "Bytes written to clients", &metrics.client_bytes.sent);
         let inputs = metrics.round_inputs.clone();

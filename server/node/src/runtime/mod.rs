@@ -313,16 +313,19 @@ impl MemberRuntime {
         logger: &Logger,
     ) {
         let handle = self.handle.clone();
-        self.tasks.spawn(scrub::run(stores.base.clone(), handle.clone(), logger.clone()));
+        let interval = config.scrub_interval;
+        let scrubs = self.metrics.scrubs.clone();
+        self.tasks.spawn(scrub::run(stores.base.clone(), handle.clone(), interval, scrubs, logger.clone()));
         self.tasks.spawn(scrub::run_on_log(
             stores.dir.log(),
+            interval,
             self.metrics.has_damaged_log.clone(),
             logger.clone(),
         ));
         let reserve_bytes = config.bounds.reserve_on(disk_bytes(&self.data_dir));
         let repair_dir = repair_dir(&self.data_dir);
         let logger = logger.clone();
-        let tables = TableCheck { stores, handle, local, repair_dir, reserve_bytes, logger };
+        let tables = TableCheck { stores, handle, local, repair_dir, reserve_bytes, interval, logger };
         if let Some(halt) = self.entry_note.halt {
             self.tasks.spawn(halt_recovery::run(halt, tables.clone(), self.ends_halt.clone()));
         }

@@ -1,5 +1,5 @@
-//! The scrub: a slow read of the whole state and of the log's closed segments, soon after the start and then daily.
-//! The state of a snapshot is read soon after its installation.
+//! The scrub: a slow read of the whole state and of the log's closed segments, soon after the start and then at an
+//! interval. The state of a snapshot is read soon after its installation.
 //!
 //! The digest follows only the changes, so it misses a wrong record that nobody writes again. The scrub computes it anew.
 //! If the result differs, the member reports that one to the others, who outvote it like any other damaged member.
@@ -13,6 +13,7 @@ use crate::lifecycle::ReplaceableStore;
 use crate::storage::disk::RealDisk;
 use crate::storage::{StorageError, StorageResult, log};
 use oarlock_state::digest::SumCheck;
+use prometheus_client::metrics::counter::Counter;
 use slog::{Logger, crit, debug, warn};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,7 +21,6 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 pub(super) const FIRST_AFTER: Duration = Duration::from_secs(10);
-pub(super) const EVERY: Duration = Duration::from_secs(24 * 3600);
 /// Pause before the next attempt, after a full disk has interrupted the scrub.
 pub(super) const AGAIN_AFTER: Duration = Duration::from_secs(600);
 /// The scrub reads this many bytes and then pauses, which makes 4 MiB/s at most.
@@ -41,8 +41,14 @@ impl Drop for InterruptOnDrop {
     }
 }
 
-/// Scrubs the state for as long as the member runs.
-pub(super) async fn run(store: Arc<ReplaceableStore>, handle: Handle, logger: Logger) {
+/// Scrubs the state for as long as the member runs, and counts each complete read in `scrubs`.
+pub(super) async fn run(
+    store: Arc<ReplaceableStore>,
+    handle: Handle,
+    interval: Duration,
+    scrubs: Counter,
+    logger: Logger,
+) {
     let _guard = InterruptOnDrop(store.clone());
     let mut pause = FIRST_AFTER;
     loop {
@@ -66,12 +72,18 @@ pub(super) async fn run(store: Arc<ReplaceableStore>, handle: Handle, logger: Lo
             );
         }
         handle.mailbox().put_own(CoreInput::Scrubbed { sum_error: error });
-        pause = EVERY;
+        scrubs.inc();
+        pause = interval;
     }
 }
 
 /// Scrubs the log in `dir` for as long as the member runs. `is_damaged` is true while the log has a damaged segment.
-pub(super) async fn run_on_log(dir: PathBuf, is_damaged: Arc<AtomicBool>, logger: Logger) {
+pub(super) async fn run_on_log(
+    dir: PathBuf,
+    interval: Duration,
+    is_damaged: Arc<AtomicBool>,
+    logger: Logger,
+) {
     tokio::time::sleep(FIRST_AFTER).await;
     loop {
         for name in log::closed_segments(&RealDisk::default(), &dir).unwrap_or_default() {
@@ -84,7 +96,7 @@ pub(super) async fn run_on_log(dir: PathBuf, is_damaged: Arc<AtomicBool>, logger
                 Err(_) => return,
             }
         }
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(interval).await;
     }
 }
 

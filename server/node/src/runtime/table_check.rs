@@ -6,7 +6,7 @@
 //! A damaged member goes on voting and leading until it has a verified snapshot of another one. Only then does it hand
 //! over its leadership, and restart to [install](crate::lifecycle::repair_tables) the snapshot.
 
-use super::scrub::{self, AGAIN_AFTER, EVERY, FIRST_AFTER};
+use super::scrub::{self, AGAIN_AFTER, FIRST_AFTER};
 use crate::handle::Handle;
 use crate::io::CoreInput;
 use crate::lifecycle::{BackgroundStores, fetch_snapshot};
@@ -35,6 +35,8 @@ pub(super) struct TableCheck {
     pub(super) repair_dir: PathBuf,
     /// Disk space that must stay free.
     pub(super) reserve_bytes: u64,
+    /// Pause between two checks.
+    pub(super) interval: Duration,
     pub(super) logger: Logger,
 }
 
@@ -42,7 +44,7 @@ impl TableCheck {
     /// Runs until the member ends, or must restart.
     pub(super) async fn run(self) {
         let alarm = self.stores.base.alarm();
-        let mut pause = if planted("scrub_skips_history") { EVERY } else { FIRST_AFTER };
+        let mut pause = if planted("scrub_skips_history") { self.interval } else { FIRST_AFTER };
         loop {
             let is_suspected = tokio::time::timeout(pause, alarm.suspected()).await.is_ok();
             let is_suspected = Arc::new(AtomicBool::new(is_suspected));
@@ -53,7 +55,7 @@ impl TableCheck {
                     if is_suspected.load(Relaxed) {
                         self.end_suspicion().await;
                     }
-                    EVERY
+                    self.interval
                 }
                 Ok(false) => AGAIN_AFTER,
                 Err(damage @ StorageError::DamagedTable(_)) => {
