@@ -214,6 +214,13 @@ check-packages: packages #r install, upgrade and remove them in containers, as r
 	@./deploy/setup.sh --check-packages
 	./deploy/packages/check.sh "$(DIST)" $(ONLY)
 
+year: export OARLOCK_CHECK_YEAR := $(TARGET)/year
+year: packages #t a year of the installed packages in an hour, as root; OARLOCK_CHECK_SEED repeats it
+	@./deploy/setup.sh --check-packages
+	@./deploy/setup.sh --clients
+	./deploy/packages/check/year/prepare.sh $$OARLOCK_CHECK_YEAR
+	./deploy/packages/check.sh "$(DIST)" year
+
 # Cargo does not notice new counts, so the old build is removed.
 release: #r the same as `make packages`, but compiled for speed and for glibc 2.28
 	@./deploy/setup.sh --packages
@@ -221,7 +228,7 @@ release: #r the same as `make packages`, but compiled for speed and for glibc 2.
 	$(MAKE) fast TOOLCHAIN='./deploy/old-glibc.sh "$(ROCKSDB)-glibc-2.28"'
 	./deploy/packages/build.sh $(FAST) "$(DIST)"
 
-NIGHTLY := check-clone check-packages compat console test-all test-optimized conformance findings offline recovery planted \
+NIGHTLY := check-clone check-packages year compat console test-all test-optimized conformance findings offline recovery planted \
   fuzz "soak MINUTES=270" "long-faults MINUTES=30" zookeeper-faults "atomic MINUTES=60" "services MINUTES=60" soak-clients \
   soak-workers mistakes flipped-bits bounds places "controls MINUTES=30"
 nightly-parts:

@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # Uses the packages in the folder DIST as the manual says: deploy/packages/check.sh DIST [PART...]
 #
-# The parts are the files in check/: debian, cluster, life, tarball, image, kubernetes, helm. They run in containers, on a
+# The parts are files in check/: debian, cluster, life, tarball, image, kubernetes, helm. They run in containers, on a
 # network without a way out, and change nothing on this machine. This needs root, and deploy/setup.sh --check-packages.
+# The part `year` runs only by `make year`, which puts the files of check/year/prepare.sh into OARLOCK_CHECK_YEAR.
 # Debian is downloaded from this machine's own apt source. If OARLOCK_CHECK_DEBIAN names a folder, it is kept there.
 set -euo pipefail
 here=$(dirname "$(realpath "$0")")
@@ -20,11 +21,14 @@ fi
 
 [ -e "${1:-}/SHA256SUMS" ] ||
   { echo "usage: $0 DIST [PART...], where DIST is the folder of \`make packages\`" >&2; exit 2; }
-[ "$(id -u)" -eq 0 ] || exec sudo --preserve-env=OARLOCK_SERVERS,OARLOCK_REQUIRE,OARLOCK_CHECK_DEBIAN,OARLOCK_CHECK_SEED "$0" "$@"
+[ "$(id -u)" -eq 0 ] ||
+  exec sudo --preserve-env=OARLOCK_SERVERS,OARLOCK_REQUIRE,OARLOCK_CHECK_DEBIAN,OARLOCK_CHECK_SEED,OARLOCK_CHECK_YEAR "$0" "$@"
 dist=$(realpath "$1")
 shift
 all=(debian cluster life tarball image kubernetes helm)
 [ $# -gt 0 ] || set -- "${all[@]}"
+time_limit=30m
+[ -z "${OARLOCK_CHECK_YEAR:-}" ] || all=(year) time_limit=2h
 for part; do
   [[ " ${all[*]} " == *" $part "* ]] || { echo "there is no part $part; there are: ${all[*]}" >&2; exit 2; }
 done
@@ -54,7 +58,9 @@ bootstrap() { # name, option...
   mv "$debian/$1.new" "$debian/$1"
 }
 bootstrap bare
-bootstrap server --include=systemd,systemd-sysv,dbus,openssh-server,openssl,sudo
+server=systemd,systemd-sysv,dbus,openssh-server,openssl,sudo,logrotate
+bootstrap server --include=$server
+[ -z "${OARLOCK_CHECK_YEAR:-}" ] || bootstrap services --include=$server,cron,nginx-light,prometheus,python3
 
 failed=()
 for part; do
@@ -63,7 +69,7 @@ for part; do
   began=$SECONDS
   (
     echo $BASHPID >"$cgroup/$part/cgroup.procs"
-    exec timeout --foreground --signal KILL 30m unshare --cgroup --net --mount --pid --fork --kill-child --mount-proc \
+    exec timeout --foreground --signal KILL $time_limit unshare --cgroup --net --mount --pid --fork --kill-child --mount-proc \
       "$BASH" "$here/check.sh" --part "$part" "$dist" "$debian" "$scratch/$part"
   ) </dev/null || failed+=("$part")
   echo "   $((SECONDS - began)) s"

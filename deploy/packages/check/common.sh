@@ -7,7 +7,7 @@ trap 'echo "FAILED: ${BASH_SOURCE[0]##*/}:$LINENO: $BASH_COMMAND" >&2' ERR
 set -E
 # The caller's settings must not lead to one of the caller's clusters.
 # shellcheck disable=SC2034 # for the parts
-servers=$OARLOCK_SERVERS require=${OARLOCK_REQUIRE:-} seed=${OARLOCK_CHECK_SEED:-$RANDOM}
+servers=$OARLOCK_SERVERS require=${OARLOCK_REQUIRE:-} seed=${OARLOCK_CHECK_SEED:-$RANDOM} year_files=${OARLOCK_CHECK_YEAR:-}
 unset "${!OARLOCK_@}" "${!ETCD@}" KUBECONFIG
 export HOME=$work LC_ALL=C.UTF-8
 
@@ -59,10 +59,15 @@ lacks() { # file
   skip "there is no $1; deploy/setup.sh --check-packages installs it with micromamba"
 }
 
-# Prints the first block of commands below a heading of docs/install.md.
-commands_below() { # heading
-  awk -v heading="## $1" '$0 == heading || $0 == "#" heading { found = 1 } inside && /^```/ { exit } inside { print; lines++ }
-    found && /^```sh/ { inside = 1 } END { exit !lines }' "$checkout/docs/install.md"
+# Prints a block of code below a heading of the page `manual`; by default the first one with commands.
+manual=$checkout/docs/install.md
+commands_below() { # heading, number of the block, language
+  awk -v heading="## $1" -v left="${2:-1}" -v fence="\`\`\`${3:-sh}" '
+    $0 == heading || $0 == "#" heading { found = 1 }
+    inside && /^```/ { exit }
+    inside { print; lines++ }
+    found && $1 == fence && --left == 0 { inside = 1 }
+    END { exit !lines }' "$manual"
 }
 
 # Makes a network namespace with the address 10.0.0.NUMBER.
@@ -81,7 +86,7 @@ copy_root() { # name, original
   mount -t overlay overlay -o "lowerdir=$2,upperdir=$work/$1/changes,workdir=$work/$1/overlay" "$work/$1/root"
 }
 
-# Makes a machine with Debian, `bare` or `server`.
+# Makes a machine with Debian: `bare`, `server` or `services`.
 add_machine() { # name, number, kind
   add_network "$1" "$2"
   copy_root "$1" "$debian/$3"

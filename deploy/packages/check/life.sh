@@ -1,54 +1,20 @@
 # shellcheck shell=bash disable=SC2154,SC2016 # others set the variables; quoted commands run elsewhere
 # The tasks of "Change a running cluster" in docs/install.md, in a random order, while a lock holder and an agent run on
 # 10.0.0.8. Each task is first left half done, which doctor must name. OARLOCK_CHECK_SEED repeats an order.
-# shellcheck source=deploy/packages/check/desk.sh
-. "$here/check/desk.sh"
-numbers=(1 2 3)
-OWN_FINDINGS='certificate-ends|trust-differs|member-missing|change-unfinished|member-silent|peers-apart'
+# shellcheck source=deploy/packages/check/tasks.sh
+. "$here/check/tasks.sh"
 
-# Types the command of a row in the manual's table of tasks.
-plan() { # task
-  local command
-  command=$(sed -n "s/^| $1[^|]* | \`\\(oarlock plan [^\`]*\\)\`.*/\\1/p" "$checkout/docs/install.md")
-  [ -n "$command" ] || fail "docs/install.md has no task: $1"
-  operator "$command"
-}
+is_reported() { doctor_names "^$1 .*${2:-}"; }
 
-apply() { succeeds operator "$(commands_below "Change a running cluster" | tail -n 1)"; }
+update_user() { copy_user_files "$1" /etc/app; }
 
-apply_only() { succeeds operator "scp prod/n$1.tar root@10.0.0.$1: && ssh root@10.0.0.$1 oarlock-setup n$1.tar"; }
-
-update_clients() { # user...
-  local user commands
-  commands=$(commands_below "Update the clients")
-  for user; do eventually operator "${commands//user-app/user-$user}"; done
-}
-
-install_packages() { # number
-  succeeds operator "scp oarlock*.deb root@10.0.0.$1: && ssh root@10.0.0.$1 'apt install -y ./oarlock*.deb'"
-}
-
-findings() { { operator oarlock --output json doctor || [ $? -eq 4 ]; } | jq -r '.findings[], .pending[] | .code + " " + .says'; }
-
-doctor_names() { findings | grep -E "$1"; }
-
-is_finished() {
-  local found
-  found=$(findings) && ! grep -E "$OWN_FINDINGS" <<<"$found" && has_voters ${#numbers[@]}
-}
+update_services() { :; }
 
 as_user() { on n8 "oarlock --config-file /etc/app/user-$1.toml ${*:2}"; }
 
-processes() { for number in "${numbers[@]}"; do member_process "n$number"; done | xargs; }
-
-serves_planned_certificate() { # number
-  openssl s_client -connect "10.0.0.$1:2379" </dev/null 2>/dev/null | openssl x509 >served.crt || true
-  cmp served.crt <(openssl x509 -in "desk/root/home/me/prod/member-n$1.crt")
-}
-
 start_clients() {
   succeeds operator "scp oarlock_*.deb root@10.0.0.8: && ssh root@10.0.0.8 'apt install -y ./oarlock_*.deb; mkdir /etc/app'"
-  update_clients app agent
+  update_clients
   printf '[[service]]\nname = "web"\ninstance = "web-1"\naddress = "10.0.0.8"\nport = 80\n' >n8/root/etc/app/agent.toml
   succeeds on n8 'systemd-run --unit holder oarlock --config-file /etc/app/user-app.toml \
       lock /app/holder --ttl 30s -- sleep infinity
@@ -87,124 +53,9 @@ keeps_local_changes() {
   succeeds grep '^# by hand' n1/root/etc/oarlock/oarlockd.toml
 }
 
-renew() {
-  local before number
-  before=$(processes)
-  cp -r desk/root/home/me/prod before-renewal
-  succeeds plan "renew all"
-  says 'new certificates: .*agent.*app'
-  for certificate in before-renewal/{member,user}-*.crt; do
-    [ "$certificate" = before-renewal/user-anna.crt ] || fails cmp "$certificate" "desk/root/home/me/prod/${certificate#*/}"
-  done
-  apply
-  update_clients app agent
-  for number in "${numbers[@]}"; do eventually serves_planned_certificate "$number"; done
-  equal "the members' processes" "$(processes)" "$before"
-
-  cp before-renewal/n1.tar n1/root/root/old.tar
-  fails on n1 oarlock-setup old.tar
-  says 'is older than'
-}
-
-revoke() {
-  local number anna='oarlock --config-file prod/user-anna.toml'
-  succeeds operator "$anna get /greeting"
-  succeeds plan "revoke"
-  apply_only 1
-  eventually doctor_names '^trust-differs .*n1'
-  apply
-  eventually is_finished
-  for number in "${numbers[@]}"; do
-    fails operator "$anna --endpoints 10.0.0.$number:2379 get /greeting"
-    says revoked
-  done
-}
-
-change_setting() {
-  local number
-  # Only the start shows that ssh has this port.
-  succeeds operator oarlock plan prod --set dns-listen=0.0.0.0:22
-  fails operator 'scp prod/n1.tar root@10.0.0.1: && ssh root@10.0.0.1 oarlock-setup n1.tar'
-  says 'has its old ones again, and is ready'
-  succeeds operator oarlock plan prod --unset dns-listen --set election-timeout=soon
-  fails operator sh prod/apply.sh
-  says 'Nothing was installed' 'not up to date: n1 n2 n3'
-  succeeds operator oarlock plan prod --unset election-timeout
-
-  succeeds plan "change a setting"
-  apply_only 1
-  says 'serves again'
-  eventually doctor_names '^change-unfinished .*dns-listen \(on n1\)'
-  apply
-  for number in "${numbers[@]}"; do succeeds on "n$number" 'grep -i ":14E9 " /proc/net/udp /proc/net/udp6'; done
-}
-
-# The machine is lost the first time. The second time, it keeps its settings and its data.
-replace_member() {
-  on n2 'systemctl stop oarlock; rm -r /etc/oarlock/* /var/lib/oarlock/*'
-  succeeds plan "replace a member"
-  eventually doctor_names '^member-missing .*n2'
-  apply
-  eventually is_finished
-
-  succeeds plan "replace a member"
-  apply
-  says 'Its old data is in'
-  eventually is_finished
-  apply
-  equal "the old data directories" "$(on n2 'ls -d /var/lib/oarlock/replaced-*' | wc -l)" 1
-  succeeds on n2 oarlock-restart
-}
-
-grow() {
-  add_servers 4 5
-  install_packages 4
-  install_packages 5
-  succeeds plan "grow to five"
-  apply_only 4
-  eventually doctor_names '^member-missing .*n5'
-  apply
-  numbers+=(4 5)
-  update_clients app agent
-  succeeds grep 10.0.0.5 desk/root/home/me/{.config/oarlock.toml,prod/initial-cluster.txt} n8/root/etc/app/user-app.toml \
-    n1/root/etc/oarlock/client.toml --count
-  fails grep ':0$' <<<"$printed"
-  eventually is_finished
-  succeeds on n5 oarlock-restart
-}
-
-replace_ca() {
-  local before number
-  before=$(processes)
-  cp -r desk/root/home/me/prod desk/root/home/me/old
-  chmod -R a+rX desk/root/home/me/old
-  succeeds plan "replace the CA"
-  apply_only 1
-  eventually doctor_names '^trust-differs'
-  fails plan "replace the CA"
-  says 'Apply the plan on n2, n3'
-  apply
-  update_clients app
-  eventually doctor_names '^change-unfinished .*"agent" at 10.0.0.8'
-  fails plan "replace the CA"
-  says '"agent" at 10.0.0.8'
-  update_clients agent
-
-  eventually plan "replace the CA"
-  says 'step 2 of 3'
-  fails plan "replace the CA"
-  says 'Apply the plan on n1, n2, n3'
-  apply
-  eventually doctor_names '^change-unfinished .*old CA'
-  eventually plan "replace the CA"
-  apply
-  update_clients app agent
-  eventually is_finished
-  for number in "${numbers[@]}"; do
-    fails operator "oarlock --config-file old/user-me.toml --cacert prod/ca.crt --timeout 3s -e 10.0.0.$number:2379 status"
-    says 'does not trust'
-  done
-  equal "the members' processes" "$(processes)" "$before"
+check_after_task() {
+  eventually clients_are_undisturbed
+  keeps_local_changes
 }
 
 # The other forms of the tasks, after all of them.
@@ -229,17 +80,5 @@ on n1 'echo "# by hand" >>/etc/oarlock/oarlockd.toml'
 start_clients
 from_earlier_release
 
-tasks=(renew revoke change_setting replace_member grow replace_ca)
-echo "OARLOCK_CHECK_SEED=$seed"
-RANDOM=$seed
-while [ ${#tasks[@]} -gt 0 ]; do
-  index=$((RANDOM % ${#tasks[@]})) task_began=$SECONDS
-  task=${tasks[index]}
-  tasks=("${tasks[@]:0:index}" "${tasks[@]:index+1}")
-  "$task"
-  eventually is_finished
-  eventually clients_are_undisturbed
-  keeps_local_changes
-  ok "$task, in $((SECONDS - task_began)) s: doctor finds nothing unfinished, and the clients have kept their sessions"
-done
+do_all_tasks
 move_and_shrink

@@ -1,0 +1,42 @@
+# shellcheck shell=bash disable=SC2154,SC2016 # others set the variables; quoted commands run elsewhere
+# Samples memory, open files and disk space, and checks that they do not grow.
+
+# Prints a line for each resource of a unit's main process.
+process_usage() { # machine, unit
+  local process
+  process=$(on "$1" "systemctl show --value --property MainPID $2")
+  on "$1" "awk '/^RssAnon/ { print \"$1:$2\", \"memory-KiB\", \$2 }' /proc/$process/status
+    echo $1:$2 files \$(ls /proc/$process/fd | wc -l)"
+}
+
+# Files may vanish while `du` runs.
+disk_usage() { echo "$1:$2 disk-KiB $({ du -sk "$1/root$2" 2>/dev/null || true; } | cut -f 1)"; } # machine, directory
+
+sample_usage() {
+  local number unit
+  for number in "${numbers[@]}"; do
+    process_usage "n$number" oarlock
+    disk_usage "n$number" /var/lib/oarlock
+    disk_usage "n$number" /var/log/oarlock
+  done
+  for unit in "${CLIENT_UNITS[@]}"; do process_usage n8 "$unit"; done
+  process_usage n9 oarlock-archive
+  disk_usage n9 /var/lib/private/oarlock-archive
+} >>usage
+
+# Compares the means of the first and the last third of the samples. Most values rise and fall with a period.
+usage_is_flat() {
+  awk '
+    { name = $1 " " $2; if (!(name in count)) names[++rows] = name; value[name, ++count[name]] = $3 }
+    END {
+      for (row = 1; row <= rows; row++) {
+        name = names[row]; third = int(count[name] / 3); first = last = 0
+        for (at = 1; at <= third; at++) { first += value[name, at] / third; last += value[name, count[name] + 1 - at] / third }
+        grows = last > 1.1 * first + (name ~ /files/ ? 2 : 1024)
+        printf "  %-50s %8d %8d%s\n", name, first, last, grows ? "  GROWS" : ""
+        failed += grows
+      }
+      exit failed > 0
+    }' usage || fail "a resource grows by more than a tenth"
+  ok "memory, open files and disk space are flat"
+}
