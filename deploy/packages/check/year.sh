@@ -44,6 +44,7 @@ check_after_task() {
 }
 
 install_previous_release() {
+  # shellcheck disable=SC2034 # for commands_below
   local manual=$year_files/previous/install.md heading
   dist=$year_files/previous add_desk
   add_servers "${numbers[@]}"

@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -142,6 +142,24 @@ fn a_plan_renews_every_certificate_in_its_folder_except_revoked_ones() {
         assert_eq!(outcome, (is_revoked, is_revoked), "{file}: {verified:?}");
     }
     assert_eq!(run(home, &["plan", "prod", "--revoke", "nobody"]).code, 3);
+}
+
+#[test]
+fn a_short_certificate_begins_shortly_before_now() {
+    let home = tempfile::tempdir().expect("made");
+    let home = home.path();
+    succeeds(home, &format!("{OFFLINE_PLAN} --valid-for 2h"));
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs();
+    for (minutes, is_valid) in [(-30, false), (-1, true), (100, true), (121, false)] {
+        let time = now.saturating_add_signed(minutes * 60).to_string();
+        let flags = ["verify", "-attime", &time, "-CAfile", "prod/ca.crt", "prod/user-me.crt"];
+        let verified =
+            Command::new("openssl").args(flags).current_dir(home).output().expect("it is installed");
+        assert_eq!(verified.status.success(), is_valid, "{minutes}: {verified:?}");
+    }
+    for wrong in ["30", "10s", "11years"] {
+        assert_eq!(run(home, &["certs", "make", "prod", "--valid-for", wrong]).code, 2, "{wrong}");
+    }
 }
 
 #[test]

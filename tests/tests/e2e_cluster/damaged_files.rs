@@ -218,6 +218,17 @@ async fn a_damaged_leader_gives_no_backup_and_repairs_itself() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long"]
+async fn scrubs_repeat_at_their_interval() {
+    let cluster = Cluster::start(1, &["--scrub-interval=10s"]).await;
+    let scrubs = async || {
+        let metrics = cluster.members[0].http_get("/metrics").await.expect("served");
+        metrics.lines().find_map(|line| line.strip_prefix("oarlock_scrubs_total ")?.parse::<u64>().ok())
+    };
+    wait_for_value(TIMEOUT, scrubs, |count| *count >= Some(2)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
 async fn damage_in_the_history_of_all_members_is_found_and_stops_none() {
     let mut cluster = start_filled(3).await;
     let oarlock = Oarlock::new(&cluster.endpoints());

@@ -52,9 +52,10 @@ write_agent_settings() {
 
 # The agent registers a backend, and `render` tells nginx of it.
 start_web_service() {
+  # shellcheck disable=SC2034 # for commands_below
   local manual=$checkout/docs/guides/config-files.md heading="Put a service's instances into nginx"
   write_agent_settings
-  echo 'server { listen 8001; listen 8002; listen 8003; return 200 "backend\n"; }' >n8/root/etc/nginx/conf.d/backend.conf
+  echo 'server { listen 8001; listen 8002; listen 8003; return 200 backend; }' >n8/root/etc/nginx/conf.d/backend.conf
   succeeds on n8 'useradd --system oarlock-agent; chown -R oarlock-agent /etc/oarlock-agent
     systemctl reload nginx; systemctl enable --now oarlock-agent; mkdir -p /etc/oarlock-render'
   commands_below "$heading" 1 jinja >n8/root/etc/oarlock-render/web.j2

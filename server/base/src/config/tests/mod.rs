@@ -464,3 +464,13 @@ fn only_the_command_line_asks_for_a_check() {
     let (_dir, path) = file("a.toml", "check = true\n");
     assert!(load(&["--config-file", &path]).expect_err("unknown").to_string().contains("is no setting"));
 }
+
+#[test]
+fn the_interval_of_scrubs_is_a_time_with_a_unit() {
+    assert_eq!(load(&[]).expect("good").scrub_interval.as_secs(), 86_400);
+    assert_eq!(load(&["--scrub-interval=3m"]).expect("good").scrub_interval.as_secs(), 180);
+    for wrong in ["0", "24", "1s", "2years"] {
+        let error = load(&["--scrub-interval", wrong]).expect_err(wrong).to_string();
+        assert!(error.contains("from 10s to 365d"), "{error}");
+    }
+}
