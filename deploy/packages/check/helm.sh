@@ -77,6 +77,12 @@ all_combinations() {
   ok "the API server takes the $(jq -s length objects.json) objects and $(jq -s length pods.json) pods of $combinations combinations"
 }
 
+tokens_differ() {
+  local render=(helm template oarlock dist/helm --set firstStart=true --show-only templates/first-start.yaml)
+  fails cmp <("${render[@]}") <("${render[@]}")
+  ok "each installation has a cluster token of its own"
+}
+
 wrong_values() {
   local value message
   while read -r value message; do
@@ -88,6 +94,9 @@ replicas=10 replicas
 replicaCount=5 replicaCount
 archiver.enable=true enable
 archiver.keep=week keep
+archiver.keep=0s keep
+image.repository=registry:5000/oarlock:1 repository
+image.tag=sha256:0 tag
 storage.size=10 size
 image.tag=5 tag
 certManager.enabled=true must name your issuer
@@ -209,6 +218,7 @@ succeeds kubectl create -f "$servers/crds"
 eventually kubectl wait --timeout 5s --for condition=Established crd --all
 all_combinations
 wrong_values
+tokens_differ
 for install in install_with_own_certificates install_with_everything; do
   $install
   scale

@@ -21,7 +21,8 @@ firstStart: false
 # STOPS THE CLUSTER. The pods only wait, so that you can restore their volumes with `kubectl exec`.
 maintenance: false
 
-# Further flags of oarlockd, without their dashes. null removes one. A change restarts the members, one at a time.
+# Further flags of oarlockd, without their dashes. null removes one, with --reset-then-reuse-values. A change restarts the
+# members, one at a time.
 settings:
   auto-compaction-retention: 24h
 

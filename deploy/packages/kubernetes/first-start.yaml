@@ -9,6 +9,8 @@ metadata:
   annotations:
     helm.sh/hook: pre-install
 data:
+  # Each new cluster needs another token. Otherwise a forgotten volume of an earlier one would stop it.
+  OARLOCK_INITIAL_CLUSTER_TOKEN: oarlock-cluster
   OARLOCK_INITIAL_CLUSTER: >-
     oarlock-0=https://oarlock-0.members:2380,
     oarlock-1=https://oarlock-1.members:2380,

@@ -9,6 +9,8 @@ metadata:
   annotations:
     helm.sh/hook: pre-install
 data:
+  # Each new cluster needs another token. Otherwise a forgotten volume of an earlier one would stop it.
+  OARLOCK_INITIAL_CLUSTER_TOKEN: oarlock-{{ randAlphaNum 12 }}
   OARLOCK_INITIAL_CLUSTER: >-
     {{- range $number := until (int .Values.replicas) }}
     oarlock-{{ $number }}=https://oarlock-{{ $number }}.members:2380{{ if lt (add1 $number) (int $.Values.replicas) }},{{ end }}
