@@ -31,11 +31,14 @@ pub struct RunningCluster {
 }
 
 /// The members of a plan, compared with those of the cluster.
+#[derive(Default)]
 pub struct PlanMembership {
     /// The members, and the invited ones that the plan knows.
     members: Vec<FoundingMember>,
     /// Ids of those that have joined.
     ids: BTreeMap<String, u64>,
+    /// Names of those that vote. A learner may have no data yet.
+    voters: Vec<String>,
     /// Sites of those with an open invitation.
     invited_sites: BTreeMap<String, String>,
 }
@@ -61,8 +64,7 @@ impl RunningCluster {
         let invitations = self.client.invitations().await?;
         let joined = self.client.members().await?;
 
-        let mut found =
-            PlanMembership { members: Vec::new(), ids: BTreeMap::new(), invited_sites: BTreeMap::new() };
+        let mut found = PlanMembership::default();
         for member in joined {
             if let Some(described) = FoundingMember::at(&member.name, &member.peer_urls) {
                 found.members.push(described);
@@ -71,6 +73,9 @@ impl RunningCluster {
                 eprintln!(
                     "warning: the plan leaves out the member at {urls}: it needs a name, and https://HOST:2380"
                 );
+            }
+            if !member.learner {
+                found.voters.push(member.name.clone());
             }
             found.ids.insert(member.name, member.id);
         }
@@ -208,18 +213,15 @@ impl PlanMembership {
         PlannedCluster { members: self.members }
     }
 
-    /// Refuses a removal that would leave the data on one member, while a replacement is unfinished.
+    /// Refuses a removal that would leave the data on one member, as during an unfinished replacement.
     fn check_spare_member(&self, removed: &str) -> Result<(), CommandError> {
-        let waiting = self.members.iter().find(|member| !self.ids.contains_key(&member.name));
-        match waiting {
-            Some(FoundingMember { name, .. }) if self.ids.len() == 2 && self.ids.contains_key(removed) => {
-                Err(CommandError::ConditionFailed(format!(
-                    "without {removed}, only one member would have the data, because {name} has not joined yet. Apply \
-                     the plan on {name} first"
-                )))
-            }
-            _ => Ok(()),
+        if self.voters.len() == 2 && self.voters.iter().any(|name| name == removed) {
+            return Err(CommandError::ConditionFailed(format!(
+                "without {removed}, only one member would have the data. Wait until a third one has joined and votes. \
+                 If you want a single member, use `oarlock member remove`"
+            )));
         }
+        Ok(())
     }
 
     /// Returns the members after a change.

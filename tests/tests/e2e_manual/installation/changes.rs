@@ -2,6 +2,13 @@
 
 use oarlock_tests::installation::{Installation, scratch};
 
+fn assert_both_voters_stay(installation: &mut Installation) {
+    for flag in ["--replace", "--remove"] {
+        let refused = format!("oarlock plan prod {flag} n1 2>&1 || true");
+        installation.wait_for(&refused, |printed| printed.contains("only one member would have the data"));
+    }
+}
+
 #[test]
 #[ignore = "needs user namespaces"]
 fn the_plan_follows_and_replaces_members() {
@@ -11,10 +18,7 @@ fn the_plan_follows_and_replaces_members() {
 
     // n2 is replaced by hand, and its machine keeps the old data.
     installation.wait_for("oarlock --timeout 1m member replace n2", |_| true);
-    for flag in ["--replace", "--remove"] {
-        let refused = format!("oarlock plan prod {flag} n3 2>&1 || true");
-        installation.wait_for(&refused, |printed| printed.contains("n2 has not joined"));
-    }
+    assert_both_voters_stay(&mut installation);
     installation.follow("Change a running cluster");
     installation.wait_for("oarlock member ls", has_three_voters);
     installation.succeeds("ssh root@10.0.0.2 'ls -d /var/lib/oarlock/replaced-*/member'");
@@ -27,6 +31,7 @@ fn the_plan_follows_and_replaces_members() {
     let printed =
         installation.wait_for("oarlock plan prod", |printed| !printed.contains("keeps its members"));
     assert!(printed.contains("n3 has left the plan"), "{printed}");
+    assert_both_voters_stay(&mut installation);
     installation.wait_for("oarlock plan prod --add n4=10.0.0.9", |_| true);
     installation.succeeds("sh prod/apply.sh");
     installation.wait_for("oarlock member ls", has_three_voters);
