@@ -16,7 +16,10 @@ pub struct AcquireArgs {
     /// Do not wait: fail with exit code 4 if it is taken.
     #[arg(long = "try", conflicts_with = "wait")]
     pub at_once: bool,
-    /// Wait for at most this long, then fail with exit code 4. This includes waiting for a cluster that is down.
+    /// Wait for at most this long, then fail with exit code 4.
+    ///
+    /// This includes waiting for a cluster that is down. Then the exit code is 6 or 7, and a request that has no answer
+    /// can add its --timeout.
     #[arg(long, value_parser = crate::text::time)]
     pub wait: Option<Duration>,
     /// Text that others see about you [default: host name and process id].

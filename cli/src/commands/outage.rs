@@ -8,6 +8,8 @@ use tokio::time::Instant;
 /// First and longest pause between two attempts. The pause doubles each time.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(4);
+/// Time that is left for the last attempt.
+const LAST_ATTEMPT: Duration = Duration::from_millis(250);
 
 /// Returns how long a command waits for the cluster: for its `--wait`, or else for a `--timeout` that was typed.
 pub fn limit(common: &CommonArgs, wait: Option<Duration>) -> Duration {
@@ -35,19 +37,40 @@ pub async fn outlast<T, F: Future<Output = Result<T, CommandError>>>(
             Err(error) => error,
         };
 
-        // The jobs of many hosts start in the same second.
-        let jittered = pause.mul_f64(rand::random_range(0.5..1.0));
-        if !is_outage(&error) || begun.elapsed() + jittered >= limit {
+        let until_last_attempt = limit.saturating_sub(begun.elapsed() + LAST_ATTEMPT);
+        if !is_outage(&error) || until_last_attempt.is_zero() {
             return Err(error);
         }
         if pause == PAUSE_MIN {
             eprintln!("waiting for the cluster: {error}");
         }
-        tokio::time::sleep(jittered).await;
+        // The jobs of many hosts start in the same second.
+        let jittered = pause.mul_f64(rand::random_range(0.5..1.0));
+        tokio::time::sleep(jittered.min(until_last_attempt)).await;
         pause = (pause * 2).min(PAUSE_MAX);
 
         waited = Duration::from_secs(begun.elapsed().as_secs());
         let left = limit.saturating_sub(begun.elapsed());
         outcome = tokio::time::timeout(left, attempt()).await.map_err(|_| error)?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use oarlock_client::Error;
+    use oarlock_client::wire::ErrorCode;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_cluster_that_returns_just_before_the_limit_is_used() {
+        for seconds in 1..30 {
+            let limit = Duration::from_secs(seconds);
+            let returns_at = Instant::now() + limit - 2 * LAST_ATTEMPT;
+            let attempt = || async {
+                let down = Error::NotProposed { code: ErrorCode::NoLeader, message: String::new() };
+                if Instant::now() < returns_at { Err(down.into()) } else { Ok(()) }
+            };
+            assert!(outlast(limit, attempt).await.is_ok(), "{limit:?}");
+        }
     }
 }
