@@ -52,6 +52,9 @@ install_previous_release() {
   for heading in "Three members with TLS" "Add users, and turn authentication on" "A machine for the other services"; do
     succeeds operator "$(commands_below "$heading")"
   done
+  # The previous release's `oarlock` is built without the archiver.
+  cp "$dist"/oarlock_*.deb n9/root/root/current.deb
+  succeeds on n9 apt install -y ./current.deb
   for heading in "Keep an archive" "Scrape the members" "Put nginx before the console"; do
     succeeds on n9 "$(commands_below "$heading")"
   done
@@ -69,8 +72,6 @@ upgrade() {
   equal "the number of restarts" "$(grep -c 'serves again' <<<"$printed")" 3
   eventually has_new_level
 
-  succeeds operator "scp oarlock_*.deb root@10.0.0.9: && ssh root@10.0.0.9 \"apt install -y ./\$(ls oarlock_*.deb)\""
-  succeeds on n9 "systemctl restart oarlock-archive; $(commands_below "Scrape the members")"
   succeeds operator "$(commands_below "Change a running cluster"); sh prod/roles.sh"
   succeeds as_app elect run app-billing 10.0.0.8:80 -- true
   eventually is_finished
