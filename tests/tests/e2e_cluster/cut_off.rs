@@ -29,6 +29,17 @@ async fn a_member_without_a_leader_ends_its_watches() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long"]
+async fn a_member_that_starts_without_a_majority_says_why_it_waits() {
+    let mut cluster = Cluster::start(3, &[]).await;
+    cluster.wait_risen(PATIENCE).await;
+    assert!(cluster.members[0].stop(PATIENCE).await, "it stops when asked to");
+    cluster.members[1..].iter_mut().for_each(|member| member.kill());
+    cluster.members[0].start();
+    cluster.members[0].wait_for_log("until a majority of the voters has confirmed its state").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_comes_from_a_member_with_a_leader_or_has_a_warning() {
     let (cluster, endpoints) = start_with_cut_off_member().await;
     let revision = Oarlock::new(&endpoints[1..]).json(&["put", "/new", "1"])["revision"].clone();

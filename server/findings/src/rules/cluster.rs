@@ -122,7 +122,7 @@ fn apart(facts: &ClusterFacts, member: &ObservedMember) -> Option<Finding> {
             Code::PeersApart,
             &member.name,
             format!("{} cannot connect to {others}, which other members can reach.", member.name),
-            "An election may fail, or leave a member without a leader.",
+            "An election may fail. A member that reaches no majority does not serve after a restart, even beside a leader.",
             "Check firewalls, routes and certificates for the members' peer URLs.",
         )
     })

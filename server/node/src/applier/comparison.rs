@@ -17,6 +17,10 @@ const COMPARE_EVERY_US: u64 = 5_000_000;
 /// Microseconds for which a disputed member holds requests before it refuses them. Most disputes end sooner, with the
 /// report of a third member.
 const DISPUTE_US: u64 = 2_000_000;
+/// Microseconds between two warnings of a member that waits for its confirmation.
+const WARN_EVERY_US: u64 = 60_000_000;
+/// Microseconds before the first of them.
+const WARN_AFTER_US: u64 = 10_000_000;
 /// Number of entries whose digests are kept. A member that lags by more cannot be confirmed until it has caught up.
 const DIGESTS_KEPT: usize = 16_384;
 /// Number of comparisons that may wait for reports.
@@ -43,6 +47,8 @@ pub(super) struct StateComparison {
     /// Time and index of this member's last question.
     asked: Option<(u64, u64)>,
     trust: StateTrust,
+    /// Time of the next warning, while the state is unconfirmed.
+    warn_at_us: Option<u64>,
 }
 
 impl StateComparison {
@@ -150,6 +156,24 @@ impl Applier {
                     clients. See `oarlock doctor`"
                 );
             }
+        }
+        self.warn_while_unconfirmed(now);
+    }
+
+    /// Explains why a member does not serve, although it may follow a leader and have all entries.
+    fn warn_while_unconfirmed(&mut self, now: Now) {
+        if self.comparison.trust != StateTrust::Unconfirmed {
+            self.comparison.warn_at_us = None;
+            return;
+        }
+        let warn_at_us = self.comparison.warn_at_us.get_or_insert(now.mono_us + WARN_AFTER_US);
+        if now.mono_us >= *warn_at_us {
+            *warn_at_us = now.mono_us + WARN_EVERY_US;
+            slog::warn!(
+                self.logger,
+                "this member does not serve until a majority of the voters has confirmed its state; it must reach \
+                them, and not only the leader. See `oarlock doctor`"
+            );
         }
     }
 
