@@ -120,9 +120,9 @@ power_off() { # name
   wait "${container[$1]}"
 }
 
-# Runs a command as root on a machine that has booted.
+# Runs a command as root on a machine that has booted. Some commands of the manual would wait for ever.
 on() { # name, command
-  nsenter --all --target "${init[$1]}" env -i --chdir=/root HOME=/root DEBIAN_FRONTEND=noninteractive \
+  nsenter --all --target "${init[$1]}" timeout --foreground 10m env -i --chdir=/root HOME=/root DEBIAN_FRONTEND=noninteractive \
     PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin bash -ec "${*:2}"
 }
 

@@ -22,8 +22,8 @@ start_leaders() {
   cat >n8/root/opt/write <<'END'
 #!/bin/sh -e
 while sleep 2; do
-  oarlock add /app/steps 1 --guard "$OARLOCK_GUARD" >/dev/null
-  openssl rand -hex 10000 | oarlock put /app/blob - >/dev/null
+  oarlock add /app/steps 1 >/dev/null
+  openssl rand -hex 10000 | oarlock put /app/blob - --guard "$OARLOCK_GUARD" >/dev/null
 done
 END
   succeeds operator 'openssl rand -hex 16 >password; scp password root@10.0.0.8:/etc/app/
