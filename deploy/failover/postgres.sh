@@ -93,15 +93,17 @@ is_fenced() {
 
 # Statement that changes nothing, but whose commit is in the WAL, and waits for synchronous standbys like any other.
 EMPTY_WRITE='CREATE TEMPORARY TABLE failover_probe () ON COMMIT DROP'
+# The administrator's own commits may be set not to wait.
+SYNCHRONOUS_WRITE="SET LOCAL synchronous_commit = on; $EMPTY_WRITE"
 
-commit_returns() { SQL_TIMEOUT=5 sql "$1" "$2" "$EMPTY_WRITE"; }
+commit_returns() { SQL_TIMEOUT=5 sql "$1" "$2" "$SYNCHRONOUS_WRITE"; }
 
 # Succeeds if a server is the primary, and a commit returns. Prints no error for a standby.
 accepts_commits() {
   local in_recovery
   # The first result arrives even if the commit hangs, so the exit code counts, too.
   in_recovery=$(SQL_TIMEOUT=5 sql "$1" "$2" 'SELECT pg_is_in_recovery()' \
-    "DO 'BEGIN IF NOT pg_is_in_recovery() THEN $EMPTY_WRITE; END IF; END'") && [ "$in_recovery" = f ]
+    "DO 'BEGIN IF NOT pg_is_in_recovery() THEN $SYNCHRONOUS_WRITE; END IF; END'") && [ "$in_recovery" = f ]
 }
 
 set_synchronous_standbys() { # SITE DATABASE NAMES

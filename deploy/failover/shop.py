@@ -1,7 +1,8 @@
 """The shop of the game day: python3 shop.py ADDRESS OTHER_ADDRESS
 
 POST /orders stores an order, and a message in the outbox. The agent delivers that message to POST /reservations, which
-reserves the goods in the second database. GET /health logs in to both databases.
+reserves the goods in the second database. GET /health logs in to both databases. GET /trial also writes an order and a
+reservation, and rolls them back.
 """
 
 import sys
@@ -36,12 +37,20 @@ def reserve(message_id, item):
             cursor.execute("INSERT INTO reservations (item) VALUES (%s)", [item])
 
 
+def try_insert(port: int, table: str) -> None:
+    with connect(port) as database, database.cursor() as cursor:  # closing without a commit rolls back
+        cursor.execute(f"SET LOCAL statement_timeout = '4s'; INSERT INTO {table} (item) VALUES ('trial')")
+
+
 class Shop(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         try:
+            if self.path == "/trial":
+                try_insert(ORDERS, "orders")
+                try_insert(STORAGE, "reservations")
             with connect(ORDERS), connect(STORAGE):
                 self.send_response_only(200)
-        except psycopg2.OperationalError:
+        except psycopg2.Error:
             self.send_response_only(503)
         self.send_header("Content-Length", "0")
         self.end_headers()

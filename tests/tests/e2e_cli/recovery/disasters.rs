@@ -182,6 +182,10 @@ fn site_b_is_lost_as_the_standby_and_then_while_it_serves() {
     let Some(mut day) = GameDay::start() else { return };
     day.order("apples");
     day.expect_items("b", "apples");
+    day.run(
+        "for port in 5441 5442; do PGPASSFILE=data/pgpass psql -h 127.0.1.1 -p $port -U postgres \
+        -c 'ALTER ROLE postgres SET synchronous_commit = local'; done",
+    );
     day.run(&format!("./game-day kill b; export OARLOCK_ENDPOINTS={SITE_A}"));
     day.fails("./check-postgres a primary", "has not answered");
     // Site b could have taken over behind a broken link, so somebody must say that it is off.
@@ -223,6 +227,18 @@ fn a_planned_switch_does_not_begin_while_the_other_shop_is_dead() {
     assert!(!printed.contains("without service"), "{printed}");
     day.run("./game-day restart b; until oarlock service resolve orders; do sleep 0.2; done");
     day.run(&format!("{} && ./game-day order apples", runbook_command("database-failover")));
+}
+
+#[test]
+#[ignore = "takes a minute: make recovery"]
+fn a_run_is_not_done_while_the_shop_can_log_in_but_not_write() {
+    let Some(mut day) = GameDay::start_light() else { return };
+    let at = |host: &str| format!("PGPASSFILE=data/pgpass psql -h {host} -p 5441 -U postgres -c");
+    day.run(&format!("{} 'REVOKE INSERT ON orders FROM shop'", at("127.0.1.1")));
+    day.fails(&runbook_command("switchover"), "(test the shop) failed");
+    day.run(&format!("{} 'GRANT INSERT ON orders TO shop'", at("127.0.1.2")));
+    day.run(&format!("{} && ./game-day order apples", runbook_command("switchover")));
+    day.expect_items("b", "apples");
 }
 
 #[test]
