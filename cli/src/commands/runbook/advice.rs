@@ -12,18 +12,31 @@ use oarlock_proto::records::runs::RunbookOrigin;
 /// Flags whose values may be secrets.
 const SECRET_FLAGS: [&str; 3] = ["--user", "--password", "--auth-jwt-token"];
 
-/// Returns the command line of this process as one that resumes the run: without `--again`, and without secrets.
+/// Returns the command line of this process as one that resumes the run.
 fn resume_command() -> String {
+    command_without(None)
+}
+
+/// Returns the command line for a new run. It must not leave out the steps that were done by hand in this one.
+fn new_run_command() -> String {
+    command_without(Some("--skip")) + " --again"
+}
+
+/// Returns the command line of this process without `--again`, without secrets, and without one flag and its value.
+fn command_without(unwanted: Option<&str>) -> String {
     let mut command = vec!["oarlock".to_owned()];
     let mut words = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
     while let Some(word) = words.next() {
         let (flag, value) =
             word.split_once('=').map_or((word.as_str(), None), |(flag, value)| (flag, Some(value)));
-        if SECRET_FLAGS.contains(&flag) {
+        let is_secret = SECRET_FLAGS.contains(&flag);
+        if is_secret || unwanted == Some(flag) {
             if value.is_none() {
                 words.next();
             }
-            command.push(format!("{flag} …"));
+            if is_secret {
+                command.push(format!("{flag} …"));
+            }
         } else if flag.starts_with('-') && word != "--again" {
             command
                 .push(value.map_or_else(|| flag.to_owned(), |value| format!("{flag}={}", shell_word(value))));
@@ -51,17 +64,19 @@ pub(super) fn failed_step(runbook: &Runbook, record: &RunbookRecord, index: usiz
         message += &format!("\nIf you have done it by hand, type: {command} --skip {number}");
     }
     if index > 0 {
-        message +=
-            &format!("\nIf earlier steps were undone since, as by another runbook, type: {command} --again");
+        message += &format!(
+            "\nIf earlier steps were undone since, as by another runbook, type: {}",
+            new_run_command()
+        );
     }
     message
 }
 
 pub(super) fn outdated_run(runbook: &Runbook, index: usize) -> String {
     format!(
-        "the run cannot be resumed, because a failover may have undone {}. To start a new run, type: {} --again",
+        "the run cannot be resumed, because a failover may have undone {}. To start a new run, type: {}",
         runbook.title(index),
-        resume_command()
+        new_run_command()
     )
 }
 
@@ -81,7 +96,7 @@ pub(super) fn already_done(record: &RunbookRecord) -> String {
 }
 
 pub(super) fn start_again() -> String {
-    format!("To start a new run, type: {} --again", resume_command())
+    format!("To start a new run, type: {}", new_run_command())
 }
 
 /// Says whose record this is, and how to keep two runbooks apart.
@@ -96,7 +111,7 @@ pub(super) fn other_file(record: &RunbookRecord, origin: &RunbookOrigin) -> Stri
 }
 
 pub(super) fn changed_runbook(change: &str) -> String {
-    format!("{change}. Undo that change of the file, or start a new run with: {} --again", resume_command())
+    format!("{change}. Undo that change of the file, or start a new run with: {}", new_run_command())
 }
 
 pub(super) fn interrupted() -> String {

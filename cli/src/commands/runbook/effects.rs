@@ -44,6 +44,19 @@ pub(super) async fn note(
     Ok(())
 }
 
+/// Warns of names that point elsewhere than the run has left them. A later command may have moved them on purpose.
+pub(super) fn warn_of_moved_names(runbook: &Runbook, record: &RunbookRecord) {
+    for (index, step) in record.steps.iter().enumerate() {
+        let is_names = matches!(runbook.steps[index].action, RunbookAction::Names(_));
+        if is_names && step.holds_at_end == Some(false) && is_last_of_its_kind(runbook, index) {
+            eprintln!(
+                "warning: {}: a name was pointed elsewhere since; see `oarlock name ls`",
+                runbook.title(index)
+            );
+        }
+    }
+}
+
 /// Forgets which checks have held, because the action that begins now may undo their effects.
 pub(super) fn forget_notes(record: &mut RunbookRecord) {
     for step in &mut record.steps {

@@ -40,7 +40,7 @@ use oarlock_client::{Client, Session};
 use oarlock_proto::records::runs::RunbookOrigin;
 use origin::RunbookKinship;
 use preflight::RunbookPreflight;
-use record::{RunbookProgress, RunbookRecord, RunbookState, RunbookStepState, key_of};
+use record::{RunbookProgress, RunbookRecord, RunbookState, RunbookStepState, is_responder, key_of};
 use runner::{RunbookRunner, RunbookStore};
 use shell::RunbookLock;
 use state_file::RunbookStateFile;
@@ -238,14 +238,28 @@ impl RunbookInvocation<'_> {
         }
         record.timeline = status.timeline;
         let mut runner = RunbookRunner { invocation: self, store: RunbookStore::Cluster(&lock), record };
-        for index in runner.record.unfinished() {
-            if matches!(self.runbook.steps[index].action, RunbookAction::Return { .. }) {
-                runner.run_steps(index + 1).await?;
-                self.preflight(&self.client.site_status().await?, false).check(&runner.record).await?;
-            }
+        for end in self.preflight_points(&runner.record) {
+            runner.run_steps(end).await?;
+            self.preflight(&self.client.site_status().await?, false).check(&runner.record).await?;
         }
         runner.run_steps(self.runbook.steps.len()).await?;
         runner.finish().await
+    }
+
+    /// Returns the indexes of the steps before which the remaining ones are checked again.
+    fn preflight_points(&self, record: &RunbookRecord) -> Vec<usize> {
+        let point_of = |index: usize| match &self.runbook.steps[index].action {
+            // The instances of the site could not register before.
+            RunbookAction::Return { .. } => Some(index + 1),
+            // The service stops here, and the earlier steps may have taken hours, in which its new target has died.
+            RunbookAction::Names(names)
+                if self.runbook.is_planned() && names.values().any(|target| is_responder(target)) =>
+            {
+                Some(index)
+            }
+            _ => None,
+        };
+        record.unfinished().into_iter().filter_map(point_of).collect()
     }
 
     /// Returns the record of a run that is done, unless its effects are gone: then success would be a lie.

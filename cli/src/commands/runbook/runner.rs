@@ -132,6 +132,7 @@ impl<'a> RunbookRunner<'a> {
         self.record.finish(self.runbook());
         effects::note(self.invocation, self.lock(), &mut self.record).await?;
         self.save().await?;
+        effects::warn_of_moved_names(runbook, &self.record);
         Ok(self.record)
     }
 

@@ -25,6 +25,13 @@ async fn a_failed_run_is_not_resumed_without_the_effects_that_it_had() {
     }
     assert_eq!(states(&oarlock), "failed: done done done failed pending");
 
+    // A new run must not leave out what was done by hand in this one.
+    for flags in [&["--skip", "4"][..], &["--skip=4", "--dry-run"]] {
+        let refusal = directory.run(&oarlock, CONDITION, flags).err;
+        let advice = refusal.lines().find(|line| line.ends_with("--again")).expect("advice");
+        assert!(!advice.contains("--skip") && !advice.contains(" 4"), "{advice}");
+    }
+
     let result = directory.run(&oarlock, 0, &["--skip", "3"]).out;
     assert!(result.ends_with("step 3 (promote) was left out with --skip\n"), "{result}");
     assert_eq!(directory.effects(), "last");

@@ -60,3 +60,35 @@ async fn a_run_is_done_only_while_its_name_has_a_usable_instance() {
         directory.run(&oarlock, CONDITION, &[]).err.contains("is done, but orders has no usable instance")
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_planned_run_stops_no_service_for_a_target_that_has_died_meanwhile() {
+    let (_cluster, oarlock) = one_member().await;
+    for target in ["a", "b", "hold"] {
+        register(&oarlock, target, "passing", "");
+    }
+    oarlock.text(&["name", "point", "orders", "a"]);
+    let directory = RunbookDirectory::new(&format!(
+        "[[step]]\nrun = 'oarlock service health orders b critical'\n[[step]]\nnames = {{ orders = 'hold' }}\n\
+         {}lossless = true\n{POINT_AT_B}",
+        unchecked_step("promote")
+    ));
+    let failure = directory.run(&oarlock, CONDITION, &[]);
+    assert!(failure.err.contains("no instance of orders at b is healthy"), "{failure:?}");
+    assert_eq!(oarlock.json(&["name", "ls"])["target"], "a");
+
+    register(&oarlock, "b", "passing", "");
+    directory.run(&oarlock, 0, &[]);
+    assert_eq!(directory.effects(), "promote");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_run_warns_of_a_name_that_was_pointed_elsewhere() {
+    let (_cluster, oarlock) = one_member().await;
+    for target in ["a", "b"] {
+        register(&oarlock, target, "passing", "");
+    }
+    let directory =
+        RunbookDirectory::new(&format!("{POINT_AT_B}[[step]]\nrun = 'oarlock name point orders a'\n"));
+    assert!(directory.run(&oarlock, 0, &[]).err.contains("a name was pointed elsewhere"));
+}
