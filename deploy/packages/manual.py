@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Copies the manual into a folder, with every file that its pages link to: manual.py FOLDER
+"""Copies the manual into a folder, with every file that its pages link to or use: manual.py FOLDER
 
 The files keep their paths in the checkout, so that links work, and so do paths in messages, such as docs/findings.md.
 """
@@ -13,6 +13,7 @@ CHECKOUT = Path(__file__).resolve().parents[2]
 # Folders that are copied whole, because pages and messages name their files without a link.
 FOLDERS = ["docs", "deploy/failover", "deploy/grafana", "deploy/nginx", "deploy/prometheus"]
 LINK = re.compile(r"\]\(([^):#\s]+)(?:#[^)]*)?\)")
+INSTALLED_PATH = re.compile(r"/usr/share/doc/oarlock/([\w./-]+)")
 
 
 def manual_files() -> set[Path]:
@@ -25,7 +26,9 @@ def manual_files() -> set[Path]:
         elif path.is_file() and path not in found:
             found.add(path)
             if path.suffix == ".md":
-                left += [(path.parent / link).resolve() for link in LINK.findall(path.read_text())]
+                text = path.read_text()
+                left += [(path.parent / link).resolve() for link in LINK.findall(text)]
+                left += [CHECKOUT / name for name in INSTALLED_PATH.findall(text)]
     return found
 
 
