@@ -83,7 +83,7 @@ asks_for_password() { # options of curl...
 # Notes each request through nginx in `requests`, and each failure in `lost-requests`.
 keep_visiting() {
   local request answer
-  while sleep 1; do
+  while sleep 2; do
     for request in visit_web asks_for_password; do
       answer=$($request 2>&1) || echo "$(date +%T) $request: $answer" >>lost-requests
       echo $request >>requests

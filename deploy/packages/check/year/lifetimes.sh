@@ -23,6 +23,9 @@ shorten_lifetimes() {
   local flags
   require_all_times_listed
 
+  # The log's file from the previous release has 64 MiB, and is given up only when it is full.
+  succeeds operator 'for _ in $(seq 68); do openssl rand 1000000 | oarlock put /filler -; done; oarlock delete /filler'
+
   # The operator types the manual's commands, so the shell adds the flag.
   cat >>desk/root/home/me/.profile <<END
 oarlock() {

@@ -18,8 +18,8 @@ rm -rf "$out"/previous/*.deb "$out/oarlock"
 cp "$previous"/*.deb "$out/previous/"
 git show "$(sed -n 's/^commit=//p' deploy/previous.sh):docs/install.md" >"$out/previous/install.md"
 
-# The examples would compete for one election.
+# The examples would compete for one election. Each writes once a second.
 example client/go/README.md '// main.go' | sed 's#"/app/billing"#"/app/go"#' >"$out/main.go"
 CGO_ENABLED=0 go -C client/go build -buildvcs=false -o "$out/go-leader" "$out/main.go"
-example client/python/README.md '# service.py' | sed 's#"/app/billing"#"/app/python"#' >"$out/service.py"
+example client/python/README.md '# service.py' | sed 's#"/app/billing"#"/app/python"#; s/wait(0.1)/wait(1)/' >"$out/service.py"
 cp -r client/python/src/oarlock "$out/"

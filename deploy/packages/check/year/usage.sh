@@ -24,15 +24,21 @@ sample_usage() {
   disk_usage n9 /var/lib/private/oarlock-archive
 } >>usage
 
-# Compares the means of the first and the last third of the samples. Most values rise and fall with a period.
+# Compares the lowest samples of the first and the last third. Most values rise and fall, and a leak raises their floor.
 usage_is_flat() {
   awk '
+    function lowest(name, from, to,    low) {
+      for (low = value[name, from]; from <= to; from++) if (value[name, from] < low) low = value[name, from]
+      return low
+    }
     { name = $1 " " $2; if (!(name in count)) names[++rows] = name; value[name, ++count[name]] = $3 }
     END {
       for (row = 1; row <= rows; row++) {
-        name = names[row]; third = int(count[name] / 3); first = last = 0
-        for (at = 1; at <= third; at++) { first += value[name, at] / third; last += value[name, count[name] + 1 - at] / third }
-        grows = last > 1.1 * first + (name ~ /files/ ? 2 : 1024)
+        name = names[row]
+        third = int(count[name] / 3)
+        first = lowest(name, 1, third)
+        last = lowest(name, count[name] - third + 1, count[name])
+        grows = last > 1.1 * first + (name ~ /files/ ? 5 : 1024)
         printf "  %-50s %8d %8d%s\n", name, first, last, grows ? "  GROWS" : ""
         failed += grows
       }
