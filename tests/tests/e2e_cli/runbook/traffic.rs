@@ -2,10 +2,14 @@
 
 use super::results::one_member;
 use super::{CONDITION, RunbookDirectory, states, status, unchecked_step};
-use oarlock_test_cluster::Oarlock;
+use oarlock_test_cluster::{Oarlock, binary};
 use serde_json::json;
 
 const POINT_AT_B: &str = "[[step]]\nnames = { orders = 'b' }\ntimeout = '2s'\n";
+
+fn oarlock_step(arguments: &str) -> String {
+    format!("[[step]]\nrun = '{} {arguments}'\n", binary("oarlock").display())
+}
 
 /// Writes the record of the only instance of a target of the name `orders`.
 pub(super) fn register(oarlock: &Oarlock, target: &str, health: &str, reason: &str) {
@@ -69,8 +73,8 @@ async fn a_planned_run_stops_no_service_for_a_target_that_has_died_meanwhile() {
     }
     oarlock.text(&["name", "point", "orders", "a"]);
     let directory = RunbookDirectory::new(&format!(
-        "[[step]]\nrun = 'oarlock service health orders b critical'\n[[step]]\nnames = {{ orders = 'hold' }}\n\
-         {}lossless = true\n{POINT_AT_B}",
+        "{}[[step]]\nnames = {{ orders = 'hold' }}\n{}lossless = true\n{POINT_AT_B}",
+        oarlock_step("service health orders b critical"),
         unchecked_step("promote")
     ));
     let failure = directory.run(&oarlock, CONDITION, &[]);
@@ -88,7 +92,6 @@ async fn a_run_warns_of_a_name_that_was_pointed_elsewhere() {
     for target in ["a", "b"] {
         register(&oarlock, target, "passing", "");
     }
-    let directory =
-        RunbookDirectory::new(&format!("{POINT_AT_B}[[step]]\nrun = 'oarlock name point orders a'\n"));
+    let directory = RunbookDirectory::new(&format!("{POINT_AT_B}{}", oarlock_step("name point orders a")));
     assert!(directory.run(&oarlock, 0, &[]).err.contains("a name was pointed elsewhere"));
 }
