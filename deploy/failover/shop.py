@@ -23,31 +23,35 @@ def connect(port):
     return closing(connection)
 
 
-def take_order(item):
-    with connect(ORDERS) as database, database, database.cursor() as cursor:
-        cursor.execute("INSERT INTO orders (item) VALUES (%s)", [item])
-        cursor.execute("INSERT INTO oarlock_outbox (topic, body) VALUES ('placed', %s)", [item.encode()])
+def take_order(cursor, item):
+    cursor.execute("INSERT INTO orders (item) VALUES (%s)", [item])
+    cursor.execute("INSERT INTO oarlock_outbox (topic, body) VALUES ('placed', %s)", [item.encode()])
 
 
-def reserve(message_id, item):
-    with connect(STORAGE) as database, database, database.cursor() as cursor:
-        receipt = f"storage/{message_id}"
-        cursor.execute("INSERT INTO oarlock_receipts (id, at) VALUES (%s, now()) ON CONFLICT DO NOTHING", [receipt])
-        if cursor.rowcount:  # otherwise the message was handled before
-            cursor.execute("INSERT INTO reservations (item) VALUES (%s)", [item])
+def reserve(cursor, message_id, item):
+    receipt = f"storage/{message_id}"
+    cursor.execute("INSERT INTO oarlock_receipts (id, at) VALUES (%s, now()) ON CONFLICT DO NOTHING", [receipt])
+    if cursor.rowcount:  # otherwise the message was handled before
+        cursor.execute("INSERT INTO reservations (item) VALUES (%s)", [item])
 
 
-def try_insert(port: int, table: str) -> None:
+def commit(port, write, *arguments):
+    with connect(port) as database, database, database.cursor() as cursor:
+        write(cursor, *arguments)
+
+
+def try_out(port, write, *arguments):
     with connect(port) as database, database.cursor() as cursor:  # closing without a commit rolls back
-        cursor.execute(f"SET LOCAL statement_timeout = '4s'; INSERT INTO {table} (item) VALUES ('trial')")
+        cursor.execute("SET LOCAL statement_timeout = '4s'")
+        write(cursor, *arguments)
 
 
 class Shop(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         try:
             if self.path == "/trial":
-                try_insert(ORDERS, "orders")
-                try_insert(STORAGE, "reservations")
+                try_out(ORDERS, take_order, "trial")
+                try_out(STORAGE, reserve, "trial", "trial")
             with connect(ORDERS), connect(STORAGE):
                 self.send_response_only(200)
         except psycopg2.Error:
@@ -59,9 +63,9 @@ class Shop(BaseHTTPRequestHandler):
         item = self.rfile.read(int(self.headers.get("Content-Length", 0))).decode()
         try:
             if self.path == "/reservations":
-                reserve(self.headers["Oarlock-Id"], item)
+                commit(STORAGE, reserve, self.headers["Oarlock-Id"], item)
             else:
-                take_order(item)
+                commit(ORDERS, take_order, item)
             self.send_response(201)
         except psycopg2.OperationalError:
             self.send_response(503)

@@ -234,9 +234,9 @@ fn a_planned_switch_does_not_begin_while_the_other_shop_is_dead() {
 fn a_run_is_not_done_while_the_shop_can_log_in_but_not_write() {
     let Some(mut day) = GameDay::start_light() else { return };
     let at = |host: &str| format!("PGPASSFILE=data/pgpass psql -h {host} -p 5441 -U postgres -c");
-    day.run(&format!("{} 'REVOKE INSERT ON orders FROM shop'", at("127.0.1.1")));
+    day.run(&format!("{} 'REVOKE INSERT ON oarlock_outbox FROM shop'", at("127.0.1.1")));
     day.fails(&runbook_command("switchover"), "(test the shop) failed");
-    day.run(&format!("{} 'GRANT INSERT ON orders TO shop'", at("127.0.1.2")));
+    day.run(&format!("{} 'GRANT INSERT ON oarlock_outbox TO shop'", at("127.0.1.2")));
     day.run(&format!("{} && ./game-day order apples", runbook_command("switchover")));
     day.expect_items("b", "apples");
 }
