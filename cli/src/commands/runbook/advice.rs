@@ -72,6 +72,15 @@ pub(super) fn failed_step(runbook: &Runbook, record: &RunbookRecord, index: usiz
     message
 }
 
+pub(super) fn stopped_early(runbook: &Runbook, index: usize, problems: &[String]) -> String {
+    format!(
+        "{}\nThe run has stopped before {}. To resume it, type: {}",
+        problems.join("\n"),
+        runbook.title(index),
+        resume_command()
+    )
+}
+
 pub(super) fn outdated_run(runbook: &Runbook, index: usize) -> String {
     format!(
         "the run cannot be resumed, because a failover may have undone {}. To start a new run, type: {}",

@@ -240,7 +240,15 @@ impl RunbookInvocation<'_> {
         let mut runner = RunbookRunner { invocation: self, store: RunbookStore::Cluster(&lock), record };
         for end in self.preflight_points(&runner.record) {
             runner.run_steps(end).await?;
-            self.preflight(&self.client.site_status().await?, false).check(&runner.record).await?;
+            let status = self.client.site_status().await?;
+            let problems = self.preflight(&status, false).problems(&runner.record).await?;
+            if !problems.is_empty() {
+                return Err(CommandError::ConditionFailed(advice::stopped_early(
+                    self.runbook,
+                    end,
+                    &problems,
+                )));
+            }
         }
         runner.run_steps(self.runbook.steps.len()).await?;
         runner.finish().await

@@ -79,6 +79,7 @@ async fn a_planned_run_stops_no_service_for_a_target_that_has_died_meanwhile() {
     ));
     let failure = directory.run(&oarlock, CONDITION, &[]);
     assert!(failure.err.contains("no instance of orders at b is healthy"), "{failure:?}");
+    assert!(failure.err.contains("The run has stopped before step 2"), "{failure:?}");
     assert_eq!(oarlock.json(&["name", "ls"])["target"], "a");
 
     register(&oarlock, "b", "passing", "");
