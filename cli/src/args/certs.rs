@@ -60,7 +60,7 @@ pub struct CertsMakeArgs {
     /// Days for which certificates are good. The authority is good for ten years.
     #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3650))]
     pub days: u32,
-    /// The same as a time, such as 8h.
+    /// The same as a time, such as 8h. The next run remembers neither.
     #[arg(long, value_name = "TIME", conflicts_with = "days", value_parser = certificate_lifetime)]
     pub valid_for: Option<Duration>,
 }

@@ -9,7 +9,7 @@ metadata:
   annotations:
     helm.sh/hook: pre-install
 data:
-  # Each new cluster needs another token. Otherwise a forgotten volume of an earlier one would stop it.
+  # Each new cluster needs another token. Otherwise an earlier one's volume would stop it when it grows.
   OARLOCK_INITIAL_CLUSTER_TOKEN: oarlock-{{ randAlphaNum 12 }}
   OARLOCK_INITIAL_CLUSTER: >-
     {{- range $number := until (int .Values.replicas) }}
