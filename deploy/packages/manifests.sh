@@ -17,8 +17,8 @@ fi
 render() { # template
   echo "# Generated from deploy/packages/helm by deploy/packages/manifests.sh."
   helm template oarlock helm --namespace oarlock --show-only "templates/$1" \
-    --set image.tag=@VERSION@,firstStart=true,serviceMonitor.enabled=true |
-    sed '1d; /^# Source: /d; /^$/d; s/\(_TOKEN: oarlock-\).*/\1cluster/'
+    --set image.tag=VERSION,firstStart=true,serviceMonitor.enabled=true |
+    sed '1d; s/:VERSION"/:@VERSION@"/; /^# Source: /d; /^$/d; s/\(_TOKEN: oarlock-\).*/\1cluster/'
 }
 
 failed=0

@@ -9,7 +9,7 @@ metadata:
   annotations:
     helm.sh/hook: pre-install
 data:
-  # Each new cluster needs another token. Otherwise a forgotten volume of an earlier one would stop it.
+  # Each new cluster needs another token. Otherwise an earlier one's volume would stop it when it grows.
   OARLOCK_INITIAL_CLUSTER_TOKEN: oarlock-cluster
   OARLOCK_INITIAL_CLUSTER: >-
     oarlock-0=https://oarlock-0.members:2380,
