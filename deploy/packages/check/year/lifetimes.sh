@@ -66,7 +66,7 @@ periods_have_passed() {
   local range="[${HALF}s]" records
   passed_thrice compactions "$(query "min(changes(oarlock_compacted_revision$range))")"
   passed_thrice scrubs "$(query "min(increase(oarlock_scrubs_total$range))")"
-  passed_thrice "truncations of the log" "$(query "min(resets(oarlock_log_bytes$range))")"
+  passed_thrice "truncations of the log" "$(query "min(changes(oarlock_first_index$range))")"
   passed_thrice "logins of the leaders" "$(sort -u logins | wc -l)"
   passed_thrice "oldest moments of the archive" "$(sort -u archive-begins | wc -l)"
 
