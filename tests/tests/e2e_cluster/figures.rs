@@ -166,6 +166,8 @@ async fn what_goes_wrong_moves_what_alerts_read() {
     // Alert etcdHighNumberOfLeaderChanges
     let changes = "etcd_server_leader_changes_seen_total";
     let before = sum(&cluster.members[last], changes, &[]).await;
+    // On a loaded machine, the last member may have taken over already.
+    cluster.lead(leader).await;
     cluster.lead(last).await;
     wait_for_metric(&cluster.members[last], changes, &[], |count| count > before).await;
 
