@@ -56,6 +56,8 @@ async fn a_switchover_keeps_locks_and_is_refused_for_a_silent_site() {
 async fn a_failover_keeps_covered_writes_and_the_old_site_returns_with_a_list_of_the_others() {
     let mut sites = TwoSites::start(3, 3, &[]).await;
     let (at_a, at_b) = (sites.oarlock("a"), sites.oarlock("b"));
+    // If the third member knew more than the two that fail over, it would be stranded.
+    sites.members("b")[2].kill();
     at_a.text(&["put", "/covered", "1", "--covered"]);
     sites.kill("b");
     at_a.text(&["put", "/lost", "2"]);

@@ -134,7 +134,9 @@ async fn a_wrong_leader_and_a_healthy_member_refuse_clients_until_the_third_deci
     for arguments in [&["get", KEY][..], &["get", KEY, "--serializable"], &["put", "/other", "2"]] {
         // On a busy machine, the last attempt of a call may get no answer in time.
         let mut results = (0..5).map(|_| oarlock.run(&[&["--timeout", "3s"], arguments].concat()));
-        let refusal = results.find(|result| result.code != 7).expect("an answer");
+        let refusal = results
+            .find(|result| result.code != 7 && !result.err.contains("no answer in time"))
+            .expect("an answer");
         assert!(refusal.code == 6 && refusal.err.contains("differs from another member"), "{refusal:?}");
     }
     cluster.members[2].start();
