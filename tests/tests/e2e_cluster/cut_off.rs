@@ -33,6 +33,11 @@ async fn a_member_without_a_leader_ends_its_watches() {
 async fn a_member_that_starts_without_a_majority_says_why_it_waits() {
     let mut cluster = Cluster::start(3, &[]).await;
     cluster.wait_risen(PATIENCE).await;
+    // Only with a later entry does the log record that the release level has risen, and with it the comparisons.
+    let oarlock = Oarlock::new(&cluster.endpoints()[..1]);
+    for arguments in [&["put", "/k", "1"][..], &["get", "/k"], &["put", "/k", "2"], &["get", "/k"]] {
+        oarlock.retry(arguments).await;
+    }
     assert!(cluster.members[0].stop(PATIENCE).await, "it stops when asked to");
     cluster.members[1..].iter_mut().for_each(|member| member.kill());
     cluster.members[0].start();
