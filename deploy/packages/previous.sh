@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Prints the folder with the previous release's packages, which are built once from the history. `make year` runs this
-# script. Their `oarlock` lacks the commands that contain a server, which halves the time of the build.
+# script. Their `oarlock` lacks the commands that contain a server, so that no second server is compiled for it.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 commit=$(sed -n 's/^commit=//p' deploy/previous.sh)

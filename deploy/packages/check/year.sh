@@ -123,7 +123,8 @@ wait_until $((SECONDS + HALF)) sample_usage
 equal "the members' processes" "$(processes)" "$before"
 clients_are_undisturbed
 ok "no client has lost its lead, one of $(wc -l <n8/root/home/app/runs) runs, or one of $(wc -l <requests) requests"
-equal "the alerts of an outage" "$(alerts_so_far broken)" ""
+succeeds alerts_so_far broken
+equal "the alerts of an outage" "$printed" ""
 ok "no alert has reported an outage; these have warned: $(alerts_so_far at-risk)"
 periods_have_passed
 usage_is_flat
