@@ -7,11 +7,16 @@
 #
 # Also installs the programs that zookeeper/programs moves from ZooKeeper to Oarlock: solr, kafka, hbase, clickhouse and
 # patroni. For each it prints a folder: SOLR=... Solr needs micromamba, and ClickHouse needs Debian 12.
+#
+# etcd-3.4, etcd-3.5 and etcd-3.6 install that version with its tools, and print their folder: ETCD_3_4=...
+# Version 3.4 is the package of Debian 12.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 etcd=${ETCD:-$HOME/.cache/oarlock/conformance/3.6/etcd}
 jars=${ZOOKEEPER_JARS:-$HOME/.cache/oarlock/bench/curator/lib}
-programs=${OARLOCK_CONFORMANCE_CACHE:-$HOME/.cache/oarlock/conformance}/programs
+cache=${OARLOCK_CONFORMANCE_CACHE:-$HOME/.cache/oarlock/conformance}
+programs=$cache/programs
+PATH=${OARLOCK_SERVERS:-$HOME/.cache/oarlock/servers}/go-1.26/bin:$PATH
 
 need() {
   command -v "$1" >/dev/null && return
@@ -44,6 +49,30 @@ install_patroni() { # folder, version
   "$1/bin/pip" install -q --target "$1/packages" "patroni[zookeeper,psycopg3]==$2" kazoo==2.11.0
 }
 
+# The packages are only unpacked, because installing them would add a service.
+install_debian_etcd() { # folder, version
+  mkdir "$1"
+  (cd "$1" && apt-get download -qq "etcd-server=$2*" "etcd-client=$2*") ||
+    { echo "peers.sh: etcd $2 needs the packages of Debian 12, and apt-get update" >&2; exit 1; }
+  for package in "$1"/*.deb; do dpkg --extract "$package" "$1"; done
+  ln -s usr/bin/etcd usr/bin/etcdctl "$1"
+}
+
+# Builds each program once, and prints their folder. The lock makes a second caller wait for the first one's build.
+build_etcd() { # version, Go package...
+  local version=$1 package name
+  shift
+  mkdir -p "$cache/$version"
+  for package in "$@"; do
+    name=$(basename "${package%/v3}")
+    [ ! -x "$cache/$version/$name" ] || continue
+    need go golang-go
+    GOTOOLCHAIN=local flock "$cache/$version" \
+      go build -C "tests/conformance/etcd/$version" -buildvcs=false -o "$cache/$version/$name" "$package" >&2
+  done
+  printf 'ETCD_%s=%q ' "${version/./_}" "$cache/$version"
+}
+
 # Installs a program once, and prints its folder. An interrupted installation begins again.
 program() { # name, version, function that installs it
   local folder=$programs/$1-$2
@@ -56,7 +85,7 @@ program() { # name, version, function that installs it
   printf '%s=%q ' "${1^^}" "$folder"
 }
 
-for server in "${@:?etcd, zookeeper, solr, kafka, hbase, clickhouse or patroni}"; do
+for server in "${@:?etcd, etcd-3.4, etcd-3.5, etcd-3.6, zookeeper, solr, kafka, hbase, clickhouse or patroni}"; do
   case $server in
     etcd)
       if [ ! -x "$etcd" ]; then
@@ -65,6 +94,9 @@ for server in "${@:?etcd, zookeeper, solr, kafka, hbase, clickhouse or patroni}"
         (cd tests/conformance/etcd/3.6 && GOTOOLCHAIN=local go build -buildvcs=false -o "$etcd" ./etcd) >&2
       fi
       printf 'ETCD=%q ' "$etcd" ;;
+    etcd-3.4) program etcd_3_4 3.4.23 install_debian_etcd ;;
+    etcd-3.5) build_etcd 3.5 ./etcd ./etcdctl ;;
+    etcd-3.6) build_etcd 3.6 ./etcd ./etcdctl go.etcd.io/etcd/etcdutl/v3 ;;
     zookeeper)
       need java openjdk-17-jre-headless
       # An interrupted download leaves a directory with only some of the jars.
@@ -82,7 +114,7 @@ for server in "${@:?etcd, zookeeper, solr, kafka, hbase, clickhouse or patroni}"
         { echo "peers.sh: PostgreSQL is missing: apt-get install postgresql" >&2; exit 1; }
       program patroni 4.1.5 install_patroni ;;
     *)
-      echo "peers.sh: $server is none of etcd, zookeeper, solr, kafka, hbase, clickhouse, patroni" >&2
+      echo "peers.sh: $server is none of etcd, etcd-3.4, etcd-3.5, etcd-3.6, zookeeper, solr, kafka, hbase, clickhouse, patroni" >&2
       exit 2 ;;
   esac
 done
