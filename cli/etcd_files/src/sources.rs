@@ -121,7 +121,8 @@ fn newest_complete(
     let members: BTreeSet<u64> = logs.iter().map(|(_, log)| log.owner.member_id).collect();
     if members.len() < database.member_count {
         report(OpenEvent::Warning(&format!(
-            "you named the data of {} of {} members. Another member may have later writes, so name all data directories",
+            "you named the data of {} of {} members. Another member may have later writes, so name all data \
+             directories. If etcd 3.4 was restored from a snapshot, the count includes its former members",
             members.len(),
             database.member_count
         )));

@@ -2,7 +2,9 @@
 
 use super::{assert_refused, open};
 use crate::fuzzing::{self, SMALL_PAGE_BYTES, put, read_database, sample_contents, sample_rows, snapshot};
-use crate::{EtcdContents, EtcdDatabase, EtcdRow, EtcdSnapshotWriter, RowChange, SourceKind};
+use crate::{
+    EtcdContents, EtcdDatabase, EtcdLease, EtcdPermission, EtcdRow, EtcdSnapshotWriter, RowChange, SourceKind,
+};
 use flate2::{Compression, write::GzEncoder};
 use oarlock_types::Revision;
 use rand::rngs::StdRng;
@@ -215,5 +217,54 @@ fn damaged_files_cause_no_panic() {
             }
             fuzzing::check(&input);
         }
+    }
+}
+
+#[test]
+fn snapshots_of_real_servers_have_the_history_that_was_written() {
+    let snapshots: [(&[u8], u64); 3] = [
+        (include_bytes!("../../testdata/3.4.db.gz"), 0),
+        (include_bytes!("../../testdata/3.5.db.gz"), 1_000_000),
+        (include_bytes!("../../testdata/3.6.db.gz"), 1_000_000),
+    ];
+    let describe = |row: &EtcdRow| {
+        let change = match &row.change {
+            RowChange::Put(put) => format!(
+                "{}={} v{} lease {}",
+                put.key.escape_ascii(),
+                put.value.escape_ascii(),
+                put.version,
+                put.owner
+            ),
+            RowChange::Delete(key) => format!("delete {}", key.escape_ascii()),
+        };
+        format!("{}.{} {change}", row.revision.get() % 1_000_000, row.sub)
+    };
+    let history = [
+        "2.0 /app/old=kept v1 lease 0",
+        "4.0 /app/config=2 v2 lease 0",
+        "5.0 /app/config=3 v3 lease 0",
+        "6.0 /app/leased=alive v1 lease 7",
+        "7.0 zz=first v1 lease 0",
+        "8.0 delete zz",
+        "8.1 zz=second v1 lease 0",
+        "9.0 /app/gone=soon v1 lease 0",
+        "10.0 delete /app/gone",
+    ];
+
+    for (file, bump) in snapshots {
+        let (database, warnings) = open_bytes(file).unwrap();
+        assert_eq!((database.kind(), database.is_frozen(), &*warnings), (SourceKind::Snapshot, false, ""));
+        assert_eq!(all_rows(&database).iter().map(describe).collect::<Vec<_>>(), history);
+
+        let contents = database.contents();
+        assert_eq!((contents.compacted, contents.revision), (Revision(bump + 4), Revision(bump + 10)));
+        assert_eq!(contents.leases, [EtcdLease { id: 7, ttl_seconds: 3600 }]);
+        assert!(contents.auth_enabled);
+        assert!(contents.users.iter().map(|user| &user.name).eq(["app", "root"]));
+        assert!(contents.users[0].password_hash.starts_with(b"$2a$04$"));
+        assert_eq!(contents.users[0].roles, ["app"]);
+        let permission = EtcdPermission { access: 2, key: "/app/".into(), range_end: "/app0".into() };
+        assert_eq!(contents.roles[0].permissions, [permission]);
     }
 }
