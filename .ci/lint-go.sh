@@ -22,6 +22,10 @@ for manifest in $(git ls-files --cached --others --exclude-standard "${manifests
   (cd "$module" && "$staticcheck" ./...) || failed=1
 done
 
+# This module depends on etcd's server, so go vet and staticcheck would first compile for minutes.
+unformatted=$(gofmt -l tests/conformance/robustness)
+[ -z "$unformatted" ] || { echo "needs gofmt: $unformatted"; failed=1; }
+
 generated=$(mktemp -d)
 trap 'rm -rf "$generated"' EXIT
 client/go/oarlockpb/generate.sh "$generated"

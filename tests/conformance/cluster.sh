@@ -3,9 +3,12 @@
 #
 #   cluster.sh start etcd|oarlock|zookeeper DIR [flag...]   start a new cluster with its data below DIR
 #   cluster.sh stop DIR                           stop all nodes by their process ids
-#   cluster.sh kill DIR N | restart DIR N         SIGKILL node N (from 1), start it again
+#   cluster.sh kill DIR N... | restart DIR N      SIGKILL these nodes (from 1) at once, start one again
 #   cluster.sh term DIR N                         SIGTERM node N, and wait until it has exited
 #   cluster.sh restart-all DIR                    start all nodes that do not run
+#   cluster.sh pause DIR N...                     SIGSTOP these nodes
+#   cluster.sh recover DIR                        undo every kill, term and pause; fails if a node has exited by itself
+#   cluster.sh reset DIR                          delete all data and logs, and start again at the same addresses
 #   cluster.sh endpoints DIR | pids DIR           client URLs or process ids, joined by commas
 #   cluster.sh leader DIR                         the number of the node that leads
 #
@@ -16,7 +19,7 @@
 # identifies their user, unless the flags contain --client-cert-auth=false.
 set -euo pipefail
 
-action=${1:?start, stop, kill, term, restart, restart-all, endpoints, pids or leader}
+action=${1:?start, stop, kill, term, restart, restart-all, pause, recover, reset, endpoints, pids or leader}
 shift
 
 client_port() { echo $((base + 3 * $1)); }
@@ -143,11 +146,24 @@ leader() {
   return 1
 }
 
+signal_nodes() { # SIGNAL N...
+  local n
+  for n in "${@:2}"; do ! running "$n" || kill "-$1" "$(cat "$dir/n$n.pid")" 2>/dev/null || true; done
+}
+
+# Signals all nodes before it waits for the first, so that none outlives the others.
+kill_nodes() { # N...
+  local n
+  signal_nodes KILL "$@"
+  for n in "$@"; do stop_node "$n" KILL; done
+}
+
 stop_node() { # N SIGNAL
   running "$1" || { rm -f "$dir/n$1.pid"; return 0; }
   local pid
   pid=$(cat "$dir/n$1.pid")
   kill "-$2" "$pid" 2>/dev/null || true
+  kill -CONT "$pid" 2>/dev/null || true # a paused node handles no SIGTERM
   for _ in $(seq 100); do kill -0 "$pid" 2>/dev/null || break; sleep 0.1; done
   kill -9 "$pid" 2>/dev/null || true
   rm -f "$dir/n$1.pid"
@@ -173,12 +189,25 @@ case $action in
     wait_ready $nodes || { for n in $nodes; do stop_node "$n" KILL; done; exit 1; }
     ;;
   stop) load "$@"; for n in $nodes; do stop_node "$n" TERM; done ;;
-  kill) load "$@"; stop_node "${2:?number of the node}" KILL ;;
+  kill) load "$@"; kill_nodes "${2:?number of the node}" "${@:3}" ;;
   term) load "$@"; stop_node "${2:?number of the node}" TERM ;;
   restart) load "$@"; start_node "${2:?number of the node}"; wait_ready "$2" ;;
   restart-all)
     load "$@"
     for n in $nodes; do running "$n" || start_node "$n"; done
+    wait_ready $nodes ;;
+  pause) load "$@"; signal_nodes STOP "${2:?number of the node}" "${@:3}" ;;
+  recover)
+    load "$@"
+    signal_nodes CONT $nodes
+    # A node that has exited by itself still has its file with the process id.
+    for n in $nodes; do [ -f "$dir/n$n.pid" ] || start_node "$n"; done
+    wait_ready $nodes ;;
+  reset)
+    load "$@"
+    kill_nodes $nodes
+    for n in $nodes; do rm -rf "$dir/n$n" "$dir/n$n.log"; done
+    for n in $nodes; do start_node "$n"; done
     wait_ready $nodes ;;
   endpoints) load "$@"; join_by_comma $(for n in $nodes; do client_url "$n"; done) ;;
   pids) load "$@"; join_by_comma $(cat "$dir"/n?.pid) ;;

@@ -5,12 +5,12 @@
 #   run.sh [--prepare] [--quick] [--only-oarlock] [--tls | --login password | --login certificate] BIN_DIR [suite...]
 #
 # BIN_DIR contains oarlockd and the checks of the suite rust, which are built if they are missing. Suites:
-# transcript-3.4 transcript-3.5 transcript-3.6 transcript-3.7 go go-3.7 kubernetes rust python node jetcd
-# examples watch-load restarts; by default all but the two of 3.7. --quick runs the Rust client's checks, and compares etcdctl with the stored
-# record of real etcd. The programs for a suite are downloaded and built below ~/.cache/oarlock/conformance; --prepare
-# does only that. With --tls, all connections use TLS, and clients must present a certificate. With --login,
+# transcript-3.4 transcript-3.5 transcript-3.6 transcript-3.7 go go-3.7 kubernetes rust python node jetcd examples watch-load
+# restarts robustness; by default all but the two of 3.7. --quick runs the Rust client's checks, and compares etcdctl with
+# the stored record of real etcd. The programs for a suite are downloaded and built below ~/.cache/oarlock/conformance;
+# --prepare does only that. With --tls, all connections use TLS, and clients must present a certificate. With --login,
 # authentication is also enabled from the beginning, and the suites log in as root by a password or by that certificate;
-# checks that enable authentication are left out.
+# checks that enable authentication are left out. OARLOCK_ROBUSTNESS_SEEDS has the seeds of robustness, separated by spaces.
 #
 # Fails if a check fails on Oarlock but not on etcd, or if a client exits before all of its checks have run. Suites that
 # cannot be prepared are skipped. With OARLOCK_REQUIRE=all, as in CI, a skipped suite is a failure, too.
@@ -38,13 +38,14 @@ OARLOCKD=$bin/oarlockd
 shift
 suites=("$@")
 if [ ${#suites[@]} -eq 0 ]; then
-  suites=(transcript-3.{4,5,6} go kubernetes rust python node jetcd examples watch-load restarts)
+  suites=(transcript-3.{4,5,6} go kubernetes rust python node jetcd examples watch-load restarts robustness)
   [ -z "$quick" ] || suites=(rust transcript-3.6)
 fi
 # deploy/setup.sh installs Go there if the machine has no Go, or an old version.
 PATH=${OARLOCK_SERVERS:-$HOME/.cache/oarlock/servers}/go-1.26/bin:$PATH
 results=$cache/results
 [ "$way" = clear ] || results+=-$way
+read -ra seeds <<<"${OARLOCK_ROBUSTNESS_SEEDS:-$(date +%s)}"
 scratch=$(mktemp -d)
 mkdir -p "$results"
 export OARLOCKD ETCD TRANSCRIPT=$cache/transcript GOTOOLCHAIN=local GOFLAGS=-buildvcs=false
@@ -75,7 +76,7 @@ log_in() { # endpoints
 # Prints the names of the programs that a suite needs.
 tools() { # suite
   case $1 in
-    transcript-* | go | go-3.7 | kubernetes | watch-load | restarts) echo go ;;
+    transcript-* | go | go-3.7 | kubernetes | watch-load | restarts | robustness) echo go ;;
     rust) echo cargo ;;
     python) echo python3 ;;
     node) echo node npm ;;
@@ -98,6 +99,7 @@ unfit() { # suite
   case $way-$1 in
     clear-*) ;;
     *-examples) echo "the programs of the manual speak clear text" ;;
+    *-robustness) echo "the clients of etcd's validator speak clear text" ;;
     password-transcript-* | certificate-transcript-*)
       [ ${#servers[@]} -eq 2 ] || echo "there is no kept record of etcd with a login; leave out --only-oarlock" ;;
   esac
@@ -117,6 +119,7 @@ prepare() { # suite
     go-3.7) (cd "$here/go" && go build -modfile client-3.7.mod -o "$cache/suite-3.7" ./suite) ;;
     watch-load) go_build "$here/go" watchload "$cache/watchload" ;;
     restarts) go_build "$here/go" restarts "$cache/restarts" ;;
+    robustness) go -C "$here/robustness" vet . && go_build "$here/robustness" . "$cache/robustness" ;;
     kubernetes) "$here/kubernetes/build.sh" "$cache" ;;
     rust)
       # The client's TLS support is not a part of the libraries that the workspace shares.
@@ -156,6 +159,7 @@ run_suite() { # suite, server, directory of the running cluster
     go-3.7) "$cache/suite-3.7" -endpoints "$endpoints" ;;
     watch-load) "$cache/watchload" -cluster "$3" -control "$here/cluster.sh" ;;
     restarts) "$cache/restarts" -cluster "$3" -control "$here/cluster.sh" ;;
+    robustness) "$cache/robustness" -cluster "$3" -control "$here/cluster.sh" -reports "$results/$1-$2" "${seeds[@]}" ;;
     kubernetes)
       ENDPOINTS=$endpoints "$cache/kubernetes.test" -test.v -test.parallel 1 -test.timeout 15m >"$results/$1-$2.out"
       [ $? -le 1 ] || return 2 # Go's test programs exit with 2 after a panic or a timeout
@@ -180,10 +184,11 @@ reference() { # suite
   if [ "${#servers[@]}" -eq 2 ]; then echo "$results/$1-etcd.record"; else echo "$here/transcripts/etcd-${1#transcript-}.record"; fi
 }
 
-# Prints the checks that fail on Oarlock, without those that have just failed on etcd, too.
+# Prints the checks that fail on Oarlock, without those that have just failed on etcd, too. In the suite robustness, each
+# server has a history of its own, so a failure on etcd excuses nothing.
 broken() { # suite
   failed() { [ ! -f "$1" ] || sed -nE 's/^FAIL ([^:]*).*/\1/p' "$1" | sort; }
-  if [ "${#servers[@]}" -eq 2 ]; then
+  if [ "${#servers[@]}" -eq 2 ] && [ "$1" != robustness ]; then
     comm -23 <(failed "$results/$1-oarlock.log") <(failed "$results/$1-etcd.log")
   else
     failed "$results/$1-oarlock.log"
@@ -214,6 +219,8 @@ skip() { # suite, reason
 flags() { # suite, server
   [ "$2" != etcd ] || echo "--logger=zap --log-level=error"
   [ "$1" != kubernetes ] || echo "--watch-progress-notify-interval=1s"
+  # Its watches last half a second, and a member that was away is to need a snapshot.
+  [ "$1" != robustness ] || echo "--watch-progress-notify-interval=100ms --snapshot-count=100"
   case $way in
     tls) echo "--client-cert-auth=false --trusted-ca-file=$CERTIFICATES/ca.crt" ;;
     password) echo "--client-cert-auth=false" ;;
