@@ -8,7 +8,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let public =
         ["types", "kv", "session", "watch", "cluster", "auth", "lock", "pool", "archive", "site", "doctor"]
             .map(|name| format!("oarlock/v1/{name}.proto"));
-    let internal = ["log", "peer"].map(|name| format!("oarlock/internal/{name}.proto"));
+    let internal = ["log", "peer", "migration"].map(|name| format!("oarlock/internal/{name}.proto"));
     let etcd = [
         "header",
         "mvccpb",

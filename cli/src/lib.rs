@@ -16,6 +16,7 @@ mod child;
 mod client_log;
 mod commands;
 mod confirm;
+mod connection_flags;
 mod error;
 mod grant_advice;
 mod guard;
@@ -150,6 +151,7 @@ async fn run(arguments: Arguments) -> Result<ExitCode, CommandError> {
         Verb::Compact(compact) => cluster::compact(&common, compact).await,
         Verb::Snapshot(verb) => snapshot::run(&common, verb).await,
         Verb::Archive(verb) => commands::archive::run(&common, verb).await,
+        Verb::Etcd(verb) => commands::etcd::run(&common, verb).await,
         Verb::Zookeeper(verb) => commands::zookeeper::run(&common, verb).await,
         Verb::Bench(bench) => {
             let caller =

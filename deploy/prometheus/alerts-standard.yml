@@ -146,6 +146,14 @@ groups:
           description: Run `oarlock doctor` for the cause and the remedy.
           runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#transaction-damaged
 
+      - alert: OarlockMoveUnfinished
+        expr: oarlock_standard:findings{code="move-unfinished"} > 0
+        labels: {severity: warning, finding: move-unfinished}
+        annotations:
+          summary: "Oarlock {{ with $labels.cluster }}{{ . }}/{{ end }}{{ or $labels.namespace $labels.job }}{{ with $labels.cluster_id }} ({{ . }}){{ end }}: The cluster takes no writes during a move from or to etcd"
+          description: Run `oarlock doctor` for the cause and the remedy.
+          runbook_url: file:///usr/share/doc/oarlock/docs/findings.md#move-unfinished
+
       - alert: OarlockMajorityAtRisk
         expr: oarlock_standard:findings{code="majority-at-risk"} > 0
         labels: {severity: warning, finding: majority-at-risk}

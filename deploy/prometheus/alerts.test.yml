@@ -303,6 +303,17 @@ tests:
       - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="member-missing", severity="at-risk"}', value: 1}]}
       - *silent
 
+  - name: move-unfinished
+    interval: 1m
+    input_series:
+      - *n1
+      - *n2
+      - {series: 'oarlock_findings{instance="n1", code="move-unfinished"}', values: 0 0 0 1 0}
+      - {series: 'oarlock_findings{instance="n2", code="move-unfinished"}', values: 0 0 0 1 0}
+    promql_expr_test:
+      - {eval_time: 3m, expr: *firing, exp_samples: [{labels: '{alertname="move-unfinished", severity="at-risk"}', value: 1}]}
+      - *silent
+
   - name: files-low
     interval: 1m
     input_series:

@@ -136,6 +136,13 @@ groups:
           summary: A transaction did not end as decided in one of its databases
           manual: docs/findings.md#transaction-damaged
 
+      - alert: move-unfinished
+        expr: oarlock:findings{code="move-unfinished"} > 0
+        labels: {severity: at-risk}
+        annotations:
+          summary: The cluster takes no writes during a move from or to etcd
+          manual: docs/findings.md#move-unfinished
+
       - alert: majority-at-risk
         expr: oarlock:findings{code="majority-at-risk"} > 0
         labels: {severity: at-risk}

@@ -53,6 +53,10 @@ pub mod internal {
     pub mod log {
         tonic::include_proto!("oarlock.internal.log");
     }
+    /// The calls of `oarlock etcd`.
+    pub mod migration {
+        tonic::include_proto!("oarlock.internal.migration");
+    }
     /// The messages between members.
     pub mod peer {
         tonic::include_proto!("oarlock.internal.peer");
@@ -71,3 +75,6 @@ pub const TOKEN_LIFETIME_HEADER: &str = "oarlock-token-lifetime-ms";
 
 /// Metadata with the cluster that a client expects; see [`v1::IdentifyResponse`].
 pub const EXPECTED_CLUSTER_HEADER: &str = "oarlock-cluster";
+
+/// Metadata with which `oarlock etcd` reads the stale data of a cluster that follows etcd.
+pub const ETCD_MOVE_HEADER: &str = "oarlock-etcd-move";

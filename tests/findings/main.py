@@ -78,6 +78,12 @@ def unfinished_members(stage: Any) -> None:
     scenarios.check(stage, "member-missing", invite, uninvite)
 
 
+def unfinished_move(stage: Any) -> None:
+    stage.start(3)
+    freeze = functools.partial(stage.oarlock, "etcd", "freeze", "--oarlock")
+    scenarios.check(stage, "move-unfinished", freeze, lambda: freeze("--undo"))
+
+
 def client_certificates(stage: Any) -> None:
     members = stage.prepare(3)
     certs = stage.folder / "certs"
@@ -114,6 +120,7 @@ def client_certificates(stage: Any) -> None:
 
 scenarios.causes("change-unfinished", "member-missing")(unfinished_members)
 scenarios.causes("client-certificate-ends", "trust-differs")(client_certificates)
+scenarios.causes("move-unfinished")(unfinished_move)
 scenarios.causes("memory-unequal")(memory_unequal)
 scenarios.causes("memory-low")(memory_low)
 scenarios.causes("force-flag-set")(force_flag)

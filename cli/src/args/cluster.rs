@@ -215,6 +215,10 @@ pub struct RestoreArgs {
     /// `new` for a rehearsal or a staging copy; or production's lineage, for a backup that is older than that.
     #[arg(long, value_name = "new|ID")]
     pub lineage: Option<String>,
+    /// For the file of `oarlock etcd import` or `follow`: go on with etcd's revisions and history. Only one cluster may
+    /// ever serve clients with that file.
+    #[arg(long = "continue", conflicts_with_all = ["at", "revision", "above", "pause"])]
+    pub continues: bool,
     /// The data directory to fill; must be empty, or not exist.
     #[arg(long, value_name = "DIR")]
     pub data_dir: PathBuf,

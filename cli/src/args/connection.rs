@@ -86,6 +86,7 @@ impl Verb {
                 | Self::Dev(_)
                 | Self::Completions { .. }
                 | Self::Version
+                | Self::Etcd(super::EtcdVerb::Import { .. } | super::EtcdVerb::Export { .. })
                 | Self::History(super::HistoryArgs { archive: Some(_), .. })
                 | Self::Snapshot(
                     SnapshotVerb::Check { .. } | SnapshotVerb::Restore(_) | SnapshotVerb::Salvage(_)

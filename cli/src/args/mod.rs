@@ -9,6 +9,7 @@ mod check_tls;
 mod cluster;
 mod connection;
 mod doctor;
+mod etcd;
 mod examples;
 mod help;
 mod hints;
@@ -55,6 +56,9 @@ pub use cluster::{
 };
 pub use connection::{ChildVariable, SettingsFileArgs};
 pub use doctor::DoctorArgs;
+pub use etcd::EtcdVerb;
+#[cfg(feature = "server")]
+pub use etcd::{EtcdServerArgs, EtcdSwitchArgs};
 pub use examples::EXAMPLES;
 pub use journal::JournalVerb;
 #[cfg(feature = "atomic")]
@@ -353,6 +357,9 @@ pub enum Verb {
     /// Archive every change continuously, for point-in-time recovery.
     #[command(subcommand)]
     Archive(ArchiveVerb),
+    /// Move the data of etcd to Oarlock, also while it runs, and back.
+    #[command(subcommand)]
+    Etcd(EtcdVerb),
     /// Import the data of a ZooKeeper ensemble, and verify the result.
     #[command(subcommand)]
     Zookeeper(ZooKeeperVerb),

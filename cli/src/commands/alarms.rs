@@ -13,15 +13,16 @@ const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 /// A reason why a member that runs refuses writes.
 #[derive(Clone, Copy)]
 pub struct MemberAlarm {
-    /// The name that etcd has for it.
+    /// The name in `/health`.
     pub name: &'static str,
     /// The state of the member, for a sentence.
     pub condition: &'static str,
 }
 
-const ALARMS: [MemberAlarm; 2] = [
+const ALARMS: [MemberAlarm; 3] = [
+    MemberAlarm { name: "FOLLOWS_ETCD", condition: "follows etcd" },
     MemberAlarm { name: "NOSPACE", condition: "is out of space" },
-    MemberAlarm { name: "CORRUPT", condition: "has an alarm for damaged data" },
+    MemberAlarm { name: "CORRUPT", condition: "is frozen, or has an alarm for damaged data" },
 ];
 
 /// Returns the alarm of the member at `endpoint`; `None` if it has none, or does not say.

@@ -45,6 +45,17 @@ pub mod archive {
     }
 }
 
+/// Replaces the move from etcd.
+#[cfg(not(feature = "server"))]
+pub mod etcd {
+    use crate::args::{CommonArgs, EtcdVerb};
+
+    /// Reports the missing feature.
+    pub async fn run(_common: &CommonArgs, _verb: EtcdVerb) -> crate::error::ExitResult {
+        Err(super::no_server("etcd"))
+    }
+}
+
 /// Replaces the move from ZooKeeper.
 #[cfg(not(feature = "server"))]
 pub mod zookeeper {

@@ -19,6 +19,8 @@ pub mod dev;
 pub mod doctor;
 pub mod elect;
 pub mod ephemeral;
+#[cfg(feature = "server")]
+pub mod etcd;
 mod etcd_holders;
 pub mod history;
 mod invite;
@@ -49,6 +51,8 @@ pub mod quota;
 pub mod render;
 pub mod restore;
 pub mod runbook;
+#[cfg(feature = "server")]
+mod scratch_state;
 pub mod service;
 pub mod session;
 pub mod shim;
@@ -67,6 +71,6 @@ pub mod zookeeper;
 #[cfg(not(feature = "server"))]
 use missing_features::archived_keys;
 #[cfg(not(feature = "server"))]
-pub use missing_features::{archive, dev, overrule, snapshot_files, zookeeper};
+pub use missing_features::{archive, dev, etcd, overrule, snapshot_files, zookeeper};
 #[cfg(not(feature = "atomic"))]
 pub use missing_features::{atomic, journal, outbox};

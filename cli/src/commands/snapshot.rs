@@ -81,9 +81,7 @@ pub async fn run(common: &CommonArgs, verb: SnapshotVerb) -> Result<ExitCode, Co
 
 /// Saves a snapshot, unless interrupted.
 async fn save(common: &CommonArgs, file: &Path) -> Result<(), CommandError> {
-    if file.symlink_metadata().is_ok() {
-        return Err(exists(file));
-    }
+    check_new_file(file)?;
     let stop = StopSignal::listen_without_exit()?;
 
     // A member may fail in the middle, for example at a damaged table.
@@ -209,7 +207,7 @@ async fn later_timeline(client: &Client, revision: u64) -> Option<u64> {
 }
 
 /// Returns the endpoints to try. A backup of another cluster must not pass for one of this.
-async fn own_endpoints(common: &CommonArgs) -> Result<Vec<String>, CommandError> {
+pub(super) async fn own_endpoints(common: &CommonArgs) -> Result<Vec<String>, CommandError> {
     Ok(common.builder()?.connect_lazy(common.endpoints.clone())?.own_endpoints().await?)
 }
 
@@ -228,6 +226,14 @@ async fn current_member(
         }
     }
     Ok(None)
+}
+
+/// Checks that a file is new and can be written, before the long work that makes it.
+pub(super) fn check_new_file(file: &Path) -> Result<(), CommandError> {
+    if file.symlink_metadata().is_ok() {
+        return Err(exists(file));
+    }
+    UnfinishedSnapshot::beside(file).map(drop)
 }
 
 pub(super) fn exists(file: &Path) -> CommandError {

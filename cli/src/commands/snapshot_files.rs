@@ -36,12 +36,29 @@ pub fn check(common: &CommonArgs, file: &Path) -> Result<(), CommandError> {
 /// Creates a data directory from a snapshot file or an archive.
 pub fn restore(common: &CommonArgs, args: RestoreArgs) -> Result<(), CommandError> {
     let RestoreArgs {
-        file, at, revision, above, data_dir, name, initial_cluster, initial_cluster_token, ..
+        file,
+        at,
+        revision,
+        above,
+        data_dir,
+        name,
+        initial_cluster,
+        initial_cluster_token,
+        continues,
+        ..
     } = args;
     let pause_ms = args.pause.map(|pause| u64::try_from(pause.as_millis()).unwrap_or(u64::MAX));
     let lineage = lineage_choice(args.lineage.as_deref())?;
-    let plan =
-        RestoreOptions { data_dir, name, initial_cluster, initial_cluster_token, above, pause_ms, lineage };
+    let plan = RestoreOptions {
+        data_dir,
+        name,
+        initial_cluster,
+        initial_cluster_token,
+        above,
+        pause_ms,
+        lineage,
+        continues,
+    };
     if let Some(urls) = args.initial_advertise_peer_urls {
         check_peer_urls(&plan, &urls)?;
     }
@@ -71,7 +88,7 @@ pub fn restore(common: &CommonArgs, args: RestoreArgs) -> Result<(), CommandErro
             restored.dropped_keys
         );
     }
-    if !restored.is_dated {
+    if !restored.is_dated && !continues {
         warn_of_other_restores(&plan, Timeline::of(Revision(restored.revision)));
     }
     restored.notes.iter().for_each(|note| eprintln!("{note}"));
@@ -224,9 +241,11 @@ pub(super) fn unusable(file: &Path, error: RestoreError) -> CommandError {
         | NotAMember { .. }
         | Occupied(_)
         | RestoreError::TimelineTooHigh(_)
+        | RestoreError::NoImport
+        | RestoreError::MustContinue
         | RestoreError::NoTimelines => CommandError::Usage(error.to_string()),
         Snapshot(StreamError::Foreign { .. }) => CommandError::Local(format!(
-            "{}: {error}. A snapshot of etcd cannot be restored; docs/from-etcd.md (installed in /usr/share/doc/oarlock) shows how to copy its keys",
+            "{}: {error}. Convert a snapshot of etcd with `oarlock etcd import`; see docs/from-etcd.md (installed in /usr/share/doc/oarlock)",
             file.display()
         )),
         Snapshot(_) | State(_) | Contradiction(_) => {

@@ -85,6 +85,7 @@ codes! {
     DiskFull = "disk-full", Broken, "Writes are refused because {member} is out of space";
     DamagedData = "damaged-data", Broken, "The data of {member} is damaged";
     TransactionDamaged = "transaction-damaged", Broken, "A transaction did not end as decided in one of its databases";
+    MoveUnfinished = "move-unfinished", AtRisk, "The cluster takes no writes during a move from or to etcd";
     MajorityAtRisk = "majority-at-risk", AtRisk, "The next failure stops the cluster";
     MemberSilent = "member-silent", AtRisk, "Member {member} does not answer";
     MemberUnstable = "member-unstable", AtRisk, "Member {member} keeps failing";

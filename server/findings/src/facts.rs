@@ -29,6 +29,10 @@ pub struct ClusterFacts {
     pub space_alarms: Vec<u64>,
     /// Members with the alarm for damaged data; zero for no particular member.
     pub damage_alarms: Vec<u64>,
+    /// True if `oarlock etcd freeze` has stopped all changes.
+    pub is_frozen: bool,
+    /// True if the cluster refuses clients, because it follows etcd.
+    pub follows_etcd: bool,
     /// Sites that have members; empty if there is only one.
     pub sites: Vec<SiteFacts>,
     /// Members that a failover has removed, and that have not returned.

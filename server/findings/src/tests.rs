@@ -235,6 +235,8 @@ rules! {
         => ["change-unfinished clients of the old CA"];
     members_get_the_new_ca_later: 3, |c| { trust(c, &["b", "a"]); client(c, "n1").is_of_old_authority = true }
         => ["change-unfinished CA"];
+    the_cluster_follows_etcd: 3, |c| c.follows_etcd = true => ["move-unfinished cluster"];
+    the_cluster_is_frozen: 3, |c| c.is_frozen = true => ["move-unfinished cluster"];
     a_replacement_has_not_joined: 2, |c| c.invited = vec!["n3".into()] => ["member-missing cluster", "even-members cluster"];
     its_invitation_has_expired: 2, |c| set(c, "initial-cluster", &["a=x,b=y,c=z"])
         => ["member-missing cluster", "even-members cluster"];

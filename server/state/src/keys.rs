@@ -33,6 +33,8 @@
 //! | | `a`, member u64, kind byte | empty: this alarm is raised | yes |
 //! | | `t` | the last jumps of the wall time | yes |
 //! | | `g` | the release that operators are about to return to | yes |
+//! | | `e` | progress of the move from etcd | yes |
+//! | | `u` | empty: this is an import from etcd, which no cluster has used | yes |
 //! | | `n`, member u64 | member | yes |
 //! | | `j`, name | invitation of a member of this name | yes |
 //! | | `x`, member u64 | empty: this member was removed | yes |
@@ -163,6 +165,10 @@ pub const CONF_STATE: &[u8] = b"mf";
 pub const CLUSTER_ID: &[u8] = b"mi";
 /// Key of the site record.
 pub const SITES: &[u8] = b"ms";
+/// Key of the progress of the move from etcd.
+pub(crate) const ETCD_MOVE: &[u8] = b"me";
+/// Key of the mark in the file of an import from etcd.
+pub(crate) const UNUSED_IMPORT: &[u8] = b"mu";
 
 /// Full key of a client's key.
 pub fn kv(key: &[u8]) -> Bytes {

@@ -28,6 +28,7 @@ mod cluster;
 pub mod codec;
 pub mod digest;
 mod entry;
+pub mod etcd_move;
 mod history;
 pub mod keys;
 mod kv;
@@ -46,6 +47,8 @@ pub use cluster::sites::next_timeline;
 pub use entry::counters::LoadError;
 pub use kv::count_index::CountIndexOptions;
 pub use kv::removal_scan::RemovalScan;
-pub use machine::{AppliedEntry, DigestCheck, LineageChoice, Machine, RecoveryKind, RecoveryPlan};
+pub use machine::{
+    AppliedEntry, DigestCheck, ImportedState, LineageChoice, Machine, RecoveryKind, RecoveryPlan,
+};
 pub use planted_bugs::planted;
 pub use view::{ClearedSpan, MemoryView, Mutation, View};

@@ -1,5 +1,6 @@
 //! The ordered map of bytes that the machine reads, and the mutations that it returns.
 
+use crate::keys::Space;
 use bytes::Bytes;
 use oarlock_types::event::Event;
 use std::collections::BTreeMap;
@@ -22,6 +23,30 @@ pub trait View {
         reverse: bool,
         visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     );
+}
+
+/// Visits the records of a space in order, up to the first error.
+pub(crate) fn try_scan<E>(
+    view: &dyn View,
+    space: Space,
+    mut visit: impl FnMut(&[u8], &Bytes) -> Result<(), E>,
+) -> Result<(), E> {
+    let mut result = Ok(());
+    view.scan(&space.start(), &space.end(), false, &mut |key, value| {
+        result = visit(key, value);
+        if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    });
+    result
+}
+
+/// Returns the first key in `[from, to)`.
+pub(crate) fn first_key(view: &dyn View, from: &[u8], to: &[u8]) -> Option<Bytes> {
+    let mut first = None;
+    view.scan(from, to, false, &mut |key, _| {
+        first = Some(Bytes::copy_from_slice(key));
+        ControlFlow::Break(())
+    });
+    first
 }
 
 /// A span of clients' keys from which one transaction has removed all records. That transaction has an event for each

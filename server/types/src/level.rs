@@ -115,6 +115,10 @@ pub enum Gate {
     GuardedEphemerals,
     /// Outcomes that are remembered with a checksum of their request.
     RequestChecksums,
+    /// An alarm CORRUPT that also stops expiries, and the writes that were on their way.
+    Freeze,
+    /// States that follow a running etcd.
+    EtcdMove,
 }
 
 impl Gate {
@@ -145,7 +149,9 @@ impl Gate {
             | Self::AnchoredRecovery
             | Self::SortedReads
             | Self::GuardedEphemerals
-            | Self::RequestChecksums => ReleaseLevel(5),
+            | Self::RequestChecksums
+            | Self::Freeze
+            | Self::EtcdMove => ReleaseLevel(5),
         }
     }
 
@@ -177,6 +183,8 @@ impl Gate {
             Self::SortedReads => "a sorted read of a large range in a transaction",
             Self::GuardedEphemerals => "a permission for the znodes of a session without an owner",
             Self::RequestChecksums => "a warning of a reused idempotency key",
+            Self::Freeze => "an alarm that stops all changes",
+            Self::EtcdMove => "a move from etcd",
             Self::AnchoredRecovery => "a recovery that begins with a pause",
         }
     }

@@ -11,6 +11,7 @@
 pub mod audit;
 pub mod auth;
 pub mod command;
+pub mod etcd_move;
 pub mod event;
 pub mod ids;
 pub mod level;

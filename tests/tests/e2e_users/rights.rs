@@ -134,6 +134,8 @@ const CALLS: &[(&str, PermittedCallers, &str)] = &[
     ("oarlock.v1.Sites/Failover", Entitled, r#"{"site":"none"}"#),
     ("oarlock.v1.Sites/Return", Entitled, r#"{"site":"none"}"#),
     ("oarlock.v1.Sites/Forget", Entitled, r#"{"site":"none"}"#),
+    ("oarlock.internal.migration.Migration/Step", Entitled, r#"{"step":{"cancel":true}}"#),
+    ("oarlock.internal.migration.Migration/Progress", Users, "{}"),
     ("oarlock.v1.Maintenance/Status", Signed, "{}"),
     ("oarlock.v1.Maintenance/Compact", Entitled, r#"{"revision":1}"#),
     ("oarlock.v1.Maintenance/Snapshot", Entitled, "{}"),

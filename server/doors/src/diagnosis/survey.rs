@@ -12,7 +12,7 @@ use oarlock_node::request::MemberStatus;
 use oarlock_node::runtime::{FormerMemberCondition, MemberRuntime, SiteOperations};
 use oarlock_node::sites::{SiteProgress, SiteStatus};
 use oarlock_types::MemberId;
-use oarlock_types::command::{AlarmKind, ClusterMember};
+use oarlock_types::command::{Alarm, AlarmKind, ClusterMember};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,7 +61,11 @@ impl MemberSurvey {
         let mut members: Vec<ObservedMember> = status.members.iter().map(observe).collect();
         members.sort_by(|a, b| a.name.cmp(&b.name));
         let alarms = |kind| {
-            let raised = status.conditions.alarms.iter().filter(|alarm| alarm.kind == kind);
+            let raised = status
+                .conditions
+                .alarms
+                .iter()
+                .filter(|alarm| alarm.kind == kind && **alarm != Alarm::FREEZE);
             raised.map(|alarm| alarm.node.get()).collect()
         };
         let mut facts = ClusterFacts {
@@ -73,6 +77,8 @@ impl MemberSurvey {
             upgrade_blockers: status.upgrade.blockers.iter().map(ToString::to_string).collect(),
             space_alarms: alarms(AlarmKind::NoSpace),
             damage_alarms: alarms(AlarmKind::Corrupt),
+            is_frozen: status.conditions.alarms.contains(&Alarm::FREEZE),
+            follows_etcd: status.conditions.follows_etcd(),
             sites: site_facts(&sites),
             former_members: self.former_members(&sites),
             invited: self.handle.invited_names(now_ms()),

@@ -1,7 +1,7 @@
 //! etcd's `Auth` service: users, roles, permissions and logins.
 //!
-//! etcd's API has no form for a permission that is limited to one kind of resource. Such permissions are not listed,
-//! and granting and revoking leave them as they are.
+//! etcd's API has no form for a permission that is limited to one kind of resource. It lists, changes and revokes those
+//! for keys, as an import from etcd makes them, and leaves those for other kinds as they are.
 //!
 //! Only the hash of a password is written to the log, and it is computed here. A hash that a client sends is ignored.
 //! Permissions are checked where a request takes effect.
@@ -14,7 +14,9 @@ use oarlock_base::net::remote;
 use oarlock_node::request::{Consistency, MemberReply, MemberRequest, Refusal, WriteRequest};
 use oarlock_proto::etcd::authpb::{self, permission::Type};
 use oarlock_proto::etcd::etcdserverpb::{self as pb, ResponseHeader, auth_server::Auth};
-use oarlock_types::auth::{AuthOp, AuthQuery, AuthReply, AuthSecret, Password, Permission, Right};
+use oarlock_types::auth::{
+    AuthOp, AuthQuery, AuthReply, AuthSecret, Password, Permission, ResourceKind, Right,
+};
 use oarlock_types::command::{KeyRange, QueryReply};
 use oarlock_types::{Command, Query};
 use std::sync::Arc;
@@ -74,7 +76,7 @@ impl Auth for EtcdAuthService {
         &self,
         request: Request<pb::AuthEnableRequest>,
     ) -> EtcdAuthResult<pb::AuthEnableResponse> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         let header = self.change(&client, AuthOp::Enable { secret: draw_key() }).await?;
         Ok(Response::new(pb::AuthEnableResponse { header }))
     }
@@ -83,7 +85,7 @@ impl Auth for EtcdAuthService {
         &self,
         request: Request<pb::AuthDisableRequest>,
     ) -> EtcdAuthResult<pb::AuthDisableResponse> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         let header = self.change(&client, AuthOp::Disable).await?;
         Ok(Response::new(pb::AuthDisableResponse { header }))
     }
@@ -93,7 +95,7 @@ impl Auth for EtcdAuthService {
         request: Request<pb::AuthStatusRequest>,
     ) -> EtcdAuthResult<pb::AuthStatusResponse> {
         // A token must be valid if there is one, but none is needed.
-        self.door.identify_caller(request.metadata())?;
+        self.door.identify_operator(request.metadata())?;
         match self.read(&EtcdCaller::server(), AuthQuery::Status).await? {
             MemberReply::Answer {
                 answer: QueryReply::Auth(AuthReply::Status { enabled, revision: auth_revision }),
@@ -125,7 +127,7 @@ impl Auth for EtcdAuthService {
         &self,
         request: Request<pb::AuthUserAddRequest>,
     ) -> EtcdAuthResult<pb::AuthUserAddResponse> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         let pb::AuthUserAddRequest { name, password, options, hashed_password: _ } = request.into_inner();
         let without = options.is_some_and(|options| options.no_password);
         let password = if without {
@@ -141,7 +143,7 @@ impl Auth for EtcdAuthService {
         &self,
         request: Request<pb::AuthUserGetRequest>,
     ) -> EtcdAuthResult<pb::AuthUserGetResponse> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         let name = request.into_inner().name;
         let (header, roles) = self.names(&client, AuthQuery::User { name }).await?;
         Ok(Response::new(pb::AuthUserGetResponse { header, roles }))
@@ -151,7 +153,7 @@ impl Auth for EtcdAuthService {
         &self,
         request: Request<pb::AuthUserListRequest>,
     ) -> EtcdAuthResult<pb::AuthUserListResponse> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         let (header, users) = self.names(&client, AuthQuery::Users).await?;
         Ok(Response::new(pb::AuthUserListResponse { header, users }))
     }
@@ -160,7 +162,7 @@ impl Auth for EtcdAuthService {
         &self,
         request: Request<pb::AuthUserDeleteRequest>,
     ) -> EtcdAuthResult<pb::AuthUserDeleteResponse> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         let name = request.into_inner().name;
         let header = self.change(&client, AuthOp::DeleteUser { name }).await?;
         Ok(Response::new(pb::AuthUserDeleteResponse { header }))
@@ -170,7 +172,7 @@ impl Auth for EtcdAuthService {
         &self,
         request: Request<pb::AuthUserChangePasswordRequest>,
     ) -> EtcdAuthResult<pb::AuthUserChangePasswordResponse> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         let request = request.into_inner();
         // As in etcd, an empty password locks the user out.
         let hash = match request.password {
@@ -185,7 +187,7 @@ impl Auth for EtcdAuthService {
         &self,
         request: Request<pb::AuthUserGrantRoleRequest>,
     ) -> EtcdAuthResult<pb::AuthUserGrantRoleResponse> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         let pb::AuthUserGrantRoleRequest { user, role } = request.into_inner();
         let header = self.change(&client, AuthOp::GrantRole { user, role }).await?;
         Ok(Response::new(pb::AuthUserGrantRoleResponse { header }))
@@ -195,7 +197,7 @@ impl Auth for EtcdAuthService {
         &self,
         request: Request<pb::AuthUserRevokeRoleRequest>,
     ) -> EtcdAuthResult<pb::AuthUserRevokeRoleResponse> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         let pb::AuthUserRevokeRoleRequest { name, role } = request.into_inner();
         let header = self.change(&client, AuthOp::RevokeRole { user: name, role }).await?;
         Ok(Response::new(pb::AuthUserRevokeRoleResponse { header }))
@@ -205,7 +207,7 @@ impl Auth for EtcdAuthService {
         &self,
         request: Request<pb::AuthRoleAddRequest>,
     ) -> EtcdAuthResult<pb::AuthRoleAddResponse> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         let name = request.into_inner().name;
         let header = self.change(&client, AuthOp::AddRole { name }).await?;
         Ok(Response::new(pb::AuthRoleAddResponse { header }))
@@ -215,26 +217,18 @@ impl Auth for EtcdAuthService {
         &self,
         request: Request<pb::AuthRoleGetRequest>,
     ) -> EtcdAuthResult<pb::AuthRoleGetResponse> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         let name = request.into_inner().role;
-        match self.read(&client, AuthQuery::Role { name }).await? {
-            MemberReply::Answer {
-                answer: QueryReply::Auth(AuthReply::Permissions(permissions)),
-                revision,
-                ..
-            } => {
-                let perm = permissions.into_iter().filter_map(permission_to_proto).collect();
-                Ok(Response::new(pb::AuthRoleGetResponse { header: Some(self.door.header(revision)), perm }))
-            }
-            other => Err(errors::unexpected(&other)),
-        }
+        let (header, permissions) = self.permissions(&client, name).await?;
+        let perm = permissions.into_iter().filter_map(permission_to_proto).collect();
+        Ok(Response::new(pb::AuthRoleGetResponse { header: Some(header), perm }))
     }
 
     async fn role_list(
         &self,
         request: Request<pb::AuthRoleListRequest>,
     ) -> EtcdAuthResult<pb::AuthRoleListResponse> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         let (header, roles) = self.names(&client, AuthQuery::Roles).await?;
         Ok(Response::new(pb::AuthRoleListResponse { header, roles }))
     }
@@ -243,7 +237,7 @@ impl Auth for EtcdAuthService {
         &self,
         request: Request<pb::AuthRoleDeleteRequest>,
     ) -> EtcdAuthResult<pb::AuthRoleDeleteResponse> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         let name = request.into_inner().role;
         let header = self.change(&client, AuthOp::DeleteRole { name }).await?;
         Ok(Response::new(pb::AuthRoleDeleteResponse { header }))
@@ -253,10 +247,14 @@ impl Auth for EtcdAuthService {
         &self,
         request: Request<pb::AuthRoleGrantPermissionRequest>,
     ) -> EtcdAuthResult<pb::AuthRoleGrantPermissionResponse> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         let pb::AuthRoleGrantPermissionRequest { name, perm } = request.into_inner();
         let permission = permission_from_proto(perm.ok_or(errors::PERMISSION_NOT_GIVEN)?);
-        let header = self.change(&client, AuthOp::GrantPermission { role: name, permission }).await?;
+        let mut header = None;
+        for kind in self.listed_kinds(&client, &name, &permission.range).await? {
+            let permission = Permission { kind, ..permission.clone() };
+            header = self.change(&client, AuthOp::GrantPermission { role: name.clone(), permission }).await?;
+        }
         Ok(Response::new(pb::AuthRoleGrantPermissionResponse { header }))
     }
 
@@ -264,15 +262,57 @@ impl Auth for EtcdAuthService {
         &self,
         request: Request<pb::AuthRoleRevokePermissionRequest>,
     ) -> EtcdAuthResult<pb::AuthRoleRevokePermissionResponse> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         let pb::AuthRoleRevokePermissionRequest { role, key, range_end } = request.into_inner();
         let range = range_from_proto(key, range_end);
-        let header = self.change(&client, AuthOp::RevokePermission { role, kind: None, range }).await?;
+        let mut header = None;
+        for kind in self.listed_kinds(&client, &role, &range).await? {
+            let op = AuthOp::RevokePermission { role: role.clone(), kind, range: range.clone() };
+            header = self.change(&client, op).await?;
+        }
         Ok(Response::new(pb::AuthRoleRevokePermissionResponse { header }))
     }
 }
 
 impl EtcdAuthService {
+    async fn permissions(
+        &self,
+        client: &EtcdCaller,
+        role: String,
+    ) -> Result<(ResponseHeader, Vec<Permission>), Status> {
+        match self.read(client, AuthQuery::Role { name: role }).await? {
+            MemberReply::Answer {
+                answer: QueryReply::Auth(AuthReply::Permissions(all)), revision, ..
+            } => Ok((self.door.header(revision), all)),
+            other => Err(errors::unexpected(&other)),
+        }
+    }
+
+    /// Returns the kinds of the permissions that this API lists for a role and a range, or else that of a new one.
+    async fn listed_kinds(
+        &self,
+        client: &EtcdCaller,
+        role: &str,
+        range: &KeyRange,
+    ) -> Result<Vec<Option<ResourceKind>>, Status> {
+        let held = match self.permissions(client, role.to_owned()).await {
+            Ok((_, held)) => held,
+            // The change fails, too, with etcd's order of errors, and under its own name in the audit log.
+            Err(status)
+                if matches!(
+                    status.code(),
+                    Code::FailedPrecondition | Code::PermissionDenied | Code::InvalidArgument
+                ) =>
+            {
+                Vec::new()
+            }
+            Err(status) => return Err(status),
+        };
+        let listed = held.iter().filter(|held| held.concerns(ResourceKind::Key) && held.range == *range);
+        let kinds: Vec<_> = listed.map(|held| held.kind).collect();
+        Ok(if kinds.is_empty() { vec![None] } else { kinds })
+    }
+
     /// Returns the hash of a password that only an administrator may set. The permission is checked first, so that no
     /// other user can make the server compute hashes. It is checked again where the change takes effect.
     async fn checked_hash(&self, client: &EtcdCaller, password: String) -> Result<AuthSecret, Status> {
@@ -299,10 +339,9 @@ fn permission_from_proto(permission: authpb::Permission) -> Permission {
     Permission::of(right, range_from_proto(permission.key, permission.range_end))
 }
 
-/// Converts a permission to etcd's message. Returns `None` for one that is limited to a kind of resource, because
-/// etcd's clients would take it for more than it is.
+/// Converts a permission to etcd's message. Returns `None` for one that does not apply to keys.
 fn permission_to_proto(permission: Permission) -> Option<authpb::Permission> {
-    if permission.kind.is_some() {
+    if !permission.concerns(ResourceKind::Key) {
         return None;
     }
     let perm_type = match permission.right {
@@ -321,7 +360,6 @@ fn permission_to_proto(permission: Permission) -> Option<authpb::Permission> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use oarlock_types::auth::ResourceKind;
 
     #[test]
     fn permissions_come_back_as_they_were_given() {

@@ -66,7 +66,7 @@ impl Cluster for EtcdClusterService {
         &self,
         request: Request<pb::MemberAddRequest>,
     ) -> Result<Response<pb::MemberAddResponse>, Status> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         let pb::MemberAddRequest { peer_ur_ls, is_learner } = request.into_inner();
         let peer_urls = urls(peer_ur_ls)?;
         let site = self.door.handle().site_status().record.leading;
@@ -83,7 +83,7 @@ impl Cluster for EtcdClusterService {
         &self,
         request: Request<pb::MemberRemoveRequest>,
     ) -> Result<Response<pb::MemberRemoveResponse>, Status> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         let remove = AdminRequest::RemoveMember(MemberId(request.get_ref().id));
         let (_, members) = self.change(&client, remove).await?;
         let members = members.into_iter().map(member_to_proto).collect();
@@ -94,7 +94,7 @@ impl Cluster for EtcdClusterService {
         &self,
         request: Request<pb::MemberUpdateRequest>,
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         let pb::MemberUpdateRequest { id, peer_ur_ls } = request.into_inner();
         let node = MemberId(id);
         let peer_urls = urls(peer_ur_ls)?;
@@ -113,7 +113,7 @@ impl Cluster for EtcdClusterService {
         &self,
         request: Request<pb::MemberListRequest>,
     ) -> Result<Response<pb::MemberListResponse>, Status> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         let consistency = if request.get_ref().linearizable {
             Consistency::Linearizable
         } else {
@@ -127,7 +127,7 @@ impl Cluster for EtcdClusterService {
         &self,
         request: Request<pb::MemberPromoteRequest>,
     ) -> Result<Response<pb::MemberPromoteResponse>, Status> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         let promote = AdminRequest::PromoteMember(MemberId(request.get_ref().id));
         let (_, members) = self.change(&client, promote).await?;
         let members = members.into_iter().map(member_to_proto).collect();

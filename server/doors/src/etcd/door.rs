@@ -8,6 +8,7 @@ use oarlock_node::handle::{Conn, Handle, ReplySink};
 use oarlock_node::request::{Consistency, MemberReply, MemberRequest, MemberStatus, Refusal};
 use oarlock_proto::etcd::etcdserverpb::ResponseHeader;
 use oarlock_types::auth::AuthRejection;
+use oarlock_types::command::FreezeCause;
 use oarlock_types::{Caller, Query, Rejection, Revision};
 use std::sync::Arc;
 use std::time::Duration;
@@ -106,11 +107,24 @@ impl EtcdDoor {
         &self.leader_losses
     }
 
-    /// Identifies the caller of a request.
+    /// Identifies the caller of a request for keys or leases.
+    ///
+    /// # Errors
+    /// As for [`identify_operator`](Self::identify_operator), or the data is stale, because the cluster follows etcd.
+    pub fn identify_caller(&self, metadata: &MetadataMap) -> Result<EtcdCaller, Status> {
+        if self.handle.follows_etcd() && !metadata.contains_key(oarlock_proto::ETCD_MOVE_HEADER) {
+            return Err(errors::refusal_to_status(&Refusal::Rejected(Rejection::Frozen(
+                FreezeCause::FollowsEtcd,
+            ))));
+        }
+        self.identify_operator(metadata)
+    }
+
+    /// Identifies the caller of a request about users or the cluster.
     ///
     /// # Errors
     /// The call carries a token that is not valid, or asks for a leader while none is known.
-    pub fn identify_caller(&self, metadata: &MetadataMap) -> Result<EtcdCaller, Status> {
+    pub fn identify_operator(&self, metadata: &MetadataMap) -> Result<EtcdCaller, Status> {
         leader::check(self, metadata)?;
         let who = self.authenticator.caller(metadata).map_err(|InvalidToken| errors::INVALID_AUTH_TOKEN)?;
         let showed_token = metadata.contains_key("token") || metadata.contains_key("authorization");

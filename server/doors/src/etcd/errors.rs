@@ -7,7 +7,7 @@ use crate::auth::unknown_certificate_user;
 use oarlock_node::request::{MemberReply, Refusal};
 use oarlock_types::Rejection;
 use oarlock_types::auth::AuthRejection;
-use oarlock_types::command::{AlarmKind, MembershipObstacle};
+use oarlock_types::command::{AlarmKind, FreezeCause, MembershipObstacle};
 use oarlock_types::limits::{DELETE_RANGE_KEYS_MAX, RANGE_BYTES_MAX};
 use oarlock_types::match_rejection;
 use std::sync::Arc;
@@ -204,7 +204,12 @@ pub fn rejection_to_status(rejection: &Rejection) -> Status {
         Rejection::SessionNotFound { .. } => LEASE_NOT_FOUND,
         Rejection::SessionExists { .. } => LEASE_EXISTS,
         Rejection::MemberNotFound { .. } => MEMBER_NOT_FOUND,
-        Rejection::Paused | Rejection::Succeeded { .. } | Rejection::DeadlinePassed { .. } => {
+        Rejection::EtcdMove(reason) => return Status::failed_precondition(reason),
+        Rejection::Frozen(FreezeCause::Alarm) => CORRUPT,
+        Rejection::Paused
+        | Rejection::Frozen(FreezeCause::FollowsEtcd)
+        | Rejection::Succeeded { .. }
+        | Rejection::DeadlinePassed { .. } => {
             return Status::unavailable(format!("etcdserver: {rejection}"));
         }
         Rejection::MembershipRefused { obstacle, .. } => match membership_error(*obstacle) {

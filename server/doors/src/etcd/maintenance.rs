@@ -65,7 +65,7 @@ impl Maintenance for EtcdMaintenanceService {
     type SnapshotStream = Messages<pb::SnapshotResponse>;
 
     async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Result<Response<pb::AlarmResponse>, Status> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         let request = request.into_inner();
         if request.action() != AlarmAction::Get {
             self.door.check(&client, AdminAction::SetAlarm).await?;
@@ -78,7 +78,7 @@ impl Maintenance for EtcdMaintenanceService {
         &self,
         request: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         let node = self.door.member_status(&client).await?;
         Ok(Response::new(self.shown(&node)))
     }
@@ -88,14 +88,14 @@ impl Maintenance for EtcdMaintenanceService {
         &self,
         request: Request<pb::DefragmentRequest>,
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         self.door.check(&client, AdminAction::Defragment).await?;
         let _ = tokio::time::timeout(DEFRAGMENT_WAIT, self.setup.defragmenter.run()).await;
         Ok(Response::new(pb::DefragmentResponse::default()))
     }
 
     async fn hash(&self, request: Request<pb::HashRequest>) -> Result<Response<pb::HashResponse>, Status> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         self.door.check(&client, AdminAction::ReadHash).await?;
         let node = self.door.member_status(&client).await?;
         let header = Some(self.door.header(node.revision));
@@ -106,7 +106,7 @@ impl Maintenance for EtcdMaintenanceService {
         &self,
         request: Request<pb::HashKvRequest>,
     ) -> Result<Response<pb::HashKvResponse>, Status> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         self.door.check(&client, AdminAction::ReadHash).await?;
         // As in etcd, a negative revision stands for the current one.
         let asked = u64::try_from(request.get_ref().revision).unwrap_or(0);
@@ -119,7 +119,7 @@ impl Maintenance for EtcdMaintenanceService {
         &self,
         request: Request<pb::SnapshotRequest>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         self.door.check(&client, AdminAction::SaveState).await?;
         let version = self.setup.emulation.version.of_cluster().to_string();
         let source = self.setup.snapshots.clone();
@@ -130,7 +130,7 @@ impl Maintenance for EtcdMaintenanceService {
         &self,
         request: Request<pb::MoveLeaderRequest>,
     ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         self.door.check(&client, AdminAction::MoveLeader).await?;
         let target = MemberId(request.get_ref().target_id);
         let node = self.door.member_status(&client).await?;
@@ -148,7 +148,7 @@ impl Maintenance for EtcdMaintenanceService {
         &self,
         request: Request<pb::DowngradeRequest>,
     ) -> Result<Response<pb::DowngradeResponse>, Status> {
-        let client = self.door.identify_caller(request.metadata())?;
+        let client = self.door.identify_operator(request.metadata())?;
         self.door.check(&client, AdminAction::HoldUpgrade).await?;
         let version = self.setup.emulation.version;
         alarms::downgrade(&self.door, &client, version, &request).await?;

@@ -19,6 +19,7 @@ pub mod kv;
 pub mod leader;
 pub mod lease;
 pub mod maintenance;
+mod migration;
 pub mod oversize;
 pub mod recipes;
 pub mod snapshot_file;
@@ -33,6 +34,7 @@ use door::EtcdDoor;
 use kv::{EtcdKvService, calls};
 use lease::LeaseService;
 use maintenance::EtcdMaintenanceService;
+use migration::MigrationService;
 use oarlock_base::config::Emulation;
 use oarlock_proto::etcd::etcdserverpb::auth_server::AuthServer;
 use oarlock_proto::etcd::etcdserverpb::cluster_server::ClusterServer;
@@ -42,6 +44,8 @@ use oarlock_proto::etcd::etcdserverpb::maintenance_server::MaintenanceServer;
 use oarlock_proto::etcd::etcdserverpb::watch_server::WatchServer;
 use oarlock_proto::etcd::v3electionpb::election_server::ElectionServer;
 use oarlock_proto::etcd::v3lockpb::lock_server::LockServer;
+use oarlock_proto::internal::migration::migration_server::MigrationServer;
+use oarlock_types::limits::PROPOSAL_BYTES_MAX;
 use recipes::election::ElectionService;
 use recipes::lock::EtcdLockService;
 use std::sync::Arc;
@@ -74,6 +78,13 @@ pub fn add_to(mut routes: Routes, door: &Arc<EtcdDoor>, kv: &EtcdKvService, setu
     add_service::<ElectionServer<_>, _>(&mut routes, ElectionService::new(door.clone()), limit);
     add_service::<ClusterServer<_>, _>(&mut routes, EtcdClusterService::new(door.clone()), limit);
     add_service::<MaintenanceServer<_>, _>(&mut routes, maintenance, limit);
+
+    // One revision of etcd can be far larger than the request that made it.
+    add_service::<MigrationServer<_>, _>(
+        &mut routes,
+        MigrationService(door.clone()),
+        Limit::of(PROPOSAL_BYTES_MAX),
+    );
     routes
 }
 

@@ -92,7 +92,8 @@ pub fn rejection(rejection: &Rejection) -> v1::Error {
         Rejection::MembershipRefused { .. } => v1::ErrorCode::MembershipRefused,
         Rejection::Auth(error) => of_auth(*error),
         Rejection::Denied(_) => v1::ErrorCode::PermissionDenied,
-        Rejection::Paused | Rejection::Succeeded { .. } => return temporary(rejection),
+        Rejection::EtcdMove(_) => v1::ErrorCode::InvalidArgument,
+        Rejection::Paused | Rejection::Frozen(_) | Rejection::Succeeded { .. } => return temporary(rejection),
         Rejection::DeadlinePassed { log_ms } => return v1::Error { log_time_ms: *log_ms, ..temporary(rejection) },
     });
     let (oldest_revision, current_revision) = match rejection {

@@ -114,6 +114,7 @@ impl HealthCheck {
             Self::Leader if !handle.is_ready() => Some("no leader is known to this member".to_owned()),
             Self::Leader => stalled(&handle.status_now()),
             Self::SerializableRead => read(handle, Consistency::Serializable).await,
+            Self::LinearizableRead if handle.follows_etcd() => Some(raised(FOLLOWS_ETCD)),
             Self::LinearizableRead => read(handle, Consistency::Linearizable).await,
         }
     }
@@ -121,14 +122,17 @@ impl HealthCheck {
 
 const CORRUPT: &str = "CORRUPT";
 const NO_SPACE: &str = "NOSPACE";
+const FOLLOWS_ETCD: &str = "FOLLOWS_ETCD";
 
-/// Alarms that stop writes, by etcd's names: those that were raised, and `NOSPACE` if this member is out of space.
+/// Alarms that stop writes: those that were raised, `NOSPACE` if this member is out of space, and an unfinished move.
 fn alarms(status: &MemberStatus) -> impl Iterator<Item = &'static str> {
     let raised = status.conditions.alarms.iter().map(|alarm| match alarm.kind {
         AlarmKind::NoSpace => NO_SPACE,
         AlarmKind::Corrupt => CORRUPT,
     });
-    raised.chain(status.is_full.then_some(NO_SPACE))
+    raised
+        .chain(status.is_full.then_some(NO_SPACE))
+        .chain(status.conditions.follows_etcd().then_some(FOLLOWS_ETCD))
 }
 
 fn stalled(status: &MemberStatus) -> Option<String> {

@@ -20,8 +20,27 @@ const LOCAL_VALUES: [&str; 4] = ["listen", "-urls", "-file", "audit-log"];
 const APPLY_PLAN: &str = "With the packages, run `oarlock plan`, and `oarlock-setup` on each member.";
 
 pub(super) fn findings(facts: &ClusterFacts) -> Vec<Finding> {
-    let rules = [ending_clients, ending_authority, trust, missing_member, old_authority, settings];
+    let rules = [etcd_move, ending_clients, ending_authority, trust, missing_member, old_authority, settings];
     rules.into_iter().filter_map(|rule| rule(facts)).collect()
+}
+
+fn etcd_move(facts: &ClusterFacts) -> Option<Finding> {
+    if facts.is_frozen {
+        let says = "The cluster is frozen for a move to etcd.";
+        let remedy =
+            "Finish the move. Or, if etcd has taken no writes, run `oarlock etcd freeze --oarlock --undo`.";
+        return Some(finding(Code::MoveUnfinished, CLUSTER, says, "It refuses all writes.", remedy));
+    }
+    facts.follows_etcd.then(|| {
+        let remedy = "Keep `oarlock etcd follow` running, and finish the move with `oarlock etcd switch`.";
+        finding(
+            Code::MoveUnfinished,
+            CLUSTER,
+            "The cluster follows etcd.",
+            "It refuses etcd's clients, and all writes.",
+            remedy,
+        )
+    })
 }
 
 /// Returns each client once, with the certificate that expires first, in the order of expiry. Leaves out the

@@ -48,6 +48,8 @@ impl Applier {
         if level != self.cluster.level {
             slog::info!(self.logger, "the release level rose"; "level" => level.get());
         }
+        // A member that catches up may apply the opening before any round has seen the deadlines suspended.
+        self.were_deadlines_suspended |= self.cluster.conditions.follows_etcd();
         let view = Arc::make_mut(&mut self.cluster);
         view.level = level;
         if members.is_some() {

@@ -240,11 +240,11 @@ impl Applier {
     }
 
     /// Returns true while no session, delay or absence may end: from the order of a failover to the end of its pause,
-    /// and after another site has taken over.
+    /// after another site has taken over, and while the data is frozen.
     fn are_deadlines_suspended(&self) -> bool {
         let sites = &self.cluster.sites;
         let is_ordered = self.options.failover.as_ref().is_some_and(|order| order.timeline > sites.timeline);
-        is_ordered || sites.is_paused() || sites.succeeded_by.is_some()
+        is_ordered || sites.is_paused() || sites.succeeded_by.is_some() || self.machine.freeze().is_some()
     }
 
     /// Moves the frames of the watches to the outputs. Must be called before every reply.
@@ -349,6 +349,8 @@ fn load_machine(store: &StateStore, options: &CoreOptions) -> Result<Machine, Lo
 
 /// Reads all sessions from the state.
 fn sessions(machine: &Machine, store: &StateStore) -> Vec<TrackedSessionInfo> {
+    // Until this cluster opened, etcd renewed the leases.
+    let opened_ms = oarlock_state::etcd_move::progress(store).and_then(|progress| progress.opened_ms());
     let mut all = Vec::new();
     let mut after = SessionId(0);
     loop {
@@ -360,7 +362,7 @@ fn sessions(machine: &Machine, store: &StateStore) -> Vec<TrackedSessionInfo> {
             session: found.session,
             timeout_ms: found.timeout_ms,
             last_touch: found.last_touch,
-            touched_ms: found.touched_ms,
+            touched_ms: found.touched_ms.max(opened_ms),
             owner: found.principal,
         }));
         match all.last() {

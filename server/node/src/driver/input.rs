@@ -20,7 +20,7 @@ use crate::time_limit::TimeLimit;
 use crate::writes::PendingWrite;
 use bytes::Bytes;
 use oarlock_findings::AccusationGround;
-use oarlock_types::auth::AuthRejection;
+use oarlock_types::auth::{AuthOp, AuthRejection};
 use oarlock_types::command::{Alarm, AlarmKind};
 use oarlock_types::{Caller, Command, EntryStamp, MemberId, Proposal};
 use std::net::IpAddr;
@@ -273,10 +273,13 @@ impl RaftDriver {
 
     /// Refuses commands that are not allowed while space is low or an alarm is raised.
     fn check_space(&self, command: &Command) -> Result<(), Refusal> {
-        // Always allow commands that lower an alarm, or that publish a member's name and addresses.
+        // Always allow commands that lower an alarm, that the login for it needs, or that publish a member's addresses.
         if matches!(
             command,
-            Command::SetAlarm { .. } | Command::PublishMember { .. } | Command::UpdateMember { .. }
+            Command::SetAlarm { .. }
+                | Command::PublishMember { .. }
+                | Command::UpdateMember { .. }
+                | Command::Auth(AuthOp::DrawKey { .. })
         ) {
             return Ok(());
         }
@@ -290,7 +293,7 @@ impl RaftDriver {
         let is_allowed_when_full = command.is_allowed_when_full();
         let forbids = |alarm: &&Alarm| match alarm.kind {
             AlarmKind::NoSpace => !is_allowed_when_full,
-            // The leader's own commands are always allowed, and do not pass this check.
+            // The leader's own commands do not pass this check. From release level 5 on, the state stops them.
             AlarmKind::Corrupt => true,
         };
         if let Some(Alarm { node, kind }) = self.cluster.conditions.alarms.iter().find(forbids) {

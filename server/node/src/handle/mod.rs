@@ -53,6 +53,7 @@ struct HandleShared {
     calls: Arc<PendingCalls>,
     next_conn: AtomicU64,
     auth_enabled: AtomicBool,
+    follows_etcd: AtomicBool,
     cluster: Mutex<Arc<ClusterView>>,
     /// Revision of the state after the last round.
     revision: AtomicU64,
@@ -92,6 +93,7 @@ impl Handle {
             calls,
             next_conn: AtomicU64::new(SINGLE_CALLS + 1),
             auth_enabled: AtomicBool::new(false),
+            follows_etcd: AtomicBool::new(false),
             cluster: Mutex::default(),
             revision: AtomicU64::new(0),
             log_time_ms: AtomicU64::new(0),

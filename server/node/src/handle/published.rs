@@ -31,6 +31,11 @@ impl Handle {
         self.shared.auth_enabled.load(Relaxed)
     }
 
+    /// Returns true if the cluster follows etcd, as of the last entry that this member has applied. Costs nothing.
+    pub fn follows_etcd(&self) -> bool {
+        self.shared.follows_etcd.load(Relaxed)
+    }
+
     /// Returns the settings of authentication, as of the last entry that this member has applied.
     pub fn auth(&self) -> Arc<AuthSettings> {
         self.cluster_slot().auth.clone()
@@ -70,6 +75,7 @@ impl Handle {
         let mut slot = self.status_slot();
         let (members, conditions) = (cluster.members.clone(), cluster.conditions.clone());
         *slot = Arc::new(MemberStatus { members, conditions, ..MemberStatus::clone(&slot) });
+        self.shared.follows_etcd.store(cluster.conditions.follows_etcd(), Relaxed);
         let enabled = cluster.auth.enabled;
         *self.cluster_slot() = cluster;
         self.shared.auth_enabled.store(enabled, Relaxed);

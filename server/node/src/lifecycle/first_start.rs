@@ -38,7 +38,7 @@ pub fn refuse_etcd_directory(path: &Path) -> Result<(), StorageError> {
     Err(StorageError::WrongDirectory {
         path: path.to_owned(),
         what: "belongs to etcd, and Oarlock cannot read etcd's files".into(),
-        advice: "Nothing was changed. Give --data-dir a new directory, and copy the keys as docs/from-etcd.md shows \
+        advice: "Nothing was changed. Give --data-dir a new directory, and import the data as docs/from-etcd.md shows \
                  (installed in /usr/share/doc/oarlock)",
     })
 }

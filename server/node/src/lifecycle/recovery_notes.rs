@@ -53,7 +53,7 @@ fn pause_notes(founding: &Machine, plan: &RecoveryPlan, needed_ms: u64) -> Vec<S
     if needed_s > pause_s && plan.lineage != LineageChoice::New {
         let why = match (founding.level().allows(Gate::AnchoredRecovery), plan.kind) {
             (false, _) => "data of this release level gets no pause",
-            (true, RecoveryKind::Restore) => "that is longer than --pause",
+            (true, RecoveryKind::Restore | RecoveryKind::Continue) => "that is longer than --pause",
             (true, RecoveryKind::Force) => "that is longer than --recover-pause",
         };
         notes.push(format!(

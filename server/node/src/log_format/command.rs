@@ -1,5 +1,6 @@
 //! Conversion of commands. Each has a field in `Proposal`. A single put, the most common command, has a short form.
 
+use super::etcd_move::{etcd_move_from_proto, etcd_move_to_proto};
 use super::{FormatError, FormatResult, auth, invitation, kv, lock, pool, quota, site, tree};
 use bytes::Bytes;
 use oarlock_proto::internal::log as pb;
@@ -51,6 +52,7 @@ pub(super) fn to_proto(command: &Command) -> Proto {
         Command::Quota(op) => Proto::Quota(quota::to_proto(op)),
         Command::Invitation(op) => Proto::Invitation(invitation::to_proto(op)),
         Command::Site(op) => Proto::Site(site::to_proto(op)),
+        Command::EtcdMove(op) => Proto::EtcdMove(etcd_move_to_proto(op)),
     }
 }
 
@@ -91,6 +93,7 @@ pub(super) fn from_proto(command: Proto) -> FormatResult<Command> {
         Proto::Quota(op) => Command::Quota(quota::from_proto(op)?),
         Proto::Invitation(op) => Command::Invitation(invitation::from_proto(op)?),
         Proto::Site(op) => Command::Site(site::from_proto(op)?),
+        Proto::EtcdMove(op) => Command::EtcdMove(etcd_move_from_proto(op)?),
     })
 }
 

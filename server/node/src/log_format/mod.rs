@@ -20,6 +20,7 @@
 mod auth;
 mod batch;
 mod command;
+mod etcd_move;
 mod invitation;
 mod kv;
 mod lock;
@@ -35,6 +36,7 @@ mod tests;
 mod tree;
 
 pub use batch::{decode_batch, encode_batch};
+pub use etcd_move::{etcd_move_from_proto, etcd_move_to_proto};
 pub use member::{MembershipProposal, decode_membership, encode_membership};
 pub use member::{member_from_proto, member_to_proto, membership_from_proto, membership_to_proto};
 pub use proposal::{

@@ -1,8 +1,8 @@
 //! Compares the bytes of the format with stored ones, and checks that all commands can be decoded again.
 
 use super::samples::{
-    additions, commands, guarded_by_a_shard, guarded_put, invitation_effects, proposal, site_samples,
-    whole_read, zookeeper_ops,
+    additions, commands, etcd_move_samples, guarded_by_a_shard, guarded_put, invitation_effects, proposal,
+    site_samples, whole_read, zookeeper_ops,
 };
 use super::*;
 use bytes::Bytes;
@@ -73,6 +73,9 @@ fn page() -> String {
     for (name, op) in zookeeper_ops() {
         lines.push((name, encode_batch(EntryStamp::single(1000), &[proposal(Command::ZooKeeper(op))])));
     }
+    for (name, proposal) in etcd_move_samples() {
+        lines.push((name, encode_batch(EntryStamp::single(1000), &[proposal])));
+    }
     lines.iter().map(|(name, bytes)| format!("{name}: {}\n", hex(bytes))).collect()
 }
 
@@ -88,6 +91,7 @@ fn every_command_is_read_back() {
     let mut proposals: Vec<_> = commands().into_iter().map(|(_, command)| proposal(command)).collect();
     proposals.push(guarded_put());
     proposals.extend(additions().into_iter().chain(site_samples()).map(|(_, proposal)| proposal));
+    proposals.extend(etcd_move_samples().map(|(_, proposal)| proposal));
     proposals.extend(zookeeper_ops().map(|(_, op)| proposal(Command::ZooKeeper(op))));
     proposals.push(Proposal { caller: Caller::user("u", 300), ..guarded_put() });
     proposals.push(Proposal { caller: Caller::Server, ..guarded_put() });

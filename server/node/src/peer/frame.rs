@@ -47,6 +47,12 @@ pub enum FrameError {
         /// Allowed length.
         limit: usize,
     },
+    /// The answer is that of a web server.
+    #[error(
+        "it answers in HTTP, so it is a client port, or a member of etcd. Members of etcd and Oarlock cannot be mixed; \
+         docs/from-etcd.md shows how to move"
+    )]
+    Http,
     /// The payload does not match its checksum.
     #[error("a frame of {length} bytes does not match its checksum; bytes were damaged on the way")]
     Damaged {
@@ -118,6 +124,9 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         let length = header.get_u32_le() as usize;
         let crc = header.get_u32_le();
         if length > self.limit {
+            if self.buffer.starts_with(b"HTTP/") {
+                return Err(FrameError::Http);
+            }
             return Err(FrameError::TooLong { length, limit: self.limit });
         }
         if self.buffer.len() < HEADER_BYTES + length {
@@ -281,6 +290,9 @@ mod tests {
             read_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n", HANDSHAKE_BYTES_MAX).await.expect_err("garbage");
         assert!(matches!(error, FrameError::TooLong { .. }), "{error}");
         assert!(error.to_string().contains("does not speak this protocol"));
+
+        let error = read_all(b"HTTP/1.1 400 Bad Request\r\n", HANDSHAKE_BYTES_MAX).await.expect_err("etcd");
+        assert!(error.to_string().contains("etcd and Oarlock cannot be mixed"), "{error}");
     }
 
     #[tokio::test]

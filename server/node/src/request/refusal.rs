@@ -169,6 +169,7 @@ impl Refusal {
             Self::Rejected(
                 Rejection::Auth(AuthRejection::NoToken | AuthRejection::Stale)
                 | Rejection::Paused
+                | Rejection::Frozen(_)
                 | Rejection::DeadlinePassed { .. }
                 | Rejection::Succeeded { .. },
             ) => Certainty::NotProposed,

@@ -32,7 +32,10 @@ pub fn check(input: &mut dyn Read) -> Result<SnapshotSummary, RestoreError> {
 }
 
 /// Loads the state machine from a state, after reading every record and checking the digest.
-pub(crate) fn load_verified(base: Arc<dyn BaseStore>, meta: &StateMeta) -> Result<Machine, RestoreError> {
+///
+/// # Errors
+/// The state is damaged, or of a later release.
+pub fn load_verified(base: Arc<dyn BaseStore>, meta: &StateMeta) -> Result<Machine, RestoreError> {
     let mut sum = DigestSum::default();
     base.scan(&keys::Space::ALL[0].start(), &[0xff], false, &mut |key, value| {
         if keys::in_digest(key) {

@@ -10,8 +10,7 @@ mod lost_writes;
 mod salvage;
 mod temporary_dir;
 
-pub use check::check;
-pub(crate) use check::load_verified;
+pub use check::{check, load_verified};
 pub use lost_writes::{LostAccessChange, LostChange, LostWrite, LostWrites, LostWritesError, lost_writes};
 pub use salvage::{DroppedCommand, EmptiedSession, SalvageError, SalvageOptions, SalvageReport, salvage};
 pub(crate) use temporary_dir::TemporaryDir;
@@ -29,7 +28,7 @@ use crate::storage::state::{StateOptions, StateStore};
 use crate::storage::stream::StreamError;
 use crate::storage::{LogStore, StorageError};
 use oarlock_base::config::{self, ConfigError, Founders, ResourceLimits};
-use oarlock_state::{LineageChoice, LoadError, Machine, RecoveryKind, RecoveryPlan};
+use oarlock_state::{LineageChoice, LoadError, Machine, RecoveryKind, RecoveryPlan, View, etcd_move};
 use oarlock_types::{Gate, ReleaseLevel, Revision, Timeline};
 use raft::eraftpb::HardState;
 use std::io::Read;
@@ -54,6 +53,8 @@ pub struct RestoreOptions {
     pub pause_ms: Option<u64>,
     /// Lineage of the new cluster.
     pub lineage: LineageChoice,
+    /// The snapshot is an import from etcd, whose revisions and history continue.
+    pub continues: bool,
 }
 
 /// Information about a snapshot.
@@ -106,6 +107,14 @@ pub enum RestoreError {
     /// A timeline was named for a state from before timelines.
     #[error("--above cannot be used: this state is of a release level without timelines")]
     NoTimelines,
+    /// A backup would give its later revisions a second meaning.
+    #[error(
+        "--continue takes only the file of `oarlock etcd import` or `follow`. Restore a backup without that flag"
+    )]
+    NoImport,
+    /// The new cluster would take writes beside etcd.
+    #[error("this file is for a cluster that follows etcd, and needs --continue")]
+    MustContinue,
     /// The path of the data directory is in use.
     #[error(
         "{0} exists already and is not empty. A snapshot is restored into a new or empty directory only; name \
@@ -183,7 +192,7 @@ impl<'a> PendingRestore<'a> {
         replayed: Option<(Revision, Timeline)>,
     ) -> Result<RestoredState, RestoreError> {
         let recovery = RecoveryPlan {
-            kind: RecoveryKind::Restore,
+            kind: if self.plan.continues { RecoveryKind::Continue } else { RecoveryKind::Restore },
             above: self.plan.above.map(Timeline),
             archived: replayed.map(|(_, highest)| highest).unwrap_or_default(),
             pause_ms: self.plan.pause_ms,
@@ -214,6 +223,9 @@ impl<'a> PendingRestore<'a> {
 /// there.
 fn token_suffix(recovery: &RecoveryPlan, level: ReleaseLevel) -> String {
     let mut suffix = String::new();
+    if recovery.kind == RecoveryKind::Continue {
+        suffix += " continued";
+    }
     let highest = recovery.archived.max(recovery.above.unwrap_or_default());
     if highest > Timeline(0) {
         suffix += &format!(" above {}", highest.get());
@@ -266,6 +278,7 @@ fn write_initial_state(
     }
 
     let mut store = StateStore::open(base, StateOptions::default())?;
+    let import_note = check_import(&store, recovery.kind)?;
     let InitialCluster { cluster_id, members, conf_state } = founding;
     let dropped_keys = Machine::count_keys_lost_in_restore(&store);
     let needed_pause_ms = Machine::needed_pause_ms(&store);
@@ -281,6 +294,29 @@ fn write_initial_state(
         is_dated: restored.recovery_start_at(oarlock_base::wall_clock::now_ms()).is_dated,
         dropped_keys,
         cluster_id: *cluster_id,
-        notes: recovery_notes(&restored, recovery, needed_pause_ms),
+        notes: import_note
+            .map(str::to_owned)
+            .into_iter()
+            .chain(recovery_notes(&restored, recovery, needed_pause_ms))
+            .collect(),
     })
+}
+
+/// Checks that only an import from etcd continues. Returns a note about such an import.
+fn check_import(state: &dyn View, kind: RecoveryKind) -> Result<Option<&'static str>, RestoreError> {
+    let continues = kind == RecoveryKind::Continue;
+    if !etcd_move::is_unused_import(state) {
+        return if continues { Err(RestoreError::NoImport) } else { Ok(None) };
+    }
+    Ok(Some(match (etcd_move::progress(state), continues) {
+        (Some(_), false) => return Err(RestoreError::MustContinue),
+        (Some(_), true) => "the cluster will follow etcd, and refuse clients until `oarlock etcd switch`",
+        (None, true) => {
+            "the cluster continues etcd's revisions. Stop etcd before clients use it, and never continue this file \
+             again afterwards"
+        }
+        (None, false) => {
+            "without --continue, etcd's history is compacted, and its clients must read their keys again"
+        }
+    }))
 }

@@ -1,5 +1,6 @@
 //! Effects that a leader's unapplied entries may have on sessions.
 
+use oarlock_types::etcd_move::EtcdMoveOp;
 use oarlock_types::tree::ZooKeeperOp;
 use oarlock_types::{Command, SessionId};
 use std::collections::{BTreeMap, VecDeque};
@@ -29,6 +30,11 @@ impl SessionEffects {
             }
             // A failover ends ZooKeeper's sessions, and a site that was succeeded rejects touches.
             Command::Site(_) => self.marks_all = true,
+            Command::EtcdMove(op) => {
+                if let EtcdMoveOp::SetLeases(leases) = op {
+                    self.marked.extend(leases.iter().map(|(session, _)| *session));
+                }
+            }
             Command::Txn(_)
             | Command::Tree(_)
             | Command::ZooKeeper(ZooKeeperOp::Write { .. })

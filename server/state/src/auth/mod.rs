@@ -17,6 +17,7 @@ mod coverage;
 mod duty;
 mod explain;
 mod manage;
+mod portable;
 mod read;
 mod records;
 #[cfg(test)]
@@ -24,6 +25,7 @@ mod tests;
 
 pub use access::{AccessibleSessions, RequiredAccess};
 pub(crate) use manage::{execute, forget_key};
+pub use portable::PortableUsers;
 pub(crate) use read::read;
 pub use records::AuthSettings;
 pub(crate) use records::check;

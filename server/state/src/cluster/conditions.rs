@@ -1,17 +1,48 @@
-//! Stored alarms, and an announced downgrade. The state machine does not react to them.
+//! Stored alarms, an announced downgrade, and the commands that a frozen state admits.
 
 use crate::codec::damaged;
 use crate::entry::overlay::EntryOverlay;
-use crate::keys;
 use crate::view::View;
+use crate::{etcd_move, keys};
 use bytes::Bytes;
-use oarlock_types::command::{Alarm, AlarmKind, ClusterConditions, Rejection};
+use oarlock_types::auth::AuthOp;
+use oarlock_types::command::{Alarm, AlarmKind, ClusterConditions, Command, FreezeCause, Rejection};
 use oarlock_types::ids::MemberId;
 use oarlock_types::limits;
 use std::ops::ControlFlow;
 
 /// Maximum bytes of the name of a release.
 const RELEASE_BYTES_MAX: usize = 64;
+
+/// Rejects a command that would change frozen data.
+pub(crate) fn admit_frozen(cause: FreezeCause, command: &Command) -> Result<(), Rejection> {
+    let is_admitted = match command {
+        // Members keep running, sessions stay alive, and an operator can log in to end the freeze.
+        Command::PublishMember { .. }
+        | Command::UpdateMember { .. }
+        | Command::Invitation(_)
+        | Command::Site(_)
+        | Command::SetDowngrade { .. }
+        | Command::RaiseReleaseLevel { .. }
+        | Command::CheckDigest { .. }
+        | Command::TouchSessions { .. }
+        | Command::SetAlarm { .. }
+        | Command::Auth(AuthOp::DrawKey { .. }) => true,
+        // Users take no revisions, so an operator can prepare them for the switch.
+        Command::EtcdMove(_) | Command::Auth(_) => cause == FreezeCause::FollowsEtcd,
+        Command::Txn(_)
+        | Command::Tree(_)
+        | Command::ZooKeeper(_)
+        | Command::Lock(_)
+        | Command::Pool(_)
+        | Command::Quota(_)
+        | Command::Compact { .. }
+        | Command::OpenSession(_)
+        | Command::CloseSession { .. }
+        | Command::ExpireSessions { .. } => false,
+    };
+    if is_admitted { Ok(()) } else { Err(Rejection::Frozen(cause)) }
+}
 
 /// Raises or clears an alarm.
 pub(crate) fn set_alarm(overlay: &mut EntryOverlay<'_>, alarm: Alarm, raised: bool) -> ClusterConditions {
@@ -46,7 +77,7 @@ pub(crate) fn set_downgrade(
     Ok(all(overlay))
 }
 
-/// Loads all alarms and the announced release.
+/// Loads all conditions.
 pub(crate) fn all(view: &dyn View) -> ClusterConditions {
     let (from, to) = keys::ALARM_SPAN;
     let mut alarms = Vec::new();
@@ -55,7 +86,8 @@ pub(crate) fn all(view: &dyn View) -> ClusterConditions {
         ControlFlow::Continue(())
     });
     let target = view.get(keys::DOWNGRADE).unwrap_or_default();
-    ClusterConditions { alarms, downgrade_to: String::from_utf8_lossy(&target).into_owned() }
+    let downgrade_to = String::from_utf8_lossy(&target).into_owned();
+    ClusterConditions { alarms, downgrade_to, etcd_move: etcd_move::progress(view) }
 }
 
 fn decode(key: &[u8]) -> Alarm {
@@ -87,7 +119,7 @@ mod tests {
         assert!(set_downgrade(&mut overlay, &"3".repeat(65)).is_err());
         assert_eq!(
             set_downgrade(&mut overlay, "").expect("short"),
-            ClusterConditions { alarms: vec![second], downgrade_to: String::new() }
+            ClusterConditions { alarms: vec![second], ..ClusterConditions::default() }
         );
     }
 }

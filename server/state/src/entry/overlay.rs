@@ -15,7 +15,7 @@ use crate::entry::changed_records::{ChangedRecord, ChangedRecords};
 use crate::entry::counters::Counters;
 use crate::entry::record_value::{RecordSummary, RecordValue};
 use crate::keys::{self, Space};
-use crate::view::{ClearedSpan, Mutation, View};
+use crate::view::{ClearedSpan, Mutation, View, history_records};
 use bytes::Bytes;
 use oarlock_types::event::SessionChange;
 use oarlock_types::event::{Cause, Event, EventKind, EventUsers, Keyspace, UserName};
@@ -371,6 +371,14 @@ impl<'v> EntryOverlay<'v> {
         if session != SessionId(0) {
             self.delete(keys::attached(session, keyspace, key));
         }
+    }
+
+    /// Returns the mutations of changes outside of the log, including the history records and the updated counters.
+    pub(crate) fn into_mutations(self) -> Vec<Mutation> {
+        let EntryChanges { counters, events, mut mutations, .. } = self.finish();
+        mutations.push(Mutation::new(Bytes::from_static(keys::COUNTERS), Some(counters.encode())));
+        mutations.extend(history_records(&events));
+        mutations
     }
 
     /// Returns the changes of the entry, each key once, and updates the digest.

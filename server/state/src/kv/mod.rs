@@ -125,6 +125,20 @@ impl KeyEntry {
             owner,
             value,
         };
+        self.store(overlay, record);
+    }
+
+    /// Removes the key, which must exist, and makes the event of the position `at`.
+    pub(crate) fn remove(self, overlay: &mut EntryOverlay<'_>, at: (Revision, u32)) {
+        let (record, stored) = self.record.zip(self.stored).expect("the caller has seen the record");
+        KeyToRemove::new(self.full, &stored, &record).remove(overlay, at);
+    }
+
+    /// Replaces the record of the key, and makes the event that the new record names.
+    #[inline]
+    pub(crate) fn store(self, overlay: &mut EntryOverlay<'_>, record: KeyRecord) {
+        let KeyRecord { changed: at, owner, .. } = record;
+        let before = self.record.as_ref();
         let owner_before = before.map_or(SessionId(0), |record| record.owner);
         if owner_before != owner {
             overlay.detach(owner_before, Keyspace::Kv, &self.key);
@@ -158,9 +172,8 @@ impl KeyToRemove {
     }
 
     /// Removes the key, and makes an event.
-    fn remove(self, overlay: &mut EntryOverlay<'_>) {
+    fn remove(self, overlay: &mut EntryOverlay<'_>, at: (Revision, u32)) {
         let key = self.full.slice(1..);
-        let at = overlay.change();
         overlay.detach(self.owner, Keyspace::Kv, &key);
         overlay.replace_data(self.full, Some(self.summary), None);
         overlay.record(at, Keyspace::Kv, key, EventKind::Delete, Some(self.changed));
@@ -216,7 +229,10 @@ pub(crate) fn delete(
     check_limit("bytes of the removed records to return", found.previous_bytes, RANGE_BYTES_MAX as usize)?;
 
     overlay.reserve(found.count + found.owned, found.count);
-    found.blocks.into_iter().flatten().for_each(|key| key.remove(overlay));
+    for key in found.blocks.into_iter().flatten() {
+        let at = overlay.change();
+        key.remove(overlay, at);
+    }
     Ok((found.count as u64, found.previous))
 }
 
@@ -287,12 +303,11 @@ pub(crate) fn check_count(keys: usize) -> Result<(), Rejection> {
 /// Removes a key because its session ended.
 pub(crate) fn remove_attached(overlay: &mut EntryOverlay<'_>, session: SessionId, key: &Bytes) {
     let found = KeyEntry::look_up(overlay, key);
-    match found.record.zip(found.stored) {
-        Some((record, stored)) if record.owner == session => {
-            KeyToRemove::new(found.full, &stored, &record).remove(overlay)
-        }
-        Some(_) | None => damaged("attached key", format_args!("{key:?} is not of session {session}")),
+    if found.record.as_ref().is_none_or(|record| record.owner != session) {
+        damaged("attached key", format_args!("{key:?} is not of session {session}"));
     }
+    let at = overlay.change();
+    found.remove(overlay, at);
 }
 
 #[cfg(test)]

@@ -21,6 +21,9 @@ const END: &[u8] = &[0];
 /// First byte after all keys that belong to a name.
 const BEYOND: &[u8] = &[1];
 
+/// Span of all locks.
+pub(crate) const LOCK_SPAN: (&[u8], &[u8]) = (b"on", b"oo");
+
 /// Key of a lock.
 pub(super) fn lock(name: &[u8]) -> Bytes {
     Space::Locks.key(&[b"n", name])

@@ -46,6 +46,6 @@ mod wait_for;
 pub(crate) use check::check;
 pub(crate) use execute::execute;
 pub(crate) use failover::{delays_of_claims, grant_again, sessions_with_claims};
-pub(crate) use layout::{HOLDER_SPAN, POSITION_SPAN, parse_position, position, positions};
+pub(crate) use layout::{HOLDER_SPAN, LOCK_SPAN, POSITION_SPAN, parse_position, position, positions};
 pub(crate) use read::{LockTokenScope, is_current, kind, next_due, read};
 pub(crate) use session_end::end_session;

@@ -1,6 +1,7 @@
-//! The invariants of the whole state, checked by a scan. Each error names the record.
+//! The invariants of the whole state, checked by a scan. Keys and history need not fit into memory.
 
 use crate::auth;
+use crate::cluster::conditions;
 use crate::digest::DigestSum;
 use crate::entry::counters::Counters;
 use crate::history::events;
@@ -12,11 +13,11 @@ use crate::session::exactly_once::SessionWindow;
 use crate::session::idempotent_outcome::IdempotentOutcome;
 use crate::session::outcome;
 use crate::session::outcome_page::OutcomePage;
-use crate::view::View;
+use crate::view::{View, try_scan};
 use bytes::Bytes;
 use oarlock_types::event::{Event, EventKind, Keyspace};
-use oarlock_types::ids::SessionId;
-use std::collections::{BTreeMap, BTreeSet};
+use oarlock_types::ids::{Revision, SessionId};
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 /// Checks all invariants of the state.
@@ -28,12 +29,15 @@ pub(super) fn all(machine: &Machine, view: &dyn View) -> Result<(), String> {
     state.events()?;
     state.versions()?;
     state.chains()?;
-    state.reclaimed()?;
     state.attached()?;
     state.sessions()?;
     state.outcomes()?;
     state.notes()?;
     subjects::check(machine, view)?;
+    let freeze = conditions::all(view).freeze(machine.level());
+    ensure(machine.freeze == freeze, || {
+        format!("the machine knows {:?} instead of {freeze:?}", machine.freeze)
+    })?;
     ensure(*machine.auth() == auth::AuthSettings::load(view), || {
         format!("the machine knows {:?} of authentication", machine.auth())
     })
@@ -64,8 +68,12 @@ impl StateCheck<'_> {
         records
     }
 
-    fn space(&self, space: Space) -> Vec<(Bytes, Bytes)> {
-        self.records(&space.start(), &space.end())
+    fn each(
+        &self,
+        space: Space,
+        mut check: impl FnMut(Bytes, Bytes) -> Result<(), String>,
+    ) -> Result<(), String> {
+        try_scan(self.view, space, |full, record| check(Bytes::copy_from_slice(full), record.clone()))
     }
 
     fn session_exists(&self, session: SessionId) -> bool {
@@ -99,7 +107,7 @@ impl StateCheck<'_> {
 
     /// Checks that every current record has its event and, if it has an owner, that session.
     fn keys(&self) -> Result<(), String> {
-        for (full, stored) in self.space(Space::Kv) {
+        self.each(Space::Kv, |full, stored| {
             let key = full.slice(1..);
             let record = KeyRecord::decode(&stored);
             let owner = record.owner;
@@ -111,16 +119,15 @@ impl StateCheck<'_> {
             let attached = self.view.get(&keys::attached(owner, Keyspace::Kv, &key)).is_some();
             ensure(attached == (owner != SessionId(0)), || {
                 format!("key {key:?} of owner {owner} is attached: {attached}")
-            })?;
-        }
-        Ok(())
+            })
+        })
     }
 
     /// Checks that events are numbered without gaps above the compacted revision, and have the right version records.
     fn events(&self) -> Result<(), String> {
         let compacted = self.machine.counters.compacted;
         let mut last = (compacted, None);
-        for (full, record) in self.space(Space::History) {
+        self.each(Space::History, |full, record| {
             let (revision, sub) = events::position(&full);
             let event = crate::codec::event::decode(revision, sub, &record);
             ensure(revision <= self.machine.counters.revision, || {
@@ -138,97 +145,87 @@ impl StateCheck<'_> {
                 let found = self.view.get(&key);
                 ensure(found == Some(version), || format!("event {event:?} has the version {found:?}"))?;
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     /// Checks that each version record has its event.
     fn versions(&self) -> Result<(), String> {
-        for (full, record) in self.space(Space::Versions) {
+        self.each(Space::Versions, |full, record| {
             let (_, revision) =
                 keys::parse_version(&full).ok_or_else(|| format!("version {full:?} is unreadable"))?;
             let event = events::event(self.view, (revision, crate::codec::event::decode_version(&record)));
             ensure(
                 event.as_ref().and_then(crate::codec::event::version_record) == Some((full.clone(), record)),
                 || format!("version {full:?} has the event {event:?}"),
-            )?;
-        }
-        Ok(())
+            )
+        })
     }
 
-    /// Checks that each event of a key names the put that it superseded, and that the newest one agrees with the key's
-    /// record.
+    /// Checks that the events of each key form chains: every put is either the key's record, or superseded by exactly one
+    /// later event of the key. Once reclaiming is done, no superseded event is left below the compacted revision.
     fn chains(&self) -> Result<(), String> {
         let mark = self.machine.counters.compacted;
-        let mut newest = BTreeMap::new();
-        for event in self.events_of_kv() {
-            let before = newest.get(&event.key).copied().flatten();
-            // The superseded event may be reclaimed if this event is not above the compacted revision.
-            let is_reclaimed = before.is_none() && event.revision <= mark;
-            ensure(event.previous == before || is_reclaimed, || format!("{event:?} comes after {before:?}"))?;
-            newest.insert(event.key.clone(), is_put(&event).then_some((event.revision, event.sub)));
-        }
-        for (key, put) in newest {
-            let changed = crate::kv::get(self.view, &key).map(|record| record.changed);
-            ensure(changed == put, || {
-                format!("key {key:?} was changed at {changed:?}, last put at {put:?}")
-            })?;
-        }
-        Ok(())
-    }
+        let is_reclaimed = self.machine.is_reclaimed();
+        let position = |at: (Revision, u32)| keys::history(at.0, at.1);
 
-    /// Checks that no superseded event is left below the compacted revision once reclaiming is done.
-    fn reclaimed(&self) -> Result<(), String> {
-        let mark = self.machine.counters.compacted;
-        if !self.machine.is_reclaimed() {
-            return Ok(());
-        }
-        let mut seen = BTreeSet::new();
-        for event in self.events_of_kv().into_iter().filter(|event| event.revision <= mark) {
-            ensure(is_put(&event) || event.revision == mark, || format!("old deletion: {event:?}"))?;
-            ensure(seen.insert(event.key.clone()), || {
-                format!("not the first up to the mark {mark}: {event:?}")
-            })?;
-        }
-        Ok(())
-    }
-
-    fn events_of_kv(&self) -> Vec<Event> {
-        let records = self.space(Space::History).into_iter();
-        let events = records.map(|(full, record)| {
+        // Each put enters this sum, and leaves it with the event or record that names it.
+        let mut unnamed = DigestSum::default();
+        self.each(Space::History, |full, record| {
             let (revision, sub) = events::position(&full);
-            crate::codec::event::decode(revision, sub, &record)
-        });
-        events.filter(|event| event.keyspace == Keyspace::Kv).collect()
+            let event = crate::codec::event::decode(revision, sub, &record);
+            if event.keyspace != Keyspace::Kv {
+                return Ok(());
+            }
+            if is_put(&event) {
+                unnamed.add(&event.key, &full);
+            }
+            ensure(is_put(&event) || revision >= mark || !is_reclaimed, || {
+                format!("old deletion: {event:?}")
+            })?;
+
+            // The superseded event may be reclaimed if this event is not above the compacted revision.
+            let is_kept = |at: &(Revision, u32)| revision > mark || self.view.get(&position(*at)).is_some();
+            let Some(previous) = event.previous.filter(is_kept) else { return Ok(()) };
+            unnamed.remove(&event.key, &position(previous));
+            ensure(previous < (revision, sub), || format!("{event:?} supersedes a later event"))?;
+            ensure(revision > mark || !is_reclaimed, || {
+                format!("not the first up to the mark {mark}: {event:?}")
+            })
+        })?;
+
+        self.each(Space::Kv, |full, stored| {
+            unnamed.remove(&full[1..], &position(KeyRecord::decode(&stored).changed));
+            Ok(())
+        })?;
+        ensure(unnamed == DigestSum::default(), || "the events of a key do not form a chain".to_owned())
     }
 
     fn attached(&self) -> Result<(), String> {
-        for (full, _) in self.space(Space::Attached) {
+        self.each(Space::Attached, |full, _| {
             let (session, keyspace, key) =
                 keys::parse_attached(&full).ok_or_else(|| format!("attached key {full:?} is unreadable"))?;
             ensure(self.session_exists(session), || {
                 format!("{key:?} is attached to session {session}, which does not exist")
             })?;
             if keyspace != Keyspace::Kv {
-                continue; // checked with its subject
+                return Ok(()); // checked with its subject
             }
             let owned = crate::kv::get(self.view, &key).is_some_and(|record| record.owner == session);
-            ensure(owned, || format!("{key:?} is attached to session {session} without being its"))?;
-        }
-        Ok(())
+            ensure(owned, || format!("{key:?} is attached to session {session} without being its"))
+        })
     }
 
     fn sessions(&self) -> Result<(), String> {
-        for (full, record) in self.space(Space::Sessions) {
+        self.each(Space::Sessions, |full, record| {
             let id = keys::parse_session(&full).ok_or_else(|| format!("session {full:?}"))?;
             session::SessionRecord::decode(&record);
             let window =
                 self.view.get(&keys::session_window(id)).map(|window| SessionWindow::decode(&window));
             ensure(window.is_none_or(|window| window.forget_at_ms.is_none()), || {
                 format!("session {id} lives, and its window is to be forgotten")
-            })?;
-        }
-        Ok(())
+            })
+        })
     }
 
     /// Checks that every outcome is inside of its session's window, and that the window of an ended session has an

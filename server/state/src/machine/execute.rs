@@ -56,9 +56,12 @@ impl<'p> Deduplication<'p> {
 
 /// Executes a proposal, or finds the outcome of its first execution. All changes of a rejected proposal are undone.
 pub(super) fn execute(execution: &mut EntryExecution<'_>, proposal: &Proposal) -> CommandResult {
-    // A rejection during a failover's pause, or after another site has taken over, is not stored as the outcome: a retry
-    // may succeed later, or at that site.
+    // A rejection during a failover's pause or a freeze, or after another site has taken over, is not stored as the
+    // outcome: a retry may succeed later, or at that site.
     sites::admit(&execution.sites, &proposal.command)?;
+    if let Some(cause) = execution.freeze {
+        conditions::admit_frozen(cause, &proposal.command)?;
+    }
 
     // 0. The caller must exist, and may use only its own sessions and idempotency keys. Its other rights are determined
     //    here, too, but a repeated request gets its outcome even if the caller has lost them since.
@@ -179,7 +182,8 @@ fn execute_command(
             Ok(ReplyBody::Members(members))
         }
         Command::SetAlarm { alarm, raised } => {
-            execution.conditions = Some(conditions::set_alarm(overlay, *alarm, *raised));
+            let conditions = conditions::set_alarm(overlay, *alarm, *raised);
+            execution.set_conditions(conditions);
             Ok(ReplyBody::Done)
         }
         Command::SetDowngrade { target } => {
@@ -206,6 +210,7 @@ fn raise_release_level(execution: &mut EntryExecution<'_>, level: ReleaseLevel) 
     // The level never falls, because the state may already hold records of the higher one.
     let before = execution.overlay.counters.level;
     execution.overlay.counters.level = before.max(level);
+    execution.freeze = conditions::all(&execution.overlay).freeze(before.max(level));
 
     if level.allows(Gate::AnchoredRecovery) && !before.allows(Gate::AnchoredRecovery) {
         let anchor = Timeline::clear_of(execution.overlay.revision());

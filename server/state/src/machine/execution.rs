@@ -10,7 +10,8 @@ use crate::quota::Quotas;
 use crate::session::{exactly_once, window_cache};
 use bytes::Bytes;
 use oarlock_types::command::{
-    ClusterConditions, ClusterMember, CommandResult, Invitation, MembershipChange, Proposal, ReplyBody,
+    ClusterConditions, ClusterMember, CommandResult, FreezeCause, Invitation, MembershipChange, Proposal,
+    ReplyBody,
 };
 use oarlock_types::ids::{Index, ProposalId};
 use oarlock_types::level::Gate;
@@ -28,6 +29,7 @@ pub(super) struct EntryExecution<'v> {
     pub(super) outcomes: Vec<(ProposalId, CommandResult)>,
     pub(super) members: Option<Vec<ClusterMember>>,
     pub(super) conditions: Option<ClusterConditions>,
+    pub(super) freeze: Option<FreezeCause>,
     pub(super) invitations: Option<Vec<Invitation>>,
     pub(super) digest_check: Option<(Index, u128)>,
     pub(super) sites: Arc<SiteRecord>,
@@ -58,10 +60,17 @@ impl<'v> EntryExecution<'v> {
             outcomes: Vec::new(),
             members: None,
             conditions: None,
+            freeze: None,
             invitations: None,
             digest_check: None,
             removal_scan: None,
         }
+    }
+
+    /// Reports changed conditions. They count for the rest of this entry, too.
+    pub(super) fn set_conditions(&mut self, conditions: ClusterConditions) {
+        self.freeze = conditions.freeze(self.overlay.counters.level);
+        self.conditions = Some(conditions);
     }
 
     /// Stores the site record, if it has changed.

@@ -65,7 +65,9 @@ pub(super) fn execute(
     replace_members(overlay, record, new);
     begin_revisions(overlay, ended.next_revision());
     execution.members = Some(membership::all(overlay));
-    execution.conditions = Some(conditions::all(overlay));
+    let conditions = conditions::all(overlay);
+    execution.freeze = conditions.freeze(overlay.counters.level);
+    execution.conditions = Some(conditions);
     execution.invitations = Some(Vec::new());
     execution.new_identity = Some((new.cluster_id, new.conf_state.clone()));
     Ok(())

@@ -18,7 +18,7 @@
 
 use crate::auth::access::Access;
 use crate::auth::{self, AccessibleSessions, RequiredAccess};
-use crate::cluster::{membership, sites};
+use crate::cluster::{conditions, membership, sites};
 use crate::entry::counters::{Counters, LoadError};
 use crate::entry::digests::RecentDigests;
 use crate::entry::overlay::EntryOverlay;
@@ -27,14 +27,15 @@ use crate::keys;
 use crate::kv::count_index::{CountIndex, CountIndexOptions};
 use crate::kv::removal_scan::RemovalScan;
 use crate::quota::Quotas;
-use crate::view::{MemoryView, Mutation, View, history_records};
+use crate::view::{MemoryView, Mutation, View, first_key, history_records};
 use bytes::Bytes;
 use execution::EntryExecution;
 pub use first_revision::RecoveryStart;
+pub use founding::ImportedState;
 use oarlock_types::auth::{AuthRejection, Caller};
 use oarlock_types::command::{
-    ClusterConditions, ClusterMember, CommandResult, EntryBody, Invitation, LogEntry, Query, QueryReply,
-    Rejection,
+    ClusterConditions, ClusterMember, CommandResult, EntryBody, FreezeCause, Invitation, LogEntry, Query,
+    QueryReply, Rejection,
 };
 use oarlock_types::event::{Event, SessionChange};
 use oarlock_types::ids::{Index, ProposalId, Revision, Term};
@@ -70,13 +71,14 @@ pub mod write_weight;
 /// an [`AppliedEntry`] before it applies the next entry or asks a query.
 #[derive(Clone, Debug)]
 pub struct Machine {
-    counters: Counters,
+    pub(crate) counters: Counters,
     digests: RecentDigests,
     reclaimed: compaction::ReclaimProgress,
     conf_state: Bytes,
     cluster_id: u64,
     auth: auth::AuthSettings,
     sites: Arc<SiteRecord>,
+    freeze: Option<FreezeCause>,
     pub(crate) quotas: Quotas,
     pub(crate) count_index: CountIndex,
     session_weights: SessionWeights,
@@ -158,6 +160,7 @@ impl Machine {
             cluster_id: membership::cluster_id(view),
             auth: auth::AuthSettings::load(view),
             sites: Arc::new(sites::load(view)),
+            freeze: conditions::all(view).freeze(counters.level),
             quotas: Quotas::load(view),
             session_weights: SessionWeights::default(),
             count_index: CountIndex::new(CountIndexOptions::default(), counters.revision),
@@ -165,12 +168,7 @@ impl Machine {
     }
 
     fn fresh(view: &dyn View) -> Result<Self, LoadError> {
-        let mut empty = true;
-        view.scan(&[], &[0xff], false, &mut |_, _| {
-            empty = false;
-            std::ops::ControlFlow::Break(())
-        });
-        if !empty {
+        if first_key(view, &[], &[0xff]).is_some() {
             return Err(LoadError::Missing { record: "counters" });
         }
         Ok(Self {
@@ -181,6 +179,7 @@ impl Machine {
             cluster_id: 0,
             auth: auth::AuthSettings::default(),
             sites: Arc::default(),
+            freeze: None,
             quotas: Quotas::default(),
             session_weights: SessionWeights::default(),
             count_index: CountIndex::new(CountIndexOptions::default(), Counters::FRESH.revision),
@@ -213,6 +212,7 @@ impl Machine {
             self.sites.clone(),
         );
         execution.removal_scan = removal_scan;
+        execution.freeze = self.freeze;
         match &entry.body {
             EntryBody::Empty => {}
             EntryBody::Proposals { stamp, proposals } => execution.proposals(*stamp, proposals),
@@ -238,8 +238,10 @@ impl Machine {
             sites,
             new_identity,
             digest_check,
+            freeze,
             ..
         } = execution;
+        self.freeze = freeze;
         self.quotas = quotas;
         if let Some(identity) = new_identity {
             (self.cluster_id, self.conf_state) = identity;
@@ -415,6 +417,11 @@ impl Machine {
     /// Returns true from a restore or `--force-new-cluster` until the first entry with a time, which raises the revision.
     pub fn is_recovering(&self) -> bool {
         self.counters.is_recovering
+    }
+
+    /// The reason why the data is frozen, if it is.
+    pub fn freeze(&self) -> Option<FreezeCause> {
+        self.freeze
     }
 
     /// Size of the tree.

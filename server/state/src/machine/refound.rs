@@ -18,6 +18,8 @@
 //! A member that continues alone after the others are lost does the same with its latest state, but keeps the sessions:
 //! their owners know no other cluster and return to this one. The member may have missed the last entries of the old
 //! cluster, so the revision rises and history is removed here, too, and ZooKeeper's sessions end.
+//!
+//! Only an import from etcd can *continue*: it has all that etcd has granted, so nothing changes but the members.
 
 use super::first_revision::lowest_revision;
 use crate::auth;
@@ -25,10 +27,10 @@ use crate::cluster::{conditions, invitations, membership, sites};
 use crate::entry::counters::Counters;
 use crate::entry::overlay::EntryOverlay;
 use crate::keys;
-use crate::view::{self, Mutation, View};
-use crate::{lock, planted, pool, quota, session};
+use crate::view::{Mutation, View};
+use crate::{etcd_move, lock, planted, pool, quota, session};
 use bytes::Bytes;
-use oarlock_types::command::ClusterMember;
+use oarlock_types::command::{Alarm, ClusterMember};
 use oarlock_types::event::Cause;
 use oarlock_types::level::Gate;
 use oarlock_types::site::{Lineage, SiteRecord, Timeline};
@@ -44,6 +46,8 @@ pub enum RecoveryKind {
     Restore,
     /// A member continues alone, and all sessions stay but ZooKeeper's.
     Force,
+    /// An import takes etcd's place, with its revisions and history.
+    Continue,
 }
 
 /// Lineage of a recovered cluster.
@@ -88,11 +92,25 @@ pub(super) fn refound(
     let members =
         Vec::from_iter(members.iter().map(|member| ClusterMember { site: old.leading, ..member.clone() }));
 
+    overlay.delete(Bytes::from_static(keys::UNUSED_IMPORT));
+    if plan.kind == RecoveryKind::Continue {
+        assert!(etcd_move::is_unused_import(view), "any other state would use revisions a second time");
+        sites::store(&mut overlay, &SiteRecord { lineage: chosen_lineage(&old, plan), ..old });
+        replace_members(&mut overlay, &members);
+        membership::store_founding_records(&mut overlay, &members, conf_state, cluster_id);
+        return overlay.into_mutations();
+    }
+
     // The revision rises first, because the ends of sessions take revisions.
     overlay.counters.revision = lowest_revision(&counters, &old, plan);
     let new = new_site_record(view, &overlay.counters, old, &members, plan);
     sites::store(&mut overlay, &new);
     end_sessions(&mut overlay, view, plan.kind);
+    if plan.kind == RecoveryKind::Restore && counters.level.allows(Gate::Freeze) {
+        // A backup is restored to serve, even if it was saved during a move.
+        conditions::clear_alarms_of(&mut overlay, Alarm::FREEZE.node);
+        etcd_move::open(&mut overlay);
+    }
 
     if counters.level.allows(Gate::TokenKey) {
         auth::forget_key(&mut overlay);
@@ -106,7 +124,7 @@ pub(super) fn refound(
     overlay.counters.compacted = overlay.counters.revision;
     let ignores_date = plan.kind == RecoveryKind::Force && planted("force_begins_lower");
     overlay.counters.is_recovering = counters.level.allows(Gate::DatedRecovery) && !ignores_date;
-    into_mutations(overlay)
+    overlay.into_mutations()
 }
 
 /// Returns the site record of the new cluster. It has no break, because the new cluster is no successor of the old one:
@@ -119,11 +137,7 @@ fn new_site_record(
     plan: &RecoveryPlan,
 ) -> SiteRecord {
     let mut new = SiteRecord { leading: old.leading, anchor: old.anchor, ..SiteRecord::default() };
-    new.lineage = match plan.lineage {
-        LineageChoice::Keep => old.lineage,
-        LineageChoice::New => None,
-        LineageChoice::Given(lineage) => Some(lineage),
-    };
+    new.lineage = chosen_lineage(&old, plan);
     if counters.level.allows(Gate::Sites) {
         new.timeline = Timeline::of(counters.revision);
     }
@@ -140,6 +154,14 @@ fn new_site_record(
         new.pause_ms = plan.pause_ms.unwrap_or_else(|| needed_pause_ms(view).min(PAUSE_MS_MAX));
     }
     SiteRecord { names: old.names, ..new }
+}
+
+fn chosen_lineage(old: &SiteRecord, plan: &RecoveryPlan) -> Option<Lineage> {
+    match plan.lineage {
+        LineageChoice::Keep => old.lineage,
+        LineageChoice::New => None,
+        LineageChoice::Given(lineage) => Some(lineage),
+    }
 }
 
 /// Returns the time for which a holder or waiter in this state may go on working after it has lost the cluster.
@@ -162,6 +184,7 @@ fn end_sessions(overlay: &mut EntryOverlay<'_>, view: &dyn View, kind: RecoveryK
             }
             quota::restart_counting(overlay);
         }
+        RecoveryKind::Continue => {}
         RecoveryKind::Force => {
             if session::zookeeper::end_all(overlay) {
                 quota::restart_counting(overlay);
@@ -178,16 +201,7 @@ pub(super) fn without_secrets(view: &dyn View, counters: Counters) -> Vec<Mutati
     }
     let mut overlay = EntryOverlay::new(view, counters);
     auth::forget_key(&mut overlay);
-    into_mutations(overlay)
-}
-
-/// Returns the mutations of the overlay, including the record of the updated counters.
-fn into_mutations(overlay: EntryOverlay<'_>) -> Vec<Mutation> {
-    let mut finished = overlay.finish();
-    let value = Some(finished.counters.encode());
-    finished.mutations.push(Mutation::new(Bytes::from_static(keys::COUNTERS), value));
-    finished.mutations.extend(view::history_records(&finished.events));
-    finished.mutations
+    overlay.into_mutations()
 }
 
 /// Removes the old members and their alarms. Their ids are never used again, unless new members already have them.

@@ -1,8 +1,9 @@
 //! The subjects of the state, as the machine uses them: their operations, queries, deadlines and checks.
 
 use crate::auth;
-use crate::cluster::{invitations, sites};
+use crate::cluster::{conditions, invitations, sites};
 use crate::entry::counters::Counters;
+use crate::etcd_move;
 use crate::lock;
 use crate::machine::failover::{self, NewTimeline};
 use crate::machine::write_weight::sizes::{CLAIM_COST, SHARD_COST};
@@ -14,6 +15,7 @@ use crate::tree;
 use crate::view::View;
 use oarlock_types::auth::{AuthOp, AuthQuery};
 use oarlock_types::command::{Command, InvitationOp, QueryReply, Rejection, ReplyBody};
+use oarlock_types::etcd_move::EtcdMoveOp;
 use oarlock_types::limits::QUOTA_RECORDS_PER_ENTRY_MAX;
 use oarlock_types::lock::{LockOp, LockQuery};
 use oarlock_types::pool::{PoolOp, PoolQuery};
@@ -139,6 +141,27 @@ impl SubjectOp for SiteOp {
         }
         execution.set_sites(record);
         Ok(ReplyBody::Done)
+    }
+}
+
+impl SubjectOp for EtcdMoveOp {
+    fn execute(&self, execution: &mut EntryExecution<'_>, _: Option<&str>) -> Result<ReplyBody, Rejection> {
+        // The caller only passes the changes on, so their events name no user.
+        execution.overlay.note_users(None);
+        let before = etcd_move::progress(&execution.overlay);
+        etcd_move::execute(&mut execution.overlay, self).map_err(Rejection::EtcdMove)?;
+        if etcd_move::progress(&execution.overlay) != before {
+            execution.set_conditions(conditions::all(&execution.overlay));
+        }
+        Ok(ReplyBody::Done)
+    }
+
+    fn weight(&self) -> usize {
+        match self {
+            Self::Replay(changes) => changes.len(),
+            Self::SetLeases(leases) => leases.len(),
+            Self::Compact(_) | Self::Seal { .. } | Self::Open { .. } | Self::Cancel => 0,
+        }
     }
 }
 

@@ -31,9 +31,12 @@ impl Machine {
         let mut weight = EntryWeight::default();
         for command in proposals.iter().map(|proposal| &proposal.command) {
             weight.plain += 1 + operations(command);
-            // Only the size of the request limits the operations of a ZooKeeper client.
+            // Only the size of the request limits the operations of a ZooKeeper client, and the changes of etcd.
             if let Command::ZooKeeper(ZooKeeperOp::Write { op: TreeOp::Multi(ops), .. }) = command {
                 weight.walked += ops.len();
+            }
+            if let Command::EtcdMove(op) = command {
+                weight.walked += op.weight();
             }
             if weight.walked < most && WriteWeighing::is_needed(command) {
                 weight.walked += self.walked_by(view, command, most - weight.walked);

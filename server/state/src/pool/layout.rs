@@ -23,6 +23,8 @@ use std::ops::ControlFlow;
 const END: &[u8] = &[0];
 /// First byte after all keys that belong to a name.
 const BEYOND: &[u8] = &[1];
+/// Span of all pools.
+pub(crate) const POOL_SPAN: (&[u8], &[u8]) = (b"pn", b"po");
 
 /// The role of an instance for a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -236,12 +236,17 @@ pub(crate) fn timeout_ms(view: &dyn View, session: SessionId) -> u64 {
 /// Returns the ids of all sessions, in order.
 pub(crate) fn ids(view: &dyn View) -> Vec<SessionId> {
     let mut ids = Vec::new();
-    view.scan(&Space::Sessions.start(), &Space::Sessions.end(), false, &mut |key, _| {
-        let id = keys::parse_session(key);
-        ids.push(id.unwrap_or_else(|| damaged("session", "its key is too short")));
+    visit_all(view, |id, _| ids.push(id));
+    ids
+}
+
+/// Visits all sessions, in order.
+pub(crate) fn visit_all(view: &dyn View, mut visit: impl FnMut(SessionId, SessionRecord)) {
+    view.scan(&Space::Sessions.start(), &Space::Sessions.end(), false, &mut |key, record| {
+        let id = keys::parse_session(key).unwrap_or_else(|| damaged("session", "its key is too short"));
+        visit(id, SessionRecord::decode(record));
         ControlFlow::Continue(())
     });
-    ids
 }
 
 /// Returns true for a lease that has nothing but keys. Such a key has no owner that would write it again.

@@ -99,8 +99,9 @@ impl_codec! { enum Rejection: "refusal" {
     32 => Lock(error),
     33 => Pool(error),
     34 => Quota(error),
+    35 => EtcdMove(reason),
     old 15 => read_refused_change,
-    never Denied | Paused | Succeeded | DeadlinePassed
+    never Denied | Paused | Frozen | Succeeded | DeadlinePassed
 } }
 
 /// A rejected change of the members, written by releases that did not tell the reasons apart.

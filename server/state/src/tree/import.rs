@@ -1,17 +1,14 @@
 //! Builds a state from the znodes of a ZooKeeper ensemble, with their versions, counters, times and zxids.
 
-use crate::cluster::{membership, sites};
 use crate::entry::counters::Counters;
-use crate::entry::overlay::EntryOverlay;
 use crate::keys;
+use crate::machine::ImportedState;
 use crate::tree::records::{ChildrenRecord, ZnodeRecord};
 use crate::tree::{layout, permanent};
-use crate::view::{MemoryView, Mutation};
+use crate::view::Mutation;
 use bytes::Bytes;
-use oarlock_types::command::ClusterMember;
-use oarlock_types::ids::{Index, Revision, Term};
+use oarlock_types::ids::Revision;
 use oarlock_types::level::Gate;
-use oarlock_types::site::{SiteRecord, Timeline};
 use oarlock_types::tree::{ZnodeKind, path};
 
 /// A znode as ZooKeeper has stored it.
@@ -97,29 +94,9 @@ impl TreeImport {
         }
     }
 
-    /// The digest of the znodes so far.
-    pub fn digest(&self) -> u128 {
-        self.counters.digest()
-    }
-
-    /// Returns the last records, which make the state that of a cluster after the entry `applied` of term 1.
-    pub fn finish(
-        self,
-        applied: Index,
-        members: &[ClusterMember],
-        conf_state: Bytes,
-        cluster_id: u64,
-    ) -> Vec<Mutation> {
-        let empty = MemoryView::default();
-        let mut overlay = EntryOverlay::new(&empty, Counters { applied, term: Term(1), ..self.counters });
-        membership::store_founding_records(&mut overlay, members, conf_state, cluster_id);
-        let anchor = Timeline::clear_of(self.counters.revision);
-        sites::store(&mut overlay, &SiteRecord { anchor, ..SiteRecord::default() });
-
-        let mut finished = overlay.finish();
-        let record = finished.counters.encode();
-        finished.mutations.push(Mutation::new(Bytes::from_static(keys::COUNTERS), Some(record)));
-        finished.mutations
+    /// Ends the import.
+    pub fn finish(self) -> ImportedState {
+        ImportedState(self.counters)
     }
 
     fn put(&mut self, key: Bytes, value: Bytes, out: &mut Vec<Mutation>) {

@@ -1,10 +1,13 @@
 //! Members of the cluster, their alarms, and rejections of membership changes.
 
 use super::InvitationEffect;
+use crate::etcd_move::EtcdMove;
 use crate::ids::{MemberId, ProposalId};
+use crate::level::{Gate, ReleaseLevel};
 use crate::site::SiteId;
 use crate::size;
 use bytes::Bytes;
+use thiserror::Error;
 
 /// A membership change that consensus has decided. A configuration entry of the log carries it.
 #[derive(Clone, Debug, PartialEq)]
@@ -63,6 +66,12 @@ pub struct Alarm {
     pub kind: AlarmKind,
 }
 
+impl Alarm {
+    /// The alarm with which `oarlock etcd freeze` stops all changes. Its number is no member's. With zero, etcd's
+    /// clients would take it for a request about all alarms.
+    pub const FREEZE: Self = Self { node: MemberId(1_000), kind: AlarmKind::Corrupt };
+}
+
 /// Kind of an alarm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
@@ -80,13 +89,41 @@ impl AlarmKind {
     }
 }
 
-/// Alarms of the cluster, and an announced downgrade.
+/// Alarms of the cluster, an announced downgrade, and the move from etcd.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterConditions {
     /// Raised alarms, ordered by member.
     pub alarms: Vec<Alarm>,
     /// Release to which operators are about to downgrade; empty for none.
     pub downgrade_to: String,
+    /// Progress of the move, if this cluster follows etcd or has done so.
+    pub etcd_move: Option<EtcdMove>,
+}
+
+impl ClusterConditions {
+    /// Returns true until a move from etcd has opened this cluster.
+    pub fn follows_etcd(&self) -> bool {
+        self.etcd_move.is_some_and(|progress| progress.opened_ms().is_none())
+    }
+
+    /// Returns the reason why the data is frozen, if it is.
+    pub fn freeze(&self, level: ReleaseLevel) -> Option<FreezeCause> {
+        if self.alarms.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt) && level.allows(Gate::Freeze) {
+            return Some(FreezeCause::Alarm);
+        }
+        self.follows_etcd().then_some(FreezeCause::FollowsEtcd)
+    }
+}
+
+/// Reason why neither clients nor deadlines may change the data.
+#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
+pub enum FreezeCause {
+    /// The alarm CORRUPT is raised.
+    #[error("the alarm CORRUPT has frozen this cluster")]
+    Alarm,
+    /// All revisions come from etcd.
+    #[error("this cluster follows etcd until `oarlock etcd switch` opens it")]
+    FollowsEtcd,
 }
 
 /// Reason why a membership change is rejected.

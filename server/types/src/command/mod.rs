@@ -20,13 +20,16 @@ pub use invitation::{Invitation, InvitationEffect, InvitationOp, NewInvitation, 
 pub use kv::{
     Compare, CompareOp, CompareTarget, KeyRange, KeyValue, KvOp, KvPut, KvTxn, RangeQuery, Update, successor,
 };
-pub use member::{Alarm, AlarmKind, ClusterConditions, ClusterMember, MembershipChange, MembershipObstacle};
+pub use member::{
+    Alarm, AlarmKind, ClusterConditions, ClusterMember, FreezeCause, MembershipChange, MembershipObstacle,
+};
 pub use order::{OrderField, RecordOrder, TopRecords};
 pub use query::{KeyHistoryPosition, KeyHistoryQuery, OutcomeKey, Query, QueryReply, SessionInfo};
 pub use rejection::Rejection;
 pub use reply::{CommandReply, CommandResult, KvOpReply, RangeReply, ReplyBody, TxnReply};
 
 use crate::auth::{AuthOp, Caller};
+use crate::etcd_move::EtcdMoveOp;
 use crate::ids::{Index, MemberId, ProposalId, RequestId, Revision, SessionId, Term};
 use crate::level::{Gate, ReleaseLevel};
 use crate::lock::LockOp;
@@ -151,8 +154,7 @@ pub enum Command {
         /// URLs at which other members reach this member.
         peer_urls: Vec<String>,
     },
-    /// Raise or clear an alarm. The state only stores it; the reaction to it is up to the members that read
-    /// `AppliedEntry::conditions`.
+    /// Raise or clear an alarm. Members react to it before they propose, and CORRUPT also [freezes](FreezeCause) the state.
     SetAlarm {
         /// The alarm.
         alarm: Alarm,
@@ -186,6 +188,8 @@ pub enum Command {
     Invitation(InvitationOp),
     /// Change sites and timelines.
     Site(SiteOp),
+    /// Execute a step of the move from etcd.
+    EtcdMove(EtcdMoveOp),
 }
 
 /// Matches a [`Command`](crate::Command). An operation of a subject is bound to a name and handled by one expression.
@@ -213,6 +217,7 @@ macro_rules! match_command {
             $crate::Command::Quota($op) => $answer,
             $crate::Command::Invitation($op) => $answer,
             $crate::Command::Site($op) => $answer,
+            $crate::Command::EtcdMove($op) => $answer,
             $($others)*
         }
     };

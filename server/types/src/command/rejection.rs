@@ -1,6 +1,6 @@
 //! Rejections of commands and queries.
 
-use super::{MembershipObstacle, TokenScope, shown};
+use super::{FreezeCause, MembershipObstacle, TokenScope, shown};
 use crate::auth::{AuthRejection, Denial};
 use crate::ids::{MemberId, Revision, SessionId};
 use crate::site::Timeline;
@@ -148,6 +148,12 @@ pub enum Rejection {
         /// Timeline of the other site.
         by: Timeline,
     },
+    /// The data is frozen.
+    #[error("{0}; nothing was done")]
+    Frozen(FreezeCause),
+    /// A step of the move from etcd was rejected, for this reason.
+    #[error("{0}")]
+    EtcdMove(String),
     /// The deadline of a write has passed, or is more than a day ahead.
     #[error("the write's deadline has passed, or is too far ahead; this attempt did nothing")]
     DeadlinePassed {
@@ -222,7 +228,10 @@ impl Rejection {
     /// Returns whether the state may give this rejection to the repetition of a write that it has executed.
     pub const fn may_hide_outcome(&self) -> bool {
         self.lacks_access()
-            || matches!(self, Self::Paused | Self::Succeeded { .. } | Self::DeadlinePassed { .. })
+            || matches!(
+                self,
+                Self::Paused | Self::Frozen(_) | Self::Succeeded { .. } | Self::DeadlinePassed { .. }
+            )
     }
 }
 

@@ -54,10 +54,13 @@ pub fn number(applied: &AppliedEntry) -> u64 {
         form.numbers([u64::from(*enabled), *revision]);
         form.bytes(&secret.0);
     }
-    if let Some(ClusterConditions { alarms, downgrade_to }) = conditions {
+    if let Some(ClusterConditions { alarms, downgrade_to, etcd_move }) = conditions {
         form.word("conditions");
         alarms.iter().for_each(|Alarm { node, kind }| form.numbers([node.get(), *kind as u64]));
         form.word(downgrade_to);
+        if let Some(progress) = etcd_move {
+            form.numbers([progress.attempt, progress.opened_ms().unwrap_or(0)]);
+        }
     }
     if let Some(invitations) = invitations {
         form.invitations(invitations);

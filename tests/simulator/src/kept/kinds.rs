@@ -7,6 +7,7 @@ use oarlock_types::auth::{AuthOp, Permission};
 use oarlock_types::command::{
     CompareTarget, InvitationEffect, InvitationOp, KvOp, KvTxn, TokenScope, Update,
 };
+use oarlock_types::etcd_move::EtcdMoveOp;
 use oarlock_types::lock::LockOp;
 use oarlock_types::pool::{PlanStep, PoolOp};
 use oarlock_types::quota::{QuotaOp, QuotaScope};
@@ -47,6 +48,19 @@ names! {
         Command::Quota(_) => "quota",
         Command::Invitation(_) => "invitation",
         Command::Site(_) => "site",
+        Command::EtcdMove(_) => "etcd",
+    }
+}
+
+names! {
+    /// Returns the name of a step of the move from etcd.
+    ETCD_OPS, etcd_op(EtcdMoveOp) {
+        EtcdMoveOp::Replay(_) => "etcd: replay",
+        EtcdMoveOp::SetLeases(_) => "etcd: leases",
+        EtcdMoveOp::Compact(_) => "etcd: compact",
+        EtcdMoveOp::Seal { .. } => "etcd: seal",
+        EtcdMoveOp::Open { .. } => "etcd: open",
+        EtcdMoveOp::Cancel => "etcd: cancel",
     }
 }
 
@@ -278,6 +292,7 @@ pub fn all() -> BTreeSet<&'static str> {
         INVITATION_OPS,
         INVITED,
         SITE_OPS,
+        ETCD_OPS,
     ];
     lists.into_iter().flatten().copied().collect()
 }
@@ -309,6 +324,7 @@ pub fn note(proposal: &Proposal, found: &mut BTreeSet<&'static str>) {
         Command::Quota(op) => found.extend([quota_op(op)]),
         Command::Invitation(op) => found.extend([invitation_op(op)]),
         Command::Site(op) => found.extend([site_op(op)]),
+        Command::EtcdMove(op) => found.extend([etcd_op(op)]),
         _ => {}
     }
 }

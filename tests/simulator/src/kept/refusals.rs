@@ -36,6 +36,8 @@ names! {
         Rejection::MemberNotFound { .. } => "member not found",
         Rejection::MembershipRefused { .. } => "membership refused",
         Rejection::Paused => "paused",
+        Rejection::Frozen(_) => "frozen",
+        Rejection::EtcdMove(_) => "etcd",
         Rejection::DeadlinePassed { .. } => "deadline passed",
         Rejection::Succeeded { .. } => "succeeded",
     }
@@ -158,6 +160,8 @@ pub(super) fn write(form: &mut EffectHasher, refusal: &Rejection) {
         | Rejection::Auth(_)
         | Rejection::Denied(_)
         | Rejection::Paused
+        | Rejection::Frozen(_)
+        | Rejection::EtcdMove(_)
         | Rejection::DeadlinePassed { .. } => {}
         Rejection::Succeeded { by } => form.numbers([by.get()]),
         Rejection::TooLarge { what, size, limit } => {

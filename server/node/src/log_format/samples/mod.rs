@@ -1,6 +1,7 @@
 //! Samples of all commands with all fields in use, for the tests of the format. Each subject has its own file.
 
 mod auth;
+mod etcd_move;
 mod invitation;
 mod lock;
 mod pool;
@@ -18,6 +19,7 @@ use oarlock_types::{
     Caller, Command, Index, MemberId, Proposal, ProposalId, ReleaseLevel, RequestId, Revision, SessionId,
 };
 
+pub(crate) use etcd_move::samples as etcd_move_samples;
 pub(crate) use invitation::effects as invitation_effects;
 pub(crate) use pool::guarded_by_a_shard;
 pub(crate) use site::samples as site_samples;

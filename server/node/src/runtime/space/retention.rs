@@ -83,10 +83,10 @@ impl SpaceAccess {
 
     /// Compacts the history below a revision, if this member leads. Returns true if it has done so.
     pub(super) async fn compact(&self, revision: Revision) -> bool {
-        let is_due = self
-            .status()
-            .await
-            .is_some_and(|status| status.role == RaftRole::Leader && revision > status.compacted);
+        let is_due = self.status().await.is_some_and(|status| {
+            let is_frozen = status.conditions.freeze(status.upgrade.level).is_some();
+            status.role == RaftRole::Leader && revision > status.compacted && !is_frozen
+        });
         if !is_due {
             return false;
         }

@@ -43,6 +43,11 @@ impl WriteWeight {
     }
 }
 
+/// Returns the memory that the end of a session needs for one of its keys, in bytes.
+pub(crate) fn attached_key_memory(key: &[u8]) -> usize {
+    sizes::attached_key(key).memory_bytes
+}
+
 /// An unfinished estimate of a write's weight. It holds no stored values.
 #[derive(Debug)]
 pub struct WriteWeighing {

@@ -11,6 +11,7 @@ use crate::quota::Quotas;
 use crate::read_cost::BYTES_PER_UNIT;
 use bytes::Bytes;
 use oarlock_types::command::{Command, Compare, CompareTarget, KeyRange, KvOp, KvTxn, RangeQuery, Update};
+use oarlock_types::etcd_move::EtcdMoveOp;
 use oarlock_types::ids::SessionId;
 use oarlock_types::limits::{
     ACQUIRE_LOCKS_MAX, DELETE_RANGE_KEYS_MAX, POOL_SHARDS_MAX, POOL_STEPS_MAX, RANGE_BYTES_MAX,
@@ -82,6 +83,7 @@ pub(super) fn is_needed(command: &Command) -> bool {
         | Command::ExpireSessions { .. }
         | Command::ZooKeeper(ZooKeeperOp::Close { .. })
         | Command::Site(SiteOp::Failover { .. })
+        | Command::EtcdMove(EtcdMoveOp::Replay(_) | EtcdMoveOp::Seal { .. })
         | Command::Pool(PoolOp::Create { .. } | PoolOp::Delete { .. })
         | Command::Pool(PoolOp::Join { .. } | PoolOp::Leave { .. }) => true,
         // The planner paces itself, and has nobody to tell of a refusal.
@@ -129,6 +131,18 @@ pub(super) fn steps(command: &Command, quotas: &Quotas) -> VecDeque<WeighingStep
             for (from, to) in [HOLDER_SPAN, SHARD_SPAN, attached] {
                 plan.span((Bytes::copy_from_slice(from), Bytes::copy_from_slice(to)), RecordUse::Change);
             }
+        }
+        Command::EtcdMove(EtcdMoveOp::Replay(changes)) => {
+            for change in changes {
+                plan.known(sizes::attached_key(change.key()));
+                plan.key(change.key(), RecordUse::Visit);
+            }
+        }
+        Command::EtcdMove(EtcdMoveOp::Seal { .. }) => {
+            plan.span(
+                (Space::Sessions.key(&[]), Bytes::copy_from_slice(&Space::Sessions.end())),
+                RecordUse::Visit,
+            );
         }
         Command::Pool(op) => plan.pool(op),
         Command::Lock(LockOp::Acquire(acquire)) => plan.acquire(acquire),

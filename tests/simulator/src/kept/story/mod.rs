@@ -3,9 +3,11 @@
 //! * [`random_proposals`]: random proposals of every kind, which depend on the current state, so that many are accepted and all
 //!   kinds of rejections occur.
 //! * [`simulated`]: the entries that a simulated cluster committed while its machines and network failed.
+//! * `etcd_move`: an imported state that follows etcd, and takes its place.
 //!
 //! The stories may change with every release; logs that are already recorded do not.
 
+mod etcd_move;
 mod keys;
 mod objects;
 mod pools;
@@ -94,8 +96,13 @@ fn is_repeated(outcome: &CommandResult) -> bool {
 /// Some kind of command or rejection does not occur in the log.
 pub fn record() -> Result<(Log, LogCoverage), String> {
     // The first story is so long that members would compare digests in it.
-    let mut log =
-        Log { stories: vec![random_proposals::story(1, DIGEST_EVERY + 100)?, simulated::story(1)?] };
+    let mut log = Log {
+        stories: vec![
+            random_proposals::story(1, DIGEST_EVERY + 100)?,
+            simulated::story(1)?,
+            etcd_move::story()?,
+        ],
+    };
     let mut found = LogCoverage::default();
     log.stories.iter().try_for_each(|story| found.read(story))?;
     for seed in 2..SEEDS_MAX {

@@ -199,6 +199,11 @@ fn command(state_view: &mut StateView<'_>) -> Command {
     if let Some(op) = sites::recovery(state_view) {
         return Command::Site(op);
     }
+    // A frozen state rejects nearly everything, so the story soon ends a freeze.
+    if state_view.replica.machine.freeze().is_some() && state_view.chance.one_in(2) {
+        let alarm = Alarm { node: MemberId(state_view.chance.between(1, 4)), kind: AlarmKind::Corrupt };
+        return Command::SetAlarm { alarm, raised: false };
+    }
     match state_view.chance.below(100) {
         0..26 => Command::Txn(keys::txn(state_view, 0)),
         26..40 => Command::Tree(tree::op(state_view, true)),

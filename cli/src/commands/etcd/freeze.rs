@@ -1,0 +1,123 @@
+//! etcd freeze: the alarm CORRUPT, which stops writes, expiries and compactions, and survives restarts.
+//!
+//! An alarm names a member, but any number will do, and a cluster stays frozen while it has one. So the number says who
+//! has raised an alarm, and nobody disarms another's.
+
+use super::connection::{ApiCluster, CallResult};
+use crate::args::CommonArgs;
+use crate::error::CommandError;
+use crate::output::{self, say};
+use oarlock_proto::etcd::etcdserverpb::alarm_request::AlarmAction;
+use oarlock_proto::etcd::etcdserverpb::{AlarmRequest, AlarmType};
+use oarlock_types::command::Alarm;
+use serde_json::json;
+
+/// The highest 12 bits in the number of a [`SwitchAlarm`], the next 20 for its cluster, and 16 each for the rest.
+const SWITCH_MARK: u64 = 0x0a7;
+const CLUSTER_MASK: u64 = 0xf_ffff;
+
+/// The alarm of one run of `oarlock etcd switch`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct SwitchAlarm(pub(super) u64);
+
+impl SwitchAlarm {
+    /// Draws a number for an attempt of the cluster of Oarlock with this id.
+    pub(super) fn draw(cluster_id: u64, attempt: u64) -> Self {
+        let run = u64::from(rand::random::<u16>());
+        Self(SWITCH_MARK << 52 | (cluster_id & CLUSTER_MASK) << 32 | (attempt & 0xffff) << 16 | run)
+    }
+
+    /// Returns the attempt; `None` if no switch to the cluster with this id has raised the alarm.
+    pub(super) fn attempt_of(self, cluster_id: u64) -> Option<u64> {
+        (self.0 >> 32 == SWITCH_MARK << 20 | cluster_id & CLUSTER_MASK).then_some(self.0 >> 16 & 0xffff)
+    }
+}
+
+impl ApiCluster {
+    /// Lists the numbers of the alarms CORRUPT.
+    pub(super) async fn alarms(&self) -> CallResult<Vec<u64>> {
+        let all = self.call(AlarmRequest::default()).await?.alarms;
+        Ok(all
+            .iter()
+            .filter(|alarm| alarm.alarm() == AlarmType::Corrupt)
+            .map(|alarm| alarm.member_id)
+            .collect())
+    }
+
+    /// Raises or disarms the alarm CORRUPT with this number.
+    pub(super) async fn set_alarm(&self, member_id: u64, action: AlarmAction) -> CallResult<()> {
+        self.call(AlarmRequest { action: action.into(), member_id, alarm: AlarmType::Corrupt.into() })
+            .await
+            .map(drop)
+    }
+}
+
+/// Connects to those endpoints that belong to the operator's cluster of Oarlock.
+pub(super) async fn own_cluster(common: &CommonArgs) -> Result<ApiCluster, CommandError> {
+    ApiCluster::oarlock(common)?.at(&crate::commands::snapshot::own_endpoints(common).await?)
+}
+
+/// Freezes a cluster.
+pub(super) async fn run(common: &CommonArgs, cluster: &ApiCluster) -> Result<(), CommandError> {
+    // A missing permission should show before anything stops.
+    cluster.revision().await?;
+    eprintln!("freezing {}. To go back, run the same command with --undo", cluster.name);
+    cluster.set_alarm(Alarm::FREEZE.node.get(), AlarmAction::Activate).await?;
+
+    let revision = cluster.revision().await?;
+    if common.is_json() {
+        output::print_json(&json!({ "frozen": true, "revision": revision.get() }));
+    } else {
+        say!("{} is frozen at revision {revision}", cluster.name);
+    }
+    Ok(())
+}
+
+/// Ends the freeze of [`run`].
+pub(super) async fn undo(common: &CommonArgs, cluster: &ApiCluster) -> Result<(), CommandError> {
+    cluster.set_alarm(Alarm::FREEZE.node.get(), AlarmAction::Deactivate).await?;
+    report_thawed(common, cluster).await
+}
+
+/// Says that a cluster takes writes, or fails if it has further alarms.
+pub(super) async fn report_thawed(common: &CommonArgs, cluster: &ApiCluster) -> Result<(), CommandError> {
+    if let Some(number) = cluster.alarms().await?.first() {
+        return Err(CommandError::ConditionFailed(format!(
+            "{} is still frozen: {}",
+            cluster.name,
+            describe(*number)
+        )));
+    }
+    if common.is_json() {
+        output::print_json(&json!({ "frozen": false }));
+    } else {
+        say!("{} takes writes again", cluster.name);
+    }
+    Ok(())
+}
+
+/// Says where an alarm comes from, and what ends it.
+pub(super) fn describe(number: u64) -> String {
+    if number == Alarm::FREEZE.node.get() {
+        "`oarlock etcd freeze` has done that, and its --undo ends it".into()
+    } else if number >> 52 == SWITCH_MARK {
+        "a switch has done that. Run `oarlock etcd cancel` with that switch's cluster of Oarlock. If that cluster is \
+         gone and has never opened, run `etcdctl alarm disarm`"
+            .into()
+    } else {
+        format!("it has the alarm CORRUPT for the member {number:x}, whose data may be damaged")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_alarm_names_its_cluster_and_attempt() {
+        let alarm = SwitchAlarm::draw(u64::MAX - 5, 3);
+        assert_eq!(alarm.attempt_of(u64::MAX - 5), Some(3));
+        assert_eq!(alarm.attempt_of(u64::MAX - 4), None);
+        assert_eq!(SwitchAlarm(Alarm::FREEZE.node.get()).attempt_of(0), None);
+    }
+}

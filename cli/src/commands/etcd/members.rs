@@ -1,0 +1,143 @@
+//! Finds out when the members of etcd have stopped.
+//!
+//! A frozen etcd still renews leases. If it did so while Oarlock lets them expire, a lock would have two holders. Silence
+//! proves nothing, so a member counts as stopped only when its address refuses or drops connections.
+
+use super::connection::ApiCluster;
+use super::watch::ApiWatch;
+use crate::error::CommandError;
+use futures::future::join_all;
+use oarlock_proto::etcd::etcdserverpb::{Member, MemberListRequest, StatusRequest};
+use std::io::ErrorKind;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+/// Time after which an address counts as silent.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+const PROBE_EVERY: Duration = Duration::from_millis(20);
+/// Time after which a member that still runs is named.
+const REMINDER_AFTER: Duration = Duration::from_secs(3);
+
+/// The answer of an address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum AddressState {
+    /// This member of etcd answers.
+    Member(u64),
+    /// A server answers with an error.
+    Failing,
+    /// Nothing listens, or a proxy has nobody behind it, or another cluster answers.
+    Vacant,
+    /// No answer.
+    Silent,
+}
+
+/// Asks an address on a new connection.
+pub(super) async fn probe(etcd: &ApiCluster, cluster_id: u64, url: &str) -> AddressState {
+    let (Ok(member), Ok(uri)) = (etcd.at(&[url.to_owned()]), url.parse::<http::Uri>()) else {
+        return AddressState::Silent;
+    };
+    let asking = async {
+        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+        let port = uri.port_u16().unwrap_or(if url.starts_with("https") { 443 } else { 80 });
+        match TcpStream::connect((host, port)).await {
+            Ok(_) => {}
+            Err(error) if error.kind() == ErrorKind::ConnectionRefused => return AddressState::Vacant,
+            Err(_) => return AddressState::Silent,
+        }
+
+        match member.call_once(StatusRequest {}).await.map(|status| status.header.unwrap_or_default()) {
+            Ok(header) if header.cluster_id == cluster_id => AddressState::Member(header.member_id),
+            Ok(_) => AddressState::Vacant,
+            Err(failure) if failure.is_of_connection && !failure.message.contains("certificate") => {
+                AddressState::Vacant
+            }
+            Err(_) => AddressState::Failing,
+        }
+    };
+    timeout(PROBE_TIMEOUT, asking).await.unwrap_or(AddressState::Silent)
+}
+
+/// A voter of etcd that was seen running.
+pub(super) struct RunningMember {
+    name: String,
+    url: String,
+    /// After SIGTERM, etcd refuses connections at once, but serves its open streams for several seconds.
+    stream: ApiWatch,
+}
+
+/// Finds an address of each voter that runs.
+///
+/// # Errors
+/// It would be impossible to tell when some voter has stopped.
+pub(super) async fn find_running(
+    etcd: &ApiCluster,
+    cluster_id: u64,
+) -> Result<Vec<RunningMember>, CommandError> {
+    let mut voters = etcd.call(MemberListRequest { linearizable: true }).await?.members;
+    voters.retain(|member| !member.is_learner);
+    let mut urls: Vec<&String> = Vec::new();
+    for url in voters.iter().flat_map(|voter| &voter.client_ur_ls).chain(etcd.urls.iter()) {
+        if !urls.contains(&url) {
+            urls.push(url);
+        }
+    }
+    let states = join_all(urls.iter().map(async |url| (*url, probe(etcd, cluster_id, url).await))).await;
+
+    let mut running = Vec::new();
+    let mut missing = Vec::new();
+    for voter in &voters {
+        match states.iter().find(|(_, state)| *state == AddressState::Member(voter.id)) {
+            Some(&(url, _)) => {
+                let stream = ApiWatch::idle(&etcd.at(std::slice::from_ref(url))?).await?;
+                running.push(RunningMember { name: voter.name.clone(), url: url.clone(), stream });
+            }
+            None => missing.push(voter),
+        }
+    }
+
+    // etcd works, so a majority that seems to be down is behind a firewall, or advertises wrong addresses.
+    let is_down =
+        |voter: &&Member| voter.client_ur_ls.iter().all(|url| states.contains(&(url, AddressState::Vacant)));
+    if missing.len() < running.len() && missing.iter().all(is_down) {
+        return Ok(running);
+    }
+    let names = Vec::from_iter(
+        missing.iter().map(|voter| format!("{} ({})", voter.name, voter.client_ur_ls.join(","))),
+    );
+    Err(CommandError::ConditionFailed(format!(
+        "these members of etcd do not answer, so the switch could not see them stop: {}. Add addresses that work to \
+         --etcd-endpoints, or remove dead members with `etcdctl member remove`",
+        names.join(", ")
+    )))
+}
+
+/// Waits until all members have stopped at the same time. A supervisor may start one again.
+pub(super) async fn wait_until_stopped(etcd: &ApiCluster, cluster_id: u64, mut members: Vec<RunningMember>) {
+    let is_vacant = async |url: &str| probe(etcd, cluster_id, url).await == AddressState::Vacant;
+    let wait_for_one = async |RunningMember { name, url, stream }: &mut RunningMember| {
+        let mut stopping = std::pin::pin!(async {
+            while stream.next().await.is_ok() {}
+            while !is_vacant(url).await {
+                sleep(PROBE_EVERY).await;
+            }
+        });
+        if timeout(REMINDER_AFTER, &mut stopping).await.is_err() {
+            eprintln!(
+                "waiting until etcd's member {name} at {url} has stopped, and its machine refuses connections"
+            );
+            stopping.await;
+        }
+    };
+
+    loop {
+        join_all(members.iter_mut().map(&wait_for_one)).await;
+        if join_all(members.iter().map(|member| is_vacant(&member.url)))
+            .await
+            .into_iter()
+            .all(|is_vacant| is_vacant)
+        {
+            return;
+        }
+    }
+}

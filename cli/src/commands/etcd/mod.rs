@@ -1,0 +1,93 @@
+//! etcd: moves the data of etcd to Oarlock, and back.
+//!
+//! | modules | job |
+//! | --- | --- |
+//! | `import`, `summary`, `export`, `users` | convert files |
+//! | `connection`, `queries`, `watch` | speak etcd's API, with etcd and with Oarlock |
+//! | `verify` | compare |
+//! | `follower`, `spool`, `follow` | keep Oarlock up to date with a running etcd |
+//! | `freeze`, `members`, `switch` | hand over |
+
+#![allow(clippy::result_large_err, reason = "tonic returns `Status`, which is large, by value")]
+
+mod connection;
+mod export;
+mod follow;
+mod follower;
+mod freeze;
+mod import;
+mod members;
+mod queries;
+mod spool;
+mod summary;
+mod switch;
+mod users;
+mod verify;
+mod watch;
+
+use crate::args::{CommonArgs, EtcdVerb};
+use crate::commands::snapshot::progress_bar;
+use crate::error::{CommandError, ExitResult};
+use connection::ApiCluster;
+use oarlock_etcd_files::{EtcdDatabase, EtcdFileError, EtcdRow, OpenEvent, RowChange};
+use oarlock_types::etcd_move::EtcdChange;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use verify::VerifiedSource;
+
+/// Runs a verb.
+pub async fn run(common: &CommonArgs, verb: EtcdVerb) -> ExitResult {
+    match verb {
+        EtcdVerb::Import { sources, to, dry_run } => import::run(common, &sources, to.as_deref(), dry_run)?,
+        EtcdVerb::Export { snapshot, to, drop_unsupported } => {
+            export::run(common, &snapshot, &to, drop_unsupported)?
+        }
+        EtcdVerb::Verify { sources, etcd, skip_history } => {
+            let source = if sources.is_empty() {
+                VerifiedSource::Server(ApiCluster::etcd(common, &etcd)?)
+            } else {
+                VerifiedSource::File(Box::new(open(&sources, &std::env::temp_dir())?))
+            };
+            Box::pin(verify::run(common, &source, skip_history)).await?;
+        }
+        EtcdVerb::Follow { etcd, to } => {
+            Box::pin(follow::run(common, ApiCluster::etcd(common, &etcd)?, &to)).await?
+        }
+        EtcdVerb::Switch(args) => Box::pin(switch::run(common, &args)).await?,
+        EtcdVerb::Cancel { etcd } => switch::cancel(common, ApiCluster::etcd(common, &etcd)?).await?,
+        EtcdVerb::Freeze { etcd, oarlock, undo } => {
+            let cluster =
+                if oarlock { freeze::own_cluster(common).await? } else { ApiCluster::etcd(common, &etcd)? };
+            if undo { freeze::undo(common, &cluster).await? } else { freeze::run(common, &cluster).await? }
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Opens and checks etcd's files, and shows the progress.
+fn open(sources: &[PathBuf], scratch: &Path) -> Result<EtcdDatabase, CommandError> {
+    let bar = progress_bar(0);
+    let opened = oarlock_etcd_files::open(sources, scratch, &mut |event| match event {
+        OpenEvent::Reading(file) => bar.suspend(|| eprintln!("reading {}", file.display())),
+        OpenEvent::Warning(warning) => bar.suspend(|| eprintln!("warning: {warning}")),
+        OpenEvent::Progress { done, total } => {
+            bar.set_length(total);
+            bar.set_position(done);
+        }
+    });
+    bar.finish_and_clear();
+    Ok(opened?)
+}
+
+fn change_of_row(row: EtcdRow) -> EtcdChange {
+    match row.change {
+        RowChange::Put(record) => EtcdChange::Put(record),
+        RowChange::Delete(key) => EtcdChange::Delete { key, revision: row.revision },
+    }
+}
+
+impl From<EtcdFileError> for CommandError {
+    fn from(error: EtcdFileError) -> Self {
+        Self::Local(error.to_string())
+    }
+}

@@ -1,0 +1,148 @@
+//! Questions that etcd's API answers, in etcd 3.4 to 3.6 and in Oarlock.
+
+use super::connection::{ApiCluster, CallResult};
+use super::import::lease_of_etcd;
+use super::users::{ZERO_BYTE, permissions_from_etcd};
+use futures::{StreamExt, TryStreamExt, stream};
+use oarlock_etcd_files::EtcdPermission;
+use oarlock_proto::etcd::etcdserverpb as pb;
+use oarlock_state::auth::PortableUsers;
+use oarlock_state::digest::digest_of;
+use oarlock_types::auth::op::Password;
+use oarlock_types::{Revision, SessionId};
+use std::collections::BTreeMap;
+use tonic::{Code, Status};
+
+/// Number of leases that are asked for at once.
+const LEASES_AT_ONCE: usize = 64;
+
+/// Times to live of leases, in milliseconds.
+pub(super) type LeaseTimes = BTreeMap<SessionId, u64>;
+
+/// Converts a revision of etcd's API.
+pub(super) fn revision_of(number: i64) -> Revision {
+    Revision(number.max(0).cast_unsigned())
+}
+
+impl ApiCluster {
+    /// Makes a linearizable read, and returns its header. The member that has answered then has all acknowledged writes.
+    pub(super) async fn header(&self) -> CallResult<pb::ResponseHeader> {
+        let request = pb::RangeRequest { key: ZERO_BYTE, count_only: true, ..Default::default() };
+        Ok(self.call(request).await?.header.unwrap_or_default())
+    }
+
+    /// Returns the revision of the last acknowledged write.
+    pub(super) async fn revision(&self) -> CallResult<Revision> {
+        Ok(revision_of(self.header().await?.revision))
+    }
+
+    /// Counts the keys of a revision.
+    pub(super) async fn count_keys(&self, at: Revision) -> CallResult<i64> {
+        let revision = at.get().cast_signed();
+        let request = pb::RangeRequest {
+            key: ZERO_BYTE,
+            range_end: ZERO_BYTE,
+            revision,
+            count_only: true,
+            ..Default::default()
+        };
+        Ok(self.call(request).await?.count)
+    }
+
+    /// Finds the oldest revision from `lowest` on that can be read. A watch would name it, too, but makes an etcd that
+    /// was never compacted load its whole history.
+    pub(super) async fn oldest_revision(&self, lowest: Revision) -> CallResult<Revision> {
+        let mut low = lowest.get().max(1);
+        let mut high = self.revision().await?.get();
+
+        // Usually nothing was compacted since the last search.
+        let mut tried = low;
+        while low < high {
+            let request = pb::RangeRequest {
+                key: ZERO_BYTE,
+                revision: tried.cast_signed(),
+                count_only: true,
+                ..Default::default()
+            };
+            match self.call(request).await {
+                Ok(_) => high = tried,
+                Err(failure) if failure.is_compacted() => low = tried + 1,
+                Err(failure) => return Err(failure),
+            }
+            tried = low.midpoint(high);
+        }
+        Ok(Revision(low))
+    }
+
+    /// Lists the leases, and asks for the times to live that are not in `known`. A lease that was listed, and then not
+    /// found, has the time zero.
+    pub(super) async fn leases(&self, known: &LeaseTimes) -> CallResult<LeaseTimes> {
+        // A member lists its leases even if it lags.
+        let current_member = self.header().await?.member_id;
+        let listed = self.call(pb::LeaseLeasesRequest {}).await?;
+        if listed.header.unwrap_or_default().member_id != current_member {
+            return Err(self
+                .failure(&Status::unavailable("two members have answered in turn; do not name a balancer")));
+        }
+
+        let time_to_live = |pb::LeaseStatus { id }| async move {
+            let session = SessionId(id.cast_unsigned());
+            if let Some(ttl_ms) = known.get(&session) {
+                return Ok((session, *ttl_ms));
+            }
+            match self.call(pb::LeaseTimeToLiveRequest { id, keys: false }).await?.granted_ttl {
+                0 => Ok((session, 0)),
+                seconds => Ok(lease_of_etcd(id, seconds)),
+            }
+        };
+        stream::iter(listed.leases).map(time_to_live).buffer_unordered(LEASES_AT_ONCE).try_collect().await
+    }
+
+    /// Returns the status of authentication; `None` for etcd 3.4, which does not tell it.
+    pub(super) async fn auth_status(&self) -> CallResult<Option<pb::AuthStatusResponse>> {
+        match self.call(pb::AuthStatusRequest {}).await {
+            Err(failure) if failure.code == Code::Unimplemented => Ok(None),
+            result => result.map(Some),
+        }
+    }
+
+    async fn is_auth_enabled(&self) -> CallResult<bool> {
+        if let Some(status) = self.auth_status().await? {
+            return Ok(status.enabled);
+        }
+        match self.call(pb::AuthenticateRequest::default()).await {
+            Err(failure) if failure.is_passing() => Err(failure),
+            Err(failure) => Ok(!failure.message.contains("authentication is not enabled")),
+            Ok(_) => Ok(true),
+        }
+    }
+
+    /// Lists users and roles. The API shows no passwords.
+    pub(super) async fn users(&self) -> CallResult<PortableUsers> {
+        let mut all = PortableUsers { is_enabled: self.is_auth_enabled().await?, ..PortableUsers::default() };
+        for name in self.call(pb::AuthUserListRequest {}).await?.users {
+            let roles = self.call(pb::AuthUserGetRequest { name: name.clone() }).await?.roles;
+            all.users.insert(name, (Password::None, roles.into_iter().collect()));
+        }
+
+        for role in self.call(pb::AuthRoleListRequest {}).await?.roles {
+            let listed = self.call(pb::AuthRoleGetRequest { role: role.clone() }).await?.perm.into_iter();
+            let listed = listed.map(|one| EtcdPermission {
+                access: one.perm_type,
+                key: one.key,
+                range_end: one.range_end,
+            });
+            all.roles.insert(role, permissions_from_etcd(&Vec::from_iter(listed)));
+        }
+        Ok(all)
+    }
+
+    /// Computes a number that changes with users and roles, and from etcd 3.5 on with passwords.
+    pub(super) async fn users_checksum(&self) -> CallResult<u64> {
+        let description = match self.auth_status().await? {
+            Some(status) => format!("{} {}", status.enabled, status.auth_revision),
+            None => format!("{:?}", self.users().await?),
+        };
+        Ok(digest_of(b"users", description.as_bytes()) as u64)
+    }
+}

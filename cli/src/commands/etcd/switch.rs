@@ -1,0 +1,401 @@
+//! etcd switch, cancel: hands the service over from etcd to the cluster that follows it.
+//!
+//! | after this step | takes writes | going back needs |
+//! | --- | --- | --- |
+//! | checks, and catching up | etcd | nothing |
+//! | freezing etcd | neither | disarming this run's alarm |
+//! | sealing Oarlock; stopping etcd | neither | Oarlock's word that this attempt never opens; then disarming |
+//! | opening Oarlock | Oarlock | an export |
+
+use super::connection::{ApiCluster, CallFailure};
+use super::follower::{BEGIN_AGAIN, MovePair, check_users, replay_error};
+use super::freeze::{self, SwitchAlarm};
+use super::members::{self, AddressState, RunningMember};
+use super::queries::LeaseTimes;
+use super::watch::ChangeFeed;
+use crate::args::{CommonArgs, EtcdServerArgs, EtcdSwitchArgs};
+use crate::connection_flags::program_with_connection;
+use crate::error::CommandError;
+use crate::output::{self, say};
+use crate::stop::StopSignal;
+use crate::text::shell_word;
+use futures::future::join_all;
+use oarlock_proto::etcd::etcdserverpb::alarm_request::AlarmAction;
+use oarlock_proto::internal::migration::ProgressResponse;
+use oarlock_proto::internal::migration::progress_response::Phase;
+use oarlock_state::etcd_move::leases_checksum;
+use oarlock_types::Revision;
+use oarlock_types::command::Alarm;
+use oarlock_types::etcd_move::EtcdMoveOp;
+use serde_json::json;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, timeout};
+use tonic::Code;
+
+/// etcd is frozen once catching up with it takes no longer than this.
+const CLOSE_ENOUGH: Duration = Duration::from_secs(1);
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// Number of tries to make the leases equal. A running `follow` may pass on an older list in between.
+const SEAL_TRIES: usize = 5;
+
+/// Lets Oarlock take etcd's place.
+pub(super) async fn run(common: &CommonArgs, args: &EtcdSwitchArgs) -> Result<(), CommandError> {
+    let pair =
+        MovePair { etcd: ApiCluster::etcd(common, &args.etcd)?, oarlock: ApiCluster::oarlock(common)? };
+    let progress = progress_of_move(&pair).await?;
+    if progress.phase() != Phase::Opened {
+        let attempt = if args.etcd_is_stopped {
+            check_stopped(&pair, &progress).await?;
+            progress.attempt
+        } else {
+            stop_etcd(&pair, progress, args).await?
+        };
+        eprintln!("opening Oarlock");
+        let opened = pair.step(&EtcdMoveOp::Open { attempt }).await;
+        opened.map_err(|failure| with_advice(failure.into(), &ways_on(args)))?;
+    }
+
+    if common.is_json() {
+        output::print_json(&json!({ "opened": true }));
+    } else {
+        say!("Oarlock is open. Send the clients there, and never start this etcd again");
+    }
+    Ok(())
+}
+
+/// Lets etcd take writes again, unless Oarlock has opened.
+pub(super) async fn cancel(common: &CommonArgs, etcd: ApiCluster) -> Result<(), CommandError> {
+    let pair = MovePair { etcd, oarlock: ApiCluster::oarlock(common)? };
+    let unknown = "Only the cluster that follows etcd knows whether it has opened. If it is lost, and has never served a \
+                   client, stop its members for good, and run `etcdctl alarm disarm`";
+    let progress = progress_of_move(&pair).await.map_err(|error| with_advice(error, unknown))?;
+    if progress.phase() == Phase::Opened {
+        return Err(CommandError::ConditionFailed(
+            "Oarlock has opened, so etcd may lack writes, and must stay frozen. The way back is `oarlock etcd export`".into(),
+        ));
+    }
+
+    // Without etcd, the cancellation would only take away the way forward.
+    pair.check_source(&progress)
+        .await
+        .map_err(|error| with_advice(error, "Going back needs the old etcd running"))?;
+    end_attempt(&pair).await?;
+    freeze::report_thawed(common, &pair.etcd).await
+}
+
+async fn progress_of_move(pair: &MovePair) -> Result<ProgressResponse, CommandError> {
+    let progress = pair.oarlock.progress().await?;
+    if progress.phase() == Phase::NoMove {
+        let urls = pair.oarlock.urls.join(",");
+        return Err(CommandError::ConditionFailed(format!(
+            "the cluster at {urls} does not follow etcd; see `oarlock etcd follow`"
+        )));
+    }
+    Ok(progress)
+}
+
+/// Ends the present attempt in Oarlock's log, and only then disarms the alarms of all ended attempts.
+async fn end_attempt(pair: &MovePair) -> Result<(), CommandError> {
+    let cluster_id = pair.oarlock.header().await?.cluster_id;
+    pair.step(&EtcdMoveOp::Cancel).await?;
+    let present = pair.oarlock.progress().await?.attempt;
+
+    for number in pair.etcd.alarms().await? {
+        if SwitchAlarm(number).attempt_of(cluster_id).is_some_and(|attempt| attempt < present) {
+            pair.etcd.set_alarm(number, AlarmAction::Deactivate).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks the operator's word that etcd has stopped, as far as that is possible.
+async fn check_stopped(pair: &MovePair, progress: &ProgressResponse) -> Result<(), CommandError> {
+    if progress.phase() != Phase::Sealed {
+        return Err(CommandError::ConditionFailed(
+            "Oarlock may lack etcd's last writes. Start etcd, and switch without --etcd-is-stopped. If etcd is lost for \
+             good, save a snapshot of Oarlock, and restore that"
+                .into(),
+        ));
+    }
+
+    let urls = &pair.etcd.urls;
+    let states =
+        join_all(urls.iter().map(|url| members::probe(&pair.etcd, progress.etcd_cluster_id, url))).await;
+    match states.iter().position(|state| matches!(state, AddressState::Member(_) | AddressState::Failing)) {
+        Some(at) => Err(CommandError::ConditionFailed(format!(
+            "etcd still answers at {}; stop that member",
+            urls[at]
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Freezes etcd, seals Oarlock, and waits until etcd has stopped. Returns the attempt of the seal.
+async fn stop_etcd(
+    pair: &MovePair,
+    progress: ProgressResponse,
+    args: &EtcdSwitchArgs,
+) -> Result<u64, CommandError> {
+    let applied = Revision(progress.revision);
+    let feed = ChangeFeed::after(&pair.etcd, applied);
+    let mut run = SwitchRun { pair, args, progress, feed, applied, has_sent_seal: false };
+    let (alarm, members) = run.prepare().await.map_err(|error| match progress.phase() {
+        Phase::Sealed => with_advice(error, &ways_on(args)),
+        _ => error,
+    })?;
+
+    // The advice comes first, for a run that is killed. No interrupt abandons the call, or its alarm could come late.
+    let stop = StopSignal::listen()?;
+    eprintln!("freezing etcd. If this is interrupted:\n{}", ways_on(args));
+    let sealed = match pair.etcd.set_alarm(alarm.0, AlarmAction::Activate).await {
+        Ok(()) => stop.run_unless_stopped("taking etcd's last changes", run.seal()).await,
+        Err(failure) => Err(failure.into()),
+    };
+    if let Err(error) = sealed {
+        return Err(run.go_back(alarm, error).await);
+    }
+
+    eprintln!("Oarlock has all of etcd's data, up to revision {}", run.applied);
+    let stopping = async {
+        match &args.stop_etcd {
+            Some(command) => run_stop_command(command).await?,
+            None => eprintln!("stop all members of etcd now"),
+        }
+        members::wait_until_stopped(&pair.etcd, progress.etcd_cluster_id, members).await;
+        Ok(run.progress.attempt)
+    };
+    // Some members may be down by now, so only the operator can choose between the two ways.
+    tokio::select! {
+        stopped = stop.run_unless_stopped("etcd was to stop", stopping) => stopped.map_err(|error| with_advice(error, &ways_on(args))),
+        error = run.notice_change(alarm) => Err(run.go_back(alarm, error).await),
+    }
+}
+
+async fn run_stop_command(command: &str) -> Result<(), CommandError> {
+    eprintln!("stopping etcd");
+    let ended = tokio::process::Command::new("sh")
+        .args(["-c", command])
+        .stdout(std::io::stderr())
+        .kill_on_drop(true)
+        .status()
+        .await;
+    let status = ended.map_err(|error| CommandError::Local(format!("cannot run sh: {error}")))?;
+    // The members show whether it has worked. It may fail only because one of them was down already.
+    if !status.success() {
+        eprintln!(
+            "warning: the command of --stop-etcd has ended with {status}. Stop the remaining members yourself"
+        );
+    }
+    Ok(())
+}
+
+/// One run of the switch, up to the seal.
+struct SwitchRun<'a> {
+    pair: &'a MovePair,
+    args: &'a EtcdSwitchArgs,
+    progress: ProgressResponse,
+    feed: ChangeFeed,
+    /// A revision that Oarlock has reached.
+    applied: Revision,
+    /// Oarlock may rely on this run's alarm.
+    has_sent_seal: bool,
+}
+
+impl SwitchRun<'_> {
+    /// Does all that is possible while etcd still takes writes.
+    async fn prepare(&mut self) -> Result<(SwitchAlarm, Vec<RunningMember>), CommandError> {
+        let MovePair { etcd, oarlock } = self.pair;
+        self.pair.check_source(&self.progress).await?;
+        check_users(&self.progress, etcd.users_checksum().await?)?;
+        // This step changes nothing, but needs the role root and free space.
+        self.pair.step(&EtcdMoveOp::Replay(Vec::new())).await?;
+
+        // Another cluster may have taken etcd's place already.
+        let cluster_id = oarlock.header().await?.cluster_id;
+        let is_own = |number: u64| {
+            SwitchAlarm(number).attempt_of(cluster_id).is_some() || number == Alarm::FREEZE.node.get()
+        };
+        if let Some(number) = etcd.alarms().await?.into_iter().find(|number| !is_own(*number)) {
+            return Err(CommandError::ConditionFailed(format!(
+                "etcd is frozen already: {}",
+                freeze::describe(number)
+            )));
+        }
+
+        // An earlier seal is stale if somebody has disarmed etcd since. A new attempt leaves the old alarms in place.
+        if self.progress.phase() == Phase::Sealed {
+            self.pair.step(&EtcdMoveOp::Cancel).await?;
+            self.progress = oarlock.progress().await?;
+        }
+
+        eprintln!("catching up with etcd");
+        self.catch_up().await?;
+        self.check_count().await?;
+        self.pair.update_leases().await?;
+        let members = members::find_running(etcd, self.progress.etcd_cluster_id).await?;
+        while self.catch_up().await? > CLOSE_ENOUGH {}
+        Ok((SwitchAlarm::draw(cluster_id, self.progress.attempt), members))
+    }
+
+    /// Replays all writes that etcd has acknowledged so far. Returns the time that it took.
+    async fn catch_up(&mut self) -> Result<Duration, CommandError> {
+        let target = self.pair.etcd.revision().await?;
+        if target < self.applied {
+            return Err(CommandError::ConditionFailed(format!(
+                "Oarlock is at revision {}, and etcd only at {target}, so one of them was recovered. {BEGIN_AGAIN}",
+                self.applied
+            )));
+        }
+
+        let began = Instant::now();
+        let time_limit = self.pair.etcd.timeout;
+        let mut advanced = began;
+        while self.applied < target {
+            match timeout(time_limit, self.feed.next()).await {
+                Ok(Ok(changes)) => {
+                    self.pair.replay(&changes, &mut self.applied).await.map_err(replay_error)?;
+                    advanced = Instant::now();
+                }
+                Ok(Err(failure)) => self.resume_feed(failure, advanced.elapsed() < time_limit).await?,
+                Err(_) => {
+                    return Err(CommandError::Local(format!(
+                        "etcd does not send its changes up to revision {target}"
+                    )));
+                }
+            }
+        }
+        Ok(began.elapsed())
+    }
+
+    /// Continues from Oarlock's present revision. A running `follow` may still have changes that etcd has compacted.
+    async fn resume_feed(&mut self, failure: CallFailure, has_time: bool) -> Result<(), CommandError> {
+        sleep(LOOK_EVERY).await;
+        let own = self.pair.oarlock.revision().await?;
+        let may_pass = failure.is_passing() || failure.is_compacted();
+        if own == self.applied && !(may_pass && has_time) {
+            return Err(replay_error(failure));
+        }
+        self.applied = own;
+        self.feed = ChangeFeed::after(&self.pair.etcd, own);
+        Ok(())
+    }
+
+    /// Compares the numbers of keys, for operators who skip `verify`.
+    async fn check_count(&self) -> Result<(), CommandError> {
+        let at = self.applied;
+        match tokio::try_join!(self.pair.etcd.count_keys(at), self.pair.oarlock.count_keys(at)) {
+            Ok((theirs, own)) if theirs != own => Err(CommandError::ConditionFailed(format!(
+                "at revision {at}, etcd has {theirs} keys, and Oarlock {own}; see `oarlock etcd verify`"
+            ))),
+            Err(failure) if !failure.is_compacted() => Err(failure.into()),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Makes Oarlock equal to the frozen etcd, and lets its state confirm that.
+    async fn seal(&mut self) -> Result<(), CommandError> {
+        self.catch_up().await?;
+        let (leases, checksum) = tokio::join!(self.frozen_leases(), self.pair.etcd.users_checksum());
+        check_users(&self.progress, checksum?)?;
+        let leases = leases?;
+
+        let leases_checksum = leases_checksum(leases.clone());
+        let seal =
+            EtcdMoveOp::Seal { attempt: self.progress.attempt, revision: self.applied, leases_checksum };
+        let mut tries = 0;
+        loop {
+            self.pair.replace_leases(&self.pair.own_leases().await?, &leases).await?;
+            self.has_sent_seal = true;
+            tries += 1;
+            match self.pair.step(&seal).await {
+                Err(failure) if failure.code == Code::FailedPrecondition && tries < SEAL_TRIES => {}
+                result => return Ok(result.map(drop)?),
+            }
+        }
+    }
+
+    /// Reads every time to live anew, because a client may have used the id of a lease again.
+    async fn frozen_leases(&self) -> Result<LeaseTimes, CommandError> {
+        let mut known = LeaseTimes::new();
+        for _ in 0..SEAL_TRIES {
+            known = self.pair.etcd.leases(&known).await?;
+            // No lease ends any more. The leader, which tells the times, may not have applied the last grant yet.
+            if known.values().all(|ttl_ms| *ttl_ms > 0) {
+                return Ok(known);
+            }
+            known.retain(|_, ttl_ms| *ttl_ms > 0);
+            sleep(LOOK_EVERY).await;
+        }
+        Err(CommandError::Local("the members of etcd do not agree about their leases".into()))
+    }
+
+    /// Waits until etcd differs from the seal. Errors mean nothing, because etcd is being stopped.
+    async fn notice_change(&self, alarm: SwitchAlarm) -> CommandError {
+        loop {
+            sleep(LOOK_EVERY).await;
+            let etcd = &self.pair.etcd;
+            let (alarms, checksum) = tokio::join!(etcd.alarms(), etcd.users_checksum());
+            if alarms.is_ok_and(|alarms| !alarms.contains(&alarm.0)) {
+                return CommandError::ConditionFailed("somebody has disarmed etcd's alarm".into());
+            }
+            if let Ok(checksum) = checksum
+                && let Err(error) = check_users(&self.progress, checksum)
+            {
+                return error;
+            }
+        }
+    }
+
+    /// Ends the freeze after an error, and adds to its message what holds now.
+    async fn go_back(&self, alarm: SwitchAlarm, error: CommandError) -> CommandError {
+        let etcd = &self.pair.etcd;
+        let disarmed = if self.has_sent_seal {
+            end_attempt(self.pair).await
+        } else {
+            // No seal relies on this alarm, so etcd need not wait for an Oarlock that has failed.
+            etcd.set_alarm(alarm.0, AlarmAction::Deactivate).await.map_err(CommandError::from)
+        };
+        if disarmed.is_ok() && etcd.alarms().await.is_ok_and(|alarms| alarms.is_empty()) {
+            return with_advice(error, "The switch is cancelled, and etcd takes writes again");
+        }
+        with_advice(error, &format!("etcd may still be frozen.\n{}", ways_on(self.args)))
+    }
+}
+
+fn with_advice(error: CommandError, advice: &str) -> CommandError {
+    match error {
+        CommandError::ConditionFailed(message) => {
+            CommandError::ConditionFailed(format!("{message}\n{advice}"))
+        }
+        other => CommandError::Local(format!("{other}\n{advice}")),
+    }
+}
+
+/// Returns the commands that finish and that undo this switch.
+fn ways_on(args: &EtcdSwitchArgs) -> String {
+    let EtcdServerArgs { etcd_endpoints, etcd_cacert, etcd_cert, etcd_key, etcd_user, etcd_password_file } =
+        &args.etcd;
+    let text = |flag: &str, value: &Option<String>| {
+        value.as_ref().map(|value| format!(" {flag} {}", shell_word(value))).unwrap_or_default()
+    };
+    let file = |flag: &str, path: &Option<PathBuf>| {
+        text(flag, &path.as_ref().map(|path| path.display().to_string()))
+    };
+    let flags = [
+        text("--etcd-endpoints", etcd_endpoints),
+        file("--etcd-cacert", etcd_cacert),
+        file("--etcd-cert", etcd_cert),
+        file("--etcd-key", etcd_key),
+        text("--etcd-user", etcd_user),
+        file("--etcd-password-file", etcd_password_file),
+    ];
+
+    let command = |verb: &str| format!("{} etcd {verb}{}", program_with_connection(), flags.concat());
+    let ways = [
+        format!("  to finish while etcd runs: {}{}", command("switch"), text("--stop-etcd", &args.stop_etcd)),
+        format!("  to finish once all its members have stopped: {} --etcd-is-stopped", command("switch")),
+        format!("  to go back while etcd runs: {}", command("cancel")),
+    ];
+    ways.join("\n")
+}
