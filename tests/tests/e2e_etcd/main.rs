@@ -4,6 +4,7 @@ mod cluster;
 mod kv;
 mod large;
 mod lease;
+mod moving;
 mod recipes;
 mod watch;
 mod watch_load;
