@@ -230,7 +230,7 @@ release: #r the same as `make packages`, but compiled for speed and for glibc 2.
 
 NIGHTLY := check-clone check-packages year compat console test-all test-optimized conformance findings offline recovery planted \
   fuzz "soak MINUTES=270" "long-faults MINUTES=30" zookeeper-faults "atomic MINUTES=60" "services MINUTES=60" soak-clients \
-  soak-workers mistakes flipped-bits bounds places "controls MINUTES=30"
+  soak-workers mistakes flipped-bits bounds places etcd-move "controls MINUTES=30"
 nightly-parts:
 	@printf '%s\n' $(NIGHTLY)
 
@@ -265,6 +265,12 @@ conformance-zookeeper: setup #t only ZooKeeper's clients; or some: make conforma
 	@./deploy/setup.sh --conformance
 	$(BUILD) $(SERVED)
 	$(ZOOKEEPER_SUITES) $(BIN) $(ONLY)
+
+etcd-move: build #t Kubernetes, Patroni and 1 GiB move from etcd, and 20,000 Pods run on both; or one: make etcd-move ONLY=move_patroni
+	@./deploy/setup.sh --etcd-move
+	failed=0; for script in $(or $(ONLY),move_kubernetes move_patroni move_scale compare_pods); do \
+	  ./tests/conformance/from_etcd/$$script.py $(BIN) || failed=1; \
+	done; exit $$failed
 
 previous: #r build the previous release's oarlockd, for tests beside its members, and print its path
 	@$(MAKE) -s setup >&2

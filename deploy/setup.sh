@@ -6,6 +6,7 @@
 #   --tests        make test-all      --findings  make findings          --check-packages  make check-packages
 #   --pgo          make fast          --console   make console           --old-glibc       make release
 #   --fuzz         make fuzz          --clients   make test-clients      --conformance     make conformance
+#   --etcd-move    make etcd-move
 set -euo pipefail
 cd "$(dirname "$0")/.."
 if [ $# -gt 0 ] && ! grep -qE -e "^#.* $1 +make " deploy/setup.sh; then
@@ -86,6 +87,12 @@ if [ "${1:-}" = --conformance ]; then
   need "ls /usr/lib/postgresql/*/bin/postgres" postgresql # for Patroni
   # ClickHouse's library, without its service. Its suite needs the version of Debian 12.
   need "ls /usr/lib/*/libclickhouse.so.* || ! grep -q bookworm /etc/os-release" clickhouse-common
+fi
+if [ "${1:-}" = --etcd-move ]; then
+  need "ls /usr/sbin/haproxy" haproxy # leads the clients from etcd to Oarlock
+  need "command -v openssl" openssl
+  need "/usr/bin/python3 -c 'import ensurepip'" python3-venv # installs Patroni
+  need "ls /usr/lib/postgresql/*/bin/postgres" postgresql
 fi
 if [ "${1:-}" = --findings ]; then
   need "python3 -c 'import ensurepip'" python3-venv # for Grafana's library of types
@@ -201,7 +208,15 @@ if [ "${1:-}" = --tests ]; then
   newer mysql-server 8.4 bin/mysqld
   newer rabbitmq-server 4.2 bin/rabbitmq-server
 fi
-if [ "${1:-}" = --tests ] || [ "${1:-}" = --clients ] || [ "${1:-}" = --lint ] || [ "${1:-}" = --conformance ]; then
+if [ "${1:-}" = --etcd-move ]; then
+  newer kubernetes 1.34 bin/kube-apiserver
+  folder="${OARLOCK_SERVERS:-$HOME/.cache/oarlock/servers}/patroni-etcd3"
+  if [ ! -d "$folder/packages/patroni" ]; then
+    /usr/bin/python3 -m venv --clear "$folder"
+    "$folder/bin/pip" install --quiet --disable-pip-version-check --target "$folder/packages" 'patroni[etcd3,psycopg3]==4.1.5'
+  fi
+fi
+if [[ ${1:-} =~ ^--(tests|clients|lint|conformance|etcd-move)$ ]]; then
   # For the clients of etcd, ZooKeeper and Oarlock. A Go that is installed is used if it is new enough.
   (cd tests/conformance/go && GOTOOLCHAIN=local go list -m >/dev/null 2>&1) || newer go 1.26 bin/go
 fi
