@@ -219,8 +219,7 @@ skip() { # suite, reason
 flags() { # suite, server
   [ "$2" != etcd ] || echo "--logger=zap --log-level=error"
   [ "$1" != kubernetes ] || echo "--watch-progress-notify-interval=1s"
-  # Its watches last half a second, and a member that was away is to need a snapshot.
-  [ "$1" != robustness ] || echo "--watch-progress-notify-interval=100ms --snapshot-count=100"
+  [ "$1" != robustness ] || echo "--watch-progress-notify-interval=100ms" # most watches last half a second
   case $way in
     tls) echo "--client-cert-auth=false --trusted-ca-file=$CERTIFICATES/ca.crt" ;;
     password) echo "--client-cert-auth=false" ;;
