@@ -15,12 +15,12 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from from_etcd.json_client import JsonClient
-from from_etcd.servers import ETCD_VERSIONS, Etcd, exit_on_signals
+from from_etcd.servers import ETCD_VERSIONS, Cluster, Etcd, exit_on_signals
 
 ROOT = "root:root"
 # May read and write below /app/.
 APP = "app:secret"
-# Flags of etcd that make logins and elections quick.
+# Flags of both servers that make logins and elections quick.
 QUICK = {"bcrypt-cost": 4, "heartbeat-interval": 50, "election-timeout": 500}
 BUMP = 1_000_000
 
@@ -51,15 +51,15 @@ def bump_revision(etcd: Etcd) -> None:
 
 
 def delete_and_put(client: JsonClient, value: bytes) -> None:
-    """Deletes and puts the key `zz` in one revision. etcd allows that only if the deleted range has no end."""
+    """Deletes and puts the key `zz` in one revision. Only etcd allows that, and only if the deleted range has no end."""
     deletion = {"request_delete_range": {"key": b"zz", "range_end": b"\0"}}
     client.call("kv/txn", success=[deletion, {"request_put": {"key": b"zz", "value": value}}])
 
 
-def write_randomly(etcd: Etcd, seed: str, count: int) -> None:
+def write_randomly(cluster: Cluster, seed: str, count: int) -> None:
     """Sends `count` changes of keys below /load/ and of leases. Threads with different seeds can do that at once."""
     generator = random.Random(seed)
-    client = JsonClient(etcd)
+    client = JsonClient(cluster)
     leases: list[int] = []
     weights = {"put": 55, "transaction": 15, "delete": 10, "delete range": 3, "grant": 9, "revoke": 4, "recreate": 4}
 
@@ -81,7 +81,7 @@ def write_randomly(etcd: Etcd, seed: str, count: int) -> None:
                 client.call("lease/grant", ID=str(leases[-1]), TTL=generator.randrange(3_600, 1_000_000))
             case "revoke" if leases:
                 client.call("lease/revoke", ID=str(leases.pop(0)))
-            case "recreate":
+            case "recreate" if isinstance(cluster, Etcd):
                 delete_and_put(client, value)
             case _:
                 client.put(key, value, generator.choice([0, 0, *leases[-2:]]))
