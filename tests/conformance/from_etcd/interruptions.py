@@ -327,7 +327,7 @@ def exceed_quota(move: WatchedMove, _generator: random.Random) -> None:
     time.sleep(0.5)
     with contextlib.suppress(RequestFailed):
         client.call("kv/deleterange", key=b"/kept")
-    assert b"/kept" in client.keys(), "the frozen etcd has deleted a key"
+    assert "kvs" in client.call("kv/range", key=b"/kept"), "the frozen etcd has deleted a key"
     complete(move, switch)
 
 
