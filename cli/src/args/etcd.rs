@@ -65,8 +65,8 @@ pub enum EtcdVerb {
     },
     /// Let the cluster that follows etcd take its place.
     ///
-    /// Freezes etcd, takes its last changes, waits until its members have stopped, and opens Oarlock to clients. After an
-    /// interruption, run it again, or go back with `cancel`.
+    /// Compares the keys, freezes etcd, takes its last changes, waits until its members have stopped, and opens Oarlock to
+    /// clients. After an interruption, run it again, or go back with `cancel`.
     Switch(EtcdSwitchArgs),
     /// Undo an unfinished `switch`, so that etcd takes writes again. Fails if Oarlock has opened.
     Cancel {

@@ -32,6 +32,9 @@ fn a_running_etcd_moves_to_the_installation_and_back() {
     let refused = installation.run(&format!("{at_oarlock} put /app/limit 0"));
     assert!(refused.code != Some(0) && refused.printed.contains("follows etcd"), "{}", refused.printed);
 
+    let mistyped = installation.run("oarlock etcd switch \"${etcd[@]}\" --stop-etcd ./stop-ectd");
+    assert!(mistyped.printed.contains("etcd takes writes again"), "{}", mistyped.printed);
+
     installation.follow_page(MIGRATION_PAGE, "Switch over");
     assert_eq!(installation.succeeds(&read.replace("etcdctl", at_oarlock)), before);
     assert_eq!(installation.run("oarlock etcd cancel \"${etcd[@]}\"").code, Some(4));
@@ -41,4 +44,15 @@ fn a_running_etcd_moves_to_the_installation_and_back() {
     installation.follow_page(MIGRATION_PAGE, "Go back");
     installation.succeeds("etcd --data-dir etcd-back --unsafe-no-fsync >etcd.log 2>&1 & true");
     installation.wait_for(read, |found| found == before);
+
+    // A reboot starts the stale members again. They must not pass for a finished move, even without their alarm.
+    installation.succeeds("for m in 1 2 3; do ssh root@10.0.0.$m systemctl start --no-block oarlock; done");
+    installation.wait_for("oarlock get /app/limit", |_| true);
+    for reason in ["is frozen", "an etcd runs"] {
+        for verb in ["switch", "follow --to moved.oar"] {
+            let refused = installation.run(&format!("oarlock etcd {verb} \"${{etcd[@]}}\""));
+            assert!(refused.code == Some(4) && refused.printed.contains(reason), "{}", refused.printed);
+        }
+        installation.succeeds("oarlock etcd freeze --oarlock --undo");
+    }
 }

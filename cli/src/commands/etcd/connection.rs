@@ -22,6 +22,8 @@ use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status, Streaming};
 
+/// Name of the cluster that `--etcd-endpoints` names.
+pub(super) const ETCD: &str = "etcd";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time between two pings, which find a silent member. etcd disconnects a client that pings every five seconds.
 const PING_EVERY: Duration = Duration::from_secs(10);
@@ -57,6 +59,12 @@ impl CallFailure {
         self.code == Code::OutOfRange && self.message.contains("compacted")
     }
 
+    fn is_denied(&self) -> bool {
+        let has_no_user =
+            ["user name is empty", "user name not found"].iter().any(|text| self.message.contains(text));
+        self.code == Code::PermissionDenied || has_no_user
+    }
+
     fn needs_login(&self) -> bool {
         ["invalid auth token", "revision of auth store is old", "revision in header is old"]
             .iter()
@@ -66,12 +74,10 @@ impl CallFailure {
 
 impl From<CallFailure> for CommandError {
     fn from(failure: CallFailure) -> Self {
-        let is_denied =
-            failure.code == Code::PermissionDenied || failure.message.contains("user name is empty");
-        let advice = if is_denied {
-            ". Log in as a user with the role root; an imported cluster has etcd's users"
-        } else {
-            ""
+        let advice = match (failure.is_denied(), failure.cluster) {
+            (false, _) => "",
+            (true, ETCD) => ". Name a user with the role root in --etcd-user",
+            (true, _) => ". Name a user with the role root in --user; an imported cluster has etcd's users",
         };
         Self::Local(format!("{failure}{advice}"))
     }
@@ -109,7 +115,7 @@ impl ApiCluster {
         let urls = Vec::from_iter(words.iter().map(|word| with_scheme(word, tls.is_some())));
         let login = args.etcd_user.as_ref().zip(args.etcd_password_file.as_ref());
         let credentials = login.map(|(user, file)| Credentials::password_file(user, file));
-        Self::new("etcd", &urls, tls, credentials, common.timeout)
+        Self::new(ETCD, &urls, tls, credentials, common.timeout)
     }
 
     /// Prepares the connections to the cluster that all commands use.
@@ -237,10 +243,7 @@ impl ApiCluster {
         };
 
         // The cluster at these addresses may also have been replaced by one with authentication.
-        if failure.needs_login()
-            || failure.code == Code::PermissionDenied
-            || failure.message.contains("user name is empty")
-        {
+        if failure.needs_login() || failure.is_denied() {
             *self.login.lock().expect("no code panics with it") = None;
         } else if failure.is_passing() {
             self.turn.fetch_max(turn + 1, Relaxed);
@@ -274,7 +277,10 @@ impl ApiCluster {
     /// Converts a status. For a failed connection, only the last cause says what has happened.
     pub(super) fn failure(&self, status: &Status) -> CallFailure {
         let cause = std::iter::successors(status.source(), |cause| (*cause).source()).last();
-        let message = cause.map_or_else(|| status.message().to_owned(), ToString::to_string);
+        let mut message = cause.map_or_else(|| status.message().to_owned(), ToString::to_string);
+        if message.contains("close_notify") {
+            message = "the connection was closed".into();
+        }
         CallFailure { cluster: self.name, code: status.code(), message, is_of_connection: cause.is_some() }
     }
 }

@@ -1,7 +1,7 @@
 //! etcd follow: imports a running etcd, and passes on its changes until Oarlock has taken its place.
 
 use super::connection::{ApiCluster, CallFailure, CallResult};
-use super::follower::{MovePair, check_users, replay_error};
+use super::follower::{MovePair, replay_error};
 use super::import::{ImportTarget, convert};
 use super::queries::revision_of;
 use super::spool::ChangeSpool;
@@ -52,7 +52,7 @@ pub(super) async fn run(common: &CommonArgs, etcd: ApiCluster, file: &Path) -> R
             let progress =
                 wait_for_oarlock(&pair.oarlock, file, |found| found.phase() != Phase::NoMove).await;
             if progress.phase() == Phase::Opened {
-                return Ok(());
+                return pair.check_still_replaces().await;
             }
             pair.check_source(&progress).await?;
             (progress, spawn_spooling(&pair.etcd, Revision(progress.revision), &spool))
@@ -232,7 +232,7 @@ async fn keep_up(pair: &MovePair, progress: &ProgressResponse) -> Result<(), Com
         };
         match round.await {
             Ok(checksum) => {
-                check_users(progress, checksum)?;
+                pair.unseal_if_users_differ(progress, checksum).await?;
                 sleep((began.elapsed() * UPKEEP_PAUSE_FACTOR).clamp(UPKEEP_EVERY, REPORT_EVERY)).await;
             }
             Err(failure) => retries.pause_after(failure).await?,
@@ -247,8 +247,11 @@ async fn report_lag(pair: &MovePair) -> Result<(), CommandError> {
     loop {
         let target = pair.etcd.revision().await;
         sleep(UPKEEP_EVERY).await;
-        // The other loops report the failures.
-        let (Ok(target), Ok(own)) = (target, pair.oarlock.revision().await) else { continue };
+        let (Ok(target), Ok(own)) = (target, pair.oarlock.revision().await) else {
+            // The other loops report the outage, and this one its end.
+            is_caught_up = false;
+            continue;
+        };
 
         if own >= target {
             if !is_caught_up {

@@ -1,8 +1,10 @@
 //! The steps of a move at the cluster of Oarlock that follows etcd.
 
 use super::connection::{ApiCluster, CallFailure, CallResult};
+use super::members::{AddressState, probe};
 use super::queries::LeaseTimes;
 use crate::error::CommandError;
+use futures::future::join_all;
 use oarlock_node::log_format::etcd_move_to_proto;
 use oarlock_proto::internal::migration::{ProgressRequest, ProgressResponse, StepRequest};
 use oarlock_proto::v1::ListSessionsRequest;
@@ -70,6 +72,46 @@ impl MovePair {
             "Oarlock follows the cluster {:x}, and --etcd-endpoints names the cluster {found:x}",
             progress.etcd_cluster_id
         )))
+    }
+
+    /// Like [`check_users`], and a change also ends the seal of an interrupted switch, which could otherwise still open.
+    pub(super) async fn unseal_if_users_differ(
+        &self,
+        progress: &ProgressResponse,
+        checksum: u64,
+    ) -> Result<(), CommandError> {
+        let checked = check_users(progress, checksum);
+        if checked.is_err() {
+            // The operator may have led etcd's addresses to Oarlock already.
+            if self.etcd.header().await.is_ok_and(|header| header.cluster_id != progress.etcd_cluster_id) {
+                return Ok(());
+            }
+            self.step(&EtcdMoveOp::Cancel).await?;
+        }
+        checked
+    }
+
+    /// Checks that a cluster which has opened at some time is still in etcd's place. The operator may have gone back since.
+    pub(super) async fn check_still_replaces(&self) -> Result<(), CommandError> {
+        let outdated = |why: String| {
+            CommandError::ConditionFailed(format!(
+                "this cluster of Oarlock has opened in an earlier move, but {why}. If you have gone back to etcd since, its \
+                 data is stale. {BEGIN_AGAIN}. If not, keep the old etcd stopped"
+            ))
+        };
+        if !self.oarlock.alarms().await?.is_empty() {
+            return Err(outdated("is frozen".into()));
+        }
+
+        let own_id = self.oarlock.header().await?.cluster_id;
+        let states = join_all(self.etcd.urls.iter().map(|url| probe(&self.etcd, own_id, url))).await;
+        match states
+            .iter()
+            .position(|state| matches!(state, AddressState::OtherCluster | AddressState::Failing))
+        {
+            Some(at) => Err(outdated(format!("an etcd runs at {}", self.etcd.urls[at]))),
+            None => Ok(()),
+        }
     }
 
     /// Replays those of the whole revisions that are above `applied`, and raises that to Oarlock's revision.

@@ -2,8 +2,11 @@
 //!
 //! An alarm names a member, but any number will do, and a cluster stays frozen while it has one. So the number says who
 //! has raised an alarm, and nobody disarms another's.
+//!
+//! In etcd 3.4 and 3.5, the first NOSPACE takes the place of an earlier CORRUPT, and allows deletions again. A refused put
+//! can raise it. So etcd gets a NOSPACE of the same number first.
 
-use super::connection::{ApiCluster, CallResult};
+use super::connection::{ApiCluster, CallResult, ETCD};
 use crate::args::CommonArgs;
 use crate::error::CommandError;
 use crate::output::{self, say};
@@ -11,6 +14,7 @@ use oarlock_proto::etcd::etcdserverpb::alarm_request::AlarmAction;
 use oarlock_proto::etcd::etcdserverpb::{AlarmRequest, AlarmType};
 use oarlock_types::command::Alarm;
 use serde_json::json;
+use std::collections::BTreeSet;
 
 /// The highest 12 bits in the number of a [`SwitchAlarm`], the next 20 for its cluster, and 16 each for the rest.
 const SWITCH_MARK: u64 = 0x0a7;
@@ -34,22 +38,49 @@ impl SwitchAlarm {
 }
 
 impl ApiCluster {
-    /// Lists the numbers of the alarms CORRUPT.
-    pub(super) async fn alarms(&self) -> CallResult<Vec<u64>> {
-        let all = self.call(AlarmRequest::default()).await?.alarms;
-        Ok(all
-            .iter()
-            .filter(|alarm| alarm.alarm() == AlarmType::Corrupt)
-            .map(|alarm| alarm.member_id)
-            .collect())
+    /// Lists the numbers of the alarms CORRUPT, and of freezes that were interrupted half-way.
+    pub(super) async fn alarms(&self) -> CallResult<BTreeSet<u64>> {
+        let mut all = self.call(AlarmRequest::default()).await?.alarms;
+        all.retain(|alarm| alarm.alarm() == AlarmType::Corrupt || is_of_move(alarm.member_id));
+        Ok(all.iter().map(|alarm| alarm.member_id).collect())
     }
 
-    /// Raises or disarms the alarm CORRUPT with this number.
-    pub(super) async fn set_alarm(&self, member_id: u64, action: AlarmAction) -> CallResult<()> {
-        self.call(AlarmRequest { action: action.into(), member_id, alarm: AlarmType::Corrupt.into() })
-            .await
-            .map(drop)
+    /// Raises the alarms with this number.
+    pub(super) async fn freeze(&self, number: u64) -> CallResult<()> {
+        if self.name == ETCD {
+            self.set_alarm(number, AlarmType::Nospace, AlarmAction::Activate).await?;
+        }
+        self.set_alarm(number, AlarmType::Corrupt, AlarmAction::Activate).await
     }
+
+    /// Disarms the alarms with this number. CORRUPT goes first, so that it is never listed without its effect.
+    pub(super) async fn thaw(&self, number: u64) -> CallResult<()> {
+        self.set_alarm(number, AlarmType::Corrupt, AlarmAction::Deactivate).await?;
+        self.set_alarm(number, AlarmType::Nospace, AlarmAction::Deactivate).await
+    }
+
+    async fn set_alarm(&self, member_id: u64, kind: AlarmType, action: AlarmAction) -> CallResult<()> {
+        self.call(AlarmRequest { action: action.into(), member_id, alarm: kind.into() }).await.map(drop)
+    }
+
+    /// Fails if the cluster has an alarm that `is_own` does not accept. Returns the numbers of the others.
+    pub(super) async fn own_alarms(
+        &self,
+        is_own: impl Fn(u64) -> bool,
+    ) -> Result<BTreeSet<u64>, CommandError> {
+        let all = self.alarms().await?;
+        match all.iter().find(|number| !is_own(**number)) {
+            Some(number) => {
+                Err(CommandError::ConditionFailed(format!("{} is frozen: {}", self.name, describe(*number))))
+            }
+            None => Ok(all),
+        }
+    }
+}
+
+/// Returns true if `freeze` or `switch` has raised the alarm with this number.
+pub(super) fn is_of_move(number: u64) -> bool {
+    number == Alarm::FREEZE.node.get() || number >> 52 == SWITCH_MARK
 }
 
 /// Connects to those endpoints that belong to the operator's cluster of Oarlock.
@@ -59,10 +90,12 @@ pub(super) async fn own_cluster(common: &CommonArgs) -> Result<ApiCluster, Comma
 
 /// Freezes a cluster.
 pub(super) async fn run(common: &CommonArgs, cluster: &ApiCluster) -> Result<(), CommandError> {
-    // A missing permission should show before anything stops.
+    // A missing permission should show before anything stops, and another's CORRUPT must keep its effect.
     cluster.revision().await?;
+    cluster.own_alarms(is_of_move).await?;
+
     eprintln!("freezing {}. To go back, run the same command with --undo", cluster.name);
-    cluster.set_alarm(Alarm::FREEZE.node.get(), AlarmAction::Activate).await?;
+    cluster.freeze(Alarm::FREEZE.node.get()).await?;
 
     let revision = cluster.revision().await?;
     if common.is_json() {
@@ -75,18 +108,15 @@ pub(super) async fn run(common: &CommonArgs, cluster: &ApiCluster) -> Result<(),
 
 /// Ends the freeze of [`run`].
 pub(super) async fn undo(common: &CommonArgs, cluster: &ApiCluster) -> Result<(), CommandError> {
-    cluster.set_alarm(Alarm::FREEZE.node.get(), AlarmAction::Deactivate).await?;
+    cluster.thaw(Alarm::FREEZE.node.get()).await?;
     report_thawed(common, cluster).await
 }
 
 /// Says that a cluster takes writes, or fails if it has further alarms.
 pub(super) async fn report_thawed(common: &CommonArgs, cluster: &ApiCluster) -> Result<(), CommandError> {
-    if let Some(number) = cluster.alarms().await?.first() {
-        return Err(CommandError::ConditionFailed(format!(
-            "{} is still frozen: {}",
-            cluster.name,
-            describe(*number)
-        )));
+    cluster.own_alarms(|_| false).await?;
+    if !cluster.call(AlarmRequest::default()).await?.alarms.is_empty() {
+        eprintln!("warning: {} has the alarm NOSPACE, and refuses the writes that need space", cluster.name);
     }
     if common.is_json() {
         output::print_json(&json!({ "frozen": false }));
@@ -97,7 +127,7 @@ pub(super) async fn report_thawed(common: &CommonArgs, cluster: &ApiCluster) -> 
 }
 
 /// Says where an alarm comes from, and what ends it.
-pub(super) fn describe(number: u64) -> String {
+fn describe(number: u64) -> String {
     if number == Alarm::FREEZE.node.get() {
         "`oarlock etcd freeze` has done that, and its --undo ends it".into()
     } else if number >> 52 == SWITCH_MARK {

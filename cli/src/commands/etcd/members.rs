@@ -16,17 +16,21 @@ use tokio::time::{sleep, timeout};
 /// Time after which an address counts as silent.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 const PROBE_EVERY: Duration = Duration::from_millis(20);
+/// Time in which a member closes its port after a signal.
+const SIGNAL_TIME: Duration = Duration::from_secs(1);
 /// Time after which a member that still runs is named.
 const REMINDER_AFTER: Duration = Duration::from_secs(3);
 
 /// The answer of an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AddressState {
-    /// This member of etcd answers.
+    /// This member of the expected cluster answers.
     Member(u64),
     /// A server answers with an error.
     Failing,
-    /// Nothing listens, or a proxy has nobody behind it, or another cluster answers.
+    /// A member of another cluster answers.
+    OtherCluster,
+    /// Nothing listens, or a proxy has nobody behind it.
     Vacant,
     /// No answer.
     Silent,
@@ -48,7 +52,7 @@ pub(super) async fn probe(etcd: &ApiCluster, cluster_id: u64, url: &str) -> Addr
 
         match member.call_once(StatusRequest {}).await.map(|status| status.header.unwrap_or_default()) {
             Ok(header) if header.cluster_id == cluster_id => AddressState::Member(header.member_id),
-            Ok(_) => AddressState::Vacant,
+            Ok(_) => AddressState::OtherCluster,
             Err(failure) if failure.is_of_connection && !failure.message.contains("certificate") => {
                 AddressState::Vacant
             }
@@ -59,21 +63,25 @@ pub(super) async fn probe(etcd: &ApiCluster, cluster_id: u64, url: &str) -> Addr
 }
 
 /// A voter of etcd that was seen running.
-pub(super) struct RunningMember {
+struct RunningMember {
     name: String,
     url: String,
     /// After SIGTERM, etcd refuses connections at once, but serves its open streams for several seconds.
     stream: ApiWatch,
 }
 
+/// The voters of etcd that must stop.
+pub(super) struct RunningEtcd {
+    etcd: ApiCluster,
+    cluster_id: u64,
+    members: Vec<RunningMember>,
+}
+
 /// Finds an address of each voter that runs.
 ///
 /// # Errors
 /// It would be impossible to tell when some voter has stopped.
-pub(super) async fn find_running(
-    etcd: &ApiCluster,
-    cluster_id: u64,
-) -> Result<Vec<RunningMember>, CommandError> {
+pub(super) async fn find_running(etcd: &ApiCluster, cluster_id: u64) -> Result<RunningEtcd, CommandError> {
     let mut voters = etcd.call(MemberListRequest { linearizable: true }).await?.members;
     voters.retain(|member| !member.is_learner);
     let mut urls: Vec<&String> = Vec::new();
@@ -100,7 +108,7 @@ pub(super) async fn find_running(
     let is_down =
         |voter: &&Member| voter.client_ur_ls.iter().all(|url| states.contains(&(url, AddressState::Vacant)));
     if missing.len() < running.len() && missing.iter().all(is_down) {
-        return Ok(running);
+        return Ok(RunningEtcd { etcd: etcd.clone(), cluster_id, members: running });
     }
     let names = Vec::from_iter(
         missing.iter().map(|voter| format!("{} ({})", voter.name, voter.client_ur_ls.join(","))),
@@ -112,32 +120,51 @@ pub(super) async fn find_running(
     )))
 }
 
-/// Waits until all members have stopped at the same time. A supervisor may start one again.
-pub(super) async fn wait_until_stopped(etcd: &ApiCluster, cluster_id: u64, mut members: Vec<RunningMember>) {
-    let is_vacant = async |url: &str| probe(etcd, cluster_id, url).await == AddressState::Vacant;
-    let wait_for_one = async |RunningMember { name, url, stream }: &mut RunningMember| {
-        let mut stopping = std::pin::pin!(async {
-            while stream.next().await.is_ok() {}
-            while !is_vacant(url).await {
-                sleep(PROBE_EVERY).await;
+impl RunningEtcd {
+    /// Returns true if all members answer, also after the time that a signal needs.
+    pub(super) async fn all_keep_running(&self) -> bool {
+        for pause in [Duration::ZERO, SIGNAL_TIME] {
+            sleep(pause).await;
+            let states =
+                join_all(self.members.iter().map(|member| probe(&self.etcd, self.cluster_id, &member.url)))
+                    .await;
+            if !states.iter().all(|state| matches!(state, AddressState::Member(_))) {
+                return false;
             }
-        });
-        if timeout(REMINDER_AFTER, &mut stopping).await.is_err() {
-            eprintln!(
-                "waiting until etcd's member {name} at {url} has stopped, and its machine refuses connections"
-            );
-            stopping.await;
         }
-    };
+        true
+    }
 
-    loop {
-        join_all(members.iter_mut().map(&wait_for_one)).await;
-        if join_all(members.iter().map(|member| is_vacant(&member.url)))
-            .await
-            .into_iter()
-            .all(|is_vacant| is_vacant)
-        {
-            return;
+    /// Waits until all members have stopped at the same time. A supervisor may start one again.
+    pub(super) async fn wait_until_stopped(self) {
+        let Self { etcd, cluster_id, mut members } = self;
+        let is_vacant = async |url: &str| {
+            matches!(probe(&etcd, cluster_id, url).await, AddressState::Vacant | AddressState::OtherCluster)
+        };
+        let wait_for_one = async |RunningMember { name, url, stream }: &mut RunningMember| {
+            let mut stopping = std::pin::pin!(async {
+                while stream.next().await.is_ok() {}
+                while !is_vacant(url).await {
+                    sleep(PROBE_EVERY).await;
+                }
+            });
+            if timeout(REMINDER_AFTER, &mut stopping).await.is_err() {
+                eprintln!(
+                    "waiting until etcd's member {name} at {url} has stopped, and its machine refuses connections"
+                );
+                stopping.await;
+            }
+        };
+
+        loop {
+            join_all(members.iter_mut().map(&wait_for_one)).await;
+            if join_all(members.iter().map(|member| is_vacant(&member.url)))
+                .await
+                .into_iter()
+                .all(|is_vacant| is_vacant)
+            {
+                return;
+            }
         }
     }
 }

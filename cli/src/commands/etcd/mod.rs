@@ -6,10 +6,11 @@
 //! | `connection`, `queries`, `watch` | speak etcd's API, with etcd and with Oarlock |
 //! | `verify` | compare |
 //! | `follower`, `spool`, `follow` | keep Oarlock up to date with a running etcd |
-//! | `freeze`, `members`, `switch` | hand over |
+//! | `freeze`, `members`, `switch`, `advice` | hand over |
 
 #![allow(clippy::result_large_err, reason = "tonic returns `Status`, which is large, by value")]
 
+mod advice;
 mod connection;
 mod export;
 mod follow;

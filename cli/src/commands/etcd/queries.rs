@@ -36,19 +36,6 @@ impl ApiCluster {
         Ok(revision_of(self.header().await?.revision))
     }
 
-    /// Counts the keys of a revision.
-    pub(super) async fn count_keys(&self, at: Revision) -> CallResult<i64> {
-        let revision = at.get().cast_signed();
-        let request = pb::RangeRequest {
-            key: ZERO_BYTE,
-            range_end: ZERO_BYTE,
-            revision,
-            count_only: true,
-            ..Default::default()
-        };
-        Ok(self.call(request).await?.count)
-    }
-
     /// Finds the oldest revision from `lowest` on that can be read. A watch would name it, too, but makes an etcd that
     /// was never compacted load its whole history.
     pub(super) async fn oldest_revision(&self, lowest: Revision) -> CallResult<Revision> {

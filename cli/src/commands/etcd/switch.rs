@@ -7,20 +7,20 @@
 //! | sealing Oarlock; stopping etcd | neither | Oarlock's word that this attempt never opens; then disarming |
 //! | opening Oarlock | Oarlock | an export |
 
+use super::advice::{command, ways_on, with_advice};
 use super::connection::{ApiCluster, CallFailure};
 use super::follower::{BEGIN_AGAIN, MovePair, check_users, replay_error};
 use super::freeze::{self, SwitchAlarm};
-use super::members::{self, AddressState, RunningMember};
-use super::queries::LeaseTimes;
+use super::members::{self, AddressState, RunningEtcd};
+use super::queries::{LeaseTimes, revision_of};
+use super::verify;
 use super::watch::ChangeFeed;
-use crate::args::{CommonArgs, EtcdServerArgs, EtcdSwitchArgs};
-use crate::connection_flags::program_with_connection;
+use crate::args::{CommonArgs, EtcdSwitchArgs};
 use crate::error::CommandError;
 use crate::output::{self, say};
 use crate::stop::StopSignal;
-use crate::text::shell_word;
 use futures::future::join_all;
-use oarlock_proto::etcd::etcdserverpb::alarm_request::AlarmAction;
+use oarlock_proto::etcd::etcdserverpb::AlarmRequest;
 use oarlock_proto::internal::migration::ProgressResponse;
 use oarlock_proto::internal::migration::progress_response::Phase;
 use oarlock_state::etcd_move::leases_checksum;
@@ -28,7 +28,6 @@ use oarlock_types::Revision;
 use oarlock_types::command::Alarm;
 use oarlock_types::etcd_move::EtcdMoveOp;
 use serde_json::json;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 use tonic::Code;
@@ -44,7 +43,9 @@ pub(super) async fn run(common: &CommonArgs, args: &EtcdSwitchArgs) -> Result<()
     let pair =
         MovePair { etcd: ApiCluster::etcd(common, &args.etcd)?, oarlock: ApiCluster::oarlock(common)? };
     let progress = progress_of_move(&pair).await?;
-    if progress.phase() != Phase::Opened {
+    if progress.phase() == Phase::Opened {
+        pair.check_still_replaces().await?;
+    } else {
         let attempt = if args.etcd_is_stopped {
             check_stopped(&pair, &progress).await?;
             progress.attempt
@@ -103,7 +104,7 @@ async fn end_attempt(pair: &MovePair) -> Result<(), CommandError> {
 
     for number in pair.etcd.alarms().await? {
         if SwitchAlarm(number).attempt_of(cluster_id).is_some_and(|attempt| attempt < present) {
-            pair.etcd.set_alarm(number, AlarmAction::Deactivate).await?;
+            pair.etcd.thaw(number).await?;
         }
     }
     Ok(())
@@ -140,15 +141,15 @@ async fn stop_etcd(
     let applied = Revision(progress.revision);
     let feed = ChangeFeed::after(&pair.etcd, applied);
     let mut run = SwitchRun { pair, args, progress, feed, applied, has_sent_seal: false };
-    let (alarm, members) = run.prepare().await.map_err(|error| match progress.phase() {
-        Phase::Sealed => with_advice(error, &ways_on(args)),
-        _ => error,
-    })?;
+    let (alarm, members) = match run.prepare().await {
+        Ok(prepared) => prepared,
+        Err(error) => return Err(run.mention_earlier_run(error).await),
+    };
 
     // The advice comes first, for a run that is killed. No interrupt abandons the call, or its alarm could come late.
     let stop = StopSignal::listen()?;
     eprintln!("freezing etcd. If this is interrupted:\n{}", ways_on(args));
-    let sealed = match pair.etcd.set_alarm(alarm.0, AlarmAction::Activate).await {
+    let sealed = match pair.etcd.freeze(alarm.0).await {
         Ok(()) => stop.run_unless_stopped("taking etcd's last changes", run.seal()).await,
         Err(failure) => Err(failure.into()),
     };
@@ -159,34 +160,43 @@ async fn stop_etcd(
     eprintln!("Oarlock has all of etcd's data, up to revision {}", run.applied);
     let stopping = async {
         match &args.stop_etcd {
-            Some(command) => run_stop_command(command).await?,
+            Some(command) => run_stop_command(command, &members).await?,
             None => eprintln!("stop all members of etcd now"),
         }
-        members::wait_until_stopped(&pair.etcd, progress.etcd_cluster_id, members).await;
-        Ok(run.progress.attempt)
+        members.wait_until_stopped().await;
+        Ok(())
     };
-    // Some members may be down by now, so only the operator can choose between the two ways.
-    tokio::select! {
-        stopped = stop.run_unless_stopped("etcd was to stop", stopping) => stopped.map_err(|error| with_advice(error, &ways_on(args))),
-        error = run.notice_change(alarm) => Err(run.go_back(alarm, error).await),
+    let stopped = tokio::select! {
+        stopped = stopping => stopped,
+        error = run.notice_change(alarm) => Err(error),
+        // Some members may be down by now, so only the operator can choose between the two ways.
+        () = stop.requested() => {
+            return Err(CommandError::ConditionFailed(format!("interrupted, and etcd is frozen\n{}", ways_on(args))));
+        }
+    };
+    match stopped {
+        Ok(()) => Ok(run.progress.attempt),
+        Err(error) => Err(run.go_back(alarm, error).await),
     }
 }
 
-async fn run_stop_command(command: &str) -> Result<(), CommandError> {
+/// Runs the operator's command. Fails only if that has failed, and has stopped no member.
+async fn run_stop_command(command: &str, members: &RunningEtcd) -> Result<(), CommandError> {
     eprintln!("stopping etcd");
-    let ended = tokio::process::Command::new("sh")
-        .args(["-c", command])
-        .stdout(std::io::stderr())
-        .kill_on_drop(true)
-        .status()
-        .await;
-    let status = ended.map_err(|error| CommandError::Local(format!("cannot run sh: {error}")))?;
-    // The members show whether it has worked. It may fail only because one of them was down already.
-    if !status.success() {
-        eprintln!(
-            "warning: the command of --stop-etcd has ended with {status}. Stop the remaining members yourself"
-        );
+    let mut shell = tokio::process::Command::new("sh");
+    shell.args(["-c", command]).stdout(std::io::stderr()).kill_on_drop(true);
+    let status =
+        shell.status().await.map_err(|error| CommandError::Local(format!("cannot run sh: {error}")))?;
+    if status.success() {
+        return Ok(());
     }
+
+    // The command may have failed only because one member was down already.
+    let failure = format!("the command of --stop-etcd has ended with {status}");
+    if members.all_keep_running().await {
+        return Err(CommandError::Local(format!("{failure}, and has stopped no member")));
+    }
+    eprintln!("warning: {failure}. Stop any remaining members yourself");
     Ok(())
 }
 
@@ -204,10 +214,10 @@ struct SwitchRun<'a> {
 
 impl SwitchRun<'_> {
     /// Does all that is possible while etcd still takes writes.
-    async fn prepare(&mut self) -> Result<(SwitchAlarm, Vec<RunningMember>), CommandError> {
+    async fn prepare(&mut self) -> Result<(SwitchAlarm, RunningEtcd), CommandError> {
         let MovePair { etcd, oarlock } = self.pair;
         self.pair.check_source(&self.progress).await?;
-        check_users(&self.progress, etcd.users_checksum().await?)?;
+        self.pair.unseal_if_users_differ(&self.progress, etcd.users_checksum().await?).await?;
         // This step changes nothing, but needs the role root and free space.
         self.pair.step(&EtcdMoveOp::Replay(Vec::new())).await?;
 
@@ -216,22 +226,24 @@ impl SwitchRun<'_> {
         let is_own = |number: u64| {
             SwitchAlarm(number).attempt_of(cluster_id).is_some() || number == Alarm::FREEZE.node.get()
         };
-        if let Some(number) = etcd.alarms().await?.into_iter().find(|number| !is_own(*number)) {
-            return Err(CommandError::ConditionFailed(format!(
-                "etcd is frozen already: {}",
-                freeze::describe(number)
-            )));
-        }
+        let alarms = etcd.own_alarms(is_own).await?;
 
-        // An earlier seal is stale if somebody has disarmed etcd since. A new attempt leaves the old alarms in place.
-        if self.progress.phase() == Phase::Sealed {
+        // An earlier seal is stale if somebody has disarmed etcd since.
+        let is_of_attempt =
+            |number: &u64| SwitchAlarm(*number).attempt_of(cluster_id) == Some(self.progress.attempt);
+        let is_resumed = alarms.iter().any(is_of_attempt);
+        if self.progress.phase() == Phase::Sealed && !is_resumed {
             self.pair.step(&EtcdMoveOp::Cancel).await?;
             self.progress = oarlock.progress().await?;
         }
 
         eprintln!("catching up with etcd");
         self.catch_up().await?;
-        self.check_count().await?;
+        // The run that has frozen etcd has compared the keys, and clients are waiting.
+        if !is_resumed {
+            self.check_keys().await?;
+        }
+
         self.pair.update_leases().await?;
         let members = members::find_running(etcd, self.progress.etcd_cluster_id).await?;
         while self.catch_up().await? > CLOSE_ENOUGH {}
@@ -281,16 +293,18 @@ impl SwitchRun<'_> {
         Ok(())
     }
 
-    /// Compares the numbers of keys, for operators who skip `verify`.
-    async fn check_count(&self) -> Result<(), CommandError> {
-        let at = self.applied;
-        match tokio::try_join!(self.pair.etcd.count_keys(at), self.pair.oarlock.count_keys(at)) {
-            Ok((theirs, own)) if theirs != own => Err(CommandError::ConditionFailed(format!(
-                "at revision {at}, etcd has {theirs} keys, and Oarlock {own}; see `oarlock etcd verify`"
-            ))),
-            Err(failure) if !failure.is_compacted() => Err(failure.into()),
-            Ok(_) | Err(_) => Ok(()),
+    /// Compares all keys. Equal revisions prove nothing if etcd was restored meanwhile, or its members differ.
+    async fn check_keys(&mut self) -> Result<(), CommandError> {
+        if let Some(difference) = verify::first_differing_key(self.pair, self.applied).await? {
+            return Err(CommandError::ConditionFailed(format!(
+                "Oarlock differs from etcd: {difference}. {BEGIN_AGAIN}"
+            )));
         }
+
+        // A running `follow` has gone ahead meanwhile.
+        self.applied = self.pair.oarlock.revision().await?;
+        self.feed = ChangeFeed::after(&self.pair.etcd, self.applied);
+        Ok(())
     }
 
     /// Makes Oarlock equal to the frozen etcd, and lets its state confirm that.
@@ -334,9 +348,17 @@ impl SwitchRun<'_> {
     async fn notice_change(&self, alarm: SwitchAlarm) -> CommandError {
         loop {
             sleep(LOOK_EVERY).await;
-            let etcd = &self.pair.etcd;
-            let (alarms, checksum) = tokio::join!(etcd.alarms(), etcd.users_checksum());
-            if alarms.is_ok_and(|alarms| !alarms.contains(&alarm.0)) {
+            let checksum = self.pair.etcd.users_checksum().await;
+            let Ok(listed) = self.pair.etcd.call(AlarmRequest::default()).await else { continue };
+            // The operator's command may have led etcd's addresses to Oarlock already.
+            let header = listed.header.unwrap_or_default();
+            if header.cluster_id != self.progress.etcd_cluster_id {
+                continue;
+            }
+
+            let has_both_alarms =
+                listed.alarms.iter().filter(|listed| listed.member_id == alarm.0).count() == 2;
+            if !has_both_alarms || revision_of(header.revision) > self.applied {
                 return CommandError::ConditionFailed("somebody has disarmed etcd's alarm".into());
             }
             if let Ok(checksum) = checksum
@@ -347,6 +369,23 @@ impl SwitchRun<'_> {
         }
     }
 
+    /// Adds advice to an error before the freeze, if an interrupted run has left a seal or an alarm.
+    async fn mention_earlier_run(&self, error: CommandError) -> CommandError {
+        let present = self.pair.oarlock.progress().await.unwrap_or(self.progress);
+        if present.phase() == Phase::Sealed {
+            return with_advice(error, &ways_on(self.args));
+        }
+        match self.pair.etcd.call_once(AlarmRequest::default()).await {
+            Ok(listed) if listed.alarms.iter().any(|alarm| freeze::is_of_move(alarm.member_id)) => {
+                with_advice(
+                    error,
+                    &format!("etcd is still frozen. To go back, first run: {}", command(self.args, "cancel")),
+                )
+            }
+            Ok(_) | Err(_) => error,
+        }
+    }
+
     /// Ends the freeze after an error, and adds to its message what holds now.
     async fn go_back(&self, alarm: SwitchAlarm, error: CommandError) -> CommandError {
         let etcd = &self.pair.etcd;
@@ -354,48 +393,11 @@ impl SwitchRun<'_> {
             end_attempt(self.pair).await
         } else {
             // No seal relies on this alarm, so etcd need not wait for an Oarlock that has failed.
-            etcd.set_alarm(alarm.0, AlarmAction::Deactivate).await.map_err(CommandError::from)
+            etcd.thaw(alarm.0).await.map_err(CommandError::from)
         };
         if disarmed.is_ok() && etcd.alarms().await.is_ok_and(|alarms| alarms.is_empty()) {
             return with_advice(error, "The switch is cancelled, and etcd takes writes again");
         }
         with_advice(error, &format!("etcd may still be frozen.\n{}", ways_on(self.args)))
     }
-}
-
-fn with_advice(error: CommandError, advice: &str) -> CommandError {
-    match error {
-        CommandError::ConditionFailed(message) => {
-            CommandError::ConditionFailed(format!("{message}\n{advice}"))
-        }
-        other => CommandError::Local(format!("{other}\n{advice}")),
-    }
-}
-
-/// Returns the commands that finish and that undo this switch.
-fn ways_on(args: &EtcdSwitchArgs) -> String {
-    let EtcdServerArgs { etcd_endpoints, etcd_cacert, etcd_cert, etcd_key, etcd_user, etcd_password_file } =
-        &args.etcd;
-    let text = |flag: &str, value: &Option<String>| {
-        value.as_ref().map(|value| format!(" {flag} {}", shell_word(value))).unwrap_or_default()
-    };
-    let file = |flag: &str, path: &Option<PathBuf>| {
-        text(flag, &path.as_ref().map(|path| path.display().to_string()))
-    };
-    let flags = [
-        text("--etcd-endpoints", etcd_endpoints),
-        file("--etcd-cacert", etcd_cacert),
-        file("--etcd-cert", etcd_cert),
-        file("--etcd-key", etcd_key),
-        text("--etcd-user", etcd_user),
-        file("--etcd-password-file", etcd_password_file),
-    ];
-
-    let command = |verb: &str| format!("{} etcd {verb}{}", program_with_connection(), flags.concat());
-    let ways = [
-        format!("  to finish while etcd runs: {}{}", command("switch"), text("--stop-etcd", &args.stop_etcd)),
-        format!("  to finish once all its members have stopped: {} --etcd-is-stopped", command("switch")),
-        format!("  to go back while etcd runs: {}", command("cancel")),
-    ];
-    ways.join("\n")
 }

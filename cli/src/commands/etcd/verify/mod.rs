@@ -4,6 +4,7 @@ mod history;
 mod records;
 
 use super::connection::ApiCluster;
+use super::follower::MovePair;
 use super::import::lease_of_etcd;
 use super::queries::LeaseTimes;
 use super::users::{self, ZERO_BYTE};
@@ -115,16 +116,7 @@ pub(super) async fn run(
         is_following = matches!(target.progress().await?.phase(), Phase::Following | Phase::Sealed);
     }
 
-    let mut comparison = EtcdComparison {
-        source,
-        target,
-        is_following,
-        revision: Revision(0),
-        keys: 0,
-        events: 0,
-        expired: BTreeSet::new(),
-        differences: DifferenceList::default(),
-    };
+    let mut comparison = EtcdComparison::new(source, target, is_following);
     comparison.compare_users().await?;
     if comparison.compare_leases_and_revisions().await? {
         comparison.compare_keys().await?;
@@ -133,6 +125,18 @@ pub(super) async fn run(
         }
     }
     comparison.print(common)
+}
+
+/// Compares the keys of a running etcd and its follower, at a revision that both have, and describes a difference.
+pub(super) async fn first_differing_key(
+    pair: &MovePair,
+    revision: Revision,
+) -> Result<Option<String>, CommandError> {
+    let source = VerifiedSource::Server(pair.etcd.clone());
+    let mut comparison =
+        EtcdComparison { revision, ..EtcdComparison::new(&source, pair.oarlock.clone(), true) };
+    comparison.compare_keys().await?;
+    Ok(comparison.differences.listed.into_iter().next())
 }
 
 /// Returns the entries in which two maps differ, each with a description. `describe` gets the expected value first.
@@ -149,7 +153,21 @@ fn differing<'m, K: Ord, V: PartialEq>(
     changed.chain(added.map(|key| (key, "is not in the source".to_owned()))).collect()
 }
 
-impl EtcdComparison<'_> {
+impl<'a> EtcdComparison<'a> {
+    fn new(source: &'a VerifiedSource, target: ApiCluster, is_following: bool) -> Self {
+        let differences = DifferenceList::default();
+        Self {
+            source,
+            target,
+            is_following,
+            revision: Revision(0),
+            keys: 0,
+            events: 0,
+            expired: BTreeSet::new(),
+            differences,
+        }
+    }
+
     async fn compare_users(&mut self) -> Result<(), CommandError> {
         let mut expected = match self.source {
             VerifiedSource::File(database) => users::from_etcd(database.contents()),
@@ -327,7 +345,9 @@ impl EtcdComparison<'_> {
             }));
         } else {
             listed.iter().for_each(|line| say!("{line}"));
-            say!("compared at revision {revision}: keys: {keys}, events: {events}, leases, users and roles");
+            say!(
+                "compared leases, users and roles, and at revision {revision} keys: {keys}, events: {events}"
+            );
             if !expired.is_empty() {
                 say!("leases that have expired since: {}", expired.len());
             }

@@ -1,0 +1,50 @@
+//! The commands that an operator types after an interrupted switch.
+
+use crate::args::{EtcdServerArgs, EtcdSwitchArgs};
+use crate::connection_flags::program_with_connection;
+use crate::error::CommandError;
+use crate::text::shell_word;
+use std::path::PathBuf;
+
+/// Appends advice to the message of an error.
+pub(super) fn with_advice(error: CommandError, advice: &str) -> CommandError {
+    match error {
+        CommandError::ConditionFailed(message) => {
+            CommandError::ConditionFailed(format!("{message}\n{advice}"))
+        }
+        other => CommandError::Local(format!("{other}\n{advice}")),
+    }
+}
+
+/// Returns the commands that finish and that undo a switch.
+pub(super) fn ways_on(args: &EtcdSwitchArgs) -> String {
+    let switch = command(args, "switch");
+    let ways = [
+        format!("  to finish while etcd runs: {switch}{}", flag("--stop-etcd", &args.stop_etcd)),
+        format!("  to finish once all its members have stopped: {switch} --etcd-is-stopped"),
+        format!("  to go back while etcd runs: {}", command(args, "cancel")),
+    ];
+    ways.join("\n")
+}
+
+/// Returns a verb of `oarlock etcd` with the flags that lead to both clusters.
+pub(super) fn command(args: &EtcdSwitchArgs, verb: &str) -> String {
+    let EtcdServerArgs { etcd_endpoints, etcd_cacert, etcd_cert, etcd_key, etcd_user, etcd_password_file } =
+        &args.etcd;
+    let file = |name: &str, path: &Option<PathBuf>| {
+        flag(name, &path.as_ref().map(|path| path.display().to_string()))
+    };
+    let flags = [
+        flag("--etcd-endpoints", etcd_endpoints),
+        file("--etcd-cacert", etcd_cacert),
+        file("--etcd-cert", etcd_cert),
+        file("--etcd-key", etcd_key),
+        flag("--etcd-user", etcd_user),
+        file("--etcd-password-file", etcd_password_file),
+    ];
+    format!("{} etcd {verb}{}", program_with_connection(), flags.concat())
+}
+
+fn flag(name: &str, value: &Option<String>) -> String {
+    value.as_ref().map(|value| format!(" {name} {}", shell_word(value))).unwrap_or_default()
+}
