@@ -58,6 +58,21 @@ check_after_task() {
   keeps_local_changes
 }
 
+# A setting that no start has tried must not wait for the next boot, and an unset one must not be forgotten.
+postponed_restart() {
+  succeeds on n3 systemctl stop oarlock
+  succeeds operator oarlock plan prod --unset dns-listen --set zookeeper-listen=127.0.0.1:22
+  fails operator 'scp prod/n1.tar root@10.0.0.1: && ssh root@10.0.0.1 oarlock-setup n1.tar'
+  says 'keeps its old settings'
+  fails grep ^zookeeper-listen n1/root/etc/oarlock/oarlockd.toml
+
+  succeeds on n3 systemctl start oarlock
+  succeeds operator 'oarlock plan prod --unset zookeeper-listen && sh prod/apply.sh'
+  fails grep ^dns-listen n1/root/etc/oarlock/oarlockd.toml
+  eventually is_finished
+  ok "a member that may not restart keeps its old settings"
+}
+
 # The other forms of the tasks, after all of them.
 move_and_shrink() {
   add_servers 7
@@ -82,3 +97,4 @@ from_earlier_release
 
 do_all_tasks
 move_and_shrink
+postponed_restart

@@ -162,7 +162,7 @@ replace_ca() {
   update_user agent
 
   eventually plan "replace the CA"
-  says 'step 2 of 3'
+  says 'step 2 of 3' 'within the last day'
   fails plan "replace the CA"
   says 'Apply the plan on n1, n2, n3'
   apply

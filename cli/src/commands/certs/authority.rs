@@ -286,6 +286,11 @@ impl CertificateAuthority {
 
     /// Adds the owners' certificates to the revocation list, also their earlier ones, and returns its path.
     pub fn revoke(&self, owners: &[CertificateOwner]) -> Result<PathBuf, CommandError> {
+        if !self.current.may_revoke() {
+            let why = "this CA cannot revoke, because its key usage lacks cRLSign; `oarlock plan --replace-ca` makes one that can";
+            return Err(unusable(&self.current.certificate, why));
+        }
+
         let mut revoked = self.revoked_serials()?;
         for owner in owners {
             let path = self.directory.join(owner.file("crt"));

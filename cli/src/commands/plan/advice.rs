@@ -40,8 +40,9 @@ pub fn apply_script(cluster: &PlannedCluster, invitations: &Invitations) -> Stri
 /// Prints the way to authentication, the console and metrics. `flags` choose the cluster.
 pub fn print_later_steps(directory: &Path, cluster: &PlannedCluster, user: &str, flags: &str) {
     let script = certs::shell_path(&directory.join(users::ROLES_FILE));
+    let users = if user == "root" { user.to_owned() } else { format!("{user}, root") };
     say!(
-        "\nAdd the usual roles, and the users {user}, root and one for each member. Then turn authentication on:"
+        "\nAdd the usual roles, and the users {users} and one for each member. Then turn authentication on:"
     );
     say!("  sh {script}\n  oarlock{flags} auth enable");
     say!("\nThe console is at {}/console/", cluster.endpoints()[0]);
@@ -57,7 +58,10 @@ pub fn print_certificates(changes: &CertificateChanges) {
         say!("new certificates: {}", renewed.join(", "));
     }
     if !changes.revoked.is_empty() {
-        say!("revoked: {} (--user NAME issues a new certificate)", changes.revoked.join(", "));
+        say!(
+            "revoked: {} (in effect where the plan is applied; --user NAME issues a new certificate)",
+            changes.revoked.join(", ")
+        );
     }
 }
 

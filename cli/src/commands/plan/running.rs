@@ -17,6 +17,7 @@ use std::time::Duration;
 const INVITATION_TIME: Duration = Duration::from_secs(3600);
 /// Time within which all members know of a client's latest handshake.
 const SURVEYS_TIME: Duration = Duration::from_secs(4);
+const DAY_MS: u64 = 86_400_000;
 /// Role of `roles.sh` with which a member takes its turn to restart.
 const MEMBER_ROLE: &str = "member";
 
@@ -190,11 +191,25 @@ impl RunningCluster {
             return Err(refused(format!("Apply the plan on {}: {error}", names.join(", "))));
         }
 
-        if self.old_clients().await?.is_none() {
-            return Ok(());
+        if self.old_clients().await?.is_some() {
+            tokio::time::sleep(SURVEYS_TIME).await;
+            self.old_clients().await?.map_or(Ok(()), |cause| Err(refused(cause)))?;
         }
-        tokio::time::sleep(SURVEYS_TIME).await;
-        self.old_clients().await?.map_or(Ok(()), |cause| Err(refused(cause)))
+        self.warn_of_forgotten_clients(cluster).await;
+        Ok(())
+    }
+
+    /// Warns if the members may not know of a daily job, because they remember their clients only until a restart.
+    async fn warn_of_forgotten_clients(&self, cluster: &PlannedCluster) {
+        let endpoints = cluster.endpoints();
+        let statuses =
+            join_all(endpoints.iter().map(|endpoint| self.client.status_of(endpoint, self.timeout))).await;
+        if statuses.iter().any(|status| !status.as_ref().is_ok_and(|status| status.uptime_ms >= DAY_MS)) {
+            eprintln!(
+                "warning: a member has started within the last day, and knows no clients from before. Check that all \
+                 of them have their new files, such as nightly jobs, before you apply this step"
+            );
+        }
     }
 
     /// Returns doctor's sentences about clients with certificates of the old CA, if there are any.
