@@ -43,12 +43,11 @@ pub mod test_assertions;
 pub mod tree;
 pub mod view;
 
+pub use cluster::imported::ImportedState;
 pub use cluster::sites::next_timeline;
 pub use entry::counters::LoadError;
 pub use kv::count_index::CountIndexOptions;
 pub use kv::removal_scan::RemovalScan;
-pub use machine::{
-    AppliedEntry, DigestCheck, ImportedState, LineageChoice, Machine, RecoveryKind, RecoveryPlan,
-};
+pub use machine::{AppliedEntry, DigestCheck, LineageChoice, Machine, RecoveryKind, RecoveryPlan};
 pub use planted_bugs::planted;
 pub use view::{ClearedSpan, MemoryView, Mutation, View};

@@ -2,10 +2,10 @@
 
 use super::{changes, leases};
 use crate::auth::PortableUsers;
+use crate::cluster::imported::ImportedState;
 use crate::entry::counters::Counters;
 use crate::entry::overlay::EntryOverlay;
 use crate::keys;
-use crate::machine::ImportedState;
 use crate::view::{Mutation, View, history_records};
 use bytes::Bytes;
 use oarlock_types::etcd_move::{EtcdChange, EtcdMove, UNLISTED_LEASE_MS};

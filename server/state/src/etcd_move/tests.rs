@@ -127,7 +127,7 @@ fn generate(seed: u64, last: u64) -> Vec<EtcdChange> {
 
 #[test]
 fn import_replay_and_export_keep_every_revision() {
-    for seed in (0..40).step_by(2) {
+    for seed in (1..40).step_by(2) {
         println!("seed {seed}");
         let history = generate(seed, 80);
         let saved = 10 + seed;
@@ -153,8 +153,12 @@ fn import_replay_and_export_keep_every_revision() {
             state.step(EtcdMoveOp::Compact(Revision(last.saturating_sub(seed)))).expect("it follows");
             state.view.write(&state.machine.reclaim(&state.view, 20));
             state.assert_equals(&history);
-            state.view.write(&state.machine.reclaim(&state.view, usize::MAX));
         }
+
+        while !state.machine.is_reclaimed() {
+            state.view.write(&state.machine.reclaim(&state.view, 20));
+        }
+        state.assert_equals(&history);
 
         let mut exported = Vec::new();
         let Ok(()) = visit_changes(&state.view, |change, _| {

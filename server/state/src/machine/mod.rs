@@ -31,7 +31,6 @@ use crate::view::{MemoryView, Mutation, View, first_key, history_records};
 use bytes::Bytes;
 use execution::EntryExecution;
 pub use first_revision::RecoveryStart;
-pub use founding::ImportedState;
 use oarlock_types::auth::{AuthRejection, Caller};
 use oarlock_types::command::{
     ClusterConditions, ClusterMember, CommandResult, EntryBody, FreezeCause, Invitation, LogEntry, Query,
@@ -74,6 +73,8 @@ pub struct Machine {
     pub(crate) counters: Counters,
     digests: RecentDigests,
     reclaimed: compaction::ReclaimProgress,
+    /// The compacted revision towards which reclaiming works.
+    reclaim_mark: Revision,
     conf_state: Bytes,
     cluster_id: u64,
     auth: auth::AuthSettings,
@@ -156,6 +157,7 @@ impl Machine {
             counters,
             digests: RecentDigests::load(view),
             reclaimed: compaction::ReclaimProgress::load(view),
+            reclaim_mark: Revision(0),
             conf_state: view.get(keys::CONF_STATE).unwrap_or_default(),
             cluster_id: membership::cluster_id(view),
             auth: auth::AuthSettings::load(view),
@@ -175,6 +177,7 @@ impl Machine {
             counters: Counters::FRESH,
             digests: RecentDigests::default(),
             reclaimed: compaction::ReclaimProgress::default(),
+            reclaim_mark: Revision(0),
             conf_state: Bytes::new(),
             cluster_id: 0,
             auth: auth::AuthSettings::default(),
@@ -322,7 +325,11 @@ impl Machine {
     /// is local to this replica, may be repeated, and does not change the digest. Returns the mutations, to be written
     /// together before the next entry; empty when nothing is left.
     pub fn reclaim(&mut self, view: &dyn View, budget: usize) -> Vec<Mutation> {
-        self.reclaimed.step(view, self.counters.compacted, budget.max(1))
+        // Steps pass over the deletions at their mark, and only the last one returns to them. So it must not be skipped.
+        if self.reclaimed.is_done(self.reclaim_mark) {
+            self.reclaim_mark = self.counters.compacted;
+        }
+        self.reclaimed.step(view, self.reclaim_mark, budget.max(1))
     }
 
     /// Returns true if [`reclaim`](Self::reclaim) has nothing left to do.

@@ -1,8 +1,8 @@
 //! Builds a state from the znodes of a ZooKeeper ensemble, with their versions, counters, times and zxids.
 
+use crate::cluster::imported::ImportedState;
 use crate::entry::counters::Counters;
 use crate::keys;
-use crate::machine::ImportedState;
 use crate::tree::records::{ChildrenRecord, ZnodeRecord};
 use crate::tree::{layout, permanent};
 use crate::view::Mutation;

@@ -15,7 +15,7 @@ pub enum Rejection {
     #[error("the key is empty")]
     KeyEmpty,
     /// The size of a key, a value, a transaction or another part of the request exceeds its limit.
-    #[error("{what} is {size}, and at most {limit} is allowed{}", size_hint(.what))]
+    #[error("{what} is {size}{}, and at most {limit} is allowed{}", lower_bound_hint(.what), size_hint(.what))]
     TooLarge {
         /// Description of the size, with its unit.
         what: &'static str,
@@ -169,6 +169,11 @@ fn timeline_hint(asked: Revision, oldest: Revision) -> &'static str {
     } else {
         ""
     }
+}
+
+/// Marks the size of a reply as a lower bound, because the state stops reading at the limit.
+fn lower_bound_hint(what: &str) -> &'static str {
+    if what.ends_with("records to return") { " or more" } else { "" }
 }
 
 /// Description of the size in [`Rejection::of_memory`].
