@@ -78,6 +78,7 @@ renew() {
 revoke() {
   local number anna='oarlock --config-file prod/user-anna.toml'
   succeeds operator "$anna get /greeting"
+  succeeds operator cp -a prod before-revocation
   succeeds plan "revoke"
   apply_only 1
   eventually is_reported trust-differs n1
@@ -87,6 +88,10 @@ revoke() {
     fails operator "$anna --endpoints 10.0.0.$number:2379 get /greeting"
     says revoked
   done
+
+  succeeds operator env HOME=/tmp oarlock plan before-revocation
+  fails operator 'scp before-revocation/n1.tar root@10.0.0.1: && ssh root@10.0.0.1 oarlock-setup n1.tar'
+  says 'would let revoked certificates in again'
 }
 
 change_setting() {

@@ -322,7 +322,13 @@ impl CertificateAuthority {
         let old = self.old.iter().map(|(old, _)| old).filter(|old| old.may_revoke());
         let signers = [&self.current].into_iter().chain(old);
         let signed: Result<String, _> = signers.map(|signer| list.signed_by(&signer.issuer)?.pem()).collect();
-        write_private(&path, &signed.map_err(|error| unusable(&path, error))?)?;
+        let mut text = signed.map_err(|error| unusable(&path, error))?;
+
+        // Readers of PEM skip these lines. `oarlock-setup` compares them, so that an old copy of this folder undoes nothing.
+        for serial in &revoked {
+            text += &format!("revoked {}\n", SerialNumber::from_slice(serial));
+        }
+        write_private(&path, &text)?;
         Ok(path)
     }
 }
