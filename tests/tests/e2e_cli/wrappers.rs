@@ -138,7 +138,10 @@ async fn scripts_leave_the_same_files_and_exit_codes_as_under_flock() {
         "( (sleep 0.5; echo orphan >out) & ); true",
         "set -o pipefail; yes | head -n 1 >out",
     ];
-    let expected = scripts.map(under_flock);
+    let signalled = ["HUP", "INT", "TERM", "USR1", "USR2", "PIPE", "KILL"]
+        .map(|signal| format!("echo {signal} >out; exec env --default-signal sh -c 'kill -{signal} $$'"));
+    let scripts = Vec::from_iter(scripts.into_iter().chain(signalled.iter().map(String::as_str)));
+    let expected = Vec::from_iter(scripts.iter().copied().map(under_flock));
     assert!(expected.iter().all(|(_, out)| !out.is_empty()), "{expected:?}");
 
     for_each_wrapper(|oarlock, wrapper| {
@@ -174,6 +177,24 @@ async fn signals_to_reload_reach_a_command_that_handles_them() {
         }
     })
     .await;
+}
+
+/// The difference that the manual explains: `flock` dies of the signals that the wrappers handle, and its command goes on.
+#[test]
+fn flock_passes_no_signal_on() {
+    let script = format!("trap 'echo signal >>out' HUP TERM USR1 USR2; {WAIT}; echo finished >>out");
+    for signal in [Signal::SIGHUP, Signal::SIGINT, Signal::SIGTERM, Signal::SIGUSR1, Signal::SIGUSR2] {
+        let mut flock = Command::new("env");
+        flock.args(["--default-signal", "flock", "lock"]);
+        let mut running = WrappedScript::under(flock, &script);
+        running.wait_for("ready", "\n");
+
+        running.signal(signal);
+        assert_eq!(running.code(), 128 + signal as i32);
+        running.let_finish();
+        running.wait_for("out", "finished");
+        assert_eq!(running.read("out"), "finished\n", "{signal}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
