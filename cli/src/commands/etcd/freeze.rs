@@ -116,7 +116,10 @@ pub(super) async fn undo(common: &CommonArgs, cluster: &ApiCluster) -> Result<()
 pub(super) async fn report_thawed(common: &CommonArgs, cluster: &ApiCluster) -> Result<(), CommandError> {
     cluster.own_alarms(|_| false).await?;
     if !cluster.call(AlarmRequest::default()).await?.alarms.is_empty() {
-        eprintln!("warning: {} has the alarm NOSPACE, and refuses the writes that need space", cluster.name);
+        eprintln!(
+            "warning: {} has the alarm NOSPACE. Make space, and run `etcdctl alarm disarm`",
+            cluster.name
+        );
     }
     if common.is_json() {
         output::print_json(&json!({ "frozen": false }));
