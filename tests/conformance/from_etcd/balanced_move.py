@@ -25,12 +25,13 @@ PAUSE_MAX = 5
 STEP_TIMEOUT = 1800
 
 # All six members are listed, and nobody has to switch: a frozen etcd and an Oarlock that has not opened fail the check.
-# Old connections end with their members.
+# Old connections end with their members. With retries, HAProxy would hold new ones for 3 s at a member that has just ended.
 HAPROXY_CONFIGURATION = """\
 listen etcd
     bind {address}
     mode tcp
     maxconn 400
+    retries 0
     timeout connect 1s
     timeout check 5s
     timeout client 1h

@@ -49,6 +49,8 @@ class PatroniOnEtcd(Patroni):
         primary = self._primary()
         request(self.api_ports[primary], "/switchover", json.dumps({"leader": f"node{primary}"}))
         wait_until(lambda: self._primary() != primary, "the switchover", retry_on=(ProgramError,))
+        # Patroni does not apply a setting that changes while its PostgreSQL restarts.
+        retry(functools.partial(request, self.api_ports[primary], "/replica"), "the former primary")
 
     def _settings(self, node: int) -> dict[str, object]:
         settings = super()._settings(node)

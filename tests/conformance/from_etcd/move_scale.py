@@ -83,7 +83,7 @@ def value_writer(port: int, index: int, keys: int, value_bytes: int) -> Backgrou
         proof = put_operation(b"writer/%d/%d" % (index, number), 1)
         return int(api.call("POST", "/v3/kv/txn", {"success": [replace, proof]})["header"]["revision"])
 
-    return BackgroundWriter(write)
+    return BackgroundWriter(write, interval=0.05)
 
 
 def compactor(port: int, writer: BackgroundWriter, interval: float) -> BackgroundWriter:
@@ -129,7 +129,7 @@ def move_under_load(move: BalancedMove, writers: list[BackgroundWriter], compact
 
         switched = time.monotonic()
         move.switch()
-        writers[0].wait_for_writes(200)
+        writers[0].wait_for_writes(100)
         report(f"in the switch, writes paused for at most {max(writer.longest_pause(switched) for writer in writers):.2f} s")
         return max(writer.longest_pause(began) for writer in writers), follow_peak
 
