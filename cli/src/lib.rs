@@ -153,13 +153,7 @@ async fn run(arguments: Arguments) -> Result<ExitCode, CommandError> {
         Verb::Archive(verb) => commands::archive::run(&common, verb).await,
         Verb::Etcd(verb) => commands::etcd::run(&common, verb).await,
         Verb::Zookeeper(verb) => commands::zookeeper::run(&common, verb).await,
-        Verb::Bench(bench) => {
-            let caller =
-                oarlock_bench::Caller { credentials: common.login.credentials()?, tls: common.tls.tls()? };
-            oarlock_bench::run(bench, &common.endpoints, caller, common.is_json(), output::write_report)
-                .await?;
-            Ok(ExitCode::SUCCESS)
-        }
+        Verb::Bench(args) => bench(&common, args).await,
         Verb::Dev(dev) => dev::run(&common, dev).await,
         Verb::Version => {
             output::print_version(common.is_json());
@@ -170,4 +164,10 @@ async fn run(arguments: Arguments) -> Result<ExitCode, CommandError> {
             Ok(ExitCode::SUCCESS)
         }
     }
+}
+
+async fn bench(common: &args::CommonArgs, args: oarlock_bench::BenchArgs) -> Result<ExitCode, CommandError> {
+    let caller = oarlock_bench::Caller { credentials: common.login.credentials()?, tls: common.tls.tls()? };
+    oarlock_bench::run(args, &common.endpoints, caller, common.is_json(), output::write_report).await?;
+    Ok(ExitCode::SUCCESS)
 }

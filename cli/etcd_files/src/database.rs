@@ -50,8 +50,7 @@ impl EtcdDatabase {
                 roles: decode_bucket(&bolt, bucket::ROLES, schema::decode_role)?,
                 ..EtcdContents::default()
             },
-            is_frozen: decode_bucket(&bolt, bucket::ALARMS, schema::decode_alarm)?
-                .contains(&schema::ALARM_CORRUPT),
+            is_frozen: has_freeze(&decode_bucket(&bolt, bucket::ALARMS, schema::decode_alarm)?),
             bolt,
         };
         database.read_meta()?;
@@ -106,7 +105,7 @@ impl EtcdDatabase {
         self.kind
     }
 
-    /// Returns true if the database has the alarm CORRUPT, under which etcd changes no key or lease.
+    /// Returns true if the database has the alarms of `oarlock etcd freeze`, under which etcd changes no key or lease.
     pub fn is_frozen(&self) -> bool {
         self.is_frozen
     }
@@ -186,4 +185,12 @@ fn decode_bucket<T>(
         records.push(decode(&element.key, &element.value)?);
     }
     Ok(records)
+}
+
+/// Returns true if one member has both alarms. In etcd 3.4 and 3.5, a later NOSPACE ends the effect of a lone CORRUPT.
+fn has_freeze(alarms: &[(u64, i32)]) -> bool {
+    // The bucket is sorted by member, and then by type.
+    alarms
+        .windows(2)
+        .any(|pair| pair == [(pair[0].0, schema::ALARM_NO_SPACE), (pair[0].0, schema::ALARM_CORRUPT)])
 }

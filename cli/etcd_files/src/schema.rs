@@ -31,6 +31,8 @@ pub const STORAGE_VERSION: &[u8] = b"storageVersion";
 pub const AUTH_ENABLED: &[u8] = b"authEnabled";
 pub const AUTH_REVISION: &[u8] = b"authRevision";
 
+/// `etcdserverpb.AlarmType.NOSPACE`.
+pub const ALARM_NO_SPACE: i32 = 1;
 /// `etcdserverpb.AlarmType.CORRUPT`.
 pub const ALARM_CORRUPT: i32 = 2;
 
@@ -106,9 +108,11 @@ struct PermissionMessage {
     range_end: Bytes,
 }
 
-/// `etcdserverpb.AlarmMember`, without the member: an alarm of any member affects all.
+/// `etcdserverpb.AlarmMember`.
 #[derive(Message)]
 struct AlarmMessage {
+    #[prost(uint64, tag = 1)]
+    member_id: u64,
     #[prost(int32, tag = 2)]
     alarm: i32,
 }
@@ -267,9 +271,11 @@ pub fn encode_role(role: &EtcdRole) -> BucketRecord {
     (message.name.clone(), message.encode_to_vec())
 }
 
-/// Returns the type of an alarm, which is stored in the key.
-pub fn decode_alarm(key: &[u8], _value: &[u8]) -> io::Result<i32> {
-    AlarmMessage::decode(key).map(|message| message.alarm).map_err(|_| damaged("an alarm is invalid"))
+/// Returns the member and the type of an alarm, which are stored in the key.
+pub fn decode_alarm(key: &[u8], _value: &[u8]) -> io::Result<(u64, i32)> {
+    AlarmMessage::decode(key)
+        .map(|message| (message.member_id, message.alarm))
+        .map_err(|_| damaged("an alarm is invalid"))
 }
 
 pub fn decode_number(key: &[u8], value: &[u8]) -> io::Result<u64> {

@@ -15,8 +15,9 @@ const STORED_LEASE: u8 = 7;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Alarm {
-    NoSpace = 1,
-    Corrupt = 2,
+    NoSpace,
+    Corrupt,
+    Both,
 }
 
 /// The data directory of one of two members.
@@ -34,7 +35,13 @@ impl DataDirectory {
         let lease = schema::encode_lease(&EtcdLease { id: STORED_LEASE.into(), ttl_seconds: 5 });
         bolt.write_bucket(bucket::META, [index]).unwrap();
         bolt.write_bucket(bucket::LEASES, [lease]).unwrap();
-        bolt.write_bucket(bucket::ALARMS, [(vec![0x10, alarm as u8], Vec::new())]).unwrap();
+        let types: &[u8] = match alarm {
+            Alarm::NoSpace => &[1],
+            Alarm::Corrupt => &[2],
+            Alarm::Both => &[1, 2],
+        };
+        bolt.write_bucket(bucket::ALARMS, types.iter().map(|number| (vec![0x10, *number], Vec::new())))
+            .unwrap();
         bolt.write_bucket(bucket::MEMBERS, ["1", "2"].map(|id| (id.into(), Vec::new()))).unwrap();
         for name in [bucket::ROWS, bucket::AUTH, bucket::USERS, bucket::ROLES] {
             bolt.write_bucket(name, []).unwrap();
@@ -121,11 +128,12 @@ fn later_entries_that_leave_the_data_as_it_is_are_accepted() {
 
 #[test]
 fn a_frozen_database_lacks_no_write_until_the_alarm_is_disarmed() {
-    open_with_requests(Alarm::Corrupt, &[put(), grant(8), revoke(STORED_LEASE)]).unwrap();
+    open_with_requests(Alarm::Both, &[put(), grant(8), revoke(STORED_LEASE)]).unwrap();
 
     let disarm = request(10, b"\x08\x02\x18\x02");
-    assert_refused(open_with_requests(Alarm::Corrupt, &[put(), disarm, put()]), "entry 4 may change keys");
-    assert_refused(open_with_requests(Alarm::Corrupt, &[request(1103, b"")]), "users");
+    assert_refused(open_with_requests(Alarm::Both, &[put(), disarm, put()]), "entry 4 may change keys");
+    assert_refused(open_with_requests(Alarm::Both, &[request(1103, b"")]), "users");
+    assert_refused(open_with_requests(Alarm::Corrupt, &[put()]), "may change keys");
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! Classifies the request in a log entry by what it can change.
 
-use crate::schema::ALARM_CORRUPT;
 use prost::Message;
 use prost::encoding::decode_varint;
 
@@ -22,7 +21,7 @@ pub enum EntryEffect {
     Users,
     /// Authentication is turned on or off.
     SetAuth { enabled: bool },
-    /// The alarm CORRUPT is disarmed.
+    /// An alarm is disarmed.
     Unfreeze,
     /// A write of the v2 API, whose keys are never in the database.
     V2Write,
@@ -58,8 +57,6 @@ struct RevokeMessage {
 struct AlarmRequestMessage {
     #[prost(int32, tag = 1)]
     action: i32,
-    #[prost(int32, tag = 3)]
-    alarm: i32,
 }
 
 impl EntryEffect {
@@ -79,7 +76,7 @@ impl EntryEffect {
             8 => Self::Grant(GrantMessage::decode(request).ok()?.id),
             9 => Self::Revoke(RevokeMessage::decode(request).ok()?.id),
             10 => match AlarmRequestMessage::decode(request).ok()? {
-                AlarmRequestMessage { action: DEACTIVATE, alarm: ALARM_CORRUPT } => Self::Unfreeze,
+                AlarmRequestMessage { action: DEACTIVATE } => Self::Unfreeze,
                 _ => Self::Harmless,
             },
             1000 => Self::SetAuth { enabled: true },

@@ -45,7 +45,7 @@ pub async fn run(common: &CommonArgs, verb: EtcdVerb) -> ExitResult {
         }
         EtcdVerb::Verify { sources, etcd, skip_history } => {
             let source = if sources.is_empty() {
-                VerifiedSource::Server(ApiCluster::etcd(common, &etcd)?)
+                VerifiedSource::Server(Box::new(ApiCluster::etcd(common, &etcd)?))
             } else {
                 VerifiedSource::File(Box::new(open(&sources, &std::env::temp_dir())?))
             };

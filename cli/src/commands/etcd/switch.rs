@@ -350,8 +350,9 @@ impl SwitchRun<'_> {
             sleep(LOOK_EVERY).await;
             let checksum = self.pair.etcd.users_checksum().await;
             let Ok(listed) = self.pair.etcd.call(AlarmRequest::default()).await else { continue };
+            // etcd 3.4 lists its alarms without a header.
+            let Ok(header) = self.pair.etcd.header().await else { continue };
             // The operator's command may have led etcd's addresses to Oarlock already.
-            let header = listed.header.unwrap_or_default();
             if header.cluster_id != self.progress.etcd_cluster_id {
                 continue;
             }

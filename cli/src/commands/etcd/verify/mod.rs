@@ -3,7 +3,7 @@
 mod history;
 mod records;
 
-use super::connection::ApiCluster;
+use super::connection::{ApiCluster, CallResult};
 use super::follower::MovePair;
 use super::import::lease_of_etcd;
 use super::queries::LeaseTimes;
@@ -11,6 +11,7 @@ use super::users::{self, ZERO_BYTE};
 use crate::args::CommonArgs;
 use crate::error::CommandError;
 use crate::output::{self, say};
+use bytes::Bytes;
 use oarlock_etcd_files::EtcdDatabase;
 use oarlock_proto::internal::migration::progress_response::Phase;
 use oarlock_types::auth::{Duty, ROOT_ROLE};
@@ -35,7 +36,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// The side that counts as right.
 pub(super) enum VerifiedSource {
     File(Box<EtcdDatabase>),
-    Server(ApiCluster),
+    Server(Box<ApiCluster>),
 }
 
 impl VerifiedSource {
@@ -132,7 +133,7 @@ pub(super) async fn first_differing_key(
     pair: &MovePair,
     revision: Revision,
 ) -> Result<Option<String>, CommandError> {
-    let source = VerifiedSource::Server(pair.etcd.clone());
+    let source = VerifiedSource::Server(Box::new(pair.etcd.clone()));
     let mut comparison =
         EtcdComparison { revision, ..EtcdComparison::new(&source, pair.oarlock.clone(), true) };
     comparison.compare_keys().await?;
@@ -285,28 +286,20 @@ impl<'a> EtcdComparison<'a> {
         let mut from = ZERO_BYTE;
         let mut limit = 8;
         loop {
-            let source_page = async {
-                if let VerifiedSource::Server(etcd) = self.source {
-                    return read_page(etcd, self.revision, &from, limit).await;
-                }
-                let mut rest = of_file.range(from.clone()..).map(|(key, record)| (key.clone(), *record));
-                Ok((rest.by_ref().take(limit).collect(), rest.next().is_some()))
-            };
-            let pages =
-                match tokio::try_join!(source_page, read_page(&self.target, self.revision, &from, limit)) {
-                    Ok(pages) => <[_; 2]>::from(pages),
-                    Err(failure) => {
-                        // The remaining keys are compared at a newer revision.
-                        let compacted = self.revision;
-                        if failure.is_compacted()
-                            && self.choose_revision().await.is_ok()
-                            && self.revision > compacted
-                        {
-                            continue;
-                        }
-                        return Err(failure.into());
+            let pages = match self.read_pages(&of_file, &from, limit).await {
+                Ok(pages) => pages,
+                Err(failure) => {
+                    // The remaining keys are compared at a newer revision.
+                    let compacted = self.revision;
+                    if failure.is_compacted()
+                        && self.choose_revision().await.is_ok()
+                        && self.revision > compacted
+                    {
+                        continue;
                     }
-                };
+                    return Err(failure.into());
+                }
+            };
 
             let largest = pages[0].0.values().map(|record| record.value_bytes).max().unwrap_or(0);
             limit = (PAGE_BYTES / largest.max(1)).clamp(1, PAGE_KEYS_MAX).min(2 * limit);
@@ -317,8 +310,30 @@ impl<'a> EtcdComparison<'a> {
         }
     }
 
+    /// Reads the next page of the source, and that of the target.
+    async fn read_pages(
+        &self,
+        of_file: &ComparedRecords,
+        from: &Bytes,
+        limit: usize,
+    ) -> CallResult<[(ComparedRecords, bool); 2]> {
+        let (found, has_more) = read_page(&self.target, self.revision, from, None, limit).await?;
+        let expected = match self.source {
+            VerifiedSource::File(_) => {
+                let mut rest = of_file.range(from.clone()..).map(|(key, record)| (key.clone(), *record));
+                (rest.by_ref().take(limit).collect(), rest.next().is_some())
+            }
+            // etcd visits all keys of a range to count them, so its range ends with the target's page.
+            VerifiedSource::Server(etcd) => {
+                let end = if has_more { found.keys().next_back().map(|last| successor(last)) } else { None };
+                read_page(etcd, self.revision, from, end, limit).await?
+            }
+        };
+        Ok([expected, (found, has_more)])
+    }
+
     /// Compares the keys that both pages cover. Each comes with true if there are more. Returns the next key to read.
-    fn compare_pages(&mut self, pages: [(ComparedRecords, bool); 2]) -> Option<bytes::Bytes> {
+    fn compare_pages(&mut self, pages: [(ComparedRecords, bool); 2]) -> Option<Bytes> {
         let ends = pages
             .iter()
             .filter(|(_, has_more)| *has_more)

@@ -95,21 +95,18 @@ impl fmt::Display for ComparedEvent {
     }
 }
 
-/// Reads up to `limit` records from the key `from` on.
+/// Reads up to `limit` records from the key `from` up to `end`. Returns true if there are more.
 pub(super) async fn read_page(
     server: &ApiCluster,
     at: Revision,
     from: &Bytes,
+    end: Option<Bytes>,
     limit: usize,
 ) -> CallResult<(ComparedRecords, bool)> {
     let revision = at.get().cast_signed();
-    let request = RangeRequest {
-        key: from.clone(),
-        range_end: ZERO_BYTE,
-        limit: limit as i64,
-        revision,
-        ..Default::default()
-    };
+    let range_end = end.unwrap_or(ZERO_BYTE);
+    let request =
+        RangeRequest { key: from.clone(), range_end, limit: limit as i64, revision, ..Default::default() };
     let page = server.call(request).await?;
     let records =
         page.kvs.into_iter().map(record_of).map(|record| (record.key.clone(), ComparedRecord::of(&record)));
