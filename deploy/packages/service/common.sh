@@ -2,6 +2,8 @@
 # Functions of oarlock-setup and oarlock-restart, which are in PREFIX/sbin. This file is in PREFIX/lib/oarlock.
 
 SETTINGS=/etc/oarlock/oarlockd.toml
+# The settings with which the member runs, until it has restarted with those of the plan.
+RUNNING_SETTINGS=/run/oarlock-settings-before-restart
 CLIENT_SETTINGS=/etc/oarlock/client.toml
 # Earlier packages wrote this file instead of client.toml.
 CLIENT_VARIABLES=/etc/oarlock/client.env

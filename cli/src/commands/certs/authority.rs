@@ -291,6 +291,12 @@ impl CertificateAuthority {
             return Err(unusable(&self.current.certificate, why));
         }
 
+        if !owners.is_empty() && self.old.as_ref().is_some_and(|(old, _)| !old.may_revoke()) {
+            eprintln!(
+                "warning: the old CA cannot revoke, so its certificates work until its replacement is finished"
+            );
+        }
+
         let mut revoked = self.revoked_serials()?;
         for owner in owners {
             let path = self.directory.join(owner.file("crt"));

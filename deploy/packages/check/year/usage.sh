@@ -5,6 +5,7 @@
 process_usage() { # machine, unit
   local process
   process=$(on "$1" "systemctl show --value --property MainPID $2")
+  [ "$process" != 0 ] || fail "$2 does not run on $1" "$(on "$1" "journalctl --no-pager --lines 30 --unit $2")"
   on "$1" "awk '/^RssAnon/ { print \"$1:$2\", \"memory-KiB\", \$2 }' /proc/$process/status
     echo $1:$2 files \$(ls /proc/$process/fd | wc -l)"
 }
