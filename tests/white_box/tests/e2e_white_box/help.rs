@@ -99,6 +99,10 @@ fn every_example_in_the_help_does_what_it_says() {
             println!("left out, without databases: {verb}");
             continue;
         }
+        // These need an etcd and an Oarlock that follows it. The test of docs/from-etcd.md has both.
+        if verb.starts_with("etcd ") {
+            continue;
+        }
         let begun = Instant::now();
         let mut left = examples.to_vec();
         while !left.is_empty() {
