@@ -273,7 +273,7 @@ async fn walk(door: Door, proof: Proof) {
             let caller = scene.caller(name).await;
             let refused = whom.refuses(&caller);
             // `app` is logged in, so that another login would not help it.
-            let must_log_in = refused && name != "app" && called.starts_with("oarlock.");
+            let must_log_in = refused && name != "app" && called.starts_with("oarlock.v1.");
             for told in door.ask(member, &caller, (method, &fill(json)), refused).await {
                 if is_refusal(&told) != refused || needs_login(&told) != must_log_in {
                     wrong.push(format!("{called} by {name}: {told}"));
