@@ -117,7 +117,7 @@ ZOOKEEPER_SUITES := ./tests/conformance/zookeeper/run_suites.py
 BOUNDS = ./tests/bounds/run.sh --server $(TEST_PROGRAMS)/oarlockd
 test-rest: setup-tests test-programs previous
 	-./tests/conformance/run.sh --prepare --quick $(TEST_PROGRAMS)
-	-./tests/conformance/peers.sh etcd >/dev/null
+	-./tests/conformance/peers.sh etcd-3.6 >/dev/null
 	-$(ZOOKEEPER_SUITES) --prepare --quick $(TEST_PROGRAMS)
 	OARLOCK_PREVIOUS=$$(./deploy/previous.sh) $(DEV_BIN)/run-tests rest $(TARGET)/dev-tests.json $(TARGET)/optimized-tests.json \
 	  --also "cargo test $(DEV_FLAGS) --workspace --doc" \
