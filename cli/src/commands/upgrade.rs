@@ -30,7 +30,7 @@ pub async fn run(common: &CommonArgs, args: UpgradeArgs) -> Result<ExitCode, Com
 }
 
 /// Asks all members. The answer from the newest release counts, and among equals the leader's.
-async fn ask(client: &Client) -> Result<Upgrade, CommandError> {
+pub(super) async fn ask(client: &Client) -> Result<Upgrade, CommandError> {
     let _ = client.discover().await;
     let endpoints = client.endpoints();
     let answers =

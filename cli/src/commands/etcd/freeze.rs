@@ -13,6 +13,7 @@ use crate::output::{self, say};
 use oarlock_proto::etcd::etcdserverpb::alarm_request::AlarmAction;
 use oarlock_proto::etcd::etcdserverpb::{AlarmRequest, AlarmType};
 use oarlock_types::command::Alarm;
+use oarlock_types::{Gate, ReleaseLevel};
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -93,6 +94,9 @@ pub(super) async fn run(common: &CommonArgs, cluster: &ApiCluster) -> Result<(),
     // A missing permission should show before anything stops, and another's CORRUPT must keep its effect.
     cluster.revision().await?;
     cluster.own_alarms(is_of_move).await?;
+    if cluster.name != ETCD {
+        check_level(common).await?;
+    }
 
     eprintln!("freezing {}. To go back, run the same command with --undo", cluster.name);
     cluster.freeze(Alarm::FREEZE.node.get()).await?;
@@ -104,6 +108,18 @@ pub(super) async fn run(common: &CommonArgs, cluster: &ApiCluster) -> Result<(),
         say!("{} is frozen at revision {revision}", cluster.name);
     }
     Ok(())
+}
+
+/// Fails at release levels where the alarm lets writes pass that are already on their way. An export could miss them.
+async fn check_level(common: &CommonArgs) -> Result<(), CommandError> {
+    let level = crate::commands::upgrade::ask(&common.connect().await?).await?.level;
+    if ReleaseLevel(level).allows(Gate::Freeze) {
+        return Ok(());
+    }
+    Err(CommandError::ConditionFailed(format!(
+        "a freeze needs release level {}, and the cluster has {level}. `oarlock upgrade` shows what it waits for",
+        Gate::Freeze.level().get()
+    )))
 }
 
 /// Ends the freeze of [`run`].

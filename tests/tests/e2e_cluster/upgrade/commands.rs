@@ -22,6 +22,8 @@ const FOR_DATABASES: &str = "atomic init, atomic check, atomic show, atomic abor
 /// Benchmarks that differ from `bench mixed` only in the requests of applications that they send.
 const OTHER_BENCHMARKS: &str = "bench put, bench get, bench exists, bench cas, bench txn, bench range, bench fill, \
     bench keep-alive, bench sessions, bench resolve, bench watchers, bench locks, bench queue, bench figures";
+/// Commands that move from etcd to a new cluster, which starts at the highest level.
+const FROM_ETCD: &str = "etcd import, etcd verify, etcd follow, etcd switch, etcd cancel";
 /// Commands that use neither an existing cluster nor its files.
 const WITHOUT_CLUSTER: &str =
     "dev, plan, certs make, certs show, certs revoke, zookeeper import, bench plot, version, completions";
@@ -37,6 +39,7 @@ async fn every_operators_command_works_with_tls_and_users_while_the_level_is_hel
     members::join_and_invite(&mut operator).await;
     maintenance::manage_users(&mut operator);
     maintenance::back_up(&mut operator).await;
+    maintenance::export_for_etcd(&mut operator);
     maintenance::compare_with_zookeeper(&mut operator);
     applications::repair_keys(&mut operator);
     applications::end_holds(&mut operator).await;
@@ -49,6 +52,7 @@ async fn every_operators_command_works_with_tls_and_users_while_the_level_is_hel
     assert!(held["level"] == PREVIOUS_LEVEL && held["program_level"] == LEVEL, "{held}");
     operator.run("upgrade resume");
     operator.wait_for_json("upgrade", |upgrade| upgrade["level"] == LEVEL).await;
+    operator.run_all(&["etcd freeze --oarlock", "etcd freeze --oarlock --undo"]);
 
     assert_all_commands_were_run(&operator.history);
 }
@@ -64,7 +68,7 @@ fn assert_all_commands_were_run(history: &[String]) {
         not_run.remove(name.as_str());
     }
 
-    let lists = [FOR_APPLICATIONS, FOR_DATABASES, OTHER_BENCHMARKS, WITHOUT_CLUSTER];
+    let lists = [FOR_APPLICATIONS, FOR_DATABASES, OTHER_BENCHMARKS, FROM_ETCD, WITHOUT_CLUSTER];
     let listed: BTreeSet<&str> = lists.iter().flat_map(|list| list.split(", ")).collect();
     let forgotten = &not_run - &listed;
     assert!(

@@ -5,6 +5,8 @@ use std::process::Command;
 
 /// Exit code of a comparison that finds differences.
 const DIFFERENT: i32 = 4;
+/// Exit code of a command that the state of the cluster does not allow.
+const CONDITION_FAILED: i32 = 4;
 
 pub async fn inspect(operator: &mut HeldLevelOperator) {
     operator.run_all(&["status", "upgrade hold", "monitor status"]);
@@ -52,6 +54,12 @@ pub async fn back_up(operator: &mut HeldLevelOperator) {
     let index = operator.json("snapshot check backup.oar")["index"].as_u64().expect("an index");
     operator.run(&format!("snapshot salvage restored --before-index {}", index + 1));
     operator.run_all(&["archive check archive --deep", "compact"]);
+}
+
+/// Exports the backup. A freeze is refused, because it would not stop all writes at this level.
+pub fn export_for_etcd(operator: &mut HeldLevelOperator) {
+    operator.run("etcd export backup.oar --to etcd.db --drop-unsupported");
+    operator.run_expecting(CONDITION_FAILED, "etcd freeze --oarlock");
 }
 
 /// Compares the cluster with an ensemble that was never imported.
