@@ -23,7 +23,7 @@ pub struct EtcdContents {
     pub roles: Vec<EtcdRole>,
 }
 
-/// One change of one key.
+/// A row of etcd's history: a put or a deletion of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EtcdRow {
     /// Revision of the transaction.

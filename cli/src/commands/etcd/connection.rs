@@ -34,7 +34,7 @@ const WINDOW_BYTES: u32 = 8 << 20;
 /// A failed call.
 #[derive(Debug, ThisError)]
 #[error("{cluster}: {message}")]
-pub(super) struct CallFailure {
+pub(super) struct ApiCallError {
     cluster: &'static str,
     pub(super) code: Code,
     pub(super) message: String,
@@ -42,9 +42,9 @@ pub(super) struct CallFailure {
     pub(super) is_of_connection: bool,
 }
 
-pub(super) type CallResult<T> = Result<T, CallFailure>;
+pub(super) type CallResult<T> = Result<T, ApiCallError>;
 
-impl CallFailure {
+impl ApiCallError {
     /// Returns true if a later attempt may succeed.
     pub(super) fn is_passing(&self) -> bool {
         let has_passing_code =
@@ -72,8 +72,8 @@ impl CallFailure {
     }
 }
 
-impl From<CallFailure> for CommandError {
-    fn from(failure: CallFailure) -> Self {
+impl From<ApiCallError> for CommandError {
+    fn from(failure: ApiCallError) -> Self {
         let advice = match (failure.is_denied(), failure.cluster) {
             (false, _) => "",
             (true, ETCD) => ". Name a user with the role root in --etcd-user",
@@ -275,13 +275,13 @@ impl ApiCluster {
     }
 
     /// Converts a status. For a failed connection, only the last cause says what has happened.
-    pub(super) fn failure(&self, status: &Status) -> CallFailure {
+    pub(super) fn failure(&self, status: &Status) -> ApiCallError {
         let cause = std::iter::successors(status.source(), |cause| (*cause).source()).last();
         let mut message = cause.map_or_else(|| status.message().to_owned(), ToString::to_string);
         if message.contains("close_notify") {
             message = "the connection was closed".into();
         }
-        CallFailure { cluster: self.name, code: status.code(), message, is_of_connection: cause.is_some() }
+        ApiCallError { cluster: self.name, code: status.code(), message, is_of_connection: cause.is_some() }
     }
 }
 

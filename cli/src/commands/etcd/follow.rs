@@ -1,6 +1,6 @@
 //! etcd follow: imports a running etcd, and passes on its changes until Oarlock has taken its place.
 
-use super::connection::{ApiCluster, CallFailure, CallResult};
+use super::connection::{ApiCallError, ApiCluster, CallResult};
 use super::follower::{MovePair, replay_error};
 use super::import::{ImportTarget, convert};
 use super::queries::revision_of;
@@ -277,7 +277,7 @@ struct EndlessRetries {
 
 impl EndlessRetries {
     /// Waits before the next attempt, or returns a failure that no attempt would cure.
-    async fn pause_after(&mut self, failure: CallFailure) -> CallResult<()> {
+    async fn pause_after(&mut self, failure: ApiCallError) -> CallResult<()> {
         if !failure.is_passing() {
             return Err(failure);
         }

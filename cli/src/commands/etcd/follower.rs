@@ -1,6 +1,6 @@
 //! The steps of a move at the cluster of Oarlock that follows etcd.
 
-use super::connection::{ApiCluster, CallFailure, CallResult};
+use super::connection::{ApiCallError, ApiCluster, CallResult};
 use super::members::{AddressState, probe};
 use super::queries::LeaseTimes;
 use crate::error::CommandError;
@@ -37,7 +37,7 @@ impl ApiCluster {
 }
 
 /// Converts a failure of the watch or the replay, with its remedy.
-pub(super) fn replay_error(failure: CallFailure) -> CommandError {
+pub(super) fn replay_error(failure: ApiCallError) -> CommandError {
     if failure.is_compacted() {
         return CommandError::ConditionFailed(format!(
             "{failure}, and Oarlock lacks changes before it. {BEGIN_AGAIN}"

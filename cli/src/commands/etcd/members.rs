@@ -24,13 +24,13 @@ const REMINDER_AFTER: Duration = Duration::from_secs(3);
 /// The answer of an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AddressState {
-    /// This member of the expected cluster answers.
+    /// An answer from the member with this id, of the expected cluster.
     Member(u64),
     /// A server answers with an error.
     Failing,
     /// A member of another cluster answers.
     OtherCluster,
-    /// Nothing listens, or a proxy has nobody behind it.
+    /// An address where nothing listens, or a proxy without a server behind it.
     Vacant,
     /// No answer.
     Silent,

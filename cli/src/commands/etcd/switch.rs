@@ -8,7 +8,7 @@
 //! | opening Oarlock | Oarlock | an export |
 
 use super::advice::{command, ways_on, with_advice};
-use super::connection::{ApiCluster, CallFailure};
+use super::connection::{ApiCallError, ApiCluster};
 use super::follower::{BEGIN_AGAIN, MovePair, check_users, replay_error};
 use super::freeze::{self, SwitchAlarm};
 use super::members::{self, AddressState, RunningEtcd};
@@ -200,7 +200,7 @@ async fn run_stop_command(command: &str, members: &RunningEtcd) -> Result<(), Co
     Ok(())
 }
 
-/// One run of the switch, up to the seal.
+/// State of an attempt to switch, up to the seal.
 struct SwitchRun<'a> {
     pair: &'a MovePair,
     args: &'a EtcdSwitchArgs,
@@ -281,7 +281,7 @@ impl SwitchRun<'_> {
     }
 
     /// Continues from Oarlock's present revision. A running `follow` may still have changes that etcd has compacted.
-    async fn resume_feed(&mut self, failure: CallFailure, has_time: bool) -> Result<(), CommandError> {
+    async fn resume_feed(&mut self, failure: ApiCallError, has_time: bool) -> Result<(), CommandError> {
         sleep(LOOK_EVERY).await;
         let own = self.pair.oarlock.revision().await?;
         let may_pass = failure.is_passing() || failure.is_compacted();

@@ -29,7 +29,7 @@ pub(super) enum WatchNews {
     Progress(Revision),
 }
 
-/// One watch, on a stream of its own.
+/// A watch through etcd's API, on a stream of its own.
 pub(super) struct ApiWatch {
     cluster: ApiCluster,
     requests: mpsc::UnboundedSender<Bytes>,
@@ -138,7 +138,7 @@ pub(super) fn change_of_event(event: Event) -> EtcdChange {
     }
 }
 
-/// All changes after a revision, in whole revisions. After an error, the next call resumes on a new stream.
+/// A reader of all changes after a revision, in whole revisions. After an error, it resumes on a new stream.
 pub(super) struct ChangeFeed {
     cluster: ApiCluster,
     /// Revision of the last change that was returned.

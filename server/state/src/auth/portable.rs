@@ -1,4 +1,4 @@
-//! All users and roles at once, for a move from or to etcd.
+//! Import and export of all users and roles, for a move from or to etcd.
 
 use super::records::{self, AuthSettings, RoleRecord, UserRecord};
 use crate::entry::overlay::EntryOverlay;

@@ -21,7 +21,7 @@ const SILENCE: Duration = Duration::from_secs(1);
 
 /// A record without its key, and with a checksum for its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct ComparedRecord {
+pub(super) struct ComparedEtcdRecord {
     create_revision: Revision,
     pub(super) mod_revision: Revision,
     version: u64,
@@ -31,9 +31,9 @@ pub(super) struct ComparedRecord {
 }
 
 /// Records by their keys.
-pub(super) type ComparedRecords = BTreeMap<Bytes, ComparedRecord>;
+pub(super) type ComparedRecords = BTreeMap<Bytes, ComparedEtcdRecord>;
 
-impl ComparedRecord {
+impl ComparedEtcdRecord {
     fn of(record: &KeyValue) -> Self {
         Self {
             create_revision: record.create_revision,
@@ -70,14 +70,14 @@ pub(super) struct ComparedEvent {
     pub(super) revision: Revision,
     pub(super) key: Bytes,
     /// The new record; `None` for a deletion.
-    pub(super) record: Option<ComparedRecord>,
-    pub(super) previous: Option<ComparedRecord>,
+    pub(super) record: Option<ComparedEtcdRecord>,
+    pub(super) previous: Option<ComparedEtcdRecord>,
 }
 
 impl ComparedEvent {
     fn of(change: &EtcdChange) -> Self {
         let record =
-            if let EtcdChange::Put(record) = change { Some(ComparedRecord::of(record)) } else { None };
+            if let EtcdChange::Put(record) = change { Some(ComparedEtcdRecord::of(record)) } else { None };
         // A slice would keep the value in memory.
         Self {
             revision: change.revision(),
@@ -108,8 +108,11 @@ pub(super) async fn read_page(
     let request =
         RangeRequest { key: from.clone(), range_end, limit: limit as i64, revision, ..Default::default() };
     let page = server.call(request).await?;
-    let records =
-        page.kvs.into_iter().map(record_of).map(|record| (record.key.clone(), ComparedRecord::of(&record)));
+    let records = page
+        .kvs
+        .into_iter()
+        .map(record_of)
+        .map(|record| (record.key.clone(), ComparedEtcdRecord::of(&record)));
     Ok((records.collect(), page.more))
 }
 
@@ -174,7 +177,7 @@ impl ServerEvents {
             };
 
             for mut event in events {
-                let previous = event.prev_kv.take().map(|record| ComparedRecord::of(&record_of(record)));
+                let previous = event.prev_kv.take().map(|record| ComparedEtcdRecord::of(&record_of(record)));
                 let event = ComparedEvent { previous, ..ComparedEvent::of(&change_of_event(event)) };
                 self.is_complete = event.revision >= self.last;
                 if event.revision <= self.last {
