@@ -1,6 +1,7 @@
 //! etcd import: writes etcd's history into a temporary store, checks that, and saves it as a snapshot.
 
 use super::summary::EtcdSummary;
+use super::written_keys::{FilteredView, WrittenKeys};
 use super::{change_of_row, open, users};
 use crate::args::CommonArgs;
 use crate::commands::scratch_state::{ScratchResult, ScratchState};
@@ -121,6 +122,7 @@ fn write_history(
     eprintln!("writing the keys and their history");
     let bar = progress_bar(total_bytes);
     let mut import = EtcdImport::new(database.contents().revision, database.contents().compacted);
+    let mut written = WrittenKeys::new();
 
     let mut rows = database.rows().peekable();
     while rows.peek().is_some() {
@@ -135,10 +137,12 @@ fn write_history(
             batch.push(change);
         }
 
-        let mutations = import.add_changes(&state.store, &batch).map_err(|reason| {
+        let view = FilteredView { store: &state.store, written: &written };
+        let mutations = import.add_changes(&view, &batch).map_err(|reason| {
             format!("{reason}. Try the file of another member, or compact etcd beyond that revision")
         })?;
         drop(batch);
+        written.add(&mutations);
         state.write(mutations)?;
         bar.inc(bytes as u64);
     }

@@ -2,7 +2,7 @@
 //!
 //! | modules | job |
 //! | --- | --- |
-//! | `import`, `summary`, `export`, `users` | convert files |
+//! | `import`, `written_keys`, `summary`, `export`, `users` | convert files |
 //! | `connection`, `queries`, `watch` | speak etcd's API, with etcd and with Oarlock |
 //! | `verify` | compare |
 //! | `follower`, `spool`, `follow` | keep Oarlock up to date with a running etcd |
@@ -25,6 +25,7 @@ mod switch;
 mod users;
 mod verify;
 mod watch;
+mod written_keys;
 
 use crate::args::{CommonArgs, EtcdVerb};
 use crate::commands::snapshot::progress_bar;
