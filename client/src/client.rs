@@ -295,16 +295,23 @@ impl Client {
     async fn connect_any(&self, end: Instant) -> Result<()> {
         let endpoints = &self.inner.endpoints;
         let (mut tries, mut is_late) = (0, false);
+        let mut refusal = None;
         loop {
             let begun = Instant::now();
             let timeout = endpoints.connect_timeout(end.saturating_duration_since(begun));
             let Err(error) = endpoints.connection(timeout).await else { return Ok(()) };
             tries += 1;
-            is_late |= begun.elapsed() >= timeout;
+            let has_timed_out = begun.elapsed() >= timeout;
+            is_late |= has_timed_out;
+
             // Every second attempt may go to a given endpoint.
             let were_all_tried = tries + endpoints.given.len() >= 2 * endpoints.urls().len();
             if were_all_tried && (!is_late || Instant::now() >= end) {
-                return Err(error);
+                // The last attempt may have had hardly any time, so an earlier refusal tells more than its timeout.
+                return Err(refusal.filter(|_| has_timed_out).unwrap_or(error));
+            }
+            if !has_timed_out {
+                refusal = Some(error);
             }
         }
     }
@@ -320,6 +327,29 @@ impl Client {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_refusal_is_reported_although_later_attempts_time_out() {
+        use tokio::io::AsyncWriteExt;
+
+        // The server is silent, except that it answers the second handshake without TLS.
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let url = format!("https://{}", listener.local_addr().expect("bound"));
+        tokio::spawn(async move {
+            let mut open = Vec::new();
+            while let Ok((mut socket, _)) = listener.accept().await {
+                if open.len() == 1 {
+                    socket.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.expect("sent");
+                }
+                open.push(socket);
+            }
+        });
+
+        let client = Client::builder().connect_lazy([url]).expect("a URL");
+        let end = Instant::now() + std::time::Duration::from_secs(6);
+        let error = client.connect_any(end).await.expect_err("no member").to_string();
+        assert!(error.contains("TLS") && !error.contains("Is the server running"), "{error}");
+    }
 
     #[test]
     fn copies_with_other_tokens_share_connections_and_leave_discovery_to_the_first_client() {
