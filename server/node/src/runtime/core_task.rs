@@ -4,7 +4,7 @@
 //! meantime. At ordinary load, each write wakes every member several times, so waiting must be cheap:
 //!
 //! * The task does not yield after it has waited. It was queued behind all tasks whose sockets were ready, and each
-//!   yield costs a system call.
+//!   yield costs a system call. Only [`BUSY_MAX`] makes it yield in any case.
 //! * One timer serves all waits. The runtime wakes itself through the system whenever it gets a new earliest timer.
 
 use super::core_loop::{CoreLoop, ExitReason, StepResult};
@@ -16,10 +16,14 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 use tokio::time::{Sleep, sleep_until};
+
+/// Time in rounds after which the task yields. The runtime looks at the sockets only when no task is ready, or after dozens
+/// have run. A task that reads page after page and the core keep each other ready, and would silence the member.
+const BUSY_MAX: Duration = Duration::from_millis(2);
 
 /// Starts the task, which sends the reason to `end` when the member has ended.
 pub(super) fn spawn(
@@ -47,6 +51,10 @@ pub(super) fn spawn(
 struct InputWaiter {
     waker: Arc<AtomicWaker>,
     timer: Pin<Box<Sleep>>,
+    /// End of the last wait.
+    resumed: Instant,
+    /// Time between the waits, since the last yield.
+    busy: Duration,
 }
 
 impl InputWaiter {
@@ -55,14 +63,17 @@ impl InputWaiter {
         let waker = Arc::new(AtomicWaker::new());
         let woken = waker.clone();
         mailbox.set_waker(Box::new(move || woken.wake()));
-        Self { waker, timer: Box::pin(sleep_until(Instant::now().into())) }
+        let now = Instant::now();
+        Self { waker, timer: Box::pin(sleep_until(now.into())), resumed: now, busy: Duration::ZERO }
     }
 
     /// Completes when the mailbox has messages, or at the time `due`. Other tasks run before that in any case.
     async fn wait(&mut self, mailbox: &Mailbox, due: Instant) {
+        self.busy += self.resumed.elapsed();
         if self.timer.deadline() != due.into() {
             self.timer.as_mut().reset(due.into());
         }
+
         let mut has_waited = false;
         poll_fn(|context| {
             self.waker.register(context.waker());
@@ -73,9 +84,12 @@ impl InputWaiter {
             Poll::Pending
         })
         .await;
-        if !has_waited {
+
+        if !has_waited || self.busy >= BUSY_MAX {
+            self.busy = Duration::ZERO;
             yield_now().await;
         }
+        self.resumed = Instant::now();
     }
 }
 
@@ -85,7 +99,6 @@ mod tests {
     use crate::io::CoreInput;
     use crate::mailbox::{MailboxBatch, MailboxLimits};
     use futures::FutureExt;
-    use std::time::Duration;
 
     const HOUR: Duration = Duration::from_secs(3600);
 
@@ -122,6 +135,25 @@ mod tests {
                 waiter.wait(&mailbox, due).await;
                 assert!(Instant::now() >= due);
             }
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn sockets_are_served_while_a_task_asks_for_one_long_round_after_the_other() {
+        let mailbox = Arc::new(Mailbox::new(MailboxLimits::default()));
+        let mut waiter = InputWaiter::new(&mailbox);
+        completes(async move {
+            let (socket, _other_end) = tokio::net::UnixStream::pair().expect("two sockets");
+            let served = tokio::spawn(async move { socket.writable().await });
+            for _ in 0..4 {
+                let sender = mailbox.clone();
+                tokio::spawn(async move { sender.put_own(CoreInput::Tick) });
+                waiter.wait(&mailbox, Instant::now() + HOUR).await;
+                assert_eq!(mailbox.take(MailboxBatch::default(), 0).own.len(), 1);
+                std::thread::sleep(BUSY_MAX);
+            }
+            assert!(served.is_finished());
         })
         .await;
     }
