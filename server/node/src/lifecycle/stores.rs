@@ -162,7 +162,8 @@ impl BackgroundStores {
     /// Errors of the stores.
     pub fn checkpoint(&self) -> StorageResult<(StateMeta, Revision, u64)> {
         let base: Arc<dyn BaseStore> = self.base.clone();
-        let store = StateStore::open(base, StateOptions { cache_bytes: 0, ..self.options })?;
+        let store =
+            StateStore::open(base, StateOptions { cache_bytes: 0, scan_cache_bytes: 0, ..self.options })?;
         let machine =
             Machine::load_for_reading(&store).map_err(|error| StorageError::State(error.to_string()))?;
         let meta = StateMeta {
@@ -216,7 +217,7 @@ pub(super) fn log_options(config: &Config) -> LogOptions {
 }
 
 pub(super) fn rocks_options(config: &Config) -> RocksOptions {
-    RocksOptions { cache_bytes: config.bounds.cache_bytes / 2, ..RocksOptions::default() }
+    RocksOptions { cache_bytes: config.bounds.cache_bytes / 4, ..RocksOptions::default() }
 }
 
 fn state_options(config: &Config) -> StateOptions {
@@ -224,6 +225,7 @@ fn state_options(config: &Config) -> StateOptions {
         freeze_bytes: config.bounds.overlay_on(disk_bytes(&config.data_dir)),
         freeze_records: OVERLAY_RECORDS,
         cache_bytes: config.bounds.cache_bytes / 2,
+        scan_cache_bytes: config.bounds.cache_bytes / 4,
         on_failure: |error| fatal::stop(error),
         ..StateOptions::default()
     }

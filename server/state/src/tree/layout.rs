@@ -26,6 +26,11 @@ pub(crate) fn counts(path: &[u8]) -> Bytes {
     Space::Children.key(&[path, SEPARATOR])
 }
 
+/// Returns true for the key of the counts of a znode's children.
+pub fn is_children_counts(full: &[u8]) -> bool {
+    full.first() == Some(&Space::Children.byte()) && full.ends_with(SEPARATOR)
+}
+
 /// Key of a name below a parent.
 pub(crate) fn child(parent: &[u8], name: &[u8]) -> Bytes {
     Space::Children.key(&[parent, SEPARATOR, name])

@@ -1,6 +1,7 @@
 //! Branches of a state store: another thread writes to the branch, while the original remains readable.
 
 use super::cache::ReadCache;
+use super::scan_cache::ScanCache;
 use super::tombstone_spans::TOMBSTONES_MIN;
 use super::{DeferredDrop, END_KEY, FIRST_KEY, FlushJob, Overlay, StateStore, current_order};
 use bytes::Bytes;
@@ -27,7 +28,7 @@ impl StateStore {
             frozen_order: RefCell::default(),
             flushing: self.flushing,
             cache: RefCell::new(ReadCache::new(self.options.cache_bytes)),
-            empty_spans: RefCell::default(),
+            scan_cache: ScanCache::new(0),
             tombstone_spans: self.tombstone_spans.clone(),
             applied: self.applied,
             durable_applied: self.durable_applied,

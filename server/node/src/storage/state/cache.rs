@@ -14,10 +14,9 @@ const ENTRY_OVERHEAD_BYTES: usize = 96;
 /// Number of entries up to which a generation is freed at once, because that takes no time.
 const FREED_AT_ONCE: usize = 1_024;
 
-type Generation = HashMap<Bytes, Bytes, RandomState>;
+type Generation = HashMap<Bytes, Option<Bytes>, RandomState>;
 
-/// Current values of some keys. Missing keys are not cached: those that are read once and never exist would displace
-/// the others.
+/// Current values of some keys. `None` stands for a key that is known to be missing.
 #[derive(Default)]
 pub(super) struct ReadCache {
     young: Generation,
@@ -34,7 +33,7 @@ impl ReadCache {
     }
 
     /// The value of `key`, if it is cached.
-    pub(super) fn get(&mut self, key: &[u8]) -> Option<Bytes> {
+    pub(super) fn get(&mut self, key: &[u8]) -> Option<Option<Bytes>> {
         if let Some(value) = self.young.get(key) {
             return Some(value.clone());
         }
@@ -45,12 +44,12 @@ impl ReadCache {
 
     /// Size of the value of `key`; 0 unless it is cached.
     pub(super) fn value_bytes(&self, key: &[u8]) -> usize {
-        self.young.get(key).or_else(|| self.old.get(key)).map_or(0, Bytes::len)
+        self.young.get(key).or_else(|| self.old.get(key)).and_then(Option::as_ref).map_or(0, Bytes::len)
     }
 
     /// Adds a value that was read.
-    pub(super) fn put(&mut self, key: Bytes, value: Bytes) {
-        let bytes = key.len() + value.len() + ENTRY_OVERHEAD_BYTES;
+    pub(super) fn put(&mut self, key: Bytes, value: Option<Bytes>) {
+        let bytes = key.len() + value.as_ref().map_or(0, Bytes::len) + ENTRY_OVERHEAD_BYTES;
         if bytes > self.bytes_max / 2 {
             return;
         }
@@ -73,8 +72,8 @@ impl ReadCache {
         match (known, value) {
             (Some(known), Some(value)) => {
                 // Replacing a value by a larger one must count towards the size limit.
-                if value.len() <= known.len() {
-                    *known = value.clone();
+                if value.len() <= known.as_ref().map_or(0, Bytes::len) {
+                    *known = Some(value.clone());
                 } else {
                     self.grow(key, value);
                 }
@@ -92,7 +91,7 @@ impl ReadCache {
     fn grow(&mut self, key: &[u8], value: &Bytes) {
         let known = self.young.remove_entry(key).or_else(|| self.old.remove_entry(key));
         if let Some((key, _)) = known {
-            self.put(key, value.clone());
+            self.put(key, Some(value.clone()));
         }
     }
 

@@ -7,7 +7,8 @@ use std::ops::ControlFlow;
 
 /// A key and its value; `None` is a tombstone.
 pub(super) type LayerRecord = (Bytes, Option<Bytes>);
-type VisitValue<'v> = dyn FnMut(&[u8], &Bytes) -> ControlFlow<()> + 'v;
+/// Callback for a record. Returns whether to continue.
+pub(super) type VisitValue<'v> = dyn FnMut(&[u8], &Bytes) -> ControlFlow<()> + 'v;
 
 /// The sorted records of a layer.
 pub(super) struct Layer<'a> {
@@ -50,7 +51,7 @@ impl<'a> LayerMerge<'a> {
     pub(super) fn visit_through(
         &mut self,
         key: &[u8],
-        value: &[u8],
+        value: &Bytes,
         visit: &mut VisitValue<'_>,
     ) -> ControlFlow<()> {
         while let Some(recent) = self.peek() {
@@ -64,7 +65,7 @@ impl<'a> LayerMerge<'a> {
             }
         }
         self.tombstones.shown(key);
-        visit(key, &Bytes::copy_from_slice(value))
+        visit(key, value)
     }
 
     /// Visits the remaining records after the last one of the base.

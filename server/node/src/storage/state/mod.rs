@@ -12,22 +12,23 @@
 
 mod branch;
 mod cache;
-mod empty_spans;
 mod merge;
 mod overlay;
+mod scan_cache;
 #[cfg(test)]
 mod tests;
 mod tombstone_spans;
 
 use self::cache::ReadCache;
-use self::empty_spans::EmptySpans;
 use self::merge::LayerMerge;
 use self::overlay::{KeyOrder, Overlay};
+use self::scan_cache::ScanCache;
 use self::tombstone_spans::{BYTES_PER_TOMBSTONE, TOMBSTONES_MIN, TombstoneSpans};
 use super::table_damage::give_up_if_caught;
 use super::{BaseStore, StorageError, StorageResult};
 use bytes::Bytes;
 use oarlock_state::keys::{self, Space};
+use oarlock_state::tree::is_children_counts;
 use oarlock_state::{Mutation, View};
 use oarlock_types::Event;
 use std::any::Any;
@@ -65,6 +66,8 @@ pub struct StateOptions {
     pub freeze_removals: usize,
     /// Size of the cache for recently read values, in bytes.
     pub cache_bytes: usize,
+    /// Size of the cache for recently scanned records, in bytes.
+    pub scan_cache_bytes: usize,
     /// Stops the member. A view has no way to report an error, and must not return a wrong result.
     pub on_failure: fn(&StorageError) -> !,
 }
@@ -76,6 +79,7 @@ impl Default for StateOptions {
             freeze_records: 400_000,
             freeze_removals: 16_384,
             cache_bytes: 128 << 20,
+            scan_cache_bytes: 1 << 20,
             on_failure: panic_on_failure,
         }
     }
@@ -97,7 +101,7 @@ pub struct StateStore {
     flushing: bool,
     /// Current values from any layer.
     cache: RefCell<ReadCache>,
-    empty_spans: RefCell<EmptySpans>,
+    scan_cache: ScanCache,
     tombstone_spans: RefCell<TombstoneSpans>,
     applied: u64,
     durable_applied: u64,
@@ -183,7 +187,7 @@ impl StateStore {
             frozen_order: RefCell::default(),
             flushing: false,
             cache: RefCell::new(ReadCache::new(options.cache_bytes)),
-            empty_spans: RefCell::default(),
+            scan_cache: ScanCache::new(options.scan_cache_bytes),
             tombstone_spans: RefCell::default(),
             applied,
             durable_applied: applied,
@@ -268,9 +272,13 @@ impl StateStore {
         assert!(self.flushing && done.applied >= self.durable_applied, "the flush belongs to another state");
         self.flushing = false;
         self.durable_applied = done.applied;
-        self.empty_spans.get_mut().clear();
         let overlay = std::mem::take(&mut self.frozen);
-        Box::new((overlay, self.frozen_order.take(), self.cache.get_mut().take_expired()))
+        Box::new((
+            overlay,
+            self.frozen_order.take(),
+            self.scan_cache.take(),
+            self.cache.get_mut().take_expired(),
+        ))
     }
 
     /// Index of the last entry whose mutations were written.
@@ -366,18 +374,11 @@ impl StateStore {
         let frozen = self.frozen.layers(&frozen, from, to, reverse);
         let mut recent = LayerMerge::new(active.chain(frozen), reverse);
         let mut flow = ControlFlow::Continue(());
-        if !self.empty_spans.borrow().contain(from, to) {
-            let mut is_empty = true;
-            let scanned = self.base.scan(from, to, reverse, &mut |key, value| {
-                is_empty = false;
-                flow = recent.visit_through(key, value, visit);
-                flow
-            });
-            self.value_or_stop(scanned);
-            if is_empty {
-                self.empty_spans.borrow_mut().add(from, to);
-            }
-        }
+        let scanned = self.scan_cache.scan(&*self.base, (from, to), reverse, &mut |key, value| {
+            flow = recent.visit_through(key, value, visit);
+            flow
+        });
+        self.value_or_stop(scanned);
         if flow.is_continue() {
             flow = recent.visit_rest(visit);
         }
@@ -420,11 +421,15 @@ fn current_order<'o>(
 impl View for StateStore {
     fn get(&self, key: &[u8]) -> Option<Bytes> {
         if let Some(value) = self.cache.borrow_mut().get(key) {
-            return Some(value);
+            return value;
         }
-        let value = self.look_up(key)?;
-        self.cache.borrow_mut().put(Bytes::copy_from_slice(key), value.clone());
-        Some(value)
+        let value = self.look_up(key);
+        // Each request for a znode reads the counts of its children, which a leaf lacks. Other missing keys are mostly read
+        // once, and would displace the rest.
+        if value.is_some() || is_children_counts(key) {
+            self.cache.borrow_mut().put(Bytes::copy_from_slice(key), value.clone());
+        }
+        value
     }
 
     fn scan(

@@ -15,7 +15,13 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 fn options() -> StateOptions {
-    StateOptions { freeze_bytes: 4000, freeze_records: 40, cache_bytes: 3000, ..StateOptions::default() }
+    StateOptions {
+        freeze_bytes: 4000,
+        freeze_records: 40,
+        cache_bytes: 3000,
+        scan_cache_bytes: 8000,
+        ..StateOptions::default()
+    }
 }
 
 fn mutation(key: &str, value: Option<&str>) -> Mutation {
@@ -96,6 +102,37 @@ fn the_base_is_searched_once_for_missing_records() {
     let job = store.freeze_now().expect("a flush");
     drop(store.flushed(job.run().expect("flush")));
     assert_eq!(records(&store, b"a", b"c", false, 9).len(), 1, "it has it now");
+}
+
+#[test]
+fn a_repeated_scan_needs_no_base_and_sees_each_write() {
+    let base = Arc::new(FullDiskStore::default());
+    let mut store = StateStore::open(base.clone(), options()).expect("open");
+    let mut map = MemoryView::default();
+    for (index, changes) in [(1, [("a", Some("1")), ("b", Some("1"))]), (2, [("a", None), ("b", Some("2"))])]
+    {
+        let changes = changes.map(|(key, value)| mutation(key, value));
+        map.write(&changes);
+        store.write(changes.into(), index);
+        assert_eq!(everything(&store), everything(&map));
+
+        let done = store.freeze_now().expect("a flush").run().expect("flush");
+        assert_eq!(everything(&store), everything(&map));
+        drop(store.flushed(done));
+        assert_eq!(everything(&store), everything(&map));
+    }
+    assert_eq!(base.scans.load(Relaxed), 3, "one at first, and one after each flush");
+}
+
+#[test]
+fn missing_counts_of_children_are_cached_until_they_are_written() {
+    let mut store = StateStore::open(Arc::new(MemoryBase::new()), options()).expect("open");
+    let key = format!("{}/leaf\0", char::from(Space::Children.byte()));
+    for (index, value) in (1..).zip([None, Some(""), None, Some("1"), None]) {
+        store.write(vec![mutation(&key, value)], index);
+        assert_eq!(store.get(key.as_bytes()), value.map(Bytes::from));
+        assert_eq!(store.cache.get_mut().get(key.as_bytes()), Some(value.map(Bytes::from)));
+    }
 }
 
 #[test]
