@@ -5,6 +5,7 @@
 //! works, so [`super::h2`] can keep thousands of them in a table. tonic's services, and through them JSON over HTTP,
 //! run the same halves with [`run`].
 
+use super::h2::ResponseBody;
 use futures::future::BoxFuture;
 use oarlock_node::handle::Handle;
 use oarlock_node::request::{self, MemberRequest};
@@ -39,6 +40,14 @@ pub trait Unary: Sized + Send + 'static {
 
     /// Turns the node's reply into the response.
     fn end(self, service: &Self::Service, reply: request::RequestResult) -> CallStep<Self::ResponseMessage>;
+
+    /// Encodes the response.
+    ///
+    /// # Errors
+    /// Fails if the message is too long.
+    fn encode(response: Self::ResponseMessage) -> Result<ResponseBody, Status> {
+        ResponseBody::whole(&response)
+    }
 }
 
 /// Request for the node that a call makes.

@@ -7,9 +7,10 @@ use super::exactly_once::{self, WriteName};
 use super::gather::{self, Gathered};
 use super::plan::ReadPlan;
 use super::txn::{self, TxnShape};
-use super::{EtcdKvService, check, consistency, delete, reads};
+use super::{EtcdKvService, check, consistency, delete, list_body, reads};
 use crate::etcd::door::{EtcdCaller, read_request};
 use crate::etcd::errors;
+use crate::port::h2::ResponseBody;
 use crate::port::unary::{CallResult, CallStep, Unary, UnaryRequest};
 use futures::FutureExt;
 use oarlock_node::request::{self, Consistency, MemberRequest, WriteRequest};
@@ -72,6 +73,10 @@ impl Unary for RangeCall {
             return CallStep::Now(Ok(Response::new(answer::range(&service.door, gathered))));
         }
         CallStep::Later(self.go_on(service.clone(), first).boxed())
+    }
+
+    fn encode(response: RangeResponse) -> Result<ResponseBody, Status> {
+        list_body::encode(response)
     }
 }
 

@@ -12,6 +12,7 @@ pub mod compact;
 pub mod delete;
 pub mod exactly_once;
 pub mod gather;
+mod list_body;
 pub mod plan;
 pub mod reads;
 pub mod stream;

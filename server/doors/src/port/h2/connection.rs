@@ -1,6 +1,5 @@
 //! Task of one HTTP/2 connection: takes requests, keeps the calls that wait for the node, and sends responses.
 
-use super::bridge;
 use super::fast_path::{FastPath, H2Socket, ShortCall};
 use super::frame::RequestBody;
 use super::keep_alive::PingTask;
@@ -8,6 +7,7 @@ use super::replies::{ReplyQueue, TaggedReply};
 use super::request_reader::{RequestReadResult, RequestReader};
 use super::response::send;
 use super::table::{BoxedCall, CallTable, RegisteredCall};
+use super::{ResponseBody, bridge};
 use crate::port::memory_budget::{ConnectionBudget, MemoryBudget, STREAM_WINDOW, SendWindow, WINDOW_MOST};
 use crate::port::meter::MESSAGE_PREFIX_BYTES;
 use crate::port::unary::{CallResult, CallStep, UnaryRequest};
@@ -201,7 +201,7 @@ struct LibraryEnd {
 /// Result of an incomplete request, or of a call that asks the node more than once.
 enum PendingResult<'s> {
     Taken(&'s dyn RegisteredCall, RequestReadResult, SendResponse<Bytes>),
-    Answered(CallResult<Bytes>, Respond),
+    Answered(CallResult<ResponseBody>, Respond),
     Gone,
 }
 
@@ -397,7 +397,7 @@ impl<'s, S: AsyncRead + AsyncWrite + Unpin> Http2Connection<'s, S> {
         }
     }
 
-    fn end(&mut self, ended: CallStep<Bytes>, respond: Respond) {
+    fn end(&mut self, ended: CallStep<ResponseBody>, respond: Respond) {
         match (ended, respond) {
             (CallStep::Now(answer), respond) => self.send(respond, answer),
             (CallStep::Later(answer), Respond::Other(respond)) => {
@@ -416,18 +416,24 @@ impl<'s, S: AsyncRead + AsyncWrite + Unpin> Http2Connection<'s, S> {
     }
 
     /// Hands over a response, which is sent as the socket and the client's windows allow.
-    fn send(&self, respond: Respond, mut answer: CallResult<Bytes>) {
-        // Nearly all responses are small and leave at once, so they need no charge.
-        if let Ok(message) = answer.as_mut().map(tonic::Response::get_mut)
-            && (message.len() > SMALL_RESPONSE_BYTES
-                || matches!(respond, Respond::Other(_))
-                || self.express.is_backed_up())
-        {
-            *message = self.replies.account.until_sent(std::mem::take(message));
-        }
+    fn send(&self, respond: Respond, mut answer: CallResult<ResponseBody>) {
+        let account = &self.replies.account;
         match respond {
-            Respond::Short(stream) => self.express.answer(stream, answer),
-            Respond::Other(respond) => send(respond, answer),
+            Respond::Short(stream) => {
+                // Nearly all responses are small and leave at once, so they need no charge.
+                if let Ok(body) = answer.as_mut().map(tonic::Response::get_mut)
+                    && (body.memory_bytes() > SMALL_RESPONSE_BYTES || self.express.is_backed_up())
+                {
+                    body.charge_to(account);
+                }
+                self.express.answer(stream, answer);
+            }
+            Respond::Other(respond) => {
+                send(
+                    respond,
+                    answer.map(|response| response.map(|body| account.until_sent(body.into_bytes()))),
+                );
+            }
         }
     }
 }
@@ -448,7 +454,7 @@ async fn rest<'s>(
 
 /// Waits for the result of a call, unless the client cancels it.
 async fn later<'s>(
-    mut answer: BoxFuture<'static, CallResult<Bytes>>,
+    mut answer: BoxFuture<'static, CallResult<ResponseBody>>,
     mut respond: SendResponse<Bytes>,
 ) -> PendingResult<'s> {
     let answered = poll_fn(|context| match answer.as_mut().poll(context) {

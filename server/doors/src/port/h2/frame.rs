@@ -150,17 +150,25 @@ pub(super) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> 
 /// Fails if the length does not fit into four bytes.
 pub(super) fn encode(message: &impl Message) -> Result<Bytes, Status> {
     let length = message.encoded_len();
-    let Ok(told) = u32::try_from(length) else {
+    let prefix = prefix(length)?;
+    // Encoding into a `Vec` takes half the instructions of encoding into a `BytesMut`.
+    let mut frame = Vec::with_capacity(MESSAGE_PREFIX_BYTES + length);
+    frame.put_slice(&prefix);
+    message.encode(&mut frame).expect("the room was made");
+    Ok(frame.into())
+}
+
+/// Returns the bytes before a message of this length.
+///
+/// # Errors
+/// Fails if the length does not fit into four bytes.
+pub(super) fn prefix(length: usize) -> Result<[u8; MESSAGE_PREFIX_BYTES], Status> {
+    let Ok([a, b, c, d]) = u32::try_from(length).map(u32::to_be_bytes) else {
         return Err(Status::resource_exhausted(format!(
             "Cannot return body with more than 4GB of data but got {length} bytes"
         )));
     };
-    // Encoding into a `Vec` takes half the instructions of encoding into a `BytesMut`.
-    let mut frame = Vec::with_capacity(MESSAGE_PREFIX_BYTES + length);
-    frame.put_u8(0);
-    frame.put_u32(told);
-    message.encode(&mut frame).expect("the room was made");
-    Ok(frame.into())
+    Ok([0, a, b, c, d])
 }
 
 #[cfg(test)]

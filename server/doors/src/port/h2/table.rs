@@ -1,5 +1,6 @@
 //! Table of the calls that are served without a task of their own.
 
+use super::ResponseBody;
 use super::frame::{self, Limit};
 use crate::port::unary::{CallResult, CallStep, Unary, UnaryRequest};
 use bytes::Bytes;
@@ -80,7 +81,7 @@ pub(super) trait RegisteredCall: Send + Sync {
 /// Second half of a call, which runs after the node has replied.
 pub(super) trait CallContinuation: Send {
     /// Turns the node's reply into the response, whose message is in its frame.
-    fn end(self: Box<Self>, reply: request::RequestResult) -> CallStep<Bytes>;
+    fn end(self: Box<Self>, reply: request::RequestResult) -> CallStep<ResponseBody>;
 }
 
 /// Second half of any call.
@@ -131,20 +132,20 @@ impl Counting {
 }
 
 impl<C: Unary> CallContinuation for OpenCall<C> {
-    fn end(self: Box<Self>, reply: request::RequestResult) -> CallStep<Bytes> {
+    fn end(self: Box<Self>, reply: request::RequestResult) -> CallStep<ResponseBody> {
         let Self { service, call, running } = *self;
         match call.end(&service, reply) {
-            CallStep::Now(answer) => CallStep::Now(running.end(answer.and_then(framed))),
+            CallStep::Now(answer) => CallStep::Now(running.end(answer.and_then(framed::<C>))),
             CallStep::Later(answer) => {
-                CallStep::Later(answer.map(|answer| running.end(answer.and_then(framed))).boxed())
+                CallStep::Later(answer.map(|answer| running.end(answer.and_then(framed::<C>))).boxed())
             }
         }
     }
 }
 
-fn framed(response: Response<impl prost::Message>) -> CallResult<Bytes> {
+fn framed<C: Unary>(response: Response<C::ResponseMessage>) -> CallResult<ResponseBody> {
     let (metadata, message, extensions) = response.into_parts();
-    Ok(Response::from_parts(metadata, frame::encode(&message)?, extensions))
+    Ok(Response::from_parts(metadata, C::encode(message)?, extensions))
 }
 
 #[cfg(test)]

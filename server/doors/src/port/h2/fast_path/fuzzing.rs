@@ -182,7 +182,7 @@ impl FuzzedConnection<'_> {
     fn answer(&mut self, bytes: usize) {
         self.deliver();
         for call in self.reader.arrived.drain(..) {
-            self.outgoing.answer(call.stream, Ok(Response::new(vec![0; bytes].into())));
+            self.outgoing.answer(call.stream, Ok(Response::new(bytes::Bytes::from(vec![0; bytes]).into())));
             self.output.calls.push((call.stream, call.head.block(), call.body));
         }
         let write = poll_fn(|context| self.outgoing.poll_write(&mut self.output.for_client, context));

@@ -30,9 +30,9 @@ mod outgoing;
 #[cfg(test)]
 mod tests;
 
+use super::ResponseBody;
 use super::table::CallTable;
 use crate::port::unary::CallResult;
-use bytes::Bytes;
 use futures::future::AbortHandle;
 use incoming::FastPathReader;
 pub(super) use incoming::ShortCall;
@@ -102,7 +102,7 @@ impl<'s, S: AsyncRead + AsyncWrite + Unpin> FastPath<'s, S> {
     }
 
     /// Sends the response of a call. Does nothing if the client has cancelled the call.
-    pub(super) fn answer(&self, stream: u32, answer: CallResult<Bytes>) {
+    pub(super) fn answer(&self, stream: u32, answer: CallResult<ResponseBody>) {
         self.core().outgoing.answer(stream, answer);
     }
 

@@ -8,8 +8,8 @@ use super::frame::{
     put_headers, put_window,
 };
 use super::hpack;
+use crate::port::h2::ResponseBody;
 use crate::port::unary::CallResult;
-use bytes::Bytes;
 use foldhash::fast::RandomState;
 use futures::future::AbortHandle;
 use std::collections::{HashMap, VecDeque};
@@ -100,7 +100,7 @@ struct UnansweredCall {
 struct UnsentMessage {
     stream: u32,
     window: i64,
-    rest: Bytes,
+    rest: ResponseBody,
 }
 
 impl Default for Outgoing {
@@ -281,7 +281,7 @@ impl Outgoing {
     }
 
     /// Sends the response of a call. Does nothing if the client has cancelled the call.
-    pub(super) fn answer(&mut self, stream: u32, answer: CallResult<Bytes>) {
+    pub(super) fn answer(&mut self, stream: u32, answer: CallResult<ResponseBody>) {
         let Some(UnansweredCall { credit, .. }) = self.calls.remove(&stream) else { return };
         match answer {
             Ok(response) => {
@@ -378,14 +378,13 @@ impl Outgoing {
     fn send(&mut self, answer: &mut UnsentMessage) -> bool {
         while !answer.rest.is_empty() {
             let room = self.window.min(answer.window).max(0) as usize;
-            let length = answer.rest.len().min(room).min(self.frame_bytes);
-            if length == 0 || self.is_full() {
+            if room == 0 || self.is_full() {
                 return false;
             }
-            let part = answer.rest.split_to(length);
+            let part = answer.rest.take(room.min(self.frame_bytes));
             put(&mut self.ready, DATA, 0, answer.stream, &part);
-            self.window -= length as i64;
-            answer.window -= length as i64;
+            self.window -= part.len() as i64;
+            answer.window -= part.len() as i64;
         }
         put_headers(&mut self.ready, answer.stream, true, TRAILERS, self.frame_bytes);
         true

@@ -218,7 +218,7 @@ fn calls_beyond_those_that_may_be_open_are_the_librarys() {
     // This client accepts no data, so a response counts as an open call.
     outgoing.set_stream_window(0);
     incoming.take(&[call(1), call(3)].concat(), &mut outgoing);
-    outgoing.answer(1, Ok(Response::new(Bytes::from_static(&[0; 5]))));
+    outgoing.answer(1, Ok(Response::new(Bytes::from_static(&[0; 5]).into())));
     incoming.passed.clear();
     incoming.take(&call(5), &mut outgoing);
     assert_eq!((incoming.arrived.len(), passed(&mut incoming)), (2, vec![(HEADERS, 5), (DATA, 5)]));
@@ -272,7 +272,7 @@ async fn any_frames_are_survived() {
             }
             for call in incoming.arrived.drain(..) {
                 let length = chance.random_range(0..50_000);
-                outgoing.answer(call.stream, Ok(Response::new(Bytes::from(vec![0; length]))));
+                outgoing.answer(call.stream, Ok(Response::new(Bytes::from(vec![0; length]).into())));
             }
             sent.clear();
             poll_fn(|context| outgoing.poll_write(&mut sent, context)).await.expect("there is room");

@@ -1,0 +1,108 @@
+//! The bytes of a unary response. A long list is encoded part by part, as the socket takes it: in one piece, it would be
+//! in memory twice, and keep the thread from all other work meanwhile.
+
+use super::frame;
+use bytes::Bytes;
+use oarlock_base::ledger::{Charge, ClientAccount};
+use prost::Message;
+use tonic::Status;
+
+/// A response message in its frame.
+pub struct ResponseBody {
+    /// Encoded bytes that were not taken yet. Empty only at the end of the message.
+    encoded: Bytes,
+    later: Option<Box<LaterParts>>,
+}
+
+struct LaterParts {
+    parts: Box<dyn Iterator<Item = Vec<u8>> + Send>,
+    /// Memory of the records from which the parts are made.
+    memory_bytes: usize,
+    _charge: Option<Charge>,
+}
+
+impl From<Bytes> for ResponseBody {
+    fn from(encoded: Bytes) -> Self {
+        Self { encoded, later: None }
+    }
+}
+
+impl ResponseBody {
+    /// Encodes a message at once.
+    ///
+    /// # Errors
+    /// The message is too long for its frame.
+    pub fn whole(message: &impl Message) -> Result<Self, Status> {
+        frame::encode(message).map(Self::from)
+    }
+
+    /// Creates the body of a message whose `parts` have `length` bytes together, and hold `memory_bytes` until then.
+    ///
+    /// # Errors
+    /// The message is too long for its frame.
+    pub fn in_parts(
+        length: usize,
+        memory_bytes: usize,
+        parts: impl Iterator<Item = Vec<u8>> + Send + 'static,
+    ) -> Result<Self, Status> {
+        let later = LaterParts { parts: Box::new(parts), memory_bytes, _charge: None };
+        Ok(Self { encoded: Bytes::copy_from_slice(&frame::prefix(length)?), later: Some(Box::new(later)) })
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.later.as_ref().map_or(self.encoded.len(), |later| later.memory_bytes)
+    }
+
+    /// Charges the body's memory until all of it is sent.
+    pub(super) fn charge_to(&mut self, account: &ClientAccount) {
+        match &mut self.later {
+            Some(later) => later._charge = Some(account.unsent(later.memory_bytes)),
+            None => self.encoded = account.until_sent(std::mem::take(&mut self.encoded)),
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.encoded.is_empty()
+    }
+
+    /// Removes the next bytes, at most `bytes_max` of them. They may be fewer, although more follow.
+    pub(super) fn take(&mut self, bytes_max: usize) -> Bytes {
+        let taken = self.encoded.split_to(bytes_max.min(self.encoded.len()));
+        if self.encoded.is_empty()
+            && let Some(later) = &mut self.later
+            && let Some(part) = later.parts.find(|part| !part.is_empty())
+        {
+            self.encoded = part.into();
+        }
+        taken
+    }
+
+    /// Encodes all the rest.
+    pub fn into_bytes(self) -> Bytes {
+        let Some(later) = self.later else { return self.encoded };
+        let mut whole = Vec::with_capacity(later.memory_bytes);
+        whole.extend_from_slice(&self.encoded);
+        later.parts.for_each(|part| whole.extend_from_slice(&part));
+        whole.into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parts_arrive_whole_through_any_window() {
+        for window in 1..8 {
+            let parts = ["", "abc", "", "", "defgh", ""].map(Vec::from);
+            let mut body = ResponseBody::in_parts(8, 0, parts.into_iter()).expect("short");
+            let mut sent = Vec::new();
+            while !body.is_empty() {
+                let taken = body.take(window);
+                assert!((1..=window).contains(&taken.len()));
+                sent.extend_from_slice(&taken);
+            }
+            assert_eq!(sent, b"\0\0\0\0\x08abcdefgh");
+        }
+    }
+}
