@@ -336,11 +336,13 @@ fn store_idempotent(
     checksum: u64,
     outcome: &Bytes,
 ) {
-    if let Some(old) = idempotent(overlay, &key) {
+    let full = keys::idempotency_outcome(&key);
+    let stored = overlay.get(&full);
+    if let Some(old) = stored.as_ref().map(IdempotentOutcome::decode) {
         assert!(old.forget_at_ms <= forget_at_ms, "no outcome is forgotten earlier than promised");
         overlay.delete(keys::expiry_note(old.forget_at_ms, &OutcomeOwner::IdempotencyKey(key.clone())));
     }
-    overlay.put(keys::idempotency_outcome(&key), IdempotentOutcome::encode(forget_at_ms, checksum, outcome));
+    overlay.replace(full, stored, Some(IdempotentOutcome::encode(forget_at_ms, checksum, outcome)));
     note_expiry(overlay, forget_at_ms, &OutcomeOwner::IdempotencyKey(key));
 }
 
