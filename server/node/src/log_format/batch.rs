@@ -13,10 +13,14 @@ use prost::encoding::{DecodeContext, decode_key, message, skip_field, uint64};
 const STAMP: u32 = 1;
 const PROPOSALS: u32 = 2;
 const WALL: u32 = 3;
+/// Usual upper limit on the bytes of a proposal besides its content.
+const FIELDS_BYTES: usize = 64;
 
 /// Encodes the payload of a log entry: proposals in order, and the leader's stamp.
 pub fn encode_batch(stamp: EntryStamp, proposals: &[Proposal]) -> Bytes {
-    let mut payload = Vec::new();
+    // A buffer that grows would copy large values again.
+    let mut payload =
+        Vec::with_capacity(proposals.iter().map(|each| each.command.content_bytes() + FIELDS_BYTES).sum());
     if stamp.log_ms != 0 {
         uint64::encode(STAMP, &stamp.log_ms, &mut payload);
     }

@@ -101,7 +101,10 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             if let Some(payload) = self.parse()? {
                 return Ok(Some(payload));
             }
-            self.buffer.reserve(READ_BYTES);
+            // After a header, the frame has its room. Asking for more would move all that has arrived.
+            if self.buffer.len() < HEADER_BYTES {
+                self.buffer.reserve(READ_BYTES);
+            }
             if self.stream.read_buf(&mut self.buffer).await? == 0 {
                 return match self.buffer.len() {
                     0 => Ok(None),
