@@ -132,8 +132,9 @@ impl Tally {
     }
 
     /// Counts something that arrives without a request, such as the event of a watch, with the time since it was sent.
+    /// That may have been after the measured time, if the sender was late.
     pub fn arrived(&mut self, sent: Instant, now: Instant) {
-        if self.window.holds(sent) {
+        if sent >= self.window.start {
             self.succeeded(sent, now, &OperationResult::FIRST_ATTEMPT);
         }
     }

@@ -405,6 +405,14 @@ mod tests {
     }
 
     #[test]
+    fn events_of_a_late_write_are_not_missing() {
+        let window = Window::new(Instant::now(), Duration::ZERO, Some(Duration::from_nanos(1)));
+        let seen = StreamTally::default();
+        shared(&[], window).count_deliveries(&seen, [&Bytes::from(format!("{:020}", 2))].into_iter());
+        assert_eq!(sum(window, &[seen], 1).counts.errors, 0);
+    }
+
+    #[test]
     fn deliveries_count_from_the_moment_in_the_value() {
         let begin = Instant::now().checked_sub(Duration::from_secs(1)).expect("the machine runs longer");
         let shared = shared(&[], Window::new(begin, Duration::ZERO, Some(Duration::from_secs(9))));
