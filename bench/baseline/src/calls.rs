@@ -16,6 +16,8 @@ const FRAME_HEAD_BYTES: usize = 9;
 /// Length of the flag and the length before a gRPC message.
 const MESSAGE_HEAD_BYTES: usize = 5;
 const READ_BYTES: usize = 64 << 10;
+/// Flow-control window of streams and of the connection. The largest put fits.
+const WINDOW_BYTES: u32 = 4 << 20;
 /// Received bytes after which the client may send as many more.
 const WINDOW_STEP_BYTES: usize = 16 << 10;
 /// Length of the values of the benchmark.
@@ -26,6 +28,7 @@ const HEADERS: u8 = 1;
 const SETTINGS: u8 = 4;
 const PING: u8 = 6;
 const WINDOW_UPDATE: u8 = 8;
+const INITIAL_WINDOW_SIZE: [u8; 2] = [0, 4];
 const END_STREAM: u8 = 1;
 const ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
@@ -88,7 +91,7 @@ impl CallReader {
             }
             self.input.drain(..PREFACE_BYTES);
             self.is_greeted = true;
-            batch.frame(SETTINGS, 0, 0, &[]);
+            batch.greeting();
         }
         let mut input = std::mem::take(&mut self.input);
         let mut rest = &input[..];
@@ -138,6 +141,12 @@ impl CallReader {
 }
 
 impl CallBatch {
+    fn greeting(&mut self) {
+        let window = WINDOW_BYTES.to_be_bytes();
+        self.frame(SETTINGS, 0, 0, &[&INITIAL_WINDOW_SIZE[..], &window].concat());
+        self.frame(WINDOW_UPDATE, 0, 0, &window);
+    }
+
     fn frame(&mut self, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
         self.responses.extend_from_slice(&(payload.len() as u32).to_be_bytes()[1..]);
         self.responses.extend_from_slice(&[kind, flags]);
@@ -179,7 +188,7 @@ mod tests {
                 whole.responses.extend(batch.responses);
             }
             let mut expected = CallBatch::default();
-            expected.frame(SETTINGS, 0, 0, &[]);
+            expected.greeting();
             for (stream, fields, response) in
                 [(3, FIRST_FIELDS, &reader.get_response), (1, INDEXED_FIELDS, &reader.put_response)]
             {

@@ -205,6 +205,11 @@ async fn receive(body: &mut RecvStream) -> Result<Bytes, h2::Error> {
             (true, true) => whole = part,
             // Most answers come in one part, which is not copied.
             _ => {
+                if let [_, a, b, c, d, ..] = whole[..] {
+                    parts.reserve(
+                        ANSWER_BYTES_MAX.min(MESSAGE_PREFIX + u32::from_be_bytes([a, b, c, d]) as usize),
+                    );
+                }
                 parts.extend_from_slice(&std::mem::take(&mut whole));
                 parts.extend_from_slice(&part);
             }
