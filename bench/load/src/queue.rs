@@ -30,6 +30,9 @@ pub struct QueueArgs {
     /// Items that others have under work all the time.
     #[arg(long, default_value_t = 0)]
     pub claimed: u64,
+    /// Number of the queue, to use that of an earlier run again. Default: a new queue.
+    #[arg(long)]
+    pub id: Option<u64>,
     /// Measured time, such as `30s`; a number alone is seconds.
     #[arg(long, visible_alias = "seconds", default_value = "10s", value_parser = time)]
     pub duration: Duration,
@@ -44,7 +47,7 @@ pub struct QueueArgs {
 /// Runs the workers, and returns the report.
 pub async fn run(args: &QueueArgs, endpoints: &[String]) -> Result<Report, BenchError> {
     let client = login::client().connect(endpoints.to_vec()).await?;
-    let path = format!("/bench-queue/{:016x}", rand::random::<u64>());
+    let path = format!("/bench-queue/{:016x}", args.id.unwrap_or_else(rand::random));
     let queue = Queue::new(&client, path.clone());
     let others = client.session().open().await?;
     put_items(&queue, args.claimed + FREE_ITEMS * args.workers).await?;
@@ -63,7 +66,7 @@ pub async fn run(args: &QueueArgs, endpoints: &[String]) -> Result<Report, Bench
         all.add(&seen.expect("a worker does not panic"));
     }
     drop(claims);
-    // Items that cannot be removed do no harm: each run has a queue of its own.
+    // Items that cannot be removed do no harm.
     let _ = others.close().await;
     let _ = client.delete(prefix(format!("{path}/"))).await;
     if all.counts.done == 0 {
