@@ -411,12 +411,15 @@ bench: build #m first figures: Oarlock by itself on the work of `make measure WH
 	@cat "$$(./bench/compare $(BIN) --quick --servers oarlock)"
 
 # Each measurement is a script of that name in `bench`, which gets the programs of `make fast`, unless a branch below names it.
-MEASUREMENTS := archive clients compare console-scale fleet go-client lists micro outages scale sites tail tls
+MEASUREMENTS := aging archive clients compare console-scale fleet go-client lists micro outages scale sites tail
 measure: #m one of the measurements of docs/internals/benchmarks.md: make measure WHAT=compare
 ifneq ($(words $(filter $(MEASUREMENTS),$(WHAT))),1)
 	@echo "WHAT must be one of: $(MEASUREMENTS)" >&2; exit 2
 else ifeq ($(WHAT),micro)
 	cargo bench --locked --workspace --bench time
+else ifneq ($(filter aging compare,$(WHAT)),)
+	$(BUILD) $(SERVED) --bin baseline-server
+	./bench/$(WHAT) $(BIN)
 else ifeq ($(WHAT),console-scale)
 	$(BUILD) $(SERVED)
 	tests/console/run.py $(BIN) --measure --keys $(or $(KEYS),1000000) --locks $(or $(LOCKS),10000)

@@ -32,7 +32,7 @@ def started(binaries: Path, directory: Path) -> Iterator[dict[str, Baseline]]:
     """Yields the baselines by name; none if their program is missing. Their logs are in `directory`."""
     program = binaries / "baseline-server"
     if not program.is_file():
-        print(f"the baselines are left out: there is no {program}; `make clients` builds it", file=sys.stderr)
+        print(f"the baselines are left out: there is no {program}; `make measure` builds it", file=sys.stderr)
         yield {}
         return
     with ExitStack() as stack:

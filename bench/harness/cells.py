@@ -1,149 +1,108 @@
-"""Cells of bench/compare: kinds of work, each with its servers and their API."""
+"""The matrix of bench/compare. In each cell, Oarlock and one peer get the same requests from the same program."""
 
-from argparse import Namespace
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
-ETCD = "Through etcd's API"
-ZOOKEEPER = "ZooKeeper's protocol, and Oarlock's own"
-ZOOKEEPER_PORT = "Through ZooKeeper's protocol"
-NATIVE = "Oarlock's session streams, many operations in flight"
-LOCKS = "Locks"
-LARGE = "Large values and long lists"
-
-
-@dataclass(frozen=True)
-class Side:
-    """Arguments of `oarlock bench` for one server."""
-
-    api: str
-    arguments: tuple
-    # Parent of the keys that `fill` creates. Two cells with the same server, API and clients need different ones.
-    parent: str = "made"
-
-    def run(self, bench, cluster, args, number):
-        return bench.run(cluster, [*self.arguments, "--api", self.api, *self.times(args, number)])
-
-    def times(self, args, number):
-        """Returns the arguments for the duration. Work that creates keys gets a prefix of its own in each round."""
-        if self.arguments[0] == "fill":
-            clients = self.arguments[self.arguments.index("--clients") + 1]
-            keys = int(args.seconds * (500 if clients == 1 else 6000))
-            return ["--keys", keys, "--prefix", f"/{self.parent}/{clients}/{number}/"]
-        if self.arguments[0] == "watchers":
-            return ["--seconds", args.seconds, "--prefix", f"/watched/{number}/"]
-        return ["--seconds", args.seconds, "--warm-up", args.warm_up]
-
-
-@dataclass(frozen=True)
-class FilledSide(Side):
-    """Work on keys of its own, which its first round creates."""
-
-    def times(self, args: Namespace, number: int) -> list[object]:
-        fill = ["--fill"] if number == 0 else []
-        return [*super().times(args, number), "--prefix", f"/{self.parent}/", *fill]
-
-
-@dataclass(frozen=True)
-class Curator:
-    """ZooKeeper's locks, measured by the program in bench/curator."""
-
-    contenders: int
-    locks: int
-    api: str = "zookeeper"
-
-    def run(self, bench, cluster, args, number):
-        return bench.curator(cluster, [self.contenders, self.locks, args.seconds, args.warm_up])
+# Keys of 4 KiB in the aged clusters. Their values alone are three times as large as Oarlock's default cache.
+AGED_KEYS = 50_000
+AGED_DATA = f"--value-size 4096 --keys {AGED_KEYS} --prefix /aged/"
+LOCAL = "--consistency serializable"
 
 
 @dataclass(frozen=True)
 class Cell:
-    """Cell of the comparison: a kind of work with a number of clients."""
+    """A kind of work with a number of clients."""
 
     name: str
-    group: str
     title: str
-    clients: int
-    sides: dict = field(hash=False)
-    quick: bool = True
+    # Arguments of `oarlock bench`, or `curator` with those of the program in bench/curator.
+    work: str
+    # Whether the work needs keys of its own to be created first.
+    needs_keys: bool = False
+
+    @property
+    def kind(self) -> str:
+        return self.work.split()[0]
+
+    def arguments(self, seconds: float, warm_up: float, round_number: int) -> list[str]:
+        """Returns the arguments for one round. Work that creates keys gets a new prefix in each."""
+        new_prefix = f"--prefix /{self.name}/{round_number}/"
+        if self.kind == "fill":
+            rest = f"--keys {int(seconds * 6000)} {new_prefix}"
+        elif self.kind == "watchers":
+            # The writes come in a burst, and the time counts until the last event has arrived.
+            rest = f"--seconds {seconds / 15:.3f} {new_prefix}"
+        else:
+            rest = f"--seconds {seconds} --warm-up {warm_up}"
+        return f"{self.work} {rest}".split()
 
 
-def through_etcd(name, title, arguments, clients, quick=True):
-    words = (*arguments, "--clients", clients)
-    sides = {server: Side("etcd", words) for server in ("etcd", "oarlock")}
-    return Cell(f"{name}/{clients}", ETCD, title, clients, sides, quick)
+@dataclass(frozen=True)
+class CellGroup:
+    """Cells that share their clusters."""
+
+    title: str
+    # The other server, whose protocol is used for both.
+    peer: str
+    cells: tuple[Cell, ...]
+    is_secure: bool = False
+    is_aged: bool = False
 
 
-def beside_zookeeper(name, title, arguments, clients, quick=True):
-    """Compares ZooKeeper with Oarlock's own API, one operation at a time."""
-    words = (*arguments, "--clients", clients)
-    sides = {"zookeeper": Side("zookeeper", words), "oarlock": Side("native", words)}
-    return Cell(f"{name}/{clients}", ZOOKEEPER, title, clients, sides, quick)
+def cell(name: str, title: str, clients: int, work: str) -> Cell:
+    """Returns a cell whose clients use all three members, if there are enough of them."""
+    work += f" --clients {clients} --connections {min(clients, 6)}"
+    needs_keys = "--prefix" not in work and not work.startswith(("fill", "keep-alive"))
+    if needs_keys:
+        work += f" --prefix /{name}/"
+    return Cell(f"{name}/{clients}", f"{title}, {clients} client{'s' * (clients > 1)}", work, needs_keys)
 
 
-def through_zookeeper(name: str, title: str, arguments: tuple[str, ...], clients: int) -> Cell:
-    """Compares ZooKeeper with Oarlock's port for ZooKeeper's clients. Both get the same requests."""
-    side = Side("zookeeper", (*arguments, "--clients", clients), parent=name)
-    sides = {"zookeeper": side, "oarlock": side}
-    return Cell(f"{name}/{clients}", ZOOKEEPER_PORT, title, clients, sides, quick=False)
+PUT_100K = "put --value-size 100000 --keys 100"
+PAGE = "range --value-size 4096 --keys 2000 --range-keys 500"
 
+ETCD_CELLS = (
+    cell("put", "put", 1, "put"),
+    cell("put", "put", 64, "put"),
+    cell("put-4k", "put of 4 KiB", 64, "put --value-size 4096 --keys 1000"),
+    cell("put-100k", "put of 100 kB", 8, PUT_100K),
+    cell("put-500k", "put of 500 kB", 4, "put --value-size 500000 --keys 20"),
+    cell("get", "get", 1, "get"),
+    cell("get", "get", 64, "get"),
+    cell("get-100k", "get of 100 kB", 8, "get --value-size 100000 --keys 100"),
+    cell("page", "page of 500 × 4 KiB", 8, PAGE),
+    cell("list", "list of 10,000 × 4 KiB", 2, "range --value-size 4096 --range-keys 10000"),
+    cell("txn", "transaction of 4 puts", 64, "txn"),
+    cell("keep-alive", "keep-alive of a lease", 64, "keep-alive"),
+    Cell("locks/64", "64 locks, 64 clients", "locks --contenders 64 --locks 64"),
+    Cell("lock/8", "one lock, 8 clients", "locks --contenders 8 --locks 1"),
+    Cell("watch/1000", "events for 1,000 watches", "watchers --count 1000 --streams 100 --writes 2000"),
+)
+SECURE_CELLS = (
+    cell("tls-put", "put", 64, "put"),
+    cell("tls-put-100k", "put of 100 kB", 8, PUT_100K),
+    cell("tls-get", "get", 64, "get"),
+    cell("tls-page", "page of 500 × 4 KiB", 8, PAGE),
+)
+AGED_CELLS = (
+    cell("aged-put", "put of 4 KiB", 64, f"put {AGED_DATA}"),
+    cell("aged-get", "get of 4 KiB", 64, f"get {AGED_DATA}"),
+    cell("aged-page", "page of 500 × 4 KiB", 8, f"range --range-keys 500 {AGED_DATA}"),
+)
+ZOOKEEPER_CELLS = (
+    cell("znode-set", "setData", 1, "put"),
+    cell("znode-set", "setData", 256, "put"),
+    cell("znode-set-20k", "setData of 20 kB", 16, "put --value-size 20000 --keys 1000"),
+    cell("znode-create", "create", 64, "fill"),
+    cell("znode-multi", "multi of 4 setData", 64, "txn"),
+    cell("znode-get", "getData", 64, f"get {LOCAL}"),
+    cell("znode-children", "getChildren of 5,000", 8, f"range --keys 5000 --range-keys 5000 {LOCAL}"),
+    Cell("znode-lock/8", "one lock of Curator, 8 clients", "curator 8 1"),
+)
 
-def large(name: str, title: str, peer: str, work: str, clients: int) -> Cell:
-    """Compares a peer with Oarlock through the peer's protocol. The clients use all three members, if there are enough."""
-    side = FilledSide(peer, (*work.split(), "--clients", clients, "--connections", min(clients, 6)), parent=name)
-    return Cell(f"large-{name}/{clients}", LARGE, title, clients, {peer: side, "oarlock": side}, quick=False)
-
-
-def streams(name, title, kind, clients, in_flight):
-    words = (kind, "--mode", "stream", "--clients", clients, "--in-flight", in_flight)
-    total = clients * in_flight
-    return Cell(f"{name}/{total}", NATIVE, title, total, {"oarlock": Side("native", words)}, total == 1024)
-
-
-def watching(name, title, count, more=()):
-    words = ("watchers", "--count", count, "--streams", 100, "--writes", 20, *more)
-    sides = {server: Side("etcd", words) for server in ("etcd", "oarlock")}
-    return Cell(f"{name}/{count}", ETCD, title, count, sides, count == 1000)
-
-
-def locking(contenders, locks, quick=True):
-    words = ("locks", "--contenders", contenders, "--locks", locks)
-    sides = {
-        "etcd": Side("etcd", words),
-        "oarlock": Side("native", words),
-        "zookeeper": Curator(contenders, locks),
-    }
-    title = "each for a lock of its own" if locks == contenders else "all for one lock"
-    return Cell(f"locks/{contenders}-for-{locks}", LOCKS, title, contenders, sides, quick)
-
-
-# Numbers of clients, and of operations that each client keeps in flight.
-STREAMS = ((16, 16), (16, 64), (16, 256), (64, 256))
-LOCAL = ("--consistency", "serializable")
-ALL = [
-    *(through_etcd("put", "put", ("put",), count) for count in (1, 64, 256)),
-    *(through_etcd("get", "get, linearizable", ("get",), count) for count in (1, 64, 256)),
-    *(through_etcd("get-local", "get, serializable", ("get", *LOCAL), count, count == 64) for count in (1, 64, 256)),
-    *(through_etcd("mixed", "9 gets for 1 put", ("mixed",), count, count == 64) for count in (64, 256)),
-    *(through_etcd("txn", "transaction of 4 puts", ("txn",), count, count == 64) for count in (64, 256)),
-    *(through_etcd("keep-alive", "keep-alive of a lease", ("keep-alive",), count, count == 64) for count in (1, 64)),
-    *(watching("watch", "watchers of one prefix, 20 writes/s", count) for count in (100, 1000)),
-    watching("watch-key", "watchers of one key, 20 writes/s", 1000, ("--one-key",)),
-    *(beside_zookeeper("set", "setData; put", ("put",), count) for count in (1, 64, 256)),
-    *(beside_zookeeper("create", "create; put of a new key", ("fill",), count, count == 64) for count in (1, 64, 256)),
-    *(beside_zookeeper("get-data", "getData; serializable get", ("get", *LOCAL), count) for count in (1, 64, 256)),
-    beside_zookeeper("sync-get", "sync and getData; linearizable get", ("get",), 64, False),
-    *(through_zookeeper("znode-set", "setData", ("put",), count) for count in (64, 256)),
-    *(through_zookeeper("znode-create", "create", ("fill",), count) for count in (64, 256)),
-    *(through_zookeeper("znode-get", "getData", ("get", *LOCAL), count) for count in (64, 256)),
-    large("put-4k", "put of 4 KiB", "etcd", "put --value-size 4096 --keys 1000", 64),
-    large("put-100k", "put of 100 kB", "etcd", "put --value-size 100000 --keys 100", 8),
-    large("put-500k", "put of 500 kB", "etcd", "put --value-size 500000 --keys 20", 4),
-    large("get-100k", "get of 100 kB", "etcd", "get --value-size 100000 --keys 100", 8),
-    large("page", "page of 500 values of 4 KiB", "etcd", "range --value-size 4096 --keys 2000 --range-keys 500", 8),
-    large("list", "list of 10,000 values of 4 KiB", "etcd", "range --value-size 4096 --range-keys 10000", 2),
-    large("set", "setData of 20 kB", "zookeeper", "put --value-size 20000 --keys 1000", 16),
-    large("children", "getChildren of 5,000", "zookeeper", "range --keys 5000 --range-keys 5000 --consistency serializable", 8),
-    *(streams("stream-put", "put", "put", *size) for size in STREAMS),
-    *(streams("stream-get", "get, linearizable", "get", *size) for size in STREAMS),
-    *(locking(count, locks, False) for count, locks in ((1, 1), (64, 64), (4, 1), (64, 1))),
-]
+GROUPS = (
+    CellGroup("etcd's API", "etcd", ETCD_CELLS),
+    CellGroup("etcd's API with TLS and users", "etcd", SECURE_CELLS, is_secure=True),
+    CellGroup("etcd's API on aged data, larger than the cache", "etcd", AGED_CELLS, is_aged=True),
+    CellGroup("ZooKeeper's API", "zookeeper", ZOOKEEPER_CELLS),
+)
+ALL = [each for group in GROUPS for each in group.cells]

@@ -5,18 +5,12 @@ import shutil
 import tempfile
 from pathlib import Path
 
-from . import cells
+from . import cells, ratios
 from .figures import CPU, LESS_IS_BETTER, P50, P99, PEAK, RATE, RESIDENT, SILENCE, UNITS, Figures
 from .markdown import NAMES, header, number, spread, table
+from .matrix import OTHER_BUILD, OTHER_RUNTIME
 
-P999, CLIENT = "latency_us.p999", "client_cpu_us_per_operation"
-# Charts of the page: name, title, and the cells that become lines.
-CURVES = {
-    "etcd-put": ("Puts through etcd's API", "put/", ("etcd", "oarlock")),
-    "etcd-get": ("Linearizable gets through etcd's API", "get/", ("etcd", "oarlock")),
-    "zookeeper-set": ("setData on ZooKeeper, puts on Oarlock", "set/", ("zookeeper", "oarlock")),
-    "zookeeper-get": ("getData on ZooKeeper, serializable gets on Oarlock", "get-data/", ("zookeeper", "oarlock")),
-}
+CLIENT = "client_cpu_us_per_operation"
 
 
 def emptied(directory):
@@ -41,7 +35,7 @@ def text(figures, about, drawn):
     settings = about["settings"]
     how = (
         f"Each cell was measured in {settings['rounds']} rounds of {settings['seconds']} s after a warm-up of"
-        f" {settings['warm_up']} s, the servers in turn (A B A B), by the same program, `oarlock bench`. A figure is"
+        f" {settings['warm_up']} s, the servers in turn (A B B A), by the same program, `oarlock bench`. A figure is"
         " the median of its rounds, with the least and the greatest behind it. Three nodes on loopback, values of 256"
         " bytes, 10,000 keys where nothing else is said. Ratios count, absolute figures do not."
     )
@@ -58,53 +52,28 @@ def text(figures, about, drawn):
 
 
 def matrix_parts(figures):
-    for group in dict.fromkeys(cell.group for cell in cells.ALL):
-        rows = [row for cell in cells.ALL if cell.group == group for row in cell_rows(figures, cell)]
-        if not rows:
-            continue
-        many = "in flight" if group == cells.NATIVE else "clients"
-        times = ["p50 µs", "p99 µs", "p99.9 µs", "server CPU µs", "client CPU µs"]
-        head = ["operation", many, "server", "/s", *times, "errors", "times the peer's"]
-        parts = [f"## {group}", table(head, rows, right=(1, 3, 4, 5, 6, 7, 8, 9, 10))]
-        if group == cells.LOCKS:
-            parts.append(handover_table(figures))
-        yield "\n\n".join(parts)
+    found = {server: ratios.of_server(figures, server) for server in ("oarlock", OTHER_RUNTIME, OTHER_BUILD)}
+    yield "\n".join(f"* **{NAMES[server]}**: {ratios.summary(each)}." for server, each in found.items() if each)
+
+    times = ["p50 µs", "p99 µs", "server CPU µs", "client CPU µs"]
+    head = ["work", "server", "/s", *times, "errors", "times the peer's"]
+    for group in cells.GROUPS:
+        if rows := [row for cell in group.cells for row in cell_rows(figures, cell, group.peer)]:
+            yield f"## {group.title}\n\n{table(head, rows, right=range(2, len(head)))}"
 
 
-def cell_rows(figures, cell):
-    """Returns a row for each server that was measured; Oarlock's row has its ratio to each of the others."""
-    own = figures.get(cell.name, "oarlock", RATE)
-    for server in cell.sides:
-        rate = figures.get(cell.name, server, RATE)
-        if rate is None:
-            if failures := figures.failures(cell.name, server):
-                yield [cell.title, cell.clients, NAMES[server], f"failed: {failures[-1]}", *["–"] * 7]
-            continue
-        found = [figures.get(cell.name, server, name) for name in (P50, P99, P999, CPU, CLIENT)]
-        columns = [number(figure.value) if figure else "–" for figure in found]
-        errors = number(figures.total(cell.name, server, "errors"))
-        times = times_the_peers(figures, cell, own) if server == "oarlock" else "–"
-        yield [cell.title, cell.clients, NAMES[server], spread(rate), *columns, errors, times]
-
-
-def times_the_peers(figures, cell, own):
-    rates = {peer: figures.get(cell.name, peer, RATE) for peer in cell.sides if peer != "oarlock"}
-    known = {peer: own.value / rate.value for peer, rate in rates.items() if rate and rate.value}
-    if len(known) == 1:
-        return number(*known.values())
-    return ", ".join(f"{number(ratio)} {NAMES[peer]}" for peer, ratio in known.items()) or "–"
-
-
-def handover_table(figures):
-    rows = []
-    for cell in cells.ALL:
-        for server in cell.sides if cell.group == cells.LOCKS else ():
-            names = ("handover_p50_us", "handover_p99_us")
-            found = [figures.get(cell.name, server, name) for name in names]
-            if all(figure and figure.value for figure in found):
-                rows.append([cell.clients, NAMES[server], *map(spread, found)])
-    head = ["contenders for one lock", "server", "hand-over p50 µs", "p99 µs"]
-    return table(head, rows, right=(0, 2, 3)) if rows else ""
+def cell_rows(figures, cell, peer):
+    """Returns a row for each server that was measured, and one for each failed round."""
+    peer_rate = figures.get(cell.name, peer, RATE)
+    for server in figures.servers(cell.name):
+        for failure in figures.failures(cell.name, server):
+            yield [cell.title, NAMES[server], f"failed: {failure}", *["–"] * 6]
+        if rate := figures.get(cell.name, server, RATE):
+            found = [figures.get(cell.name, server, name) for name in (P50, P99, CPU, CLIENT)]
+            columns = [number(figure.value) if figure else "–" for figure in found]
+            errors = number(figures.total(cell.name, server, "errors"))
+            times = number(rate.value / peer_rate.value) if server != peer and peer_rate and peer_rate.value else "–"
+            yield [cell.title, NAMES[server], spread(rate), *columns, errors, times]
 
 
 def kills_part(figures):
@@ -148,21 +117,21 @@ def memory_part(figures, settings):
 
 def wins_part(figures):
     names = ((RATE, "throughput"), (P50, "p50"), (P99, "p99"), (CPU, "server CPU for each"))
-    rows = [row for cell in cells.ALL for row in wins(figures, cell.name, (cell.title, cell.clients), names)]
-    rows += wins(figures, "kill-leader", ("kill -9 of the leader", "–"), ((SILENCE, "time without writes"),))
-    rows += wins(figures, "same-load", ("the same load", 64), ((RESIDENT, "resident memory"), (PEAK, "peak memory")))
+    rows = [row for cell in cells.ALL for row in wins(figures, cell.name, (cell.name,), names)]
+    rows += wins(figures, "kill-leader", ("kill -9 of the leader",), ((SILENCE, "time without writes"),))
+    rows += wins(figures, "same-load", ("the same load",), ((RESIDENT, "resident memory"), (PEAK, "peak memory")))
     title = "## Where a peer wins"
     if not rows:
         return f"{title}\n\nIn no cell that was measured."
-    head = ["operation", "clients", "peer", "what", "peer", "Oarlock", "peer better by"]
+    head = ["cell", "peer", "what", "peer", "Oarlock", "peer better by"]
     words = "Every cell in which a peer's median is better than Oarlock's."
-    return "\n\n".join([title, words, table(head, rows, right=(1, 4, 5, 6))])
+    return "\n\n".join([title, words, table(head, rows, right=(3, 4, 5))])
 
 
 def wins(figures, cell, words, names):
     """Returns a row for each figure of a cell in which a peer is better."""
     for peer in figures.servers(cell):
-        for name, word in names if peer != "oarlock" else ():
+        for name, word in names if peer in ("etcd", "zookeeper") else ():
             own, other = figures.get(cell, "oarlock", name), figures.get(cell, peer, name)
             if not own or not other or not own.value or not other.value:
                 continue
@@ -177,22 +146,15 @@ def draw(figures, directory, bench):
     """Draws the charts, and returns their titles by name."""
     drawn = {}
     emptied(directory)
-    for name, (title, prefix, servers) in CURVES.items():
-        lines = {server: curve(figures, prefix, server) for server in servers}
-        if plot(bench, lines, "throughput-over-latency", directory / f"{name}.svg"):
-            drawn[name] = title
+    if found := ratios.of_server(figures, "oarlock"):
+        (directory / "matrix.svg").write_text(ratios.chart(found))
+        drawn["matrix"] = "All cells"
     servers = figures.servers("kill-leader")
     middle = {server: figures.median_report("kill-leader", server, SILENCE) for server in servers}
     killed = {server: [report] for server, report in middle.items() if report}
     if plot(bench, killed, "throughput-over-time", directory / "kill-leader.svg"):
         drawn["kill-leader"] = "Puts each second while the leader is killed"
     return drawn
-
-
-def curve(figures, prefix, server):
-    """Returns the median reports, one for each number of clients."""
-    found = [figures.median_report(cell.name, server) for cell in cells.ALL if cell.name.startswith(prefix)]
-    return [report for report in found if report]
 
 
 def plot(bench, lines, picture, path, over=()):

@@ -42,14 +42,6 @@ class Figures:
         values = [value for value in values if value is not None]
         return Figure.of(values) if values else None
 
-    def part(self, cell, whole, server, name):
-        """Returns the ratio of a figure to that of another cell, round by round, because other load on the
-        machine affects both."""
-        pairs = zip(*(self.reports.get((each, server), []) for each in (cell, whole)))
-        found = [(lookup(one, name), lookup(other, name)) for one, other in pairs]
-        values = [one / other for one, other in found if one is not None and other]
-        return Figure.of(values) if values else None
-
     def best(self, cells, server, name):
         """Returns the greatest figure of some cells, with the name of its cell."""
         found = [(self.get(cell, server, name), cell) for cell in cells]

@@ -35,14 +35,6 @@ def write_page(page, text):
     return page
 
 
-def in_rounds(settings, more=""):
-    """Describes the rounds, and the range that is given with a figure."""
-    return (
-        f"Each way was measured in {settings['rounds']} rounds of {settings['seconds']} s after a second of warm-up, in"
-        f" turn. {more}A figure is the median of its rounds, with the least and the greatest behind it."
-    )
-
-
 def header(about, how):
     """Returns the head of a page: date, machine, versions and settings."""
     versions = ", ".join(f"{NAMES[server]} {version}" for server, version in about["versions"].items())
@@ -60,4 +52,5 @@ def header(about, how):
     )
 
 
-NAMES = {"etcd": "etcd", "oarlock": "Oarlock", "zookeeper": "ZooKeeper"}
+NAMES = {"etcd": "etcd", "oarlock": "Oarlock", "zookeeper": "ZooKeeper", "bare": "bare processes",
+         "other-runtime": "Oarlock, other runtime", "other-build": "Oarlock, other build"}

@@ -54,14 +54,18 @@ class Bench:
         """Measures ZooKeeper's locks with Curator, because `oarlock bench` cannot."""
         if not shutil.which("javac"):
             return {"failed": "there is no javac: install a JDK, e.g. openjdk-17-jdk-headless"}
+        if "ZOOKEEPER_JARS" not in os.environ:
+            return {"failed": "Curator is installed with ZooKeeper: add zookeeper to --servers"}
         jars = Path(os.environ["ZOOKEEPER_JARS"])
         classes = jars.parent / "classes"
         source = ROOT / "bench/curator/src/main/java/bench/Locks.java"
         compiler = ["javac", "-cp", f"{jars}/*", "-d", classes, source]
-        compiled = subprocess.run(compiler, stderr=subprocess.PIPE, text=True)
-        if compiled.returncode != 0:
-            return {"failed": f"javac: {compiled.stderr.strip()}"}
-        servers = cluster.endpoints().replace("http://", "")
+        program = classes / "bench/Locks.class"
+        if not program.exists() or program.stat().st_mtime < source.stat().st_mtime:
+            compiled = subprocess.run(compiler, stderr=subprocess.PIPE, text=True)
+            if compiled.returncode != 0:
+                return {"failed": f"javac: {compiled.stderr.strip()}"}
+        servers = cluster.endpoints("zookeeper").replace("http://", "")
         command = ["java", "-cp", f"{jars}/*:{classes}", "bench.Locks", servers, *map(str, arguments), cluster.pids()]
         with Running(command) as running:
             return finish(running)
@@ -182,8 +186,8 @@ def _processor():
 def _version(server, binaries):
     if server == "oarlock":
         version = _words(binaries / "oarlockd", "--version").removeprefix("oarlockd ")
-        # The profile `release` is for tests and trials; released programs are built with a faster one.
-        return f"{version} (built for tests)" if binaries.name == "release" else version
+        # The profile `release` is also that of tests; released programs are built with a faster one.
+        return f"{version} (the build of `make packages`)" if binaries.name == "release" else version
     if server == "etcd":
         return _words(os.environ["ETCD"], "--version").splitlines()[0].removeprefix("etcd Version: ")
     jar = next(Path(os.environ["ZOOKEEPER_JARS"]).glob("zookeeper-3.*.jar"))

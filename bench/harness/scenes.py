@@ -2,6 +2,7 @@
 
 import json
 import signal
+import ssl
 import sys
 import time
 import urllib.request
@@ -234,7 +235,8 @@ def wait_for_sessions(cluster, count):
 def ask(cluster, path, request, url=None):
     """Sends a request to etcd's API over HTTP, by default to the first node."""
     url = url or cluster.endpoints().split(",")[0]
-    with urllib.request.urlopen(url + path, json.dumps(request).encode(), timeout=60) as answer:
+    tls = ssl.create_default_context(cafile=f"{cluster.certificates}/ca.crt") if cluster.certificates else None
+    with urllib.request.urlopen(url + path, json.dumps(request).encode(), timeout=60, context=tls) as answer:
         return json.load(answer)
 
 

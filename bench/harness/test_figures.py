@@ -1,11 +1,11 @@
 """Tests of figures and the page: python3 -m unittest discover -s bench"""
 
-import argparse
 import tempfile
 import unittest
 from pathlib import Path
+from xml.etree import ElementTree
 
-from harness import cells, compare_report, markdown
+from harness import cells, compare_report, markdown, ratios
 from harness.figures import Figure, Figures, lookup
 from harness.runs import Record
 from harness.servers import Trouble
@@ -40,10 +40,28 @@ class OfRounds(unittest.TestCase):
 
 class OfTheCells(unittest.TestCase):
     def test_no_cell_creates_the_keys_of_another(self) -> None:
-        args = argparse.Namespace(seconds=1)
-        sides = [(server, side) for cell in cells.ALL for server, side in cell.sides.items() if isinstance(side, cells.Side)]
-        targets = [(server, side.api, side.times(args, 0)[-1]) for server, side in sides if side.arguments[0] == "fill"]
-        self.assertEqual(sorted(targets), sorted(set(targets)))
+        creating = [cell for cell in cells.ALL if cell.kind in ("fill", "watchers")]
+        prefixes = [cell.arguments(1, 0, number)[-1] for cell in creating for number in range(3)]
+        self.assertEqual(len(set(prefixes)), 3 * len(creating))
+
+    def test_cells_have_names_of_their_own(self):
+        self.assertEqual(len({cell.name for cell in cells.ALL}), len(cells.ALL))
+
+
+class OfTheRatios(unittest.TestCase):
+    RUNS = [run("put/64", "etcd", 100), run("put/64", "oarlock", 800, p99=250), run("get/64", "oarlock", 5),
+            run("znode-get/64", "zookeeper", 24680), run("znode-get/64", "oarlock", 12340)]
+
+    def test_the_mean_is_geometric_and_has_only_cells_with_a_peer(self):
+        self.assertEqual(ratios.summary(ratios.of_server(Figures(self.RUNS), "oarlock")),
+                         "2.00 times the peer's rate (geometric mean of 2 cells); 0.50 in the worst cell, `znode-get/64`")
+
+    def test_the_chart_has_each_cell_on_a_logarithmic_scale(self):
+        chart = ElementTree.fromstring(ratios.chart(ratios.of_server(Figures(self.RUNS), "oarlock")))
+        _background, faster, slower = chart.findall("{*}rect")
+        self.assertEqual(int(faster.get("width")), 3 * int(slower.get("width")))
+        self.assertEqual(int(slower.get("x")) + int(slower.get("width")), int(faster.get("x")))
+        self.assertLessEqual({"8.00", "0.25", "12,300", "getData, 64 clients"}, set(chart.itertext()))
 
 
 class OfThePage(unittest.TestCase):
@@ -56,14 +74,14 @@ class OfThePage(unittest.TestCase):
         runs = [run("put/64", "etcd", 100, p99=900), run("put/64", "oarlock", 600, p99=1800)]
         page = compare_report.text(Figures(runs), self.ABOUT, {"etcd-put": "Puts"})
         self.assertIn("Left out, as it could not be found, installed or started: ZooKeeper.", page)
-        self.assertIn("| put | 64 | etcd | p99 | 900 µs | 1,800 µs | 2 times |", page)
-        self.assertNotIn("| put | 64 | etcd | throughput |", page)
+        self.assertIn("| put/64 | etcd | p99 | 900 µs | 1,800 µs | 2 times |", page)
+        self.assertNotIn("| put/64 | etcd | throughput |", page)
         self.assertIn("![Puts](compare/etcd-put.svg)", page)
 
     def test_one_that_was_measured_alone_is_compared_with_nobody(self):
         about = {**self.ABOUT, "settings": {**self.ABOUT["settings"], "asked": ["oarlock"]}}
         page = compare_report.text(Figures([run("put/64", "oarlock", 600)]), about, {})
-        self.assertIn("| put | 64 | Oarlock | 600 |", page)
+        self.assertIn("| put, 64 clients | Oarlock | 600 |", page)
         for words in ("Left out", "Where a peer wins"):
             self.assertNotIn(words, page)
 

@@ -1,4 +1,4 @@
-"""Tests of the pages of bench/scale, bench/tail, bench/tls and bench/clients."""
+"""Tests of the pages of bench/scale, bench/tail and bench/clients."""
 
 import os
 import sys
@@ -17,7 +17,6 @@ from harness import (
     scale_report,
     scenes,
     tail_report,
-    tls_report,
 )
 from harness.figures import Figures
 
@@ -31,21 +30,6 @@ def run(cell, server, cpu=10.0, p999=2000, memory=100):
     report = {"per_second": 50.0, "latency_us": latency, "server_cpu_us_per_operation": cpu, "errors": 1, "unsent": 2,
               "server_resident_mib": memory, "longest_silence_ms": 12, "notes": []}
     return {"cell": cell, "server": server, "round": 0, "report": report}
-
-
-class OfTls(unittest.TestCase):
-    def test_a_row_says_how_much_is_left(self):
-        runs = [run("puts, 64 clients/clear", "oarlock"), run("puts, 64 clients/tls", "oarlock")]
-        runs[1]["report"]["per_second"] = 45.0
-        about = ABOUT | {"settings": {"rounds": 1, "seconds": 3}}
-        page = tls_report.text(Figures(runs), about)
-        self.assertIn("| puts, 64 clients | Oarlock | 50 | 45 | 90 | 1.5 | 1.5 |", page)
-        # The machine is half as fast in the second round.
-        runs += [run("puts, 64 clients/clear", "oarlock"), run("puts, 64 clients/tls", "oarlock")]
-        runs[2]["report"]["per_second"], runs[3]["report"]["per_second"] = 25.0, 20.0
-        page = tls_report.text(Figures(runs), about)
-        self.assertIn("| 85 (80..90) |", page)
-        self.assertNotIn("1 client", page.replace("64 clients", ""))
 
 
 class OfClients(unittest.TestCase):
