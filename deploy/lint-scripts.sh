@@ -23,5 +23,6 @@ files py '^#!.*python' | xargs -d '\n' ruff check --no-cache --line-length 130 |
 # The Python client is published, so its pyproject.toml has stricter rules, and it is formatted.
 ruff check --no-cache client/python || failed=1
 ruff format --no-cache --check --exclude '*.md' client/python || failed=1
-files py '^#!.*python' | xargs -d '\n' mypy --strict --cache-dir=/dev/null --scripts-are-modules || failed=1
+# The files that are left out stay so when others import them.
+files py '^#!.*python' | xargs -d '\n' mypy --strict --follow-imports=silent --cache-dir=/dev/null --scripts-are-modules || failed=1
 exit $failed

@@ -106,7 +106,7 @@ class Cluster:
         self.nodes = nodes
         self.flags = [*FLAGS[kind], *flags]
         # Numbers of the nodes whose addresses clients get.
-        self.asked = range(1, nodes + 1)
+        self.asked = list(range(1, nodes + 1))
 
     def start(self):
         control("start", self.directory, self.kind, self.directory, *self.flags, nodes=self.nodes,
