@@ -1,6 +1,6 @@
 """The matrix of bench/compare. In each cell, Oarlock and one peer get the same requests from the same program."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 # Keys of 4 KiB in the aged clusters. Their values alone are three times as large as Oarlock's default cache.
 AGED_KEYS = 50_000
@@ -18,6 +18,8 @@ class Cell:
     work: str
     # Whether the work needs keys of its own to be created first.
     needs_keys: bool = False
+    # Seconds that are added to the warm-up and to the measured time. A request counts only if it begins in the latter.
+    extra_seconds: float = 0
 
     @property
     def kind(self) -> str:
@@ -32,7 +34,7 @@ class Cell:
             # The writes come in a burst, and the time counts until the last event has arrived.
             rest = f"--seconds {seconds / 15:.3f} {new_prefix}"
         else:
-            rest = f"--seconds {seconds} --warm-up {warm_up}"
+            rest = f"--seconds {seconds + self.extra_seconds} --warm-up {warm_up + self.extra_seconds}"
         return f"{self.work} {rest}".split()
 
 
@@ -70,7 +72,7 @@ ETCD_CELLS = (
     cell("get", "get", 64, "get"),
     cell("get-100k", "get of 100 kB", 8, "get --value-size 100000 --keys 100"),
     cell("page", "page of 500 × 4 KiB", 8, PAGE),
-    cell("list", "list of 10,000 × 4 KiB", 2, "range --value-size 4096 --range-keys 10000"),
+    replace(cell("list", "list of 10,000 × 4 KiB", 2, "range --value-size 4096 --range-keys 10000"), extra_seconds=2),
     cell("txn", "transaction of 4 puts", 64, "txn"),
     cell("keep-alive", "keep-alive of a lease", 64, "keep-alive"),
     Cell("locks/64", "64 locks, 64 clients", "locks --contenders 64 --locks 64"),
@@ -86,7 +88,7 @@ SECURE_CELLS = (
 AGED_CELLS = (
     cell("aged-put", "put of 4 KiB", 64, f"put {AGED_DATA}"),
     cell("aged-get", "get of 4 KiB", 64, f"get {AGED_DATA}"),
-    cell("aged-page", "page of 500 × 4 KiB", 8, f"range --range-keys 500 {AGED_DATA}"),
+    replace(cell("aged-page", "page of 500 × 4 KiB", 8, f"range --range-keys 500 {AGED_DATA}"), extra_seconds=1),
 )
 ZOOKEEPER_CELLS = (
     cell("znode-set", "setData", 1, "put"),
