@@ -18,12 +18,7 @@ fn number(cell: &str) -> f64 {
 fn the_readme_has_the_figures_of_the_comparison() {
     let read = |name: &str| read_to_string(root().join(name)).expect("the file is in the tree");
     let page = read("docs/performance.md");
-    let ratios = |work: &str| {
-        let ratio = |library| number(row(&page, &format!("{work} | `{library}`"))[4]);
-        let [rust, go] = ["etcd-client", "clientv3"].map(ratio);
-        let [least, most] = [rust.min(go), rust.max(go)].map(|ratio| format!("{ratio:.1}"));
-        if least == most { least } else { format!("{least} to {most}") }
-    };
+    let ratio = |name: &str| number(row(&page, name)[1]);
     let faults = ["freeze", "partition", "power-cut"];
     let longest_ms = faults.map(|fault| number(row(&page, fault)[3])).into_iter().fold(0.0, f64::max);
     let with_library = longest_ms / 1000.0;
@@ -32,8 +27,8 @@ fn the_readme_has_the_figures_of_the_comparison() {
 
     let text = read("README.md").split_whitespace().collect::<Vec<_>>().join(" ");
     for figure in [
-        format!("{} times as many writes per second as etcd", ratios("put")),
-        format!("{} times as many linearizable reads", ratios("get, linearizable")),
+        format!("{:.1} times the rate of etcd or ZooKeeper", ratio("geometric mean")),
+        format!("{:.1} times in the worst", ratio("worst cell")),
         format!("[about {with_library:.1} s](docs/performance.md"),
         format!("[about {through_etcd:.1} s](docs/performance.md"),
     ] {
