@@ -7,7 +7,7 @@ from .client_libraries import GO, RUST
 from .figures import Figures
 from .markdown import NAMES, header, number, spread, table, write_page
 
-SERVER_NAMES = {**NAMES, EMPTY: "empty server", BARE: "bare processes"}
+SERVER_NAMES = {**NAMES, EMPTY: "empty server"}
 RATES = (1000,)
 OPERATIONS = {"put": "put", "get": "get, linearizable"}
 CLIENTS = (1, 64, 256)
