@@ -2,13 +2,13 @@
 # The Debian packages on one machine: the first lock, wrong settings, upgrade, removal and purge.
 
 first_lock() {
-  local install='apt install ./oarlock_*.deb' start='oarlock dev' lock='oarlock lock deploy -- echo "I hold the lock"'
+  local install='apt install ./dist/oarlock_*.deb' start='oarlock dev' lock='oarlock lock deploy -- echo "I hold the lock"'
   local command began
   for command in "$install" "$start" "$lock"; do
     grep -qF "$command" "$checkout/README.md" || fail "the README does not say: $command"
   done
   add_machine bare 9 bare
-  cp "$dist"/*.deb bare/root/root/
+  install -D --mode=644 --target-directory=bare/root/root/dist "$dist"/*.deb
   began=$SECONDS
   # A reader waits until `oarlock dev` has printed its addresses.
   succeeds nspawn bare --pipe --chdir=/root timeout 120 bash -ec \
@@ -18,7 +18,7 @@ first_lock() {
   ok "on a bare Debian, from the package to the first held lock in $((SECONDS - began)) s"
 
   succeeds nspawn bare --pipe --chdir=/root bash -ec \
-    'apt install ./oarlock-server_*.deb; cp /usr/share/oarlock/oarlockd.toml /etc/oarlock/; oarlock-setup'
+    'apt install ./dist/oarlock-server_*.deb; cp /usr/share/oarlock/oarlockd.toml /etc/oarlock/; oarlock-setup'
   says 'systemd does not run here'
   ok "the server can be installed and set up without systemd"
 }
