@@ -114,7 +114,7 @@ class Stage:
 
     def command(self, *words):
         endpoints = ",".join(member.url for member in self.founders)
-        return [self.options.programs / "oarlock", *words, "--config-file=/dev/null", "-e", endpoints, *self.login]
+        return [self.options.programs / "oarlock", "--config-file=/dev/null", "-e", endpoints, *self.login, *words]
 
     def oarlock(self, *words, codes=(0,), environment=None):
         """Runs the command line, and returns its output. Raises OSError for an unexpected exit code."""
