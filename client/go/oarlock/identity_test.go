@@ -27,9 +27,10 @@ func startWithLineage(t *testing.T) (cluster *oarlocktest.Cluster, lineage strin
 	conn := must(grpc.NewClient(strings.TrimPrefix(cluster.Endpoint, "http://"), grpc.WithTransportCredentials(insecure.NewCredentials())))
 	defer conn.Close()
 	oarlocktest.WaitFor(t, "a lineage", func() bool {
-		identity, _ := pb.NewClusterClient(conn).Identify(t.Context(), new(pb.IdentifyRequest))
+		identity := new(pb.IdentifyResponse)
+		err := conn.Invoke(t.Context(), pb.Cluster_Identify_FullMethodName, new(pb.IdentifyRequest), identity)
 		lineage = identity.GetLineage()
-		return lineage != ""
+		return err == nil && lineage != ""
 	})
 	return cluster, lineage
 }
