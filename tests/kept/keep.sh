@@ -225,6 +225,8 @@ fill_pools
 add_users
 run_the_cluster
 kill_clients
+# Otherwise they could expire after the answers were noted.
+within 60 eval '! says zookeeper session ls' || fail "the sessions of write_znodes do not expire"
 stop_archiver
 mkdir -p "$DIR/new"
 questions | answers >"$DIR/new/contents.txt"
