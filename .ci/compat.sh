@@ -111,29 +111,6 @@ describe_crates() ( # folder
   mv "$work/build/doc" "$1"
 )
 
-# Prints the findings of a report that proto/README.md does not allow. Generated types grow with their schemas, and those of the
-# internal schemas are not for clients. The tool has no settings for JSON files.
-forbidden_findings() { # report
-  awk '
-    /^--- / { lint = $3; is_failure = $2 == "failure"; is_listing = 0 }
-    /^Failed in:/ { is_listing = is_failure }
-    !is_listing || !/^  / { next }
-    { findings++ }
-    /\/out\/oarlock\.internal\./ { next }
-    /\/out\/oarlock\.v1\.rs/ && lint ~ /^(constructible_struct_adds_field|enum_variant_added):$/ { next }
-    { print lint $0 }
-    END { if (!findings) print "the report of cargo-semver-checks has an unknown format" }' "$1"
-}
-
-compare_crate() { # old JSON, new JSON
-  local code=0 code_of_findings=100
-  # Without the release type, a step from 0.4 to 0.5 would count as a major release, which may break everything.
-  "$semver/bin/cargo-semver-checks" semver-checks --release-type minor --color never \
-    --baseline-rustdoc "$1" --current-rustdoc "$2" >"$scratch/report" || code=$?
-  [ $code -eq $code_of_findings ] || return $code
-  ! forbidden_findings "$scratch/report" | grep .
-}
-
 check_rust() {
   local old new=$scratch/crates crates crate lock failed=0
   mkdir -p "$work"
@@ -151,7 +128,9 @@ check_rust() {
   mapfile -t crates < <(grep -v ' ' "$old/crates.txt")
   for crate in "${crates[@]//-/_}"; do
     echo "$crate:"
-    compare_crate "$old/$crate.json" "$new/$crate.json" || failed=1
+    # Without the release type, a step from 0.4 to 0.5 would count as a major release, which may break everything.
+    "$semver/bin/cargo-semver-checks" semver-checks --release-type minor \
+      --baseline-rustdoc "$old/$crate.json" --current-rustdoc "$new/$crate.json" || failed=1
   done
   return $failed
 }
