@@ -106,6 +106,15 @@ impl Oarlock {
         lines.remove(0)
     }
 
+    /// Runs `quota set`, and waits until the usage is counted. Before that, a quota refuses nothing.
+    pub fn enforce_quota(&self, arguments: &[&str]) {
+        self.succeed(&[&["quota", "set"], arguments].concat());
+        let mut polling = Polling::new(RETRY_TIMEOUT);
+        while self.json_lines(&["quota", "ls"]).iter().any(|quota| quota["state"] == "counting") {
+            std::thread::sleep(polling.next_pause(|| format!("{arguments:?} is still counting")));
+        }
+    }
+
     /// Runs a command that must fail with this exit code and a message, and returns the message.
     pub fn fails(&self, code: i32, arguments: &[&str]) -> String {
         let output = self.run(arguments);

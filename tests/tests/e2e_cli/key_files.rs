@@ -255,7 +255,7 @@ async fn keys_of_sessions_and_own_records_are_left_alone() {
 async fn an_import_that_stops_lists_what_it_has_changed() {
     let (cluster, oarlock, _client) = start().await;
     oarlock.text(&["put", "/app/old", "1"]);
-    oarlock.text(&["quota", "set", "prefix", "/app/", "--keys", "280"]);
+    oarlock.enforce_quota(&["prefix", "/app/", "--keys", "280"]);
     let stopped = import(&cluster, file_of(numbered_keys()), &["--prune"]);
     assert!(stopped.code == REFUSED && stopped.err.contains("stopped after 256 of 301 keys"), "{stopped:?}");
     let listed = stopped.out.lines().filter_map(|line| line.strip_prefix("create  "));

@@ -101,7 +101,7 @@ async fn a_time_to_live_is_called_so_and_checked_before_the_list() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quota_does_not_stop_a_restore_whose_result_fits_it() {
     let (_cluster, oarlock, client) = start(&[]).await;
-    oarlock.text(&["quota", "set", "prefix", "/q/", "--keys", "400"]);
+    oarlock.enforce_quota(&["prefix", "/q/", "--keys", "400"]);
     put_many(&client, "/q/a", "v").await;
     let before = contents(&client, "/q/").await;
     let (_, revision) = mark(&oarlock);
@@ -130,10 +130,7 @@ async fn a_restore_whose_result_exceeds_a_quota_changes_nothing() {
         ("/q/", "--keys", "599", "599 keys, and the restore needs 600"),
         ("/q/b", "--bytes", "100", "100 bytes, and the restore needs"),
     ] {
-        oarlock.text(&["quota", "set", "prefix", name, flag, limit]);
-        while client.quotas().await.expect("it serves").iter().any(|quota| quota.counting) {
-            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-        }
+        oarlock.enforce_quota(&["prefix", name, flag, limit]);
         let rehearsed = oarlock.run(&["restore", "/q/", "--revision", &revision, "--dry-run"]);
         let refused = oarlock.run(&["restore", "/q/", "--revision", &revision, "--yes"]);
         assert!(contents(&client, "/q/").await == present, "{}", refused.err);
@@ -147,7 +144,7 @@ async fn a_restore_whose_result_exceeds_a_quota_changes_nothing() {
 async fn a_quota_of_bytes_does_not_stop_a_restore_whose_result_fits_it() {
     let (_cluster, oarlock, client) = start(&[]).await;
     let large = "v".repeat(100);
-    oarlock.text(&["quota", "set", "prefix", "/q/", "--bytes", "40KiB"]);
+    oarlock.enforce_quota(&["prefix", "/q/", "--bytes", "40KiB"]);
     put_many(&client, "/q/z", "").await;
     put_many(&client, "/q/a", &large).await;
     let before = contents(&client, "/q/").await;

@@ -101,7 +101,8 @@ async fn the_printed_quotas_admit_the_writes_that_zookeeper_admits() {
     let commands = report["quota_commands"].as_array().expect("it is a list");
     assert_eq!(commands.len(), 1, "the limits of /full are exceeded: {report}");
     let command = commands[0].as_str().expect("it is a text");
-    Oarlock::new(&cluster.endpoints()).text(&Vec::from_iter(command.split(' ').skip(1)));
+    let arguments = command.strip_prefix("oarlock quota set ").expect(command);
+    Oarlock::new(&cluster.endpoints()).enforce_quota(&Vec::from_iter(arguments.split(' ')));
     for number in 20..30 {
         create(format!("/q2/consumer-offset-{number}"), "12345")
             .await
