@@ -112,15 +112,22 @@ fn a_server_keeps_what_it_acknowledged() {
                 for number in 0.. {
                     let key = format!("k{round}-{number}");
                     let put = oarlock.run(&["put", &key, "v", "--timeout", "2s"]);
-                    if put.code != 0 || asked.send(key).is_err() {
+                    if asked.send((put.code == 0).then_some(key)).is_err() {
                         return;
                     }
                 }
             });
-            let until = Instant::now() + Duration::from_millis(1500);
-            while let Ok(key) = done.recv_timeout(until.saturating_duration_since(Instant::now())) {
-                acknowledged.push(key);
+
+            // On a busy machine, the round lasts until it has something to lose.
+            let begun = Instant::now();
+            let count_min = acknowledged.len() + 3;
+            while begun.elapsed() < Duration::from_millis(1500) || acknowledged.len() < count_min {
+                assert!(begun.elapsed() < TIMEOUT, "the member takes no writes in round {round}");
+                if let Ok(Some(key)) = done.recv_timeout(Duration::from_millis(10)) {
+                    acknowledged.push(key);
+                }
             }
+
             let survival = [
                 Survival::Nothing,
                 Survival::Prefix { piece: 512 },
@@ -128,10 +135,10 @@ fn a_server_keeps_what_it_acknowledged() {
                 Survival::Pieces { piece: 4096, probability: 0.5 },
             ][round % 4];
             server.restart(|| println!("{:?}", disk.cut_power(survival, &mut chance).unwrap()));
+            acknowledged.extend(done.try_iter().flatten());
             drop(done);
             writer.join().unwrap();
         }
-        assert!(acknowledged.len() > 20, "only {} were acknowledged", acknowledged.len());
         for key in &acknowledged {
             assert_eq!(server.oarlock().run(&["get", key]).code, 0, "{key} was acknowledged and is lost");
         }
