@@ -108,6 +108,7 @@ class Run:
 
     def cases(self) -> None:
         for kind in self.kinds:
+            self.report(f"# cases on {kind}")
             with Ensemble(kind, self.options.programs, size=3, settings=Settings(memory_limit_bytes=1 << 30)) as ensemble:
                 members = ["-members", ensemble.connect_string, "-pids", process_ids(ensemble)]
                 self.tool("cases", ensemble, "-kind", kind, *members, "-super", SUPER_LOGIN, "-only", self.options.only)

@@ -26,7 +26,7 @@ var frameCases = []testCase{
 	{name: "frame/stalled", run: stalledFrame},
 	{name: "frame/byte-by-byte", run: byteByByte},
 	{name: "frame/extra-bytes-are-ignored", run: extraBytesAreIgnored},
-	{name: "frame/malformed-bodies", run: malformedBodies},
+	{name: "frame/malformed-bodies", run: malformedBodies, onlyOarlock: true},
 	{name: "frame/unknown-opcodes", run: unknownOpcodes},
 	{name: "frame/flipped-bytes", run: flippedBytes, onlyOarlock: true},
 }
@@ -106,7 +106,7 @@ func extraBytesAreIgnored(t *T) {
 	t.equal("error", reply.Err, int32(0))
 }
 
-// A server may answer a malformed body with -5, as ZooKeeper does, or close the connection.
+// A server may answer a malformed body with -5, or close the connection. An ensemble of ZooKeeper may hang or exit instead.
 func malformedBodies(t *T) {
 	conn := t.open(0, longTimeout)
 	path := t.root + "/a"

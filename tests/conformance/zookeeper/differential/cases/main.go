@@ -44,18 +44,14 @@ func (e *ensemble) exchange(command string) (string, error) {
 // run runs a case in a znode of its own, prints the result, and reports whether it passed.
 func (e *ensemble) run(c testCase) (passed bool) {
 	t := &T{ensemble: e, root: "/" + strings.ReplaceAll(c.name, "/", "-")}
-	prefix := "zookeeper/"
-	if e.isOarlock {
-		prefix = "oarlock/"
-	}
 	defer func() {
 		t.closeConnections()
 		switch cause := recover().(type) {
 		case nil:
-			fmt.Printf("ok %s%s\n", prefix, c.name)
+			fmt.Printf("ok %s\n", c.name)
 			passed = true
 		case failure:
-			fmt.Printf("FAIL %s%s: %s\n", prefix, c.name, cause)
+			fmt.Printf("FAIL %s: %s\n", c.name, cause)
 		default:
 			panic(cause)
 		}
