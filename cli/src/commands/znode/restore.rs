@@ -73,11 +73,12 @@ pub(super) async fn run(common: &CommonArgs, args: &ZnodeRestoreArgs) -> Result<
             ask("Change these znodes?".to_owned(), &stop).await?;
         }
         if let Err(error) = writer.write(&steps, &stop).await {
-            eprintln!(
-                "stopped after {} of {} znodes. To restore the rest, {repeat}\n{undo}",
-                writer.restored,
-                steps.len()
-            );
+            // An invalid request has no effect, and would be refused again.
+            let is_invalid = matches!(error, CommandError::Client(oarlock_client::Error::Invalid { .. }));
+            if writer.restored > 0 || !is_invalid {
+                let restored = format!("{} of {} znodes", writer.restored, steps.len());
+                eprintln!("stopped after {restored}. To restore the rest, {repeat}\n{undo}");
+            }
             return Err(error);
         }
     }

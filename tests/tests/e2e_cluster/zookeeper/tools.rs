@@ -139,3 +139,18 @@ async fn each_command_for_keys_says_that_its_path_is_a_znode() {
         assert!(!said("/key").contains("is a znode"), "{verb}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_that_the_release_level_forbids_advises_neither_a_repeat_nor_an_undo() {
+    let (source, oarlock, client) = one_member().await;
+    client.create("/app", b"data", &PERSISTENT).await.unwrap();
+    let file = source.directory().join("export").display().to_string();
+    std::fs::write(&file, oarlock.text(&["znode", "export", "/app"])).unwrap();
+
+    let held = oarlock_tests::start_held_at_level(4, Cluster::prepare(3, &[])).await;
+    let restore =
+        ["znode", "restore", "/app", "--file", &file, "--other-cluster", "--skip-numbers=0", "--yes"];
+    let message = Oarlock::new(&held.endpoints()).fails(USAGE, &restore);
+    assert!(message.contains("level"), "{message}");
+    assert!(!message.contains("repeat") && !message.contains("undo"), "{message}");
+}
