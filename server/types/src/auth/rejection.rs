@@ -8,8 +8,8 @@ pub enum AuthRejection {
     /// Authentication is on, and the request has no token.
     #[error("authentication is on and the request carries no token; log in first")]
     NoToken,
-    /// The user was removed, or changed its password, after it logged in.
-    #[error("the user was removed or has another password by now; log in again")]
+    /// Since the login, the user was removed, its password was changed, or the key for tokens was rotated.
+    #[error("the user was removed, or its password or the key for tokens has changed; log in again")]
     Stale,
     /// The user lacks the permission.
     #[error("permission denied")]
