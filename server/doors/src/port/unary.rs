@@ -5,7 +5,7 @@
 //! works, so [`super::h2`] can keep thousands of them in a table. tonic's services, and through them JSON over HTTP,
 //! run the same halves with [`run`].
 
-use super::h2::ResponseBody;
+use super::h2::UnaryBody;
 use futures::future::BoxFuture;
 use oarlock_node::handle::Handle;
 use oarlock_node::request::{self, MemberRequest};
@@ -45,8 +45,8 @@ pub trait Unary: Sized + Send + 'static {
     ///
     /// # Errors
     /// Fails if the message is too long.
-    fn encode(response: Self::ResponseMessage) -> Result<ResponseBody, Status> {
-        ResponseBody::whole(&response)
+    fn encode(response: Self::ResponseMessage) -> Result<UnaryBody, Status> {
+        UnaryBody::whole(&response)
     }
 }
 

@@ -10,7 +10,7 @@ use super::txn::{self, TxnShape};
 use super::{EtcdKvService, check, consistency, delete, list_body, reads};
 use crate::etcd::door::{EtcdCaller, read_request};
 use crate::etcd::errors;
-use crate::port::h2::ResponseBody;
+use crate::port::h2::UnaryBody;
 use crate::port::unary::{CallResult, CallStep, Unary, UnaryRequest};
 use futures::FutureExt;
 use oarlock_node::request::{self, Consistency, MemberRequest, WriteRequest};
@@ -75,7 +75,7 @@ impl Unary for RangeCall {
         CallStep::Later(self.go_on(service.clone(), first).boxed())
     }
 
-    fn encode(response: RangeResponse) -> Result<ResponseBody, Status> {
+    fn encode(response: RangeResponse) -> Result<UnaryBody, Status> {
         list_body::encode(response)
     }
 }

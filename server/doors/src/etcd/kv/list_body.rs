@@ -1,7 +1,7 @@
 //! Encodes a long response of `Range` in parts. In protobuf, messages that follow each other read as one, with their lists
 //! joined.
 
-use crate::port::h2::ResponseBody;
+use crate::port::h2::UnaryBody;
 use oarlock_proto::etcd::etcdserverpb::RangeResponse;
 use prost::Message;
 use std::iter::{from_fn, once};
@@ -15,10 +15,10 @@ const RECORD_OVERHEAD_BYTES: usize = 200;
 const VALUE_BYTES_MIN: usize = 1024;
 
 /// Returns the body of a response. Its bytes are the same with and without parts.
-pub(super) fn encode(response: RangeResponse) -> Result<ResponseBody, Status> {
+pub(super) fn encode(response: RangeResponse) -> Result<UnaryBody, Status> {
     let value_bytes: usize = response.kvs.iter().map(|record| record.value.len()).sum();
     if response.kvs.len() < 2 || value_bytes < PART_BYTES.max(response.kvs.len() * VALUE_BYTES_MIN) {
-        return ResponseBody::whole(&response);
+        return UnaryBody::whole(&response);
     }
 
     let length = response.encoded_len();
@@ -40,7 +40,7 @@ pub(super) fn encode(response: RangeResponse) -> Result<ResponseBody, Status> {
     let first = RangeResponse { header, ..RangeResponse::default() };
     let last = RangeResponse { more, count, ..RangeResponse::default() };
     let parts = once(first).chain(lists).chain(once(last));
-    ResponseBody::in_parts(length, memory_bytes, parts.map(|part| part.encode_to_vec()))
+    UnaryBody::in_parts(length, memory_bytes, parts.map(|part| part.encode_to_vec()))
 }
 
 #[cfg(test)]
@@ -48,6 +48,16 @@ mod tests {
     use super::*;
     use oarlock_proto::etcd::etcdserverpb::ResponseHeader;
     use oarlock_proto::etcd::mvccpb::KeyValue;
+
+    #[test]
+    fn a_long_list_is_encoded_only_as_it_is_taken() {
+        let record = KeyValue { value: vec![0; 4096].into(), ..KeyValue::default() };
+        let response = RangeResponse { kvs: vec![record; 100], ..RangeResponse::default() };
+        let mut body = encode(response).expect("short");
+        while !body.is_empty() {
+            assert!(body.take(usize::MAX).len() < 2 * PART_BYTES);
+        }
+    }
 
     #[test]
     fn parts_give_the_bytes_of_the_whole_message() {
@@ -64,7 +74,7 @@ mod tests {
                     more: count == 16,
                     count: count.into(),
                 };
-                let whole = ResponseBody::whole(&response).expect("short").into_bytes();
+                let whole = UnaryBody::whole(&response).expect("short").into_bytes();
                 assert!(
                     encode(response).expect("short").into_bytes() == whole,
                     "{count} of {value_bytes} bytes"

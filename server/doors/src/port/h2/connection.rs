@@ -7,7 +7,7 @@ use super::replies::{ReplyQueue, TaggedReply};
 use super::request_reader::{RequestReadResult, RequestReader};
 use super::response::send;
 use super::table::{BoxedCall, CallTable, RegisteredCall};
-use super::{ResponseBody, bridge};
+use super::{UnaryBody, bridge};
 use crate::port::memory_budget::{ConnectionBudget, MemoryBudget, STREAM_WINDOW, SendWindow, WINDOW_MOST};
 use crate::port::meter::MESSAGE_PREFIX_BYTES;
 use crate::port::unary::{CallResult, CallStep, UnaryRequest};
@@ -201,7 +201,7 @@ struct LibraryEnd {
 /// Result of an incomplete request, or of a call that asks the node more than once.
 enum PendingResult<'s> {
     Taken(&'s dyn RegisteredCall, RequestReadResult, SendResponse<Bytes>),
-    Answered(CallResult<ResponseBody>, Respond),
+    Answered(CallResult<UnaryBody>, Respond),
     Gone,
 }
 
@@ -397,7 +397,7 @@ impl<'s, S: AsyncRead + AsyncWrite + Unpin> Http2Connection<'s, S> {
         }
     }
 
-    fn end(&mut self, ended: CallStep<ResponseBody>, respond: Respond) {
+    fn end(&mut self, ended: CallStep<UnaryBody>, respond: Respond) {
         match (ended, respond) {
             (CallStep::Now(answer), respond) => self.send(respond, answer),
             (CallStep::Later(answer), Respond::Other(respond)) => {
@@ -416,7 +416,7 @@ impl<'s, S: AsyncRead + AsyncWrite + Unpin> Http2Connection<'s, S> {
     }
 
     /// Hands over a response, which is sent as the socket and the client's windows allow.
-    fn send(&self, respond: Respond, mut answer: CallResult<ResponseBody>) {
+    fn send(&self, respond: Respond, mut answer: CallResult<UnaryBody>) {
         let account = &self.replies.account;
         match respond {
             Respond::Short(stream) => {
@@ -454,7 +454,7 @@ async fn rest<'s>(
 
 /// Waits for the result of a call, unless the client cancels it.
 async fn later<'s>(
-    mut answer: BoxFuture<'static, CallResult<ResponseBody>>,
+    mut answer: BoxFuture<'static, CallResult<UnaryBody>>,
     mut respond: SendResponse<Bytes>,
 ) -> PendingResult<'s> {
     let answered = poll_fn(|context| match answer.as_mut().poll(context) {

@@ -11,7 +11,7 @@
 //! | `fast_path` | fast path for short calls of the table, without the `h2` crate |
 //! | `request_reader` | unary requests that have not arrived completely |
 //! | `response` | responses of unary calls that came through `h2` |
-//! | `response_body` | bytes of a response, which may be encoded in parts |
+//! | `unary_body` | bytes of a response, which may be encoded in parts |
 //! | `frame` | frames around gRPC messages |
 //! | `replies` | queue of the node's replies to a connection |
 //! | `bridge` | requests that go to the router, and their responses |
@@ -27,12 +27,12 @@ mod keep_alive;
 mod replies;
 mod request_reader;
 mod response;
-mod response_body;
 mod table;
 #[cfg(test)]
 mod tests;
+mod unary_body;
 
 pub use connection::{Http2Error, Services, serve};
 pub use frame::Limit;
-pub use response_body::ResponseBody;
 pub use table::CallTable;
+pub use unary_body::UnaryBody;

@@ -1,6 +1,6 @@
 //! Table of the calls that are served without a task of their own.
 
-use super::ResponseBody;
+use super::UnaryBody;
 use super::frame::{self, Limit};
 use crate::port::unary::{CallResult, CallStep, Unary, UnaryRequest};
 use bytes::Bytes;
@@ -81,7 +81,7 @@ pub(super) trait RegisteredCall: Send + Sync {
 /// Second half of a call, which runs after the node has replied.
 pub(super) trait CallContinuation: Send {
     /// Turns the node's reply into the response, whose message is in its frame.
-    fn end(self: Box<Self>, reply: request::RequestResult) -> CallStep<ResponseBody>;
+    fn end(self: Box<Self>, reply: request::RequestResult) -> CallStep<UnaryBody>;
 }
 
 /// Second half of any call.
@@ -132,7 +132,7 @@ impl Counting {
 }
 
 impl<C: Unary> CallContinuation for OpenCall<C> {
-    fn end(self: Box<Self>, reply: request::RequestResult) -> CallStep<ResponseBody> {
+    fn end(self: Box<Self>, reply: request::RequestResult) -> CallStep<UnaryBody> {
         let Self { service, call, running } = *self;
         match call.end(&service, reply) {
             CallStep::Now(answer) => CallStep::Now(running.end(answer.and_then(framed::<C>))),
@@ -143,7 +143,7 @@ impl<C: Unary> CallContinuation for OpenCall<C> {
     }
 }
 
-fn framed<C: Unary>(response: Response<C::ResponseMessage>) -> CallResult<ResponseBody> {
+fn framed<C: Unary>(response: Response<C::ResponseMessage>) -> CallResult<UnaryBody> {
     let (metadata, message, extensions) = response.into_parts();
     Ok(Response::from_parts(metadata, C::encode(message)?, extensions))
 }

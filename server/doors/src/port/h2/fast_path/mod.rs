@@ -30,7 +30,7 @@ mod outgoing;
 #[cfg(test)]
 mod tests;
 
-use super::ResponseBody;
+use super::UnaryBody;
 use super::table::CallTable;
 use crate::port::unary::CallResult;
 use futures::future::AbortHandle;
@@ -102,7 +102,7 @@ impl<'s, S: AsyncRead + AsyncWrite + Unpin> FastPath<'s, S> {
     }
 
     /// Sends the response of a call. Does nothing if the client has cancelled the call.
-    pub(super) fn answer(&self, stream: u32, answer: CallResult<ResponseBody>) {
+    pub(super) fn answer(&self, stream: u32, answer: CallResult<UnaryBody>) {
         self.core().outgoing.answer(stream, answer);
     }
 

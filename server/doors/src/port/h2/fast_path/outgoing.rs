@@ -8,7 +8,7 @@ use super::frame::{
     put_headers, put_window,
 };
 use super::hpack;
-use crate::port::h2::ResponseBody;
+use crate::port::h2::UnaryBody;
 use crate::port::unary::CallResult;
 use foldhash::fast::RandomState;
 use futures::future::AbortHandle;
@@ -100,7 +100,7 @@ struct UnansweredCall {
 struct UnsentMessage {
     stream: u32,
     window: i64,
-    rest: ResponseBody,
+    rest: UnaryBody,
 }
 
 impl Default for Outgoing {
@@ -281,7 +281,7 @@ impl Outgoing {
     }
 
     /// Sends the response of a call. Does nothing if the client has cancelled the call.
-    pub(super) fn answer(&mut self, stream: u32, answer: CallResult<ResponseBody>) {
+    pub(super) fn answer(&mut self, stream: u32, answer: CallResult<UnaryBody>) {
         let Some(UnansweredCall { credit, .. }) = self.calls.remove(&stream) else { return };
         match answer {
             Ok(response) => {

@@ -8,7 +8,7 @@ use prost::Message;
 use tonic::Status;
 
 /// A response message in its frame.
-pub struct ResponseBody {
+pub struct UnaryBody {
     /// Encoded bytes that were not taken yet. Empty only at the end of the message.
     encoded: Bytes,
     later: Option<Box<LaterParts>>,
@@ -21,13 +21,13 @@ struct LaterParts {
     _charge: Option<Charge>,
 }
 
-impl From<Bytes> for ResponseBody {
+impl From<Bytes> for UnaryBody {
     fn from(encoded: Bytes) -> Self {
         Self { encoded, later: None }
     }
 }
 
-impl ResponseBody {
+impl UnaryBody {
     /// Encodes a message at once.
     ///
     /// # Errors
@@ -61,12 +61,12 @@ impl ResponseBody {
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.encoded.is_empty()
     }
 
     /// Removes the next bytes, at most `bytes_max` of them. They may be fewer, although more follow.
-    pub(super) fn take(&mut self, bytes_max: usize) -> Bytes {
+    pub(crate) fn take(&mut self, bytes_max: usize) -> Bytes {
         let taken = self.encoded.split_to(bytes_max.min(self.encoded.len()));
         if self.encoded.is_empty()
             && let Some(later) = &mut self.later
@@ -95,7 +95,7 @@ mod tests {
     fn parts_arrive_whole_through_any_window() {
         for window in 1..8 {
             let parts = ["", "abc", "", "", "defgh", ""].map(Vec::from);
-            let mut body = ResponseBody::in_parts(8, 0, parts.into_iter()).expect("short");
+            let mut body = UnaryBody::in_parts(8, 0, parts.into_iter()).expect("short");
             let mut sent = Vec::new();
             while !body.is_empty() {
                 let taken = body.take(window);
