@@ -308,7 +308,10 @@ impl Client {
             let were_all_tried = tries + endpoints.given.len() >= 2 * endpoints.urls().len();
             if were_all_tried && (!is_late || Instant::now() >= end) {
                 // The last attempt may have had hardly any time, so an earlier refusal tells more than its timeout.
-                return Err(refusal.filter(|_| has_timed_out).unwrap_or(error));
+                return match refusal {
+                    Some(refusal) if has_timed_out => Err(refusal),
+                    _ => Err(error),
+                };
             }
             if !has_timed_out {
                 refusal = Some(error);

@@ -132,7 +132,7 @@ impl Tally {
     }
 
     /// Counts something that arrives without a request, such as the event of a watch, with the time since it was sent.
-    /// That may have been after the measured time, if the sender was late.
+    /// It also counts if a late sender sent it after the end of the measurement.
     pub fn arrived(&mut self, sent: Instant, now: Instant) {
         if sent >= self.window.start {
             self.succeeded(sent, now, &OperationResult::FIRST_ATTEMPT);

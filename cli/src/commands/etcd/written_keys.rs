@@ -11,7 +11,7 @@ use std::ops::ControlFlow;
 /// Size of the filter. After a million keys, 3 % of the new ones are searched for in vain.
 const FILTER_BYTES: usize = 8 << 20;
 
-/// One bit for the hash of each key that was written to a store.
+/// Bloom filter of the keys that were written to a store. A key whose bit is not set was never written.
 pub(super) struct WrittenKeys(Vec<u8>);
 
 /// A store that began empty, with the filter of all its writes.
