@@ -189,8 +189,10 @@ services! {
         explain(ExplainShardRequest) -> v1::ExplainShardResponse;
         plan(PlanPoolRequest) -> v1::PlanPoolResponse;
     }
-    cluster {
+    identity {
         identify(IdentifyRequest) -> v1::IdentifyResponse;
+    }
+    cluster {
         list_members(ListMembersRequest) -> v1::ListMembersResponse;
         add_member(AddMemberRequest) -> v1::AddMemberResponse;
         remove_member(RemoveMemberRequest) -> v1::RemoveMemberResponse;

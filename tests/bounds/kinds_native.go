@@ -275,7 +275,7 @@ func nativeOperatorKinds() kindTable {
 		"native/Cluster/ListMembers":     {ordinary: rpc(``)},
 		"native/Cluster/ListInvitations": {ordinary: rootRPC(``)},
 		"native/Cluster/GetAuthority":    {ordinary: rpc(``)},
-		"native/Cluster/Identify":        {ordinary: rpc(``)},
+		"native/Identity/Identify":       {ordinary: rpc(``)},
 		"native/Doctor/Diagnose":         {ordinary: rootRPC(``), many: rootRPC(``, manyLeases, sharedSession, manyLocks)},
 		"native/Maintenance/Status":      {ordinary: rootRPC(``)},
 		"native/Maintenance/Compact":     compactions(``),

@@ -331,5 +331,5 @@ func (call *call) worksWithoutLeader() bool {
 	if read, ok := call.request.(interface{ GetOptions() *pb.ReadOptions }); ok {
 		return read.GetOptions().GetConsistency() != pb.Consistency_LINEARIZABLE
 	}
-	return call.method == pb.Cluster_Identify_FullMethodName || call.method == pb.Sites_Status_FullMethodName
+	return call.method == pb.Identity_Identify_FullMethodName || call.method == pb.Sites_Status_FullMethodName
 }

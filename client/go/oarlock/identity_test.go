@@ -27,10 +27,9 @@ func startWithLineage(t *testing.T) (cluster *oarlocktest.Cluster, lineage strin
 	conn := must(grpc.NewClient(strings.TrimPrefix(cluster.Endpoint, "http://"), grpc.WithTransportCredentials(insecure.NewCredentials())))
 	defer conn.Close()
 	oarlocktest.WaitFor(t, "a lineage", func() bool {
-		identity := new(pb.IdentifyResponse)
-		err := conn.Invoke(t.Context(), pb.Cluster_Identify_FullMethodName, new(pb.IdentifyRequest), identity)
+		identity, _ := pb.NewIdentityClient(conn).Identify(t.Context(), new(pb.IdentifyRequest))
 		lineage = identity.GetLineage()
-		return err == nil && lineage != ""
+		return lineage != ""
 	})
 	return cluster, lineage
 }

@@ -56,7 +56,7 @@ func (p *identityProbe) identify(ctx context.Context, control bool) (*clusterIde
 	isRefusal := func(err *Error) bool { return !err.temporary() || err.oldRelease || err.details.GetNeedsLogin() }
 
 	identity := new(clusterIdentity)
-	ask := &call{method: pb.Cluster_Identify_FullMethodName, request: new(pb.IdentifyRequest), response: identity, control: control}
+	ask := &call{method: pb.Identity_Identify_FullMethodName, request: new(pb.IdentifyRequest), response: identity, control: control}
 	err := ask.attempt(ctx, p.link, nil, maxProbeTime)
 	if err == nil {
 		return identity, nil

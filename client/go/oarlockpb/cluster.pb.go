@@ -3239,7 +3239,7 @@ const file_oarlock_v1_cluster_proto_rawDesc = "" +
 	"\aversion\x18\x04 \x01(\tR\aversion\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x05 \x01(\x04R\tclusterId\x12\x19\n" +
-	"\bstamp_ms\x18\x06 \x01(\x04R\astampMs2\xab\b\n" +
+	"\bstamp_ms\x18\x06 \x01(\x04R\astampMs2\xe4\a\n" +
 	"\aCluster\x12N\n" +
 	"\vListMembers\x12\x1e.oarlock.v1.ListMembersRequest\x1a\x1f.oarlock.v1.ListMembersResponse\x12H\n" +
 	"\tAddMember\x12\x1c.oarlock.v1.AddMemberRequest\x1a\x1d.oarlock.v1.AddMemberResponse\x12Q\n" +
@@ -3253,7 +3253,8 @@ const file_oarlock_v1_cluster_proto_rawDesc = "" +
 	"\x0fListInvitations\x12\".oarlock.v1.ListInvitationsRequest\x1a#.oarlock.v1.ListInvitationsResponse\x12c\n" +
 	"\x12WithdrawInvitation\x12%.oarlock.v1.WithdrawInvitationRequest\x1a&.oarlock.v1.WithdrawInvitationResponse\x129\n" +
 	"\x04Join\x12\x17.oarlock.v1.JoinRequest\x1a\x18.oarlock.v1.JoinResponse\x12Q\n" +
-	"\fGetAuthority\x12\x1f.oarlock.v1.GetAuthorityRequest\x1a .oarlock.v1.GetAuthorityResponse\x12E\n" +
+	"\fGetAuthority\x12\x1f.oarlock.v1.GetAuthorityRequest\x1a .oarlock.v1.GetAuthorityResponse2Q\n" +
+	"\bIdentity\x12E\n" +
 	"\bIdentify\x12\x1b.oarlock.v1.IdentifyRequest\x1a\x1c.oarlock.v1.IdentifyResponse2\x95\x04\n" +
 	"\vMaintenance\x12?\n" +
 	"\x06Status\x12\x19.oarlock.v1.StatusRequest\x1a\x1a.oarlock.v1.StatusResponse\x12B\n" +
@@ -3388,7 +3389,7 @@ var file_oarlock_v1_cluster_proto_depIdxs = []int32{
 	22, // 51: oarlock.v1.Cluster.WithdrawInvitation:input_type -> oarlock.v1.WithdrawInvitationRequest
 	24, // 52: oarlock.v1.Cluster.Join:input_type -> oarlock.v1.JoinRequest
 	26, // 53: oarlock.v1.Cluster.GetAuthority:input_type -> oarlock.v1.GetAuthorityRequest
-	28, // 54: oarlock.v1.Cluster.Identify:input_type -> oarlock.v1.IdentifyRequest
+	28, // 54: oarlock.v1.Identity.Identify:input_type -> oarlock.v1.IdentifyRequest
 	30, // 55: oarlock.v1.Maintenance.Status:input_type -> oarlock.v1.StatusRequest
 	35, // 56: oarlock.v1.Maintenance.Compact:input_type -> oarlock.v1.CompactRequest
 	47, // 57: oarlock.v1.Maintenance.Snapshot:input_type -> oarlock.v1.SnapshotRequest
@@ -3408,7 +3409,7 @@ var file_oarlock_v1_cluster_proto_depIdxs = []int32{
 	23, // 71: oarlock.v1.Cluster.WithdrawInvitation:output_type -> oarlock.v1.WithdrawInvitationResponse
 	25, // 72: oarlock.v1.Cluster.Join:output_type -> oarlock.v1.JoinResponse
 	27, // 73: oarlock.v1.Cluster.GetAuthority:output_type -> oarlock.v1.GetAuthorityResponse
-	29, // 74: oarlock.v1.Cluster.Identify:output_type -> oarlock.v1.IdentifyResponse
+	29, // 74: oarlock.v1.Identity.Identify:output_type -> oarlock.v1.IdentifyResponse
 	31, // 75: oarlock.v1.Maintenance.Status:output_type -> oarlock.v1.StatusResponse
 	36, // 76: oarlock.v1.Maintenance.Compact:output_type -> oarlock.v1.CompactResponse
 	48, // 77: oarlock.v1.Maintenance.Snapshot:output_type -> oarlock.v1.SnapshotChunk
@@ -3444,7 +3445,7 @@ func file_oarlock_v1_cluster_proto_init() {
 			NumEnums:      1,
 			NumMessages:   49,
 			NumExtensions: 0,
-			NumServices:   2,
+			NumServices:   3,
 		},
 		GoTypes:           file_oarlock_v1_cluster_proto_goTypes,
 		DependencyIndexes: file_oarlock_v1_cluster_proto_depIdxs,

@@ -16,5 +16,3 @@ rm -f "$out"/*.pb.go
 protoc "${arguments[@]}" oarlock/v1/*.proto
 # Without the version of protoc, the result is the same on every machine.
 sed -i -E '/^\/\/[[:space:]-]+protoc +v/d' "$out"/*.pb.go
-# A new method in a released interface would break the programs that implement it, as mocks do.
-sed -i '/^type ClusterClient interface/,/^}/{/^\t\/\//N;/\n\tIdentify(/d}' "$out/cluster_grpc.pb.go"

@@ -160,7 +160,7 @@ const (
 	ErrorCode_POOL               ErrorCode = 28 // rejected by a pool; the message has the reason
 	ErrorCode_AUTH               ErrorCode = 29 // a change of users or roles is not possible; the message has the reason
 	ErrorCode_QUOTA              ErrorCode = 32 // rejected by a quota; the message has its limit and usage
-	ErrorCode_WRONG_CLUSTER      ErrorCode = 33 // the member does not belong to the cluster that the client expects; see `Cluster.Identify`
+	ErrorCode_WRONG_CLUSTER      ErrorCode = 33 // the member does not belong to the cluster that the client expects; see `Identity.Identify`
 )
 
 // Enum value maps for ErrorCode.

@@ -26,7 +26,7 @@ from .support import PROGRAMS, TIMEOUT, OutageTest, endpoint, run_python, set_ti
 def lineage_of(url: str) -> str:
     with oarlock.Client(url, timeout=TIMEOUT) as client:
         return str(
-            wait_until(lambda: client._core.call().repeatable("Cluster/Identify", {}).get("lineage"), "a lineage")
+            wait_until(lambda: client._core.call().repeatable("Identity/Identify", {}).get("lineage"), "a lineage")
         )
 
 

@@ -51,7 +51,7 @@ class KeyTest(ClientTest):
         lease.close()
 
     def test_reused_idempotency_key_keeps_its_result_with_a_warning(self) -> None:
-        wait_until(lambda: self.client._core.call().repeatable("Cluster/Identify", {}).get("lineage"), "release 0.5")
+        wait_until(lambda: self.client._core.call().repeatable("Identity/Identify", {}).get("lineage"), "release 0.5")
         revision = self.client.put(self.name, "one", idempotency_key=self.name)
         with self.assertNoLogs("oarlock"):
             self.client.put(self.name, "one", idempotency_key=self.name)

@@ -15,7 +15,7 @@ pub(super) async fn identify(channel: &MemberChannel) -> Result<ClusterIdentity>
         message: format!("cannot connect to {}: {}", channel.url, without_prefix(&error.to_string())),
     };
 
-    match rpc::cluster::identify(connection.clone(), v1::IdentifyRequest {}).await {
+    match rpc::identity::identify(connection.clone(), v1::IdentifyRequest {}).await {
         Ok(response) => return Ok(response.into_inner()),
         Err(status) if status.code() == tonic::Code::Unimplemented => {}
         Err(status) => return Err(failure(Error::from_status(&status))),

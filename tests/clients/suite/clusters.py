@@ -105,7 +105,7 @@ class Cluster:
         return await asyncio.to_thread(self._request, path, body, at)
 
     async def identity(self) -> Json:
-        return await self.request("/v1/api/Cluster/Identify", {})
+        return await self.request("/v1/api/Identity/Identify", {})
 
     def _request(self, path: str, body: Json, at: Sequence[Member] = ()) -> Json:
         failure = ""

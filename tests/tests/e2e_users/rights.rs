@@ -124,7 +124,7 @@ const CALLS: &[(&str, PermittedCallers, &str)] = &[
     // An invitation admits its bearer without a token. Without an invitation, nobody may join.
     ("oarlock.v1.Cluster/Join", All, r#"{"name":"new","peer_urls":["$P"]}"#),
     ("oarlock.v1.Cluster/GetAuthority", All, "{}"),
-    ("oarlock.v1.Cluster/Identify", All, "{}"),
+    ("oarlock.v1.Identity/Identify", All, "{}"),
     ("oarlock.v1.Sites/Status", Users, "{}"),
     ("oarlock.v1.Sites/WaitUntilCovered", Users, r#"{"revision":1}"#),
     ("oarlock.v1.Sites/Add", Entitled, r#"{"name":"main"}"#),

@@ -14,7 +14,7 @@ _OUTAGE_MIN = 5.0
 
 
 class ClusterIdentity(NamedTuple):
-    """The response of `Cluster.Identify`. A member of release 0.4 that tells nothing has the cluster id 0."""
+    """The response of `Identity.Identify`. A member of release 0.4 that tells nothing has the cluster id 0."""
 
     lineage: str = ""
     origin: int = 0

@@ -265,7 +265,7 @@ class ClusterTracker:
     def _identify(self, choice: Choice, deadline: float) -> ClusterIdentity:
         """Asks a member without credentials, because it may be a stranger's."""
         attempt = Attempt(choice, "", deadline)
-        for method, parse in (("Cluster/Identify", _parse_identity), (SITES_STATUS, _parse_sites)):
+        for method, parse in (("Identity/Identify", _parse_identity), (SITES_STATUS, _parse_sites)):
             try:
                 return parse(self._transport.exchange(attempt, method, {}))
             except Unknown as error:

@@ -19,7 +19,7 @@ load_schemas() {
   local number prod=desk/root/home/me/prod
   for number in "${numbers[@]}"; do
     eventually curl -sSf --noproxy '*' --max-time 20 --cacert $prod/ca.crt --cert $prod/user-me.crt --key $prod/user-me.key \
-      --data '{}' "https://10.0.0.$number:2379/v1/api/Cluster/Identify"
+      --data '{}' "https://10.0.0.$number:2379/v1/api/Identity/Identify"
   done
 }
 

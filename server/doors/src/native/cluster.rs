@@ -3,8 +3,8 @@
 use super::convert::{Form, member, outcome, read};
 use super::door::{NativeDoor, Signed};
 use super::errors::{self, status};
+use super::invitations;
 use super::sites::site_of_new_member;
-use super::{identity, invitations};
 use crate::auth::AdminAction;
 use oarlock_node::request::{AdminRequest, MemberRequest, MemberStatus, Refusal, WriteRequest};
 use oarlock_proto::v1::{self, cluster_server::Cluster};
@@ -173,13 +173,6 @@ impl Cluster for ClusterService {
     ) -> Result<Response<v1::GetAuthorityResponse>, Status> {
         let certificate = self.door.authority().await.map(|authority| authority.certificate.to_vec());
         Ok(Response::new(v1::GetAuthorityResponse { certificate: certificate.unwrap_or_default().into() }))
-    }
-
-    async fn identify(
-        &self,
-        _request: Request<v1::IdentifyRequest>,
-    ) -> Result<Response<v1::IdentifyResponse>, Status> {
-        Ok(Response::new(identity::identify(&self.door)))
     }
 }
 

@@ -33,7 +33,8 @@ pub static APPLICATION_API: JsonApi = JsonApi {
             SetMemberState, Pin, SetWeights, Pause, Move, Force, List, Describe, DescribeShard, Explain, Plan, Route,
             FollowMember;
         Auth: Login;
-        Cluster: ListMembers, Identify;
+        Cluster: ListMembers;
+        Identity: Identify;
         Sites: WaitUntilCovered;
     },
     end_with_body: &[],

@@ -1,4 +1,4 @@
-//! The identity of the cluster for clients: `Cluster.Identify`, and the refusal of calls that are meant for another one.
+//! The identity of the cluster for clients: `Identity.Identify`, and the refusal of calls that are meant for another one.
 //!
 //! Neither asks the node, so both work without a leader and under overload.
 
@@ -11,12 +11,36 @@ use axum::response::Response;
 use http::HeaderMap;
 use oarlock_node::agreement::StateTrust;
 use oarlock_node::handle::Handle;
+use oarlock_proto::v1::identity_server::Identity;
 use oarlock_proto::{EXPECTED_CLUSTER_HEADER, v1};
 use oarlock_types::site::Lineage;
+use std::sync::Arc;
 use tonic::Status;
 
+/// Implements the `Identity` service.
+pub struct IdentityService {
+    door: Arc<NativeDoor>,
+}
+
+impl IdentityService {
+    /// Creates the service.
+    pub fn new(door: Arc<NativeDoor>) -> Self {
+        Self { door }
+    }
+}
+
+#[tonic::async_trait]
+impl Identity for IdentityService {
+    async fn identify(
+        &self,
+        _request: tonic::Request<v1::IdentifyRequest>,
+    ) -> Result<tonic::Response<v1::IdentifyResponse>, Status> {
+        Ok(tonic::Response::new(identify(&self.door)))
+    }
+}
+
 /// Returns the identity of this member's cluster.
-pub fn identify(door: &NativeDoor) -> v1::IdentifyResponse {
+fn identify(door: &NativeDoor) -> v1::IdentifyResponse {
     let handle = door.handle();
     let status = handle.status_now();
     let sites = handle.site_status();

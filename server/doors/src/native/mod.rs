@@ -50,11 +50,13 @@ use auth::AuthService;
 use cluster::ClusterService;
 use doctor::DoctorService;
 use door::{NativeDoor, NativeLimits};
+use identity::IdentityService;
 use kv::KvService;
 use locks::LockService;
 use maintenance::MaintenanceService;
 use oarlock_proto::v1::archive_server::ArchiveServer;
 use oarlock_proto::v1::doctor_server::DoctorServer;
+use oarlock_proto::v1::identity_server::IdentityServer;
 use oarlock_proto::v1::znodes_server::ZnodesServer;
 use oarlock_proto::v1::{
     auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer, locks_server::LocksServer,
@@ -106,6 +108,7 @@ pub fn routes(door: Arc<NativeDoor>) -> Result<(Routes, HealthReporter), tonic_r
 
     let limit = Limit::of(DEFAULT_MESSAGE_BYTES);
     add_service::<ClusterServer<_>, _>(&mut routes, ClusterService::new(door.clone()), limit);
+    add_service::<IdentityServer<_>, _>(&mut routes, IdentityService::new(door.clone()), limit);
     add_service::<ArchiveServer<_>, _>(&mut routes, ArchiveService::new(door.clone()), limit);
     add_service::<SitesServer<_>, _>(&mut routes, SiteService::new(door.clone()), limit);
     add_service::<DoctorServer<_>, _>(&mut routes, DoctorService::new(door.clone()), limit);

@@ -100,9 +100,9 @@ pub fn application_path(method: &MethodDescriptor) -> Option<String> {
     let (service, _) = method.full_name().strip_prefix("oarlock.v1.")?.split_once('.')?;
     let is_offered = match (service, method.name()) {
         ("Sessions", name) => name != "Stream",
-        ("Kv" | "Watch" | "Locks" | "Pools", _)
+        ("Kv" | "Watch" | "Locks" | "Pools" | "Identity", _)
         | ("Auth", "Login")
-        | ("Cluster", "ListMembers" | "Identify")
+        | ("Cluster", "ListMembers")
         | ("Sites", "WaitUntilCovered") => true,
         _ => false,
     };
