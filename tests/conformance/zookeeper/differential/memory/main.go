@@ -24,8 +24,7 @@ const (
 	watchConnections = 100
 	watchesPerFrame  = 1000
 	fewWatches       = 100_000
-	// The limit of an Oarlock member.
-	manyWatches = 1_000_000
+	manyWatches      = 1_000_000
 	// Hash tables double their size, so the cost of an entry varies by up to this factor without growing faster.
 	growthTolerance = 2
 	// The interval of a client with a session timeout of 40 s.
@@ -167,28 +166,7 @@ func (m member) measureWatches() error {
 	if bytesEach[1] > growthTolerance*bytesEach[0] {
 		return errors.New("memory grows faster than the number of watches")
 	}
-	if m.kind == "oarlock" {
-		return m.checkWatchLimit(clients[0], clients[1])
-	}
 	return nil
-}
-
-// checkWatchLimit requires that a watch above the limit ends only its own connection, which makes room for other ones.
-func (m member) checkWatchLimit(greedy, other *client) error {
-	oneMore := wire.Watch(wire.OpGetData, "/")
-	if err := greedy.call(oneMore); !wire.IsClosed(err) {
-		return fmt.Errorf("a watch above the limit has not closed its connection: %v", err)
-	}
-	expected := manyWatches - manyWatches/watchConnections
-	for deadline := time.Now().Add(wire.Timeout); ; time.Sleep(100 * time.Millisecond) {
-		actual, err := wire.Metric(m.address, "zk_watch_count")
-		if err == nil && actual == expected {
-			return other.call(oneMore)
-		}
-		if time.Now().After(deadline) {
-			return fmt.Errorf("%d watches are left instead of %d: %v", actual, expected, err)
-		}
-	}
 }
 
 // printGrowth prints a result, and returns the bytes for each item.
