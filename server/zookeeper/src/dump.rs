@@ -13,7 +13,6 @@ const PATH_BYTES_MAX: usize = 8 << 20;
 
 /// Returns the answer; `None` if the member does not read its state.
 pub(crate) async fn answer(port: &ZooKeeperPort) -> Option<String> {
-    let _turn = port.dump_turn.lock().await;
     let sessions = sessions(port).await?;
     let mut text = format!("SessionTracker dump:\nGlobal Sessions({}):\n", sessions.len());
     text.extend(

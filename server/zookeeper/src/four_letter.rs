@@ -4,6 +4,7 @@
 
 use crate::port::{ListedConnection, ZooKeeperPort};
 use crate::request::opcode;
+use bytes::Bytes;
 use oarlock_base::observe::process::ProcessUsage;
 use oarlock_node::request::{MemberReply, MemberRequest, MemberStatus, RaftRole, ZnodeRequest};
 use oarlock_types::command::QueryReply;
@@ -17,18 +18,27 @@ const WORDS: [&str; 18] = [
     "conf", "cons", "crst", "dirs", "dump", "envi", "gtmk", "hash", "isro", "mntr", "ruok", "srst", "srvr",
     "stat", "stmk", "wchc", "wchp", "wchs",
 ];
+/// Words whose answers grow with the number of connections, sessions or watches.
+pub(crate) const LIST_WORDS: [&str; 4] = ["cons", "dump", "stat", "wchc"];
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
 /// Number of znodes that ZooKeeper reports for a new tree. It counts the root twice.
 const BUILT_IN_ZNODES: u64 = 5;
 
 /// Answers a word; `None` if these bytes are no word.
-pub(crate) async fn answer(port: &ZooKeeperPort, first_bytes: &[u8; 4]) -> Option<String> {
+pub(crate) async fn answer(port: &ZooKeeperPort, first_bytes: &[u8; 4]) -> Option<Bytes> {
     let word = *WORDS.iter().find(|word| word.as_bytes() == first_bytes)?;
     // ZooKeeper's start script needs `srvr`, so no whitelist can exclude it.
     if word != "srvr" && !port.settings.four_letter_words.iter().any(|listed| listed == word) {
-        return Some(format!("{word} is not executed because it is not in the whitelist.\n"));
+        return Some(format!("{word} is not executed because it is not in the whitelist.\n").into());
     }
-    Some(match (word, serving_status(port).await) {
+    Some(match port.list_answers.get(word) {
+        Some(shared) => shared.get(answer_text(port, word)).await,
+        None => answer_text(port, word).await.into(),
+    })
+}
+
+async fn answer_text(port: &ZooKeeperPort, word: &str) -> String {
+    match (word, serving_status(port).await) {
         ("ruok", _) => "imok".to_owned(),
         ("envi", _) => environment(port),
         ("isro", None) => "null".to_owned(),
@@ -51,7 +61,7 @@ pub(crate) async fn answer(port: &ZooKeeperPort, first_bytes: &[u8; 4]) -> Optio
         ("dump", _) => crate::dump::answer(port).await.unwrap_or_else(|| NOT_SERVING.to_owned()),
         ("wchc", _) => watches_by_session(port).await,
         (_, Some(status)) => monitoring(port, &status),
-    })
+    }
 }
 
 /// Returns the member's status; `None` if it cannot open sessions.

@@ -11,7 +11,7 @@
 //! | [`connection`] | the order of requests, and what happens after a refusal |
 //! | `port`, `socket`, `memory` | listeners, the task of a connection, and its charges |
 //! | `kerberos` | logins with tickets |
-//! | `four_letter`, `dump` | `ruok`, `mntr` and the other words for monitoring |
+//! | `four_letter`, `dump`, `shared_answer` | `ruok`, `mntr` and the other words for monitoring |
 //!
 //! Only the last three rows use sockets, files, clocks or random numbers. The simulator runs the rest.
 
@@ -29,6 +29,7 @@ mod port;
 mod request;
 mod response;
 mod sasl;
+mod shared_answer;
 mod socket;
 
 pub use kerberos::KerberosAcceptor;

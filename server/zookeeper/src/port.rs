@@ -1,7 +1,9 @@
 //! Listeners for ZooKeeper's clients, and what their connections share.
 
 use crate::connection::ConnectionReport;
+use crate::four_letter::LIST_WORDS;
 use crate::kerberos::KerberosAcceptor;
+use crate::shared_answer::SharedAnswer;
 use crate::socket;
 use oarlock_base::config::{IpNetwork, ZooKeeperSettings};
 use oarlock_base::net::NetStream;
@@ -68,8 +70,8 @@ pub struct ZooKeeperPort {
     pub(crate) started: Instant,
     pub(crate) warnings: LogRateLimit,
     pub(crate) failed_logins: AtomicU64,
-    /// Held while the answer to `dump` is read. That takes a read for each session, so many at once would crowd out clients.
-    pub(crate) dump_turn: tokio::sync::Mutex<()>,
+    /// Answers to the four-letter words that list connections, sessions or watches.
+    pub(crate) list_answers: BTreeMap<&'static str, SharedAnswer>,
     connections: Mutex<BTreeMap<u64, Arc<Mutex<ListedConnection>>>>,
 }
 
@@ -82,7 +84,7 @@ impl ZooKeeperPort {
             started: Instant::now(),
             warnings: LogRateLimit::default(),
             failed_logins: AtomicU64::new(0),
-            dump_turn: tokio::sync::Mutex::default(),
+            list_answers: LIST_WORDS.map(|word| (word, SharedAnswer::default())).into(),
             connections: Mutex::default(),
         })
     }

@@ -42,7 +42,7 @@ pub(crate) async fn serve(port: &ZooKeeperPort, mut stream: NetStream, from: Soc
     let mut first = [0; LENGTH_BYTES];
     let Ok(Ok(_)) = timeout(FIRST_BYTES_TIMEOUT, stream.read_exact(&mut first)).await else { return };
     if let Some(answer) = Box::pin(four_letter::answer(port, &first)).await {
-        let _ = timeout(WORD_TIMEOUT, farewell(&mut stream, answer.into())).await;
+        let _ = timeout(WORD_TIMEOUT, farewell(&mut stream, answer)).await;
         return;
     }
     let Some(input) = admit(&mut stream, first).await else { return };
@@ -86,6 +86,8 @@ async fn admit(stream: &mut NetStream, first: [u8; LENGTH_BYTES]) -> Option<Byte
 /// the client could lose the last ones.
 async fn farewell(stream: &mut NetStream, last: Bytes) -> io::Result<()> {
     stream.write_all(&last).await?;
+    // The memory is free now, however long the client stays.
+    drop(last);
     stream.shutdown().await?;
     let mut rest = vec![0; SMALL_READ_BYTES];
     while stream.read(&mut rest).await? > 0 {}

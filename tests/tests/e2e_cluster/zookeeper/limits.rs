@@ -6,9 +6,10 @@ use oarlock_proto::v1::{self, sessions_client::SessionsClient};
 use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, wait_for_line, wait_for_value};
 use oarlock_tests::put;
 use std::io;
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 const EXISTS: i32 = 3;
 const GET_DATA: i32 = 4;
@@ -68,7 +69,10 @@ fn watched(path: &str) -> Vec<u8> {
 }
 
 async fn start(connections: &str) -> Cluster {
-    let mut cluster = Cluster::prepare(1, &[&listen_flag(), "--max-connections", connections]);
+    let mut cluster = Cluster::prepare(
+        1,
+        &[&listen_flag(), "--zookeeper-4lw-whitelist=*", "--max-connections", connections],
+    );
     cluster.members[0].start_with(|mut command| {
         command.env("OARLOCK_MEMORY_LIMIT_BYTES", format!("{MEMORY_MIB}MiB"));
         command
@@ -192,7 +196,45 @@ async fn large_replies_wait_in_order_and_no_reader_is_disconnected() {
         }
     };
     join_all((0..100).map(|_| run_client())).await;
+    assert_within_memory_limit(member);
+}
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "make bounds"]
+async fn unread_answers_to_four_letter_words_stay_within_the_memory_limit() {
+    let cluster = start("1000").await;
+    let member = &cluster.members[0];
+    let mut watcher = RawZooKeeperClient::connect(member, 2, None).await.expect("a session");
+    watcher.watch(500).await.expect("8 MB fit");
+    let ask = async |word: &str| {
+        let mut socket = TcpStream::connect(address(member)).await.expect("it listens");
+        socket.write_all(word.as_bytes()).await.expect("it reads");
+        socket
+    };
+
+    // Some ask at once, and others so slowly that they could each get an answer of their own.
+    let mut unread = join_all((0..60).map(|_| ask("wchc"))).await;
+    for _ in 0..60 {
+        unread.push(ask("wchc").await);
+        sleep(Duration::from_millis(100)).await;
+    }
+    assert_within_memory_limit(member);
+
+    // Those who ask now must not get an answer from before this client came.
+    let mut latest = RawZooKeeperClient::connect(member, 3, None).await.expect("a session");
+    latest.send(&[1, EXISTS], &watched("/127.0.0.3")).await.expect("the connection stays");
+    latest.receive().await.expect("the connection stays");
+    let readers = join_all(["cons", "dump", "stat", "wchc"].repeat(5).into_iter().map(&ask)).await;
+    drop(unread);
+    let read = async |mut socket: TcpStream| {
+        let mut text = String::new();
+        timeout(TIMEOUT, socket.read_to_string(&mut text)).await.expect("it answers").expect("it is text");
+        assert!(text.contains("/127.0.0.3"), "{text:.200}");
+    };
+    join_all(readers.into_iter().map(read)).await;
+}
+
+fn assert_within_memory_limit(member: &MemberProcess) {
     let status = std::fs::read_to_string(format!("/proc/{}/status", member.pid().expect("it runs")))
         .expect("Linux has it");
     let peak = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1);
