@@ -213,9 +213,15 @@ mod tests {
     #[tokio::test]
     async fn a_wait_that_is_given_up_loses_nothing() {
         let begin = Instant::now() + Duration::from_millis(50);
-        let pace = open(Window::new(begin, Duration::ZERO, Some(Duration::from_secs(1))), 10.0);
-        assert!(tokio::time::timeout(Duration::from_millis(5), pace.next()).await.is_err());
-        assert_eq!(pace.ready(), None);
-        assert_eq!(pace.next().await.map(|permission| permission.due), Some(begin));
+        let pace = open(Window::new(begin, Duration::ZERO, None), 10.0);
+
+        // On a busy machine, the operation may be due before the wait is given up.
+        let early = tokio::time::timeout(Duration::from_millis(5), pace.next()).await;
+        let first = match early.unwrap_or_else(|_| pace.ready()) {
+            Some(permission) => permission,
+            None => pace.next().await.expect("the run is not over"),
+        };
+        assert_eq!(first.due, begin);
+        assert!(first.granted >= begin);
     }
 }

@@ -414,8 +414,9 @@ async fn no_call_is_lost_when_a_busy_connection_closes() {
     }
 }
 
-/// The node refuses each call at once, and the client does not read the refusals.
-#[tokio::test]
+/// The node refuses each call at once, and the client does not read the refusals. The paused clock moves only when
+/// both sides wait, however slow the machine is.
+#[tokio::test(start_paused = true)]
 async fn who_reads_no_answers_can_ask_no_more() {
     let (near, mut far) = tokio::io::duplex(1 << 16);
     let (services, closing, room) =
@@ -424,7 +425,7 @@ async fn who_reads_no_answers_can_ask_no_more() {
     let sent = AtomicUsize::new(0);
     let asked = async {
         far.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await.expect("it listens");
-        for stream in (1_u32..).step_by(2) {
+        for stream in (1_u32..).step_by(2).take(100_000) {
             // Headers: POST, http, the path as text, and the content type. An empty message follows.
             let head = [
                 &[0x83, 0x86, 0x04, Give::PATH.len() as u8][..],
@@ -448,7 +449,7 @@ async fn who_reads_no_answers_can_ask_no_more() {
     };
     tokio::select! {
         ended = served => panic!("the connection ended: {ended:?}"),
-        () = asked => unreachable!("it asks for ever"),
+        () = asked => panic!("all calls were taken"),
         () = stands_still => {}
     }
 }
