@@ -236,7 +236,7 @@ nightly-parts:
 
 # No test may be skipped, not even one that CI may skip. Each part runs even if an earlier one fails.
 nightly: export OARLOCK_REQUIRE = $(shell { echo all; grep -o '^[a-z][^ ]*' tests/skip/allowed.txt; } | paste -sd ,)
-nightly: export OARLOCK_RESTART_ROUNDS = 50
+nightly: export TEST_RESTART_ROUNDS = 50
 nightly: previous #t what CI has no time for, in twelve hours; or one part of it: make nightly ONLY="soak MINUTES=270"
 	@./deploy/setup.sh --console
 	@export OARLOCK_PREVIOUS=$$(./deploy/previous.sh); failed=; for part in $(if $(ONLY),"$(ONLY)",$(NIGHTLY)); do \

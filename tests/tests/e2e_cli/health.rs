@@ -59,10 +59,10 @@ async fn the_gate_closes_as_soon_as_a_member_is_missing() {
 }
 
 /// Stops a member whenever the gate allows it, and waits neither for its start nor for a pause.
-/// `OARLOCK_RESTART_ROUNDS` sets the number of restarts.
+/// `TEST_RESTART_ROUNDS` sets the number of restarts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarts_behind_the_gate_keep_the_majority() {
-    let rounds = std::env::var("OARLOCK_RESTART_ROUNDS").map_or(3, |text| text.parse().expect("a number"));
+    let rounds = std::env::var("TEST_RESTART_ROUNDS").map_or(3, |text| text.parse().expect("a number"));
     let mut cluster = Cluster::start(3, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     let client = Client::connect(cluster.endpoints()).await.expect("it listens").with_deadline(PATIENCE);

@@ -28,12 +28,12 @@ fn assert_nobody_is_accused(cluster: &Cluster) {
 }
 
 /// Changes the release back and forth in the first half of the rounds, and lets the level rise before the second half.
-/// `OARLOCK_RESTART_ROUNDS` sets the number of rounds. Each restarts all members.
+/// `TEST_RESTART_ROUNDS` sets the number of rounds. Each restarts all members.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the previous release"]
 async fn no_member_is_stopped_or_rebuilt_and_no_write_is_lost_or_doubled() {
     let previous = previous();
-    let rounds = std::env::var("OARLOCK_RESTART_ROUNDS").map_or(4, |text| text.parse().expect("a number"));
+    let rounds = std::env::var("TEST_RESTART_ROUNDS").map_or(4, |text| text.parse().expect("a number"));
     // An odd number, so that the last of these rounds is an upgrade.
     let held_rounds: usize = (rounds / 2) | 1;
     // Members write their state often, so each release reads that of the other, and a start replays few entries.
