@@ -18,8 +18,9 @@ const WORDS: [&str; 18] = [
     "conf", "cons", "crst", "dirs", "dump", "envi", "gtmk", "hash", "isro", "mntr", "ruok", "srst", "srvr",
     "stat", "stmk", "wchc", "wchp", "wchs",
 ];
-/// Words whose answers grow with the number of connections, sessions or watches.
-pub(crate) const LIST_WORDS: [&str; 4] = ["cons", "dump", "stat", "wchc"];
+/// Words whose answers grow with the number of connections, sessions or watches. `stat` is left out: its lines are
+/// short, and health checks use it, so it must never wait for memory.
+pub(crate) const LIST_WORDS: [&str; 3] = ["cons", "dump", "wchc"];
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
 /// Number of znodes that ZooKeeper reports for a new tree. It counts the root twice.
 const BUILT_IN_ZNODES: u64 = 5;
