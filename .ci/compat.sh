@@ -216,7 +216,7 @@ self_test() {
   archive_tree | tar -x -C "$scratch/copy"
 
   expect_finding python client/python/src/oarlock/_client.py 's/def read_lock(/def _read_lock(/' 'Client.read_lock.*was removed'
-  expect_finding python client/python/src/oarlock/aio/_client.py 's/def cas(/def _cas(/' 'Client.cas.*was removed'
+  expect_finding python client/python/src/oarlock/aio/_key_calls.py 's/def cas(/def _cas(/' 'Client.cas.*was removed'
   expect_finding python client/python/src/oarlock/_readers.py 's/def instances(/def _instances(/' 'instances.*was removed'
   expect_finding go client/go/oarlock/lock.go 's/) ReadLock(/) removed(/' 'ReadLock: removed'
   expect_finding rust client/src/cluster.rs 's/pub async fn close_session(/async fn close_session(/' '::close_session, previously'
