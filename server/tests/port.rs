@@ -472,8 +472,7 @@ async fn a_burst_of_small_messages_is_answered() {
         stream.send_data(message.clone(), false).expect("sent");
     }
     stream.send_data(Bytes::new(), true).expect("sent");
-    // The unoptimized member needs many seconds of processor time for so many messages.
-    let answered = tokio::time::timeout(4 * PATIENCE, answer(response)).await.expect("answered in time");
+    let answered = tokio::time::timeout(PATIENCE, answer(response)).await.expect("answered in time");
     let (mut count, mut rest) = (0, &answered.body[..]);
     while let Some((head, more)) = rest.split_at_checked(5) {
         let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;
