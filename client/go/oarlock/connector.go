@@ -71,7 +71,7 @@ func (k *connector) use(ctx context.Context, deadline time.Time, stop <-chan str
 			return nil, &own
 		}
 		if !isClosed(outcome) {
-			return nil, newError(ErrNotProposed, "cannot connect: no member has answered in time")
+			return nil, newError(ErrNotProposed, "cannot connect: no member has answered in time%s", proxyAdvice(members.all()...))
 		}
 	}
 }

@@ -273,8 +273,16 @@ func connectError(err error, member *endpoint) *Error {
 		// With TLS 1.3, the member judges the certificate after the client has finished its handshake.
 		reason += "; the member may have refused the client certificate, or require one"
 	}
-	if proxy := proxyFor(member); proxy != nil {
-		reason += "; HTTPS_PROXY names " + proxy.Host + ", so add the members to NO_PROXY to connect directly"
-	}
+	reason += proxyAdvice(member)
 	return &Error{Kind: ErrNotProposed, Message: fmt.Sprintf("cannot connect to %s: %s", member, reason), unreachable: true}
+}
+
+// proxyAdvice returns the end of a message if one of the members is reached through a proxy, and otherwise nothing.
+func proxyAdvice(members ...*endpoint) string {
+	for _, member := range members {
+		if proxy := proxyFor(member); proxy != nil {
+			return "; HTTPS_PROXY names " + proxy.Host + ", so add the members to NO_PROXY to connect directly"
+		}
+	}
+	return ""
 }

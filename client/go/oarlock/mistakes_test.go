@@ -3,11 +3,13 @@ package oarlock_test
 import (
 	"context"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -116,9 +118,19 @@ func TestErrorNamesTheProxy(t *testing.T) {
 		return
 	}
 	// No request leaves the process.
-	client := newTestClient(t, "member.invalid:2379", oarlock.Config{Timeout: 50 * time.Millisecond})
-	client.cutOff()
-	wantMessage(t, errorOf(client.Get(t.Context(), "/key")), "HTTPS_PROXY names proxy.invalid:3128")
+	refuse := func(context.Context, string) (net.Conn, error) { return nil, net.ErrClosed }
+	hang := func(ctx context.Context, _ string) (net.Conn, error) {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	for _, dialer := range []grpc.DialOption{grpc.WithContextDialer(refuse), grpc.WithContextDialer(hang)} {
+		synctest.Test(t, func(t *testing.T) {
+			config := oarlock.Config{Endpoints: []string{"member.invalid:2379"}, Timeout: 500 * time.Millisecond}
+			config.DialOptions = []grpc.DialOption{dialer}
+			client := oarlocktest.Connect(t, config)
+			wantMessage(t, errorOf(client.Get(t.Context(), "/key")), "HTTPS_PROXY names proxy.invalid:3128")
+		})
+	}
 }
 
 func TestDeletionOfAllKeysIsLogged(t *testing.T) {
