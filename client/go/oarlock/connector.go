@@ -116,10 +116,11 @@ func (k *connector) connect() {
 // tryMember waits briefly for a probe, and uses its link if the rules allow that. It closes the probe.
 func (k *connector) tryMember(p *identityProbe) *Error {
 	c := k.client
-	limit := firstAttemptTimeout
+	limit := c.congestion.extend(firstAttemptTimeout, c.config.Timeout)
 	if s := c.session.Load(); s != nil {
 		// The client must get past several silent members before its session is in doubt.
-		limit = min(max(s.timeout/6, limit/4), limit)
+		usual := min(max(s.timeout/6, firstAttemptTimeout/4), firstAttemptTimeout)
+		limit = c.congestion.extend(usual, s.timeout)
 	}
 	if err := p.await(limit); err != nil {
 		k.noteUnreachable(p, err)
@@ -177,7 +178,10 @@ func (k *connector) skipLocked(p *identityProbe) *Error {
 func (k *connector) noteUnreachable(p *identityProbe, err *Error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.binding.noteFailure(time.Now())
+	// The late answer of an earlier probe may have ended the outage.
+	if k.client.members.current.Load() == nil {
+		k.binding.noteFailure(time.Now())
+	}
 	k.client.members.noteUnusable(p.member, p.link)
 	if k.skipped == p.member {
 		k.skipped = nil
@@ -191,6 +195,7 @@ func (k *connector) adoptLocked(p *identityProbe, change ClusterChangeKind, prev
 		k.changeClusterLocked(p, change, previous)
 	}
 	if k.client.members.current.Load() == nil && p.link.epoch == nil {
+		k.client.congestion.noteConnected(p.link)
 		k.approveLocked(p)
 		k.moveToLocked(p.link)
 	}
@@ -207,6 +212,9 @@ func (k *connector) approveLocked(p *identityProbe) {
 
 func (k *connector) moveToLocked(l *link) {
 	k.client.members.moveTo(l)
+	if s := k.client.session.Load(); s != nil {
+		k.client.spawn(func() { s.keepAliveOnArrival(l) })
+	}
 	k.failure = nil
 	k.skipped = nil
 	k.outcome.notify()

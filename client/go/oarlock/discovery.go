@@ -12,13 +12,21 @@ const (
 	siteCheckInterval   = 5 * time.Second
 	// memberCheckPause is the least time between two checks, however often the client fails over.
 	memberCheckPause = time.Second
+	// memberCheckExtraTime keeps a check, for which nobody waits, from leaving a member that is only busy.
+	memberCheckExtraTime = heartbeatSilence - firstAttemptTimeout
 )
 
-// listMembers asks for the members and the log time. It needs no leader.
-func (c *Client) listMembers(ctx context.Context, deadline time.Time) *Error {
+// listMembers asks for the members and the log time. It needs no leader. extraTime is added to each attempt.
+func (c *Client) listMembers(ctx context.Context, deadline time.Time, extraTime time.Duration) *Error {
 	request := &pb.ListMembersRequest{Options: &pb.ReadOptions{Consistency: pb.Consistency_SERIALIZABLE}}
 	response := new(pb.ListMembersResponse)
-	list := &call{method: pb.Cluster_ListMembers_FullMethodName, request: request, response: response, deadline: deadline}
+	list := &call{
+		method:    pb.Cluster_ListMembers_FullMethodName,
+		request:   request,
+		response:  response,
+		deadline:  deadline,
+		extraTime: extraTime,
+	}
 	if err := c.invoke(ctx, list); err != nil {
 		return err
 	}
@@ -32,7 +40,7 @@ func (c *Client) listMembers(ctx context.Context, deadline time.Time) *Error {
 // discover keeps the list of members current, and returns to the client's own site when that is possible.
 func (c *Client) discover() {
 	for {
-		if c.listMembers(c.ctx, c.callDeadline()) == nil {
+		if c.listMembers(c.ctx, c.callDeadline(), memberCheckExtraTime) == nil {
 			for _, member := range c.members.nearer() {
 				if c.connector.tryReturn(member) {
 					break

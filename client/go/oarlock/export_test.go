@@ -57,6 +57,9 @@ func (c *Client) KeepAliveNow() error {
 	return c.session.Load().sendKeepAlive(l, bootTime()).orNil()
 }
 
+// ValidUntil returns the end of the session's validity, on a clock of its own.
+func (c *Client) ValidUntil() int64 { return c.session.Load().validUntil.Load() }
+
 // ShardCount returns the number of a pool's shards.
 func (c *Client) ShardCount(pool string) int {
 	request := &pb.DescribePoolRequest{Pool: []byte(pool), Options: new(pb.ReadOptions)}

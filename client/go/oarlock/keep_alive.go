@@ -22,13 +22,15 @@ func (s *session) keepAlive() {
 	results := make(chan keepAliveResult)
 	var roundTrip time.Duration // of the last success
 	for s.ctx.Err() == nil {
+		s.sleepUntil(time.Duration(s.notDueBefore.Load()))
 		l, err := s.client.linkFor(s.ctx, &call{epoch: s.epoch}, nil)
 		sent := bootTime()
 		result := keepAliveResult{sent: sent, err: err}
 		if err == nil {
 			s.startKeepAlive(l, sent, results)
 			// If the whole cluster is slow, a failover for every keep-alive would only make it slower.
-			result = s.awaitKeepAlive(sent, min(max(s.timeout/6, 2*roundTrip), s.timeout/3), results)
+			limit := min(max(s.timeout/6, 2*roundTrip), s.timeout/3)
+			result = s.awaitKeepAlive(sent, s.client.congestion.extend(limit, s.timeout), results)
 		}
 		if s.ctx.Err() != nil {
 			return
@@ -58,6 +60,25 @@ func (s *session) keepAlive() {
 		}
 		s.sleepUntil(failed + wait)
 	}
+}
+
+// keepAliveOnArrival sends an extra keep-alive on the connection that the probe of a new link has opened. The regular ones must
+// first open their own, which takes long when many clients move at once. They also handle all errors.
+func (s *session) keepAliveOnArrival(l *link) {
+	if s.ctx.Err() != nil || s.epoch != l.epoch || !l.tryUse() {
+		return
+	}
+	defer s.client.members.done(l)
+
+	response := new(pb.KeepAliveResponse)
+	keepAlive := &call{method: pb.Sessions_KeepAlive_FullMethodName, request: &pb.KeepAliveRequest{Session: s.id}, response: response}
+	sent := bootTime()
+	err := keepAlive.attempt(s.ctx, l, s.client.login.current(), s.timeout)
+	if err != nil || s.endIfGone(response.GetHeader(), nil) || response.GetValidForMs() == 0 {
+		return
+	}
+	s.extendValidity(sent + time.Duration(response.GetValidForMs())*time.Millisecond)
+	s.notDueBefore.Store(int64(sent + s.timeout/3))
 }
 
 // errKeepAliveAgain is the result of a keep-alive that has confirmed nothing, although its member works.

@@ -30,6 +30,8 @@ type session struct {
 	cancel context.CancelFunc
 	// validUntil is the end of validity on the clock of bootTime, or zero. It changes only under mu.
 	validUntil atomic.Int64
+	// notDueBefore delays the next regular keep-alive after an extra one has succeeded. It is on the same clock.
+	notDueBefore atomic.Int64
 
 	// mu is never held during a call or while the program's code runs.
 	mu          sync.Mutex

@@ -168,7 +168,9 @@ func (k *connector) surveyInBackground() {
 	c := k.client
 	for c.sleep(c.ctx, surveyInterval) {
 		k.mu.Lock()
-		isInOutage := k.binding.isInOutage()
+		// A running attempt to connect shows the end of a short outage, too. Surveys would overload members to which many clients move.
+		isMoving := k.isConnecting && time.Since(k.binding.leaderlessSince) < minOutage
+		isInOutage := k.binding.isInOutage() && !isMoving
 		k.mu.Unlock()
 		if isInOutage {
 			// This survey may end in a recovery or a replacement, which any member of the own cluster can prevent.

@@ -156,7 +156,7 @@ func (c *Client) writeInEpoch(ctx context.Context, call *call) *Error {
 	if !call.epoch.logTime.known() {
 		start := time.Now()
 		// After other errors, the write itself tells best why this caller is refused.
-		if err := c.listMembers(ctx, call.deadline); err != nil && (err.Kind == ErrNotProposed || err.loginFailed) {
+		if err := c.listMembers(ctx, call.deadline, 0); err != nil && (err.Kind == ErrNotProposed || err.loginFailed) {
 			c.hooks.callEnded(ctx, call.method, start, err)
 			return err
 		}
