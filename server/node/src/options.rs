@@ -43,8 +43,6 @@ pub struct CoreOptions {
     pub batch_bytes_max: usize,
     /// Size of the recent events that are kept in memory for watches, in bytes.
     pub watch_recent_bytes: usize,
-    /// Limit on the number of watches on this member.
-    pub watches_max: usize,
     /// Size of the watch frames that a new connection may be sent before its client grants more credit, in bytes.
     pub watch_credit_bytes: usize,
     /// Size of the watch frames that may wait on all connections together, in bytes.
@@ -104,7 +102,6 @@ impl CoreOptions {
             writes_each_ms: 32,
             batch_bytes_max: 1 << 20,
             watch_recent_bytes: 4 << 20,
-            watches_max: 1_000_000,
             watch_credit_bytes: 1 << 20,
             watch_buffer_bytes: 64 << 20,
             watch_page_bytes: 1 << 20,
