@@ -217,6 +217,7 @@ fn print_table(answers: &[&StatusAnswer]) {
         match status {
             Ok(status) => table.add_row(row(endpoint, status, newest, has_ids)),
             Err(error) if is_refusal(error) => table.add_row(["?", endpoint, "refused"]),
+            Err(error) if error.is_wrong_cluster() => table.add_row(["?", endpoint, "other cluster"]),
             Err(_) => table.add_row(["?", endpoint, "no answer"]),
         };
     }
