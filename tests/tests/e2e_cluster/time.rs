@@ -203,6 +203,11 @@ async fn a_restore_of_the_previous_releases_backup_says_how_to_restore_it_again(
     std::fs::write(&snapshot, unpacked.stdout).expect("written");
     let notices = restore(&mut cluster, &snapshot.to_string_lossy(), "first", &[]);
     assert!(notices.contains("Give the next restore --above 256,"), "{notices}");
+    assert!(!notices.contains("--lineage"), "{notices}");
+
+    let lineage = ["--lineage", "0123456789abcdef0123456789abcdef"];
+    let notices = restore(&mut cluster, &snapshot.to_string_lossy(), "second", &lineage);
+    assert!(notices.contains("restore without --lineage"), "{notices}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -22,6 +22,12 @@ pub(crate) fn recovery_notes(founding: &Machine, plan: &RecoveryPlan, needed_ms:
             Timeline::of(start.revision)
         ));
     }
+    if matches!(plan.lineage, LineageChoice::Given(_)) && !founding.level().allows(Gate::Lineage) {
+        notes.push(
+            "warning: Oarlock 0.4 cannot read data with a lineage. To roll back to it, restore without --lineage"
+                .into(),
+        );
+    }
     if start.revision.get() >= LONG_REVISION {
         notes.push(
             "warning: revisions will have more than 14 digits, so clients in Lua must keep them as strings"
