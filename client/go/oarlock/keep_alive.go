@@ -77,7 +77,7 @@ func (s *session) keepAliveOnArrival(l *link) {
 	if err != nil || s.endIfGone(response.GetHeader(), nil) || response.GetValidForMs() == 0 {
 		return
 	}
-	s.extendValidity(sent + time.Duration(response.GetValidForMs())*time.Millisecond)
+	s.noteConfirmed(sent, response)
 	s.notDueBefore.Store(int64(sent + s.timeout/3))
 }
 
@@ -131,7 +131,7 @@ func (s *session) sendKeepAlive(l *link, sent time.Duration) *Error {
 		// The cluster promises nothing during the pause after a failover.
 		return errKeepAliveAgain
 	case err == nil:
-		s.extendValidity(sent + time.Duration(response.GetValidForMs())*time.Millisecond)
+		s.noteConfirmed(sent, response)
 		s.warnOfUnreleasedClaims()
 	case err.hasOldMessage("no promise during the pause after a failover"):
 		// That release says so even if it is cut off, and would miss the end of the pause. This read needs a leader.
@@ -144,6 +144,11 @@ func (s *session) sendKeepAlive(l *link, sent time.Duration) *Error {
 		return errKeepAliveAgain
 	}
 	return err
+}
+
+// noteConfirmed extends the validity. It counts from before the request, because the response may have been delayed.
+func (s *session) noteConfirmed(sent time.Duration, response *pb.KeepAliveResponse) {
+	s.extendValidity(sent + time.Duration(response.GetValidForMs())*time.Millisecond)
 }
 
 // sleepUntil waits until a time on the clock of bootTime, or until the session ends.
