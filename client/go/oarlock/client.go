@@ -18,8 +18,8 @@ type Client struct {
 	epoch     atomic.Pointer[clusterEpoch]
 	hooks     hookRunner
 
-	retryLog   retryLog
-	congestion congestion
+	retryLog      retryLog
+	latestConnect atomic.Pointer[connectTime]
 
 	hasDefaultTimeout bool
 	// pausedAt is the time since processStart at which a call was last refused because of a pause.

@@ -1,21 +1,9 @@
 package oarlock
 
-import (
-	"sync/atomic"
-	"time"
-)
+import "time"
 
 // congestionMemory is the time for which a slow connection makes the client wait longer.
 const congestionMemory = 10 * time.Second
-
-// congestion lengthens the client's time limits after it has been slow to connect.
-//
-// When many clients change their member at once, all connections are slow, because the members or the clients' own machine are
-// busy. With fixed limits, each client would take that for silence and connect again, and the load would never end. Only an answer
-// counts as evidence, so the client still passes silent members quickly, and notices the end of an outage soon.
-type congestion struct {
-	latest atomic.Pointer[connectTime]
-}
 
 // connectTime is the time that a new link needed for its first answer.
 type connectTime struct {
@@ -24,15 +12,27 @@ type connectTime struct {
 }
 
 // noteConnected records a link that has just answered, and that the client will use.
-func (c *congestion) noteConnected(l *link) {
-	c.latest.Store(&connectTime{took: time.Since(l.created), ended: time.Now()})
+func (c *Client) noteConnected(l *link) {
+	c.latestConnect.Store(&connectTime{took: time.Since(l.created), ended: time.Now()})
 }
 
-// extend returns the usual limit, or a longer one of at most a third of the timeout.
-func (c *congestion) extend(usual, timeout time.Duration) time.Duration {
-	latest := c.latest.Load()
+// silenceLimit returns the usual time for a member's answer, or a longer one if the client has just been slow to connect.
+//
+// When many clients change their member at once, all connections are slow, because the members or the clients' own machine are
+// busy. With fixed limits, each client would take that for silence and connect again, and the load would never end. Only an answer
+// counts as evidence, so an outage lengthens no limit while it lasts.
+func (c *Client) silenceLimit(usual time.Duration) time.Duration {
+	latest := c.latestConnect.Load()
 	if latest == nil || time.Since(latest.ended) > congestionMemory {
 		return usual
 	}
-	return max(usual, min(3*latest.took, timeout/3))
+
+	// The member may be silent after all, and others too. A call and the session must have the time to get past them.
+	available := c.config.Timeout
+	if s := c.session.Load(); s != nil {
+		if validFor := time.Duration(s.validUntil.Load()) - bootTime(); validFor > 0 {
+			available = min(available, validFor)
+		}
+	}
+	return max(usual, min(3*latest.took, available/4))
 }

@@ -109,6 +109,17 @@ func TestSlowConnectionLengthensLimitsForAWhile(t *testing.T) {
 	})
 }
 
+func TestLongerLimitsLeaveTheSessionTimeForSilentMembers(t *testing.T) {
+	// Half of a default session is left when a keep-alive has found its member silent.
+	validFor := 5 * time.Second
+	for range 3 {
+		validFor -= oarlock.LimitAfterSlowConnect(validFor)
+	}
+	if validFor < 1500*time.Millisecond {
+		t.Errorf("after three more silent members, only %v is left", validFor)
+	}
+}
+
 func TestSlowListOfMembersCausesNoFailover(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

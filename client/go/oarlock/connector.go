@@ -116,13 +116,12 @@ func (k *connector) connect() {
 // tryMember waits briefly for a probe, and uses its link if the rules allow that. It closes the probe.
 func (k *connector) tryMember(p *identityProbe) *Error {
 	c := k.client
-	limit := c.congestion.extend(firstAttemptTimeout, c.config.Timeout)
+	limit := firstAttemptTimeout
 	if s := c.session.Load(); s != nil {
 		// The client must get past several silent members before its session is in doubt.
-		usual := min(max(s.timeout/6, firstAttemptTimeout/4), firstAttemptTimeout)
-		limit = c.congestion.extend(usual, s.timeout)
+		limit = min(max(s.timeout/6, limit/4), limit)
 	}
-	if err := p.await(limit); err != nil {
+	if err := p.await(c.silenceLimit(limit)); err != nil {
 		k.noteUnreachable(p, err)
 		// The network may be slow, so a late answer still counts if no other member has been faster.
 		c.spawnOrRun(func() {
@@ -195,7 +194,7 @@ func (k *connector) adoptLocked(p *identityProbe, change ClusterChangeKind, prev
 		k.changeClusterLocked(p, change, previous)
 	}
 	if k.client.members.current.Load() == nil && p.link.epoch == nil {
-		k.client.congestion.noteConnected(p.link)
+		k.client.noteConnected(p.link)
 		k.approveLocked(p)
 		k.moveToLocked(p.link)
 	}

@@ -29,8 +29,7 @@ func (s *session) keepAlive() {
 		if err == nil {
 			s.startKeepAlive(l, sent, results)
 			// If the whole cluster is slow, a failover for every keep-alive would only make it slower.
-			limit := min(max(s.timeout/6, 2*roundTrip), s.timeout/3)
-			result = s.awaitKeepAlive(sent, s.client.congestion.extend(limit, s.timeout), results)
+			result = s.awaitKeepAlive(sent, min(max(s.timeout/6, 2*roundTrip), s.timeout/3), results)
 		}
 		if s.ctx.Err() != nil {
 			return
