@@ -118,7 +118,7 @@ func (c *Client) attemptUntilOutcome(ctx context.Context, call *call) *Error {
 			token = c.login.current()
 		}
 		if err == nil {
-			timeout := c.silenceLimit(limit) + call.extraTime
+			timeout := limit + call.extraTime
 			if !call.deadline.IsZero() {
 				timeout = min(timeout, call.deadline.Sub(begun))
 			}

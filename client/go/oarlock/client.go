@@ -18,8 +18,7 @@ type Client struct {
 	epoch     atomic.Pointer[clusterEpoch]
 	hooks     hookRunner
 
-	retryLog      retryLog
-	latestConnect atomic.Pointer[connectTime]
+	retryLog retryLog
 
 	hasDefaultTimeout bool
 	// pausedAt is the time since processStart at which a call was last refused because of a pause.

@@ -121,7 +121,7 @@ func (k *connector) tryMember(p *identityProbe) *Error {
 		// The client must get past several silent members before its session is in doubt.
 		limit = min(max(s.timeout/6, limit/4), limit)
 	}
-	if err := p.await(c.silenceLimit(limit)); err != nil {
+	if err := p.await(limit); err != nil {
 		k.noteUnreachable(p, err)
 		// The network may be slow, so a late answer still counts if no other member has been faster.
 		c.spawnOrRun(func() {
@@ -194,7 +194,6 @@ func (k *connector) adoptLocked(p *identityProbe, change ClusterChangeKind, prev
 		k.changeClusterLocked(p, change, previous)
 	}
 	if k.client.members.current.Load() == nil && p.link.epoch == nil {
-		k.client.noteConnected(p.link)
 		k.approveLocked(p)
 		k.moveToLocked(p.link)
 	}

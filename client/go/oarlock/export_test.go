@@ -1,10 +1,6 @@
 package oarlock
 
-import (
-	"time"
-
-	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
-)
+import pb "oarlock.test/oarlock.git/client/go/oarlockpb"
 
 // ClaimCount returns the size of the session's table of claims.
 func (c *Client) ClaimCount() int {
@@ -63,15 +59,6 @@ func (c *Client) KeepAliveNow() error {
 
 // ValidUntil returns the end of the session's validity, on a clock of its own.
 func (c *Client) ValidUntil() int64 { return c.session.Load().validUntil.Load() }
-
-// LimitAfterSlowConnect returns the time that a client with default settings gives a member, while its session has this validity.
-func LimitAfterSlowConnect(validFor time.Duration) time.Duration {
-	c := &Client{config: Config{Timeout: defaultTimeout}}
-	c.noteConnected(&link{created: time.Now().Add(-maxProbeTime)})
-	c.session.Store(new(session))
-	c.session.Load().validUntil.Store(int64(bootTime() + validFor))
-	return c.silenceLimit(firstAttemptTimeout)
-}
 
 // ShardCount returns the number of a pool's shards.
 func (c *Client) ShardCount(pool string) int {

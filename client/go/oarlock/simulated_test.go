@@ -29,8 +29,8 @@ type simulatedMember struct {
 	hasKey       atomic.Bool
 	isCutOff     atomic.Bool // from its peers, so that it sends no heartbeats
 	hangsInReads atomic.Bool
-	// delay is added to reads and to the list of members.
-	delay atomic.Int64
+	// listDelay is the further time that ListMembers takes.
+	listDelay atomic.Int64
 	// stalls is the number of watches that will get no answer.
 	stalls  atomic.Int32
 	watches atomic.Int32
@@ -73,13 +73,12 @@ func (m *simulatedMember) Range(ctx context.Context, _ *pb.RangeRequest) (*pb.Ra
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	time.Sleep(time.Duration(m.delay.Load()))
 	return &pb.RangeResponse{Header: &pb.Header{Revision: 1}}, nil
 }
 
 func (m *simulatedMember) ListMembers(ctx context.Context, _ *pb.ListMembersRequest) (*pb.ListMembersResponse, error) {
 	m.work(ctx)
-	time.Sleep(time.Duration(m.delay.Load()))
+	time.Sleep(time.Duration(m.listDelay.Load()))
 	return &pb.ListMembersResponse{Members: m.members}, nil
 }
 

@@ -27,7 +27,7 @@ type slowNetwork struct {
 	connections sync.Map
 }
 
-func startSlowNetwork(t *testing.T) (*slowNetwork, *oarlock.Client) {
+func startSlowNetwork(t *testing.T) *slowNetwork {
 	network := &slowNetwork{member: newSimulatedMember(t, nil)}
 	// The member's calls must end before the simulation does.
 	t.Cleanup(func() { time.Sleep(10 * time.Second) })
@@ -39,7 +39,7 @@ func startSlowNetwork(t *testing.T) (*slowNetwork, *oarlock.Client) {
 	// The cache's watch, which opens in the background, notices every restart at once.
 	must(client.Cache(t.Context(), "/"))
 	time.Sleep(time.Second)
-	return network, client
+	return network
 }
 
 func (n *slowNetwork) dial(ctx context.Context, _ string) (net.Conn, error) {
@@ -77,7 +77,7 @@ func TestSlowFailoverStartsNoSurvey(t *testing.T) {
 	// The survey becomes due at each step of the failover.
 	for uptime := time.Duration(0); uptime < 5*time.Second; uptime += 200 * time.Millisecond {
 		synctest.Test(t, func(t *testing.T) {
-			network, _ := startSlowNetwork(t)
+			network := startSlowNetwork(t)
 			time.Sleep(uptime)
 			network.restart(1500 * time.Millisecond)
 			time.Sleep(10 * time.Second)
@@ -87,44 +87,11 @@ func TestSlowFailoverStartsNoSurvey(t *testing.T) {
 	}
 }
 
-func TestSlowConnectionLengthensLimitsForAWhile(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		network, client := startSlowNetwork(t)
-		network.restart(1500 * time.Millisecond)
-		time.Sleep(4 * time.Second)
-
-		network.restart(1500 * time.Millisecond)
-		network.member.delay.Store(int64(2 * time.Second))
-		time.Sleep(2 * time.Second)
-		must(client.Query(t.Context(), oarlock.Query{Key: "/key"}))
-		network.wantDials(t, 1)
-
-		time.Sleep(15 * time.Second)
-		network.connectTime.Store(0)
-		must(client.Query(t.Context(), oarlock.Query{Key: "/key"}))
-		if network.dials.Load() == 1 {
-			t.Error("the client still waits for a slow member")
-		}
-	})
-}
-
-func TestLongerLimitsLeaveTheSessionTimeForSilentMembers(t *testing.T) {
-	// Half of a default session is left when a keep-alive has found its member silent.
-	validFor := 5 * time.Second
-	for range 3 {
-		validFor -= oarlock.LimitAfterSlowConnect(validFor)
-	}
-	if validFor < 1500*time.Millisecond {
-		t.Errorf("after three more silent members, only %v is left", validFor)
-	}
-}
-
 func TestSlowListOfMembersCausesNoFailover(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		network, _ := startSlowNetwork(t)
-		network.member.delay.Store(int64(3 * time.Second))
+		network := startSlowNetwork(t)
+		network.member.listDelay.Store(int64(3 * time.Second))
 		network.restart(0)
 		time.Sleep(time.Minute)
 		network.wantDials(t, 1)
