@@ -12,7 +12,7 @@ const (
 	siteCheckInterval   = 5 * time.Second
 	// memberCheckPause is the least time between two checks, however often the client fails over.
 	memberCheckPause = time.Second
-	// memberCheckExtraTime keeps a check, for which nobody waits, from leaving a member that is only busy.
+	// memberCheckExtraTime lets the background check wait for a busy member, instead of causing a failover.
 	memberCheckExtraTime = heartbeatSilence - firstAttemptTimeout
 )
 

@@ -168,7 +168,8 @@ func (k *connector) surveyInBackground() {
 	c := k.client
 	for c.sleep(c.ctx, surveyInterval) {
 		k.mu.Lock()
-		// A running attempt to connect shows the end of a short outage, too. Surveys would overload members to which many clients move.
+		// A client that is reconnecting learns from that when a short outage ends. A survey would open a connection to each
+		// member, just when all clients of a restarted member reconnect.
 		isMoving := k.isConnecting && time.Since(k.binding.leaderlessSince) < minOutage
 		isInOutage := k.binding.isInOutage() && !isMoving
 		k.mu.Unlock()
