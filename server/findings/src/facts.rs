@@ -282,6 +282,8 @@ pub struct FormerMemberFacts {
 /// Facts from the records of quotas, transactions, replicated services, shims and jobs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecordFacts {
+    /// Time since the records were last known to be current. A job may have succeeded since.
+    pub age_ms: u64,
     /// Quotas that have reached a limit, each as its scope, such as `user "app"`.
     pub full_quotas: Vec<String>,
     /// Work that waits for an operator.

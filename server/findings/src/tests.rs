@@ -276,6 +276,10 @@ rules! {
     a_job_is_overdue: 3, |c| c.records.jobs = vec![JobFacts { due_ms: Some(c.now_ms - 1), ..JobFacts::default() }]
         => ["job-overdue jobs"];
     a_job_is_due_now: 3, |c| c.records.jobs = vec![JobFacts { due_ms: Some(c.now_ms), ..JobFacts::default() }] => [];
+    a_job_became_due_after_the_records_were_read: 3, |c| {
+        c.records.jobs = vec![JobFacts { due_ms: Some(c.now_ms - 20_000), ..JobFacts::default() }];
+        c.records.age_ms = 20_000;
+    } => [];
     a_job_has_failed: 3, |c| c.records.jobs = vec![JobFacts { problem: Some("no".into()), ..JobFacts::default() }]
         => ["job-failing jobs"];
     a_job_failed_long_ago: 3, |c| {

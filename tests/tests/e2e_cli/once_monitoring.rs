@@ -27,12 +27,9 @@ fn expect_finding(cluster: &Cluster, code: &str, text: &str) {
     eventually_blocking(PATIENCE, text, || oarlock.run(&["doctor"]).out.lines().any(is_found));
     let metric = format!("oarlock_findings{{code=\"{code}\"");
     eventually_blocking(PATIENCE, &metric, || page(cluster, "/metrics").contains(&metric));
-    let state = code.trim_start_matches("job-");
-    assert!(
-        page(cluster, "/console/work").contains(&format!("{state}<")),
-        "{}",
-        page(cluster, "/console/work")
-    );
+    // The console reads the current status. The finding may be from a status that a slow run had before its success.
+    let state = format!("{}<", code.trim_start_matches("job-"));
+    eventually_blocking(PATIENCE, &state, || page(cluster, "/console/work").contains(&state));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

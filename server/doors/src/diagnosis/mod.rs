@@ -55,7 +55,8 @@ pub struct ClusterDoctor {
     own: Arc<OwnFacts>,
     /// Locked during a survey.
     survey: tokio::sync::Mutex<MemberSurvey>,
-    records: Mutex<RecordFacts>,
+    /// With the last time at which they were current.
+    records: Mutex<(RecordFacts, Instant)>,
     latest: Mutex<LatestSurvey>,
     started: Instant,
 }
@@ -85,7 +86,7 @@ impl ClusterDoctor {
             authenticator,
             survey: MemberSurvey::new(node, own.clone()).into(),
             own,
-            records: Mutex::new(records::unread("They were not read yet.".to_owned())),
+            records: Mutex::new((records::unread("They were not read yet.".to_owned()), Instant::now())),
             latest: Mutex::default(),
             started: Instant::now(),
         });
@@ -135,7 +136,9 @@ impl ClusterDoctor {
         }
         let begun_ms = millis(self.started.elapsed());
         let facts = survey.run().await;
-        let facts = ClusterFacts { records: lock(&self.records).clone(), ..facts };
+        let (records, current_at) = lock(&self.records).clone();
+        let records = RecordFacts { age_ms: millis(current_at.elapsed()), ..records };
+        let facts = ClusterFacts { records, ..facts };
         let mut latest = lock(&self.latest);
         latest.timer.observe(&facts, begun_ms);
         (latest.facts, latest.ended) = (facts, Some(Instant::now()));
@@ -155,6 +158,7 @@ impl ClusterDoctor {
     async fn read_records_regularly(self: Arc<Self>) {
         let mut read_at = None;
         loop {
+            let begun = Instant::now();
             // The revision is always current, but misses changes of quotas.
             let version = Some((self.handle.revision_now(), self.handle.status_now().applied));
             let mut pause = SURVEY_EVERY;
@@ -164,9 +168,10 @@ impl ClusterDoctor {
                 let failed =
                     |refusal| (records::unread(format!("They cannot be read: {refusal}.")), SURVEY_EVERY);
                 let (facts, cost) = result.unwrap_or_else(failed);
-                *lock(&self.records) = facts;
+                lock(&self.records).0 = facts;
                 pause = cost;
             }
+            lock(&self.records).1 = begun;
             tokio::time::sleep(pause.clamp(SURVEY_EVERY, RECORDS_PAUSE_MAX)).await;
         }
     }

@@ -8,15 +8,16 @@ use crate::wording::{counted, duration};
 
 pub(super) fn findings(facts: &ClusterFacts) -> Vec<Finding> {
     let jobs = &facts.records.jobs;
-    overdue(jobs, facts.now_ms).into_iter().chain(failing(jobs, facts.now_ms)).collect()
+    let read_ms = facts.now_ms.saturating_sub(facts.records.age_ms);
+    overdue(jobs, read_ms).into_iter().chain(failing(jobs, facts.now_ms)).collect()
 }
 
-fn overdue(jobs: &[JobFacts], now_ms: u64) -> Option<Finding> {
+fn overdue(jobs: &[JobFacts], read_ms: u64) -> Option<Finding> {
     let due_times = jobs.iter().filter_map(|job| Some((job, job.due_ms?)));
-    let late: Vec<_> = due_times.filter(|(_, due_ms)| *due_ms < now_ms).collect();
+    let late: Vec<_> = due_times.filter(|(_, due_ms)| *due_ms < read_ms).collect();
     let (latest, due_ms) = late.iter().min_by_key(|(_, due_ms)| due_ms)?;
 
-    let lasted_ms = now_ms - due_ms;
+    let lasted_ms = read_ms - due_ms;
     let says = format!("{} should have succeeded {} ago.", name(latest), duration(lasted_ms));
     let overdue = finding(
         Code::JobOverdue,
