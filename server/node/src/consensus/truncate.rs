@@ -19,22 +19,31 @@ pub(super) struct TruncationLimits {
     bytes: u64,
     /// Log size in bytes above which fewer entries are kept.
     bytes_max: u64,
+    /// Last entry that does not fit into that size.
+    last_excess_index: u64,
     /// The disk is nearly full, so fewer entries are kept in any case.
     keeps_minimal_log: bool,
 }
 
 impl TruncationLimits {
-    /// Index of the last entry to truncate. Normally, the newest durable entries are kept, and those that an archiver
-    /// lacks. A log that is too large keeps only entries that an active follower lacks. One that is more than four
-    /// times too large keeps none: the follower can get a snapshot, while a full disk would stop the member.
+    /// Index of the last entry to truncate.
     fn truncate_to(self) -> u64 {
         let without_tail = self.durable.saturating_sub(self.keep);
+        let replicated = self.durable.min(self.followers);
+        // Truncate only the entries that exceed the limit. Members that were briefly absent need the rest, and after a large
+        // cut the log would have to fill new files with zeros instead of reusing old ones.
+        let within_size = without_tail.max(replicated.min(self.last_excess_index));
+
         if self.bytes > self.bytes_max.saturating_mul(4) {
+            // A follower can get a snapshot, while a full disk would stop the member.
             self.durable
-        } else if self.bytes > self.bytes_max || self.keeps_minimal_log {
-            without_tail.max(self.durable.min(self.followers))
+        } else if self.keeps_minimal_log {
+            without_tail.max(replicated)
+        } else if self.bytes > self.bytes_max {
+            // There is no room for the entries that an archiver lacks.
+            within_size
         } else {
-            without_tail.min(self.archived)
+            within_size.min(self.archived)
         }
     }
 }
@@ -54,6 +63,7 @@ impl Replica {
             keep: self.options.catch_up_entries,
             bytes: log.size_bytes(),
             bytes_max: self.options.catch_up_bytes,
+            last_excess_index: log.last_excess_index(self.options.catch_up_bytes),
             keeps_minimal_log: self.keeps_minimal_log,
         };
         let lengths = super::planted_bugs::lengths(lengths, self.raw.raft.raft_log.applied);
@@ -118,6 +128,7 @@ mod tests {
         keep: 100,
         bytes: 10,
         bytes_max: 10,
+        last_excess_index: 0,
         keeps_minimal_log: false,
     };
 
@@ -129,7 +140,7 @@ mod tests {
 
     #[test]
     fn a_large_log_keeps_what_active_followers_lack() {
-        let large = TruncationLimits { bytes: 11, ..SMALL };
+        let large = TruncationLimits { bytes: 11, last_excess_index: 1100, ..SMALL };
         assert_eq!(large.truncate_to(), 950);
         assert_eq!(TruncationLimits { keeps_minimal_log: true, ..SMALL }.truncate_to(), 950);
         assert_eq!(TruncationLimits { followers: u64::MAX, ..large }.truncate_to(), 1000);
@@ -141,10 +152,18 @@ mod tests {
     }
 
     #[test]
+    fn a_full_log_loses_only_its_excess() {
+        for bytes in [10, 11] {
+            assert_eq!(TruncationLimits { bytes, last_excess_index: 920, ..SMALL }.truncate_to(), 920);
+        }
+    }
+
+    #[test]
     fn an_archiver_is_waited_for_while_there_is_room() {
         let behind = TruncationLimits { archived: 300, ..SMALL };
         assert_eq!(behind.truncate_to(), 300);
-        assert_eq!(TruncationLimits { bytes: 11, ..behind }.truncate_to(), 950);
+        assert_eq!(TruncationLimits { last_excess_index: 920, ..behind }.truncate_to(), 300);
+        assert_eq!(TruncationLimits { bytes: 11, last_excess_index: 920, ..behind }.truncate_to(), 920);
         assert_eq!(TruncationLimits { keeps_minimal_log: true, ..behind }.truncate_to(), 950);
     }
 

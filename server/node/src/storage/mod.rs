@@ -189,6 +189,8 @@ pub trait LogStore: Send {
     fn reset(&mut self, index: u64, term: u64, hard_state: &HardState) -> StorageResult<()>;
     /// Size on disk, in bytes.
     fn size_bytes(&self) -> u64;
+    /// Index of the last entry to remove, so that the log takes at most `bytes_max` on disk. Returns 0 if it fits already.
+    fn last_excess_index(&self, bytes_max: u64) -> u64;
 }
 
 /// A sync of the log, to be run on another thread.
@@ -213,7 +215,8 @@ pub type WriteBatch<'b> = dyn Iterator<Item = (Bytes, Option<Bytes>)> + 'b;
 pub trait BaseStore: Send + Sync + 'static {
     /// The value of `key`.
     fn get(&self, key: &[u8]) -> StorageResult<Option<Bytes>>;
-    /// Calls `visit` for the records in `[from, to)`, in ascending or descending order, until it breaks.
+    /// Calls `visit` for the records in `[from, to)`, in ascending or descending order, until it breaks. A key that is
+    /// written meanwhile appears as it was before or after that write.
     fn scan(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitRecord<'_>) -> StorageResult<()>;
     /// Writes a batch atomically and durably.
     ///

@@ -193,4 +193,8 @@ impl LogStore for ObservedLog {
     fn size_bytes(&self) -> u64 {
         self.log.size_bytes()
     }
+
+    fn last_excess_index(&self, bytes_max: u64) -> u64 {
+        self.log.last_excess_index(bytes_max)
+    }
 }

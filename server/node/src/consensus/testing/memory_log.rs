@@ -164,4 +164,8 @@ impl LogStore for MemoryLog {
     fn size_bytes(&self) -> u64 {
         self.lock().entries.iter().map(|entry| entry.data.len() as u64 + 24).sum()
     }
+
+    fn last_excess_index(&self, bytes_max: u64) -> u64 {
+        if self.size_bytes() > bytes_max { self.last_index() } else { 0 }
+    }
 }

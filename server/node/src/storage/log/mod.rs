@@ -319,4 +319,14 @@ impl LogStore for SegmentedLog {
     fn size_bytes(&self) -> u64 {
         self.segments.iter().map(|segment| segment.capacity).sum::<u64>() + self.spares.size_bytes()
     }
+
+    fn last_excess_index(&self, bytes_max: u64) -> u64 {
+        // Removed segments become spare files, which need room, too.
+        let mut bytes = self.spares.size_bytes_max();
+        let newest_excess = self.segments.iter().rev().find(|segment| {
+            bytes += segment.capacity;
+            bytes > bytes_max
+        });
+        newest_excess.and_then(|segment| self.entry_index.last_within(segment.sequence)).unwrap_or(0)
+    }
 }

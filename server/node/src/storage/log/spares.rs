@@ -155,6 +155,11 @@ impl SpareFiles {
         (self.kept() + usize::from(is_coming)) as u64 * self.segment_bytes
     }
 
+    /// Size on disk of as many files as are kept, in bytes.
+    pub(super) fn size_bytes_max(&self) -> u64 {
+        SPARES_MAX as u64 * self.segment_bytes
+    }
+
     fn next_path(&mut self) -> PathBuf {
         self.last_number += 1;
         self.dir.join(format!("{PREFIX}{}", self.last_number))

@@ -120,6 +120,26 @@ fn the_front_goes_by_whole_segments_and_files_are_recycled() {
 }
 
 #[test]
+fn a_log_without_its_excess_stays_nearly_full_and_needs_no_new_files() {
+    let disk = FaultDisk::default();
+    let mut log = open(&disk);
+    let bytes_max = 10 * small().segment_bytes;
+    assert_eq!(log.last_excess_index(bytes_max), 0);
+
+    // As between two flushes of the state, each step writes less than a segment.
+    for first in (1..600).step_by(5) {
+        fill(&mut log, first..=first + 4, 1);
+        let bytes_before = log.size_bytes();
+        log.truncate_front(log.last_excess_index(bytes_max)).and_then(|()| log.sync()).expect("truncate");
+        if first > 300 {
+            assert_eq!(log.size_bytes(), bytes_before, "a file was removed");
+            assert!((bytes_max - small().segment_bytes..=bytes_max).contains(&bytes_before));
+        }
+    }
+    assert_eq!(log.last_excess_index(0), log.last_index());
+}
+
+#[test]
 fn a_front_overwritten_by_a_conflict_keeps_its_true_base() {
     let disk = FaultDisk::default();
     let mut log = open(&disk);
