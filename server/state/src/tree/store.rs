@@ -54,14 +54,14 @@ pub(crate) fn put_counts(overlay: &mut EntryOverlay, path: &[u8], counts: Childr
     overlay.put(layout::counts(path), counts.encode());
 }
 
-/// Adds a name to a parent in the revision `zxid`.
+/// Adds a new name to a parent in the revision `zxid`.
 pub(crate) fn add_child(overlay: &mut EntryOverlay, parent: &[u8], name: &[u8], zxid: Revision) {
     let mut counts = counts(overlay, parent);
     counts.creates += 1;
     counts.children += 1;
     counts.pzxid = zxid;
     put_counts(overlay, parent, counts);
-    overlay.put(layout::child(parent, name), Bytes::new());
+    overlay.replace(layout::child(parent, name), None, Some(Bytes::new()));
 }
 
 /// Removes an existing name from a parent in the revision `zxid`.
