@@ -28,16 +28,17 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 #[unsafe(export_name = "_rjem_malloc_conf")]
 pub static ALLOCATOR_OPTIONS: &[u8; 47] = b"dirty_decay_ms:1000,muzzy_decay_ms:0,narenas:1\0";
 
-/// Makes the system's allocator, which RocksDB uses, return large blocks at once. Otherwise each of its arenas keeps
-/// megabytes that no limit counts.
+/// Makes the system's allocator, which RocksDB uses, return large blocks at once. Otherwise it keeps megabytes for
+/// each thread, which no limit counts. It may keep 4 MiB in all, so that the buffers of each new table need no new pages.
 #[cfg(all(feature = "jemalloc", target_env = "gnu"))]
 #[allow(unsafe_code, reason = "glibc has no other way to set these from within the program")]
 fn limit_system_allocator() {
-    use nix::libc::{M_ARENA_MAX, M_MMAP_THRESHOLD, mallopt};
+    use nix::libc::{M_ARENA_MAX, M_MMAP_THRESHOLD, M_TRIM_THRESHOLD, mallopt};
     // SAFETY: the calls take only numbers, and no other thread uses this allocator yet.
     unsafe {
         mallopt(M_ARENA_MAX, 1);
         mallopt(M_MMAP_THRESHOLD, 256 << 10);
+        mallopt(M_TRIM_THRESHOLD, 4 << 20);
     }
 }
 
