@@ -126,6 +126,12 @@ run_the_cluster() {
   oarlock compact $((old - 1)) >/dev/null
 }
 
+# A large value becomes a link only after the release level has reached the disk, which a snapshot forces.
+write_large_value() {
+  oarlock snapshot save "$DIR/level.oar" >/dev/null
+  oarlock put /app/large "$(printf '%020000d' 1)" >/dev/null
+}
+
 # Archives everything from now on, and waits for the first snapshot.
 start_archiver() {
   mkdir "$DIR/archived"
@@ -219,6 +225,7 @@ within 60 ready 1 || fail "the members do not serve"
 start_archiver
 write_keys
 write_znodes
+write_large_value
 write_sessions
 hold_locks
 fill_pools

@@ -46,6 +46,7 @@ pub mod view;
 pub use cluster::imported::ImportedState;
 pub use cluster::sites::next_timeline;
 pub use entry::counters::LoadError;
+pub use history::put_values::{PutValue, may_store_once};
 pub use kv::count_index::CountIndexOptions;
 pub use kv::removal_scan::RemovalScan;
 pub use machine::{AppliedEntry, DigestCheck, LineageChoice, Machine, RecoveryKind, RecoveryPlan};

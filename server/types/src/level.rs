@@ -125,6 +125,8 @@ pub enum Gate {
     ZnodeRestore,
     /// ZooKeeper sessions that name their client's address and member.
     SessionOrigin,
+    /// Tables in which a key or znode has a link to its event instead of a large value.
+    ValuesStoredOnce,
 }
 
 impl Gate {
@@ -160,7 +162,8 @@ impl Gate {
             | Self::EtcdMove
             | Self::ZnodePrivileges
             | Self::ZnodeRestore
-            | Self::SessionOrigin => ReleaseLevel(5),
+            | Self::SessionOrigin
+            | Self::ValuesStoredOnce => ReleaseLevel(5),
         }
     }
 
@@ -197,6 +200,7 @@ impl Gate {
             Self::ZnodePrivileges => "a privilege beyond the access lists",
             Self::ZnodeRestore => "a restore of znodes",
             Self::SessionOrigin => "the address of a ZooKeeper client",
+            Self::ValuesStoredOnce => "a large value that is stored once",
             Self::AnchoredRecovery => "a recovery that begins with a pause",
         }
     }

@@ -8,6 +8,8 @@
 //! all events of the revision, deletions too. The current revision is a counter of its own, so it cannot move back when
 //! the newest event is a deletion that was removed.
 //!
+//! The event that has written a current value always stays: on disk, it may have [the only copy](super::put_values).
+//!
 //! Reclaiming reads the events up to the compacted revision, oldest first. Each event names the event that it
 //! superseded, which is then removed. A deletion below the compacted revision is removed, too. So each event is read
 //! once or twice, in order, and no search is needed. The events and bytes of a step are limited, because the thread

@@ -3,3 +3,4 @@
 pub(crate) mod age;
 pub(crate) mod compaction;
 pub(crate) mod events;
+pub(crate) mod put_values;

@@ -38,6 +38,7 @@ pub(crate) use events::copies_data;
 pub(crate) use execute::{execute, remove_ephemeral, token};
 pub use import::{ImportedZnode, TreeImport};
 pub use layout::is_children_counts;
+pub(crate) use layout::znode as znode_key;
 pub(crate) use read::read;
 pub(crate) use records::ZnodeRecord;
 pub(crate) use store::znode;

@@ -22,7 +22,7 @@ const SNAPSHOT_IDLE: Duration = Duration::from_secs(60);
 /// Time for which a shortage of disk space must last before it counts. Unused snapshots then stay no longer than this.
 const SHORTAGE_MIN: Duration = Duration::from_secs(3);
 /// Least loss of size, besides a half, after which a state has shrunk for another reason than its usual turnover.
-const SHRUNK_BYTES: u64 = 32 << 20;
+const SHRUNK_BYTES: u64 = 16 << 20;
 
 /// Makes a member free all disk space that it can.
 #[derive(Clone, Default)]

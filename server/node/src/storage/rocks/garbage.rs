@@ -142,7 +142,7 @@ impl RocksBase {
         }
     }
 
-    /// Visits the records in `[from, to)` with pauses, and without filling the cache.
+    /// Visits the records in `[from, to)` with pauses, and without filling the cache. Does not follow links.
     pub(super) fn scan_long(&self, from: &[u8], to: &[u8], visit: &mut VisitRecord<'_>) -> StorageResult<()> {
         let _running = self.long_work.read().unwrap_or_else(PoisonError::into_inner);
         let mut options = ReadOptions::default();

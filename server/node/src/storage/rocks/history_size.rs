@@ -1,6 +1,6 @@
 //! Size of the history, which the storage quota counts.
 //!
-//! A current value is stored twice: under its key, and in the event that wrote it. So the events alone contain keys and
+//! A current value is in the event that wrote it, and a small one also under its key. So the events alone contain keys and
 //! history once. Above the compacted revision they have no garbage, and their files give their size. Below it, a scan
 //! measures what is left. Outcomes, locks and pools outlast their events, so their files count, too.
 

@@ -2,6 +2,7 @@
 //!
 //! * Each batch is written as [`tables`], which the database ingests in one atomic step. There is no memtable and no
 //!   write-ahead log: the Raft log has the same purpose, and entries that were not written are replayed from there.
+//! * A large value is stored only in its event, to which its key has [a link](value_links).
 //! * After an error in the background, RocksDB refuses all writes, so the next flush reports it.
 
 mod bulk_load;
@@ -10,12 +11,14 @@ mod history_size;
 mod range_removals;
 mod scrub;
 mod tables;
+mod value_links;
 mod verify;
 
 pub use self::garbage::{MergeOutcome, MergeThreshold};
 pub use self::verify::{VerifyPace, verify_tables, yield_to_writes};
 
 use self::tables::{TABLE_BYTES, TableBuilder};
+use self::value_links::ValueLink;
 use super::{
     BaseStore, REPLACE_MEMBER, SYNC_BYTES, StorageError, StorageResult, VisitRecord, WriteBatch, io_error,
 };
@@ -26,7 +29,7 @@ use oarlock_types::command::successor;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily,
-    ColumnFamilyDescriptor, CompactOptions, DB, DBCompressionType, Error, ErrorKind,
+    ColumnFamilyDescriptor, CompactOptions, DB, DBCompressionType, DBPinnableSlice, Error, ErrorKind,
     IngestExternalFileOptions, LogLevel, LruCacheOptions, Options, ReadOptions,
 };
 use std::ops::ControlFlow;
@@ -184,6 +187,11 @@ impl RocksBase {
         Ok(only)
     }
 
+    /// Returns a record as the tables have it, which may be a link.
+    fn stored_record(&self, key: &[u8]) -> StorageResult<Option<DBPinnableSlice<'_>>> {
+        self.db.get_pinned_cf(self.state(), key).map_err(|error| self.error(&error))
+    }
+
     fn state(&self) -> &ColumnFamily {
         self.db.cf_handle(STATE).expect("the column family was opened with the database")
     }
@@ -272,8 +280,7 @@ fn family_options(cache: &Cache, guide: TableIndex) -> Options {
 
 impl BaseStore for RocksBase {
     fn get(&self, key: &[u8]) -> StorageResult<Option<Bytes>> {
-        let value = self.db.get_pinned_cf(self.state(), key).map_err(|error| self.error(&error))?;
-        Ok(value.map(|value| Bytes::copy_from_slice(&value)))
+        self.stored_record(key)?.map_or(Ok(None), |stored| self.whole_record(key, &stored))
     }
 
     fn scan(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitRecord<'_>) -> StorageResult<()> {
@@ -289,8 +296,14 @@ impl BaseStore for RocksBase {
         } else {
             cursor.seek_to_first();
         }
-        while let Some((key, value)) = cursor.item() {
-            if visit(key, value).is_break() {
+        while let Some((key, stored)) = cursor.item() {
+            let flow = if ValueLink::parse(key, stored).is_some() {
+                self.whole_record(key, stored)?
+                    .map_or(ControlFlow::Continue(()), |record| visit(key, &record))
+            } else {
+                visit(key, stored)
+            };
+            if flow.is_break() {
                 return Ok(());
             }
             if reverse {
@@ -303,7 +316,15 @@ impl BaseStore for RocksBase {
     }
 
     fn write(&self, batch: &mut WriteBatch<'_>) -> StorageResult<()> {
-        let made = self.table_builder.build(batch, &|from, keys| self.holds_only(from, keys))?;
+        let mut linker = self.batch_linker()?;
+        let mut batch = batch.map(|(key, record)| {
+            let stored = match &mut linker {
+                Some(linker) => record.map(|record| linker.stored_form(&key, record)),
+                None => record,
+            };
+            (key, stored)
+        });
+        let made = self.table_builder.build(&mut batch, &|from, keys| self.holds_only(from, keys))?;
         if made.is_empty() {
             return Ok(());
         }
