@@ -74,6 +74,9 @@ async fn sound_databases_under_load_have_no_findings() {
         cluster.agent(&file),
         cluster.agent(&cluster.file("second.toml", text.split_once('\n').expect("lines").1)),
     ];
+    // The second agent may write the marks before the first one has started.
+    let listens = async || tokio::net::TcpStream::connect(("127.0.0.1", port)).await.is_ok();
+    eventually(PATIENCE, "the agent listens", listens).await;
     cluster.wait_for_marks(&["orders", "search"]).await;
     let begun = now_ms() / 1000 + 1;
     eventually(PATIENCE, "a check has run", async || {
