@@ -27,9 +27,12 @@ fn expect_finding(cluster: &Cluster, code: &str, text: &str) {
     eventually_blocking(PATIENCE, text, || oarlock.run(&["doctor"]).out.lines().any(is_found));
     let metric = format!("oarlock_findings{{code=\"{code}\"");
     eventually_blocking(PATIENCE, &metric, || page(cluster, "/metrics").contains(&metric));
-    // The console reads the current status. The finding may be from a status that a slow run had before its success.
-    let state = format!("{}<", code.trim_start_matches("job-"));
-    eventually_blocking(PATIENCE, &state, || page(cluster, "/console/work").contains(&state));
+    let state = code.trim_start_matches("job-");
+    assert!(
+        page(cluster, "/console/work").contains(&format!("{state}<")),
+        "{}",
+        page(cluster, "/console/work")
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -68,6 +71,8 @@ async fn a_job_that_no_longer_runs_is_overdue_but_holds_up_no_restart() {
     let cluster = Cluster::start(3, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
     assert_eq!(once(&oarlock, "app/b/1 --expect-every 1s", "true").0, 0);
+    // Before the next run is due, doctor may still report that this one has taken too long.
+    tokio::time::sleep(Duration::from_millis(1_100)).await;
     expect_finding(&cluster, "job-overdue", "The job app/b should have succeeded");
     eventually_blocking(PATIENCE, "a member may restart", || {
         oarlock.run(&["doctor", "--before-restart"]).code == 0

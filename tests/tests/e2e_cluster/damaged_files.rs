@@ -262,13 +262,15 @@ async fn damage_in_the_history_of_all_members_is_found_and_stops_none() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes long"]
 async fn a_member_that_cannot_apply_an_entry_repairs_itself_at_once() {
-    let mut cluster = start_filled(3).await;
-    // After the first flush, a large value is only in its event.
-    damage_value(&cluster.members[2], "state", KEYS - 1);
-    restart(&mut cluster.members[2]).await;
-    write(&cluster.members[0], KEYS - 1).await;
-    cluster.members[2].wait_for_log(REPAIRED).await;
-    eventually(TIMEOUT, "the member is whole", async || reads_all(&cluster.members[2]).await).await;
+    // The first flush stores a large value twice, and later ones only in its event.
+    for number in [7, KEYS - 1] {
+        let mut cluster = start_filled(3).await;
+        damage_value(&cluster.members[2], "state", number);
+        restart(&mut cluster.members[2]).await;
+        write(&cluster.members[0], number).await;
+        cluster.members[2].wait_for_log(REPAIRED).await;
+        eventually(TIMEOUT, "the member is whole", async || reads_all(&cluster.members[2]).await).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

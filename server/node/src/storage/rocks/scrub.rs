@@ -24,7 +24,9 @@ impl RocksBase {
             }
 
             let flow = if ValueLink::parse(key, stored).is_some() {
-                let (key, stored) = (key.to_vec(), stored.to_vec());
+                // Both belong to the cursor, which may have to move.
+                let key = key.to_vec();
+                let stored = stored.to_vec();
                 visit(&key, &self.follow_link(&mut cursor, &key, &stored)?)
             } else {
                 visit(key, stored)
