@@ -17,6 +17,8 @@ import (
 const (
 	firstAttemptTimeout = time.Second
 	maxAttemptTimeout   = time.Minute
+	// backgroundExtraTime lets a call for which nobody waits stay with a busy member, instead of causing a failover.
+	backgroundExtraTime = heartbeatSilence - firstAttemptTimeout
 	// minRetryTime is the least time that must be left for another attempt. One that is cut short would only turn a
 	// certain failure into an unknown outcome.
 	minRetryTime = 100 * time.Millisecond

@@ -12,8 +12,6 @@ const (
 	siteCheckInterval   = 5 * time.Second
 	// memberCheckPause is the least time between two checks, however often the client fails over.
 	memberCheckPause = time.Second
-	// memberCheckExtraTime lets the background check wait for a busy member, instead of causing a failover.
-	memberCheckExtraTime = heartbeatSilence - firstAttemptTimeout
 )
 
 // listMembers asks for the members and the log time. It needs no leader. extraTime is added to each attempt.
@@ -40,7 +38,7 @@ func (c *Client) listMembers(ctx context.Context, deadline time.Time, extraTime 
 // discover keeps the list of members current, and returns to the client's own site when that is possible.
 func (c *Client) discover() {
 	for {
-		if c.listMembers(c.ctx, c.callDeadline(), memberCheckExtraTime) == nil {
+		if c.listMembers(c.ctx, c.callDeadline(), backgroundExtraTime) == nil {
 			for _, member := range c.members.nearer() {
 				if c.connector.tryReturn(member) {
 					break

@@ -1,6 +1,10 @@
 package oarlock
 
-import pb "oarlock.test/oarlock.git/client/go/oarlockpb"
+import (
+	"time"
+
+	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
+)
 
 // ClaimCount returns the size of the session's table of claims.
 func (c *Client) ClaimCount() int {
@@ -69,3 +73,6 @@ func (c *Client) ShardCount(pool string) int {
 	}
 	return len(response.GetDescribed().GetShards())
 }
+
+// AgeToken gives the client a token that is due for an early login.
+func (c *Client) AgeToken() { c.login.token.Store(&loginToken{text: "old", lifetime: time.Hour}) }

@@ -22,6 +22,7 @@ import (
 // at once.
 type slowNetwork struct {
 	member      *simulatedMember
+	client      *oarlock.Client
 	connectTime atomic.Int64
 	dials       atomic.Int32
 	connections sync.Map
@@ -31,13 +32,14 @@ func startSlowNetwork(t *testing.T) *slowNetwork {
 	network := &slowNetwork{member: newSimulatedMember(t, nil)}
 	// The member's calls must end before the simulation does.
 	t.Cleanup(func() { time.Sleep(10 * time.Second) })
-	client := oarlocktest.Connect(t, oarlock.Config{
+	network.client = oarlocktest.Connect(t, oarlock.Config{
 		Endpoints:   []string{"127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"},
 		Timeout:     10 * time.Second,
+		User:        "app:secret",
 		DialOptions: []grpc.DialOption{grpc.WithContextDialer(network.dial)},
 	})
 	// The cache's watch, which opens in the background, notices every restart at once.
-	must(client.Cache(t.Context(), "/"))
+	must(network.client.Cache(t.Context(), "/"))
 	time.Sleep(time.Second)
 	return network
 }
@@ -94,6 +96,22 @@ func TestSlowListOfMembersCausesNoFailover(t *testing.T) {
 		network.member.listDelay.Store(int64(3 * time.Second))
 		network.restart(0)
 		time.Sleep(time.Minute)
+		network.wantDials(t, 1)
+	})
+}
+
+func TestSlowEarlyLoginCausesNoFailover(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		network := startSlowNetwork(t)
+		network.member.loginDelay.Store(int64(3 * time.Second))
+		network.dials.Store(0)
+		network.client.AgeToken()
+		time.Sleep(time.Minute)
+		if logins := network.member.logins.Load(); logins != 1 {
+			t.Errorf("the client has sent %d logins", logins)
+		}
+		// Logins have a connection of their own.
 		network.wantDials(t, 1)
 	})
 }

@@ -94,14 +94,14 @@ func (l *login) current() *loginToken {
 	}
 	token := l.token.Load()
 	if token.claimRenewal() {
-		l.startRenewal(token)
+		l.startRenewal(token, backgroundExtraTime)
 	}
 	return token
 }
 
 // renew returns when the refused token is replaced. It waits at most until the deadline, if there is one.
 func (l *login) renew(ctx context.Context, refused *loginToken, deadline time.Time) *Error {
-	r := l.startRenewal(refused)
+	r := l.startRenewal(refused, 0)
 	if r == nil {
 		return nil
 	}
@@ -119,8 +119,8 @@ func (l *login) renew(ctx context.Context, refused *loginToken, deadline time.Ti
 	}
 }
 
-// startRenewal returns the renewal to wait for, or nil if the token is already replaced.
-func (l *login) startRenewal(refused *loginToken) *renewal {
+// startRenewal returns the renewal to wait for, or nil if the token is already replaced. extraTime is added to each attempt.
+func (l *login) startRenewal(refused *loginToken, extraTime time.Duration) *renewal {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.token.Load() != refused {
@@ -137,7 +137,7 @@ func (l *login) startRenewal(refused *loginToken) *renewal {
 	l.latest = r
 	// The renewal has its own goroutine, because the caller that began it may give up before the others.
 	started := l.client.spawn(func() {
-		token, err := l.nextToken(refused)
+		token, err := l.nextToken(refused, extraTime)
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if err == nil {
@@ -156,9 +156,9 @@ func (l *login) startRenewal(refused *loginToken) *renewal {
 	return r
 }
 
-func (l *login) nextToken(refused *loginToken) (*loginToken, *Error) {
+func (l *login) nextToken(refused *loginToken, extraTime time.Duration) (*loginToken, *Error) {
 	if l.client.config.User != "" {
-		return l.logIn()
+		return l.logIn(extraTime)
 	}
 	denied := pb.ErrorCode_PERMISSION_DENIED.String()
 	token, err := l.givenToken()
@@ -192,7 +192,7 @@ func (c *Client) backOffLogin(ctx context.Context, call *call, retries *retrySta
 }
 
 // logIn exchanges the password for a token.
-func (l *login) logIn() (*loginToken, *Error) {
+func (l *login) logIn(extraTime time.Duration) (*loginToken, *Error) {
 	c := l.client
 	request := &pb.LoginRequest{Name: c.config.User, Password: c.config.Password}
 	if c.config.PasswordFile != "" {
@@ -210,6 +210,7 @@ func (l *login) logIn() (*loginToken, *Error) {
 		control:   true,
 		anonymous: true,
 		closing:   true,
+		extraTime: extraTime,
 	})
 	if err != nil {
 		return nil, err

@@ -23,6 +23,7 @@ type simulatedMember struct {
 	pb.UnimplementedKvServer
 	pb.UnimplementedWatchServer
 	pb.UnimplementedClusterServer
+	pb.UnimplementedAuthServer
 
 	// core is a semaphore: the member opens one watch at a time, in the order of arrival.
 	core         chan struct{}
@@ -31,6 +32,9 @@ type simulatedMember struct {
 	hangsInReads atomic.Bool
 	// listDelay is the further time that ListMembers takes.
 	listDelay atomic.Int64
+	// loginDelay is the time that Login takes.
+	loginDelay atomic.Int64
+	logins     atomic.Int32
 	// stalls is the number of watches that will get no answer.
 	stalls  atomic.Int32
 	watches atomic.Int32
@@ -45,6 +49,7 @@ func newSimulatedMember(t *testing.T, members []*pb.Member) *simulatedMember {
 	pb.RegisterKvServer(server, member)
 	pb.RegisterWatchServer(server, member)
 	pb.RegisterClusterServer(server, member)
+	pb.RegisterAuthServer(server, member)
 	go server.Serve(member.listener)
 	t.Cleanup(server.Stop)
 	return member
@@ -80,6 +85,12 @@ func (m *simulatedMember) ListMembers(ctx context.Context, _ *pb.ListMembersRequ
 	m.work(ctx)
 	time.Sleep(time.Duration(m.listDelay.Load()))
 	return &pb.ListMembersResponse{Members: m.members}, nil
+}
+
+func (m *simulatedMember) Login(context.Context, *pb.LoginRequest) (*pb.LoginResponse, error) {
+	m.logins.Add(1)
+	time.Sleep(time.Duration(m.loginDelay.Load()))
+	return &pb.LoginResponse{Token: "token"}, nil
 }
 
 func (m *simulatedMember) Watch(stream pb.Watch_WatchServer) error {

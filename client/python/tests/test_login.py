@@ -1,13 +1,16 @@
 """Passwords that change and tokens that end while the program runs."""
 
 import functools
+import time
 import unittest
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 from members import LocalCluster, wait_until
 
 import oarlock
+from oarlock._call import FIRST_ATTEMPT
 from oarlock._login import Login
 from oarlock._settings import LoginSettings
 
@@ -17,7 +20,7 @@ from .support import PROGRAMS, TIMEOUT, run_oarlock
 class PasswordTest(unittest.TestCase):
     def test_calls_use_the_old_token_during_an_early_login(self) -> None:
         responses = iter([{"token": "old", "lifetime_ms": "20"}, {"token": "new"}])
-        login = Login(LoginSettings(user="app", password="secret"), lambda _: next(responses))
+        login = Login(LoginSettings(user="app", password="secret"), lambda *_: next(responses))
         login.renew(login.token, oarlock.Invalid("log in first"), lambda job: job()).result()
 
         jobs: list[Callable[[], None]] = []
@@ -26,6 +29,33 @@ class PasswordTest(unittest.TestCase):
         jobs.pop()()
         self.assertEqual(login.token_for_call(jobs.append), "new")
         self.assertEqual(jobs, [])
+
+    def test_slow_calls_in_the_background_are_not_given_up(self) -> None:
+        cluster = self.enterContext(LocalCluster(PROGRAMS, 1))
+        url = cluster.members["n1"].url
+        run_oarlock(url, "auth", "add", "root", "--role=root", "--new-password-file=-", stdin="secret")
+        run_oarlock(url, "auth", "enable")
+        client = self.enterContext(oarlock.Client(url, user="root", password="secret", timeout=TIMEOUT))
+        client.put("/key", "")
+
+        transport = client._core.runtime().transport
+        exchange = transport.exchange
+        methods = []
+
+        def delay(attempt, method, request):
+            methods.append(method)
+            time.sleep(1.2 * FIRST_ATTEMPT)
+            return exchange(attempt, method, request)
+
+        old_token = transport.login.token
+        wait_until(lambda: not transport._discovering.locked(), "the end of the first discovery")
+        transport.login._renew_at = 0
+        with mock.patch.object(transport, "exchange", delay):
+            wait_until(lambda: transport.token_for_call() != old_token, "a new token")
+            transport._next_discovery = 0
+            transport.discover_if_due()
+            with transport._discovering:
+                self.assertEqual(methods, ["Auth/Login", "Cluster/ListMembers"])
 
     def test_streams_and_departures_wait_for_the_new_password_file(self) -> None:
         cluster = self.enterContext(LocalCluster(PROGRAMS, 1))

@@ -37,6 +37,8 @@ _Result = TypeVar("_Result")
 # Seconds between attempts during the pause after a failover or a recovery, which an operator may end early.
 PAUSED_RETRY = 0.25
 FIRST_ATTEMPT = 1.0
+# Lets a call for which nobody waits stay with a busy member, instead of causing a failover.
+BACKGROUND_EXTRA_TIME = 4.0
 LIST_MEMBERS = "Cluster/ListMembers"
 SESSION_STREAMS = ("Locks/FollowSession", "Pools/FollowMember")
 # The size for which a write's attempt gets another second. A write that is cut off would have an unknown outcome.
@@ -244,7 +246,7 @@ class Call:
         self.transport.discover_if_due()
         return stream
 
-    def log_in(self, request: Json) -> Json:
+    def log_in(self, request: Json, extra_time: float) -> Json:
         busy_pause = _FIRST_BUSY_PAUSE
 
         def send(attempt: Attempt) -> Json:
@@ -259,11 +261,15 @@ class Call:
                     busy_pause = min(2 * busy_pause, _LONGEST_BUSY_PAUSE)
                 raise
 
-        return self._without_effect("Auth/Login", send)
+        return self._without_effect("Auth/Login", send, extra_time)
 
-    def list_members(self) -> Json:
+    def list_members(self, extra_time: float = 0) -> Json:
         transport = self.transport
-        response = self._without_effect(LIST_MEMBERS, lambda one: transport.exchange(one, LIST_MEMBERS, LOCAL_READ))
+
+        def send(attempt: Attempt) -> Json:
+            return transport.exchange(attempt, LIST_MEMBERS, LOCAL_READ)
+
+        response = self._without_effect(LIST_MEMBERS, send, extra_time)
         self.generation.log_clock.set_first(get_int(response.get("header", {}), "log_time_ms"))
         if self.generation is transport.generation:
             transport.learn_members(response)
@@ -302,10 +308,10 @@ class Call:
         report(CallEnded(method, now() - started, None))
         return result
 
-    def _without_effect(self, method: str, send: Callable[[Attempt], _Result]) -> _Result:
+    def _without_effect(self, method: str, send: Callable[[Attempt], _Result], extra_time: float = 0) -> _Result:
         def repeat() -> _Result:
             try:
-                return self._repeat(send, may_continue=lambda error: True)
+                return self._repeat(send, may_continue=lambda error: True, extra_time=extra_time)
             except Unknown as error:
                 raise NotProposed(error.message, error.code or "UNAVAILABLE") from None
 

@@ -5,6 +5,7 @@ import math
 import threading
 from collections.abc import Callable
 
+from ._call import BACKGROUND_EXTRA_TIME
 from ._concurrency import Outcome, now, random_between
 from ._errors import Error, Invalid, is_temporary
 from ._settings import LoginSettings, checked_token
@@ -17,7 +18,7 @@ _REFUSED_FOR = 1.0
 
 
 class Login:
-    def __init__(self, settings: LoginSettings, log_in: Callable[[Json], Json]) -> None:
+    def __init__(self, settings: LoginSettings, log_in: Callable[[Json, float], Json]) -> None:
         self._settings = settings
         self._log_in = log_in
         self._mutex = threading.RLock()
@@ -39,10 +40,12 @@ class Login:
             self._renew_at = now() + self._lifetime / 16
             # The call must not fail because no thread can be started.
             with contextlib.suppress(RuntimeError):
-                self.renew(token, Invalid("the token is near its end"), run)
+                self.renew(token, Invalid("the token is near its end"), run, BACKGROUND_EXTRA_TIME)
         return token
 
-    def renew(self, refused: str, refusal: Error, run: Callable[[Callable[[], None]], None]) -> Outcome[None]:
+    def renew(
+        self, refused: str, refusal: Error, run: Callable[[Callable[[], None]], None], extra_time: float = 0
+    ) -> Outcome[None]:
         """Replaces a refused token, by a job that is passed to `run`. Callers share a renewal that is under way."""
         renewal = Outcome[None]()
         with self._mutex:
@@ -51,19 +54,19 @@ class Login:
                 return renewal
             if self._renewal and (not self._renewal.is_set or now() < self._refused_until):
                 return self._renewal
-            run(lambda: renewal.run(lambda: self._replace_token(refusal)))
+            run(lambda: renewal.run(lambda: self._replace_token(refusal, extra_time)))
             self._renewal = renewal
         return renewal
 
-    def _replace_token(self, refusal: Error) -> None:
+    def _replace_token(self, refusal: Error, extra_time: float) -> None:
         try:
-            self._fetch_token(refusal)
+            self._fetch_token(refusal, extra_time)
         except Error as error:
             has_file = bool(self._settings.password_file or self._settings.token_file)
             error._awaits_new_file = has_file and not is_temporary(error)
             raise
 
-    def _fetch_token(self, refusal: Error) -> None:
+    def _fetch_token(self, refusal: Error, extra_time: float) -> None:
         if not self._settings.user:
             token = self._settings.read_token() if self._settings.token_file else self.token
             # Without a token, the call is just repeated. A member checks a certificate anew for each request, and
@@ -73,7 +76,8 @@ class Login:
             self.token = token
             return
         try:
-            response = self._log_in({"name": self._settings.user, "password": self._settings.read_password()})
+            request = {"name": self._settings.user, "password": self._settings.read_password()}
+            response = self._log_in(request, extra_time)
         except Error as error:
             if not is_temporary(error):
                 self._refused_until = now() + _REFUSED_FOR

@@ -7,7 +7,7 @@ import os
 import threading
 
 from ._backoff import Backoff
-from ._call import FIRST_ATTEMPT, LIST_MEMBERS, SESSION_STREAMS, Call
+from ._call import BACKGROUND_EXTRA_TIME, FIRST_ATTEMPT, LIST_MEMBERS, SESSION_STREAMS, Call
 from ._concurrency import RetryLog, Signal, Workers, logger, now, raise_if_interrupt
 from ._connections import AddressBook, ConnectionPool, has_reserved_descriptor
 from ._errors import WRONG_CLUSTER, Error, NotProposed, is_paused
@@ -40,7 +40,7 @@ class Transport:
         # Keep-alives have their own connection, which no stream can take over.
         self._keep_alive_connections = ConnectionPool(settings.tls, self.addresses)
         self.backoff = Backoff()
-        self.login = Login(settings.login, lambda request: self.call().log_in(request))
+        self.login = Login(settings.login, lambda request, extra_time: self.call().log_in(request, extra_time))
         self.closed = Signal()
         self.retry_log = RetryLog()
         # The message of the latest failed attempt, if no call has succeeded since.
@@ -183,7 +183,7 @@ class Transport:
     def _discover(self) -> None:
         self._next_discovery = now() + _SITE_CHECK_INTERVAL
         try:
-            self._return_to_own_site(revision_of(self.call().list_members()))
+            self._return_to_own_site(revision_of(self.call().list_members(BACKGROUND_EXTRA_TIME)))
         except Error as error:
             logger.debug("cannot list the members: %s", error)
             self._next_discovery = now() + _DISCOVERY_INTERVAL
