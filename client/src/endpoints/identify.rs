@@ -66,9 +66,11 @@ pub(super) fn wrong_cluster(url: &str, seen: &ClusterIdentity, binding: &Cluster
         (Some(own), _) => format!("the client works with {}", describe(own)),
         (None, _) => "the other endpoints belong to another cluster".to_owned(),
     };
-    let message = format!(
-        "{url} belongs to {}, but {reason}; nothing was done. Check the endpoints with `oarlock status`",
-        describe(seen)
-    );
+    // With a wrong pin, `oarlock status` itself ends with this error.
+    let advice = match binding.pinned_lineage() {
+        Some(_) => "Check the endpoints and the setting `lineage`",
+        None => "Check the endpoints with `oarlock status`",
+    };
+    let message = format!("{url} belongs to {}, but {reason}; nothing was done. {advice}", describe(seen));
     Error::NotProposed { code: v1::ErrorCode::WrongCluster, message }
 }

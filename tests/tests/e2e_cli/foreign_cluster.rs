@@ -37,6 +37,7 @@ async fn commands_for_single_members_leave_a_foreign_cluster_alone() {
     let pinned = Oarlock::new(&all[..1]).command(&["status"]).env("OARLOCK_LINEAGE", lineage).output();
     let pinned = pinned.expect("it runs");
     assert!(String::from_utf8_lossy(&pinned.stderr).contains("pinned to lineage"), "{pinned:?}");
+    assert!(!String::from_utf8_lossy(&pinned.stderr).contains("`oarlock status`"), "{pinned:?}");
     assert!(String::from_utf8_lossy(&pinned.stdout).contains("other cluster"), "{pinned:?}");
 }
 
