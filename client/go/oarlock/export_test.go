@@ -74,5 +74,13 @@ func (c *Client) ShardCount(pool string) int {
 	return len(response.GetDescribed().GetShards())
 }
 
-// AgeToken gives the client a token that is due for an early login.
-func (c *Client) AgeToken() { c.login.token.Store(&loginToken{text: "old", lifetime: time.Hour}) }
+// RefuseToken acts as if a member had refused the client's token, and waits for the next one.
+func (c *Client) RefuseToken() error {
+	return c.login.renew(c.ctx, c.login.token.Load(), c.callDeadline()).orNil()
+}
+
+// AgeToken gives the client a token that is near its end, so that an early login begins.
+func (c *Client) AgeToken() {
+	c.login.token.Store(&loginToken{text: "old", lifetime: time.Hour})
+	c.login.current()
+}

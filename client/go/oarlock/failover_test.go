@@ -116,6 +116,23 @@ func TestSlowEarlyLoginCausesNoFailover(t *testing.T) {
 	})
 }
 
+func TestRefusedTokenDoesNotWaitForAnEarlyLogin(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		network := startSlowNetwork(t)
+		network.member.loginDelay.Store(int64(8 * time.Second))
+		network.client.AgeToken()
+		time.Sleep(100 * time.Millisecond)
+
+		network.member.loginDelay.Store(0)
+		began := time.Now()
+		wantError(t, network.client.RefuseToken(), nil)
+		if waited := time.Since(began); waited > 100*time.Millisecond {
+			t.Errorf("the new token has taken %v", waited)
+		}
+	})
+}
+
 func TestNewLinkConfirmsTheSessionWithItsFirstConnection(t *testing.T) {
 	t.Parallel()
 	// Only connections that have carried a probe may carry keep-alives.

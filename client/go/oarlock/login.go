@@ -55,8 +55,9 @@ func parseLoginToken(text string) (*loginToken, error) {
 // login replaces the client's token before it expires, or when the cluster refuses it. All calls that wait share one
 // renewal.
 type login struct {
-	client *Client
-	token  atomic.Pointer[loginToken]
+	client           *Client
+	token            atomic.Pointer[loginToken]
+	isLoggingInEarly atomic.Bool
 
 	mu     sync.Mutex
 	latest *renewal
@@ -94,14 +95,28 @@ func (l *login) current() *loginToken {
 	}
 	token := l.token.Load()
 	if token.claimRenewal() {
-		l.startRenewal(token, backgroundExtraTime)
+		l.logInEarly(token)
 	}
 	return token
 }
 
+// logInEarly replaces a token that is still valid, in the background. A busy member gets more time for that. So a call whose
+// token is refused meanwhile must not wait for this login, and begins a renewal.
+func (l *login) logInEarly(old *loginToken) {
+	if !l.isLoggingInEarly.CompareAndSwap(false, true) {
+		return
+	}
+	l.client.spawn(func() {
+		defer l.isLoggingInEarly.Store(false)
+		if token, err := l.logIn(backgroundExtraTime); err == nil {
+			l.token.CompareAndSwap(old, token)
+		}
+	})
+}
+
 // renew returns when the refused token is replaced. It waits at most until the deadline, if there is one.
 func (l *login) renew(ctx context.Context, refused *loginToken, deadline time.Time) *Error {
-	r := l.startRenewal(refused, 0)
+	r := l.startRenewal(refused)
 	if r == nil {
 		return nil
 	}
@@ -119,8 +134,8 @@ func (l *login) renew(ctx context.Context, refused *loginToken, deadline time.Ti
 	}
 }
 
-// startRenewal returns the renewal to wait for, or nil if the token is already replaced. extraTime is added to each attempt.
-func (l *login) startRenewal(refused *loginToken, extraTime time.Duration) *renewal {
+// startRenewal returns the renewal to wait for, or nil if the token is already replaced.
+func (l *login) startRenewal(refused *loginToken) *renewal {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.token.Load() != refused {
@@ -137,7 +152,7 @@ func (l *login) startRenewal(refused *loginToken, extraTime time.Duration) *rene
 	l.latest = r
 	// The renewal has its own goroutine, because the caller that began it may give up before the others.
 	started := l.client.spawn(func() {
-		token, err := l.nextToken(refused, extraTime)
+		token, err := l.nextToken(refused)
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if err == nil {
@@ -156,9 +171,9 @@ func (l *login) startRenewal(refused *loginToken, extraTime time.Duration) *rene
 	return r
 }
 
-func (l *login) nextToken(refused *loginToken, extraTime time.Duration) (*loginToken, *Error) {
+func (l *login) nextToken(refused *loginToken) (*loginToken, *Error) {
 	if l.client.config.User != "" {
-		return l.logIn(extraTime)
+		return l.logIn(0)
 	}
 	denied := pb.ErrorCode_PERMISSION_DENIED.String()
 	token, err := l.givenToken()
@@ -191,7 +206,7 @@ func (c *Client) backOffLogin(ctx context.Context, call *call, retries *retrySta
 	}
 }
 
-// logIn exchanges the password for a token.
+// logIn exchanges the password for a token. extraTime is added to each attempt.
 func (l *login) logIn(extraTime time.Duration) (*loginToken, *Error) {
 	c := l.client
 	request := &pb.LoginRequest{Name: c.config.User, Password: c.config.Password}

@@ -1,6 +1,7 @@
 """Passwords that change and tokens that end while the program runs."""
 
 import functools
+import threading
 import time
 import unittest
 from collections.abc import Callable
@@ -30,15 +31,17 @@ class PasswordTest(unittest.TestCase):
         self.assertEqual(login.token_for_call(jobs.append), "new")
         self.assertEqual(jobs, [])
 
-    def test_slow_calls_in_the_background_are_not_given_up(self) -> None:
+    def logged_in_client(self) -> oarlock.Client:
         cluster = self.enterContext(LocalCluster(PROGRAMS, 1))
         url = cluster.members["n1"].url
         run_oarlock(url, "auth", "add", "root", "--role=root", "--new-password-file=-", stdin="secret")
         run_oarlock(url, "auth", "enable")
         client = self.enterContext(oarlock.Client(url, user="root", password="secret", timeout=TIMEOUT))
         client.put("/key", "")
+        return client
 
-        transport = client._core.runtime().transport
+    def test_slow_calls_in_the_background_are_not_given_up(self) -> None:
+        transport = self.logged_in_client()._core.runtime().transport
         exchange = transport.exchange
         methods = []
 
@@ -56,6 +59,28 @@ class PasswordTest(unittest.TestCase):
             transport.discover_if_due()
             with transport._discovering:
                 self.assertEqual(methods, ["Auth/Login", "Cluster/ListMembers"])
+
+    def test_a_refused_token_does_not_wait_for_an_early_login(self) -> None:
+        client = self.logged_in_client()
+        transport = client._core.runtime().transport
+        exchange = transport.exchange
+        has_begun = threading.Event()
+        may_continue = threading.Event()
+        self.addCleanup(may_continue.set)
+
+        def hold_first_login(attempt, method, request):
+            if method == "Auth/Login" and not has_begun.is_set():
+                has_begun.set()
+                may_continue.wait()
+            return exchange(attempt, method, request)
+
+        transport.login.token = "expired"
+        transport.login._renew_at = 0
+        with mock.patch.object(transport, "exchange", hold_first_login):
+            transport.token_for_call()
+            wait_until(has_begun.is_set, "an early login")
+            client.put("/key", "")
+        self.assertNotEqual(transport.login.token, "expired")
 
     def test_streams_and_departures_wait_for_the_new_password_file(self) -> None:
         cluster = self.enterContext(LocalCluster(PROGRAMS, 1))

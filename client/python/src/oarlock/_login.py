@@ -27,6 +27,7 @@ class Login:
         # Seconds after which the token expires even if it is in use, and the time of the next attempt to replace it.
         self._lifetime = 0.0
         self._renew_at = math.inf
+        self._logging_in_early = threading.Lock()
         self.token = _PENDING if settings.user or settings.token_file else ""
         if settings.token or settings.token_file:
             # The file may still be created before a token is needed.
@@ -40,12 +41,10 @@ class Login:
             self._renew_at = now() + self._lifetime / 16
             # The call must not fail because no thread can be started.
             with contextlib.suppress(RuntimeError):
-                self.renew(token, Invalid("the token is near its end"), run, BACKGROUND_EXTRA_TIME)
+                run(lambda: self._log_in_early(token))
         return token
 
-    def renew(
-        self, refused: str, refusal: Error, run: Callable[[Callable[[], None]], None], extra_time: float = 0
-    ) -> Outcome[None]:
+    def renew(self, refused: str, refusal: Error, run: Callable[[Callable[[], None]], None]) -> Outcome[None]:
         """Replaces a refused token, by a job that is passed to `run`. Callers share a renewal that is under way."""
         renewal = Outcome[None]()
         with self._mutex:
@@ -54,19 +53,33 @@ class Login:
                 return renewal
             if self._renewal and (not self._renewal.is_set or now() < self._refused_until):
                 return self._renewal
-            run(lambda: renewal.run(lambda: self._replace_token(refusal, extra_time)))
+            run(lambda: renewal.run(lambda: self._replace_token(refusal)))
             self._renewal = renewal
         return renewal
 
-    def _replace_token(self, refusal: Error, extra_time: float) -> None:
+    def _log_in_early(self, old: str) -> None:
+        """A busy member gets more time for this login. So a call whose token is refused meanwhile begins its own."""
+        if not self._logging_in_early.acquire(blocking=False):
+            return
         try:
-            self._fetch_token(refusal, extra_time)
+            # A failure matters only once the token is refused, and that call then reports its own.
+            with contextlib.suppress(Error):
+                response = self._send_password(BACKGROUND_EXTRA_TIME)
+                with self._mutex:
+                    if self.token == old:
+                        self._use_token(response)
+        finally:
+            self._logging_in_early.release()
+
+    def _replace_token(self, refusal: Error) -> None:
+        try:
+            self._fetch_token(refusal)
         except Error as error:
             has_file = bool(self._settings.password_file or self._settings.token_file)
             error._awaits_new_file = has_file and not is_temporary(error)
             raise
 
-    def _fetch_token(self, refusal: Error, extra_time: float) -> None:
+    def _fetch_token(self, refusal: Error) -> None:
         if not self._settings.user:
             token = self._settings.read_token() if self._settings.token_file else self.token
             # Without a token, the call is just repeated. A member checks a certificate anew for each request, and
@@ -76,12 +89,18 @@ class Login:
             self.token = token
             return
         try:
-            request = {"name": self._settings.user, "password": self._settings.read_password()}
-            response = self._log_in(request, extra_time)
+            response = self._send_password(extra_time=0)
         except Error as error:
             if not is_temporary(error):
                 self._refused_until = now() + _REFUSED_FOR
             raise
+        with self._mutex:
+            self._use_token(response)
+
+    def _send_password(self, extra_time: float) -> Json:
+        return self._log_in({"name": self._settings.user, "password": self._settings.read_password()}, extra_time)
+
+    def _use_token(self, response: Json) -> None:
         # The token is empty while authentication is off.
         self.token = checked_token(response.get("token") or _PENDING)
         self._lifetime = get_int(response, "lifetime_ms") / 1000 or math.inf

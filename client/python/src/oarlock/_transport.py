@@ -50,7 +50,8 @@ class Transport:
         # The time at which a call was last refused because of a pause.
         self.paused_at = -math.inf
         self._pid = os.getpid()
-        self._logins = Workers("login", 1)
+        # An early login may still run when the token is refused.
+        self._logins = Workers("login", 2)
         self._discovery = Workers("discovery", 1)
         self._discovering = threading.Lock()
         self._next_discovery = 0.0
