@@ -3,6 +3,7 @@ package oarlock
 import (
 	"context"
 	"errors"
+	"math"
 	"math/rand/v2"
 	"strings"
 	"sync"
@@ -141,6 +142,8 @@ func (l *login) startRenewal(refused *loginToken) *renewal {
 	if l.token.Load() != refused {
 		return nil
 	}
+	// Early logins would only repeat this one.
+	refused.renewAt.Store(math.MaxInt64)
 	if r := l.latest; r != nil {
 		isRunning := r.ended.IsZero()
 		wasRefused := r.err != nil && r.err.details != nil && !r.err.temporary()

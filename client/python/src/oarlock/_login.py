@@ -51,6 +51,8 @@ class Login:
             if self.token != refused:
                 renewal.finish(None)
                 return renewal
+            # Early logins would only repeat this one.
+            self._renew_at = math.inf
             if self._renewal and (not self._renewal.is_set or now() < self._refused_until):
                 return self._renewal
             run(lambda: renewal.run(lambda: self._replace_token(refusal)))
