@@ -75,7 +75,7 @@ func (c *Client) ShardCount(pool string) int {
 }
 
 // RefuseToken acts as if a member had refused the client's token, and waits for the next one.
-func (c *Client) RefuseToken() error {
+func RefuseToken(c *Client) error {
 	return c.login.renew(c.ctx, c.login.token.Load(), c.callDeadline()).orNil()
 }
 

@@ -126,7 +126,7 @@ func TestRefusedTokenDoesNotWaitForAnEarlyLogin(t *testing.T) {
 
 		network.member.loginDelay.Store(0)
 		began := time.Now()
-		wantError(t, network.client.RefuseToken(), nil)
+		wantError(t, oarlock.RefuseToken(network.client), nil)
 		if waited := time.Since(began); waited > 100*time.Millisecond {
 			t.Errorf("the new token has taken %v", waited)
 		}

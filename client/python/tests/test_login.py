@@ -13,7 +13,9 @@ from members import LocalCluster, wait_until
 import oarlock
 from oarlock._call import FIRST_ATTEMPT
 from oarlock._login import Login
+from oarlock._requests import Attempt
 from oarlock._settings import LoginSettings
+from oarlock._wire import Json
 
 from .support import PROGRAMS, TIMEOUT, run_oarlock
 
@@ -45,7 +47,7 @@ class PasswordTest(unittest.TestCase):
         exchange = transport.exchange
         methods = []
 
-        def delay(attempt, method, request):
+        def delay(attempt: Attempt, method: str, request: Json) -> Json:
             methods.append(method)
             time.sleep(1.2 * FIRST_ATTEMPT)
             return exchange(attempt, method, request)
@@ -68,7 +70,7 @@ class PasswordTest(unittest.TestCase):
         may_continue = threading.Event()
         self.addCleanup(may_continue.set)
 
-        def hold_first_login(attempt, method, request):
+        def hold_first_login(attempt: Attempt, method: str, request: Json) -> Json:
             if method == "Auth/Login" and not has_begun.is_set():
                 has_begun.set()
                 may_continue.wait()

@@ -118,8 +118,8 @@ class ErrorTest(unittest.TestCase):
 
     def test_refused_certificate_is_sent_again_but_no_refused_token(self) -> None:
         refusal = server_error("PERMISSION_DENIED", "REJECTED", needs_login=True)
-        Login(LoginSettings(), dict).renew("", refusal, lambda job: job()).result()
-        renewal = Login(LoginSettings(token="a.b"), dict).renew("a.b", refusal, lambda job: job())
+        Login(LoginSettings(), lambda *_: {}).renew("", refusal, lambda job: job()).result()
+        renewal = Login(LoginSettings(token="a.b"), lambda *_: {}).renew("a.b", refusal, lambda job: job())
         self.assertRaises(oarlock.Rejected, renewal.result)
 
     def test_errors_and_guards_survive_pickling(self) -> None:
