@@ -33,6 +33,14 @@ class PasswordTest(unittest.TestCase):
         self.assertEqual(login.token_for_call(jobs.append), "new")
         self.assertEqual(jobs, [])
 
+    def test_a_refused_token_gets_no_early_login(self) -> None:
+        login = Login(LoginSettings(user="app", password="secret"), lambda *_: {})
+        login._renew_at = 0
+        jobs: list[Callable[[], None]] = []
+        login.renew(login.token, oarlock.Invalid("log in again"), jobs.append)
+        login.token_for_call(jobs.append)
+        self.assertEqual(len(jobs), 1)
+
     def logged_in_client(self) -> oarlock.Client:
         cluster = self.enterContext(LocalCluster(PROGRAMS, 1))
         url = cluster.members["n1"].url
