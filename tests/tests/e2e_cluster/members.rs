@@ -303,10 +303,16 @@ async fn one_member_that_is_left_goes_on_with_everything() {
     let session = client.session().timeout(Duration::from_secs(60)).open().await.expect("opened");
     let hold = session.mutex("held").acquire().await.expect("free");
     let token = hold.token().expect("held");
+
+    // Without the other follower, no write is acknowledged before the member that will be left has it in its log.
+    let leader = cluster.leader().await;
+    let other_follower = others.into_iter().find(|&other| other != leader).expect("only one member leads");
+    cluster.members[other_follower].kill();
     for number in 0..50 {
-        // Kill the members that know of the last commit before they tell the others.
         client.put(format!("/k/{number}"), "v").await.expect("written");
     }
+
+    // The leader may die before it has told the follower that the last write is committed.
     cluster.members.iter_mut().for_each(MemberProcess::kill);
     cluster.members[left].options.flags = vec![ALONE.into(), "--recover-pause=0".into()];
     for start in 0..2 {
