@@ -79,8 +79,8 @@ func RefuseToken(c *Client) error {
 	return c.login.renew(c.ctx, c.login.token.Load(), c.callDeadline()).orNil()
 }
 
-// AgeToken gives the client a token that is near its end, so that an early login begins.
-func (c *Client) AgeToken() {
-	c.login.token.Store(&loginToken{text: "old", lifetime: time.Hour})
-	c.login.current()
-}
+// AgeToken gives the client a token that is near its end, so that its next use begins an early login.
+func (c *Client) AgeToken() { c.login.token.Store(&loginToken{text: "old", lifetime: time.Hour}) }
+
+// UseToken returns the token for a call, and begins an early login if that is due.
+func (c *Client) UseToken() string { return c.login.current().text }

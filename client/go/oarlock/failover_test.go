@@ -107,6 +107,7 @@ func TestSlowEarlyLoginCausesNoFailover(t *testing.T) {
 		network.member.loginDelay.Store(int64(3 * time.Second))
 		network.dials.Store(0)
 		network.client.AgeToken()
+		network.client.UseToken()
 		time.Sleep(time.Minute)
 		if logins := network.member.logins.Load(); logins != 1 {
 			t.Errorf("the client has sent %d logins", logins)
@@ -122,6 +123,7 @@ func TestRefusedTokenDoesNotWaitForAnEarlyLogin(t *testing.T) {
 		network := startSlowNetwork(t)
 		network.member.loginDelay.Store(int64(8 * time.Second))
 		network.client.AgeToken()
+		network.client.UseToken()
 		time.Sleep(100 * time.Millisecond)
 
 		network.member.loginDelay.Store(0)
@@ -129,6 +131,27 @@ func TestRefusedTokenDoesNotWaitForAnEarlyLogin(t *testing.T) {
 		wantError(t, oarlock.RefuseToken(network.client), nil)
 		if waited := time.Since(began); waited > 100*time.Millisecond {
 			t.Errorf("the new token has taken %v", waited)
+		}
+
+		newest := network.client.UseToken()
+		time.Sleep(time.Minute)
+		if token := network.client.UseToken(); token != newest {
+			t.Errorf("the early login has replaced %s by %s", newest, token)
+		}
+	})
+}
+
+func TestRefusedTokenBeginsNoEarlyLogin(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		network := startSlowNetwork(t)
+		network.member.loginDelay.Store(int64(500 * time.Millisecond))
+		network.client.AgeToken()
+		time.AfterFunc(100*time.Millisecond, func() { network.client.UseToken() })
+
+		wantError(t, oarlock.RefuseToken(network.client), nil)
+		if logins := network.member.logins.Load(); logins != 1 {
+			t.Errorf("the client has sent %d logins", logins)
 		}
 	})
 }

@@ -2,6 +2,7 @@ package oarlock_test
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -88,9 +89,9 @@ func (m *simulatedMember) ListMembers(ctx context.Context, _ *pb.ListMembersRequ
 }
 
 func (m *simulatedMember) Login(context.Context, *pb.LoginRequest) (*pb.LoginResponse, error) {
-	m.logins.Add(1)
+	number := m.logins.Add(1)
 	time.Sleep(time.Duration(m.loginDelay.Load()))
-	return &pb.LoginResponse{Token: "token"}, nil
+	return &pb.LoginResponse{Token: fmt.Sprint("token-", number)}, nil
 }
 
 func (m *simulatedMember) Watch(stream pb.Watch_WatchServer) error {
