@@ -8,6 +8,7 @@ A script adds this folder to `sys.path`, and imports `members`. Most tests need 
 Benchmarks that compare Oarlock with etcd or ZooKeeper start all three with tests/conformance/cluster.sh instead.
 """
 
+import atexit
 import contextlib
 import os
 import random
@@ -53,11 +54,29 @@ def wait_until(
     raise WaitTimeout(f"waited {timeout} s for: {what}{last_error}")
 
 
+class ReservedPort:
+    """A port that refuses connections while nobody listens on it, and that the kernel assigns to nobody else."""
+
+    def __init__(self, host: str = HOST) -> None:
+        self._socket = socket.socket()
+        self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        self._socket.bind((host, 0))
+        self.number: int = self._socket.getsockname()[1]
+
+    def close(self) -> None:
+        self._socket.close()
+
+
+def reserve_port(resources: contextlib.ExitStack) -> int:
+    """Returns a TCP port for a server, which no other process gets until `resources` is closed."""
+    return resources.enter_context(contextlib.closing(ReservedPort())).number
+
+
 def free_ports(count: int) -> list[int]:
-    """Returns distinct TCP ports that are free now. A later call can return them again until a server listens."""
-    with contextlib.ExitStack() as stack:
-        listeners = [stack.enter_context(socket.create_server((HOST, 0))) for _ in range(count)]
-        return [listener.getsockname()[1] for listener in listeners]
+    """Returns TCP ports for servers, which no other process gets until this one ends."""
+    reservations = contextlib.ExitStack()
+    atexit.register(reservations.close)
+    return [reserve_port(reservations) for _ in range(count)]
 
 
 def loopback_url(port: int) -> str:

@@ -16,10 +16,9 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Protocol, TypeVar
 
-from members import HOST, TIMEOUT, Member, Processes, loopback_url, wait_until
+from members import HOST, TIMEOUT, Member, Processes, ReservedPort, loopback_url, wait_until
 
 from .obstacles import DNS_NAME
-from .proxy import ReservedPort
 from .trace import Json, ScenarioFailure
 
 # The timeout is so long that a loaded machine causes no election.

@@ -9,9 +9,9 @@ import threading
 from collections.abc import Sequence
 from pathlib import Path
 
-from members import HOST, Member, Processes, wait_until
+from members import HOST, Member, Processes, ReservedPort, wait_until
 
-from .proxy import CHUNK_BYTES, ReservedPort, contains
+from .proxy import CHUNK_BYTES, contains
 
 HAPROXY = Path("/usr/sbin/haproxy")
 # A name that only drivers under `with_dns_name` can resolve, and its addresses.

@@ -4,12 +4,11 @@ import asyncio
 import base64
 import contextlib
 import enum
-import socket
 import time
 from collections.abc import Sequence
 from typing import Protocol
 
-from members import HOST
+from members import HOST, ReservedPort
 
 from .trace import Trace, expect, within_step
 
@@ -30,19 +29,6 @@ class Server(Protocol):
 
     name: str
     port: int
-
-
-class ReservedPort:
-    """A port that refuses connections while nobody listens on it, and that the kernel assigns to nobody else."""
-
-    def __init__(self, host: str = HOST) -> None:
-        self._socket = socket.socket()
-        self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        self._socket.bind((host, 0))
-        self.number: int = self._socket.getsockname()[1]
-
-    def close(self) -> None:
-        self._socket.close()
 
 
 def contains(data: bytes, text: str) -> bool:

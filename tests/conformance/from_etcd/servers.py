@@ -17,7 +17,6 @@ import functools
 import os
 import shlex
 import signal
-import socket
 import ssl
 import subprocess
 import sys
@@ -29,7 +28,7 @@ from typing import Self
 CHECKOUT = Path(__file__).resolve().parents[3]
 sys.path.insert(0, str(CHECKOUT / "tests/cluster"))
 
-from members import HOST, Flags, Member, Processes, loopback_url, wait_until
+from members import HOST, Flags, Member, Processes, loopback_url, reserve_port, wait_until
 
 ETCD_VERSIONS = ("3.4", "3.5", "3.6")
 # Without the variables that would point a server or a command at another cluster.
@@ -184,11 +183,7 @@ class Cluster:
         return "\netcd_server_has_leader 1" in self.metrics(member) and bool(self._get(f"{member.url}/version"))
 
     def _port(self) -> int:
-        """Reserves a port by a socket that does not listen, so that no connection takes it while its member is down."""
-        reservation = self._resources.enter_context(socket.socket())
-        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        reservation.bind((HOST, 0))
-        return int(reservation.getsockname()[1])
+        return reserve_port(self._resources)
 
     def _new_member(self, server: Path, name: str, flags: Flags) -> Member:
         member = Member(self._processes, self.programs, name, self.folder / name, self._port(), self._port())

@@ -15,7 +15,7 @@ from typing import Self
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "cluster"))
 
-from members import HOST, Processes, free_ports, wait_until
+from members import HOST, Processes, reserve_port, wait_until
 from servers import KerberosSettings, ServerError
 
 # kazoo's tests fix the names of this realm, of USER and of SERVER.
@@ -64,6 +64,7 @@ class Kdc:
         # The keys of SERVER, and then those of WEB_SERVER.
         self.server_keytab = self.folder / "server.keytab"
         self.ticket_cache = self.folder / "tickets"
+        self._process: subprocess.Popen[bytes] | None = None
         # The variables with which MIT's library and tools use this KDC.
         self.environment = {
             "PATH": SEARCH_PATH,
@@ -91,7 +92,7 @@ class Kdc:
         """Runs one of MIT's tools, and returns its output."""
         done = subprocess.run(command, env=self.environment, input="", capture_output=True, text=True, timeout=60, check=False)
         if done.returncode != 0:
-            raise ServerError(f"{command[0]} has failed: {done.stderr}")
+            raise ServerError(f"{command[0]} has failed: {done.stderr.strip()}{self._describe_exit()}")
         return done.stdout
 
     def admin(self, *command: str | Path, realm: str = REALM) -> None:
@@ -102,7 +103,7 @@ class Kdc:
         self.run("kinit", "-k", "-t", self.client_keytab, *options, user)
 
     def _start(self) -> None:
-        port = free_ports(1)[0]
+        port = reserve_port(self._resources)
         realms = (REALM, FOREIGN_REALM)
         self.krb5_conf.write_text(COMMON_SETTINGS + "".join(self._realm_settings(realm, port) for realm in realms))
 
@@ -116,15 +117,22 @@ class Kdc:
             self.admin("ktadd", "-k", self.client_keytab if principal in USERS else self.server_keytab, principal, realm=realm)
 
         processes = self._resources.enter_context(Processes(logs=self.folder, environment=self.environment))
-        process = processes.spawn("kdc", ["krb5kdc", "-n", "-r", REALM, "-r", FOREIGN_REALM])
+        self._process = processes.spawn("kdc", ["krb5kdc", "-n", "-r", REALM, "-r", FOREIGN_REALM])
 
         def listens() -> bool:
-            if process.poll() is not None:
-                raise ServerError(f"the KDC has exited: {(self.folder / 'kdc.log').read_text()}")
+            if exit_description := self._describe_exit():
+                raise ServerError(f"nothing listens on port {port}{exit_description}")
             with socket.socket() as probe:
                 return probe.connect_ex((HOST, port)) == 0
 
         wait_until(listens, "the KDC")
+
+    def _describe_exit(self) -> str:
+        """Returns a clause for an error message if the KDC has exited, and otherwise nothing."""
+        if not self._process or self._process.poll() is None:
+            return ""
+        last_lines = (self.folder / "kdc.log").read_text().splitlines()[-5:]
+        return f"; the KDC has exited with status {self._process.returncode}: {' / '.join(last_lines)}"
 
     def _realm_settings(self, realm: str, port: int) -> str:
         lines = [f"{name} = {HOST}:{port}" for name in ("kdc", "kdc_listen", "kdc_tcp_listen")]

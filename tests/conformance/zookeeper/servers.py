@@ -33,7 +33,7 @@ from typing import Self
 CHECKOUT = Path(__file__).resolve().parents[3]
 sys.path.insert(0, str(CHECKOUT / "tests/cluster"))
 
-from members import HOST, Flags, Member, Processes, WaitTimeout, loopback_url, wait_until
+from members import HOST, Flags, Member, Processes, WaitTimeout, loopback_url, reserve_port, wait_until
 
 KINDS = ("zookeeper", "oarlock")
 # Options that let a short-lived JVM start with little processor time.
@@ -265,11 +265,7 @@ class Ensemble:
         }
 
     def _port(self) -> int:
-        """Reserves a port by a socket that does not listen, so that no connection takes it while its member is down."""
-        reservation = self._resources.enter_context(socket.socket())
-        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        reservation.bind((HOST, 0))
-        return int(reservation.getsockname()[1])
+        return reserve_port(self._resources)
 
     def _write(self, name: str, text: str) -> Path:
         path = self.folder / name

@@ -4,7 +4,6 @@ import abc
 import contextlib
 import http.client
 import os
-import socket
 import subprocess
 import sys
 import urllib.error
@@ -13,7 +12,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TypeVar
 
-from members import HOST, Processes, wait_until
+from members import HOST, Processes, reserve_port, wait_until
 
 HERE = Path(__file__).resolve().parent
 # The timeout of all sessions, in seconds. Patroni accepts no shorter one.
@@ -71,11 +70,7 @@ class Program(abc.ABC):
         self.processes.kill_all()
 
     def port(self) -> int:
-        """Reserves a port by a socket that does not listen, so that no connection takes it before the node starts."""
-        reservation = self.resources.enter_context(socket.socket())
-        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        reservation.bind((HOST, 0))
-        return int(reservation.getsockname()[1])
+        return reserve_port(self.resources)
 
     def write_file(self, name: str, text: str) -> Path:
         path = self.folder / name
