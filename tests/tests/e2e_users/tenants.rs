@@ -11,8 +11,8 @@ use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, call, eventually};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
-use tonic::Code;
 use tonic::transport::Channel;
+use tonic::{Code, Status};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 const REFUSED: i32 = 5;
@@ -97,6 +97,22 @@ async fn a_flood_of_one_tenant_ends_no_session_of_another_and_locks_nobody_out()
     assert_eq!(here.owner, session.id());
 }
 
+/// Sends rounds of concurrent puts through etcd's API, and returns the first error. A single put would be accepted
+/// whenever the rate limit has just earned a request.
+async fn put_until_refused(member: &MemberProcess, puts_per_round: usize) -> Status {
+    let etcd = KvClient::new(member.channel().await.expect("it listens"));
+    let request = pb::PutRequest { key: "/other".into(), ..Default::default() };
+    let put = async |_| etcd.clone().put(request.clone()).await;
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let round = futures::future::join_all((0..puts_per_round).map(&put)).await;
+        if let Some(refusal) = round.into_iter().find_map(Result::err) {
+            return refusal;
+        }
+        assert!(Instant::now() < deadline, "no put was refused");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whoever_is_over_its_rate_waits_and_keeps_its_session() {
     const RATE: usize = 50;
@@ -116,9 +132,7 @@ async fn whoever_is_over_its_rate_waits_and_keeps_its_session() {
     for written in futures::future::join_all((0..5 * RATE).map(write)).await {
         written.expect("its own");
     }
-    let mut etcd = KvClient::new(member.channel().await.expect("it listens"));
-    let refused = etcd.put(pb::PutRequest { key: "/other".into(), ..Default::default() }).await;
-    let refused = refused.expect_err("it has made enough");
+    let refused = put_until_refused(member, RATE).await;
     assert!(refused.message().contains("too many requests"), "{refused}");
     // The second watch must wait for the rate limit, while the first continues.
     ask.unbounded_send(watch_of("/other")).expect("it is open");
