@@ -2,7 +2,9 @@
 
 use prost::Message;
 use prost_build::{Service, ServiceGenerator};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+
+const MEMBERSHIP_CHANGE: &str = ".oarlock.internal.peer.AdminForward.what.change";
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let public = [
@@ -32,11 +34,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
 
     // Boxed because rare messages would determine the size of every command, and every message between members.
-    let rare = ".oarlock.internal.peer.AdminForward.what.change";
     let services = Box::new(WithMethodLists(tonic_prost_build::configure().service_generator()));
     prost_build::Config::new()
         .bytes(["."])
-        .boxed(rare)
+        .boxed(MEMBERSHIP_CHANGE)
         .boxed(".oarlock.internal.log.Tree.restore")
         .boxed(".oarlock.internal.log.ZooKeeper.origin")
         .service_generator(services)
@@ -44,6 +45,16 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     for schema in &schemas {
         println!("cargo:rerun-if-changed={schema}");
     }
+
+    generate_frozen(&out.join("frozen"))
+}
+
+/// Generates the module `internal` as release 0.4 has published it.
+fn generate_frozen(out: &Path) -> Result<(), Box<dyn std::error::Error>> {
+    let descriptors = protox::compile(["oarlock/internal/peer.proto"], ["frozen"])?;
+    std::fs::create_dir_all(out)?;
+    prost_build::Config::new().bytes(["."]).boxed(MEMBERSHIP_CHANGE).out_dir(out).compile_fds(descriptors)?;
+    println!("cargo:rerun-if-changed=frozen");
     Ok(())
 }
 

@@ -279,7 +279,7 @@ impl Client {
 }
 
 fn is_pause_refusal(status: &Status) -> bool {
-    wire_error(status).is_some_and(|error| error.pause_left_ms > 0)
+    wire_error(status).is_some_and(|error| error.pause_left_ms().is_some())
 }
 
 /// The error for a request that was sent, and has no response by the deadline.

@@ -148,6 +148,12 @@ impl Client {
         self.call_endpoint(endpoint, timeout, ask).await
     }
 
+    /// Returns the lineage that the member at `endpoint` has last shown, as it does for [`Client::status_of`]. It is empty
+    /// before that, and below release level 5.
+    pub fn lineage_of(&self, endpoint: &str) -> String {
+        self.inner.endpoints.lineage_of(endpoint)
+    }
+
     /// Compacts the history up to `revision` (0: up to the current one). Returns the current revision.
     pub async fn compact(&self, revision: u64) -> Result<u64> {
         let answer = self

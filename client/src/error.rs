@@ -1,5 +1,6 @@
 //! Errors of the client, distinguished by what the caller should do.
 
+use oarlock_proto::causes::WRONG_CLUSTER;
 use oarlock_proto::v1;
 use prost::Message;
 use std::error::Error as StdError;
@@ -151,7 +152,8 @@ impl Error {
 
     /// Returns whether the member belongs to another cluster than the client. See [`crate::cluster_change`].
     pub fn is_wrong_cluster(&self) -> bool {
-        self.code() == Some(v1::ErrorCode::WrongCluster)
+        matches!(self, Self::NotProposed { code: v1::ErrorCode::Unavailable, message }
+            if message.starts_with(WRONG_CLUSTER))
     }
 
     /// Returns whether a fencing token was refused.
@@ -191,6 +193,11 @@ impl Error {
                 Self::Unknown { message }
             }
         }
+    }
+
+    /// Creates the error for a member that the client does not use, because of its cluster.
+    pub(crate) fn wrong_cluster(message: &str) -> Self {
+        Self::NotProposed { code: v1::ErrorCode::Unavailable, message: format!("{WRONG_CLUSTER}{message}") }
     }
 
     /// Creates a rejection because of a missing permission.

@@ -17,9 +17,11 @@ use oarlock_proto::methods::{RawCodec, UnaryMessage, decode};
 use oarlock_proto::v1::{
     self, archive_client::ArchiveClient, kv_client::KvClient, maintenance_client::MaintenanceClient,
 };
+use oarlock_proto::{DETECT_REUSE_HEADER, KEY_REUSED_HEADER};
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::client::Grpc;
+use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
 /// Future response of a server.
@@ -80,22 +82,52 @@ fn unary<M: UnaryMessage>(
     authentication: Authentication,
     message: &M,
 ) -> ResponseFuture<M::Response> {
-    let sent = raw_unary(connection, authentication, M::PATH, message.encode_to_vec().into());
+    let sent = raw_unary(connection, authentication, M::PATH, message.encode_to_vec().into(), None);
+    Box::pin(async move { decoded(sent.await?) })
+}
+
+/// Sends a write whose idempotency key the program has chosen, and warns if that key belongs to a different request.
+pub(crate) fn write_with_callers_key<M: UnaryMessage>(
+    connection: CallConnection,
+    message: &M,
+) -> ResponseFuture<M::Response> {
+    let message = message.encode_to_vec().into();
+    let sent = raw_unary(connection, AuthenticatedCall::new, M::PATH, message, Some(DETECT_REUSE_HEADER));
     Box::pin(async move {
-        let (metadata, message, extensions) = sent.await?.into_parts();
-        Ok(Response::from_parts(metadata, decode(message)?, extensions))
+        let response = sent.await?;
+        if response.metadata().contains_key(KEY_REUSED_HEADER) {
+            log::warn!(
+                "an idempotency key was used before, for a different request. This request was not executed, and has got that one's result"
+            );
+        }
+        decoded(response)
     })
 }
 
+fn decoded<T: prost::Message + Default>(response: Response<Bytes>) -> Result<Response<T>, Status> {
+    let (metadata, message, extensions) = response.into_parts();
+    Ok(Response::from_parts(metadata, decode(message)?, extensions))
+}
+
+/// Sends an encoded message. `flag` names metadata that gets the value `true`.
 fn raw_unary(
     connection: CallConnection,
     authentication: Authentication,
     path: &'static str,
     message: Bytes,
+    flag: Option<&'static str>,
 ) -> ResponseFuture<Bytes> {
-    Box::pin(send_authenticated(connection, authentication, message, move |channel, request| async move {
-        ready(channel).await?.unary(request, PathAndQuery::from_static(path), RawCodec).await
-    }))
+    Box::pin(send_authenticated(
+        connection,
+        authentication,
+        message,
+        move |channel, mut request| async move {
+            if let Some(flag) = flag {
+                request.metadata_mut().insert(flag, MetadataValue::from_static("true"));
+            }
+            ready(channel).await?.unary(request, PathAndQuery::from_static(path), RawCodec).await
+        },
+    ))
 }
 
 pub(crate) fn follow_log(
@@ -226,6 +258,7 @@ services! {
         list(ListZnodesRequest) -> v1::ListZnodesResponse;
         history(ZnodeHistoryRequest) -> v1::ZnodeHistoryResponse;
         restore(RestoreZnodesRequest) -> v1::RestoreZnodesResponse;
+        list_clients(ListZnodeClientsRequest) -> v1::ListZnodeClientsResponse;
     }
     archive {
         report_archive(ReportArchiveRequest) -> v1::ReportArchiveResponse;

@@ -44,7 +44,11 @@ macro_rules! write {
                             let options = request.options.get_or_insert_default();
                             options.timeout_ms = client.timeout_ms(&connection, is_named);
                             options.not_after_ms = not_after_ms;
-                            rpc::kv::$method(connection, request)
+                            if repetition == RepeatSafety::NamedByCaller {
+                                rpc::write_with_callers_key(connection, &request)
+                            } else {
+                                rpc::kv::$method(connection, request)
+                            }
                         })
                     };
                     let result =

@@ -75,9 +75,7 @@ impl Txn {
     /// of a session have names automatically. If the two transactions differ, the client logs a warning.
     pub fn once(mut self, name: impl Into<Bytes>, retain: Duration) -> Self {
         let name = v1::IdempotencyKey { key: name.into(), retain_ms: whole_ms(retain) };
-        let options = self.request.options.get_or_insert_default();
-        options.idempotency = Some(name);
-        options.detect_reuse = true;
+        self.request.options.get_or_insert_default().idempotency = Some(name);
         self
     }
 
@@ -97,11 +95,6 @@ impl IntoFuture for Txn {
             let response = self.target.txn(self.request).await?;
             let result = response.result.unwrap_or_default();
             let header = response.header.unwrap_or_default();
-            if header.key_reused {
-                log::warn!(
-                    "an idempotency key was used before, for a different request. This request was not executed, and has got that one's result"
-                );
-            }
             Ok(TxnOutcome {
                 revision: header.revision,
                 repeated: header.repeated,

@@ -19,6 +19,12 @@ impl Client {
         self.call(true, |connection| rpc::znodes::history(connection, request.clone())).await
     }
 
+    /// Returns the ZooKeeper clients of the page that [`Client::sessions`] returns.
+    pub async fn znode_clients(&self, after: u64, limit: u64) -> Result<Vec<v1::ZnodeClient>> {
+        let request = v1::ListZnodeClientsRequest { after, limit };
+        Ok(self.call(true, |connection| rpc::znodes::list_clients(connection, request)).await?.clients)
+    }
+
     /// Gives some znodes an earlier content, all or none.
     pub async fn restore_znodes(
         &self,

@@ -1,7 +1,6 @@
 //! The Protobuf schemas with their generated code, and the JSON records of service discovery: [`registry`].
 //!
-//! [`v1`] is the native API, [`internal::log`] the content of the log on disk, and [`internal::peer`] the messages
-//! between members. `README.md` of this crate has the rules for changes.
+//! [`v1`] is the native API, and [`etcd`] that of etcd. `README.md` of this crate has the rules for changes.
 
 #![allow(
     missing_docs,
@@ -13,6 +12,7 @@
 
 #[doc(hidden)]
 pub mod call_attempts;
+pub mod causes;
 pub mod methods;
 #[doc(hidden)]
 pub mod records;
@@ -47,8 +47,22 @@ pub mod etcd {
     }
 }
 
-/// Formats that clients do not use.
+/// The formats of release 0.4's members, for programs that were written with these types. Decoding drops the fields and
+/// commands of later releases.
 pub mod internal {
+    /// The content of the log.
+    pub mod log {
+        include!(concat!(env!("OUT_DIR"), "/frozen/oarlock.internal.log.rs"));
+    }
+    /// The messages between members.
+    pub mod peer {
+        include!(concat!(env!("OUT_DIR"), "/frozen/oarlock.internal.peer.rs"));
+    }
+}
+
+/// Formats that only Oarlock's own programs use. Their types change with every release.
+#[doc(hidden)]
+pub mod unstable {
     /// The content of the log.
     pub mod log {
         tonic::include_proto!("oarlock.internal.log");
@@ -70,11 +84,19 @@ pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descrip
 /// using the name in the client's certificate.
 pub const LOGIN_PENDING: &str = "login-pending";
 
-/// Metadata of the response to etcd's `Authenticate`, with the value of [`v1::LoginResponse::lifetime_ms`].
+/// Metadata of the response to a login, also to etcd's `Authenticate`; see [`v1::LoginResponse`].
 pub const TOKEN_LIFETIME_HEADER: &str = "oarlock-token-lifetime-ms";
 
 /// Metadata with the cluster that a client expects; see [`v1::IdentifyResponse`].
 pub const EXPECTED_CLUSTER_HEADER: &str = "oarlock-cluster";
+
+/// Metadata of a `Put`, `Delete` or `Txn` with an idempotency key. The cluster then remembers a checksum of the request,
+/// for [`KEY_REUSED_HEADER`]. It is ignored below release level 5.
+pub const DETECT_REUSE_HEADER: &str = "oarlock-detect-reuse";
+
+/// Metadata of a response that is the remembered outcome of a different request with the same idempotency key. The
+/// request itself was not executed.
+pub const KEY_REUSED_HEADER: &str = "oarlock-key-reused";
 
 /// Metadata with which `oarlock etcd` reads the stale data of a cluster that follows etcd.
 pub const ETCD_MOVE_HEADER: &str = "oarlock-etcd-move";

@@ -263,6 +263,10 @@ func nativeOperatorKinds() kindTable {
 		},
 		"native/Znodes/Find":    {ordinary: rpc(`path:"/tools"`, znodeParent)},
 		"native/Znodes/Restore": {ordinary: rpc(restore("/$own-$n", `"value"`))},
+		"native/Znodes/ListClients": {
+			ordinary: rootRPC(`limit:10`),
+			many:     rootRPC(`limit:10000`, manyLeases).sized(reading(1000)),
+		},
 		"native/Znodes/List": {
 			ordinary: rpc(subtree, znodeParent),
 			large:    rpc(subtree+`want_children:true`, znodeParent, largeZnodes).sized(megabyteReads()),

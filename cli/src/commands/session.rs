@@ -7,8 +7,10 @@ use crate::error::CommandError;
 use crate::output::{self, say};
 use crate::stop::StopSignal;
 use crate::table;
-use oarlock_client::wire::SessionRecord;
+use oarlock_client::wire::{SessionRecord, ZnodeClient};
+use oarlock_client::{Client, Error};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
@@ -55,11 +57,14 @@ async fn open(common: &CommonArgs, ttl: Duration) -> Result<ExitCode, CommandErr
 async fn get(common: &CommonArgs, id: u64) -> Result<ExitCode, CommandError> {
     let not_found =
         || CommandError::NotFound(format!("session {id} does not exist; it expired or was closed"));
-    let record = common.connect().await?.session_record(id).await?.ok_or_else(not_found)?;
+    let client = common.connect().await?;
+    let record = client.session_record(id).await?.ok_or_else(not_found)?;
+    let connection = zookeeper_clients(&client, std::slice::from_ref(&record)).await?.remove(&id);
+
     if common.is_json() {
         let text =
             |owned: &[bytes::Bytes]| owned.iter().map(|key| output::lossless_text(key)).collect::<Vec<_>>();
-        let mut document = as_json(&record);
+        let mut document = as_json(&record, connection.as_ref());
         document["attached_keys"] = json!(text(&record.attached_keys));
         document["attached_nodes"] = json!(text(&record.attached_nodes));
         output::print_json(&document);
@@ -69,8 +74,8 @@ async fn get(common: &CommonArgs, id: u64) -> Result<ExitCode, CommandError> {
     if record.is_zookeeper {
         say!("ZooKeeper session {:#x}", record.session);
     }
-    if !record.client_address.is_empty() {
-        say!("connected from {} to {}", record.client_address, record.client_member);
+    if let Some(connection) = connection {
+        say!("connected from {} to {}", connection.address, connection.member);
     }
     say!("last touch {}\nlast write {}", record.last_touch, last_write(&record));
     for key in &record.attached_keys {
@@ -85,19 +90,25 @@ async fn get(common: &CommonArgs, id: u64) -> Result<ExitCode, CommandError> {
 }
 
 async fn ls(common: &CommonArgs, limit: u64) -> Result<ExitCode, CommandError> {
-    let (sessions, more) = common.connect().await?.sessions(0, limit).await?;
+    let client = common.connect().await?;
+    let (sessions, more) = client.sessions(0, limit).await?;
+    let connections = zookeeper_clients(&client, &sessions).await?;
+
     if common.is_json() {
-        sessions.iter().map(as_json).for_each(|record| output::print_json(&record));
+        for record in &sessions {
+            output::print_json(&as_json(record, connections.get(&record.session)));
+        }
         return Ok(ExitCode::SUCCESS);
     }
     let mut table = table::with_header(&["session", "timeout", "last touch", "last write", "opened", "kind"]);
     for record in &sessions {
         let timeout = format!("{:?}", Duration::from_millis(record.timeout_ms));
         let numbers = [record.session.to_string(), timeout, record.last_touch.to_string()];
+        let address = connections.get(&record.session).map_or("", |connection| &connection.address);
         table.add_row(numbers.into_iter().chain([
             last_write(record),
             opened(record),
-            format!("{} {}", kind(record), record.client_address).trim_end().to_owned(),
+            format!("{} {address}", kind(record)).trim_end().to_owned(),
         ]));
     }
     table::print(table, &["last write", "last touch"]);
@@ -108,6 +119,22 @@ async fn ls(common: &CommonArgs, limit: u64) -> Result<ExitCode, CommandError> {
         eprintln!("there are more; see --limit");
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the ZooKeeper clients of these consecutive sessions, by their ids.
+async fn zookeeper_clients(
+    client: &Client,
+    sessions: &[SessionRecord],
+) -> Result<BTreeMap<u64, ZnodeClient>, Error> {
+    if !sessions.iter().any(|record| record.is_zookeeper) {
+        return Ok(BTreeMap::new());
+    }
+    match client.znode_clients(sessions[0].session - 1, sessions.len() as u64).await {
+        Ok(clients) => Ok(clients.into_iter().map(|client| (client.session, client)).collect()),
+        // A member of release 0.4 does not have the call.
+        Err(Error::Invalid { .. }) => Ok(BTreeMap::new()),
+        Err(error) => Err(error),
+    }
 }
 
 fn kind(record: &SessionRecord) -> &'static str {
@@ -130,7 +157,7 @@ fn opened(record: &SessionRecord) -> String {
     humantime::format_rfc3339_seconds(time).to_string()
 }
 
-fn as_json(record: &SessionRecord) -> Value {
+fn as_json(record: &SessionRecord, connection: Option<&ZnodeClient>) -> Value {
     let mut document = json!({
         "session": output::session_id(record.session),
         "kind": kind(record),
@@ -140,9 +167,9 @@ fn as_json(record: &SessionRecord) -> Value {
         "last_sequence": record.last_sequence,
         "acked_up_to": record.acked_up_to,
     });
-    if !record.client_address.is_empty() {
-        document["client_address"] = json!(record.client_address);
-        document["client_member"] = json!(record.client_member);
+    if let Some(connection) = connection {
+        document["client_address"] = json!(connection.address);
+        document["client_member"] = json!(connection.member);
     }
     document
 }

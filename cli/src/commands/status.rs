@@ -43,7 +43,7 @@ pub async fn run(common: &CommonArgs, args: StatusArgs) -> Result<ExitCode, Comm
         if args.watch.is_some() && !common.is_json() {
             output::write(format_args!("\x1b[2J\x1b[H")); // clears the screen, cursor to the top left
         }
-        print(common, &members, &alarms);
+        print(common, &client, &members, &alarms);
         let failure = failure(&members);
         let Some(pause) = args.watch else { return failure.map_or(Ok(ExitCode::SUCCESS), Err) };
         if let Some(failure) = failure {
@@ -65,8 +65,7 @@ fn failure(answers: &[StatusAnswer]) -> Option<CommandError> {
     }
 
     let mut errors = answers.iter().filter_map(|(_, status)| status.as_ref().err());
-    let foreign =
-        errors.find(|error| matches!(error, Error::NotProposed { code: ErrorCode::WrongCluster, .. }));
+    let foreign = errors.find(|error| error.is_wrong_cluster());
     let silence =
         Error::NotProposed { code: ErrorCode::Unavailable, message: "no member answers".to_owned() };
     Some(foreign.cloned().unwrap_or(silence).into())
@@ -80,6 +79,9 @@ type StatusAnswer = (String, Result<StatusResponse, Error>);
 
 /// Alarms by the endpoints of their members.
 type EndpointAlarms<'a> = BTreeMap<&'a str, MemberAlarm>;
+
+/// Lineages by the endpoints of their members, with an entry for each answer.
+type EndpointLineages<'a> = BTreeMap<&'a str, String>;
 
 /// Asks those members that have answered.
 async fn ask_for_alarms<'a>(tls: &Tls, answers: &'a [StatusAnswer]) -> EndpointAlarms<'a> {
@@ -160,15 +162,19 @@ fn one_per_member(answers: Vec<StatusAnswer>, places: Vec<Vec<SocketAddr>>) -> V
     answers.into_iter().filter(is_first).collect()
 }
 
-fn print(common: &CommonArgs, answers: &[StatusAnswer], alarms: &EndpointAlarms<'_>) {
-    let clusters: BTreeSet<_> = answers.iter().filter_map(|answer| cluster_of(answer, answers)).collect();
+fn print(common: &CommonArgs, client: &Client, answers: &[StatusAnswer], alarms: &EndpointAlarms<'_>) {
+    let lineages: EndpointLineages<'_> =
+        answers.iter().map(|(endpoint, _)| (endpoint.as_str(), client.lineage_of(endpoint))).collect();
+    let cluster_of = |answer| cluster_of(answer, answers, &lineages);
+    let clusters: BTreeSet<_> = answers.iter().filter_map(cluster_of).collect();
+
     if common.is_json() {
-        output::print_json(&Value::Array(answers.iter().map(|answer| as_json(answer, alarms)).collect()));
+        let members = answers.iter().map(|answer| as_json(answer, alarms, &lineages));
+        output::print_json(&Value::Array(members.collect()));
     } else if clusters.len() > 1 {
         // Members that did not answer come last, because their cluster is unknown.
         for cluster in clusters.iter().copied().map(Some).chain([None]) {
-            let members: Vec<_> =
-                answers.iter().filter(|answer| cluster_of(answer, answers) == cluster).collect();
+            let members: Vec<_> = answers.iter().filter(|answer| cluster_of(answer) == cluster).collect();
             if !members.is_empty() {
                 say!("cluster {}", cluster.map_or("unknown".to_owned(), |(id, _)| format!("{id:x}")));
                 print_table(&members);
@@ -195,15 +201,19 @@ fn print(common: &CommonArgs, answers: &[StatusAnswer], alarms: &EndpointAlarms<
 }
 
 /// Returns the id and the lineage of a member's cluster. Clusters with equal settings differ only in the lineage.
-fn cluster_of<'a>((_, status): &'a StatusAnswer, all: &'a [StatusAnswer]) -> Option<(u64, &'a str)> {
-    let id = |status: &StatusResponse| status.header.unwrap_or_default().cluster_id;
-    let status = status.as_ref().ok()?;
+fn cluster_of<'a>(
+    answer: &StatusAnswer,
+    all: &[StatusAnswer],
+    lineages: &'a EndpointLineages<'_>,
+) -> Option<(u64, &'a str)> {
+    let id_of =
+        |(_, status): &StatusAnswer| Some(status.as_ref().ok()?.header.unwrap_or_default().cluster_id);
+    let id = id_of(answer)?;
 
     // A member that is behind may lack the lineage.
-    let others = all.iter().filter_map(|(_, other)| other.as_ref().ok());
-    let known =
-        std::iter::once(status).chain(others).find(|one| id(one) == id(status) && !one.lineage.is_empty());
-    Some((id(status), known.map_or("", |known| &known.lineage)))
+    let same_id = std::iter::once(answer).chain(all).filter(|other| id_of(other) == Some(id));
+    let mut known = same_id.map(|(endpoint, _)| lineages[endpoint.as_str()].as_str());
+    Some((id, known.find(|lineage| !lineage.is_empty()).unwrap_or_default()))
 }
 
 /// Prints the members of one cluster, each with its lag behind the newest of them.
@@ -266,7 +276,11 @@ fn role(status: &StatusResponse) -> &'static str {
     }
 }
 
-fn as_json((endpoint, status): &StatusAnswer, alarms: &EndpointAlarms<'_>) -> Value {
+fn as_json(
+    (endpoint, status): &StatusAnswer,
+    alarms: &EndpointAlarms<'_>,
+    lineages: &EndpointLineages<'_>,
+) -> Value {
     let status = match status {
         Ok(status) => status,
         Err(error) => return json!({ "endpoint": endpoint, "error": error.to_string() }),
@@ -295,7 +309,7 @@ fn as_json((endpoint, status): &StatusAnswer, alarms: &EndpointAlarms<'_>) -> Va
         "watches": status.watches,
         "digest": status.digest,
         "alarm": alarms.get(endpoint.as_str()).map(|alarm| alarm.name),
-        "lineage": status.lineage,
+        "lineage": lineages[endpoint.as_str()],
         "version": status.version,
         "unoptimized": status.unoptimized,
         "uptime_ms": status.uptime_ms,

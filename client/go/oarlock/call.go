@@ -48,6 +48,11 @@ type call struct {
 	hasEffect bool          // the call changes something, although it has no options of a write
 	extraTime time.Duration // added to each attempt, for a member that waits on purpose or for a large request
 
+	// detectsReuse asks the member whether the idempotency key belongs to another write.
+	detectsReuse bool
+	// responseMetadata, if set, gets the metadata of the response.
+	responseMetadata *metadata.MD
+
 	// outlastsPause restarts the deadline at each refusal because of a pause. The context still limits the call.
 	outlastsPause bool
 
@@ -301,7 +306,16 @@ func (call *call) attempt(ctx context.Context, l *link, token *loginToken, timeo
 		trailer metadata.MD
 		peer    peer.Peer
 	}
-	failure := conn.Invoke(l.attach(ctx, token), call.method, call.request, call.response, grpc.Trailer(&result.trailer), grpc.Peer(&result.peer))
+	options := []grpc.CallOption{grpc.Trailer(&result.trailer), grpc.Peer(&result.peer)}
+	if call.responseMetadata != nil {
+		options = append(options, grpc.Header(call.responseMetadata))
+	}
+	outgoing := l.attach(ctx, token)
+	if call.detectsReuse {
+		outgoing = metadata.AppendToOutgoingContext(outgoing, "oarlock-detect-reuse", "true")
+	}
+
+	failure := conn.Invoke(outgoing, call.method, call.request, call.response, options...)
 	if failure == nil {
 		if call.worksWithoutLeader() {
 			// If this counted as a success, a member that is cut off would restart the rotation each time it is tried.

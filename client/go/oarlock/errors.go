@@ -69,6 +69,12 @@ const (
 	codeWrongCluster = "WRONG_CLUSTER"
 )
 
+// Beginnings of a member's message that name the cause of UNAVAILABLE.
+const (
+	pausedPrefix       = "paused for "
+	wrongClusterPrefix = "wrong cluster: "
+)
+
 // Error describes a failed call or a lost hold.
 type Error struct {
 	// Kind is [ErrNotProposed], [ErrRejected], [ErrUnknown], [ErrInvalid] or [ErrNotHeld].
@@ -139,7 +145,12 @@ func (e *Error) deadlinePassed() bool { return e.details.GetLogTimeMs() != 0 }
 
 // paused reports whether the pause after a failover or a recovery is the reason. Every member would refuse the request.
 func (e *Error) paused() bool {
-	return e.details.GetPauseLeftMs() != 0 || e.hasOldMessage("are paused after a failover")
+	return e.hasCause(pausedPrefix) || e.hasOldMessage("are paused after a failover")
+}
+
+// hasCause reports whether a member is unavailable for the cause that this beginning of its message names.
+func (e *Error) hasCause(prefix string) bool {
+	return e.hasCode(pb.ErrorCode_UNAVAILABLE) && strings.HasPrefix(e.details.GetMessage(), prefix)
 }
 
 // hasOldMessage recognizes a refusal of the pause by a member of release 0.4.0, which marks it only by its words. Later releases
@@ -220,6 +231,9 @@ func errorFromDetails(details *pb.Error) *Error {
 	}
 	if reason := details.GetPool().GetReason(); reason != pb.PoolRefusal_REASON_UNSPECIFIED {
 		err.Code = reason.String()
+	}
+	if err.hasCause(wrongClusterPrefix) {
+		err.Code = codeWrongCluster
 	}
 	switch details.GetCertainty() {
 	case pb.Certainty_REJECTED:

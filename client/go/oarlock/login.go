@@ -5,10 +5,13 @@ import (
 	"errors"
 	"math"
 	"math/rand/v2"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"google.golang.org/grpc/metadata"
 
 	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
 )
@@ -220,6 +223,7 @@ func (l *login) logIn(extraTime time.Duration) (*loginToken, *Error) {
 		}
 	}
 	response := new(pb.LoginResponse)
+	var responseMetadata metadata.MD
 	err := c.invoke(c.transportCtx, &call{
 		method:    pb.Auth_Login_FullMethodName,
 		request:   request,
@@ -229,6 +233,8 @@ func (l *login) logIn(extraTime time.Duration) (*loginToken, *Error) {
 		anonymous: true,
 		closing:   true,
 		extraTime: extraTime,
+
+		responseMetadata: &responseMetadata,
 	})
 	if err != nil {
 		return nil, err
@@ -238,9 +244,22 @@ func (l *login) logIn(extraTime time.Duration) (*loginToken, *Error) {
 		return &loginToken{text: loginPending}, nil
 	}
 
-	lifetime := time.Duration(min(response.GetLifetimeMs(), uint64(maxTimeout.Milliseconds()))) * time.Millisecond
+	lifetime := tokenLifetime(responseMetadata)
 	token := &loginToken{text: response.GetToken(), lifetime: lifetime}
 	// The moment is random, so that clients that have started together do not log in together again.
 	token.renewAt.Store(int64(bootTime() + lifetime/2 + rand.N(lifetime/4+1)))
 	return token, nil
+}
+
+// tokenLifetime returns the lifetime in the metadata of a login's response, or 0 if the member does not tell it.
+func tokenLifetime(response metadata.MD) time.Duration {
+	values := response.Get("oarlock-token-lifetime-ms")
+	if len(values) == 0 {
+		return 0
+	}
+	lifetimeMs, err := strconv.ParseUint(values[0], 10, 64)
+	if err != nil {
+		return 0
+	}
+	return time.Duration(min(lifetimeMs, uint64(maxTimeout.Milliseconds()))) * time.Millisecond
 }

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -139,15 +140,18 @@ func TestCallsUseTheOldTokenDuringAnEarlyLogin(t *testing.T) {
 	// The first token seems to be near its end, and no later login gets a response.
 	var hasToken, isRenewing atomic.Bool
 	intercept := func(ctx context.Context, method string, request, response any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-		login, isLogin := response.(*oarlockpb.LoginResponse)
+		_, isLogin := response.(*oarlockpb.LoginResponse)
 		if isLogin && hasToken.Load() {
 			isRenewing.Store(true)
 			<-ctx.Done()
 		}
 		err := invoke(ctx, method, request, response, conn, opts...)
-		if isLogin && login.GetLifetimeMs() == 86_400_000 {
-			login.LifetimeMs = 100
-			hasToken.Store(true)
+		for _, option := range opts {
+			const lifetime = "oarlock-token-lifetime-ms"
+			if header, ok := option.(grpc.HeaderCallOption); ok && slices.Contains(header.HeaderAddr.Get(lifetime), "86400000") {
+				header.HeaderAddr.Set(lifetime, "100")
+				hasToken.Store(true)
+			}
 		}
 		return err
 	}

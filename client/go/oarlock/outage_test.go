@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -97,7 +98,7 @@ func asRelease04(opts []grpc.CallOption) {
 			for _, encoded := range trailer.TrailerAddr.Get("oarlock-error-bin") {
 				details := new(oarlockpb.Error)
 				must(0, proto.Unmarshal([]byte(encoded), details))
-				details.PauseLeftMs = 0
+				details.Message = regexp.MustCompile(`^paused for \d+ ms: `).ReplaceAllString(details.Message, "")
 				details.Message = strings.Replace(details.Message, " or a recovery", "", 1)
 				trailer.TrailerAddr.Set("oarlock-error-bin", string(must(proto.Marshal(details))))
 			}

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
 	pb "oarlock.test/oarlock.git/client/go/oarlockpb"
@@ -84,12 +85,13 @@ func (c *Client) writeWith(ctx context.Context, method string, request proto.Mes
 	}
 	if settings.idempotencyKey != "" {
 		options.Idempotency = &pb.IdempotencyKey{Key: []byte(settings.idempotencyKey)}
-		options.DetectReuse = true
+		write.detectsReuse = true
+		write.responseMetadata = new(metadata.MD)
 	}
 	if err := c.invokeWrite(ctx, write, response); err != nil {
 		return err
 	}
-	if response.GetHeader().GetKeyReused() {
+	if write.detectsReuse && len(write.responseMetadata.Get("oarlock-key-reused")) > 0 {
 		c.log().Warn("oarlock: a write was not executed, because its idempotency key belongs to another write", "key", settings.idempotencyKey)
 	}
 	if header := response.GetHeader(); settings.covered && header.GetSeveralSites() {

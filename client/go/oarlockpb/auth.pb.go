@@ -230,14 +230,13 @@ func (x *LoginRequest) GetPassword() string {
 	return ""
 }
 
+// The metadata `oarlock-token-lifetime-ms` has the time after which the token expires even if it is in use. Log in again
+// at a random moment between half and three quarters of it, and use the old token meanwhile.
 type LoginResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Header *Header                `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	// Empty while authentication is off.
-	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
-	// Time after which the token expires even if it is in use; 0 if unknown. Log in again at a random moment between half
-	// and three quarters of it, and use the old token meanwhile.
-	LifetimeMs    uint64 `protobuf:"varint,3,opt,name=lifetime_ms,json=lifetimeMs,proto3" json:"lifetime_ms,omitempty"`
+	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -284,13 +283,6 @@ func (x *LoginResponse) GetToken() string {
 		return x.Token
 	}
 	return ""
-}
-
-func (x *LoginResponse) GetLifetimeMs() uint64 {
-	if x != nil {
-		return x.LifetimeMs
-	}
-	return 0
 }
 
 type AuthStatusRequest struct {
@@ -1409,12 +1401,10 @@ const file_oarlock_v1_auth_proto_rawDesc = "" +
 	"\x06header\x18\x01 \x01(\v2\x12.oarlock.v1.HeaderR\x06header\">\n" +
 	"\fLoginRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
-	"\bpassword\x18\x02 \x01(\tR\bpassword\"r\n" +
+	"\bpassword\x18\x02 \x01(\tR\bpassword\"Q\n" +
 	"\rLoginResponse\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.oarlock.v1.HeaderR\x06header\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\x12\x1f\n" +
-	"\vlifetime_ms\x18\x03 \x01(\x04R\n" +
-	"lifetimeMs\"\x13\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\x13\n" +
 	"\x11AuthStatusRequest\"Z\n" +
 	"\x12AuthStatusResponse\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.oarlock.v1.HeaderR\x06header\x12\x18\n" +

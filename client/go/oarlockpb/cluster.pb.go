@@ -1600,11 +1600,11 @@ func (*IdentifyRequest) Descriptor() ([]byte, []int) {
 	return file_oarlock_v1_cluster_proto_rawDescGZIP(), []int{27}
 }
 
-// A member refuses a call with WRONG_CLUSTER if its metadata `oarlock-cluster` differs from `LINEAGE/CLUSTER_ID`, with the
-// id in decimal.
+// A member refuses a call with UNAVAILABLE and "wrong cluster: " if its metadata `oarlock-cluster` differs from
+// `LINEAGE/CLUSTER_ID`, with the id in decimal.
 type IdentifyResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As in StatusResponse.
+	// Name of the cluster's data, which failovers and recoveries keep: 32 hexadecimal digits. Empty below release level 5.
 	Lineage string `protobuf:"bytes,1,opt,name=lineage,proto3" json:"lineage,omitempty"`
 	// The cluster's id before its first failover. Restores and forced recoveries change it.
 	Origin uint64 `protobuf:"varint,2,opt,name=origin,proto3" json:"origin,omitempty"`
@@ -1761,9 +1761,7 @@ type StatusResponse struct {
 	// Unset for members of release 0.1, which only know level 0.
 	Upgrade *Upgrade `protobuf:"bytes,21,opt,name=upgrade,proto3" json:"upgrade,omitempty"`
 	// True for a build for development, which is several times slower than a release.
-	Unoptimized bool `protobuf:"varint,22,opt,name=unoptimized,proto3" json:"unoptimized,omitempty"`
-	// Name of the cluster's data, which failovers and recoveries keep: 32 hexadecimal digits. Empty below release level 5.
-	Lineage       string `protobuf:"bytes,23,opt,name=lineage,proto3" json:"lineage,omitempty"`
+	Unoptimized   bool `protobuf:"varint,22,opt,name=unoptimized,proto3" json:"unoptimized,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1950,13 +1948,6 @@ func (x *StatusResponse) GetUnoptimized() bool {
 		return x.Unoptimized
 	}
 	return false
-}
-
-func (x *StatusResponse) GetLineage() string {
-	if x != nil {
-		return x.Lineage
-	}
-	return ""
 }
 
 // The release level, up to which all members understand each other. It rises by itself.
@@ -3130,7 +3121,7 @@ const file_oarlock_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"has_leader\x18\x06 \x01(\bR\thasLeader\x12\x18\n" +
 	"\amembers\x18\a \x01(\rR\amembers\"\x0f\n" +
-	"\rStatusRequest\"\xec\x06\n" +
+	"\rStatusRequest\"\xd2\x06\n" +
 	"\x0eStatusResponse\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.oarlock.v1.HeaderR\x06header\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x12\n" +
@@ -3157,8 +3148,7 @@ const file_oarlock_v1_cluster_proto_rawDesc = "" +
 	"\x05peers\x18\x13 \x03(\v2\x18.oarlock.v1.PeerProgressR\x05peers\x12%\n" +
 	"\x0eresident_bytes\x18\x14 \x01(\x04R\rresidentBytes\x12-\n" +
 	"\aupgrade\x18\x15 \x01(\v2\x13.oarlock.v1.UpgradeR\aupgrade\x12 \n" +
-	"\vunoptimized\x18\x16 \x01(\bR\vunoptimized\x12\x18\n" +
-	"\alineage\x18\x17 \x01(\tR\alineage\"<\n" +
+	"\vunoptimized\x18\x16 \x01(\bR\vunoptimized\"<\n" +
 	"\x04Role\x12\f\n" +
 	"\bFOLLOWER\x10\x00\x12\r\n" +
 	"\tCANDIDATE\x10\x01\x12\n" +

@@ -445,11 +445,7 @@ type SessionRecord struct {
 	// The session is only the time to live of its keys; see `OpenSessionRequest`.
 	IsLease bool `protobuf:"varint,13,opt,name=is_lease,json=isLease,proto3" json:"is_lease,omitempty"`
 	// A ZooKeeper client has opened the session.
-	IsZookeeper bool `protobuf:"varint,14,opt,name=is_zookeeper,json=isZookeeper,proto3" json:"is_zookeeper,omitempty"`
-	// IP address and port of that client, and the name of its member, at its last connection. Empty if that was before
-	// release level 5.
-	ClientAddress string `protobuf:"bytes,15,opt,name=client_address,json=clientAddress,proto3" json:"client_address,omitempty"`
-	ClientMember  string `protobuf:"bytes,16,opt,name=client_member,json=clientMember,proto3" json:"client_member,omitempty"`
+	IsZookeeper   bool `protobuf:"varint,14,opt,name=is_zookeeper,json=isZookeeper,proto3" json:"is_zookeeper,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -580,20 +576,6 @@ func (x *SessionRecord) GetIsZookeeper() bool {
 		return x.IsZookeeper
 	}
 	return false
-}
-
-func (x *SessionRecord) GetClientAddress() string {
-	if x != nil {
-		return x.ClientAddress
-	}
-	return ""
-}
-
-func (x *SessionRecord) GetClientMember() string {
-	if x != nil {
-		return x.ClientMember
-	}
-	return ""
 }
 
 type GetSessionResponse struct {
@@ -1767,7 +1749,7 @@ const file_oarlock_v1_session_proto_rawDesc = "" +
 	"\x11GetSessionRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12#\n" +
 	"\rwant_attached\x18\x02 \x01(\bR\fwantAttached\x121\n" +
-	"\aoptions\x18\x03 \x01(\v2\x17.oarlock.v1.ReadOptionsR\aoptions\"\xbb\x04\n" +
+	"\aoptions\x18\x03 \x01(\v2\x17.oarlock.v1.ReadOptionsR\aoptions\"\xef\x03\n" +
 	"\rSessionRecord\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x1d\n" +
 	"\n" +
@@ -1785,9 +1767,7 @@ const file_oarlock_v1_session_proto_rawDesc = "" +
 	"\x10attached_objects\x18\v \x03(\fR\x0fattachedObjects\x12%\n" +
 	"\x0eattached_pools\x18\f \x03(\fR\rattachedPools\x12\x19\n" +
 	"\bis_lease\x18\r \x01(\bR\aisLease\x12!\n" +
-	"\fis_zookeeper\x18\x0e \x01(\bR\visZookeeper\x12%\n" +
-	"\x0eclient_address\x18\x0f \x01(\tR\rclientAddress\x12#\n" +
-	"\rclient_member\x18\x10 \x01(\tR\fclientMember\"u\n" +
+	"\fis_zookeeper\x18\x0e \x01(\bR\visZookeeper\"u\n" +
 	"\x12GetSessionResponse\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.oarlock.v1.HeaderR\x06header\x123\n" +
 	"\asession\x18\x02 \x01(\v2\x19.oarlock.v1.SessionRecordR\asession\"t\n" +

@@ -160,7 +160,6 @@ const (
 	ErrorCode_POOL               ErrorCode = 28 // rejected by a pool; the message has the reason
 	ErrorCode_AUTH               ErrorCode = 29 // a change of users or roles is not possible; the message has the reason
 	ErrorCode_QUOTA              ErrorCode = 32 // rejected by a quota; the message has its limit and usage
-	ErrorCode_WRONG_CLUSTER      ErrorCode = 33 // the member does not belong to the cluster that the client expects; see `Identity.Identify`
 )
 
 // Enum value maps for ErrorCode.
@@ -197,7 +196,6 @@ var (
 		28: "POOL",
 		29: "AUTH",
 		32: "QUOTA",
-		33: "WRONG_CLUSTER",
 	}
 	ErrorCode_value = map[string]int32{
 		"ERROR_UNSPECIFIED":  0,
@@ -231,7 +229,6 @@ var (
 		"POOL":               28,
 		"AUTH":               29,
 		"QUOTA":              32,
-		"WRONG_CLUSTER":      33,
 	}
 )
 
@@ -495,10 +492,7 @@ type Header struct {
 	SeveralSites bool `protobuf:"varint,7,opt,name=several_sites,json=severalSites,proto3" json:"several_sites,omitempty"`
 	// The member's reading of the log time, for `WriteOptions.not_after_ms`. It is no date. 0 until all members have
 	// release 0.4.
-	LogTimeMs uint64 `protobuf:"varint,8,opt,name=log_time_ms,json=logTimeMs,proto3" json:"log_time_ms,omitempty"`
-	// With `repeated` and `WriteOptions.detect_reuse`: the remembered outcome is that of a different request with the same
-	// idempotency key. This request was not executed.
-	KeyReused     bool `protobuf:"varint,9,opt,name=key_reused,json=keyReused,proto3" json:"key_reused,omitempty"`
+	LogTimeMs     uint64 `protobuf:"varint,8,opt,name=log_time_ms,json=logTimeMs,proto3" json:"log_time_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -587,13 +581,6 @@ func (x *Header) GetLogTimeMs() uint64 {
 		return x.LogTimeMs
 	}
 	return 0
-}
-
-func (x *Header) GetKeyReused() bool {
-	if x != nil {
-		return x.KeyReused
-	}
-	return false
 }
 
 // Identifies one write of a session, however often it is sent.
@@ -1026,10 +1013,7 @@ type WriteOptions struct {
 	// Deadline of a write with an idempotency key, in log time (`Header.log_time_ms`); 0 for none. The outcome is
 	// remembered at least until then, and from then on the write is refused. So it happens at most once, however long
 	// it is delayed. Keep the deadline for all repetitions, unless every earlier one was refused. At most a day ahead.
-	NotAfterMs uint64 `protobuf:"varint,5,opt,name=not_after_ms,json=notAfterMs,proto3" json:"not_after_ms,omitempty"`
-	// For `Put`, `Delete` and `Txn` with an idempotency key: remember a checksum of the request, for `Header.key_reused`.
-	// Ignored until all members have release 0.5.
-	DetectReuse   bool `protobuf:"varint,6,opt,name=detect_reuse,json=detectReuse,proto3" json:"detect_reuse,omitempty"`
+	NotAfterMs    uint64 `protobuf:"varint,5,opt,name=not_after_ms,json=notAfterMs,proto3" json:"not_after_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1097,13 +1081,6 @@ func (x *WriteOptions) GetNotAfterMs() uint64 {
 		return x.NotAfterMs
 	}
 	return 0
-}
-
-func (x *WriteOptions) GetDetectReuse() bool {
-	if x != nil {
-		return x.DetectReuse
-	}
-	return false
 }
 
 type ReadOptions struct {
@@ -1473,7 +1450,10 @@ type Error struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Code      ErrorCode              `protobuf:"varint,1,opt,name=code,proto3,enum=oarlock.v1.ErrorCode" json:"code,omitempty"`
 	Certainty Certainty              `protobuf:"varint,2,opt,name=certainty,proto3,enum=oarlock.v1.Certainty" json:"certainty,omitempty"`
-	// What happened, why, and what to do.
+	// What happened, why, and what to do. For UNAVAILABLE, programs can rely on two beginnings:
+	//   - "wrong cluster: ": the member does not belong to the cluster that the client expects; see `Identity.Identify`.
+	//   - "paused for N ms: ": N is the rest of the pause after a failover or a recovery. All members refuse the request
+	//     until then, so the client should stay with this one.
 	Message   string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
 	LeaderId  uint64 `protobuf:"varint,4,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
 	LeaderUrl string `protobuf:"bytes,5,opt,name=leader_url,json=leaderUrl,proto3" json:"leader_url,omitempty"`
@@ -1490,10 +1470,7 @@ type Error struct {
 	LogTimeMs uint64 `protobuf:"varint,11,opt,name=log_time_ms,json=logTimeMs,proto3" json:"log_time_ms,omitempty"`
 	// For PERMISSION_DENIED: the caller's token is missing or no longer valid. After a new login, the same request may
 	// succeed.
-	NeedsLogin bool `protobuf:"varint,12,opt,name=needs_login,json=needsLogin,proto3" json:"needs_login,omitempty"`
-	// For UNAVAILABLE: the rest of the pause after a failover or a recovery, or 0. All members refuse the request until
-	// then, so the client should stay with this one.
-	PauseLeftMs   uint64 `protobuf:"varint,13,opt,name=pause_left_ms,json=pauseLeftMs,proto3" json:"pause_left_ms,omitempty"`
+	NeedsLogin    bool `protobuf:"varint,12,opt,name=needs_login,json=needsLogin,proto3" json:"needs_login,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1612,19 +1589,12 @@ func (x *Error) GetNeedsLogin() bool {
 	return false
 }
 
-func (x *Error) GetPauseLeftMs() uint64 {
-	if x != nil {
-		return x.PauseLeftMs
-	}
-	return 0
-}
-
 var File_oarlock_v1_types_proto protoreflect.FileDescriptor
 
 const file_oarlock_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"\x16oarlock/v1/types.proto\x12\n" +
-	"oarlock.v1\"\x8a\x02\n" +
+	"oarlock.v1\"\xeb\x01\n" +
 	"\x06Header\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -1634,9 +1604,7 @@ const file_oarlock_v1_types_proto_rawDesc = "" +
 	"\x05index\x18\x05 \x01(\x04R\x05index\x12\x1a\n" +
 	"\brepeated\x18\x06 \x01(\bR\brepeated\x12#\n" +
 	"\rseveral_sites\x18\a \x01(\bR\fseveralSites\x12\x1e\n" +
-	"\vlog_time_ms\x18\b \x01(\x04R\tlogTimeMs\x12\x1d\n" +
-	"\n" +
-	"key_reused\x18\t \x01(\bR\tkeyReused\"a\n" +
+	"\vlog_time_ms\x18\b \x01(\x04R\tlogTimeMs\"a\n" +
 	"\tRequestId\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x1a\n" +
 	"\bsequence\x18\x02 \x01(\x04R\bsequence\x12\x1e\n" +
@@ -1667,7 +1635,7 @@ const file_oarlock_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"READ_WRITE\x10\x01\x12\r\n" +
 	"\tSEMAPHORE\x10\x02\x12\f\n" +
-	"\bELECTION\x10\x03\"\x8c\x02\n" +
+	"\bELECTION\x10\x03\"\xe9\x01\n" +
 	"\fWriteOptions\x12/\n" +
 	"\arequest\x18\x01 \x01(\v2\x15.oarlock.v1.RequestIdR\arequest\x12<\n" +
 	"\vidempotency\x18\x02 \x01(\v2\x1a.oarlock.v1.IdempotencyKeyR\vidempotency\x12)\n" +
@@ -1675,8 +1643,7 @@ const file_oarlock_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"timeout_ms\x18\x04 \x01(\rR\ttimeoutMs\x12 \n" +
 	"\fnot_after_ms\x18\x05 \x01(\x04R\n" +
-	"notAfterMs\x12!\n" +
-	"\fdetect_reuse\x18\x06 \x01(\bR\vdetectReuse\"\x91\x01\n" +
+	"notAfterMs\"\x91\x01\n" +
 	"\vReadOptions\x129\n" +
 	"\vconsistency\x18\x01 \x01(\x0e2\x17.oarlock.v1.ConsistencyR\vconsistency\x12(\n" +
 	"\x10max_staleness_ms\x18\x02 \x01(\rR\x0emaxStalenessMs\x12\x1d\n" +
@@ -1739,7 +1706,7 @@ const file_oarlock_v1_types_proto_rawDesc = "" +
 	"NOT_MEMBER\x10\v\x12\r\n" +
 	"\tNOT_OWNED\x10\f\x12\t\n" +
 	"\x05STALE\x10\r\x12\b\n" +
-	"\x04STEP\x10\x0e\"\xff\x03\n" +
+	"\x04STEP\x10\x0e\"\xdb\x03\n" +
 	"\x05Error\x12)\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x15.oarlock.v1.ErrorCodeR\x04code\x123\n" +
 	"\tcertainty\x18\x02 \x01(\x0e2\x15.oarlock.v1.CertaintyR\tcertainty\x12\x18\n" +
@@ -1755,8 +1722,7 @@ const file_oarlock_v1_types_proto_rawDesc = "" +
 	" \x01(\v2\x17.oarlock.v1.PoolRefusalR\x04pool\x12\x1e\n" +
 	"\vlog_time_ms\x18\v \x01(\x04R\tlogTimeMs\x12\x1f\n" +
 	"\vneeds_login\x18\f \x01(\bR\n" +
-	"needsLogin\x12\"\n" +
-	"\rpause_left_ms\x18\r \x01(\x04R\vpauseLeftMs*H\n" +
+	"needsLogin*H\n" +
 	"\vConsistency\x12\x10\n" +
 	"\fLINEARIZABLE\x10\x00\x12\x10\n" +
 	"\fSERIALIZABLE\x10\x01\x12\x15\n" +
@@ -1766,7 +1732,7 @@ const file_oarlock_v1_types_proto_rawDesc = "" +
 	"\fNOT_PROPOSED\x10\x01\x12\f\n" +
 	"\bREJECTED\x10\x02\x12\r\n" +
 	"\tCOMMITTED\x10\x03\x12\v\n" +
-	"\aUNKNOWN\x10\x04*\xa1\x04\n" +
+	"\aUNKNOWN\x10\x04*\x8e\x04\n" +
 	"\tErrorCode\x12\x15\n" +
 	"\x11ERROR_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10INVALID_ARGUMENT\x10\x01\x12\r\n" +
@@ -1802,8 +1768,7 @@ const file_oarlock_v1_types_proto_rawDesc = "" +
 	"\x06OBJECT\x10\x1b\x12\b\n" +
 	"\x04POOL\x10\x1c\x12\b\n" +
 	"\x04AUTH\x10\x1d\x12\t\n" +
-	"\x05QUOTA\x10 \x12\x11\n" +
-	"\rWRONG_CLUSTER\x10!b\x06proto3"
+	"\x05QUOTA\x10 b\x06proto3"
 
 var (
 	file_oarlock_v1_types_proto_rawDescOnce sync.Once

@@ -485,7 +485,7 @@ type ZnodeListing struct {
 	MtimeMs   uint64 `protobuf:"varint,6,opt,name=mtime_ms,json=mtimeMs,proto3" json:"mtime_ms,omitempty"`
 	DataBytes uint32 `protobuf:"varint,7,opt,name=data_bytes,json=dataBytes,proto3" json:"data_bytes,omitempty"`
 	Children  uint32 `protobuf:"varint,8,opt,name=children,proto3" json:"children,omitempty"`
-	// Holder of an ephemeral znode, as in `SessionRecord`.
+	// Holder of an ephemeral znode, as in `ZnodeClient`.
 	ClientAddress string `protobuf:"bytes,9,opt,name=client_address,json=clientAddress,proto3" json:"client_address,omitempty"`
 	ClientMember  string `protobuf:"bytes,10,opt,name=client_member,json=clientMember,proto3" json:"client_member,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -965,6 +965,174 @@ func (x *RestoreZnodesResponse) GetHeader() *Header {
 	return nil
 }
 
+type ListZnodeClientsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	After         uint64                 `protobuf:"varint,1,opt,name=after,proto3" json:"after,omitempty"`
+	Limit         uint64                 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListZnodeClientsRequest) Reset() {
+	*x = ListZnodeClientsRequest{}
+	mi := &file_oarlock_v1_znode_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListZnodeClientsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListZnodeClientsRequest) ProtoMessage() {}
+
+func (x *ListZnodeClientsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_oarlock_v1_znode_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListZnodeClientsRequest.ProtoReflect.Descriptor instead.
+func (*ListZnodeClientsRequest) Descriptor() ([]byte, []int) {
+	return file_oarlock_v1_znode_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ListZnodeClientsRequest) GetAfter() uint64 {
+	if x != nil {
+		return x.After
+	}
+	return 0
+}
+
+func (x *ListZnodeClientsRequest) GetLimit() uint64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+type ListZnodeClientsResponse struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Header *Header                `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// Without clients that last connected before release level 5.
+	Clients       []*ZnodeClient `protobuf:"bytes,2,rep,name=clients,proto3" json:"clients,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListZnodeClientsResponse) Reset() {
+	*x = ListZnodeClientsResponse{}
+	mi := &file_oarlock_v1_znode_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListZnodeClientsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListZnodeClientsResponse) ProtoMessage() {}
+
+func (x *ListZnodeClientsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_oarlock_v1_znode_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListZnodeClientsResponse.ProtoReflect.Descriptor instead.
+func (*ListZnodeClientsResponse) Descriptor() ([]byte, []int) {
+	return file_oarlock_v1_znode_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *ListZnodeClientsResponse) GetHeader() *Header {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *ListZnodeClientsResponse) GetClients() []*ZnodeClient {
+	if x != nil {
+		return x.Clients
+	}
+	return nil
+}
+
+// The last connection of a ZooKeeper session.
+type ZnodeClient struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Session uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
+	// IP address and port of the client.
+	Address string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	// Name of the member.
+	Member        string `protobuf:"bytes,3,opt,name=member,proto3" json:"member,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ZnodeClient) Reset() {
+	*x = ZnodeClient{}
+	mi := &file_oarlock_v1_znode_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ZnodeClient) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ZnodeClient) ProtoMessage() {}
+
+func (x *ZnodeClient) ProtoReflect() protoreflect.Message {
+	mi := &file_oarlock_v1_znode_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ZnodeClient.ProtoReflect.Descriptor instead.
+func (*ZnodeClient) Descriptor() ([]byte, []int) {
+	return file_oarlock_v1_znode_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *ZnodeClient) GetSession() uint64 {
+	if x != nil {
+		return x.Session
+	}
+	return 0
+}
+
+func (x *ZnodeClient) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *ZnodeClient) GetMember() string {
+	if x != nil {
+		return x.Member
+	}
+	return ""
+}
+
 type Znode_AclEntry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Sum of read 1, write 2, create 4, delete 8 and admin 16.
@@ -977,7 +1145,7 @@ type Znode_AclEntry struct {
 
 func (x *Znode_AclEntry) Reset() {
 	*x = Znode_AclEntry{}
-	mi := &file_oarlock_v1_znode_proto_msgTypes[11]
+	mi := &file_oarlock_v1_znode_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -989,7 +1157,7 @@ func (x *Znode_AclEntry) String() string {
 func (*Znode_AclEntry) ProtoMessage() {}
 
 func (x *Znode_AclEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_znode_proto_msgTypes[11]
+	mi := &file_oarlock_v1_znode_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1040,7 +1208,7 @@ type RestoreZnodesRequest_Step struct {
 
 func (x *RestoreZnodesRequest_Step) Reset() {
 	*x = RestoreZnodesRequest_Step{}
-	mi := &file_oarlock_v1_znode_proto_msgTypes[12]
+	mi := &file_oarlock_v1_znode_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1052,7 +1220,7 @@ func (x *RestoreZnodesRequest_Step) String() string {
 func (*RestoreZnodesRequest_Step) ProtoMessage() {}
 
 func (x *RestoreZnodesRequest_Step) ProtoReflect() protoreflect.Message {
-	mi := &file_oarlock_v1_znode_proto_msgTypes[12]
+	mi := &file_oarlock_v1_znode_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1194,12 +1362,23 @@ const file_oarlock_v1_znode_proto_rawDesc = "" +
 	"\x14expected_acl_version\x18\x04 \x01(\x04R\x12expectedAclVersionB\x11\n" +
 	"\x0f_expected_mzxid\"C\n" +
 	"\x15RestoreZnodesResponse\x12*\n" +
-	"\x06header\x18\x01 \x01(\v2\x12.oarlock.v1.HeaderR\x06header2\xb2\x02\n" +
+	"\x06header\x18\x01 \x01(\v2\x12.oarlock.v1.HeaderR\x06header\"E\n" +
+	"\x17ListZnodeClientsRequest\x12\x14\n" +
+	"\x05after\x18\x01 \x01(\x04R\x05after\x12\x14\n" +
+	"\x05limit\x18\x02 \x01(\x04R\x05limit\"y\n" +
+	"\x18ListZnodeClientsResponse\x12*\n" +
+	"\x06header\x18\x01 \x01(\v2\x12.oarlock.v1.HeaderR\x06header\x121\n" +
+	"\aclients\x18\x02 \x03(\v2\x17.oarlock.v1.ZnodeClientR\aclients\"Y\n" +
+	"\vZnodeClient\x12\x18\n" +
+	"\asession\x18\x01 \x01(\x04R\asession\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x16\n" +
+	"\x06member\x18\x03 \x01(\tR\x06member2\x8c\x03\n" +
 	"\x06Znodes\x12C\n" +
 	"\x04Find\x12\x1c.oarlock.v1.FindZnodeRequest\x1a\x1d.oarlock.v1.FindZnodeResponse\x12E\n" +
 	"\x04List\x12\x1d.oarlock.v1.ListZnodesRequest\x1a\x1e.oarlock.v1.ListZnodesResponse\x12L\n" +
 	"\aHistory\x12\x1f.oarlock.v1.ZnodeHistoryRequest\x1a .oarlock.v1.ZnodeHistoryResponse\x12N\n" +
-	"\aRestore\x12 .oarlock.v1.RestoreZnodesRequest\x1a!.oarlock.v1.RestoreZnodesResponseb\x06proto3"
+	"\aRestore\x12 .oarlock.v1.RestoreZnodesRequest\x1a!.oarlock.v1.RestoreZnodesResponse\x12X\n" +
+	"\vListClients\x12#.oarlock.v1.ListZnodeClientsRequest\x1a$.oarlock.v1.ListZnodeClientsResponseb\x06proto3"
 
 var (
 	file_oarlock_v1_znode_proto_rawDescOnce sync.Once
@@ -1214,7 +1393,7 @@ func file_oarlock_v1_znode_proto_rawDescGZIP() []byte {
 }
 
 var file_oarlock_v1_znode_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_oarlock_v1_znode_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_oarlock_v1_znode_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_oarlock_v1_znode_proto_goTypes = []any{
 	(Znode_Kind)(0),                   // 0: oarlock.v1.Znode.Kind
 	(ZnodeHistoryEntry_Kind)(0),       // 1: oarlock.v1.ZnodeHistoryEntry.Kind
@@ -1229,36 +1408,43 @@ var file_oarlock_v1_znode_proto_goTypes = []any{
 	(*ZnodeHistoryEntry)(nil),         // 10: oarlock.v1.ZnodeHistoryEntry
 	(*RestoreZnodesRequest)(nil),      // 11: oarlock.v1.RestoreZnodesRequest
 	(*RestoreZnodesResponse)(nil),     // 12: oarlock.v1.RestoreZnodesResponse
-	(*Znode_AclEntry)(nil),            // 13: oarlock.v1.Znode.AclEntry
-	(*RestoreZnodesRequest_Step)(nil), // 14: oarlock.v1.RestoreZnodesRequest.Step
-	(*Header)(nil),                    // 15: oarlock.v1.Header
+	(*ListZnodeClientsRequest)(nil),   // 13: oarlock.v1.ListZnodeClientsRequest
+	(*ListZnodeClientsResponse)(nil),  // 14: oarlock.v1.ListZnodeClientsResponse
+	(*ZnodeClient)(nil),               // 15: oarlock.v1.ZnodeClient
+	(*Znode_AclEntry)(nil),            // 16: oarlock.v1.Znode.AclEntry
+	(*RestoreZnodesRequest_Step)(nil), // 17: oarlock.v1.RestoreZnodesRequest.Step
+	(*Header)(nil),                    // 18: oarlock.v1.Header
 }
 var file_oarlock_v1_znode_proto_depIdxs = []int32{
-	13, // 0: oarlock.v1.Znode.acl:type_name -> oarlock.v1.Znode.AclEntry
+	16, // 0: oarlock.v1.Znode.acl:type_name -> oarlock.v1.Znode.AclEntry
 	0,  // 1: oarlock.v1.Znode.kind:type_name -> oarlock.v1.Znode.Kind
-	15, // 2: oarlock.v1.ListZnodesResponse.header:type_name -> oarlock.v1.Header
+	18, // 2: oarlock.v1.ListZnodesResponse.header:type_name -> oarlock.v1.Header
 	7,  // 3: oarlock.v1.ListZnodesResponse.znodes:type_name -> oarlock.v1.ZnodeListing
 	2,  // 4: oarlock.v1.ZnodeListing.znode:type_name -> oarlock.v1.Znode
-	15, // 5: oarlock.v1.ZnodeHistoryResponse.header:type_name -> oarlock.v1.Header
+	18, // 5: oarlock.v1.ZnodeHistoryResponse.header:type_name -> oarlock.v1.Header
 	10, // 6: oarlock.v1.ZnodeHistoryResponse.changes:type_name -> oarlock.v1.ZnodeHistoryEntry
 	1,  // 7: oarlock.v1.ZnodeHistoryEntry.kind:type_name -> oarlock.v1.ZnodeHistoryEntry.Kind
 	2,  // 8: oarlock.v1.ZnodeHistoryEntry.znode:type_name -> oarlock.v1.Znode
-	14, // 9: oarlock.v1.RestoreZnodesRequest.steps:type_name -> oarlock.v1.RestoreZnodesRequest.Step
-	15, // 10: oarlock.v1.RestoreZnodesResponse.header:type_name -> oarlock.v1.Header
-	2,  // 11: oarlock.v1.RestoreZnodesRequest.Step.znode:type_name -> oarlock.v1.Znode
-	3,  // 12: oarlock.v1.Znodes.Find:input_type -> oarlock.v1.FindZnodeRequest
-	5,  // 13: oarlock.v1.Znodes.List:input_type -> oarlock.v1.ListZnodesRequest
-	8,  // 14: oarlock.v1.Znodes.History:input_type -> oarlock.v1.ZnodeHistoryRequest
-	11, // 15: oarlock.v1.Znodes.Restore:input_type -> oarlock.v1.RestoreZnodesRequest
-	4,  // 16: oarlock.v1.Znodes.Find:output_type -> oarlock.v1.FindZnodeResponse
-	6,  // 17: oarlock.v1.Znodes.List:output_type -> oarlock.v1.ListZnodesResponse
-	9,  // 18: oarlock.v1.Znodes.History:output_type -> oarlock.v1.ZnodeHistoryResponse
-	12, // 19: oarlock.v1.Znodes.Restore:output_type -> oarlock.v1.RestoreZnodesResponse
-	16, // [16:20] is the sub-list for method output_type
-	12, // [12:16] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	17, // 9: oarlock.v1.RestoreZnodesRequest.steps:type_name -> oarlock.v1.RestoreZnodesRequest.Step
+	18, // 10: oarlock.v1.RestoreZnodesResponse.header:type_name -> oarlock.v1.Header
+	18, // 11: oarlock.v1.ListZnodeClientsResponse.header:type_name -> oarlock.v1.Header
+	15, // 12: oarlock.v1.ListZnodeClientsResponse.clients:type_name -> oarlock.v1.ZnodeClient
+	2,  // 13: oarlock.v1.RestoreZnodesRequest.Step.znode:type_name -> oarlock.v1.Znode
+	3,  // 14: oarlock.v1.Znodes.Find:input_type -> oarlock.v1.FindZnodeRequest
+	5,  // 15: oarlock.v1.Znodes.List:input_type -> oarlock.v1.ListZnodesRequest
+	8,  // 16: oarlock.v1.Znodes.History:input_type -> oarlock.v1.ZnodeHistoryRequest
+	11, // 17: oarlock.v1.Znodes.Restore:input_type -> oarlock.v1.RestoreZnodesRequest
+	13, // 18: oarlock.v1.Znodes.ListClients:input_type -> oarlock.v1.ListZnodeClientsRequest
+	4,  // 19: oarlock.v1.Znodes.Find:output_type -> oarlock.v1.FindZnodeResponse
+	6,  // 20: oarlock.v1.Znodes.List:output_type -> oarlock.v1.ListZnodesResponse
+	9,  // 21: oarlock.v1.Znodes.History:output_type -> oarlock.v1.ZnodeHistoryResponse
+	12, // 22: oarlock.v1.Znodes.Restore:output_type -> oarlock.v1.RestoreZnodesResponse
+	14, // 23: oarlock.v1.Znodes.ListClients:output_type -> oarlock.v1.ListZnodeClientsResponse
+	19, // [19:24] is the sub-list for method output_type
+	14, // [14:19] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_oarlock_v1_znode_proto_init() }
@@ -1268,14 +1454,14 @@ func file_oarlock_v1_znode_proto_init() {
 	}
 	file_oarlock_v1_types_proto_init()
 	file_oarlock_v1_znode_proto_msgTypes[0].OneofWrappers = []any{}
-	file_oarlock_v1_znode_proto_msgTypes[12].OneofWrappers = []any{}
+	file_oarlock_v1_znode_proto_msgTypes[15].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_oarlock_v1_znode_proto_rawDesc), len(file_oarlock_v1_znode_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   13,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

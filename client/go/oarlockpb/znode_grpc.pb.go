@@ -20,10 +20,11 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Znodes_Find_FullMethodName    = "/oarlock.v1.Znodes/Find"
-	Znodes_List_FullMethodName    = "/oarlock.v1.Znodes/List"
-	Znodes_History_FullMethodName = "/oarlock.v1.Znodes/History"
-	Znodes_Restore_FullMethodName = "/oarlock.v1.Znodes/Restore"
+	Znodes_Find_FullMethodName        = "/oarlock.v1.Znodes/Find"
+	Znodes_List_FullMethodName        = "/oarlock.v1.Znodes/List"
+	Znodes_History_FullMethodName     = "/oarlock.v1.Znodes/History"
+	Znodes_Restore_FullMethodName     = "/oarlock.v1.Znodes/Restore"
+	Znodes_ListClients_FullMethodName = "/oarlock.v1.Znodes/ListClients"
 )
 
 // ZnodesClient is the client API for Znodes service.
@@ -41,6 +42,8 @@ type ZnodesClient interface {
 	History(ctx context.Context, in *ZnodeHistoryRequest, opts ...grpc.CallOption) (*ZnodeHistoryResponse, error)
 	// Gives up to 128 znodes an earlier content, in order, all or none. It may be repeated. Needs release level 5.
 	Restore(ctx context.Context, in *RestoreZnodesRequest, opts ...grpc.CallOption) (*RestoreZnodesResponse, error)
+	// Reads the ZooKeeper clients of a page of `Sessions.List`, with the permissions of that call.
+	ListClients(ctx context.Context, in *ListZnodeClientsRequest, opts ...grpc.CallOption) (*ListZnodeClientsResponse, error)
 }
 
 type znodesClient struct {
@@ -91,6 +94,16 @@ func (c *znodesClient) Restore(ctx context.Context, in *RestoreZnodesRequest, op
 	return out, nil
 }
 
+func (c *znodesClient) ListClients(ctx context.Context, in *ListZnodeClientsRequest, opts ...grpc.CallOption) (*ListZnodeClientsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListZnodeClientsResponse)
+	err := c.cc.Invoke(ctx, Znodes_ListClients_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ZnodesServer is the server API for Znodes service.
 // All implementations must embed UnimplementedZnodesServer
 // for forward compatibility.
@@ -106,6 +119,8 @@ type ZnodesServer interface {
 	History(context.Context, *ZnodeHistoryRequest) (*ZnodeHistoryResponse, error)
 	// Gives up to 128 znodes an earlier content, in order, all or none. It may be repeated. Needs release level 5.
 	Restore(context.Context, *RestoreZnodesRequest) (*RestoreZnodesResponse, error)
+	// Reads the ZooKeeper clients of a page of `Sessions.List`, with the permissions of that call.
+	ListClients(context.Context, *ListZnodeClientsRequest) (*ListZnodeClientsResponse, error)
 	mustEmbedUnimplementedZnodesServer()
 }
 
@@ -127,6 +142,9 @@ func (UnimplementedZnodesServer) History(context.Context, *ZnodeHistoryRequest) 
 }
 func (UnimplementedZnodesServer) Restore(context.Context, *RestoreZnodesRequest) (*RestoreZnodesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Restore not implemented")
+}
+func (UnimplementedZnodesServer) ListClients(context.Context, *ListZnodeClientsRequest) (*ListZnodeClientsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListClients not implemented")
 }
 func (UnimplementedZnodesServer) mustEmbedUnimplementedZnodesServer() {}
 func (UnimplementedZnodesServer) testEmbeddedByValue()                {}
@@ -221,6 +239,24 @@ func _Znodes_Restore_Handler(srv interface{}, ctx context.Context, dec func(inte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Znodes_ListClients_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListZnodeClientsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ZnodesServer).ListClients(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Znodes_ListClients_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ZnodesServer).ListClients(ctx, req.(*ListZnodeClientsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Znodes_ServiceDesc is the grpc.ServiceDesc for Znodes service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -243,6 +279,10 @@ var Znodes_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Restore",
 			Handler:    _Znodes_Restore_Handler,
+		},
+		{
+			MethodName: "ListClients",
+			Handler:    _Znodes_ListClients_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -22,7 +22,7 @@ from .support import PROGRAMS, TIMEOUT, run_oarlock
 
 class PasswordTest(unittest.TestCase):
     def test_calls_use_the_old_token_during_an_early_login(self) -> None:
-        responses = iter([{"token": "old", "lifetime_ms": "20"}, {"token": "new"}])
+        responses = iter([{"token": "old", "oarlock-token-lifetime-ms": "20"}, {"token": "new"}])
         login = Login(LoginSettings(user="app", password="secret"), lambda *_: next(responses))
         login.renew(login.token, oarlock.Invalid("log in first"), lambda job: job()).result()
 

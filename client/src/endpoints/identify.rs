@@ -72,5 +72,5 @@ pub(super) fn wrong_cluster(url: &str, seen: &ClusterIdentity, binding: &Cluster
         None => "Check the endpoints with `oarlock status`",
     };
     let message = format!("{url} belongs to {}, but {reason}; nothing was done. {advice}", describe(seen));
-    Error::NotProposed { code: v1::ErrorCode::WrongCluster, message }
+    Error::wrong_cluster(&message)
 }

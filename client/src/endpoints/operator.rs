@@ -48,7 +48,7 @@ impl Endpoints {
         endpoint: &str,
         limits: OpenLimits,
     ) -> Result<MemberChannel> {
-        let url = self.options.urls(&[endpoint.to_owned()]).into_iter().next().unwrap_or_default();
+        let url = self.url_of(endpoint);
         let (channel, identity) = self.ask(&url, limits).await?;
         self.lock().lineages.insert(url.clone(), identity.lineage.clone());
         let votes = self.lineage_votes(&url);
@@ -63,6 +63,16 @@ impl Endpoints {
             }
         };
         if is_foreign { Err(wrong_cluster(&url, &identity, &list.binding)) } else { Ok(channel) }
+    }
+
+    /// Returns the lineage that an endpoint has last shown, or an empty text.
+    pub(crate) fn lineage_of(&self, endpoint: &str) -> String {
+        let url = self.url_of(endpoint);
+        self.lock().lineages.get(&url).cloned().unwrap_or_default()
+    }
+
+    fn url_of(&self, endpoint: &str) -> String {
+        self.options.urls(&[endpoint.to_owned()]).into_iter().next().unwrap_or_default()
     }
 
     /// Compares the lineage that this endpoint has shown with those of the given endpoints.

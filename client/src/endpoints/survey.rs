@@ -14,7 +14,6 @@ use crate::cluster_change::ClusterChange;
 use crate::error::{Error, Result};
 use futures::FutureExt;
 use futures::stream::{FuturesUnordered, StreamExt};
-use oarlock_proto::v1::ErrorCode;
 use std::time::{Duration, Instant};
 use tokio::time::{timeout, timeout_at};
 
@@ -283,8 +282,7 @@ impl Endpoints {
 }
 
 pub(super) fn tie(disagreement: &str) -> Error {
-    let message = format!("{disagreement}; nothing was done. List the members of one cluster only");
-    Error::NotProposed { code: ErrorCode::WrongCluster, message }
+    Error::wrong_cluster(&format!("{disagreement}; nothing was done. List the members of one cluster only"))
 }
 
 impl EndpointList {

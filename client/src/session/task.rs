@@ -341,10 +341,10 @@ impl SessionTask {
                 ticks.reset_immediately();
             }
             if let Some(Item::Error(error)) = &item.item
-                && error.pause_left_ms > 0
+                && let Some(left_ms) = error.pause_left_ms()
             {
                 keep_alives.note_pause(Instant::now());
-                self.pause_left.send_replace(Duration::from_millis(error.pause_left_ms));
+                self.pause_left.send_replace(Duration::from_millis(left_ms));
             }
             match self.login_refusal(&item) {
                 Some(refused) => refused_login = Some(refused),

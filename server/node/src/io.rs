@@ -7,7 +7,7 @@ use crate::peer_memory::{OverruleOrder, PeerMemory};
 use crate::request::{MemberRequest, Origin, RaftRole, RequestResult, SpaceUse, WatchFrame, request_bytes};
 use crate::sites::SiteStatus;
 use crate::storage::state::{DeferredDrop, FlushDone, FlushJob};
-use oarlock_proto::internal::peer::Envelope;
+use oarlock_proto::unstable::peer::Envelope;
 use oarlock_types::site::Timeline;
 use oarlock_types::{Caller, MemberId, ReleaseLevel};
 use std::net::IpAddr;

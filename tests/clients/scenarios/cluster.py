@@ -110,7 +110,7 @@ async def pause_left_ms(play: Play, method: str) -> int:
     try:
         await play.api(method, session="1")
     except ApiError as error:
-        if found := re.search(r'"pause_left_ms": ?"(\d+)"', str(error)):
+        if found := re.search(r'"paused for (\d+) ms: ', str(error)):
             return int(found[1])
     return 0
 

@@ -3,7 +3,7 @@
 use crate::{ServerProcess, binary, runtime_of_test};
 use nix::sys::signal::Signal;
 use oarlock_client::{Tls, secure::Secure};
-use oarlock_proto::v1::{self, maintenance_client::MaintenanceClient};
+use oarlock_proto::v1::{self, identity_client::IdentityClient, maintenance_client::MaintenanceClient};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -234,6 +234,13 @@ impl MemberProcess {
         };
         let response = tokio::time::timeout(CONNECT_TIMEOUT, status).await;
         response.ok()?.ok().map(tonic::Response::into_inner)
+    }
+
+    /// Returns the lineage of the member's cluster; `None` if the member does not answer.
+    pub async fn lineage(&self) -> Option<String> {
+        let channel = self.channel().await.ok()?;
+        let identity = IdentityClient::new(channel).identify(v1::IdentifyRequest {}).await.ok()?;
+        Some(identity.into_inner().lineage)
     }
 
     /// Returns whether the member serves requests: `/readyz` returns status 200.

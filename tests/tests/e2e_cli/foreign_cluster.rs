@@ -33,7 +33,7 @@ async fn commands_for_single_members_leave_a_foreign_cluster_alone() {
         let _ = std::fs::remove_file(&file);
     }
 
-    let lineage = own.members[0].status().await.expect("it serves").lineage;
+    let lineage = own.members[0].lineage().await.expect("it serves");
     let pinned = Oarlock::new(&all[..1]).command(&["status"]).env("OARLOCK_LINEAGE", lineage).output();
     let pinned = pinned.expect("it runs");
     assert!(String::from_utf8_lossy(&pinned.stderr).contains("pinned to lineage"), "{pinned:?}");

@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use oarlock_proto::etcd::etcdserverpb::{self as pb, auth_client::AuthClient};
-use oarlock_proto::internal::peer::JoinToken;
+use oarlock_proto::unstable::peer::JoinToken;
 use oarlock_test_cluster::{
     Certificates, Cluster, CommandOutput, Oarlock, binary, eventually, free_ports, wait_for_line,
 };

@@ -21,7 +21,7 @@ async fn save(cluster: &Cluster, name: &str) -> String {
 }
 
 async fn lineage(member: &MemberProcess) -> String {
-    member.status().await.expect("it serves").lineage
+    member.lineage().await.expect("it serves")
 }
 
 async fn connect(member: &MemberProcess) -> Client {

@@ -145,6 +145,7 @@ const CALLS: &[(&str, PermittedCallers, &str)] = &[
     ("oarlock.v1.Znodes/List", Entitled, r#"{"path":"$K"}"#),
     ("oarlock.v1.Znodes/History", Entitled, r#"{"path":"$K"}"#),
     ("oarlock.v1.Znodes/Restore", Entitled, r#"{"steps":[{"path":"$K"}]}"#),
+    ("oarlock.v1.Znodes/ListClients", Entitled, "{}"),
     ("oarlock.v1.Doctor/Diagnose", Entitled, "{}"),
     ("oarlock.v1.Maintenance/SetQuota", Entitled, r#"{"of":{"prefix":"$K"},"keys_max":"1000"}"#),
     ("oarlock.v1.Maintenance/ListQuotas", Entitled, "{}"),

@@ -183,13 +183,13 @@ class Call:
         """Makes a write that happens at most once."""
         retain_ms = math.ceil(max(60, 2 * self.transport.settings.timeout, 2 * self.timeout) * 1000)
         idempotency = {"key": encode(key or os.urandom(16)), "retain_ms": str(retain_ms)}
-        options: Json = {"guards": guards} | ({"detect_reuse": True} if detect_reuse else {})
+        options = {"guards": guards, "idempotency": idempotency}
 
         def write_in_any_generation() -> Json:
             while True:
                 call = self.only_in(self.transport.generation)
                 try:
-                    response = call._write(method, request, idempotency, options)
+                    response = call._write(method, request, options, detect_reuse=detect_reuse)
                 except GenerationEnded:
                     # No copy has had an effect, or the error would be `Unknown`.
                     self._check(self.transport.generation)
@@ -199,7 +199,7 @@ class Call:
 
         return self._reported(method, write_in_any_generation, self.transport.events.call_hook)
 
-    def _write(self, method: str, request: Json, idempotency: Json, fixed_options: Json) -> Json:
+    def _write(self, method: str, request: Json, fixed_options: Json, *, detect_reuse: bool) -> Json:
         generation = self.transport.generation
         clock = generation.log_clock
         if not clock.is_known:
@@ -209,10 +209,11 @@ class Call:
         def send(attempt: Attempt) -> Json:
             options = {
                 **fixed_options,
-                "idempotency": idempotency,
                 "timeout_ms": attempt.server_timeout_ms,
                 "not_after_ms": str(attempts.begin_copy(clock.estimate_ms(), self.deadline - now())),
             }
+            if detect_reuse:
+                attempt = dataclasses.replace(attempt, detect_reuse=True)
             try:
                 return self.transport.exchange(attempt, method, {**request, "options": options})
             except Error as error:

@@ -117,9 +117,10 @@ def is_temporary(error: Error) -> bool:
 
 def is_paused(error: Error) -> bool:
     """Returns whether the pause after a failover or a recovery is the reason. Every member would refuse the request."""
-    # Release 0.4 says so only in the message.
-    is_named = error.code == "UNAVAILABLE" and "are paused after a failover" in error.message
-    return is_named or int(error._details.get("pause_left_ms", 0)) > 0
+    if error.code != "UNAVAILABLE":
+        return False
+    # The second form is that of release 0.4.
+    return error.message.startswith("paused for ") or "are paused after a failover" in error.message
 
 
 def needs_login(error: Error) -> bool:
@@ -133,6 +134,9 @@ def closed_error(what: str = "client") -> Closed:
 def from_details(details: dict[str, Any]) -> Error:
     """Converts an `oarlock.v1.Error`."""
     code = str(details.get("code", ""))
+    message = str(details.get("message", code))
+    if code == "UNAVAILABLE" and message.startswith("wrong cluster: "):
+        code = WRONG_CLUSTER
     reason = str((details.get("object") or details.get("pool") or {}).get("reason", ""))
     cls: type[Error]
     match details.get("certainty"):
@@ -146,7 +150,7 @@ def from_details(details: dict[str, Any]) -> Error:
             cls = {"FENCED": Fenced, "COMPACTED": Compacted}.get(code, Rejected)
         case _:
             cls = Unknown
-    error = cls(str(details.get("message", code)), code, reason)
+    error = cls(message, code, reason)
     error._details = details
     return error
 

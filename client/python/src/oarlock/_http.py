@@ -21,6 +21,7 @@ _Result = TypeVar("_Result")
 _READ_BYTES = 1 << 16
 _HEAD_BYTES_MAX = 1 << 16
 _MESSAGE_BYTES_MAX = 128 << 20
+_METADATA_PREFIX = "grpc-metadata-"
 
 
 class ProtocolError(OSError):
@@ -49,6 +50,8 @@ class Connection:
         self._is_complete = True
         self._keeps_alive = True
         self.content_type = ""
+        # The gRPC metadata in the head of the latest response.
+        self.metadata: dict[str, str] = {}
 
     def __enter__(self) -> Self:
         with self._mutex:
@@ -118,6 +121,9 @@ class Connection:
         del self._received[: end + 4]
         headers = {name: value.strip() for name, _, value in (line.partition(":") for line in lines)}
         self.content_type = headers.get("content-type", "")
+        self.metadata = {
+            name.removeprefix(_METADATA_PREFIX): value for name, value in headers.items() if name.startswith(_METADATA_PREFIX)
+        }
         self._keeps_alive = status_line.startswith("http/1.1") and "close" not in headers.get("connection", "")
         self._is_chunked = "chunked" in headers.get("transfer-encoding", "")
         self._is_last_chunk = False

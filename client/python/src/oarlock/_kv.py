@@ -56,10 +56,9 @@ def write(call: Call, method: str, request: Json, options: WriteOptions, *, dete
     guards = [] if options.guard is None else [encode_guard(options.guard)]
     fence_after_replacement(call, getattr(options.guard, "_state", None))
     response = call.write(method, request, key, guards, detect_reuse=detect_reuse and key is not None)
-    header = response.get("header", {})
-    if header.get("key_reused"):
+    if "oarlock-key-reused" in response:
         logger.warning("the idempotency key %r names another write; this one was not done, and has that result", key)
-    if is_covered and header.get("several_sites"):
+    if is_covered and response.get("header", {}).get("several_sites"):
         try:
             wait_until_covered(call.renewed(), revision_of(response), call.generation)
         except Closed:

@@ -105,6 +105,6 @@ class Login:
     def _use_token(self, response: Json) -> None:
         # The token is empty while authentication is off.
         self.token = checked_token(response.get("token") or _PENDING)
-        self._lifetime = get_int(response, "lifetime_ms") / 1000 or math.inf
+        self._lifetime = get_int(response, "oarlock-token-lifetime-ms") / 1000 or math.inf
         # The moment is random, so that clients that have started together do not log in together again.
         self._renew_at = now() + self._lifetime * random_between(0.5, 0.75)

@@ -25,6 +25,8 @@ class Attempt:
     deadline: float
     cancelled: Signal | None = None
     expected_cluster: str = ""
+    # Whether the member is asked if the idempotency key belongs to another write.
+    detect_reuse: bool = False
 
     @property
     def endpoint(self) -> Endpoint:
@@ -44,9 +46,10 @@ def send_request(connection: Connection, attempt: Attempt, method: str, request:
     body = json.dumps(request, separators=(",", ":")).encode()
     authorization = f"Authorization: {attempt.token}\r\n" if attempt.token else ""
     expected = f"Grpc-Metadata-oarlock-cluster: {attempt.expected_cluster}\r\n" if attempt.expected_cluster else ""
+    reuse = "Grpc-Metadata-oarlock-detect-reuse: true\r\n" if attempt.detect_reuse else ""
     path = "/v1/sites/status" if method == SITES_STATUS else f"/v1/api/{method}"
     head = (
-        f"POST {path} HTTP/1.1\r\nHost: {attempt.endpoint.authority}\r\n{authorization}{expected}"
+        f"POST {path} HTTP/1.1\r\nHost: {attempt.endpoint.authority}\r\n{authorization}{expected}{reuse}"
         f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n"
     )
     try:

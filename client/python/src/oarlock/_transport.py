@@ -135,13 +135,13 @@ class Transport:
         renewal.result()
 
     def exchange(self, attempt: Attempt, method: str, request: Json) -> Json:
-        """Makes one attempt of a unary call."""
+        """Makes one attempt of a unary call. Returns the fields of its response, and beside them its metadata."""
         pool = self._keep_alive_connections if method == _KEEP_ALIVE else self.connections
         connection = _take_connection(pool, attempt)
         try:
             with connection:
                 send_request(connection, attempt, method, request)
-                response = parse_json(connection.read_body(attempt.deadline))
+                response = parse_json(connection.read_body(attempt.deadline)) | connection.metadata
         except OSError as error:
             raise_if_interrupt(error)
             raise lost_connection(attempt.endpoint, error) from None

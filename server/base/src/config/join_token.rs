@@ -6,7 +6,7 @@ use super::url::{Url, texts};
 use super::{ConfigError, Settings};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use oarlock_proto::internal::peer as pb;
+use oarlock_proto::unstable::peer as pb;
 use prost::Message;
 use std::fmt;
 use std::path::PathBuf;

@@ -44,7 +44,7 @@ use oarlock_proto::etcd::etcdserverpb::maintenance_server::MaintenanceServer;
 use oarlock_proto::etcd::etcdserverpb::watch_server::WatchServer;
 use oarlock_proto::etcd::v3electionpb::election_server::ElectionServer;
 use oarlock_proto::etcd::v3lockpb::lock_server::LockServer;
-use oarlock_proto::internal::migration::migration_server::MigrationServer;
+use oarlock_proto::unstable::migration::migration_server::MigrationServer;
 use oarlock_types::limits::PROPOSAL_BYTES_MAX;
 use recipes::election::ElectionService;
 use recipes::lock::EtcdLockService;

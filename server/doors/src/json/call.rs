@@ -3,6 +3,7 @@
 use crate::port::stream_codec::{put_prefix, split_response};
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
+use http::HeaderMap;
 use http::uri::PathAndQuery;
 use tonic::metadata::{GRPC_CONTENT_TYPE, MetadataMap};
 use tonic::service::Routes;
@@ -20,16 +21,19 @@ impl ServiceChannel {
         Self { services }
     }
 
+    /// Returns the headers of the response, and its message.
     pub(super) async fn unary(
         &self,
         path: PathAndQuery,
         metadata: MetadataMap,
         message: Bytes,
-    ) -> Result<Bytes, Status> {
-        let mut replies = self.server_stream(path, metadata, message).await?;
+    ) -> Result<(HeaderMap, Bytes), Status> {
+        let response = self.send(path, metadata, stream::iter([message])).await?;
+        let headers = response.headers().clone();
+        let mut replies = split_response(response);
         let reply = replies.message().await?;
         replies.trailers().await?;
-        reply.ok_or_else(|| Status::internal("the response has no message"))
+        Ok((headers, reply.ok_or_else(|| Status::internal("the response has no message"))?))
     }
 
     pub(super) async fn server_stream(
@@ -47,6 +51,15 @@ impl ServiceChannel {
         metadata: MetadataMap,
         messages: impl Stream<Item = Bytes> + Send + 'static,
     ) -> Result<Streaming<Bytes>, Status> {
+        self.send(path, metadata, messages).await.map(split_response)
+    }
+
+    async fn send(
+        &self,
+        path: PathAndQuery,
+        metadata: MetadataMap,
+        messages: impl Stream<Item = Bytes> + Send + 'static,
+    ) -> Result<http::Response<tonic::body::Body>, Status> {
         let chunks = messages.map(|message| {
             let mut chunk = Vec::new();
             put_prefix(&mut chunk, message.len())?;
@@ -62,7 +75,7 @@ impl ServiceChannel {
         let Ok(response) = self.services.clone().call(request).await;
         match Status::from_header_map(response.headers()) {
             Some(status) if status.code() != Code::Ok => Err(status),
-            Some(_) | None => Ok(split_response(response)),
+            Some(_) | None => Ok(response),
         }
     }
 }

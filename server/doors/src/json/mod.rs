@@ -18,9 +18,9 @@ mod workers;
 
 use crate::port::meter::BufferedBytes;
 use axum::Router;
-use axum::body::{Body, BodyDataStream};
+use axum::body::{Body, BodyDataStream, Bytes};
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderValue, Uri, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use call::ServiceChannel;
@@ -35,7 +35,7 @@ use tonic::Status;
 use tonic::metadata::{MetadataKey, MetadataMap, MetadataValue};
 use tonic::service::Routes;
 
-/// Prefix of HTTP headers that become metadata of the call.
+/// Prefix of HTTP headers that carry the metadata of a call or of its response.
 const METADATA_PREFIX: &str = "grpc-metadata-";
 /// Size of the largest encoded reply that is converted at once.
 const WHOLE_REPLY_BYTES: usize = 4 * pieces::PIECE_BYTES;
@@ -175,7 +175,13 @@ async fn read_schemas() -> Result<Schemas, String> {
 impl JsonCall<'_> {
     async fn unary(&self, metadata: MetadataMap, body: (Body, BufferedBytes)) -> Result<Response, Status> {
         let message = self.only_message(body).await?;
-        let reply = self.route.channel.unary(self.call.path(), metadata, message).await?;
+        let (headers, reply) = self.route.channel.unary(self.call.path(), metadata, message).await?;
+        let mut response = self.unary_response(reply).await?;
+        response.headers_mut().extend(own_metadata(&headers));
+        Ok(response)
+    }
+
+    async fn unary_response(&self, reply: Bytes) -> Result<Response, Status> {
         if reply.len() > WHOLE_REPLY_BYTES {
             // Simple clients cannot read a response without a length.
             let length = self.call.json_length(reply.clone()).await?;
@@ -255,6 +261,12 @@ fn as_json(body: Body) -> Response {
 /// Returns the response for a stream. Without the header, nginx would hold lines back until its buffer is full.
 fn as_stream(lines: Body) -> Response {
     ([("x-accel-buffering", "no")], as_json(lines)).into_response()
+}
+
+/// Returns Oarlock's own metadata among the headers of a gRPC response, as HTTP headers.
+fn own_metadata(headers: &HeaderMap) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
+    let own = headers.iter().filter(|(name, _)| name.as_str().starts_with("oarlock-"));
+    own.filter_map(|(name, value)| Some((format!("{METADATA_PREFIX}{name}").parse().ok()?, value.clone())))
 }
 
 /// Returns the metadata of the call: the token, and the headers that the client wants to be passed on.

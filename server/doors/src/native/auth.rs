@@ -85,7 +85,9 @@ impl Auth for AuthService {
         // A token in the request is ignored: it is usually the one that has ended.
         let v1::LoginRequest { name, password } = request.into_inner();
         let (token, lifetime_ms) = self.door.log_in(name, password).await.map_err(status)?;
-        Ok(Response::new(v1::LoginResponse { header: Some(self.door.header_now()), token, lifetime_ms }))
+        let mut response = Response::new(v1::LoginResponse { header: Some(self.door.header_now()), token });
+        response.metadata_mut().insert(oarlock_proto::TOKEN_LIFETIME_HEADER, lifetime_ms.into());
+        Ok(response)
     }
 
     async fn status(

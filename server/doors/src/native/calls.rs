@@ -1,10 +1,11 @@
 //! The unary calls that clients make most. Each sends one request to the node, so the port can serve them
 //! without a task; see [`unary`](crate::port::unary).
 
-use super::convert::{Form, outcome, read, session, write};
+use super::convert::{Form, outcome, read, session};
 use super::door::{NativeDoor, Signed};
 use super::errors::status;
 use super::identity::check_expected_cluster;
+use super::key_reuse;
 use super::ops::within;
 use super::session::explain_keep_alive;
 use crate::port::unary::{CallStep, Unary, UnaryRequest};
@@ -14,13 +15,13 @@ use oarlock_types::{Caller, SessionId};
 use prost::Message;
 use std::sync::Arc;
 use tonic::metadata::MetadataMap;
-use tonic::{Response, Status};
+use tonic::{Extensions, Response, Status};
 
 /// Defines calls that only convert the message into a request for the node, and the node's reply into the
 /// response. `$size` returns the part of the message's size that counts against the largest request.
 macro_rules! calls {
     ($($(#[$about:meta])* $call:ident, $path:literal:
-        $question:ident of $size:expr, by $ask:path, $answer:ident by $reply:path;)*) => {$(
+        $question:ident of $size:expr, by $ask:expr, $answer:ident by $reply:path;)*) => {$(
         $(#[$about])*
         pub struct $call;
 
@@ -38,13 +39,17 @@ macro_rules! calls {
                 check_expected_cluster(door.handle(), metadata.as_ref())?;
                 let who = door.caller(metadata)?;
                 let size: fn(&v1::$question) -> usize = $size;
-                let ask = within(size(&message), door.limits().request_bytes).and_then(|()| $ask(message));
+                let convert: fn(v1::$question, &MetadataMap) -> Form<MemberRequest> = $ask;
+                let ask = within(size(&message), door.limits().request_bytes)
+                    .and_then(|()| convert(message, metadata));
                 Ok(UnaryRequest { who, ask: ask.map_err(|refusal| door.refuse(refusal))?, call: Self })
             }
 
             fn end(self, door: &Arc<NativeDoor>, reply: request::RequestResult) -> CallStep<v1::$answer> {
+                let metadata = key_reuse::report(&reply);
                 let answer = reply.map_err(|refusal| door.error(&refusal)).and_then($reply);
-                CallStep::Now(answer.map(|answer| Response::new(answer.signed(door))).map_err(status))
+                let answer = answer.map(|answer| answer.signed(door)).map_err(status);
+                CallStep::Now(answer.map(|answer| Response::from_parts(metadata, answer, Extensions::new())))
             }
         }
     )*};
@@ -53,37 +58,25 @@ macro_rules! calls {
 calls! {
     /// `Kv.Range`: reads keys.
     Range, "/oarlock.v1.Kv/Range":
-        RangeRequest of |_| 0, by range, RangeResponse by outcome::range;
+        RangeRequest of |_| 0, by |range, _| read::range(&range), RangeResponse by outcome::range;
     /// `Kv.Put`: writes a key.
     Put, "/oarlock.v1.Kv/Put":
-        PutRequest of |put| put.value.len(), by put, PutResponse by outcome::put;
+        PutRequest of |put| put.value.len(), by key_reuse::put, PutResponse by outcome::put;
     /// `Kv.Delete`: deletes keys.
     Delete, "/oarlock.v1.Kv/Delete":
-        DeleteRequest of |_| 0, by delete, DeleteResponse by outcome::delete;
+        DeleteRequest of |_| 0, by key_reuse::delete, DeleteResponse by outcome::delete;
     /// `Kv.Txn`: a transaction.
     Txn, "/oarlock.v1.Kv/Txn":
-        TxnRequest of Message::encoded_len, by write::txn, TxnResponse by outcome::txn;
+        TxnRequest of Message::encoded_len, by key_reuse::txn, TxnResponse by outcome::txn;
     /// `Kv.GetOutcome`: the outcome of an earlier write.
     GetOutcome, "/oarlock.v1.Kv/GetOutcome":
-        GetOutcomeRequest of |_| 0, by read::outcome, GetOutcomeResponse by outcome::get_outcome;
+        GetOutcomeRequest of |_| 0, by |get, _| read::outcome(get), GetOutcomeResponse by outcome::get_outcome;
     /// `Kv.CheckToken`: whether a fencing token is current.
     CheckToken, "/oarlock.v1.Kv/CheckToken":
-        CheckTokenRequest of |_| 0, by read::check_token, CheckTokenResponse by outcome::check_token;
+        CheckTokenRequest of |_| 0, by |get, _| read::check_token(get), CheckTokenResponse by outcome::check_token;
     /// `Kv.History`: earlier changes of keys.
     History, "/oarlock.v1.Kv/History":
-        HistoryRequest of |_| 0, by read::history, HistoryResponse by outcome::history;
-}
-
-fn range(message: v1::RangeRequest) -> Form<MemberRequest> {
-    read::range(&message)
-}
-
-fn put(message: v1::PutRequest) -> Form<MemberRequest> {
-    write::put(message).map(MemberRequest::Write)
-}
-
-fn delete(message: v1::DeleteRequest) -> Form<MemberRequest> {
-    write::delete(message).map(MemberRequest::Write)
+        HistoryRequest of |_| 0, by |get, _| read::history(get), HistoryResponse by outcome::history;
 }
 
 /// `Sessions.KeepAlive`: keeps a session alive.

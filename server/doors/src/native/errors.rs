@@ -24,8 +24,11 @@ pub const DETAILS: &str = "oarlock-error-bin";
 /// Converts a refusal into an error that names the leader, if it is known, and the rest of a pause.
 pub fn error(refusal: &Refusal, door: &NativeDoor) -> v1::Error {
     let (leader_id, leader_url) = door.leader();
-    let pause_left_ms = door.handle().pause_left_ms(refusal, door.limits().election);
-    v1::Error { leader_id, leader_url, pause_left_ms, ..plain(refusal) }
+    let error = v1::Error { leader_id, leader_url, ..plain(refusal) };
+    match door.handle().pause_left_ms(refusal, door.limits().election) {
+        0 => error,
+        left_ms => error.with_pause_left(left_ms),
+    }
 }
 
 /// Converts a refusal into an error without the leader.
@@ -232,7 +235,7 @@ pub fn grpc_code(code: v1::ErrorCode) -> Code {
         | E::Pool
         | E::Auth
         | E::MembershipRefused => Code::FailedPrecondition,
-        E::NoLeader | E::ShuttingDown | E::Unavailable | E::WrongCluster => Code::Unavailable,
+        E::NoLeader | E::ShuttingDown | E::Unavailable => Code::Unavailable,
         E::WindowFull | E::Busy | E::NoSpace | E::Quota => Code::ResourceExhausted,
         E::TimedOut => Code::DeadlineExceeded,
         E::Lagging => Code::Aborted,

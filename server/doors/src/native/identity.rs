@@ -11,6 +11,7 @@ use axum::response::Response;
 use http::HeaderMap;
 use oarlock_node::agreement::StateTrust;
 use oarlock_node::handle::Handle;
+use oarlock_proto::causes::WRONG_CLUSTER;
 use oarlock_proto::v1::identity_server::Identity;
 use oarlock_proto::{EXPECTED_CLUSTER_HEADER, v1};
 use oarlock_types::site::Lineage;
@@ -75,9 +76,11 @@ pub fn check_expected_cluster(handle: &Handle, headers: &HeaderMap) -> Result<()
 
     let own = format!("{}/{cluster_id}", lineage_text(lineage));
     Err(errors::status(v1::Error {
-        code: v1::ErrorCode::WrongCluster.into(),
+        code: v1::ErrorCode::Unavailable.into(),
         certainty: v1::Certainty::NotProposed.into(),
-        message: format!("this member's cluster is {own}, but the client expects another; nothing was done"),
+        message: format!(
+            "{WRONG_CLUSTER}this member is in {own}, but the client expects another; nothing was done"
+        ),
         ..v1::Error::default()
     }))
 }

@@ -49,7 +49,6 @@ impl Maintenance for MaintenanceService {
             // Clients also call this to find out whether a slow member is alive, so it must cost little.
             resident_bytes: resident_bytes(),
             unoptimized: cfg!(debug_assertions),
-            lineage: node.sites.record.lineage.map(|lineage| lineage.to_string()).unwrap_or_default(),
             ..member::status_response(*node)
         }))
     }

@@ -24,6 +24,7 @@ pub mod frames;
 pub mod gateway;
 pub mod identity;
 pub mod invitations;
+mod key_reuse;
 pub mod kv;
 pub mod locks;
 pub mod maintenance;

@@ -94,11 +94,7 @@ impl Sessions for SessionService {
     ) -> Result<Response<v1::ListSessionsResponse>, Status> {
         let door = self.door.admit(request.metadata())?;
         let request = request.into_inner();
-        let limit = match request.limit {
-            0 => LIST_MAX,
-            limit => limit.min(LIST_MAX),
-        };
-        let query = Query::Sessions { after: SessionId(request.after), limit };
+        let query = page(request.after, request.limit);
         let ask = read::read(query, request.options.as_ref()).map_err(|refusal| door.refuse(refusal))?;
         let answer = door.ask(ask).await.and_then(convert::list).map_err(status)?;
         Ok(Response::new(answer.signed(&door)))
@@ -111,6 +107,12 @@ impl Sessions for SessionService {
         let door = self.door.admit(request.metadata())?;
         Ok(Response::new(stream::begin(door, request.into_inner())))
     }
+}
+
+/// Returns the query for a page of sessions.
+pub(super) fn page(after: u64, limit: u64) -> Query {
+    let limit = if limit == 0 { LIST_MAX } else { limit.min(LIST_MAX) };
+    Query::Sessions { after: SessionId(after), limit }
 }
 
 /// Opens a session with the client's secret, or a random one.

@@ -1,6 +1,6 @@
 //! The `Znodes` service, for operators' tools. It finds the caller's identities; the state checks the access lists.
 
-use super::convert::{Form, invalid, outcome, read, znode};
+use super::convert::{Form, invalid, outcome, read, session, znode};
 use super::door::NativeDoor;
 use super::errors::{self, status};
 use bytes::Bytes;
@@ -116,6 +116,18 @@ impl Znodes for ZnodeService {
             other => return Err(status(outcome::unexpected("a restore of znodes", &other))),
         };
         Ok(Response::new(v1::RestoreZnodesResponse { header: Some(door.sign(header)) }))
+    }
+
+    async fn list_clients(
+        &self,
+        request: Request<v1::ListZnodeClientsRequest>,
+    ) -> Result<Response<v1::ListZnodeClientsResponse>, Status> {
+        let door = self.door.admit(request.metadata())?;
+        let v1::ListZnodeClientsRequest { after, limit } = request.into_inner();
+        let query = super::session::page(after, limit);
+        let read = MemberRequest::Read { query, consistency: Consistency::Linearizable, timeout_ms: 0 };
+        let (header, clients) = door.ask(read).await.and_then(session::clients).map_err(status)?;
+        Ok(Response::new(v1::ListZnodeClientsResponse { header: Some(door.sign(header)), clients }))
     }
 }
 

@@ -42,6 +42,7 @@ const OPERATOR_PATHS: &[&str] = &[
     "/oarlock.v1.Sessions/Close",
     "/oarlock.v1.Sessions/Get",
     "/oarlock.v1.Sessions/List",
+    "/oarlock.v1.Znodes/ListClients",
     "/oarlock.v1.Locks/Describe",
     "/oarlock.v1.Locks/List",
     "/oarlock.v1.Locks/OfSession",

@@ -11,7 +11,7 @@
 //! the leader may still expect the other one. That forward is then sent without writes: the leader must accept its
 //! number, or it would refuse all later ones until the term ends.
 
-use oarlock_proto::internal::peer as pb;
+use oarlock_proto::unstable::peer as pb;
 use oarlock_types::MemberId;
 use std::collections::{BTreeMap, VecDeque};
 

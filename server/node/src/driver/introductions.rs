@@ -18,8 +18,8 @@ use crate::peer_memory::{DirectoryReport, PeerMemory, ReportEffect, Ruling, addr
 use crate::storage::StorageError;
 use bytes::Bytes;
 use oarlock_findings::{AccusationGround, IdentityConflict};
-use oarlock_proto::internal::peer::envelope::Body;
-use oarlock_proto::internal::peer::{self as pb, CallerStanding, introduction::Directory};
+use oarlock_proto::unstable::peer::envelope::Body;
+use oarlock_proto::unstable::peer::{self as pb, CallerStanding, introduction::Directory};
 use oarlock_state::planted;
 use oarlock_types::{Gate, MemberId, ReleaseLevel};
 use std::collections::{BTreeMap, BTreeSet};

@@ -71,7 +71,7 @@ use forwarded_writes::ForwardedWrites;
 use introductions::Introductions;
 use keep_alives::PendingKeepAlives;
 use latency::MemberLatencies;
-use oarlock_proto::internal::peer::envelope::Body;
+use oarlock_proto::unstable::peer::envelope::Body;
 use oarlock_state::test_assert;
 use oarlock_types::{Command, EntryStamp, MemberId};
 use propose::RunningSync;

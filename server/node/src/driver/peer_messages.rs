@@ -13,10 +13,10 @@ use crate::log_format::{
 };
 use crate::messages::{DigestMessage, KeepAliveBatch, KeepAliveReply, ToApplier};
 use crate::time_limit::TimeLimit;
-use oarlock_proto::internal::peer as pb;
-use oarlock_proto::internal::peer::Envelope;
-use oarlock_proto::internal::peer::admin_forward::What;
-use oarlock_proto::internal::peer::envelope::Body;
+use oarlock_proto::unstable::peer as pb;
+use oarlock_proto::unstable::peer::Envelope;
+use oarlock_proto::unstable::peer::admin_forward::What;
+use oarlock_proto::unstable::peer::envelope::Body;
 use oarlock_types::auth::AuthRejection;
 use oarlock_types::command::{KeyRange, MembershipObstacle};
 use oarlock_types::limits::SESSIONS_PER_ENTRY_MAX;

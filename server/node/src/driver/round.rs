@@ -23,8 +23,8 @@ use crate::io::{CoreInput, CoreOutput, Now};
 use crate::messages::ToApplier;
 use crate::storage::StorageResult;
 use bytes::Bytes;
-use oarlock_proto::internal::peer::Envelope;
-use oarlock_proto::internal::peer::envelope::Body;
+use oarlock_proto::unstable::peer::Envelope;
+use oarlock_proto::unstable::peer::envelope::Body;
 use oarlock_state::test_assert;
 use oarlock_types::{EntryStamp, MemberId};
 

@@ -6,8 +6,8 @@ use crate::handle::OutOfService;
 use crate::io::Now;
 use crate::messages::{DigestMessage, ToApplier};
 use crate::request::{MemberRequest, Refusal};
-use oarlock_proto::internal::peer::DigestReport;
-use oarlock_proto::internal::peer::envelope::Body;
+use oarlock_proto::unstable::peer::DigestReport;
+use oarlock_proto::unstable::peer::envelope::Body;
 use oarlock_types::{Caller, Gate, MemberId};
 
 /// The commit index, and the time since which later entries have waited, in microseconds on the monotonic clock.

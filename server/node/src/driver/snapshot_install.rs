@@ -12,7 +12,7 @@ use crate::io::{CoreInput, Now, SpaceInput};
 use crate::messages::ToApplier;
 use crate::request::{self, MemberRequest, Refusal, RequestClass};
 use crate::storage::StorageResult;
-use oarlock_proto::internal::peer::{Envelope, envelope::Body};
+use oarlock_proto::unstable::peer::{Envelope, envelope::Body};
 use oarlock_state::test_assert;
 
 /// Limit on the inputs that are kept while a snapshot is installed. Further requests are refused.

@@ -6,7 +6,7 @@ use super::RaftDriver;
 use crate::io::{Now, SpaceInput};
 use crate::messages::ToApplier;
 use crate::request::{SpaceStatus, SpaceUse};
-use oarlock_proto::internal::peer::{SpaceReport, envelope::Body};
+use oarlock_proto::unstable::peer::{SpaceReport, envelope::Body};
 use oarlock_types::{Gate, MemberId, Revision};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

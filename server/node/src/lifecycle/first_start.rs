@@ -12,7 +12,7 @@ use crate::storage::StorageError;
 use crate::storage::data_dir::{DataDir, DirectoryOwner, MEMBER};
 use futures::future::join_all;
 use oarlock_base::config::{Config, Founders, Url, texts};
-use oarlock_proto::internal::peer::ProbeReply;
+use oarlock_proto::unstable::peer::ProbeReply;
 use oarlock_types::ClusterId;
 use oarlock_types::command::ClusterMember;
 use slog::{Logger, info};

@@ -29,7 +29,7 @@ use crate::storage::{BaseStore, LogStore, StorageError, StorageResult, io_error}
 use futures::future::join_all;
 use oarlock_base::config::{Config, Founders, Url};
 use oarlock_base::observe::Metrics;
-use oarlock_proto::internal::peer::ProbeReply;
+use oarlock_proto::unstable::peer::ProbeReply;
 use oarlock_state::{Machine, RecoveryKind, RecoveryPlan};
 use oarlock_types::command::{ClusterMember, QueryReply};
 use oarlock_types::{Command, EntryBody, MemberId, Query};

@@ -14,7 +14,7 @@ use crate::storage::data_dir::{DataDir, DirectoryMarker, DirectoryOwner};
 use hyper_util::rt::TokioIo;
 use oarlock_base::config::{ClusterStart, Config, Founders, Joiner, Url, texts};
 use oarlock_base::net::dial::Dialer;
-use oarlock_proto::internal::log::Membership;
+use oarlock_proto::unstable::log::Membership;
 use oarlock_proto::v1;
 use oarlock_proto::v1::cluster_client::ClusterClient;
 use oarlock_tls::Tls;

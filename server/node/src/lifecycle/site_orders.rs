@@ -15,7 +15,7 @@ use crate::storage::log::SegmentedLog;
 use crate::storage::rocks::RocksBase;
 use crate::storage::{StorageError, StorageResult, checked_file, io_error};
 use oarlock_base::config::Config;
-use oarlock_proto::internal::peer as pb;
+use oarlock_proto::unstable::peer as pb;
 use oarlock_types::MemberId;
 use prost::Message;
 use slog::{Logger, warn};

@@ -3,7 +3,7 @@
 
 use super::kv::{range_from_proto, range_to_proto};
 use super::{FormatError, FormatResult};
-use oarlock_proto::internal::log as pb;
+use oarlock_proto::unstable::log as pb;
 use oarlock_types::auth::{AuthOp, AuthSecret, Password, Permission, ResourceKind, Right};
 
 // Numbers of the kinds.

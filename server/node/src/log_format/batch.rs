@@ -5,7 +5,7 @@
 
 use super::{FormatResult, proposal_from_proto, proposal_to_proto};
 use bytes::{Buf, Bytes};
-use oarlock_proto::internal::log as pb;
+use oarlock_proto::unstable::log as pb;
 use oarlock_types::{EntryStamp, Proposal};
 use prost::encoding::{DecodeContext, decode_key, message, skip_field, uint64};
 

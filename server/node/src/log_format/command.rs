@@ -3,7 +3,7 @@
 use super::etcd_move::{etcd_move_from_proto, etcd_move_to_proto};
 use super::{FormatError, FormatResult, auth, invitation, kv, lock, pool, quota, site, tree};
 use bytes::Bytes;
-use oarlock_proto::internal::log as pb;
+use oarlock_proto::unstable::log as pb;
 use oarlock_types::command::{Alarm, AlarmKind, KvOp, KvPut, KvTxn, OpenSession};
 use oarlock_types::{Command, Index, MemberId, ReleaseLevel, Revision, SessionId};
 use pb::proposal::Command as Proto;

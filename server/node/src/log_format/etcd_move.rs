@@ -1,8 +1,8 @@
 //! Conversion of the steps of a move from etcd. The command line sends them in the form that the log has.
 
 use super::{FormatResult, required};
-use oarlock_proto::internal::log as pb;
-use oarlock_proto::internal::log::etcd_move::Op as Proto;
+use oarlock_proto::unstable::log as pb;
+use oarlock_proto::unstable::log::etcd_move::Op as Proto;
 use oarlock_types::command::KeyValue;
 use oarlock_types::etcd_move::{EtcdChange, EtcdMoveOp};
 use oarlock_types::{Revision, SessionId};

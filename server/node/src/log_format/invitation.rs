@@ -2,8 +2,8 @@
 
 use super::{FormatError, FormatResult, required, site_id_from_proto};
 use bytes::Bytes;
-use oarlock_proto::internal::log as pb;
-use oarlock_proto::internal::log::invitation::Op as Proto;
+use oarlock_proto::unstable::log as pb;
+use oarlock_proto::unstable::log::invitation::Op as Proto;
 use oarlock_types::command::{InvitationEffect, InvitationOp, NewInvitation, SecretHash};
 
 pub(super) fn to_proto(op: &InvitationOp) -> pb::Invitation {

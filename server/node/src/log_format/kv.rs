@@ -1,7 +1,7 @@
 //! Conversion of transactions on keys: comparisons, operations, ranges.
 
 use super::{FormatError, FormatResult, required};
-use oarlock_proto::internal::log as pb;
+use oarlock_proto::unstable::log as pb;
 use oarlock_types::command::{
     Compare, CompareOp, CompareTarget, KeyRange, KvOp, KvPut, KvTxn, OrderField, RangeQuery, RecordOrder,
     TopRecords, Update,

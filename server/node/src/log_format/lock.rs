@@ -17,7 +17,7 @@
 
 use super::{FormatError, FormatResult, required};
 use bytes::Bytes;
-use oarlock_proto::internal::log as pb;
+use oarlock_proto::unstable::log as pb;
 use oarlock_types::lock::{Acquire, LockClaim, LockHold, LockKind, LockMode, LockOp, LockSpec};
 use oarlock_types::{Revision, SessionId};
 

@@ -2,7 +2,7 @@
 
 use super::{FormatResult, id_from_proto, id_to_proto, invitation, required, site_id_from_proto};
 use bytes::Bytes;
-use oarlock_proto::internal::log as pb;
+use oarlock_proto::unstable::log as pb;
 use oarlock_types::command::{ClusterMember, InvitationEffect};
 use oarlock_types::{MemberId, ProposalId};
 use prost::Message;

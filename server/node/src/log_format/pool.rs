@@ -24,7 +24,7 @@
 
 use super::{FormatError, FormatResult, required};
 use bytes::Bytes;
-use oarlock_proto::internal::log as pb;
+use oarlock_proto::unstable::log as pb;
 use oarlock_types::pool::{
     PlanStep, PoolJoin, PoolMemberState, PoolOp, PoolPolicy, ShardSet, ShardToken, ZoneSpread,
 };

@@ -1,7 +1,7 @@
 //! Conversion of a proposal's envelope: its id, caller, idempotency key and guards.
 
 use super::{FormatResult, command, required};
-use oarlock_proto::internal::log as pb;
+use oarlock_proto::unstable::log as pb;
 use oarlock_types::command::{Guard, IdempotencyKey, TokenScope};
 use oarlock_types::{Caller, MemberId, Proposal, ProposalId, RequestId, Revision, SessionId};
 

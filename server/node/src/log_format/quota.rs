@@ -1,7 +1,7 @@
 //! Conversion of quota changes.
 
 use super::{FormatError, FormatResult, required};
-use oarlock_proto::internal::log as pb;
+use oarlock_proto::unstable::log as pb;
 use oarlock_types::quota::{QuotaLimits, QuotaOp, QuotaScope};
 use pb::quota::Of;
 

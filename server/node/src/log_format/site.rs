@@ -1,8 +1,8 @@
 //! Conversion of operations on sites, and of the site record for messages between members.
 
 use super::{FormatResult, member_from_proto, member_to_proto, required};
-use oarlock_proto::internal::log as pb;
-use oarlock_proto::internal::log::site::Op as Proto;
+use oarlock_proto::unstable::log as pb;
+use oarlock_proto::unstable::log::site::Op as Proto;
 use oarlock_types::site::{SiteId, SiteOp, SiteRecord, Timeline, TimelineBreak};
 use oarlock_types::{Index, MemberId, Revision};
 

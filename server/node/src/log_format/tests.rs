@@ -6,7 +6,7 @@ use super::samples::{
 };
 use super::*;
 use bytes::Bytes;
-use oarlock_proto::internal::log as pb;
+use oarlock_proto::unstable::log as pb;
 use oarlock_types::EntryStamp;
 use oarlock_types::command::{
     ClusterMember, CompareOp, InvitationEffect, KeyRange, KvOp, KvPut, KvTxn, Update,

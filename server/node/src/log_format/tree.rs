@@ -18,7 +18,7 @@
 use super::command::sixteen_bytes;
 use super::{FormatError, FormatResult};
 use bytes::Bytes;
-use oarlock_proto::internal::log as pb;
+use oarlock_proto::unstable::log as pb;
 use oarlock_types::tree::acl::Identities;
 use oarlock_types::tree::subtree::{RestoreZnode, ZnodeContent};
 use oarlock_types::tree::{CreateZnode, SessionOrigin, TreeOp, ZnodeKind, ZooKeeperOp};

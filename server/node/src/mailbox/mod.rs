@@ -25,7 +25,7 @@ mod tests;
 use super::io::CoreInput;
 use crate::request::{Origin, Refusal, RequestClass, TaggedRequest, class_of};
 use oarlock_base::ledger::ClientAccount;
-use oarlock_proto::internal::peer::Envelope;
+use oarlock_proto::unstable::peer::Envelope;
 use oarlock_types::MemberId;
 use queue_budget::{QueueBudget, QueueLoad};
 use rate::RateLimiter;

@@ -8,7 +8,7 @@ use super::probe::ask;
 use super::transport::TransportContext;
 use crate::planted_bugs::planted;
 use oarlock_base::config::{Url, texts};
-use oarlock_proto::internal::peer::{CallerStanding, Handshake, ProbeReply, handshake::Purpose};
+use oarlock_proto::unstable::peer::{CallerStanding, Handshake, ProbeReply, handshake::Purpose};
 use oarlock_types::MemberId;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;

@@ -7,7 +7,7 @@ use oarlock_base::net::NetStream;
 use oarlock_base::net::listen::{Protocol, TransportSecurity, accept};
 use oarlock_base::observe::log_rate_limit::LogRateLimit;
 use oarlock_base::tasks::Tasks;
-use oarlock_proto::internal::peer::{Handshake, HandshakeReply, ProbeReply, handshake::Purpose};
+use oarlock_proto::unstable::peer::{Handshake, HandshakeReply, ProbeReply, handshake::Purpose};
 use slog::{Logger, warn};
 use std::io;
 use std::net::SocketAddr;

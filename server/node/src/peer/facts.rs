@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use oarlock_base::config::Url;
 use oarlock_base::net::{NetStream, ReadHalf, WriteHalf};
-use oarlock_proto::internal::peer::{FactsReply, FactsRequest, handshake::Purpose};
+use oarlock_proto::unstable::peer::{FactsReply, FactsRequest, handshake::Purpose};
 use oarlock_types::MemberId;
 use std::sync::Weak;
 use std::time::Duration;

@@ -9,7 +9,7 @@
 
 use crate::consensus::options::ENTRY_BYTES_MAX;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use oarlock_proto::internal::peer::Envelope;
+use oarlock_proto::unstable::peer::Envelope;
 use prost::Message;
 use std::io;
 use thiserror::Error;
@@ -222,7 +222,7 @@ fn checksum(payload: &[u8]) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use oarlock_proto::internal::peer::{ReadIndexRequest, envelope::Body};
+    use oarlock_proto::unstable::peer::{ReadIndexRequest, envelope::Body};
 
     fn envelope(context: u64) -> Envelope {
         Envelope { body: Some(Body::ReadIndex(ReadIndexRequest { context })) }

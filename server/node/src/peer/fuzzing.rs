@@ -5,8 +5,8 @@ use crate::consensus::fuzzing::{FuzzedReplica, raft_message, raft_message_seeds}
 use crate::fuzzing::FuzzInput;
 use bytes::Bytes;
 use futures::FutureExt;
-use oarlock_proto::internal::peer::Envelope;
-use oarlock_proto::internal::peer::envelope::Body;
+use oarlock_proto::unstable::peer::Envelope;
+use oarlock_proto::unstable::peer::envelope::Body;
 use prost::Message;
 
 /// Size limit of a payload.

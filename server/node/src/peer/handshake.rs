@@ -2,7 +2,7 @@
 
 use super::frame::{FrameError, FrameReader, HANDSHAKE_BYTES_MAX, put_message};
 use oarlock_base::net::dial::Dialer;
-use oarlock_proto::internal::peer::{Handshake, HandshakeReply, handshake::Purpose};
+use oarlock_proto::unstable::peer::{Handshake, HandshakeReply, handshake::Purpose};
 use oarlock_types::{ClusterId, MemberId, ReleaseLevel};
 use std::time::Duration;
 use thiserror::Error;

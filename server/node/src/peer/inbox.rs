@@ -4,7 +4,7 @@ use crate::storage::snapshot::SnapshotReader;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use oarlock_findings::IdentityConflict;
-use oarlock_proto::internal::peer::{CallerStanding, Envelope, ProbeReply, SiteReply, SiteRequest};
+use oarlock_proto::unstable::peer::{CallerStanding, Envelope, ProbeReply, SiteReply, SiteRequest};
 use oarlock_types::{MemberId, ReleaseLevel};
 use std::io;
 use std::time::Duration;

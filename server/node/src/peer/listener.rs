@@ -13,7 +13,7 @@ use oarlock_base::net::{NetStream, ReadHalf, WriteHalf};
 use oarlock_base::observe::log_rate_limit::LogRateLimit;
 use oarlock_base::tls::Certificate;
 use oarlock_findings::IdentityConflict;
-use oarlock_proto::internal::peer::{CallerStanding, Handshake, ProbeReply, handshake::Purpose};
+use oarlock_proto::unstable::peer::{CallerStanding, Handshake, ProbeReply, handshake::Purpose};
 use oarlock_types::{MemberId, ReleaseLevel};
 use slog::{Logger, debug, info, o, warn};
 use std::io;

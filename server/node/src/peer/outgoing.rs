@@ -5,7 +5,7 @@ use super::handshake::{HandshakeError, LEFT_BEHIND, bounded, greet, send};
 use super::traffic::PeerTraffic;
 use super::transport::TransportContext;
 use oarlock_base::config::{Url, texts};
-use oarlock_proto::internal::peer::{Envelope, Handshake, handshake::Purpose};
+use oarlock_proto::unstable::peer::{Envelope, Handshake, handshake::Purpose};
 use oarlock_types::{MemberId, ReleaseLevel};
 use prost::Message;
 use slog::{Logger, debug, error, info, warn};
@@ -302,7 +302,7 @@ fn pause(failures: u32) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use oarlock_proto::internal::peer::envelope::Body;
+    use oarlock_proto::unstable::peer::envelope::Body;
 
     fn envelope(bytes: usize) -> Envelope {
         Envelope { body: Some(Body::Raft(vec![0; bytes].into())) }

@@ -4,7 +4,7 @@ use super::frame::{FRAME_BYTES_MAX, FrameError, FrameReader, HANDSHAKE_BYTES_MAX
 use super::handshake::{HANDSHAKE_TIMEOUT, HandshakeError, HandshakeIdentity};
 use oarlock_base::config::Url;
 use oarlock_base::net::NetStream;
-use oarlock_proto::internal::peer::{ProbeReply, handshake::Purpose};
+use oarlock_proto::unstable::peer::{ProbeReply, handshake::Purpose};
 use oarlock_types::MemberId;
 use std::time::{Duration, Instant};
 

@@ -5,7 +5,7 @@ use super::handshake::{HANDSHAKE_TIMEOUT, HandshakeError, HandshakeIdentity, sen
 use super::transport::TransportContext;
 use oarlock_base::config::Url;
 use oarlock_base::net::{ReadHalf, WriteHalf};
-use oarlock_proto::internal::peer::{SiteReply, SiteRequest, handshake::Purpose};
+use oarlock_proto::unstable::peer::{SiteReply, SiteRequest, handshake::Purpose};
 use oarlock_types::MemberId;
 
 /// Sends a request to the member at these addresses, and waits for its reply. The caller sets a timeout.

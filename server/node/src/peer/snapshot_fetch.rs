@@ -6,8 +6,8 @@ use super::snapshot_receive::{SnapshotDownload, next_frame, refuse, send_progres
 use crate::storage::snapshot::{Manifest, SnapshotStore, TransferError};
 use oarlock_base::config::Url;
 use oarlock_base::tasks::Tasks;
-use oarlock_proto::internal::peer::handshake::Purpose;
-use oarlock_proto::internal::peer::snapshot_frame::{Body, Progress};
+use oarlock_proto::unstable::peer::handshake::Purpose;
+use oarlock_proto::unstable::peer::snapshot_frame::{Body, Progress};
 use oarlock_types::MemberId;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

@@ -10,8 +10,8 @@ use crate::storage::snapshot::{
 };
 use oarlock_base::net::{ReadHalf, WriteHalf};
 use oarlock_base::tasks::Tasks;
-use oarlock_proto::internal::peer::snapshot_frame::{Body, Chunk, Progress};
-use oarlock_proto::internal::peer::{SnapshotFrame, SnapshotManifest};
+use oarlock_proto::unstable::peer::snapshot_frame::{Body, Chunk, Progress};
+use oarlock_proto::unstable::peer::{SnapshotFrame, SnapshotManifest};
 use oarlock_types::MemberId;
 use slog::{Logger, info, warn};
 use std::sync::Arc;

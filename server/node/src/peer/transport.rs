@@ -16,7 +16,7 @@ use bytes::Bytes;
 use oarlock_base::config::{Url, texts};
 use oarlock_base::net::listen::TransportSecurity;
 use oarlock_base::tasks::Tasks;
-use oarlock_proto::internal::peer::{Envelope, ProbeReply};
+use oarlock_proto::unstable::peer::{Envelope, ProbeReply};
 use oarlock_types::command::ClusterMember;
 use oarlock_types::{MemberId, ReleaseLevel};
 use slog::{Logger, o, warn};

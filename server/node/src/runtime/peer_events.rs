@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use oarlock_base::fatal;
 use oarlock_findings::IdentityConflict;
-use oarlock_proto::internal::peer::{
+use oarlock_proto::unstable::peer::{
     CallerStanding, Envelope, ProbeReply, SiteReply, SiteRequest, envelope::Body,
 };
 use oarlock_types::{MemberId, ReleaseLevel};

@@ -12,7 +12,7 @@ use oarlock_base::net::listen::TransportSecurity;
 use oarlock_base::observe::Metrics;
 use oarlock_base::tasks::Tasks;
 use oarlock_base::tls::CertificateStore;
-use oarlock_proto::internal::peer::ProbeReply;
+use oarlock_proto::unstable::peer::ProbeReply;
 use slog::{Logger, o, warn};
 use std::net::IpAddr;
 use std::os::fd::AsFd;

@@ -2,7 +2,7 @@
 
 use super::{FailoverOrder, SitePosition, SiteReport};
 use crate::log_format::{member_from_proto, member_to_proto, sites_from_proto, sites_to_proto};
-use oarlock_proto::internal::peer as pb;
+use oarlock_proto::unstable::peer as pb;
 use oarlock_types::site::{SiteId, Timeline};
 use oarlock_types::{MemberId, Revision};
 

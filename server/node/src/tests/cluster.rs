@@ -13,7 +13,7 @@ use crate::storage::BaseStore;
 use crate::storage::memory::MemoryBase;
 use crate::storage::state::{FlushJob, StateOptions, StateStore};
 use bytes::Bytes;
-use oarlock_proto::internal::peer::{Envelope, envelope::Body};
+use oarlock_proto::unstable::peer::{Envelope, envelope::Body};
 use oarlock_state::Machine;
 use oarlock_types::command::{
     ClusterMember, KeyRange, KvOp, KvPut, KvTxn, OpenSession, QueryReply, RangeQuery, ReplyBody,

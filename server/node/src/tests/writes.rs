@@ -8,8 +8,8 @@ use crate::options::CoreOptions;
 use crate::request::{Certainty, MemberReply, MemberRequest, Origin, Refusal, WriteRequest};
 use crate::storage::LogStore;
 use bytes::Bytes;
-use oarlock_proto::internal::peer::envelope::Body;
-use oarlock_proto::internal::peer::{Envelope, Forward};
+use oarlock_proto::unstable::peer::envelope::Body;
+use oarlock_proto::unstable::peer::{Envelope, Forward};
 use oarlock_types::command::{Alarm, AlarmKind, KeyRange, KvOp, KvTxn, Update};
 use oarlock_types::{
     Caller, Command, CommandReply, MemberId, Proposal, ProposalId, Rejection, RequestId, SessionId,

@@ -9,7 +9,7 @@ use oarlock_node::applier::heavy_entry::ApplyJob;
 use oarlock_node::consensus::SyncJob;
 use oarlock_node::request::{MemberRequest, RequestResult as Answered, WatchFrame};
 use oarlock_node::storage::state::FlushJob;
-use oarlock_proto::internal::peer::Envelope;
+use oarlock_proto::unstable::peer::Envelope;
 
 /// An event that is scheduled for some time.
 pub enum SimEvent {

@@ -12,7 +12,7 @@ use oarlock_node::consensus::SyncJob;
 use oarlock_node::io::{CoreInput, CoreOutput};
 use oarlock_node::request::{MemberRequest, Origin, RaftRole, WatchFrame};
 use oarlock_node::watch::subscription::frame_bytes;
-use oarlock_proto::internal::peer::{Envelope, envelope::Body};
+use oarlock_proto::unstable::peer::{Envelope, envelope::Body};
 use oarlock_types::command::ClusterMember;
 use oarlock_types::{MemberId, ReleaseLevel};
 

@@ -98,7 +98,10 @@ async fn a_restore_fires_watches_and_leaves_ephemerals_alone() {
     let kinds: Vec<&str> = listed.iter().map(|znode| znode["kind"].as_str().unwrap()).collect();
     assert_eq!(kinds, ["persistent", "persistent", "persistent", "ephemeral", "ephemeral"]);
 
-    for holder in [&listed[3], &oarlock.json(&["session", "get", &client.session_id().0.to_string()])] {
+    let session = oarlock.json(&["session", "get", &client.session_id().0.to_string()]);
+    let sessions = oarlock.json_lines(&["session", "ls"]);
+    let in_list = sessions.iter().find(|listed| listed["session"] == session["session"]).unwrap();
+    for holder in [&listed[3], &session, in_list] {
         assert!(holder["client_address"].as_str().unwrap().starts_with("127.0.0.1:"), "{holder}");
         assert_eq!(holder["client_member"], "n1");
     }

@@ -1,20 +1,72 @@
-//! Checks that nothing in the protobuf schemas is removed, renamed or renumbered, and that no type changes.
+//! Checks that nothing in the protobuf schemas is removed, renamed or renumbered, that no type changes, and that the
+//! clients' released messages, enumerations and services do not grow.
 //!
 //! The messages of clients and of logs must remain for ever. Members talk only to members of neighbouring releases, so
 //! `peers.txt` of releases before the previous one may be removed.
 
-use crate::{List, check, gone};
+use crate::{List, check, gone, releases};
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
 use prost_reflect::prost_types::{FieldDescriptorProto, FileDescriptorProto, FileDescriptorSet};
 use prost_reflect::{DescriptorPool, FieldDescriptor, MethodDescriptor};
+use std::collections::BTreeSet;
 
 const PEERS: &str = "oarlock.internal.peer.";
+/// Folders in `tests/kept` from before release 0.4.0, which has added fields to their messages.
+const OUTGROWN: [&str; 4] = ["55f00a4", "0.2.0", "0.3.0", "0.4.0"];
 
 #[test]
 fn schemas_only_grow() {
     let (schemas, peers) = today().into_iter().partition(|line| !line.contains(PEERS));
     check("schemas.txt", &schemas, gone);
     check("peers.txt", &peers, gone);
+}
+
+/// Rust programs list all fields in a literal, all values in a `match`, and all calls in an implementation.
+#[test]
+fn what_clients_got_with_a_release_does_not_grow() {
+    let mut releases = releases();
+    releases.retain(|release| !OUTGROWN.iter().any(|folder| release.ends_with(folder)));
+    // The list of a new release is being written.
+    if let Some(new) = std::env::var_os("OARLOCK_KEEP_API") {
+        releases.retain(|release| !release.ends_with(&new));
+    }
+    assert!(!releases.is_empty());
+
+    for release in releases {
+        let released = std::fs::read_to_string(release.join("api/schemas.txt")).unwrap();
+        let released: List = released.lines().map(str::to_owned).collect();
+        assert_eq!(grown(&released, &today()), List::new(), "use a new service or metadata: proto/README.md");
+    }
+}
+
+/// Returns the members that were added to the clients' messages, enumerations and services of `released`.
+fn grown(released: &List, today: &List) -> List {
+    let owners: BTreeSet<&str> = released.iter().filter_map(|line| owner(line)).collect();
+    let added = today.difference(released).filter(|line| !line.contains(" oarlock.internal."));
+    added.filter(|line| owner(line).is_some_and(|owner| owners.contains(owner))).cloned().collect()
+}
+
+/// Returns the message, enumeration or service that a line of the list belongs to.
+fn owner(line: &str) -> Option<&str> {
+    let mut words = line.split(' ');
+    match (words.next()?, words.next()?) {
+        ("field" | "call", member) => Some(member.rsplit_once('.')?.0),
+        (_, name) => Some(name),
+    }
+}
+
+#[test]
+fn every_way_to_grow_is_noticed() {
+    let list = |lines: &[&str]| lines.iter().map(|line| (*line).to_owned()).collect::<List>();
+    let released = list(&["message v.Empty", "enum v.Code OK = 0", "call v.Kv.Get v.Empty -> v.Empty"]);
+    let breaking = list(&[
+        "field v.Empty.key = 1 single bytes",
+        "enum v.Code NEW = 1",
+        "call v.Kv.Put v.Empty -> v.Empty",
+    ]);
+    let harmless =
+        list(&["message v.New", "field v.New.key = 1 single bytes", "call v.Other.Get v.New -> v.Empty"]);
+    assert_eq!(grown(&released, &(&(&released | &breaking) | &harmless)), breaking);
 }
 
 fn today() -> List {
@@ -106,5 +158,5 @@ fn every_way_to_break_a_schema_is_noticed() {
         let new = FieldDescriptorProto { name: Some("new".into()), number: Some(99), ..key(kv).clone() };
         kv.message_type[0].field.push(new);
     });
-    assert_eq!(grown, "", "an addition breaks nothing");
+    assert_eq!(grown, "", "an addition removes nothing");
 }

@@ -13,7 +13,7 @@ use crate::error::CommandError;
 use crate::output::{self, say};
 use bytes::Bytes;
 use oarlock_etcd_files::EtcdDatabase;
-use oarlock_proto::internal::migration::progress_response::Phase;
+use oarlock_proto::unstable::migration::progress_response::Phase;
 use oarlock_types::auth::{Duty, ROOT_ROLE};
 use oarlock_types::command::{shown, successor};
 use oarlock_types::etcd_move::UNLISTED_LEASE_MS;

@@ -21,7 +21,6 @@ pub fn written_header(reply: &CommandReply) -> v1::Header {
         revision: reply.revision.get(),
         index: reply.index.get(),
         repeated: reply.repeated,
-        key_reused: reply.key_reused,
         ..v1::Header::default()
     }
 }

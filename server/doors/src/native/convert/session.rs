@@ -93,9 +93,20 @@ pub fn list(response: MemberReply) -> Out<v1::ListSessionsResponse> {
     }
 }
 
+/// Converts the reply to a query for a list of sessions into the ZooKeeper clients among them.
+pub fn clients(response: MemberReply) -> Out<(v1::Header, Vec<v1::ZnodeClient>)> {
+    let (header, QueryReply::Sessions { sessions, .. }) = answer(response, "a list of sessions")? else {
+        return Err(errors::internal("a list of sessions was answered with something else"));
+    };
+    let client = |info: SessionInfo| {
+        let origin = info.origin?;
+        Some(v1::ZnodeClient { session: info.session.get(), address: origin.address, member: origin.member })
+    };
+    Ok((header, sessions.into_iter().filter_map(client).collect()))
+}
+
 /// Converts a session for a response, without its secret.
 pub fn record(info: SessionInfo) -> v1::SessionRecord {
-    let origin = info.origin.unwrap_or_default();
     let mut record = v1::SessionRecord {
         session: info.session.get(),
         timeout_ms: info.timeout_ms,
@@ -106,8 +117,6 @@ pub fn record(info: SessionInfo) -> v1::SessionRecord {
         last_sequence: info.last_sequence,
         is_lease: info.is_lease,
         is_zookeeper: info.is_zookeeper,
-        client_address: origin.address,
-        client_member: origin.member,
         ..v1::SessionRecord::default()
     };
     for (keyspace, key) in info.attached {

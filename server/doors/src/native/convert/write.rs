@@ -6,18 +6,9 @@ use oarlock_proto::v1;
 use oarlock_types::command::{IdempotencyKey, KvOp, KvPut, KvTxn};
 use oarlock_types::limits::IDEMPOTENCY_KEY_BYTES_MAX;
 use oarlock_types::{Command, RequestId, SessionId};
-use prost::Message;
 
 /// Adds the options to a command: request id, idempotency key, guards and timeout.
 pub fn write(command: Command, options: Option<v1::WriteOptions>) -> Form<WriteRequest> {
-    write_with_checksum(command, options, 0)
-}
-
-fn write_with_checksum(
-    command: Command,
-    options: Option<v1::WriteOptions>,
-    checksum: u32,
-) -> Form<WriteRequest> {
     let Some(options) = options else { return Ok(WriteRequest::of(command)) };
     if options.request.is_some() && options.idempotency.is_some() {
         return Err(invalid("a write is named twice, by request and by idempotency; it can have one name"));
@@ -27,10 +18,7 @@ fn write_with_checksum(
     }
     Ok(WriteRequest {
         request: options.request.map(request_id).transpose()?,
-        idempotency: options
-            .idempotency
-            .map(|name| idempotency(name, options.not_after_ms, checksum))
-            .transpose()?,
+        idempotency: options.idempotency.map(|name| idempotency(name, options.not_after_ms)).transpose()?,
         guards: key::guards(options.guards)?,
         command,
         timeout_ms: options.timeout_ms,
@@ -53,7 +41,7 @@ fn request_id(id: v1::RequestId) -> Form<RequestId> {
     Ok(RequestId { session: SessionId(id.session), sequence: id.sequence, acked_up_to: id.acked_up_to })
 }
 
-fn idempotency(name: v1::IdempotencyKey, not_after_ms: u64, checksum: u32) -> Form<IdempotencyKey> {
+fn idempotency(name: v1::IdempotencyKey, not_after_ms: u64) -> Form<IdempotencyKey> {
     if name.key.is_empty() || name.key.len() > IDEMPOTENCY_KEY_BYTES_MAX {
         return Err(invalid(format!(
             "the idempotency key has {} bytes; it must have 1 to {IDEMPOTENCY_KEY_BYTES_MAX}",
@@ -63,7 +51,7 @@ fn idempotency(name: v1::IdempotencyKey, not_after_ms: u64, checksum: u32) -> Fo
     if name.retain_ms == 0 {
         return Err(invalid("idempotency.retain_ms is 0; say for how long the outcome is to be remembered"));
     }
-    Ok(IdempotencyKey { key: name.key, retain_ms: name.retain_ms, not_after_ms, checksum })
+    Ok(IdempotencyKey { key: name.key, retain_ms: name.retain_ms, not_after_ms, checksum: 0 })
 }
 
 /// Converts a put into an operation of a transaction, without its `options`.
@@ -102,15 +90,13 @@ pub fn delete_op(request: v1::DeleteRequest) -> Form<KvOp> {
 /// Converts a single put.
 pub fn put(mut request: v1::PutRequest) -> Form<WriteRequest> {
     let options = request.options.take();
-    let checksum = request_checksum(b"put", &request, options.as_ref());
-    write_with_checksum(single(put_op(request)?), options, checksum)
+    write(single(put_op(request)?), options)
 }
 
 /// Converts a single delete.
 pub fn delete(mut request: v1::DeleteRequest) -> Form<WriteRequest> {
     let options = request.options.take();
-    let checksum = request_checksum(b"delete", &request, options.as_ref());
-    write_with_checksum(single(delete_op(request)?), options, checksum)
+    write(single(delete_op(request)?), options)
 }
 
 /// Converts a transaction. It becomes a read if neither branch changes anything and it has no request id,
@@ -119,7 +105,6 @@ pub fn txn(request: v1::TxnRequest) -> Form<MemberRequest> {
     let Some(body) = request.txn else {
         return Err(invalid("the transaction is missing"));
     };
-    let checksum = request_checksum(b"txn", &body, request.options.as_ref());
     let body = txn::txn(body)?;
     let named = request.options.as_ref().is_some_and(|options| {
         options.request.is_some() || options.idempotency.is_some() || !options.guards.is_empty()
@@ -127,18 +112,7 @@ pub fn txn(request: v1::TxnRequest) -> Form<MemberRequest> {
     if txn::reads_only(&body) && !named {
         return super::read::read_txn(body, request.read_options.as_ref());
     }
-    Ok(MemberRequest::Write(write_with_checksum(Command::Txn(body), request.options, checksum)?))
-}
-
-/// Returns the checksum of a request without its options, or zero if the caller wants none.
-fn request_checksum(call: &[u8], request: &impl Message, options: Option<&v1::WriteOptions>) -> u32 {
-    if !options.is_some_and(|options| options.detect_reuse) {
-        return 0;
-    }
-    let mut checksum = crc32fast::Hasher::new();
-    checksum.update(call);
-    checksum.update(&request.encode_to_vec());
-    checksum.finalize()
+    Ok(MemberRequest::Write(write(Command::Txn(body), request.options)?))
 }
 
 fn single(op: KvOp) -> Command {

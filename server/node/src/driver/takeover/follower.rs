@@ -5,8 +5,8 @@ use super::response_times::SAMPLES;
 use crate::driver::RaftDriver;
 use crate::io::Now;
 use crate::request::RaftRole;
-use oarlock_proto::internal::peer::Ping;
-use oarlock_proto::internal::peer::envelope::Body;
+use oarlock_proto::unstable::peer::Ping;
+use oarlock_proto::unstable::peer::envelope::Body;
 use oarlock_types::MemberId;
 
 /// Number of ping intervals for which another member's suspicion counts. That member repeats it in each interval.

@@ -11,8 +11,8 @@ use crate::sites::{
     returning_members, switchover_request,
 };
 use futures::future::join_all;
-use oarlock_proto::internal::peer::site_request::Body;
-use oarlock_proto::internal::peer::{ReturnOrder, SiteRequest};
+use oarlock_proto::unstable::peer::site_request::Body;
+use oarlock_proto::unstable::peer::{ReturnOrder, SiteRequest};
 use oarlock_types::command::{ClusterMember, QueryReply};
 use oarlock_types::site::SiteOp;
 use oarlock_types::{Caller, Command, Gate, MemberId, Query};

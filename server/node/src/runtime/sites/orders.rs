@@ -5,8 +5,8 @@ use crate::lifecycle::{store_failover_order, store_return_order};
 use crate::sites::wire::{order_from_proto, report_to_proto};
 use crate::sites::{FailoverOrder, ReturnPremise};
 use crate::storage::StorageResult;
-use oarlock_proto::internal::peer::site_request::Body;
-use oarlock_proto::internal::peer::{ReturnOrder, SiteReply, SiteRequest};
+use oarlock_proto::unstable::peer::site_request::Body;
+use oarlock_proto::unstable::peer::{ReturnOrder, SiteReply, SiteRequest};
 use oarlock_types::site::Timeline;
 use std::time::{Duration, Instant};
 

@@ -10,7 +10,7 @@ use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use oarlock_base::config::Url;
-use oarlock_proto::internal::peer::{SiteReply, SiteRequest};
+use oarlock_proto::unstable::peer::{SiteReply, SiteRequest};
 use oarlock_types::command::ClusterMember;
 use std::collections::BTreeSet;
 use std::sync::Arc;

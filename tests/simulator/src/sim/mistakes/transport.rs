@@ -10,7 +10,7 @@ use crate::sim::queue::{MS, SECOND, Time};
 use crate::sim::world::{ProcessId, World};
 use oarlock_node::io::CoreInput;
 use oarlock_node::peer_memory::{OverruleOrder, address_hash};
-use oarlock_proto::internal::peer::{CallerStanding, Envelope, Introduction, envelope::Body};
+use oarlock_proto::unstable::peer::{CallerStanding, Envelope, Introduction, envelope::Body};
 use oarlock_types::MemberId;
 use std::collections::{BTreeMap, BTreeSet};
 
