@@ -78,11 +78,15 @@ impl CommandError {
         let (code, kind) = self.kind();
         let mut document = json!({ "kind": kind, "message": self.message(), "exit_code": code });
         let reason = match self {
-            Self::Client(error) => error.code().filter(|reason| *reason != ErrorCode::ErrorUnspecified),
+            Self::Client(error) if error.is_wrong_cluster() => Some("WRONG_CLUSTER"),
+            Self::Client(error) => error
+                .code()
+                .filter(|code| *code != ErrorCode::ErrorUnspecified)
+                .map(|code| code.as_str_name()),
             _ => None,
         };
         if let Some(reason) = reason {
-            document["reason"] = json!(reason.as_str_name());
+            document["reason"] = json!(reason);
         }
         document
     }

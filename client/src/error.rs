@@ -175,7 +175,7 @@ impl Error {
     /// Converts the error of a stream's frame.
     pub(crate) fn from_wire(error: v1::Error) -> Self {
         let code = error.code();
-        let mut message = error.message.clone();
+        let mut message = error.steady_message().to_owned();
         // The variants have no field for this flag, so it is kept in the form that members of release 0.3 use.
         if error.needs_login && !asks_for_login(&message) {
             message.push_str(LOG_IN_AGAIN);
@@ -326,6 +326,16 @@ mod tests {
         assert!(!refusal("no role allows this", false).wants_login());
         assert!(refusal("the token is not valid; log in again", false).wants_login(), "a member of 0.3");
         assert_eq!(refusal("no token; log in first", true).to_string(), "no token; log in first");
+    }
+
+    #[test]
+    fn refusals_during_a_pause_have_one_message() {
+        let refusal = v1::Error {
+            code: v1::ErrorCode::Unavailable.into(),
+            message: "no locks".to_owned(),
+            ..v1::Error::default()
+        };
+        assert_eq!(Error::from_wire(refusal.with_pause_left(1500)).to_string(), "no locks");
     }
 
     #[tokio::test]

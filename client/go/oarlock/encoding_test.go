@@ -40,6 +40,13 @@ func TestCertaintyDecidesTheKind(t *testing.T) {
 	}
 }
 
+func TestRefusalsDuringAPauseHaveOneMessage(t *testing.T) {
+	err := errorFromDetails(&pb.Error{Code: pb.ErrorCode_UNAVAILABLE, Message: "paused for 15 ms: no locks"})
+	if err.Message != "no locks" || !err.paused() {
+		t.Errorf("%#v", err)
+	}
+}
+
 func TestWriteDeadlineStaysWhileAnAttemptIsUndecided(t *testing.T) {
 	c := &Client{config: Config{Timeout: time.Second}}
 	write := &call{write: new(pb.WriteOptions), epoch: new(clusterEpoch)}

@@ -235,6 +235,10 @@ func errorFromDetails(details *pb.Error) *Error {
 	if err.hasCause(wrongClusterPrefix) {
 		err.Code = codeWrongCluster
 	}
+	if _, rest, found := strings.Cut(err.Message, " ms: "); found && err.hasCause(pausedPrefix) {
+		// Without the changing number, repeated refusals are equal.
+		err.Message = rest
+	}
 	switch details.GetCertainty() {
 	case pb.Certainty_REJECTED:
 		err.Kind = ErrRejected

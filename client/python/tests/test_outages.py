@@ -7,6 +7,7 @@ import unittest
 from members import LocalCluster, wait_until
 
 import oarlock
+from oarlock._errors import from_details, is_paused
 
 from .support import PROGRAMS, TIMEOUT, OutageTest, run_python
 
@@ -72,6 +73,12 @@ class MinorityTest(unittest.TestCase):
 
 
 class PauseTest(unittest.TestCase):
+    def test_refusals_during_a_pause_have_one_message(self) -> None:
+        error = from_details(
+            {"code": "UNAVAILABLE", "certainty": "NOT_PROPOSED", "message": "paused for 15 ms: no locks"}
+        )
+        self.assertEqual((error.message, is_paused(error)), ("no locks", True))
+
     def test_pause_of_release_0_4_does_not_change_the_member(self) -> None:
         transport = self.enterContext(oarlock.Client("127.0.0.1:1,127.0.0.1:2"))._core.transport()
         choice = transport.members.current

@@ -34,8 +34,12 @@ async fn commands_for_single_members_leave_a_foreign_cluster_alone() {
     }
 
     let lineage = own.members[0].lineage().await.expect("it serves");
-    let pinned = Oarlock::new(&all[..1]).command(&["status"]).env("OARLOCK_LINEAGE", lineage).output();
-    let pinned = pinned.expect("it runs");
+    let run_pinned = |args: &[&str]| {
+        Oarlock::new(&all[..1]).command(args).env("OARLOCK_LINEAGE", &lineage).output().expect("it runs")
+    };
+    let as_json = run_pinned(&["status", "-o", "json"]);
+    assert!(String::from_utf8_lossy(&as_json.stderr).contains(r#""reason":"WRONG_CLUSTER""#), "{as_json:?}");
+    let pinned = run_pinned(&["status"]);
     assert!(String::from_utf8_lossy(&pinned.stderr).contains("pinned to lineage"), "{pinned:?}");
     assert!(!String::from_utf8_lossy(&pinned.stderr).contains("`oarlock status`"), "{pinned:?}");
     assert!(String::from_utf8_lossy(&pinned.stdout).contains("other cluster"), "{pinned:?}");

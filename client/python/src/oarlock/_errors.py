@@ -1,8 +1,10 @@
 """Exceptions. The class of each one says whether the operation happened."""
 
+import re
 from typing import Any, Self
 
 WRONG_CLUSTER = "WRONG_CLUSTER"
+_PAUSE_LEFT = re.compile(r"^paused for \d+ ms: ")
 
 
 class Error(Exception):
@@ -120,7 +122,7 @@ def is_paused(error: Error) -> bool:
     if error.code != "UNAVAILABLE":
         return False
     # The second form is that of release 0.4.
-    return error.message.startswith("paused for ") or "are paused after a failover" in error.message
+    return bool(_PAUSE_LEFT.match(str(error._details.get("message")))) or "are paused after a failover" in error.message
 
 
 def needs_login(error: Error) -> bool:
@@ -137,6 +139,9 @@ def from_details(details: dict[str, Any]) -> Error:
     message = str(details.get("message", code))
     if code == "UNAVAILABLE" and message.startswith("wrong cluster: "):
         code = WRONG_CLUSTER
+    elif code == "UNAVAILABLE":
+        # Without the changing number, repeated refusals are equal, and are logged once.
+        message = _PAUSE_LEFT.sub("", message)
     reason = str((details.get("object") or details.get("pool") or {}).get("reason", ""))
     cls: type[Error]
     match details.get("certainty"):

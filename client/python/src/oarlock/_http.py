@@ -122,7 +122,9 @@ class Connection:
         headers = {name: value.strip() for name, _, value in (line.partition(":") for line in lines)}
         self.content_type = headers.get("content-type", "")
         self.metadata = {
-            name.removeprefix(_METADATA_PREFIX): value for name, value in headers.items() if name.startswith(_METADATA_PREFIX)
+            name.removeprefix(_METADATA_PREFIX): value
+            for name, value in headers.items()
+            if name.startswith(_METADATA_PREFIX)
         }
         self._keeps_alive = status_line.startswith("http/1.1") and "close" not in headers.get("connection", "")
         self._is_chunked = "chunked" in headers.get("transfer-encoding", "")

@@ -66,6 +66,7 @@ impl From<Error> for CallFailure {
 
 fn library_error(error: &Error) -> Value {
     match error {
+        _ if error.is_wrong_cluster() => json!({ "error": "NotProposed", "code": "WRONG_CLUSTER" }),
         Error::NotProposed { code, .. } => json!({ "error": "NotProposed", "code": code.as_str_name() }),
         Error::Unknown { .. } => json!({ "error": "Unknown" }),
         Error::Invalid { .. } => json!({ "error": "Invalid" }),
