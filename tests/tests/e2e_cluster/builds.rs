@@ -127,7 +127,9 @@ fn download(mvn: Option<&str>) -> (Option<i32>, String) {
         std::fs::set_permissions(tools.join("mvn"), PermissionsExt::from_mode(0o755)).expect("it is ours");
     }
     let library = tools.join("rocksdb");
-    let mut command = Command::new(root().join("deploy/download-rocksdb.sh"));
+    // Tests that a script runs in the background inherit an ignored SIGINT, which a shell cannot trap.
+    let mut command = Command::new("/usr/bin/env");
+    command.arg("--default-signal=INT").arg(root().join("deploy/download-rocksdb.sh"));
     let output = command.arg(&library).env("PATH", tools).output().expect("the script can be run");
     assert_eq!(std::fs::read_dir(library).into_iter().flatten().count(), 0, "something was stored");
     (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
