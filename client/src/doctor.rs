@@ -103,6 +103,13 @@ impl Client {
 
 /// Returns a member's refusal, such as that of a password, or else lists what happened at each address.
 fn no_answer(asked: &[String], failures: Vec<(String, Error)>) -> Error {
+    let is_foreign = |(_, error): &(String, Error)| error.is_wrong_cluster();
+    if let Some((_, error)) = failures.first()
+        && failures.iter().all(is_foreign)
+    {
+        return error.clone();
+    }
+
     let tried = asked.iter().map(|url| match failures.iter().find(|(endpoint, _)| endpoint == url) {
         Some((_, error)) => format!("{url} ({error})"),
         None => url.clone(),

@@ -41,6 +41,7 @@ pub(super) async fn ask(client: &Client) -> Result<Upgrade, CommandError> {
     let Some(status) = answers.into_iter().flatten().max_by_key(rank) else {
         return Err(match failure {
             Some(refusal @ Error::Rejected { .. }) => refusal.into(),
+            Some(error) if error.is_wrong_cluster() => error.into(),
             Some(error) => CommandError::Local(error.to_string()),
             None => CommandError::Local("no member answers".to_owned()),
         });

@@ -141,7 +141,7 @@ impl Client {
 
 fn nobody_answers(failure: Option<Error>, limit: Duration) -> Error {
     let message = match failure {
-        Some(error) if !error.is_passing() => return error,
+        Some(error) if !error.is_passing() || error.is_wrong_cluster() => return error,
         Some(error) => format!("no member answers: {error}"),
         None => format!("no member answers within {limit:.1?}"),
     };

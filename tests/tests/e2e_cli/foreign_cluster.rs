@@ -37,8 +37,11 @@ async fn commands_for_single_members_leave_a_foreign_cluster_alone() {
     let run_pinned = |args: &[&str]| {
         Oarlock::new(&all[..1]).command(args).env("OARLOCK_LINEAGE", &lineage).output().expect("it runs")
     };
-    let as_json = run_pinned(&["status", "-o", "json"]);
-    assert!(String::from_utf8_lossy(&as_json.stderr).contains(r#""reason":"WRONG_CLUSTER""#), "{as_json:?}");
+    for command in [&["status"][..], &["doctor"], &["site", "status"], &["upgrade"], &["get", "/key"]] {
+        let output = run_pinned(&[command, &["-o", "json", "--timeout", "4s"]].concat());
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(errors.contains(r#""reason":"WRONG_CLUSTER""#), "{command:?}: {errors}");
+    }
     let pinned = run_pinned(&["status"]);
     assert!(String::from_utf8_lossy(&pinned.stderr).contains("pinned to lineage"), "{pinned:?}");
     assert!(!String::from_utf8_lossy(&pinned.stderr).contains("`oarlock status`"), "{pinned:?}");
