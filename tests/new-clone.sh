@@ -43,7 +43,7 @@ step() {
       cargo doc --no-deps
       ;;
     crates)
-      cargo tree --workspace --depth 0 | awk 'NF { print $1 }' | xargs -n 1 cargo check --all-targets -p
+      cargo tree --workspace --depth 0 --edges normal | awk 'NF { print $1 }' | xargs -n 1 cargo check --all-targets -p
       ;;
     broken)
       cargo test --test e2e_etcd kv::
