@@ -79,8 +79,8 @@ const (
 type Error struct {
 	// Kind is [ErrNotProposed], [ErrRejected], [ErrUnknown], [ErrInvalid] or [ErrNotHeld].
 	Kind error
-	// Code is the name of an [pb.ErrorCode], such as "FENCED". For locks and pools it is the name of the reason, such
-	// as "TAKEN" or "POOL_NOT_FOUND". It is empty if the error does not come from the cluster.
+	// Code is the name of an [pb.ErrorCode], such as "FENCED", or "WRONG_CLUSTER". For locks and pools it is the name of
+	// the reason, such as "TAKEN" or "POOL_NOT_FOUND". It is empty if the error does not come from the cluster.
 	Code string
 	// Cause is the reason for [ErrNotHeld], such as [CauseExpired].
 	Cause string
