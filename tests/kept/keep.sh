@@ -130,6 +130,7 @@ run_the_cluster() {
 write_large_value() {
   oarlock snapshot save "$DIR/level.oar" >/dev/null
   oarlock put /app/large "$(printf '%020000d' 1)" >/dev/null
+  "$BIN/oarlock" --endpoints http://127.0.0.1:29621 bench fill --api zookeeper --prefix /large/ --keys 1 --value-size 17000 >/dev/null
 }
 
 # Archives everything from now on, and waits for the first snapshot.
@@ -174,6 +175,7 @@ $ pool ls --output json
 @ maintenance/alarm {}
 @ znode /bench
 @ znode /bench/000000000007
+$ znode get /large/000000000000 --output json
 END
 }
 
@@ -198,6 +200,7 @@ $ elect ls lead --output json
 $ pool status shards --shards --output json
 $ pool status named --shards --output json
 $ pool routes shards --output json
+$ znode history /bench --output json
 END
 }
 

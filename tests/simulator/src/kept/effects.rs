@@ -221,9 +221,12 @@ impl EffectHasher {
 
     fn outcome(&mut self, outcome: &CommandResult) {
         match outcome {
-            Ok(CommandReply { revision, index, repeated, key_reused: _, body }) => {
+            Ok(CommandReply { revision, index, repeated, key_reused, body }) => {
                 self.word("yes");
                 self.numbers([revision.get(), index.get(), u64::from(*repeated)]);
+                if *key_reused {
+                    self.word("reused");
+                }
                 self.body(body);
             }
             Err(rejection) => {

@@ -9,12 +9,13 @@
 //! | [`log`] | the text of a recorded log |
 //! | [`replica`] | a state to which entries are applied |
 //! | [`effects`], [`refusals`] | a hash of all effects of an entry, which depends on their meaning alone |
-//! | [`kinds`] | names of the commands, to check that each occurs |
+//! | [`kinds`], [`fields`] | names of the commands and of their fields, to check that each occurs |
 //! | [`story`] | the stories that are recorded |
 
 #[macro_use]
 mod names;
 pub mod effects;
+pub mod fields;
 pub mod kinds;
 pub mod log;
 pub mod refusals;

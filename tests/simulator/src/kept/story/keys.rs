@@ -3,7 +3,8 @@
 use super::state_view::StateView;
 use bytes::Bytes;
 use oarlock_types::command::{
-    Compare, CompareOp, CompareTarget, KeyRange, KvOp, KvPut, KvTxn, RangeQuery, Update,
+    Compare, CompareOp, CompareTarget, KeyRange, KvOp, KvPut, KvTxn, OrderField, RangeQuery, RecordOrder,
+    TopRecords, Update,
 };
 use oarlock_types::limits::KEY_BYTES_MAX;
 use oarlock_types::{Revision, SessionId};
@@ -49,11 +50,28 @@ fn query(state_view: &mut StateView<'_>) -> RangeQuery {
     if state_view.chance.one_in(4) {
         (query.min_mod_revision, query.max_create_revision) = (state_view.revision(), state_view.revision());
     }
+    if state_view.chance.one_in(4) {
+        query.max_mod_revision = state_view.revision();
+        query.min_create_revision = state_view.revision();
+    }
+
     (query.limit, query.byte_budget) = (state_view.chance.below(3), state_view.chance.below(2) * 50);
+    if query.limit == 0 && state_view.chance.one_in(2) {
+        query.top = Some(top_records(state_view));
+    }
+
     let mut flag = || state_view.chance.one_in(5);
     (query.whole, query.reverse, query.keys_only) = (flag(), flag(), flag());
     (query.count_only, query.want_count) = (flag(), flag());
     query
+}
+
+fn top_records(state_view: &mut StateView<'_>) -> TopRecords {
+    let fields =
+        [OrderField::Version, OrderField::CreateRevision, OrderField::ModRevision, OrderField::Value];
+    let order =
+        RecordOrder { field: *state_view.chance.pick(&fields), descending: state_view.chance.one_in(2) };
+    TopRecords { order, count: state_view.chance.between(1, 3) as u32 }
 }
 
 fn put(state_view: &mut StateView<'_>) -> KvPut {

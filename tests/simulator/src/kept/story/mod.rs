@@ -20,15 +20,14 @@ mod tree;
 mod users;
 mod zookeeper;
 
-use super::kinds;
-use super::log::{Log, Story};
-use super::refusals;
+use super::log::{Log, Payload, Story};
+use super::{fields, kinds, refusals};
 use oarlock_state::AppliedEntry;
 use oarlock_types::limits::DIGEST_EVERY;
 use oarlock_types::{CommandResult, EntryBody};
 use std::collections::BTreeSet;
 
-/// Number of seeds to try. A story is kept if a kind of command or rejection occurs in it for the first time.
+/// Number of seeds to try. A story is kept if a kind of command, a field or a rejection occurs in it for the first time.
 const SEEDS: u64 = 100;
 /// Maximum number of seeds, if kinds are still missing after [`SEEDS`]. Any addition to the stories changes all random
 /// choices.
@@ -36,11 +35,13 @@ const SEEDS_MAX: u64 = 1_000;
 /// Number of entries of every story except for the first.
 const SHORT: u64 = 250;
 
-/// Kinds of commands and rejections that occur in a log.
+/// Kinds of commands, fields and rejections that occur in a log.
 #[derive(Clone, Debug, Default)]
 pub struct LogCoverage {
     /// Kinds of accepted commands, named by [`kinds`].
     pub kinds: BTreeSet<&'static str>,
+    /// Fields that an entry sets, named by [`fields`].
+    pub fields: BTreeSet<String>,
     /// Kinds of rejections, named by [`refusals`].
     pub refusals: BTreeSet<&'static str>,
     /// Number of outcomes that were remembered from an earlier execution.
@@ -54,6 +55,7 @@ impl LogCoverage {
     pub fn look(&mut self, body: &EntryBody, applied: &AppliedEntry) {
         self.entries += 1;
         self.kinds.insert(kinds::entry(body));
+        fields::note(&Payload::of(body), &mut self.fields);
         if let EntryBody::Membership(change) = body {
             self.kinds.insert(kinds::invited(&change.invited));
         }
@@ -76,13 +78,15 @@ impl LogCoverage {
         story.replay(&mut |body, applied| self.look(body, applied))
     }
 
-    /// Returns the kinds of which no command was accepted.
-    pub fn missing(&self) -> Vec<&'static str> {
-        kinds::all().difference(&self.kinds).copied().collect()
+    /// Returns the kinds of which no command was accepted, and the fields that no entry sets.
+    pub fn missing(&self) -> Vec<String> {
+        let kinds = &kinds::all() - &self.kinds;
+        let fields = &fields::all() - &self.fields;
+        kinds.into_iter().map(str::to_owned).chain(fields).collect()
     }
 
     fn sorts(&self) -> usize {
-        self.kinds.len() + self.refusals.len()
+        self.kinds.len() + self.fields.len() + self.refusals.len()
     }
 }
 
@@ -93,7 +97,7 @@ fn is_repeated(outcome: &CommandResult) -> bool {
 /// Records a log with this program.
 ///
 /// # Errors
-/// Some kind of command or rejection does not occur in the log.
+/// Some kind of command or some field does not occur in the log.
 pub fn record() -> Result<(Log, LogCoverage), String> {
     // The first story is so long that members would compare digests in it.
     let mut log = Log {

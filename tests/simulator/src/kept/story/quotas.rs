@@ -19,10 +19,9 @@ pub(super) fn op(state_view: &mut StateView<'_>) -> QuotaOp {
         _ => QuotaScope::User(String::new()),
     };
     let limit = *state_view.chance.pick(&[2, 1_000, UNLIMITED]);
+    let bytes = *state_view.chance.pick(&[None, Some(1_000), Some(UNLIMITED)]);
     match state_view.chance.below(6) {
-        0..3 => {
-            QuotaOp::Set { of, limits: QuotaLimits { keys: Some(limit), bytes: None, sessions: Some(limit) } }
-        }
+        0..3 => QuotaOp::Set { of, limits: QuotaLimits { keys: Some(limit), bytes, sessions: Some(limit) } },
         3 => QuotaOp::Remove { of },
         _ => QuotaOp::Count,
     }

@@ -124,7 +124,11 @@ impl StoryWriter {
 
     fn proposal(&mut self) -> Proposal {
         if !self.named.is_empty() && self.chance.one_in(15) {
-            let again = self.chance.pick(&self.named).clone();
+            let mut again = self.chance.pick(&self.named).clone();
+            if let Some(name) = &mut again.idempotency {
+                // Another checksum stands for a different request with the same key.
+                name.checksum += self.chance.below(2) as u32;
+            }
             return Proposal { id: self.plain(again.command.clone()).id, ..again };
         }
         if let Some((op, request)) = zookeeper::op(&mut self.state_view()) {
@@ -138,12 +142,7 @@ impl StoryWriter {
         proposal.guards = guards(&mut state_view);
         match state_view.chance.below(5) {
             0 | 1 => proposal.request = request(&mut state_view),
-            2 => {
-                let (key, retain_ms) =
-                    (format!("once {}", proposal.id.count), state_view.chance.below(100_000));
-                proposal.idempotency =
-                    Some(IdempotencyKey { key: key.into(), retain_ms, not_after_ms: 0, checksum: 0 });
-            }
+            2 => proposal.idempotency = Some(idempotency_key(&mut state_view, proposal.id)),
             _ => {}
         }
         if proposal.request.is_some() || proposal.idempotency.is_some() {
@@ -184,6 +183,17 @@ impl StoryWriter {
     }
 }
 
+/// Returns a new key. Some have a deadline, which may have passed, and some a checksum.
+fn idempotency_key(state_view: &mut StateView<'_>, id: ProposalId) -> IdempotencyKey {
+    let log_ms = state_view.replica.machine.log_ms();
+    IdempotencyKey {
+        key: format!("once {}", id.count).into(),
+        retain_ms: state_view.chance.below(100_000),
+        not_after_ms: *state_view.chance.pick(&[0, 0, log_ms, log_ms + 10_000]),
+        checksum: state_view.chance.below(3) as u32,
+    }
+}
+
 fn open(id: SessionId, timeout_ms: u64) -> Command {
     let principal = "somebody".to_owned();
     Command::OpenSession(OpenSession {
@@ -191,7 +201,7 @@ fn open(id: SessionId, timeout_ms: u64) -> Command {
         secret: *b"0123456789abcdef",
         timeout_ms,
         principal,
-        is_lease: false,
+        is_lease: id == SessionId(SESSIONS),
     })
 }
 

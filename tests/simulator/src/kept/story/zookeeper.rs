@@ -5,7 +5,7 @@ use super::tree;
 use bytes::Bytes;
 use oarlock_types::command::{QueryReply, SessionInfo};
 use oarlock_types::level::Gate;
-use oarlock_types::tree::acl::{self, Identities};
+use oarlock_types::tree::acl::{self, AclPrivilege, Identities};
 use oarlock_types::tree::{SessionOrigin, TreeOp, ZnodeKind, ZooKeeperOp};
 use oarlock_types::{Query, RequestId, SessionId};
 
@@ -35,11 +35,21 @@ pub(super) fn op(state_view: &mut StateView<'_>) -> Option<(ZooKeeperOp, Option<
         _ => {
             let mut op = tree::op(state_view, true);
             adapt(state_view, session, &mut op);
-            ZooKeeperOp::Write { identities: Identities::default(), op }
+            ZooKeeperOp::Write { identities: identities(state_view), op }
         }
     };
     let gap = u64::from(state_view.chance.one_in(15));
     Some((op, Some(RequestId { session, sequence: last_sequence + 1 + gap, acked_up_to: 0 })))
+}
+
+fn identities(state_view: &mut StateView<'_>) -> Identities {
+    let mut identities = Identities::default();
+    match state_view.chance.below(6) {
+        0 => identities.add(acl::SUPER, b""),
+        1 => identities.grant(AclPrivilege::All),
+        _ => identities.add("ip", b"10.0.0.1"),
+    }
+    identities
 }
 
 fn sessions(state_view: &StateView<'_>) -> Vec<SessionInfo> {
