@@ -251,7 +251,7 @@ env: #o for cargo by hand, with what is built already: eval "$(make -s env)"
 
 keep: KEPT = tests/kept/$(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 keep: setup-optimized #r store what this release stores, for the tests of all later ones: tests/kept/README.md
-	$(BUILD) --bins
+	$(BUILD) $(SERVED) --bin record-log
 	./tests/kept/keep.sh $(BIN) $(KEPT)
 	./.ci/compat.sh --keep $(KEPT)
 
