@@ -20,7 +20,7 @@ impl Client {
     ///
     /// A member that is cut off sees another cluster than the rest does. So all endpoints are asked, and unless one of
     /// them has a working cluster without pending findings, all members that they know. The answer is that of the
-    /// member that reaches most, and has most findings.
+    /// member that reaches most, and has most findings, in the cluster of most endpoints.
     ///
     /// # Errors
     /// [`Error::NotProposed`] with all tried addresses if no member answers, or else the refusal of a member.
@@ -47,9 +47,13 @@ impl Client {
         let mut pending: FuturesUnordered<_> =
             asked.iter().map(|url| self.diagnose_at(url.clone(), limit)).collect();
         let (mut answers, mut failures) = (Vec::new(), Vec::new());
+        let votes = |endpoint: &str| self.inner.endpoints.lineage_votes(endpoint);
+
         while let Ok(Some((endpoint, answer, urls))) = timeout_at(end, pending.next()).await {
             match answer {
-                Ok(answer) if answer.available && answer.pending.is_empty() => return Ok((endpoint, answer)),
+                Ok(answer) if is_settled(&answer) && votes(&endpoint).is_majority() => {
+                    return Ok((endpoint, answer));
+                }
                 Ok(answer) => {
                     end = end.min(Instant::now() + STRAGGLER_TIME);
                     answers.push((endpoint, answer));
@@ -64,9 +68,15 @@ impl Client {
             }
         }
         // A member that has just started has no findings yet, only pending ones.
-        let rank = |(_, answer): &(String, v1::DiagnoseResponse)| {
+        let rank = |(endpoint, answer): &(String, v1::DiagnoseResponse)| {
             let running = answer.members.iter().filter(|member| member.role != "silent").count();
-            (answer.available, running, answer.findings.len())
+            (
+                votes(endpoint).is_winner(),
+                is_settled(answer),
+                answer.available,
+                running,
+                answer.findings.len(),
+            )
         };
         answers.into_iter().max_by_key(rank).ok_or_else(|| no_answer(&asked, failures))
     }
@@ -99,6 +109,10 @@ impl Client {
         };
         (endpoint, answer, urls)
     }
+}
+
+fn is_settled(answer: &v1::DiagnoseResponse) -> bool {
+    answer.available && answer.pending.is_empty()
 }
 
 /// Returns a member's refusal, such as that of a password, or else lists what happened at each address.

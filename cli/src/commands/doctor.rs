@@ -60,8 +60,15 @@ async fn before_restart(common: &CommonArgs, client: &Client, ignored: &[String]
             "--before-restart protects the majority, so it cannot ignore {code}"
         )));
     }
-    let diagnosis = without(ignored, client.diagnose_fresh().await.map_err(with_hint)?);
-    let blocker = restart_blocker(&diagnosis);
+
+    let (diagnosis, disagreement) = tokio::join!(client.diagnose_fresh(), client.compare_endpoints());
+    let diagnosis = without(ignored, diagnosis.map_err(with_hint)?);
+    let blocker = match disagreement {
+        // The findings may be those of the cluster that is not restarted.
+        Some(disagreement) => Some(format!("{disagreement}. List the members of one cluster only.")),
+        None => restart_blocker(&diagnosis),
+    };
+
     if common.is_json() {
         let mut result = as_json(&diagnosis);
         result["may_restart"] = json!(blocker.is_none());

@@ -35,7 +35,7 @@ fn without_prefix(message: &str) -> &str {
     message.strip_prefix("connection lost: ").unwrap_or(message)
 }
 
-fn identity_from_sites(status: &v1::SiteStatusResponse) -> ClusterIdentity {
+pub(super) fn identity_from_sites(status: &v1::SiteStatusResponse) -> ClusterIdentity {
     let header = status.header.unwrap_or_default();
     ClusterIdentity {
         lineage: String::new(),

@@ -103,8 +103,8 @@ struct EndpointList {
     skipped: HashSet<String>,
     /// Lineage of the addresses from an earlier run; empty if it is not known.
     remembered_lineage: String,
-    /// Lineage that each endpoint has shown to an operator's calls.
-    lineages: HashMap<String, String>,
+    /// Cluster that each endpoint has shown to an operator's calls.
+    identities: HashMap<String, binding::ClusterIdentity>,
     /// Addresses that members have named to those calls.
     reported: HashMap<String, operator::ReportedAddress>,
 }
@@ -195,7 +195,7 @@ impl Endpoints {
             surveyed: None,
             skipped: HashSet::new(),
             remembered_lineage: String::new(),
-            lineages: HashMap::new(),
+            identities: HashMap::new(),
             reported: HashMap::new(),
         };
         let connecting = tokio::sync::Mutex::new(());

@@ -1,13 +1,15 @@
 //! Connections for an operator's calls to single members.
 //!
 //! An operator must also reach earlier timelines and abandoned members. So these calls compare only lineages, and do
-//! not bind the client.
+//! not bind the client. Below release level 5, the origin stands in for the lineage.
 
+use super::binding::{ClusterIdentity, is_unknown, may_be_same_cluster};
 use super::channel::MemberChannel;
-use super::identify::wrong_cluster;
+use super::identify::{identity_from_sites, wrong_cluster};
 use super::survey::tie;
 use super::{Endpoints, OpenLimits};
 use crate::error::Result;
+use oarlock_proto::v1;
 
 /// Cluster that an operator's calls accept at an address that a member has named.
 #[derive(PartialEq, Eq)]
@@ -19,14 +21,21 @@ pub(super) enum ReportedAddress {
 /// Comparison of one endpoint's lineage with those that the given endpoints have shown.
 pub(crate) struct LineageVotes {
     /// Number of given endpoints that may have the same lineage.
-    pub(crate) agreeing: usize,
+    agreeing: usize,
     /// Given endpoints of other lineages.
-    pub(crate) differing: Vec<String>,
+    differing: Vec<String>,
+    /// Number of all given endpoints, also of silent ones.
+    given: usize,
 }
 
 impl LineageVotes {
     pub(crate) fn is_winner(&self) -> bool {
         self.differing.is_empty() || self.agreeing > self.differing.len()
+    }
+
+    /// Returns whether no further answer can outvote this lineage.
+    pub(crate) fn is_majority(&self) -> bool {
+        2 * self.agreeing > self.given
     }
 
     /// Warns of other lineages, or fails if the one at `url` is not the most frequent one.
@@ -50,7 +59,7 @@ impl Endpoints {
     ) -> Result<MemberChannel> {
         let url = self.url_of(endpoint);
         let (channel, identity) = self.ask(&url, limits).await?;
-        self.lock().lineages.insert(url.clone(), identity.lineage.clone());
+        self.lock().identities.insert(url.clone(), identity.clone());
         let votes = self.lineage_votes(&url);
 
         let list = self.lock();
@@ -65,10 +74,19 @@ impl Endpoints {
         if is_foreign { Err(wrong_cluster(&url, &identity, &list.binding)) } else { Ok(channel) }
     }
 
+    /// Records the cluster of a member of release 0.4 that has told it only after a login.
+    pub(crate) fn note_site_status(&self, url: &str, status: &v1::SiteStatusResponse) {
+        if let Some(identity) = self.lock().identities.get_mut(url)
+            && is_unknown(identity)
+        {
+            *identity = identity_from_sites(status);
+        }
+    }
+
     /// Returns the lineage that an endpoint has last shown, or an empty text.
     pub(crate) fn lineage_of(&self, endpoint: &str) -> String {
         let url = self.url_of(endpoint);
-        self.lock().lineages.get(&url).cloned().unwrap_or_default()
+        self.lock().identities.get(&url).map(|identity| identity.lineage.clone()).unwrap_or_default()
     }
 
     fn url_of(&self, endpoint: &str) -> String {
@@ -78,18 +96,26 @@ impl Endpoints {
     /// Compares the lineage that this endpoint has shown with those of the given endpoints.
     pub(crate) fn lineage_votes(&self, url: &str) -> LineageVotes {
         let list = self.lock();
-        let mut votes = LineageVotes { agreeing: 0, differing: Vec::new() };
+        let mut votes = LineageVotes { agreeing: 0, differing: Vec::new(), given: self.given.len() };
         let is_pinned = list.binding.pinned_lineage().is_some();
-        let own = list.lineages.get(url).map_or("", String::as_str);
+        let own = list.identities.get(url);
         for given in &self.given {
-            let Some(lineage) = list.lineages.get(given) else { continue };
-            if own.is_empty() || lineage.is_empty() || lineage == own {
+            let Some(other) = list.identities.get(given) else { continue };
+            if own.is_none_or(|own| may_share_lineage(own, other)) {
                 votes.agreeing += 1;
             } else if !is_pinned && list.reported.get(given) != Some(&ReportedAddress::AnyCluster) {
                 votes.differing.push(given.clone());
             }
         }
         votes
+    }
+
+    /// Returns whether the member at `url` may be a present or former one of the cluster at `own`.
+    pub(crate) fn is_related(&self, own: &str, url: &str) -> bool {
+        let list = self.lock();
+        let identities = list.identities.get(own).zip(list.identities.get(url));
+        list.reported.get(url) == Some(&ReportedAddress::AnyCluster)
+            || identities.is_none_or(|(own, other)| may_share_lineage(own, other))
     }
 
     /// Returns those of the URLs in a member's answer that an operator's calls may use.
@@ -105,5 +131,14 @@ impl Endpoints {
     pub(crate) fn allow_any_cluster_at(&self, reported: &[String]) {
         let urls = self.acceptable(reported);
         self.lock().reported.extend(urls.into_iter().map(|url| (url, ReportedAddress::AnyCluster)));
+    }
+}
+
+fn may_share_lineage(one: &ClusterIdentity, other: &ClusterIdentity) -> bool {
+    match (one.lineage.is_empty(), other.lineage.is_empty()) {
+        (false, false) => one.lineage == other.lineage,
+        // In an unfinished failover, a member without a leader can show a new origin. That must not stop the operator.
+        (true, true) if !one.has_leader || !other.has_leader => true,
+        _ => may_be_same_cluster(one, other),
     }
 }

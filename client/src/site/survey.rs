@@ -95,9 +95,9 @@ impl Client {
                     }
                     let enough = answers.iter().filter(|known| is_enough(&known.status)).map(votes);
                     let patience =
-                        match enough.filter(LineageVotes::is_winner).map(|votes| votes.agreeing).max() {
-                            Some(agreeing) if 2 * agreeing > self.inner.endpoints.given.len() => break,
-                            Some(_) => LINEAGE_TIME,
+                        match enough.filter(LineageVotes::is_winner).map(|votes| votes.is_majority()).max() {
+                            Some(true) => break,
+                            Some(false) => LINEAGE_TIME,
                             None => STRAGGLER_TIME,
                         };
                     end = last.min(Instant::now() + patience);
@@ -111,6 +111,10 @@ impl Client {
         answers.sort_by_key(|answer| std::cmp::Reverse((votes(answer).is_winner(), rank(&answer.status))));
         let best = answers.first().ok_or_else(|| nobody_answers(failure, limit))?;
         votes(best).check(&best.endpoint)?;
+
+        // A foreign member would look like a site that a failover has left behind.
+        let own = best.endpoint.clone();
+        answers.retain(|answer| self.inner.endpoints.is_related(&own, &answer.endpoint));
         Ok(answers)
     }
 
@@ -118,6 +122,7 @@ impl Client {
     async fn ask_site(&self, endpoint: String, limit: Duration) -> (Result<SiteAnswer>, Vec<v1::Member>) {
         let error = match self.site_status_of(&endpoint, limit).await {
             Ok(status) => {
+                self.inner.endpoints.note_site_status(&endpoint, &status);
                 // A former member that has founded a cluster of its own must be found, too.
                 let former = status.former_members.iter().flat_map(|member| member.client_urls.clone());
                 self.inner.endpoints.allow_any_cluster_at(&Vec::from_iter(former));

@@ -1,6 +1,7 @@
 //! Tests of commands whose endpoints include a member of another cluster.
 
 use oarlock_test_cluster::{Cluster, MemberProcess, Oarlock, eventually};
+use oarlock_tests::start_held_at_level;
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -9,14 +10,12 @@ async fn revision_of(cluster: &Cluster) -> u64 {
     cluster.members[0].status().await.expect("it serves").header.unwrap_or_default().revision
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commands_for_single_members_leave_a_foreign_cluster_alone() {
-    let (own, foreign) = tokio::join!(Cluster::start(2, &[]), Cluster::start(1, &[]));
-    tokio::join!(own.wait_risen(PATIENCE), foreign.wait_risen(PATIENCE));
+/// Runs each command that asks single members, with one foreign endpoint before the own ones.
+async fn check_commands_beside(foreign: &Cluster, own: &Cluster) {
     Oarlock::new(&own.endpoints()).text(&["site", "rename", "main", "ours"]);
     Oarlock::new(&foreign.endpoints()).text(&["site", "rename", "main", "theirs"]);
     own.wait_equal_digests(PATIENCE).await;
-    let all = [foreign.endpoints(), own.endpoints()].concat();
+    let all = [&foreign.endpoints()[..1], &own.endpoints()].concat();
     let file = own.directory().join("backup").display().to_string();
 
     // A member that answers late has no vote, so a loaded machine may need another run.
@@ -28,14 +27,44 @@ async fn commands_for_single_members_leave_a_foreign_cluster_alone() {
     expect(&all, &["site", "status"], &|code, text| {
         code == 0 && text.contains("ours") && !text.contains("theirs") && text.contains("different clusters")
     });
-    for command in [&["site", "status"][..], &["upgrade"], &["snapshot", "save", &file]] {
+    expect(&all, &["doctor", "-o", "json"], &|_, text| {
+        text.matches(r#""role":"#).count() == own.members.len()
+    });
+
+    let refused = [
+        &["site", "status"][..],
+        &["site", "resume"],
+        &["upgrade"],
+        &["snapshot", "save", &file],
+        &["doctor", "--before-restart"],
+    ];
+    for command in refused {
         expect(&all[..2], command, &|code, text| code != 0 && text.contains("one cluster only"));
         let _ = std::fs::remove_file(&file);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_without_a_lineage_is_told_from_a_foreign_one() {
+    let (own, foreign) =
+        tokio::join!(start_held_at_level(4, Cluster::prepare(3, &[])), Cluster::start(1, &[]));
+    foreign.wait_risen(PATIENCE).await;
+    check_commands_beside(&foreign, &own).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_for_single_members_leave_a_foreign_cluster_alone() {
+    let (own, foreign) = tokio::join!(Cluster::start(2, &[]), Cluster::start(1, &[]));
+    tokio::join!(own.wait_risen(PATIENCE), foreign.wait_risen(PATIENCE));
+    check_commands_beside(&foreign, &own).await;
 
     let lineage = own.members[0].lineage().await.expect("it serves");
     let run_pinned = |args: &[&str]| {
-        Oarlock::new(&all[..1]).command(args).env("OARLOCK_LINEAGE", &lineage).output().expect("it runs")
+        Oarlock::new(&foreign.endpoints())
+            .command(args)
+            .env("OARLOCK_LINEAGE", &lineage)
+            .output()
+            .expect("it runs")
     };
     for command in [&["status"][..], &["doctor"], &["site", "status"], &["upgrade"], &["get", "/key"]] {
         let output = run_pinned(&[command, &["-o", "json", "--timeout", "4s"]].concat());
