@@ -1,6 +1,7 @@
 //! Asks the cluster for its findings: what is wrong, or soon will be.
 
 use crate::client::Client;
+use crate::endpoints::EndpointStanding;
 use crate::error::{Error, Result};
 use crate::member_discovery::SERIALIZABLE_MEMBERS;
 use crate::rpc;
@@ -20,7 +21,7 @@ impl Client {
     ///
     /// A member that is cut off sees another cluster than the rest does. So all endpoints are asked, and unless one of
     /// them has a working cluster without pending findings, all members that they know. The answer is that of the
-    /// member that reaches most, and has most findings, in the cluster of most endpoints.
+    /// member that reaches most, and has most findings, in the latest timeline of most endpoints' cluster.
     ///
     /// # Errors
     /// [`Error::NotProposed`] with all tried addresses if no member answers, or else the refusal of a member.
@@ -47,11 +48,11 @@ impl Client {
         let mut pending: FuturesUnordered<_> =
             asked.iter().map(|url| self.diagnose_at(url.clone(), limit)).collect();
         let (mut answers, mut failures) = (Vec::new(), Vec::new());
-        let votes = |endpoint: &str| self.inner.endpoints.lineage_votes(endpoint);
+        let standing = |endpoint: &str| self.inner.endpoints.standing(endpoint);
 
         while let Ok(Some((endpoint, answer, urls))) = timeout_at(end, pending.next()).await {
             match answer {
-                Ok(answer) if is_settled(&answer) && votes(&endpoint).is_majority() => {
+                Ok(answer) if is_settled(&answer) && standing(&endpoint) == EndpointStanding::Accepted => {
                     return Ok((endpoint, answer));
                 }
                 Ok(answer) => {
@@ -70,13 +71,7 @@ impl Client {
         // A member that has just started has no findings yet, only pending ones.
         let rank = |(endpoint, answer): &(String, v1::DiagnoseResponse)| {
             let running = answer.members.iter().filter(|member| member.role != "silent").count();
-            (
-                votes(endpoint).is_winner(),
-                is_settled(answer),
-                answer.available,
-                running,
-                answer.findings.len(),
-            )
+            (standing(endpoint), is_settled(answer), answer.available, running, answer.findings.len())
         };
         answers.into_iter().max_by_key(rank).ok_or_else(|| no_answer(&asked, failures))
     }

@@ -50,6 +50,19 @@ impl LineageVotes {
     }
 }
 
+/// Confidence that a member speaks for the cluster that the operator means, from the lowest to the highest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum EndpointStanding {
+    /// At least as many given endpoints have shown other lineages.
+    Outvoted,
+    /// Another member has shown a failover that this one has missed.
+    LeftBehind,
+    /// Silent endpoints could still outvote the member.
+    Likely,
+    /// Waiting for further endpoints would not help.
+    Accepted,
+}
+
 impl Endpoints {
     /// Connects to one endpoint. Its lineage must be the pinned one, and at a reported address that of a given endpoint.
     pub(crate) async fn open_for_operator(
@@ -108,6 +121,29 @@ impl Endpoints {
             }
         }
         votes
+    }
+
+    /// Judges an endpoint by what the members have shown without a login.
+    pub(crate) fn standing(&self, url: &str) -> EndpointStanding {
+        let votes = self.lineage_votes(url);
+        let list = self.lock();
+        let is_left_behind = list.identities.get(url).is_some_and(|own| {
+            let mut later = list.identities.values().filter(|other| other.timeline > own.timeline);
+            later.any(|other| may_be_same_cluster(own, other))
+        });
+
+        if list.identities.values().any(is_unknown) {
+            // Members of release 0.4 that need a password would outvote their own successors.
+            EndpointStanding::Accepted
+        } else if !votes.is_winner() {
+            EndpointStanding::Outvoted
+        } else if is_left_behind {
+            EndpointStanding::LeftBehind
+        } else if votes.is_majority() {
+            EndpointStanding::Accepted
+        } else {
+            EndpointStanding::Likely
+        }
     }
 
     /// Returns whether the member at `url` may be a present or former one of the cluster at `own`.

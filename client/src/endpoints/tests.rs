@@ -110,3 +110,40 @@ fn a_lineage_may_have_any_case_but_must_be_whole() {
     assert_eq!(parse_lineage(&format!("{}\r\n", "A".repeat(32))).ok(), Some("a".repeat(32)));
     assert!(parse_lineage("abc").is_err() && parse_lineage(&"g".repeat(32)).is_err());
 }
+
+#[test]
+fn an_operator_hears_the_latest_timeline_of_the_most_frequent_cluster() {
+    use EndpointStanding::{Accepted, LeftBehind, Likely, Outvoted};
+    let member = |lineage: &str, origin, timeline| binding::ClusterIdentity {
+        lineage: lineage.to_owned(),
+        origin,
+        timeline,
+        cluster_id: origin + timeline,
+        has_leader: true,
+        ..Default::default()
+    };
+    let own = member("a", 10, 0);
+    let successor = member("a", 10, 1);
+    let foreign = member("b", 20, 5);
+    let restored = member("a", 30, 5);
+    let at_level_4 = member("", 10, 0);
+    let foreign_at_level_4 = member("", 20, 0);
+    let unidentified = member("", 0, 0);
+
+    for (shown, expected) in [
+        (vec![&own], vec![Likely]),
+        (vec![&own, &foreign], vec![Outvoted, Outvoted]),
+        (vec![&own, &own, &foreign], vec![Accepted, Accepted, Outvoted]),
+        (vec![&own, &own, &successor], vec![LeftBehind, LeftBehind, Accepted]),
+        (vec![&own, &own, &restored], vec![Accepted; 3]),
+        (vec![&at_level_4, &at_level_4, &successor], vec![LeftBehind, LeftBehind, Accepted]),
+        (vec![&at_level_4, &at_level_4, &foreign_at_level_4], vec![Accepted, Accepted, Outvoted]),
+        (vec![&unidentified, &unidentified, &successor], vec![Accepted; 3]),
+    ] {
+        let urls = ["http://a:1", "http://b:1", "http://c:1"].map(String::from);
+        let endpoints = Endpoints::new(urls.to_vec(), 0, ConnectOptions::default()).expect("valid");
+        endpoints.lock().identities.extend(urls.iter().cloned().zip(shown.iter().copied().cloned()));
+        let found: Vec<_> = urls[..shown.len()].iter().map(|url| endpoints.standing(url)).collect();
+        assert_eq!(found, expected, "{shown:?}");
+    }
+}
