@@ -13,16 +13,7 @@ use std::path::{Path, PathBuf};
 
 /// Kinds of entries that are newer than the last recorded log. When the next release has recorded its log, remove them
 /// from this list.
-const NOT_KEPT_YET: [&str; 8] = [
-    "etcd",
-    "etcd: replay",
-    "etcd: leases",
-    "etcd: compact",
-    "etcd: seal",
-    "etcd: open",
-    "etcd: cancel",
-    "tree: restore",
-];
+const NOT_KEPT_YET: [&str; 0] = [];
 
 /// Returns the recorded logs of all releases.
 fn logs() -> Vec<(PathBuf, Log)> {

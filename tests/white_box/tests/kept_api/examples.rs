@@ -86,6 +86,23 @@ mod at_fa60c494 {
     mod watch;
 }
 
+#[allow(warnings, clippy::all, clippy::too_many_lines, reason = "kept as they were")]
+#[rustfmt::skip]
+#[path = "../../../kept/0.5.0/examples"]
+mod at_0_5_0 {
+    mod balanced;
+    mod fenced_writer;
+    mod fleet;
+    mod hello;
+    mod primary;
+    mod session;
+    mod shop;
+    mod till;
+    mod transfer;
+    mod txn;
+    mod watch;
+}
+
 #[test]
 fn every_kept_example_is_compiled() {
     let here = include_str!("examples.rs");
