@@ -26,13 +26,20 @@ INCLUDES = (b'#[path = "../', b'!("../../')
 
 
 def hashes():
-    """Returns the hash of each file of the checkout, or None for files that always count as changed."""
+    """Returns the hash of each file and folder, or None for files that always count as changed."""
     listed = subprocess.check_output(["git", "ls-files", "-z"], text=True).split("\0")
     contents = {path: Path(path).read_bytes() for path in listed if os.path.isfile(path)}
-    return {
+    return folder_hashes() | {
         path: None if any(text in content for text in INCLUDES) else hashlib.sha256(content).hexdigest()
         for path, content in contents.items()
     }
+
+
+def folder_hashes() -> dict[str, str]:
+    """Returns a hash of the names in each folder. Cargo also compares the time of a folder that a build script names."""
+    listed = subprocess.check_output(["git", "ls-tree", "-rdz", "--name-only", "HEAD"], text=True).split("\0")
+    names = {path: "/".join(sorted(os.listdir(path))) for path in listed if os.path.isdir(path)}
+    return {path: hashlib.sha256(os.fsencode(text)).hexdigest() for path, text in names.items()}
 
 
 def save():
@@ -57,7 +64,7 @@ def restore():
         else:
             os.utime(path)
             changed += 1
-    print(f"{changed} files count as changed since the last build")
+    print(f"{changed} files and folders count as changed since the last build")
 
 
 if __name__ == "__main__":
