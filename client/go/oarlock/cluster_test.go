@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 
 	"oarlock.test/oarlock.git/client/go/oarlock"
 	"oarlock.test/oarlock.git/client/go/oarlockpb"
@@ -102,15 +103,20 @@ func TestThousandGoroutinesExcludeEachOther(t *testing.T) {
 	oarlocktest.WaitFor(t, "an empty table of claims", func() bool { return client.ClaimCount() == 0 })
 }
 
-// The Acquire arrives between the Cancel and its response, so only the stream shows that the Cancel must be repeated.
+// Only the session's stream shows that the Acquire was executed.
 func TestAcquireThatArrivesAfterItsCallerGaveUpIsReleased(t *testing.T) {
+	endpoint := oarlocktest.Start(t).Endpoint
+	// The client closes its own connection after any slow answer, so the late request needs another one.
+	lateConn := must(grpc.NewClient(strings.TrimPrefix(endpoint, "http://"), grpc.WithTransportCredentials(insecure.NewCredentials())))
+	defer lateConn.Close()
+
 	ctx, giveUp := context.WithCancel(t.Context())
 	var sendLateAcquire func()
 	var releases atomic.Int32
 	delay := func(callCtx context.Context, method string, request, response any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 		if method == oarlockpb.Locks_Acquire_FullMethodName && ctx.Err() == nil {
 			sendLateAcquire = func() {
-				if err := invoke(t.Context(), method, request, new(oarlockpb.ObjectResponse), conn); err != nil {
+				if err := lateConn.Invoke(t.Context(), method, request, new(oarlockpb.ObjectResponse)); err != nil {
 					t.Error(err)
 				}
 			}
@@ -125,7 +131,11 @@ func TestAcquireThatArrivesAfterItsCallerGaveUpIsReleased(t *testing.T) {
 		}
 		return err
 	}
-	client := start(t, grpc.WithUnaryInterceptor(delay))
+	client := oarlocktest.Connect(t, oarlock.Config{
+		Endpoints:   []string{endpoint},
+		DialOptions: []grpc.DialOption{grpc.WithUnaryInterceptor(delay)},
+	})
+
 	_, err := client.Lock(ctx, "lock")
 	wantError(t, err, context.Canceled)
 	sendLateAcquire()
