@@ -273,12 +273,7 @@ impl StateStore {
         self.flushing = false;
         self.durable_applied = done.applied;
         let overlay = std::mem::take(&mut self.frozen);
-        Box::new((
-            overlay,
-            self.frozen_order.take(),
-            self.scan_cache.take(),
-            self.cache.get_mut().take_expired(),
-        ))
+        Box::new((overlay, self.frozen_order.take(), self.scan_cache.take()))
     }
 
     /// Index of the last entry whose mutations were written.
