@@ -6,6 +6,7 @@ mod large;
 mod lease;
 mod moving;
 mod recipes;
+mod reused_names;
 mod watch;
 mod watch_load;
 mod watch_memory;

@@ -37,7 +37,7 @@ impl KvTxnOutcome {
     /// Returns the outcome in the member's reply.
     ///
     /// # Errors
-    /// The reply is of another kind, which is a bug of the server.
+    /// The reply is of another kind: the client has given two writes the same name, or the server has a bug.
     pub fn of(response: MemberReply) -> Result<Self, Status> {
         match response {
             MemberReply::Written(CommandReply { body: ReplyBody::Txn(txn), revision, repeated, .. }) => {
@@ -45,6 +45,12 @@ impl KvTxnOutcome {
             }
             MemberReply::Answer { answer: QueryReply::Txn(txn), revision, .. } => {
                 Ok(Self { txn, revision, repeated: false })
+            }
+            MemberReply::Written(CommandReply { revision, repeated: true, .. }) => {
+                Err(Status::invalid_argument(format!(
+                    "etcdserver: this request was not executed, because its idempotency key or sequence belongs to \
+                     another write, of revision {revision}; give each write its own"
+                )))
             }
             other => Err(errors::unexpected(&other)),
         }

@@ -1,7 +1,7 @@
 //! Conversion of the node's replies into responses.
 //!
 //! The caller knows the operation, and with it the expected kind of reply. Another kind is a bug of the server,
-//! and is reported as `INTERNAL`.
+//! and is reported as `INTERNAL`, unless the client has given two writes the same name.
 
 use super::{key, range, txn, watch};
 use crate::native::errors;
@@ -41,7 +41,7 @@ pub fn put(response: MemberReply) -> Out<v1::PutResponse> {
     let previous = match reply.results.pop() {
         Some(KvOpReply::Put { previous }) => previous.map(key::record),
         None => None,
-        Some(_) => return Err(errors::internal("a put was answered with the result of another operation")),
+        Some(_) => return Err(other_write("a put", &header)),
     };
     Ok(v1::PutResponse { header: Some(header), previous })
 }
@@ -53,9 +53,7 @@ pub fn delete(response: MemberReply) -> Out<v1::DeleteResponse> {
     let (deleted, previous) = match reply.results.pop() {
         Some(KvOpReply::Delete { deleted, previous }) => (deleted, key::records(previous)),
         None => (0, Vec::new()),
-        Some(_) => {
-            return Err(errors::internal("a delete was answered with the result of another operation"));
-        }
+        Some(_) => return Err(other_write("a delete", &header)),
     };
     Ok(v1::DeleteResponse { header: Some(header), deleted, previous })
 }
@@ -72,7 +70,7 @@ fn txn_reply(response: MemberReply, asked: &str) -> Out<(v1::Header, TxnReply)> 
             let header = written_header(&reply);
             match reply.body {
                 ReplyBody::Txn(results) => Ok((header, results)),
-                _ => Err(errors::internal(format!("{asked} was answered with something else"))),
+                _ => Err(other_write(asked, &header)),
             }
         }
         MemberReply::Answer { answer: QueryReply::Txn(results), revision, index } => {
@@ -170,6 +168,23 @@ pub fn answer(response: MemberReply, asked: &str) -> Out<(v1::Header, QueryReply
             Ok((v1::Header { revision: revision.get(), index, ..v1::Header::default() }, answer))
         }
         other => Err(unexpected(asked, &other)),
+    }
+}
+
+/// Creates the error for a write that has got the result of another kind of write.
+pub fn other_write(asked: &str, header: &v1::Header) -> v1::Error {
+    if !header.repeated {
+        return errors::internal(format!("{asked} was answered with something else"));
+    }
+    v1::Error {
+        code: v1::ErrorCode::InvalidArgument.into(),
+        certainty: v1::Certainty::Rejected.into(),
+        message: format!(
+            "{asked} was not executed, because its idempotency key or sequence belongs to another write, of \
+             revision {}; give each write its own",
+            header.revision
+        ),
+        ..v1::Error::default()
     }
 }
 

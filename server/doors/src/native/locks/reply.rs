@@ -1,6 +1,6 @@
 //! Conversion of replies, rejections and events about locks, semaphores and elections.
 
-use crate::native::convert::outcome::{Out, answer, unexpected, written_header};
+use crate::native::convert::outcome::{Out, answer, other_write, unexpected, written_header};
 use crate::native::convert::watch;
 use crate::native::errors;
 use bytes::Bytes;
@@ -15,10 +15,12 @@ use oarlock_types::lock::{LockClaim, LockEvent, LockKind, LockLoss, LockMode, Lo
 pub fn written(response: MemberReply) -> Out<v1::ObjectResponse> {
     match response {
         MemberReply::Written(reply) => {
-            let header = Some(written_header(&reply));
+            let header = written_header(&reply);
             match reply.body {
-                ReplyBody::Lock(reply) => Ok(v1::ObjectResponse { header, result: Some(result(reply)?) }),
-                _ => Err(errors::internal("an operation of an object was answered with something else")),
+                ReplyBody::Lock(reply) => {
+                    Ok(v1::ObjectResponse { header: Some(header), result: Some(result(reply)?) })
+                }
+                _ => Err(other_write("an operation of an object", &header)),
             }
         }
         other => Err(unexpected("an operation of an object", &other)),

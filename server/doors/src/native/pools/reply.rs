@@ -1,6 +1,6 @@
 //! Conversion of replies and rejections about shard pools.
 
-use crate::native::convert::outcome::{Out, answer, unexpected, written_header};
+use crate::native::convert::outcome::{Out, answer, other_write, unexpected, written_header};
 use crate::native::errors;
 use bytes::Bytes;
 use oarlock_node::request::MemberReply;
@@ -16,10 +16,12 @@ use oarlock_types::{Revision, SessionId};
 pub fn written(response: MemberReply) -> Out<v1::PoolResponse> {
     match response {
         MemberReply::Written(reply) => {
-            let header = Some(written_header(&reply));
+            let header = written_header(&reply);
             match reply.body {
-                ReplyBody::Pool(reply) => Ok(v1::PoolResponse { header, result: Some(result(reply)?) }),
-                _ => Err(errors::internal("an operation of a pool was answered with something else")),
+                ReplyBody::Pool(reply) => {
+                    Ok(v1::PoolResponse { header: Some(header), result: Some(result(reply)?) })
+                }
+                _ => Err(other_write("an operation of a pool", &header)),
             }
         }
         other => Err(unexpected("an operation of a pool", &other)),

@@ -1,0 +1,99 @@
+//! Tests writes of different kinds and APIs that a client has given the same idempotency key.
+
+use oarlock_proto::etcd::etcdserverpb as etcd;
+use oarlock_proto::v1;
+use oarlock_test_cluster::Cluster;
+use std::time::Duration;
+use tonic::transport::Channel;
+use tonic::{Code, Request, Status};
+
+const KINDS: [&str; 8] = ["put", "delete", "txn", "lock", "pool", "etcd put", "etcd delete", "etcd txn"];
+
+fn named<T>(message: T, name: &str) -> Request<T> {
+    let mut request = Request::new(message);
+    request.metadata_mut().insert("oarlock-idempotency-key", name.parse().expect("it is ASCII"));
+    request
+}
+
+/// Sends a write. `name` is both its idempotency key, and the name of what it changes.
+async fn write(channel: Channel, kind: &str, name: &str, claim: v1::Claim) -> Result<(), Status> {
+    let key = || name.to_owned().into();
+    let idempotency = Some(v1::IdempotencyKey { key: key(), retain_ms: 600_000 });
+    let options = Some(v1::WriteOptions { idempotency, ..Default::default() });
+    let mut kv = v1::kv_client::KvClient::new(channel.clone());
+    let mut etcd_kv = etcd::kv_client::KvClient::new(channel.clone());
+    let etcd_put = etcd::PutRequest { key: key(), ..Default::default() };
+
+    match kind {
+        "put" => kv.put(v1::PutRequest { key: key(), options, ..Default::default() }).await.map(drop),
+        "delete" => {
+            let range = Some(v1::KeyRange { key: key(), ..Default::default() });
+            kv.delete(v1::DeleteRequest { range, options, ..Default::default() }).await.map(drop)
+        }
+        "txn" => {
+            let update = v1::Update { key: key(), how: Some(v1::update::How::Add(1)) };
+            let then = vec![v1::Op { op: Some(v1::op::Op::Update(update)) }];
+            let txn = Some(v1::Txn { then, ..Default::default() });
+            kv.txn(v1::TxnRequest { txn, options, read_options: None }).await.map(drop)
+        }
+        "lock" => {
+            let kind = Some(v1::ObjectKind { kind: v1::object_kind::Kind::Mutex.into(), capacity: 0 });
+            let parts = vec![v1::ObjectPart { name: key(), kind, mode: None }];
+            let request = v1::AcquireRequest { parts, claim: Some(claim), options, ..Default::default() };
+            v1::locks_client::LocksClient::new(channel).acquire(request).await.map(drop)
+        }
+        "pool" => {
+            let shards = Some(v1::ShardSet { kind: Some(v1::shard_set::Kind::Slots(1)) });
+            let request = v1::CreatePoolRequest { pool: key(), shards, policy: None, options };
+            v1::pools_client::PoolsClient::new(channel).create(request).await.map(drop)
+        }
+        "etcd put" => etcd_kv.put(named(etcd_put, name)).await.map(drop),
+        "etcd delete" => {
+            let request = etcd::DeleteRangeRequest { key: key(), ..Default::default() };
+            etcd_kv.delete_range(named(request, name)).await.map(drop)
+        }
+        "etcd txn" => {
+            let success =
+                vec![etcd::RequestOp { request: Some(etcd::request_op::Request::RequestPut(etcd_put)) }];
+            etcd_kv.txn(named(etcd::TxnRequest { success, ..Default::default() }, name)).await.map(drop)
+        }
+        other => panic!("{other} is no kind of write"),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_of_another_kind_of_write_is_no_fault_of_the_server() {
+    let cluster = Cluster::start(1, &[]).await;
+    cluster.wait_risen(Duration::from_secs(60)).await;
+    let channel = cluster.members[0].channel().await.expect("it listens");
+    let lease = etcd::LeaseGrantRequest { ttl: 600, id: 7 };
+    etcd::lease_client::LeaseClient::new(channel.clone()).lease_grant(lease).await.expect("it serves");
+    let revision = async || {
+        let request = etcd::RangeRequest { key: "any".into(), ..Default::default() };
+        let response =
+            etcd::kv_client::KvClient::new(channel.clone()).range(request).await.expect("it serves");
+        response.into_inner().header.expect("it has one").revision
+    };
+
+    for (request, first) in (1..).zip(KINDS) {
+        let name = format!("name-of-the-write-{request}");
+        let send = |kind| write(channel.clone(), kind, &name, v1::Claim { session: 7, request });
+        send(first).await.expect(first);
+        let before = revision().await;
+
+        for second in KINDS {
+            match send(second).await {
+                Ok(()) => {
+                    let are_about_keys = ![first, second].iter().any(|kind| ["lock", "pool"].contains(kind));
+                    assert!(first == second || are_about_keys, "{second} got the result of {first}");
+                }
+                Err(status) => {
+                    assert_ne!(first, second, "{status}");
+                    assert_eq!(status.code(), Code::InvalidArgument, "{second} after {first}: {status}");
+                    assert!(status.message().contains("belongs to another write"), "{status}");
+                }
+            }
+        }
+        assert_eq!(revision().await, before, "a write after {first} was executed");
+    }
+}
