@@ -1,7 +1,6 @@
 //! Asks the cluster for its findings: what is wrong, or soon will be.
 
 use crate::client::Client;
-use crate::endpoints::EndpointStanding;
 use crate::error::{Error, Result};
 use crate::member_discovery::SERIALIZABLE_MEMBERS;
 use crate::rpc;
@@ -19,9 +18,10 @@ const FRESH_AFTER: Duration = Duration::from_millis(1_200);
 impl Client {
     /// Returns the findings about the cluster. Needs the role `operator`, but no majority.
     ///
-    /// A member that is cut off sees another cluster than the rest does. So all endpoints are asked, and unless one of
-    /// them has a working cluster without pending findings, all members that they know. The answer is that of the
-    /// member that reaches most, and has most findings, in the latest timeline of most endpoints' cluster.
+    /// A member that is cut off sees another cluster than the rest does. So all endpoints are asked, and also the
+    /// members that an endpoint knows, unless it has a working cluster without pending findings. The answer is that of
+    /// the member that reaches most, and has most findings, in the latest timeline of most endpoints' cluster. Answers
+    /// that come more than 1.5 s after the first one do not count.
     ///
     /// # Errors
     /// [`Error::NotProposed`] with all tried addresses if no member answers, or else the refusal of a member.
@@ -48,30 +48,38 @@ impl Client {
         let mut pending: FuturesUnordered<_> =
             asked.iter().map(|url| self.diagnose_at(url.clone(), limit)).collect();
         let (mut answers, mut failures) = (Vec::new(), Vec::new());
-        let standing = |endpoint: &str| self.inner.endpoints.standing(endpoint);
 
+        // A good answer does not end the wait, because a site that has missed a failover feels healthy.
         while let Ok(Some((endpoint, answer, urls))) = timeout_at(end, pending.next()).await {
-            match answer {
-                Ok(answer) if is_settled(&answer) && standing(&endpoint) == EndpointStanding::Accepted => {
-                    return Ok((endpoint, answer));
+            if !answer.as_ref().is_ok_and(is_settled) {
+                for url in self.inner.endpoints.follow_reported(&urls) {
+                    if !asked.contains(&url) {
+                        asked.push(url.clone());
+                        pending.push(self.diagnose_at(url, limit));
+                    }
                 }
+            }
+            match answer {
                 Ok(answer) => {
                     end = end.min(Instant::now() + STRAGGLER_TIME);
                     answers.push((endpoint, answer));
                 }
                 Err(error) => failures.push((endpoint, error)),
             }
-            for url in self.inner.endpoints.follow_reported(&urls) {
-                if !asked.contains(&url) {
-                    asked.push(url.clone());
-                    pending.push(self.diagnose_at(url, limit));
-                }
-            }
         }
+
         // A member that has just started has no findings yet, only pending ones.
         let rank = |(endpoint, answer): &(String, v1::DiagnoseResponse)| {
             let running = answer.members.iter().filter(|member| member.role != "silent").count();
-            (standing(endpoint), is_settled(answer), answer.available, running, answer.findings.len())
+            let standing = self.inner.endpoints.standing(endpoint);
+            (
+                standing,
+                has_taken_over(answer),
+                is_settled(answer),
+                answer.available,
+                running,
+                answer.findings.len(),
+            )
         };
         answers.into_iter().max_by_key(rank).ok_or_else(|| no_answer(&asked, failures))
     }
@@ -108,6 +116,14 @@ impl Client {
 
 fn is_settled(answer: &v1::DiagnoseResponse) -> bool {
     answer.available && answer.pending.is_empty()
+}
+
+/// Returns whether a member serves, and knows that it has left others behind. Members of release 0.4 do not show their
+/// timeline without a login, so this tells the new site from them.
+fn has_taken_over(answer: &v1::DiagnoseResponse) -> bool {
+    let mut findings = answer.findings.iter().chain(&answer.pending);
+    answer.available
+        && findings.any(|finding| matches!(finding.code.as_str(), "site-removed" | "split-brain"))
 }
 
 /// Returns a member's refusal, such as that of a password, or else lists what happened at each address.

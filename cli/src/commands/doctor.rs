@@ -24,6 +24,8 @@ const MAJORITY_CODES: [FindingCode; 3] =
 /// Findings that a restart does not make worse, or even ends. They must not hold up an upgrade.
 const UNAFFECTED_CODES: [FindingCode; 3] =
     [FindingCode::JobOverdue, FindingCode::ClientCertificateEnds, FindingCode::TrustDiffers];
+/// End of the advice for endpoints that disagree. The old site's members alone would hide a split brain.
+const WHICH_MEMBERS: &str = "one cluster only (after a failover, the site that has taken over)";
 /// Smallest number of voters that keeps a majority without one of them.
 const VOTERS_MIN: usize = 3;
 /// Shortest pause of `--watch`. A member answers with the same result for that long.
@@ -42,7 +44,7 @@ pub async fn run(common: &CommonArgs, args: DoctorArgs) -> ExitResult {
     let (diagnosis, disagreement) =
         tokio::join!(diagnose_outage(&client, &args.ignore), client.compare_endpoints());
     if let Some(disagreement) = disagreement {
-        eprintln!("warning: {disagreement}; list the members of one cluster only");
+        eprintln!("warning: {disagreement}; list the members of {WHICH_MEMBERS}");
     }
     let diagnosis = diagnosis?;
     if common.is_json() {
@@ -65,7 +67,7 @@ async fn before_restart(common: &CommonArgs, client: &Client, ignored: &[String]
     let diagnosis = without(ignored, diagnosis.map_err(with_hint)?);
     let blocker = match disagreement {
         // The findings may be those of the cluster that is not restarted.
-        Some(disagreement) => Some(format!("{disagreement}. List the members of one cluster only.")),
+        Some(disagreement) => Some(format!("{disagreement}. List the members of {WHICH_MEMBERS}.")),
         None => restart_blocker(&diagnosis),
     };
 

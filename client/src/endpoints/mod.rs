@@ -23,7 +23,7 @@ mod tests;
 pub use binding::ClusterChangeKind;
 pub(crate) use channel::{ClusterEpoch, MemberChannel};
 pub(crate) use connect::{ConnectOptions, MESSAGE_BYTES_MAX};
-pub(crate) use operator::{EndpointStanding, LineageVotes};
+pub(crate) use operator::LineageVotes;
 pub(crate) use rotating_dns::RotatingResolver;
 pub(crate) use slow::{MemberInUse, SecondMember};
 pub(crate) use survey::OpenLimits;

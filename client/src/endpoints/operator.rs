@@ -57,9 +57,7 @@ pub(crate) enum EndpointStanding {
     Outvoted,
     /// Another member has shown a failover that this one has missed.
     LeftBehind,
-    /// Silent endpoints could still outvote the member.
-    Likely,
-    /// Waiting for further endpoints would not help.
+    /// No answer speaks against the member.
     Accepted,
 }
 
@@ -139,10 +137,8 @@ impl Endpoints {
             EndpointStanding::Outvoted
         } else if is_left_behind {
             EndpointStanding::LeftBehind
-        } else if votes.is_majority() {
-            EndpointStanding::Accepted
         } else {
-            EndpointStanding::Likely
+            EndpointStanding::Accepted
         }
     }
 

@@ -113,7 +113,7 @@ fn a_lineage_may_have_any_case_but_must_be_whole() {
 
 #[test]
 fn an_operator_hears_the_latest_timeline_of_the_most_frequent_cluster() {
-    use EndpointStanding::{Accepted, LeftBehind, Likely, Outvoted};
+    use operator::EndpointStanding::{Accepted, LeftBehind, Outvoted};
     let member = |lineage: &str, origin, timeline| binding::ClusterIdentity {
         lineage: lineage.to_owned(),
         origin,
@@ -131,7 +131,7 @@ fn an_operator_hears_the_latest_timeline_of_the_most_frequent_cluster() {
     let unidentified = member("", 0, 0);
 
     for (shown, expected) in [
-        (vec![&own], vec![Likely]),
+        (vec![&own], vec![Accepted]),
         (vec![&own, &foreign], vec![Outvoted, Outvoted]),
         (vec![&own, &own, &foreign], vec![Accepted, Accepted, Outvoted]),
         (vec![&own, &own, &successor], vec![LeftBehind, LeftBehind, Accepted]),

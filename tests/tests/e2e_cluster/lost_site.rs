@@ -1,7 +1,7 @@
 //! Tests what operators and clients are told about a site that a failover has left behind, or that is lost for good.
 
 use super::sites::has_begun;
-use oarlock_test_cluster::{Oarlock, TwoSites, wait_for_value};
+use oarlock_test_cluster::{Oarlock, TestProxy, TwoSites, free_ports, wait_for_value};
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read};
 use std::time::Duration;
@@ -88,6 +88,33 @@ async fn a_member_that_founds_the_cluster_anew_is_a_split_brain_and_can_return()
     sites.wait_until_whole().await;
     wait_for_findings(&at_b, &[]).await;
     assert_eq!(sites.oarlock("a").text(&["get", "/key"]), "1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_sees_a_split_brain_although_the_old_site_answers_first() {
+    let mut sites = TwoSites::start(2, 1, &[]).await;
+    fail_over(&mut sites).await;
+
+    // Site a cannot reach site b at another port, so it continues as before.
+    sites.kill("b");
+    let moved = format!("http://127.0.0.1:{}", free_ports(1)[0]);
+    sites.members("b")[0].options.flags.extend(["--listen-peer-urls".to_owned(), moved]);
+    sites.restart("b");
+    sites.restart("a");
+    let at_a = sites.oarlock("a");
+    at_a.retry(&["put", "/lost", "1"]).await;
+    let diagnose = async || at_a.run(&["--output", "json", "doctor"]).out;
+    wait_for_value(PATIENCE, diagnose, |text| {
+        text.contains("member-silent") && text.contains(r#""pending":[]"#)
+    })
+    .await;
+
+    let far = TestProxy::start(sites.members("b")[0].options.client_port).await;
+    far.delay(Duration::ZERO, Duration::from_millis(150));
+    let at_both = Oarlock::new(&[sites.endpoints("a"), vec![far.url.clone()]].concat());
+    // A loaded machine may delay site b beyond what doctor waits for.
+    let mut runs = std::iter::repeat_with(|| at_both.run(&["doctor"])).take(8);
+    assert!(runs.any(|ran| ran.out.contains("still takes writes")), "{:?}", at_both.run(&["doctor"]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
