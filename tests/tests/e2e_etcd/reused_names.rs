@@ -53,8 +53,10 @@ async fn write(channel: Channel, kind: &str, name: &str, claim: v1::Claim) -> Re
             etcd_kv.delete_range(named(request, name)).await.map(drop)
         }
         "etcd txn" => {
-            let success =
-                vec![etcd::RequestOp { request: Some(etcd::request_op::Request::RequestPut(etcd_put)) }];
+            // No other kind has two results.
+            let puts = [etcd_put, etcd::PutRequest { key: "second".into(), ..Default::default() }];
+            let op = |put| etcd::RequestOp { request: Some(etcd::request_op::Request::RequestPut(put)) };
+            let success = puts.map(op).into();
             etcd_kv.txn(named(etcd::TxnRequest { success, ..Default::default() }, name)).await.map(drop)
         }
         other => panic!("{other} is no kind of write"),

@@ -46,15 +46,18 @@ impl KvTxnOutcome {
             MemberReply::Answer { answer: QueryReply::Txn(txn), revision, .. } => {
                 Ok(Self { txn, revision, repeated: false })
             }
-            MemberReply::Written(CommandReply { revision, repeated: true, .. }) => {
-                Err(Status::invalid_argument(format!(
-                    "etcdserver: this request was not executed, because its idempotency key or sequence belongs to \
-                     another write, of revision {revision}; give each write its own"
-                )))
-            }
+            MemberReply::Written(CommandReply { revision, repeated: true, .. }) => Err(other_write(revision)),
             other => Err(errors::unexpected(&other)),
         }
     }
+}
+
+/// Returns the error for a request whose name belongs to the write of this revision.
+pub fn other_write(revision: Revision) -> Status {
+    Status::invalid_argument(format!(
+        "etcdserver: this request was not executed, because its idempotency key or sequence belongs to another \
+         write, of revision {revision}; give each write its own"
+    ))
 }
 
 /// Converts a single put. The previous record may be missing from the response to a repeated request.

@@ -4,7 +4,7 @@
 //! up from 1. A client without a lease sends an idempotency key. A repeated request changes nothing and gets the
 //! same response as the first one, with `oarlock-repeated` in the metadata.
 
-use super::answer::KvTxnOutcome;
+use super::answer::{KvTxnOutcome, other_write};
 use oarlock_node::request::WriteRequest;
 use oarlock_types::command::IdempotencyKey;
 use oarlock_types::limits::IDEMPOTENCY_KEY_BYTES_MAX;
@@ -73,15 +73,20 @@ pub fn marked<T>(mut response: Response<T>, repeated: bool) -> Response<T> {
 /// truth. The error says that the request was executed, and at which revision.
 ///
 /// # Errors
-/// The results were not remembered.
+/// The results were not remembered, or are those of another request.
 pub fn check_remembered(done: &KvTxnOutcome, operations: usize) -> Result<(), Status> {
     if !done.repeated || done.txn.results.len() == operations {
         return Ok(());
     }
+    // Results are remembered all or none.
+    if !done.txn.results.is_empty() {
+        return Err(other_write(done.revision));
+    }
+
     let held = if done.txn.succeeded { "held" } else { "did not hold" };
     let mut status = Status::failed_precondition(format!(
-        "etcdserver: this request was executed before, at revision {}, and its results were too large to \
-         remember; its comparisons {held}. Read what it changed",
+        "etcdserver: a request with this idempotency key or sequence was executed before, at revision {}, and its \
+         results were too large to remember; its comparisons {held}. Read what it changed",
         done.revision
     ));
     status.metadata_mut().insert(REPEATED, MetadataValue::from_static("true"));
