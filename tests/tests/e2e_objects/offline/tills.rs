@@ -116,8 +116,11 @@ impl SalesLedger {
 
     /// Waits for this many sales, for as long as the inboxes make progress.
     async fn wait_for(&self, sales: u64) {
-        while self.count() < sales {
+        loop {
             let before = self.count();
+            if before >= sales {
+                return;
+            }
             eventually(PATIENCE, &format!("sale {} of {sales} is booked", before + 1), async || {
                 self.count() > before
             })
