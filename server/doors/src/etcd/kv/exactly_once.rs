@@ -86,7 +86,7 @@ pub fn check_remembered(done: &KvTxnOutcome, operations: usize) -> Result<(), St
     let held = if done.txn.succeeded { "held" } else { "did not hold" };
     let mut status = Status::failed_precondition(format!(
         "etcdserver: a request with this idempotency key or sequence was executed before, at revision {}, and its \
-         results were too large to remember; its comparisons {held}. Read what it changed",
+         results were none, or too large to remember; its comparisons {held}. Read what it changed",
         done.revision
     ));
     status.metadata_mut().insert(REPEATED, MetadataValue::from_static("true"));
