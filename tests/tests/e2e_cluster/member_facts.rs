@@ -33,6 +33,30 @@ async fn whoever_asks_a_new_member_for_addresses_gets_its_own() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_returns_to_its_stored_address_is_listed_with_it() {
+    let mut cluster = Cluster::start(1, &[]).await;
+    cluster.members[0].wait_for_log("published").await;
+    // The backup stores the state with the first address, so the second one is only in the log.
+    let backup = cluster.directory().join("backup").display().to_string();
+    let oarlock = Oarlock::new(&cluster.endpoints());
+    oarlock.text(&["snapshot", "save", &backup]);
+    // A start takes several rounds to replay these.
+    oarlock.text(&["bench", "fill", "--keys", "10000", "--clients", "64"]);
+
+    let first = cluster.members[0].client_url();
+    for url in [first.replace("127.0.0.1", "localhost"), first] {
+        cluster.members[0].kill();
+        cluster.members[0].options.flags = vec!["--advertise-client-urls".to_owned(), url.clone()];
+        cluster.members[0].start();
+        cluster.wait_ready(PATIENCE).await;
+        eventually(PATIENCE, &format!("the member is listed with {url}"), async || {
+            cluster.list_members(0).await[0].client_urls == [url.as_str()]
+        })
+        .await;
+    }
+}
+
 /// Ids of members are shown in hexadecimal without leading zeros, as in etcd.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_members_id_is_shown_in_one_way() {

@@ -97,7 +97,7 @@ pub(super) async fn watch_disk(handle: Handle, metrics: Metrics, data_dir: PathB
     }
 }
 
-/// Publishes this member's name, client addresses and version in the cluster, once, as soon as that is possible.
+/// Publishes this member's name, client addresses and version once, as soon as the cluster is seen to have others.
 pub(super) async fn publish(handle: Handle, logger: Logger) {
     let identity = handle.local_member().clone();
     let client_urls = &identity.client_urls;
@@ -109,7 +109,9 @@ pub(super) async fn publish(handle: Handle, logger: Logger) {
                 == (&identity.name, identity.version, client_urls)
         });
         if is_current {
-            return;
+            // The state may be behind the log, in which the previous start may have published something else.
+            tokio::time::sleep(STATUS_EVERY).await;
+            continue;
         }
         // A new member finds itself in the list of members once it has caught up.
         if known.is_some() && handle.is_ready() {
