@@ -1,10 +1,13 @@
 //! Tests `oarlock zookeeper export` by importing its result. `tests/conformance/zookeeper/move.py` gives it to ZooKeeper.
 
-use super::super::{EPHEMERAL, PERSISTENT, connect};
+use super::super::{EPHEMERAL, PERSISTENT, TIMEOUT, connect};
 use super::{CONDITION, EnsembleCopy, USAGE, edit_znode};
-use oarlock_test_cluster::{Cluster, Oarlock};
+use oarlock_test_cluster::{Cluster, Oarlock, wait_for_value};
 use serde_json::{Value, json};
 use zookeeper_client::{Acls, Error};
+
+/// Exit code for a write that may have happened.
+const UNKNOWN: i32 = 7;
 
 /// Replaces the server `zk` by an export of the cluster, and returns the report.
 fn export(copy: &EnsembleCopy, cluster: &Cluster) -> Value {
@@ -29,8 +32,11 @@ async fn an_export_has_every_lasting_znode_and_names_what_it_leaves_out() {
     client.create("/locks/held", b"", &EPHEMERAL).await.expect("it is new");
     oarlock.text(&["put", "key", "value"]);
     oarlock.text(&["zookeeper", "freeze"]);
-    let refused = oarlock.run(&["put", "key", "later", "--timeout=2s"]);
+    // If one attempt gets its refusal too late, the command can only say that the outcome is unknown.
+    let put = async || oarlock.run(&["put", "key", "later", "--timeout=2s"]);
+    let refused = wait_for_value(TIMEOUT, put, |ran| ran.code != UNKNOWN).await;
     assert!(refused.err.contains("frozen for a move"), "{refused:?}");
+    assert_eq!(oarlock.text(&["get", "key"]), "value");
     let report = export(&copy, &cluster);
     assert!(report["frozen"] == true && report["dropped_ephemerals"] == 1, "{report}");
     let imported = copy.import(&["zk"], &[]);
