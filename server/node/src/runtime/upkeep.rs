@@ -97,7 +97,7 @@ pub(super) async fn watch_disk(handle: Handle, metrics: Metrics, data_dir: PathB
     }
 }
 
-/// Publishes this member's name, client addresses and version once, as soon as the cluster is seen to have others.
+/// Publishes this member's name, client addresses and version if the list of members differs, at most once per start.
 pub(super) async fn publish(handle: Handle, logger: Logger) {
     let identity = handle.local_member().clone();
     let client_urls = &identity.client_urls;

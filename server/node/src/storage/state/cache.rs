@@ -118,7 +118,13 @@ mod tests {
     fn values_that_fit_are_read_from_disk_once() {
         let mut cache = ReadCache::new(LIMIT);
         let mut random = TestRandom(1);
-        let misses = (0..5_000).filter(|_| !read(&mut cache, random.below(50), 20_000)).count();
+        let mut misses = 0;
+        for _ in 0..5_000 {
+            let number = random.below(50);
+            if !read(&mut cache, number, 20_000) {
+                misses += 1;
+            }
+        }
         assert_eq!(misses, 50);
     }
 
@@ -128,7 +134,9 @@ mod tests {
         let mut misses = 0;
         for number in 100..20_000 {
             read(&mut cache, number, 1_000);
-            misses += usize::from(!read(&mut cache, number % 100, 1_000));
+            if !read(&mut cache, number % 100, 1_000) {
+                misses += 1;
+            }
         }
         assert!(misses <= 200, "{misses} misses of 100 keys");
     }
