@@ -9,6 +9,7 @@ mod bulk_load;
 mod garbage;
 mod history_size;
 mod range_removals;
+mod scan;
 mod scrub;
 mod tables;
 mod value_links;
@@ -18,7 +19,6 @@ pub use self::garbage::{MergeOutcome, MergeThreshold};
 pub use self::verify::{VerifyPace, verify_tables, yield_to_writes};
 
 use self::tables::{TABLE_BYTES, TableBuilder};
-use self::value_links::ValueLink;
 use super::{
     BaseStore, REPLACE_MEMBER, SYNC_BYTES, StorageError, StorageResult, VisitRecord, WriteBatch, io_error,
 };
@@ -30,7 +30,7 @@ use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily,
     ColumnFamilyDescriptor, CompactOptions, DB, DBCompressionType, DBPinnableSlice, Error, ErrorKind,
-    IngestExternalFileOptions, LogLevel, LruCacheOptions, Options, ReadOptions,
+    IngestExternalFileOptions, LogLevel, LruCacheOptions, Options,
 };
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -284,35 +284,7 @@ impl BaseStore for RocksBase {
     }
 
     fn scan(&self, from: &[u8], to: &[u8], reverse: bool, visit: &mut VisitRecord<'_>) -> StorageResult<()> {
-        if from >= to {
-            return Ok(());
-        }
-        let mut bounds = ReadOptions::default();
-        bounds.set_iterate_lower_bound(from);
-        bounds.set_iterate_upper_bound(to);
-        let mut cursor = self.db.raw_iterator_cf_opt(self.state(), bounds);
-        if reverse {
-            cursor.seek_to_last();
-        } else {
-            cursor.seek_to_first();
-        }
-        while let Some((key, stored)) = cursor.item() {
-            let flow = if ValueLink::parse(key, stored).is_some() {
-                self.whole_record(key, stored)?
-                    .map_or(ControlFlow::Continue(()), |record| visit(key, &record))
-            } else {
-                visit(key, stored)
-            };
-            if flow.is_break() {
-                return Ok(());
-            }
-            if reverse {
-                cursor.prev();
-            } else {
-                cursor.next();
-            }
-        }
-        cursor.status().map_err(|error| self.error(&error))
+        self.scan_records(from, to, reverse, visit)
     }
 
     fn write(&self, batch: &mut WriteBatch<'_>) -> StorageResult<()> {
