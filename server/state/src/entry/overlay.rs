@@ -14,7 +14,7 @@ use crate::entry::below::{StateBelow, merge};
 use crate::entry::changed_records::{ChangedRecord, ChangedRecords};
 use crate::entry::counters::Counters;
 use crate::entry::record_value::{RecordSummary, RecordValue};
-use crate::keys::{self, Space};
+use crate::keys::{self, Space, StoredSpan};
 use crate::view::{ClearedSpan, Mutation, View, history_records};
 use bytes::Bytes;
 use oarlock_types::event::SessionChange;
@@ -305,6 +305,19 @@ impl<'v> EntryOverlay<'v> {
     pub(crate) fn reserve(&mut self, records: usize, events: usize) {
         self.records.get_mut().changed.reserve(records);
         self.events.reserve(events + events / 8);
+    }
+
+    /// Reads the records of a span that the proposal is about to change. One scan is much faster than a search on disk for
+    /// each. The records stay in memory until the end of the entry, so they must be small.
+    pub(crate) fn preload(&mut self, (from, to): &StoredSpan) {
+        let changed = &mut self.records.get_mut().changed;
+        self.below.scan(from, to, false, &mut |key, value| {
+            if changed.find(key).is_none() {
+                let stored = RecordValue::Whole(value.clone());
+                changed.add(ChangedRecord::new(Bytes::copy_from_slice(key), stored.clone(), stored));
+            }
+            ControlFlow::Continue(())
+        });
     }
 
     /// Returns true if the entry has changed a record in `[from, to)`, even if that was undone.

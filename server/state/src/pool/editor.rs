@@ -12,6 +12,7 @@ use oarlock_types::limits::NAME_BYTES_MAX;
 use oarlock_types::pool::reply::ShardPrimary;
 use oarlock_types::pool::{BadPoolRequest, PoolEvent, PoolRejection, StepRejection};
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 
 /// The pool, if it exists.
 pub(super) fn pool(view: &dyn View, name: &[u8]) -> Option<PoolRecord> {
@@ -114,6 +115,17 @@ impl<'w, 'v> PoolEditor<'w, 'v> {
     pub(super) fn shard(&self, shard: &Bytes) -> Result<ShardRecord, PoolRejection> {
         let absent = || PoolRejection::ShardNotFound { pool: self.name.clone(), shard: shard.clone() };
         self.find_shard(shard).ok_or_else(absent)
+    }
+
+    /// The names of all shards, each with its encoded record.
+    pub(super) fn stored_shards(&self) -> Vec<(Bytes, Bytes)> {
+        let (prefix, to) = layout::shards(&self.name);
+        let mut shards = Vec::new();
+        self.overlay.scan(&prefix, &to, false, &mut |key, stored| {
+            shards.push((Bytes::copy_from_slice(&key[prefix.len()..]), stored.clone()));
+            ControlFlow::Continue(())
+        });
+        shards
     }
 
     /// The member, if the instance is one.

@@ -116,6 +116,7 @@ fn delete(overlay: &mut EntryOverlay<'_>, name: &Bytes, force: bool) -> Result<(
     if !force && editor.pool.member_count + editor.pool.withheld > 0 {
         return Err(PoolRejection::NotEmpty { pool: name.clone() });
     }
+
     editor.record_event(PoolEvent::Deleted);
     editor.set_paused_until(0);
     let (from, to) = layout::members(name);
@@ -124,10 +125,12 @@ fn delete(overlay: &mut EntryOverlay<'_>, name: &Bytes, force: bool) -> Result<(
         let member = editor.member(&instance);
         editor.set_member(&instance, member.as_ref(), None);
     }
-    let (from, to) = layout::shards(name);
-    for (_, shard) in layout::all(editor.overlay, (&from, &to), usize::MAX, layout::parse_member_or_shard) {
-        let record = editor.find_shard(&shard);
-        editor.set_shard(&shard, record.as_ref(), None);
+
+    // Preloading comes second, because a scan sorts all records that the entry has.
+    let shards = editor.stored_shards();
+    editor.overlay.preload(&layout::role_keys_of_pool(name));
+    for (shard, stored) in shards {
+        editor.set_shard(&shard, Some(&ShardRecord::decode(&stored)), None);
     }
     editor.overlay.delete(layout::pool(name));
     Ok(())

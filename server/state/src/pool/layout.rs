@@ -129,6 +129,11 @@ pub(crate) fn all_role_keys(pool: &[u8], instance: &[u8]) -> StoredSpan {
     (key(END), key(BEYOND))
 }
 
+/// Span of the roles of all instances of a pool.
+pub(super) fn role_keys_of_pool(pool: &[u8]) -> StoredSpan {
+    (Space::Pools.key(&[b"i", pool, END]), Space::Pools.key(&[b"i", pool, BEYOND]))
+}
+
 /// Reads pool, instance, role and shard from a full key of [`role_key`].
 pub(super) fn parse_role_key(key: &[u8]) -> Option<(Bytes, Bytes, ShardRole, Bytes)> {
     let (pool, rest) = split(key.strip_prefix(b"pi")?)?;
