@@ -124,8 +124,8 @@ pub(super) fn enqueue(overlay: &mut EntryOverlay<'_>, name: &[u8], record: &Clai
 /// Takes a claim out of the queue.
 pub(super) fn dequeue(overlay: &mut EntryOverlay<'_>, name: &[u8], record: &ClaimRecord) {
     overlay.delete_large(layout::queued(name, record.priority, record.ticket));
-    delete_position(overlay, name, record.claim);
     update_counts(overlay, name, |lock| lock.waiters -= 1);
+    delete_position(overlay, name, record.claim);
 }
 
 /// Adds a claim to the holders.
@@ -206,9 +206,12 @@ fn store_position(overlay: &mut EntryOverlay<'_>, name: &[u8], record: &ClaimRec
     overlay.attach(record.claim.session, Keyspace::Lock, name);
 }
 
+/// Removes the position of a claim that the lock no longer counts.
 fn delete_position(overlay: &mut EntryOverlay<'_>, name: &[u8], claim: LockClaim) {
     overlay.delete(layout::position(name, claim));
-    if positions_of_session(overlay, name, claim, 1).is_empty() {
+    // Only holders and waiters have positions. Their counts can spare a scan, which searches every table on disk.
+    let was_last = lock(overlay, name).is_some_and(|lock| lock.holders == 0 && lock.waiters == 0);
+    if was_last || positions_of_session(overlay, name, claim, 1).is_empty() {
         overlay.detach(claim.session, Keyspace::Lock, name);
     }
 }
