@@ -1,5 +1,6 @@
 //! Tests writes of different kinds and APIs that a client has given the same idempotency key.
 
+use futures::{StreamExt, stream};
 use oarlock_proto::etcd::etcdserverpb as etcd;
 use oarlock_proto::v1;
 use oarlock_test_cluster::Cluster;
@@ -7,12 +8,48 @@ use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-const KINDS: [&str; 8] = ["put", "delete", "txn", "lock", "pool", "etcd put", "etcd delete", "etcd txn"];
+const KINDS: [&str; 10] = [
+    "put",
+    "delete",
+    "txn",
+    "lock",
+    "pool",
+    "stream lock",
+    "stream pool",
+    "etcd put",
+    "etcd delete",
+    "etcd txn",
+];
+
+/// Returns what a kind of write changes: "lock", "pool" or "key".
+fn subject(kind: &str) -> &'static str {
+    ["lock", "pool"].into_iter().find(|subject| kind.ends_with(subject)).unwrap_or("key")
+}
 
 fn named<T>(message: T, name: &str) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("oarlock-idempotency-key", name.parse().expect("it is ASCII"));
     request
+}
+
+/// Sends an operation on a new session stream. Returns its error as a unary call would.
+async fn on_stream(channel: Channel, op: v1::client_op::Op) -> Result<(), Status> {
+    let ops = vec![v1::ClientOp { id: 1, op: Some(op), ..Default::default() }];
+    let frame = v1::ClientFrame { hello: Some(v1::Hello::default()), ops, ..Default::default() };
+    let requests = stream::iter([frame]).chain(stream::pending());
+    let mut frames = v1::sessions_client::SessionsClient::new(channel).stream(requests).await?.into_inner();
+    loop {
+        let mut frame = frames.message().await?.expect("the stream stays open");
+        match frame.items.pop().and_then(|item| item.item) {
+            Some(v1::server_item::Item::Error(error)) => {
+                let is_invalid = error.code() == v1::ErrorCode::InvalidArgument;
+                let code = if is_invalid { Code::InvalidArgument } else { Code::Unknown };
+                return Err(Status::new(code, error.message));
+            }
+            Some(_) => return Ok(()),
+            None => {}
+        }
+    }
 }
 
 /// Sends a write. `name` is both its idempotency key, and the name of what it changes.
@@ -36,15 +73,23 @@ async fn write(channel: Channel, kind: &str, name: &str, claim: v1::Claim) -> Re
             let txn = Some(v1::Txn { then, ..Default::default() });
             kv.txn(v1::TxnRequest { txn, options, read_options: None }).await.map(drop)
         }
-        "lock" => {
-            let kind = Some(v1::ObjectKind { kind: v1::object_kind::Kind::Mutex.into(), capacity: 0 });
-            let parts = vec![v1::ObjectPart { name: key(), kind, mode: None }];
+        "lock" | "stream lock" => {
+            let mutex = v1::ObjectKind { kind: v1::object_kind::Kind::Mutex.into(), capacity: 0 };
+            let parts = vec![v1::ObjectPart { name: key(), kind: Some(mutex), mode: None }];
             let request = v1::AcquireRequest { parts, claim: Some(claim), options, ..Default::default() };
+            if kind == "stream lock" {
+                let op = v1::ObjectOp { op: Some(v1::object_op::Op::Acquire(request)) };
+                return on_stream(channel, v1::client_op::Op::Object(op)).await;
+            }
             v1::locks_client::LocksClient::new(channel).acquire(request).await.map(drop)
         }
-        "pool" => {
+        "pool" | "stream pool" => {
             let shards = Some(v1::ShardSet { kind: Some(v1::shard_set::Kind::Slots(1)) });
             let request = v1::CreatePoolRequest { pool: key(), shards, policy: None, options };
+            if kind == "stream pool" {
+                let op = v1::PoolOp { op: Some(v1::pool_op::Op::Create(request)) };
+                return on_stream(channel, v1::client_op::Op::Pool(op)).await;
+            }
             v1::pools_client::PoolsClient::new(channel).create(request).await.map(drop)
         }
         "etcd put" => etcd_kv.put(named(etcd_put, name)).await.map(drop),
@@ -85,10 +130,7 @@ async fn a_key_of_another_kind_of_write_is_no_fault_of_the_server() {
 
         for second in KINDS {
             match send(second).await {
-                Ok(()) => {
-                    let are_about_keys = ![first, second].iter().any(|kind| ["lock", "pool"].contains(kind));
-                    assert!(first == second || are_about_keys, "{second} got the result of {first}");
-                }
+                Ok(()) => assert_eq!(subject(first), subject(second), "{second} got the result of {first}"),
                 Err(status) => {
                     assert_ne!(first, second, "{status}");
                     assert_eq!(status.code(), Code::InvalidArgument, "{second} after {first}: {status}");

@@ -3,9 +3,9 @@
 use super::convert::{outcome, watch as convert};
 use super::door::NativeDoor;
 use super::errors;
-use super::subjects;
 use super::tags::{self, ReplyKind};
 use super::watch_ids::WatchIds;
+use super::{locks, pools, subjects};
 use crate::ask::outbox::{self, OpenRequestKind, Outbox, OutboxItem};
 use futures::Stream;
 use oarlock_node::handle::Conn;
@@ -133,7 +133,8 @@ fn answer(kind: ReplyKind, response: MemberReply) -> Result<Body, v1::Error> {
         ReplyKind::Txn => Body::Txn(outcome::txn(response)?),
         ReplyKind::CheckToken => Body::CheckToken(outcome::check_token(response)?),
         ReplyKind::GetOutcome => Body::GetOutcome(outcome::get_outcome(response)?),
-        ReplyKind::SubjectOp => subjects::written(response)?,
+        ReplyKind::LockOp => Body::Object(locks::reply::written(response)?),
+        ReplyKind::PoolOp => Body::Pool(pools::reply::written(response)?),
         ReplyKind::SubjectQuery => subjects::answered(response)?,
         ReplyKind::Close => Body::Done(outcome::done(response)?),
         ReplyKind::KeepAlive | ReplyKind::Watch => {

@@ -73,9 +73,9 @@ pub fn stream_request(op: v1::ClientOp, caller: StreamCaller) -> Form<StreamRequ
         }
         Op::CheckToken(request) => around.read(ReplyKind::CheckToken, read::check_token(request)?),
         Op::GetOutcome(request) => around.read(ReplyKind::GetOutcome, read::outcome(request)?),
-        Op::Object(request) => around.write(ReplyKind::SubjectOp, locks::op::op(request)?),
+        Op::Object(request) => around.write(ReplyKind::LockOp, locks::op::op(request)?),
         Op::ObjectQuery(request) => around.read(ReplyKind::SubjectQuery, locks::op::query(request)?),
-        Op::Pool(request) => around.write(ReplyKind::SubjectOp, pools::op::op(request)?),
+        Op::Pool(request) => around.write(ReplyKind::PoolOp, pools::op::op(request)?),
         Op::PoolQuery(request) => around.read(ReplyKind::SubjectQuery, pools::op::query(request)?),
         Op::Watch(request) => {
             around.plain("watch")?;

@@ -16,17 +16,6 @@ use oarlock_types::quota::QuotaRejection;
 use oarlock_types::tree::TreeRejection;
 use oarlock_types::{Event, EventKind};
 
-/// Converts the reply to an operation of a subject.
-pub fn written(response: MemberReply) -> Out<Item> {
-    let MemberReply::Written(reply) = &response else {
-        return Err(unexpected("an operation of a subject", &response));
-    };
-    match &reply.body {
-        ReplyBody::Pool(_) => pools::reply::written(response).map(Item::Pool),
-        _ => locks::reply::written(response).map(Item::Object),
-    }
-}
-
 /// Converts the reply to a query of a subject.
 pub fn answered(response: MemberReply) -> Out<Item> {
     let MemberReply::Answer { answer, .. } = &response else {

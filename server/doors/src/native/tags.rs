@@ -31,9 +31,11 @@ pub enum ReplyKind {
     KeepAlive,
     /// Watch: its frames, and the reply to its cancellation.
     Watch,
-    /// Operation of a subject, such as locks or pools. All subjects share this kind.
-    SubjectOp,
-    /// Query of a subject.
+    /// Operation of a lock, semaphore or election.
+    LockOp,
+    /// Operation of a pool.
+    PoolOp,
+    /// Query of a subject, such as locks or pools. All subjects share this kind.
     SubjectQuery,
 }
 
@@ -52,13 +54,14 @@ impl ReplyKind {
             | Self::Close
             | Self::Span
             | Self::SubjectQuery
-            | Self::SubjectOp => OpenRequestKind::Counted,
+            | Self::LockOp
+            | Self::PoolOp => OpenRequestKind::Counted,
         }
     }
 }
 
 /// Kinds of replies, in the order of their numbers in tags.
-const KINDS: [ReplyKind; 12] = [
+const KINDS: [ReplyKind; 13] = [
     ReplyKind::Point,
     ReplyKind::Span,
     ReplyKind::Put,
@@ -69,7 +72,8 @@ const KINDS: [ReplyKind; 12] = [
     ReplyKind::Close,
     ReplyKind::KeepAlive,
     ReplyKind::Watch,
-    ReplyKind::SubjectOp,
+    ReplyKind::LockOp,
+    ReplyKind::PoolOp,
     ReplyKind::SubjectQuery,
 ];
 
@@ -97,7 +101,8 @@ pub fn is_answered(kind: ReplyKind) -> bool {
         | ReplyKind::Txn
         | ReplyKind::CheckToken
         | ReplyKind::GetOutcome
-        | ReplyKind::SubjectOp
+        | ReplyKind::LockOp
+        | ReplyKind::PoolOp
         | ReplyKind::SubjectQuery
         | ReplyKind::Close => true,
     }
