@@ -159,6 +159,7 @@ fn alerts_and_dashboard_use_only_metrics_that_exist() {
 /// Runs the dashboard's queries in promtool. The cluster a1 is dead. Healthy members in its job differ from it in the
 /// label `cluster`, in `namespace`, or only in their cluster's id.
 #[test]
+#[ignore = "needs Prometheus, nginx or Python"]
 fn the_dashboard_shows_nothing_of_other_clusters_for_a_dead_one() {
     let dashboard: Value = serde_json::from_str(&read("deploy/grafana/oarlock.json")).expect("it is JSON");
     let panels = dashboard["panels"].as_array().expect("it has panels");
