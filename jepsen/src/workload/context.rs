@@ -217,3 +217,36 @@ impl Default for Deadline {
         Self::new()
     }
 }
+
+#[cfg(test)]
+impl WorkloadContext {
+    /// Creates the context of a run that has no members, and writes its history to this file.
+    pub(super) fn for_test(history: &std::path::Path, over: watch::Receiver<bool>) -> Self {
+        use oarlock_faults::history::{FORMAT, Header};
+
+        let header = Header {
+            format: FORMAT,
+            workload: "test".into(),
+            nemesis: Vec::new(),
+            api: ClientApi::Native.name().into(),
+            server: "oarlock".into(),
+            nodes: 1,
+            seed: 1,
+            seconds: 1,
+            command: String::new(),
+            began_unix_ms: 0,
+        };
+        let common = SharedRunSettings {
+            api: ClientApi::Native,
+            patience: Duration::from_secs(1),
+            pace: Duration::ZERO,
+            write_retention: None,
+            seed: 1,
+            journal: Journal::create(history, &header).expect("it is writable"),
+            addresses: watch::channel(Arc::default()).1,
+            own: Arc::default(),
+            over,
+        };
+        Self::new(common, 0)
+    }
+}

@@ -138,43 +138,12 @@ pub(super) fn valid_until(journal: &Journal, valid_for: impl FnOnce() -> Duratio
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::door::ClientApi;
-    use crate::workload::SharedRunSettings;
-    use oarlock_faults::history::{FORMAT, Header};
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
     use tokio::sync::watch;
 
     fn context(directory: &tempfile::TempDir, over: watch::Receiver<bool>) -> WorkloadContext {
-        let header = Header {
-            format: FORMAT,
-            workload: "lives".into(),
-            nemesis: Vec::new(),
-            api: ClientApi::Native.name().into(),
-            server: "oarlock".into(),
-            nodes: 1,
-            seed: 1,
-            seconds: 1,
-            command: String::new(),
-            began_unix_ms: 0,
-        };
-        let journal = Journal::create(&directory.path().join("history"), &header).expect("it is writable");
-        let (_, addresses) = watch::channel(Arc::default());
-        let (patience, pace, own) = (Duration::from_secs(1), Duration::ZERO, Arc::default());
-        WorkloadContext::new(
-            SharedRunSettings {
-                api: ClientApi::Native,
-                patience,
-                pace,
-                write_retention: None,
-                seed: 1,
-                journal,
-                addresses,
-                own,
-                over,
-            },
-            0,
-        )
+        WorkloadContext::for_test(&directory.path().join("history"), over)
     }
 
     #[tokio::test]

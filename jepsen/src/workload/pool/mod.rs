@@ -8,6 +8,8 @@
 
 mod observer;
 mod rounds;
+#[cfg(test)]
+mod tests;
 
 use super::library::{self, ANY, freeze, lives, record, valid_until};
 use super::{Deadline, Workload, WorkloadContext};
@@ -15,7 +17,7 @@ use crate::door::ClientApi;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use oarlock_client::pool::{Assignment, Member, MemberHandle, Policy, Shards};
+use oarlock_client::pool::{Assignment, Member, MemberHandle, Policy, ShardLoss, Shards};
 use oarlock_client::{Client, Error, Session};
 use oarlock_faults::history::{Failure, FailureKind, Journal, Process};
 use rand::Rng;
@@ -168,7 +170,7 @@ async fn life(values: &Arc<AtomicU64>, context: &mut WorkloadContext) {
     if end == WorkerEnd::HandOver {
         hand_over(&mut member, &mut owned, context, Duration::from_secs(3)).await;
     }
-    owned.end_all(end == WorkerEnd::Die).await;
+    owned.end_all(if end == WorkerEnd::Die { TenureEnd::Died } else { TenureEnd::Stopped }).await;
     if end != WorkerEnd::Die {
         let _ = record(context, "leave", None, json!({}), member.leave(), |()| json!({})).await;
         library::close(context, session).await;
@@ -208,11 +210,14 @@ async fn serve(member: &mut Member, owned: &mut OwnedShards, context: &mut Workl
         }
         Assignment::Drain { .. } => {
             if context.chance.random_bool(owned.owner.pool.answer_probability) {
-                owned.end(&shard, false).await;
+                owned.end(&shard, TenureEnd::Stopped).await;
                 let _ = member.release(shard).await;
             }
         }
-        Assignment::Lost { .. } => owned.end(&shard, false).await,
+        Assignment::Lost { cause: ShardLoss::Closed, .. } if owned.is_draining() => {
+            owned.end_all(TenureEnd::LeftEarly).await;
+        }
+        Assignment::Lost { .. } => owned.end(&shard, TenureEnd::Stopped).await,
         Assignment::Keep { .. } | Assignment::Cancelled { .. } | Assignment::CopyDropped { .. } => {}
     }
 }
@@ -231,20 +236,35 @@ async fn hand_over(
     owned.rely_at_most(reliance);
     let mut drained = std::pin::pin!(async move { handle.drain(timeout).await });
     while Instant::now() < early {
-        if drained.as_mut().now_or_never().is_some() {
+        if let Some(left_over) = drained.as_mut().now_or_never() {
+            if left_over.is_ok_and(|shards| !shards.is_empty()) {
+                owned.end_all(TenureEnd::LeftEarly).await;
+            }
             return;
         }
         serve(member, owned, context).await;
     }
-    owned.end_all(false).await;
+    owned.end_all(TenureEnd::Stopped).await;
     let _ = drained.await;
+}
+
+/// Reason why an owner stops using a shard. It determines how long the history says that the owner relied on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum TenureEnd {
+    /// The owner relied on the shard until now, or until its term was over.
+    Stopped,
+    /// The owner may have relied on the shard for its whole term.
+    Died,
+    /// The member drained, and left at once because nobody could take over. It has cut its term short itself, at some
+    /// time after its last token.
+    LeftEarly,
 }
 
 /// Shards that a member owns, with a task for each.
 struct OwnedShards {
     journal: Journal,
     owner: OwningClient,
-    running: BTreeMap<Bytes, (oneshot::Sender<bool>, JoinHandle<()>)>,
+    running: BTreeMap<Bytes, (oneshot::Sender<TenureEnd>, JoinHandle<()>)>,
 }
 
 /// Settings of the task that owns a shard.
@@ -279,6 +299,10 @@ impl OwnedShards {
         self.owner.relies_until.store(self.journal.now() + time.as_micros() as u64, Relaxed);
     }
 
+    fn is_draining(&self) -> bool {
+        self.owner.relies_until.load(Relaxed) != u64::MAX
+    }
+
     /// Records the tokens that the library hands out at this moment. After a freeze, this shows what a program sees
     /// before the library's tasks have run again.
     fn record_tokens(&self, context: &mut WorkloadContext) {
@@ -298,27 +322,26 @@ impl OwnedShards {
     }
 
     async fn begin(&mut self, shard: Bytes, epoch: u64) {
-        self.end(&shard, false).await;
+        self.end(&shard, TenureEnd::Stopped).await;
         let (stop, stopped) = oneshot::channel();
         let process = self.journal.process();
         let task = tokio::spawn(own(self.owner.clone(), process, shard.clone(), epoch, stopped));
         self.running.insert(shard, (stop, task));
     }
 
-    /// Waits until the owner has stopped using the shard. If the member `died`, the history does not note that it
-    /// stopped relying on the shard.
-    async fn end(&mut self, shard: &Bytes, died: bool) {
+    /// Waits until the owner has stopped using the shard.
+    async fn end(&mut self, shard: &Bytes, end: TenureEnd) {
         if let Some((stop, task)) = self.running.remove(shard) {
             // An error means that the task has ended already.
-            let _ = stop.send(died);
+            let _ = stop.send(end);
             let _ = task.await;
         }
     }
 
-    async fn end_all(&mut self, died: bool) {
+    async fn end_all(&mut self, end: TenureEnd) {
         let shards: Vec<Bytes> = self.running.keys().cloned().collect();
         for shard in shards {
-            self.end(&shard, died).await;
+            self.end(&shard, end).await;
         }
     }
 }
@@ -329,33 +352,42 @@ async fn own(
     mut process: Process,
     shard: Bytes,
     epoch: u64,
-    mut stopped: oneshot::Receiver<bool>,
+    mut stopped: oneshot::Receiver<TenureEnd>,
 ) {
     let key = owner.pool.key(&shard);
     let journal = process.journal().clone();
     let mut writer = journal.process();
     let grant = process.invoke("grant", Some(&key), json!({ "member": owner.name, "epoch": epoch }), ANY);
-    let mut until = 0;
-    let died = loop {
+
+    let (mut until, mut last_token) = (0, 0);
+    let end = loop {
+        let now = journal.now();
         let valid = valid_until(&journal, || owner.handle.owned().valid_for());
         match owner.handle.token(&shard) {
-            Ok(token) if token.revision == epoch => until = until.max(valid),
-            Ok(_) | Err(_) => break false,
+            Ok(token) if token.revision == epoch => (until, last_token) = (until.max(valid), now),
+            Ok(_) | Err(_) => {
+                // Only the member's next assignment says why the token is gone.
+                until = until.min(journal.now());
+                break stopped.await;
+            }
         }
         if rand::random_bool(owner.pool.write_probability) {
             write(&owner, &mut writer, &shard, epoch).await;
         }
-        match tokio::time::timeout(owner.pool.check_every, &mut stopped).await {
-            Ok(died) => break died.unwrap_or(false),
-            Err(_elapsed) => {}
+        if let Ok(end) = tokio::time::timeout(owner.pool.check_every, &mut stopped).await {
+            break end;
         }
     };
+
     if until == 0 {
         grant.failed(Failure::new(FailureKind::Rejected, "it was lost before it was looked at"));
         return;
     }
+    if end == Ok(TenureEnd::LeftEarly) {
+        until = until.min(last_token);
+    }
     let until = until.min(owner.relies_until.load(Relaxed));
-    grant.ok(json!({ "epoch": epoch, "valid_until": until, "died": died }));
+    grant.ok(json!({ "epoch": epoch, "valid_until": until, "died": end == Ok(TenureEnd::Died) }));
 }
 
 /// Makes a write that is only accepted while the epoch is current.
@@ -387,7 +419,7 @@ async fn finish(values: &Arc<AtomicU64>, context: &mut WorkloadContext) {
             everything = member.owned().len() == SMALL.shards as usize;
         }
         let count = member.owned().len();
-        owned.end_all(false).await;
+        owned.end_all(TenureEnd::Stopped).await;
         let pending = context.process.invoke("own", None, json!({ "final": true }), ANY);
         pending.ok(json!({ "owned": count, "of": SMALL.shards }));
         let _ = record(context, "leave", None, json!({}), member.leave(), |()| json!({})).await;

@@ -4,7 +4,7 @@
 //! The servers' faults are over by then, so each move has a known cause, and the check can find needless ones.
 
 use super::observer::{self, ShardOwners};
-use super::{OwnedShards, PoolSettings, create, hand_over, join, serve};
+use super::{OwnedShards, PoolSettings, TenureEnd, create, hand_over, join, serve};
 use crate::check::owners::changes::{Disturbance, PoolNote, Round};
 use crate::workload::{WorkloadContext, library};
 use oarlock_client::pool::Policy;
@@ -200,7 +200,7 @@ async fn run_member(
     loop {
         match commands.try_recv() {
             Err(TryRecvError::Empty) => serve(&mut member, &mut owned, context).await,
-            Err(TryRecvError::Disconnected) => return owned.end_all(true).await,
+            Err(TryRecvError::Disconnected) => return owned.end_all(TenureEnd::Died).await,
             Ok(MemberCommand::Freeze) => {
                 library::freeze_for(context, FREEZE);
                 owned.record_tokens(context);
@@ -208,7 +208,7 @@ async fn run_member(
             Ok(MemberCommand::Drain) => {
                 commands.close();
                 hand_over(&mut member, &mut owned, context, TIMEOUT).await;
-                return owned.end_all(false).await;
+                return owned.end_all(TenureEnd::Stopped).await;
             }
         }
     }
