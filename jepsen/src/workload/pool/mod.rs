@@ -214,9 +214,8 @@ async fn serve(member: &mut Member, owned: &mut OwnedShards, context: &mut Workl
                 let _ = member.release(shard).await;
             }
         }
-        Assignment::Lost { cause: ShardLoss::Closed, .. } if owned.is_draining() => {
-            owned.end_all(TenureEnd::LeftEarly).await;
-        }
+        // The result of the drain will tell whether the member gave the shard up, or the servers took it.
+        Assignment::Lost { cause: ShardLoss::Closed, .. } if owned.is_draining() => {}
         Assignment::Lost { .. } => owned.end(&shard, TenureEnd::Stopped).await,
         Assignment::Keep { .. } | Assignment::Cancelled { .. } | Assignment::CopyDropped { .. } => {}
     }
@@ -234,18 +233,31 @@ async fn hand_over(
     let reliance = timeout - Duration::from_millis(500);
     let early = Instant::now() + reliance;
     owned.rely_at_most(reliance);
-    let mut drained = std::pin::pin!(async move { handle.drain(timeout).await });
-    while Instant::now() < early {
-        if let Some(left_over) = drained.as_mut().now_or_never() {
-            if left_over.is_ok_and(|shards| !shards.is_empty()) {
-                owned.end_all(TenureEnd::LeftEarly).await;
+
+    let mut drained = std::pin::pin!(handle.drain(timeout));
+    let result = loop {
+        if let Some(result) = drained.as_mut().now_or_never() {
+            break result;
+        }
+        if Instant::now() >= early {
+            for shard in handle.owned().shards() {
+                owned.end(&shard, TenureEnd::Stopped).await;
             }
-            return;
+            break drained.await;
         }
         serve(member, owned, context).await;
+    };
+
+    let given_up = match result {
+        Ok(left_over) => left_over,
+        // The member may have left, and lost the response.
+        Err(Error::Unknown { .. }) => owned.running.keys().cloned().collect(),
+        Err(_) => Vec::new(),
+    };
+    for shard in given_up {
+        owned.end(&shard, TenureEnd::LeftEarly).await;
     }
     owned.end_all(TenureEnd::Stopped).await;
-    let _ = drained.await;
 }
 
 /// Reason why an owner stops using a shard. It determines how long the history says that the owner relied on it.

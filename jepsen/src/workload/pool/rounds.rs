@@ -207,8 +207,7 @@ async fn run_member(
             }
             Ok(MemberCommand::Drain) => {
                 commands.close();
-                hand_over(&mut member, &mut owned, context, TIMEOUT).await;
-                return owned.end_all(TenureEnd::Stopped).await;
+                return hand_over(&mut member, &mut owned, context, TIMEOUT).await;
             }
         }
     }
