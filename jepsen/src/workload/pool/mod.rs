@@ -248,6 +248,15 @@ async fn hand_over(
         serve(member, owned, context).await;
     };
 
+    // The member has ended. Losses that it has not seen yet may have other causes than its departure.
+    while let Some(Ok(assignment)) = member.next().await {
+        if let Assignment::Lost { shard, cause, .. } = assignment
+            && cause != ShardLoss::Closed
+        {
+            owned.end(&shard, TenureEnd::Stopped).await;
+        }
+    }
+
     let given_up = match result {
         Ok(left_over) => left_over,
         // The member may have left, and lost the response.
