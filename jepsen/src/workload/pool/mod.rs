@@ -380,14 +380,18 @@ async fn own(
     let mut writer = journal.process();
     let grant = process.invoke("grant", Some(&key), json!({ "member": owner.name, "epoch": epoch }), ANY);
 
-    let (mut until, mut last_token) = (0, 0);
+    let mut until = 0;
+    let mut last_token_at = 0;
     let end = loop {
         let now = journal.now();
         let valid = valid_until(&journal, || owner.handle.owned().valid_for());
         match owner.handle.token(&shard) {
-            Ok(token) if token.revision == epoch => (until, last_token) = (until.max(valid), now),
+            Ok(token) if token.revision == epoch => {
+                until = until.max(valid);
+                last_token_at = now;
+            }
             Ok(_) | Err(_) => {
-                // Only the member's next assignment says why the token is gone.
+                // Only the member learns why the token is gone.
                 until = until.min(journal.now());
                 break stopped.await;
             }
@@ -405,7 +409,7 @@ async fn own(
         return;
     }
     if end == Ok(TenureEnd::LeftEarly) {
-        until = until.min(last_token);
+        until = until.min(last_token_at);
     }
     let until = until.min(owner.relies_until.load(Relaxed));
     grant.ok(json!({ "epoch": epoch, "valid_until": until, "died": end == Ok(TenureEnd::Died) }));
