@@ -1,7 +1,7 @@
 //! The task of a connection: moves bytes between the socket and its [`ZooKeeperClientConnection`], and requests and results
 //! between that and the member.
 
-use crate::connection::{ConnectionEnd, ConnectionStart, ZooKeeperClientConnection};
+use crate::connection::{BareError, ConnectionEnd, ConnectionStart, ZooKeeperClientConnection};
 use crate::four_letter;
 use crate::handshake::{ConnectRequest, HANDSHAKE_BYTES_MAX};
 use crate::kerberos::KerberosLogin;
@@ -318,10 +318,8 @@ impl<'p> ConnectionTask<'p> {
                 .counts
                 .note_large_reply(String::from_utf8_lossy(&path).into_owned(), bytes as u64);
         }
-        if let Some(denial) = self.connection.take_denial()
-            && self.port.warnings.is_time_for(self.caller.name().unwrap_or_default(), self.from.ip())
-        {
-            warn!(self.port.setup.logger, "answered a ZooKeeper client with NoAuth"; "address" => %self.from, "because" => %denial);
+        if let Some(error) = self.connection.take_bare_error() {
+            self.log_bare_error(&error);
         }
         if let Some(failed) = self.connection.take_failed_login() {
             self.log_failed_login(&failed);
@@ -342,6 +340,15 @@ impl<'p> ConnectionTask<'p> {
             Ok(Err(cause)) => self.connection.take_kerberos_step(Err(format!("Kerberos: {cause}"))),
             // After a failed login, the client would give up. After a disconnect, it tries another member.
             Err(refusal) => self.connection.close(ConnectionEnd::Refused(refusal)),
+        }
+    }
+
+    fn log_bare_error(&self, BareError { name, cause }: &BareError) {
+        let ZooKeeperPort { setup, warnings, .. } = self.port;
+        // The cause has paths and sizes, so it may differ for each request.
+        let kind = format!("{name} {}", self.caller.name().unwrap_or_default());
+        if warnings.is_time_for(&kind, self.from.ip()) {
+            warn!(setup.logger, "answered a ZooKeeper client with {}", name; "address" => %self.from, "because" => %cause);
         }
     }
 

@@ -55,6 +55,15 @@ const KEEP_ALIVE_TAG: u64 = u64::MAX;
 // A reconnect skips this many numbers, which must include all that the old connection may have used.
 const _: () = assert!((OPEN_REQUESTS_MAX as u64) < SESSION_WINDOW);
 
+/// Error of which the client gets only the code, because the protocol has no room for a message.
+#[derive(Debug)]
+pub struct BareError {
+    /// ZooKeeper's name of the code.
+    pub name: &'static str,
+    /// The member's refusal, whose message names the cause and the remedy.
+    pub cause: Refusal,
+}
+
 /// Facts about a new connection.
 #[derive(Clone, Debug)]
 pub struct ConnectionStart {
@@ -191,7 +200,7 @@ pub struct ZooKeeperClientConnection {
     report: ConnectionReport,
     traffic: ZooKeeperTraffic,
     large_reply: Option<(Bytes, usize)>,
-    denial: Option<Refusal>,
+    bare_error: Option<BareError>,
 }
 
 impl ZooKeeperClientConnection {
@@ -225,7 +234,7 @@ impl ZooKeeperClientConnection {
             report: ConnectionReport::default(),
             traffic: ZooKeeperTraffic::default(),
             large_reply: None,
-            denial: None,
+            bare_error: None,
         }
     }
 
@@ -465,9 +474,9 @@ impl ZooKeeperClientConnection {
         self.large_reply.take()
     }
 
-    /// Returns the last refusal for a missing permission since the last call. The client gets only an error code.
-    pub fn take_denial(&mut self) -> Option<Refusal> {
-        self.denial.take()
+    /// Returns the last error since the last call whose code does not tell the client the cause.
+    pub fn take_bare_error(&mut self) -> Option<BareError> {
+        self.bare_error.take()
     }
 
     fn keep_alive_due_us(&self) -> Option<u64> {

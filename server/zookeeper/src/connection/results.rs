@@ -11,8 +11,8 @@
 //! Once that is certain for all of them, they are submitted again.
 
 use super::{
-    ConnectionEnd, HandshakePhase, KEEP_ALIVE_TAG, OUTPUT_BYTES_MAX, OpenRequest, SUBMITTED_READS_MAX,
-    ZooKeeperClientConnection,
+    BareError, ConnectionEnd, HandshakePhase, KEEP_ALIVE_TAG, OUTPUT_BYTES_MAX, OpenRequest,
+    SUBMITTED_READS_MAX, ZooKeeperClientConnection,
 };
 use crate::request::{RequestWork, opcode};
 use crate::response::{self, code};
@@ -143,6 +143,7 @@ impl ZooKeeperClientConnection {
         }
         self.paused_until_us = pause_us.map(|pause_us| now_us + pause_us);
         if let Some(first) = self.waiting.pop_front_if(|_| pause_us.is_none()) {
+            self.bare_error = Some(BareError { name: "SystemError", cause: refusal });
             self.put_reply(&first, code::SYSTEM_ERROR, now_us, |_| {});
         }
     }
@@ -229,10 +230,13 @@ impl ZooKeeperClientConnection {
             }
             Refusal::Rejected(Rejection::Tree(rejection)) => rejection.code(),
             Refusal::Rejected(Rejection::Denied(_)) => {
-                self.denial = Some(refusal);
+                self.bare_error = Some(BareError { name: "NoAuth", cause: refusal });
                 code::NO_AUTH
             }
-            Refusal::Rejected(Rejection::Quota(_)) => code::QUOTA_EXCEEDED,
+            Refusal::Rejected(Rejection::Quota(_)) => {
+                self.bare_error = Some(BareError { name: "QuotaExceeded", cause: refusal });
+                code::QUOTA_EXCEEDED
+            }
             _ => return self.close(ConnectionEnd::Refused(refusal)),
         };
         let RequestWork::Write(TreeOp::Multi(ops)) = &open.request.work else {

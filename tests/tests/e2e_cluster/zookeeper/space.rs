@@ -1,8 +1,8 @@
-//! Tests ZooKeeper's clients at a member that has no space for their writes.
+//! Tests ZooKeeper's clients at a member that has no space or memory for their writes.
 
 use super::{ConnectionObserver, EPHEMERAL, PERSISTENT, TIMEOUT, connect, listen_flag, start};
 use crate::system::{has_mounts, on_disk};
-use oarlock_test_cluster::{Cluster, Oarlock};
+use oarlock_test_cluster::{Cluster, Oarlock, wait_for_line};
 use rand::RngCore;
 use std::fs::File;
 use std::process::Stdio;
@@ -40,6 +40,29 @@ async fn a_session_outlasts_a_full_disk() {
     session_outlasts_lack_of_space(&cluster).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_log_explains_a_full_session_which_goes_on() {
+    let cluster = start(Cluster::prepare(1, &["--memory-limit-bytes=256MiB"])).await;
+    let member = &cluster.members[0];
+    let client = connect(member).await;
+    let mut connection = ConnectionObserver::new(&client);
+
+    let path = |number: usize| format!("/{}", format!("{number:04}").repeat(4_000));
+    let mut count = 0;
+    let error = loop {
+        match client.create(&path(count), b"", &EPHEMERAL).await {
+            Ok(_) => count += 1,
+            Err(error) => break error,
+        }
+        assert!(count < 600, "the session is never full");
+    };
+
+    assert_eq!(error, SYSTEM_ERROR);
+    wait_for_line(member.log_path(), &["with SystemError", "this session", "--memory-limit-bytes"]).await;
+    client.delete(&path(0), None).await.expect("the session still has its znodes");
+    connection.assert_never_lost();
+}
+
 /// Creates large children of `/large` until the member refuses one. Returns the number of those that it has accepted.
 async fn fill(client: &Client) -> i32 {
     // Random bytes cannot be compressed.
@@ -62,6 +85,7 @@ async fn session_outlasts_lack_of_space(cluster: &Cluster) {
     client.create("/large", b"", &PERSISTENT).await.expect("there is space");
     let count = fill(&client).await;
     assert!(count >= 10, "only {count} znodes were accepted");
+    wait_for_line(member.log_path(), &["with SystemError", "delete keys and compact"]).await;
 
     // New sessions need no space, and the refused write has had no effect.
     let other = connect(member).await;

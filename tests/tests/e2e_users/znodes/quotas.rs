@@ -1,7 +1,7 @@
 //! Tests quotas for subtrees of znodes, from the command line to ZooKeeper's clients.
 
 use super::{EPHEMERAL, OPEN, TIMEOUT, connect, start};
-use oarlock_test_cluster::{Cluster, Oarlock};
+use oarlock_test_cluster::{Cluster, Oarlock, wait_for_line};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use zookeeper_client::{Error, MultiWriteError};
@@ -39,6 +39,7 @@ async fn a_quota_limits_a_subtree_at_every_member() {
     });
     assert_eq!(counted(&oarlock).await, expected);
     assert_eq!(client.set_data("/solr/a", &[0; 85], None).await, Err(Error::QuotaExceeded));
+    wait_for_line(member.log_path(), &["with QuotaExceeded", "/solr"]).await;
     client.set_data("/solr2", &[0; 1000], None).await.expect("a sibling has no quota");
 
     let other = connect(&cluster.members[cluster.leader().await]).await;
