@@ -47,7 +47,7 @@ pub(crate) struct Options {
     /// Let the workers reach PostgreSQL through pgbouncer, with pool_mode = transaction
     #[arg(long)]
     pool: bool,
-    /// Acknowledge messages before their effect is committed: a bug, and the end must say so
+    /// Acknowledge messages before their effect is committed: a bug, and the end must say so. Only workers are killed
     #[arg(long)]
     plant: bool,
 }

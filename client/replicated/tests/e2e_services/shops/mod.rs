@@ -12,11 +12,13 @@ use http::Method;
 use oarlock_test_cluster::eventually;
 use processes::{Programs, SHOPS, ShopProcesses};
 use rand::Rng;
+use rand::seq::{IndexedRandom, SliceRandom};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
+use tokio::sync::watch;
 
-/// Default time for which processes are killed.
+/// Default time for which processes are killed. It lasts longer if one of them has not been killed yet.
 const DISORDER: Duration = Duration::from_secs(30);
 /// Number of clients of each shop.
 const CLIENTS: usize = 6;
@@ -60,15 +62,36 @@ async fn insist(shop: &'static str, replicas: &[SocketAddr], customer: usize, id
     }
 }
 
-/// Sends orders one after another until `end`.
-async fn client(shop: &'static str, replicas: Vec<SocketAddr>, number: usize, end: Instant) -> Vec<Order> {
+/// Sends orders one after another while processes are being killed.
+async fn client(
+    shop: &'static str,
+    replicas: Vec<SocketAddr>,
+    number: usize,
+    is_killing: watch::Receiver<bool>,
+) -> Vec<Order> {
     let mut orders = Vec::new();
-    while Instant::now() < end {
+    while *is_killing.borrow() {
         let id = format!("{number}-{}", orders.len());
         let customer = rand::rng().random_range(0..CUSTOMERS);
         orders.push(insist(shop, &replicas, customer, &id).await);
     }
     orders
+}
+
+/// Kills each process once, in random order, and then random ones until `end`. Returns the number of kills by kind.
+async fn kill_until(processes: &mut ShopProcesses, end: Instant) -> BTreeMap<&'static str, u32> {
+    let victims = processes.victims();
+    let mut spared = victims.clone();
+    spared.shuffle(&mut rand::rng());
+
+    let mut kills = BTreeMap::new();
+    while !spared.is_empty() || Instant::now() < end {
+        let pause = rand::rng().random_range(PAUSE_MS);
+        tokio::time::sleep(Duration::from_millis(pause)).await;
+        let victim = spared.pop().or_else(|| victims.choose(&mut rand::rng()).copied());
+        *kills.entry(processes.restart(victim.expect("there are processes")).await).or_default() += 1;
+    }
+    kills
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -79,17 +102,17 @@ async fn no_order_is_paid_twice_whoever_dies() {
     let seconds = std::env::var("SHOPS_SECONDS").ok().map(|text| text.parse().expect("seconds"));
     let end = Instant::now() + seconds.map_or(DISORDER, Duration::from_secs);
     let mut processes = ShopProcesses::start(cluster, programs).await;
-    let clients = SHOPS.iter().flat_map(|shop| {
-        let replicas = processes.replicas(shop);
-        (0..CLIENTS).map(move |number| tokio::spawn(client(shop, replicas.clone(), number, end)))
-    });
-    let clients: Vec<_> = clients.collect();
-    let mut kills = BTreeMap::<&str, u32>::new();
-    while Instant::now() < end {
-        let pause = rand::rng().random_range(PAUSE_MS);
-        tokio::time::sleep(Duration::from_millis(pause)).await;
-        *kills.entry(processes.kill_random().await).or_default() += 1;
+
+    let (killing, is_killing) = watch::channel(true);
+    let mut clients = Vec::new();
+    for shop in SHOPS {
+        for number in 0..CLIENTS {
+            clients.push(tokio::spawn(client(shop, processes.replicas(shop), number, is_killing.clone())));
+        }
     }
+    let kills = kill_until(&mut processes, end).await;
+    killing.send_replace(false);
+
     let orders = join_all(clients).await.into_iter().flat_map(|orders| orders.expect("each has a reply"));
     let orders: Vec<Order> = orders.collect();
     let unknown = orders.iter().filter(|order| order.receipt.1.is_none()).count();
@@ -100,7 +123,7 @@ async fn no_order_is_paid_twice_whoever_dies() {
     }
     check_the_bank(&processes, &orders).await;
     check_the_counts(&orders);
-    assert!(orders.len() > 50 && kills.len() > 3, "too little happened to say");
+    assert!(orders.len() > 50 && kills.len() == 5, "too little happened to say");
 }
 
 /// Checks that each order was paid at most once, and is listed if its outcome is unknown. Also checks that each order

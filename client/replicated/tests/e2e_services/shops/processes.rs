@@ -3,8 +3,7 @@
 use crate::harness::{PATIENCE, ServerCluster, own_address, program, request, send};
 use crate::shim::kills::start_bank;
 use http::Method;
-use oarlock_test_cluster::{binary, eventually};
-use rand::Rng;
+use oarlock_test_cluster::{binary, eventually, wait_for_value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -23,6 +22,15 @@ enum Role {
     Replica,
     Sidecar,
     Program,
+}
+
+/// Process that the test may kill.
+#[derive(Clone, Copy)]
+pub(super) enum Victim {
+    /// The member that leads the cluster at that time.
+    Leader,
+    /// The process at this position among those of the shops.
+    Shop(usize),
 }
 
 struct ShopProcess {
@@ -137,18 +145,22 @@ impl ShopProcesses {
         self.members.iter().filter(is_theirs).map(|member| member.at).collect()
     }
 
-    /// Kills a random process with `kill -9`, and starts it again. Returns its name.
-    pub(super) async fn kill_random(&mut self) -> &'static str {
-        let victim = rand::rng().random_range(0..=self.members.len());
-        if victim == self.members.len() {
-            if let Some(leader) = self.cluster.leader().await {
-                self.cluster.restart(leader);
-            }
+    pub(super) fn victims(&self) -> Vec<Victim> {
+        (0..self.members.len()).map(Victim::Shop).chain([Victim::Leader]).collect()
+    }
+
+    /// Kills a process with `kill -9`, and starts it again. Returns the name of its kind.
+    pub(super) async fn restart(&mut self, victim: Victim) -> &'static str {
+        let Victim::Shop(position) = victim else {
+            let leader =
+                wait_for_value(PATIENCE, async || self.cluster.leader().await, Option::is_some).await;
+            self.cluster.restart(leader.expect("a member leads"));
             return "leader";
-        }
-        self.members[victim].process.kill().await.expect("our own child can be killed");
-        let ShopProcess { role, at, asks, .. } = self.members[victim];
-        self.members[victim].process = self.launch(role, at, asks);
+        };
+
+        self.members[position].process.kill().await.expect("our own child can be killed");
+        let ShopProcess { role, at, asks, .. } = self.members[position];
+        self.members[position].process = self.launch(role, at, asks);
         match role {
             Role::Shim => "shim",
             Role::Replica => "replica",
