@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 const VARIABLE: &str = "OARLOCK_RESOURCES";
 
-/// A database that votes, with its name.
+/// A database with its name.
 pub type NamedDatabase = (String, Arc<dyn Resource>);
 
 /// Databases that a command knows, and the names of those that its flags select.
@@ -135,6 +135,18 @@ impl KnownDatabases {
     /// As [`all`](Self::all).
     pub fn databases(&self) -> Result<Vec<NamedDatabase>, CommandError> {
         Ok(self.all()?.into_iter().filter_map(voting_database).collect())
+    }
+
+    /// Returns the databases that keep receipts: those that vote, and files of SQLite.
+    ///
+    /// # Errors
+    /// As [`all`](Self::all).
+    pub fn with_receipts(&self) -> Result<Vec<NamedDatabase>, CommandError> {
+        let with_receipts = |(name, participant)| match participant {
+            Participant::Database(database) => Some((name, database)),
+            Participant::Follower(follower) => Some((name, follower.with_receipts()?)),
+        };
+        Ok(self.all()?.into_iter().filter_map(with_receipts).collect())
     }
 
     /// Returns the databases that vote and have a usable address, and the errors for wrong addresses.

@@ -12,7 +12,7 @@ use crate::output::{self, say};
 use crate::table;
 use oarlock_atomic::resource::Problem;
 use oarlock_atomic::trace::Event;
-use oarlock_atomic::{Operator, TxId};
+use oarlock_atomic::{Operator, Participant, TxId};
 use serde_json::json;
 use std::process::ExitCode;
 
@@ -94,14 +94,24 @@ pub async fn operator_of(
 /// Creates the tables of receipts. A database that fails does not hold up the others.
 async fn init(common: &CommonArgs, known: &KnownDatabases) -> ExitResult {
     let mut failures = Vec::new();
-    for (name, database) in known.databases()?.into_iter().filter(|(name, _)| known.is_selected(name)) {
+    let mut is_any_ready = false;
+    for (name, database) in known.with_receipts()?.into_iter().filter(|(name, _)| known.is_selected(name)) {
         if let Err(failure) = database.init().await {
             failures.push((name, failure));
-        } else if common.is_json() {
+            continue;
+        }
+        is_any_ready = true;
+        if common.is_json() {
             output::print_json(&json!({ "resource": name, "address": database.describe() }));
         } else {
             say!("{name} is ready: {}", database.describe());
         }
+    }
+
+    // A file of SQLite may be created later, or on another machine. As a follower, it gets its table by itself.
+    let is_follower = |name: &str| matches!(known.participant(name), Ok(Participant::Follower(_)));
+    for (name, failure) in failures.extract_if(.., |(name, _)| is_any_ready && is_follower(name)) {
+        eprintln!("warning: {name} is not ready: {failure}");
     }
     success_or_failures(failures)
 }
