@@ -25,8 +25,10 @@ SHELL = /usr/bin/env $(if $(YOUR_ROCKSDB),,$(if $(realpath $(ROCKSDB)/librocksdb
 # again, with everything above them. The small example makes cargo include the features that tests need.
 CARGO_FLAGS := --release --locked
 BUILD := cargo build $(CARGO_FLAGS) --workspace --example ask_member
-# Unoptimized builds have all default features but jemalloc.
-DEV_FLAGS := --locked --no-default-features --features oarlock-cli/server,oarlock-cli/atomic
+# Unoptimized builds have all default features but jemalloc. No program needs the databases of oarlock-replicated, so they
+# are turned on here for their tests.
+DEV_FLAGS := --locked --no-default-features --features oarlock-cli/server,oarlock-cli/atomic \
+  --features oarlock-replicated/postgres,oarlock-replicated/mysql,oarlock-replicated/sqlite
 DEV_BUILD := cargo build $(DEV_FLAGS) --workspace --example ask_member
 SERVED := --bin oarlockd --bin oarlock
 link = mkdir -p $(LINKS) && ln -sf $(1)/oarlockd $(1)/oarlock $(LINKS)/

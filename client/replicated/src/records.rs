@@ -5,7 +5,8 @@
 //! below the root of a service:
 //! requests/{key}/{id}          a request; its create revision determines its position in the order
 //! calls/{key}/{id}/{step}      hash and response of a call to another service; never changes
-//! attempts/{key}/{id}/{step}   hash of a call to a backend that cannot recognise repetitions, stored before it is sent
+//! attempts/{key}/{id}/{step}   hash of a call to a backend that cannot recognise repetitions, stored before it is sent;
+//!                              or of a transaction that the handler has given up
 //! state/{key}                  the service's state for the key
 //! replies/{key}/{id}           the reply, for a day; only a marker after it was acknowledged
 //! votes/{key}/{id}/{replica}   result of a replica, if replicas vote
@@ -131,6 +132,15 @@ pub(crate) struct AttemptRecord {
     /// True if an operator has found out that the call was not executed. Then it is sent again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) undone: bool,
+    /// True if the handler gave up this transaction, and began a later step. Then it may never be committed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) dropped: bool,
+}
+
+impl AttemptRecord {
+    pub(crate) fn new(made: StepAction) -> Self {
+        Self { made, reads: BTreeMap::new(), once: false, undone: false, dropped: false }
+    }
 }
 
 /// Record `waits/{key}/{id}`. It must be ignored if the request no longer exists.

@@ -16,11 +16,21 @@
 //!     }
 //! }
 //! ```
+//!
+//! Each new step costs a write in Oarlock, which checks that this replica still owns the key. A replica that is paused
+//! in a step holds up its successor until the database ends the transaction: in PostgreSQL, set
+//! `idle_in_transaction_session_timeout`.
+//!
+//! Receipts outlast replies, so never use the id of a request for another one with the same key.
+//!
+//! A transaction of rusqlite cannot move between threads. Run its step in `spawn_blocking`, with a clone of the context
+//! and `Handle::block_on`. Such a task may outlive its run. Its transactions then fail and its calls never return, so
+//! limit its retries, and make no call in it. **Await it without a timeout**: it would go on, and commit beside a second try.
 
 use crate::context::Ctx;
-use crate::core::{BegunStep, HandlerRun};
+use crate::core::TransactionStep;
 use crate::failed::{Failed, Result};
-use crate::records::{BODY_BYTES_MAX, StepAction, StepAnswer, asked};
+use crate::records::BODY_BYTES_MAX;
 use oarlock_atomic::Failure;
 use oarlock_atomic::inbox::{Consumer, Identity, Mark};
 use oarlock_atomic::local::{KeepsResults, is_temporary};
@@ -28,7 +38,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::error::Error;
 use std::ops::{Deref, DerefMut};
-use std::sync::Arc;
 
 /// Consumer name of these receipts, to distinguish them from others in the same database.
 const CONSUMER: &str = "oarlock-replicated";
@@ -43,13 +52,18 @@ pub enum Step<T, R> {
 
 /// Transaction of a step. Dereferences to the application's own transaction. If it is dropped, the transaction is
 /// rolled back, and the step is not done.
+///
+/// Once the handler has begun a later step after that, no run can commit this one. A run that tries gets an error, with
+/// which `?` blocks the request. So **if the handler chooses its next step by what it has read, commit that choice** as
+/// the result, even if nothing was written.
+///
+/// **If replicas [vote](crate::Service::vote), commit every step**, also one that refuses the request. They run it at
+/// different times, and only a receipt gives all of them the same result: one could commit what another has dropped.
 #[must_use = "dropped, it is rolled back"]
 pub struct Work<T> {
     tx: T,
     mark: Mark,
-    run: Arc<HandlerRun>,
-    step: u32,
-    made: StepAction,
+    step: TransactionStep,
 }
 
 impl Ctx {
@@ -58,33 +72,36 @@ impl Ctx {
     ///
     /// # Errors
     /// [`Failed`](crate::Failed) if the database refuses or does not answer. If the database is unreachable, or its
-    /// table or a privilege is missing, the operator `?` makes the handler run again later.
+    /// table or a privilege is missing, the handler runs again later, whatever it does with the error. It also runs
+    /// again if it cancels this future or that of the commit, or if the stored result cannot be read as `R`.
     pub async fn transact<T: KeepsResults, R: DeserializeOwned>(
         &self,
         name: &str,
         mut tx: T,
     ) -> Result<Step<T, R>> {
-        let made = StepAction {
-            what: format!("a transaction: {name}"),
-            hash: asked("a transaction", name),
-            exact: None,
+        let Some((mut step, known)) = TransactionStep::begin(&self.run, name).await else {
+            drop(tx);
+            return Err(self.run.failure_after_end().await);
         };
-        let BegunStep { step, known, .. } = self.run.begin(&made).await;
-        if let Some(StepAnswer::Result(result)) = known {
-            tx.roll_back().await.map_err(failed)?;
-            return Ok(Step::Done(serde_json::from_str(&result)?));
-        }
-        self.run.barrier(step, &made, self.run.is_interleaved(), false).await;
-        let consumer = Consumer::new(CONSUMER).map_err(failed)?;
-        let mark = consumer.mark(&Identity::Id(self.run.receipt(step)));
-        if tx.record(&mark).await.map_err(failed)? {
-            return Ok(Step::Open(Work { tx, mark, run: self.run.clone(), step, made }));
-        }
-        let result = tx.result(&mark).await.map_err(failed)?.unwrap_or_default();
-        tx.roll_back().await.map_err(failed)?;
-        let result = String::from_utf8_lossy(&result).into_owned();
-        let done = serde_json::from_str(&result)?;
-        self.run.note(step, made, StepAnswer::Result(result)).await;
+        let result = if let Some(result) = known {
+            result
+        } else {
+            let consumer = Consumer::new(CONSUMER).expect("the name is valid");
+            let mark = consumer.mark(&Identity::Id(step.receipt()));
+            if tx.record(&mark).await.map_err(|failure| step.fail(failed(failure)))? {
+                step.check_owner().await?;
+                step.settle();
+                return Ok(Step::Open(Work { tx, mark, step }));
+            }
+            let result = tx.result(&mark).await.map_err(|failure| step.fail(failed(failure)))?;
+            String::from_utf8_lossy(&result.unwrap_or_default()).into_owned()
+        };
+        tx.roll_back().await.map_err(|failure| step.fail(failed(failure)))?;
+
+        let unreadable =
+            |error| Failed::again(format!("the result of the step in {name:?} is unreadable: {error}"));
+        let done = serde_json::from_str(&result).map_err(|error| step.fail(unreadable(error)))?;
+        step.note_result(result).await;
         Ok(Step::Done(done))
     }
 }
@@ -93,17 +110,21 @@ impl<T: KeepsResults> Work<T> {
     /// Commits the transaction, and stores the step's result for later runs of the handler.
     ///
     /// # Errors
-    /// [`Failed`](crate::Failed) if the database refuses or does not answer. If its response is lost, the operator `?`
-    /// makes the handler run again, and the receipt shows whether the transaction was committed.
+    /// [`Failed`](crate::Failed) if the database refuses or does not answer. If its response is lost, the handler
+    /// runs again whatever it does with the error, and the receipt shows whether the transaction was committed. If an
+    /// earlier run has [dropped](Work) this step and begun another, the commit fails with a temporary error.
     pub async fn commit<R: Serialize>(self, result: R) -> Result<R> {
-        let Self { mut tx, mark, run, step, made } = self;
+        let Self { mut tx, mark, mut step } = self;
+        step.check_not_dropped()?;
         let text = serde_json::to_string(&result)?;
         if text.len() > BODY_BYTES_MAX {
             return Err(Failed::too_large("the result of a step", text.len()));
         }
         tx.keep(&mark, text.as_bytes()).await.map_err(failed)?;
-        tx.commit().await.map_err(failed)?;
-        run.note(step, made, StepAnswer::Result(text)).await;
+
+        step.doubt();
+        tx.commit().await.map_err(|failure| step.fail(failed(failure)))?;
+        step.note_result(text).await;
         Ok(result)
     }
 }
@@ -130,10 +151,12 @@ fn failed(failure: Failure) -> Failed {
     }
 }
 
-/// Returns whether the reason ends with an error code for a missing table `oarlock_receipts` or a missing privilege. An
-/// operator can correct that.
+/// Returns whether the reason is a missing table `oarlock_receipts` or a missing privilege. An operator can correct that.
+/// SQLite has no error code for it.
 fn is_about_rights(reason: &str) -> bool {
-    ["(42501)", "(42P01)", "(1142)", "(1143)", "(1146)"].iter().any(|code| reason.contains(code))
+    ["(42501)", "(42P01)", "(1142)", "(1143)", "(1146)", "no such table"]
+        .iter()
+        .any(|sign| reason.contains(sign))
 }
 
 /// Returns whether the same statements may succeed later: after a conflict with another transaction, while the database

@@ -29,6 +29,13 @@ pub(crate) struct RequestJournal {
     pub(crate) wait: WaitState,
 }
 
+impl RequestJournal {
+    /// Returns whether a run has given up this step, and begun a later one.
+    pub(crate) fn is_dropped(&self, step: u32) -> bool {
+        self.attempts.get(&step).is_some_and(|attempt| attempt.dropped)
+    }
+}
+
 /// Reason why a request waits, and whether it was stored for other processes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WaitState {
@@ -81,7 +88,7 @@ impl RequestJob {
     /// only after the log contains the results of all earlier steps.
     pub(crate) fn resume(&self) {
         let mut journal = self.journal();
-        journal.resumed = (0..).find(|step| !journal.steps.contains_key(step));
+        journal.resumed = (0..).find(|step| !journal.steps.contains_key(step) && !journal.is_dropped(*step));
     }
 
     /// Returns whether the result of a step is known.

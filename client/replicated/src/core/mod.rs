@@ -6,9 +6,9 @@
 //!
 //! Files in reading order: `runtime` (called services, random numbers, tasks), `rules` (rules that tests leave out),
 //! `job` (a request and its journal), `ledger` (changes on their way into the log), `run` (runs a handler and replays
-//! its journal), `calls` (a handler's calls to other services), `wait` (reasons why a request waits), `view` and
-//! `completion` (state and reply of a handler), `lane` (the requests of one key), `engine` (all keys of a replica),
-//! `vote` (replicas that all run every request), `sweep` (removes old replies).
+//! its journal), `calls` (a handler's calls to other services), `transaction` (its steps in databases), `wait` (reasons
+//! why a request waits), `view` and `completion` (state and reply of a handler), `lane` (the requests of one key),
+//! `engine` (all keys of a replica), `vote` (replicas that all run every request), `sweep` (removes old replies).
 
 mod calls;
 mod completion;
@@ -24,13 +24,15 @@ pub(crate) mod runtime;
 mod sweep;
 #[cfg(test)]
 mod tests;
+#[cfg(any(feature = "postgres", feature = "mysql", feature = "sqlite"))]
+mod transaction;
 mod view;
 mod vote;
 mod wait;
 
 pub(crate) use engine::{CalledService, CopyHandling, ReplicaEngine, ServiceRequest};
 pub(crate) use job::RequestLookup;
-#[cfg(any(feature = "postgres", feature = "mysql", feature = "sqlite"))]
-pub(crate) use run::BegunStep;
 pub(crate) use run::{HandlerFunction, HandlerRun};
+#[cfg(any(feature = "postgres", feature = "mysql", feature = "sqlite"))]
+pub(crate) use transaction::TransactionStep;
 pub(crate) use vote::Voter;

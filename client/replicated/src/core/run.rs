@@ -21,6 +21,7 @@ use std::mem::take;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
+use tokio::sync::watch;
 
 /// Handler function, from JSON to JSON.
 pub(crate) type HandlerFunction =
@@ -44,6 +45,8 @@ pub(crate) struct HandlerRun {
     pub(super) version: u32,
     inner: Mutex<RunProgress>,
     stopped: AtomicWaker,
+    /// True when the handler is no longer polled. Tasks that it has spawned may still use its context.
+    pub(super) is_over: watch::Sender<bool>,
 }
 
 #[derive(Default)]
@@ -59,6 +62,8 @@ pub(super) struct RunProgress {
     pub(super) reads: BTreeMap<String, Option<JsonText>>,
     /// Backends that store responses for this request, each with one of its calls.
     pub(super) calls: BTreeMap<String, CallId>,
+    /// Transactions that the handler has given up since its last barrier.
+    pub(super) dropped: BTreeMap<u32, StepAction>,
     pub(super) stop: Option<RunStop>,
 }
 
@@ -90,6 +95,15 @@ pub(crate) enum RunOutcome {
     /// The result is in the ledger.
     Ended,
     Reload,
+}
+
+/// Notes the end of a run when it is dropped.
+struct RunEnd<'a>(&'a watch::Sender<bool>);
+
+impl Drop for RunEnd<'_> {
+    fn drop(&mut self) {
+        self.0.send_replace(true);
+    }
 }
 
 impl HandlerRun {
@@ -127,11 +141,19 @@ impl HandlerRun {
 
     fn new(place: RunContext, job: Arc<RequestJob>, version: u32) -> Self {
         let inner = RunProgress { clock: job.record.at, ..RunProgress::default() };
-        Self { place, job, version, inner: Mutex::new(inner), stopped: AtomicWaker::new() }
+        Self {
+            place,
+            job,
+            version,
+            inner: Mutex::new(inner),
+            stopped: AtomicWaker::new(),
+            is_over: watch::Sender::new(false),
+        }
     }
 
     /// Polls the handler until it returns or the run is stopped.
     async fn follow(self: Arc<Self>, work: &HandlerFunction) -> Result<Result<String, Failed>, RunStop> {
+        let _end = RunEnd(&self.is_over);
         let body = self.job.record.body.clone();
         // The handler itself is responsible for data that it shares with others, also after a panic.
         let begun = AssertUnwindSafe(async { work(Ctx::new(self.clone()), body).await });
@@ -169,6 +191,10 @@ impl HandlerRun {
 
     /// Begins the next step, and compares it with the journal.
     pub(crate) async fn begin(&self, made: &StepAction) -> BegunStep {
+        // A run may have been halted by an error that its handler has ignored.
+        if self.lock().stop.is_some() {
+            return future::pending().await;
+        }
         let step = {
             let mut inner = self.lock();
             inner.next += 1;
@@ -204,10 +230,10 @@ impl HandlerRun {
     pub(crate) async fn barrier(&self, step: u32, made: &StepAction, is_attempt: bool, once: bool) {
         let engine = &self.place.engine;
         let mut entry = self.unlogged();
+        entry.then.extend(self.mark_dropped_steps());
         if is_attempt {
             let key = engine.keys.attempt(&self.id(step));
-            let mut record =
-                AttemptRecord { made: made.clone(), reads: BTreeMap::new(), once, undone: false };
+            let mut record = AttemptRecord { once, ..AttemptRecord::new(made.clone()) };
             if engine.is_interleaved {
                 let mut inner = self.lock();
                 entry.writes = take(&mut inner.writes);
@@ -229,6 +255,21 @@ impl HandlerRun {
         if ReplicaRule::Barrier.holds() {
             self.place.ledger.stored().await;
         }
+    }
+
+    /// Returns the changes that forbid later runs to commit the transactions that this one has given up. The next step
+    /// may be their replacement.
+    fn mark_dropped_steps(&self) -> Vec<KeyChange> {
+        let dropped = take(&mut self.lock().dropped);
+        let mut changes = Vec::new();
+        for (step, made) in dropped {
+            let mut journal = self.job.journal();
+            let record = journal.attempts.entry(step).or_insert_with(|| AttemptRecord::new(made));
+            record.dropped = true;
+            changes
+                .push(KeyChange::Put(self.place.engine.keys.attempt(&self.id(step)), records::write(record)));
+        }
+        changes
     }
 
     /// Records another attempt of a call that was not executed before, according to an operator.

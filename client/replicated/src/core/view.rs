@@ -21,17 +21,6 @@ impl HandlerRun {
         u64::from_be_bytes(digest[..8].try_into().expect("a digest has more than eight bytes"))
     }
 
-    /// Returns the name of a step, for a database that several services may use.
-    #[cfg(any(feature = "postgres", feature = "mysql", feature = "sqlite"))]
-    pub(crate) fn receipt(&self, step: u32) -> String {
-        format!("{}:{}", self.place.engine.keys.pool(), self.id(step))
-    }
-
-    #[cfg(any(feature = "postgres", feature = "mysql", feature = "sqlite"))]
-    pub(crate) fn is_interleaved(&self) -> bool {
-        self.place.engine.is_interleaved
-    }
-
     pub(crate) fn key(&self) -> &str {
         &self.place.key
     }

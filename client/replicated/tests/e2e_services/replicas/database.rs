@@ -1,58 +1,344 @@
-//! Tests of steps in a database that refuses transactions temporarily.
+//! Tests of steps in PostgreSQL: each takes effect once, whatever interrupts it.
 
 use super::client::HttpClient;
-use crate::harness::{ServerCluster, own_address};
-use futures::future::join_all;
+use crate::harness::{PATIENCE, ServerCluster, own_address};
+use futures::future::{join_all, pending};
 use oarlock_atomic::Resource;
 use oarlock_atomic::postgres::Postgres;
+use oarlock_replicated::service::Running;
 use oarlock_replicated::sql::Step;
-use oarlock_replicated::{Ctx, Result, Service};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-use std::time::Duration;
-use tokio_postgres::NoTls;
+use oarlock_replicated::{Backend, Ctx, Failed, Request, Result, Service};
+use oarlock_test_cluster::eventually;
+use oarlock_test_databases::Server;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, mpsc, watch};
+use tokio::task::block_in_place;
+use tokio_postgres::{Client, NoTls};
+
+const INCREMENT: &str = "UPDATE stock SET count = count + 1 WHERE id = $1";
+/// Settings with which a commit waits for ever after it has taken effect, if its transaction asks for that.
+const ABSENT_STANDBY: [(&str, &str); 2] =
+    [("synchronous_standby_names", "absent"), ("synchronous_commit", "local")];
+/// Ends the connection of such a commit.
+const CUT_COMMIT: &str =
+    "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+
+type Mode = fn(Service) -> Service;
+const MODES: [Mode; 3] = [|shop| shop, Service::interleaved, |shop| shop.speculate(false)];
+
+/// Database with two counts, and a cluster.
+struct Stock {
+    server: Server,
+    cluster: ServerCluster,
+}
+
+impl Stock {
+    async fn start(settings: &[(&str, &str)]) -> Option<Arc<Self>> {
+        let server = oarlock_test_databases::postgres(settings)?;
+        Postgres::new(&server.url()).expect("a URL").init().await.expect("it can make its table");
+        let stock = Arc::new(Self { server, cluster: ServerCluster::start().await });
+        let tables =
+            "CREATE TABLE stock (id int PRIMARY KEY, count int); INSERT INTO stock VALUES (1, 0), (2, 0)";
+        stock.connect().await.batch_execute(tables).await.expect("valid");
+        Some(stock)
+    }
+
+    async fn connect(&self) -> Client {
+        let (client, connection) =
+            tokio_postgres::connect(&self.server.url(), NoTls).await.expect("it listens");
+        tokio::spawn(connection);
+        client
+    }
+
+    async fn sum(&self) -> i64 {
+        self.connect().await.query_one("SELECT sum(count) FROM stock", &[]).await.expect("valid").get(0)
+    }
+
+    /// Makes a step that raises the first count, and then executes the statement `then`.
+    async fn increment(&self, ctx: &Ctx, then: &str) -> Result<()> {
+        let mut client = self.connect().await;
+        let Step::Open(work) = ctx.transact::<_, ()>("stock", client.transaction().await?).await? else {
+            return Ok(());
+        };
+        work.execute(INCREMENT, &[&1]).await?;
+        work.batch_execute(then).await?;
+        work.commit(()).await
+    }
+
+    /// Begins a step in a transaction whose connection has broken.
+    async fn begin_without_connection(&self, ctx: &Ctx) -> Result<()> {
+        let mut client = self.connect().await;
+        let broken = client.transaction().await?;
+        broken.batch_execute("SELECT pg_terminate_backend(pg_backend_pid())").await.expect_err("it ends");
+        ctx.transact::<_, ()>("stock", broken).await.map(drop)
+    }
+
+    /// Starts a replica. Its handler gets the number in the request.
+    async fn replica<F: Future<Output = Result<()>> + Send + 'static>(
+        self: &Arc<Self>,
+        mode: Mode,
+        handler: impl Fn(Arc<Self>, Ctx, i32) -> F + Send + Sync + 'static,
+    ) -> Running {
+        // A handler may outlive its test, and must not keep the servers running.
+        let stock = Arc::downgrade(self);
+        let handler = move |ctx, number| handler(stock.upgrade().expect("the test runs"), ctx, number);
+        let shop = mode(Service::new(&self.cluster.session().await, "shop")).handler("take", handler);
+        shop.listen(own_address().to_string()).start().await.expect("it can start")
+    }
+}
+
+/// Sends a request with a key of its own until there is a reply, and returns the status.
+async fn take(shop: &Running, number: i32) -> u16 {
+    HttpClient::new().reply(&[shop.address()], &format!("/take/{number}"), "1", &number.to_string()).await.0
+}
+
+/// Sends a request, and stops the replica when its handler has got to `reached`.
+async fn interrupt(shop: Running, number: i32, reached: &Notify) {
+    tokio::select! {
+        status = take(&shop, number) => panic!("the handler has ended with status {status}"),
+        () = reached.notified() => shop.stop().await.expect("the cluster serves"),
+    }
+}
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a database or a broker"]
 async fn a_deadlock_is_no_answer() {
-    let Some(server) = oarlock_test_databases::postgres(&[("deadlock_timeout", "100ms")]) else { return };
-    let cluster = ServerCluster::start().await;
-    let url: Arc<str> = server.url().into();
-    let connect = async |url: Arc<str>| {
-        let (client, connection) = tokio_postgres::connect(&url, NoTls).await?;
-        tokio::spawn(connection);
-        Result::<_>::Ok(client)
-    };
-    Postgres::new(&url).expect("a URL").init().await.expect("it can make its table");
-    let client = connect(url.clone()).await.expect("it listens");
-    let tables =
-        "CREATE TABLE stock (id int PRIMARY KEY, count int); INSERT INTO stock VALUES (1, 0), (2, 0)";
-    client.batch_execute(tables).await.expect("valid");
-    let attempts = Arc::new(AtomicU32::new(0));
-    let (counted, to) = (attempts.clone(), url.clone());
-    // Changes two rows, in an order that the request chooses.
-    let handler = move |ctx: Ctx, rows: [i32; 2]| {
-        let (attempts, url) = (counted.clone(), to.clone());
+    let Some(stock) = Stock::start(&[("deadlock_timeout", "100ms")]).await else { return };
+    let attempts = watch::Sender::new(0);
+    let counted = attempts.clone();
+    // Changes both rows, and the request chooses the first.
+    let handler = move |stock: Arc<Stock>, ctx: Ctx, first: i32| {
+        let attempts = counted.clone();
         async move {
-            attempts.fetch_add(1, Relaxed);
-            let mut client = connect(url).await?;
-            let step: Step<_, String> = ctx.transact("stock", client.transaction().await?).await?;
-            let Step::Open(work) = step else { return Ok("before") };
-            for row in rows {
-                work.execute("UPDATE stock SET count = count + 1 WHERE id = $1", &[&row]).await?;
-                tokio::time::sleep(Duration::from_millis(500)).await;
-            }
-            work.commit("now").await
+            let mut client = stock.connect().await;
+            let step: Step<_, ()> = ctx.transact("stock", client.transaction().await?).await?;
+            let Step::Open(work) = step else { return Ok(()) };
+            work.execute(INCREMENT, &[&first]).await?;
+            // The deadlock needs both requests to hold their first row.
+            attempts.send_modify(|count| *count += 1);
+            attempts.subscribe().wait_for(|count| *count >= 2).await.expect("the sender lives");
+            work.execute(INCREMENT, &[&(3 - first)]).await?;
+            work.commit(()).await
         }
     };
-    let shop = Service::new(&cluster.session().await, "shop").handler("take", handler);
-    let shop = shop.listen(own_address().to_string()).start().await.expect("it can start");
-    let take = async |key: &str, rows: &str| {
-        HttpClient::new().reply(&[shop.address()], &format!("/take/{key}"), "1", rows).await
+    let shop = stock.replica(|shop| shop, handler).await;
+
+    assert_eq!(join_all([take(&shop, 1), take(&shop, 2)]).await, [200, 200]);
+    assert!(*attempts.borrow() > 2, "there was no deadlock");
+    assert_eq!(stock.sum().await, 4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
+async fn a_step_around_another_one_can_run_again() {
+    let Some(stock) = Stock::start(&[]).await else { return };
+    for (number, mode) in (1..).zip(MODES) {
+        let is_first = Arc::new(AtomicBool::new(true));
+        let handler = move |stock: Arc<Stock>, ctx: Ctx, _| {
+            let is_first = is_first.swap(false, Relaxed);
+            async move {
+                let mut client = stock.connect().await;
+                let step: Step<_, ()> = ctx.transact("outer", client.transaction().await?).await?;
+                let Step::Open(work) = step else { panic!("it was never committed") };
+                work.execute(INCREMENT, &[&2]).await?;
+                stock.increment(&ctx, "").await?;
+                if is_first { Err(Failed::again("not yet")) } else { work.commit(()).await }
+            }
+        };
+        let shop = stock.replica(mode, handler).await;
+
+        assert_eq!((take(&shop, number).await, stock.sum().await), (200, 2 * i64::from(number)));
+        shop.stop().await.expect("the cluster serves");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
+async fn a_step_that_a_later_one_has_replaced_is_not_committed_by_the_next_replica() {
+    let Some(stock) = Stock::start(&[]).await else { return };
+    for (number, mode) in (1..).zip(MODES) {
+        let reached = Arc::new(Notify::new());
+        // Tries a second time after an error. The first replica has such an error, and stands still before its reply.
+        let handler = |stands_still: Option<Arc<Notify>>| {
+            move |stock: Arc<Stock>, ctx: Ctx, _| {
+                let stands_still = stands_still.clone();
+                async move {
+                    let then = if stands_still.is_some() { "SELECT 1 / 0" } else { "" };
+                    if stock.increment(&ctx, then).await.is_err() {
+                        stock.increment(&ctx, "").await?;
+                    }
+                    let Some(reached) = stands_still else { return Ok(()) };
+                    reached.notify_one();
+                    pending().await
+                }
+            }
+        };
+        interrupt(stock.replica(mode, handler(Some(reached.clone()))).await, number, &reached).await;
+        let next = stock.replica(mode, handler(None)).await;
+
+        assert_eq!((take(&next, number).await, stock.sum().await), (200, i64::from(number)));
+        next.stop().await.expect("the cluster serves");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
+async fn a_handler_cannot_repeat_a_commit_whose_response_is_lost() {
+    let Some(stock) = Stock::start(&ABSENT_STANDBY).await else { return };
+    let runs = AtomicU32::new(0);
+    // Tries a second time after an error. The first run loses its response, and the second cannot read the receipt.
+    let handler = move |stock: Arc<Stock>, ctx: Ctx, _| {
+        let run = runs.fetch_add(1, Relaxed);
+        async move {
+            let first_try = if run == 1 {
+                stock.begin_without_connection(&ctx).await
+            } else {
+                stock.increment(&ctx, "SET LOCAL synchronous_commit = on").await
+            };
+            if first_try.is_err() { stock.increment(&ctx, "").await } else { Ok(()) }
+        }
     };
-    let replies = join_all([take("anna", "[1,2]"), take("berta", "[2,1]")]).await;
-    assert!(replies.iter().all(|(status, _)| *status == 200), "{replies:?}");
-    assert!(attempts.load(Relaxed) > 2, "there was no deadlock");
-    let count: i64 = client.query_one("SELECT sum(count) FROM stock", &[]).await.expect("valid").get(0);
-    assert_eq!(count, 4);
+    let shop = stock.replica(|shop| shop, handler).await;
+
+    let operator = stock.connect().await;
+    let is_cut = async || operator.execute(CUT_COMMIT, &[]).await.expect("valid") > 0;
+    let (status, _) = tokio::join!(take(&shop, 1), eventually(PATIENCE, "the commit waits", is_cut));
+    assert_eq!((status, stock.sum().await), (200, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
+async fn a_former_owner_commits_nothing_that_its_successor_has_refused() {
+    let Some(stock) = Stock::start(&[]).await else { return };
+    let reached = Arc::new(Notify::new());
+    let (contexts, mut paused) = mpsc::channel(1);
+    let notify = reached.clone();
+    let end_of_test = watch::Sender::new(());
+    let end = end_of_test.subscribe();
+    // Blocks its task, so that the run does not notice the loss of the key, as in a paused process.
+    let pauses = move |_, ctx: Ctx, _| {
+        contexts.try_send(ctx).expect("it runs once");
+        notify.notify_one();
+        block_in_place(|| Handle::current().block_on(end.clone().changed())).expect_err("nothing is sent");
+        pending()
+    };
+    interrupt(stock.replica(|shop| shop, pauses).await, 1, &reached).await;
+    let former = paused.recv().await.expect("it has run");
+
+    // The former owner goes on at the worst time: the request is still open, but its fate is decided.
+    let refuses = move |stock: Arc<Stock>, ctx: Ctx, _| {
+        let former = former.clone();
+        async move {
+            stock.increment(&ctx, "SELECT 1 / 0").await.expect_err("it divides by zero");
+            stock.increment(&former, "").await.map_err(|_| Failed::new(409, "sold out"))
+        }
+    };
+    let next = stock.replica(|shop| shop, refuses).await;
+    assert_eq!((take(&next, 1).await, stock.sum().await), (409, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
+async fn a_task_that_outlives_its_run_neither_hangs_nor_disturbs_the_next() {
+    let Some(stock) = Stock::start(&[]).await else { return };
+    for (number, is_replaced) in [(1, false), (2, true)] {
+        let first = Arc::new(OnceLock::new());
+        let reached = Arc::new(Notify::new());
+        let notify = reached.clone();
+        // The first run ends after one step. The next one goes on with that context, and then with its own.
+        let handler = move |stock: Arc<Stock>, ctx: Ctx, _| {
+            let first = first.clone();
+            let notify = notify.clone();
+            async move {
+                stock.increment(&ctx, "").await?;
+                if first.set(ctx.clone()).is_ok() {
+                    notify.notify_one();
+                    return if is_replaced { pending().await } else { Err(Failed::again("not yet")) };
+                }
+                for _ in 0..2 {
+                    stock
+                        .increment(first.get().expect("it is set"), "")
+                        .await
+                        .expect_err("its run has ended");
+                }
+                stock.increment(&ctx, "").await
+            }
+        };
+        if is_replaced {
+            interrupt(stock.replica(|shop| shop, handler.clone()).await, number, &reached).await;
+        }
+        let shop = stock.replica(|shop| shop, handler).await;
+
+        assert_eq!((take(&shop, number).await, stock.sum().await), (200, 2 * i64::from(number)));
+        shop.stop().await.expect("the cluster serves");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
+async fn a_call_after_a_broken_connection_does_not_block_the_step() {
+    let Some(stock) = Stock::start(&[]).await else { return };
+    let is_first = AtomicBool::new(true);
+    let handler = move |stock: Arc<Stock>, ctx: Ctx, _| {
+        let is_first = is_first.swap(false, Relaxed);
+        async move {
+            if is_first {
+                stock.begin_without_connection(&ctx).await.expect_err("it is broken");
+                ctx.call("alerts", Request::post("/", &"the database is down")).await?;
+            }
+            stock.increment(&ctx, "").await
+        }
+    };
+    let with_alerts: Mode =
+        |shop| shop.backend("alerts", Backend::idempotent(format!("http://{}", own_address())));
+    let shop = stock.replica(with_alerts, handler).await;
+
+    assert_eq!((take(&shop, 1).await, stock.sum().await), (200, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
+async fn a_handler_cannot_repeat_a_commit_that_it_has_cancelled() {
+    let Some(stock) = Stock::start(&ABSENT_STANDBY).await else { return };
+    // Gives up waiting for its commit when that has taken effect, and tries a second time.
+    let handler = |stock: Arc<Stock>, ctx: Ctx, _| async move {
+        let operator = stock.connect().await;
+        let waiting = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+        let commit_waits = async { while operator.execute(waiting, &[]).await.expect("valid") == 0 {} };
+        tokio::select! {
+            done = stock.increment(&ctx, "SET LOCAL synchronous_commit = on") => return done,
+            () = commit_waits => {}
+        }
+        // A task, because the run may end here.
+        let cut = tokio::spawn(async move { operator.execute(CUT_COMMIT, &[]).await });
+        cut.await?.expect("valid");
+        stock.increment(&ctx, "").await
+    };
+    let shop = stock.replica(|shop| shop, handler).await;
+
+    assert_eq!((take(&shop, 1).await, stock.sum().await), (200, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
+async fn a_handler_cannot_repeat_a_step_whose_result_it_cannot_read() {
+    let Some(stock) = Stock::start(&[]).await else { return };
+    let runs = AtomicU32::new(0);
+    // The second run expects another type, and tries a second time after the error.
+    let handler = move |stock: Arc<Stock>, ctx: Ctx, _| {
+        let run = runs.fetch_add(1, Relaxed);
+        async move {
+            let mut client = stock.connect().await;
+            if run == 1 {
+                assert!(ctx.transact::<_, u8>("stock", client.transaction().await?).await.is_err());
+            }
+            stock.increment(&ctx, "").await?;
+            if run == 0 { Err(Failed::again("not yet")) } else { Ok(()) }
+        }
+    };
+    let shop = stock.replica(|shop| shop, handler).await;
+
+    assert_eq!((take(&shop, 1).await, stock.sum().await), (200, 1));
 }

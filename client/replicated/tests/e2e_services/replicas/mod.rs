@@ -8,6 +8,8 @@ mod database;
 mod operators;
 mod program;
 mod sidecar;
+#[cfg(feature = "sqlite")]
+mod sqlite;
 mod tls;
 mod unchanged;
 mod votes;
