@@ -71,6 +71,9 @@ rules! {
         [(STORAGE, "mpsc::channel()")] => "a.rs:1",
         [("server/src/contests.rs", "mpsc::channel::<u8>()")] => "contests.rs:1",
     }
+    style::log_fields_have_no_reserved_names {
+        [(DRIVER, r#"info!(logger, "it rose"; "level" => 5);"#)] => "a.rs:1",
+    }
     style::no_program_contains_the_path_of_its_checkout {
         [("tests/tests/a.rs", concat!("env", "!(\"CARGO_MANIFEST_DIR\")"))] => "a.rs",
     }

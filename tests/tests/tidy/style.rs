@@ -38,6 +38,13 @@ pub fn every_queue_is_bounded(tree: &Tree) -> Vec<String> {
     tree.production("server/").flat_map(|source| source.search(is_unbounded)).collect()
 }
 
+/// Each line of the JSON log has the keys `level`, `msg` and `ts`. Most parsers let a second field of that name replace them.
+pub fn log_fields_have_no_reserved_names(tree: &Tree) -> Vec<String> {
+    let fields = ["level", "msg", "ts"].map(|name| format!("\"{name}\" =>"));
+    let is_reserved = |line: &str| fields.iter().any(|field| line.contains(field));
+    tree.production("server/").flat_map(|source| source.search(is_reserved)).collect()
+}
+
 /// Several checkouts share what is compiled, so a program must ask for its checkout at run time.
 pub fn no_program_contains_the_path_of_its_checkout(tree: &Tree) -> Vec<String> {
     let has_path = |source: &Source<'_>| source.text.contains(concat!("env", "!(\"CARGO_MANIFEST_"));

@@ -46,7 +46,7 @@ impl Applier {
             return;
         }
         if level != self.cluster.level {
-            slog::info!(self.logger, "the release level rose"; "level" => level.get());
+            slog::info!(self.logger, "the release level rose"; "release_level" => level.get());
         }
         // A member that catches up may apply the opening before any round has seen the deadlines suspended.
         self.were_deadlines_suspended |= self.cluster.conditions.follows_etcd();

@@ -102,7 +102,7 @@ impl RaftDriver {
             return;
         }
         if let Some(level) = self.next_level() {
-            slog::info!(self.logger, "all members know a higher release level"; "level" => level.get());
+            slog::info!(self.logger, "all members know a higher release level"; "release_level" => level.get());
             self.own_commands.push_front(Command::RaiseReleaseLevel { level });
         }
     }
