@@ -12,6 +12,7 @@ import atexit
 import contextlib
 import os
 import random
+import signal
 import socket
 import subprocess
 import tempfile
@@ -52,6 +53,17 @@ def wait_until(
             last_error = f"; last error: {error}"
         time.sleep(interval)
     raise WaitTimeout(f"waited {timeout} s for: {what}{last_error}")
+
+
+def pause_process(pid: int) -> None:
+    """Sends SIGSTOP, and waits until the process has stopped.
+
+    The kernel gives the signal to one thread, which stops the others when it next runs. On a busy machine, they answer
+    requests until then.
+    """
+    os.kill(pid, signal.SIGSTOP)
+    status = Path(f"/proc/{pid}/status")
+    wait_until(lambda: "\nState:\tT" in status.read_text(), f"the stop of process {pid}", interval=0.001)
 
 
 class ReservedPort:

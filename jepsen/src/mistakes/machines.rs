@@ -7,7 +7,6 @@ use super::script::{MEMBERS_MAX, member_name};
 use super::supervisor::{UnitCommand, UnitSupervisor};
 use super::violation::{StepResult, ViolationKind};
 use crate::cluster::{CLIENT_PORT, PEER_PORT, Programs};
-use nix::sys::signal::Signal;
 use oarlock_client::{Client, Tls};
 use oarlock_faults::disk::damage::take_copy;
 use oarlock_faults::host;
@@ -27,7 +26,7 @@ pub(super) const HOSTS: usize = 3 * MEMBERS_MAX;
 pub(super) const STAGING: Range<usize> = MEMBERS_MAX..2 * MEMBERS_MAX;
 /// Deadline of one call of a client.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time for a process to stop after SIGSTOP.
+/// Time for the threads of a paused process to finish their system calls.
 const FREEZE_TIME: Duration = Duration::from_millis(50);
 
 /// Settings for the next start of a server.
@@ -203,13 +202,13 @@ impl Machines {
         members: &[usize],
         target: impl Fn(usize) -> PathBuf,
     ) -> io::Result<()> {
-        members.iter().for_each(|&member| self.supervisor.signal(member, Signal::SIGSTOP));
+        members.iter().for_each(|&member| self.supervisor.pause(member));
         std::thread::sleep(FREEZE_TIME);
         let copied = members.iter().try_for_each(|&member| {
             remove_directory(&target(member))?;
             take_copy(&self.data(member), &target(member)).map(drop)
         });
-        members.iter().for_each(|&member| self.supervisor.signal(member, Signal::SIGCONT));
+        members.iter().for_each(|&member| self.supervisor.resume(member));
         copied
     }
 

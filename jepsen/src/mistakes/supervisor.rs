@@ -104,9 +104,15 @@ impl UnitSupervisor {
         unit.process.stop(STOP_TIMEOUT).await;
     }
 
-    pub(super) fn signal(&self, server: usize, signal: Signal) {
+    pub(super) fn pause(&self, server: usize) {
         if let Some(unit) = self.units().get(&server) {
-            unit.process.signal(signal);
+            unit.process.pause();
+        }
+    }
+
+    pub(super) fn resume(&self, server: usize) {
+        if let Some(unit) = self.units().get(&server) {
+            unit.process.signal(Signal::SIGCONT);
         }
     }
 

@@ -169,7 +169,7 @@ async def locks_and_watches_survive_rotated_tokens(play: Play) -> None:
         await actor.put(f"/{actor.name}/state", "before").returns()
         await actor.next("changes").returns()
     # The program with the token file must not run between the rotation and the file's renewal.
-    actors[1].pause()
+    await actors[1].pause()
     await play.together("rotates its tokens", lambda: play.cluster.oarlock("auth", "rotate"))
     await renew_token_file(play)
     actors[1].resume()

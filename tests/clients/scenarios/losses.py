@@ -19,7 +19,7 @@ async def paused_leader_is_fenced(play: Play) -> None:
     b = await play.actor("b")
     await a.campaign("first").returns()
     second = b.campaign("second")
-    a.pause()
+    await a.pause()
     await second.returns()
     # The check waits in the pipe, and so races with the client's timer.
     check = a.check("first")
@@ -78,7 +78,7 @@ async def response_that_waited_during_a_pause_confirms_nothing(play: Play) -> No
     await asyncio.sleep(0.5)
     await a.network.next_request()
     await asyncio.sleep(0.1)
-    a.pause()
+    await a.pause()
     # The keep-alive's response reaches the socket, and the news of the session's end does not.
     await asyncio.sleep(0.7)
     a.network.hold()

@@ -75,7 +75,7 @@ async def instance_is_registered_again_after_its_session_expired(play: Play) -> 
     await a.call("ephemeral", "key", key="/alive", value="yes").returns()
     await b.call("resolve", "instances", service=play.service).returns()
     await b.sees("instances", instances=["192.0.2.1:81"])
-    a.pause()
+    await a.pause()
     await b.sees("instances", instances=[])
 
     # In Rust, the key has another session than the registrations, which may expire a moment later.
@@ -94,7 +94,7 @@ async def ephemeral_key_of_another_owner_is_left_alone(play: Play) -> None:
     b = await play.actor("b")
     await a.call("ephemeral", "key", key="/owner", value="a").returns()
     await a.call("ephemeral", "witness", key="/witness", value="a").returns()
-    a.pause()
+    await a.pause()
 
     async def has_expired() -> bool:
         return await play.record("/witness") is None and await play.record("/owner") is None
@@ -129,7 +129,7 @@ async def override_outlasts_the_session(play: Play) -> None:
     await register(play, a, "one", 81)
     await play.oarlock("service", "health", play.service, "one", "draining")
     await a.call("set_health", handle="one", health="warning").returns()
-    a.pause()
+    await a.pause()
     await until_health(play, "one", None)
     a.resume()
     await expect_return_as_draining(play, "one")
@@ -149,7 +149,7 @@ async def deregistered_or_replaced_instance_stays_away(play: Play) -> None:
     for instance in ended:
         await a.call("set_health", handle=instance, health="warning").fails(ENDED)
     await b.call("leave", handle="replaced").returns()
-    a.pause()
+    await a.pause()
     await until_health(play, "witness", None)
     a.resume()
     await until_health(play, "witness", "passing")
@@ -168,7 +168,7 @@ async def operator_is_obeyed_after_an_absence(play: Play) -> None:
     await register(play, a, "deregistered", 82)
     record = await eventually(lambda: instance_record(play, "drained"), "the record")
     async with play.keeping_alive(record["owner"]):
-        a.pause()
+        await a.pause()
         a.network.cut()
         await play.oarlock("service", "health", play.service, "drained", "draining")
         await play.oarlock("service", "deregister", play.service, "deregistered")

@@ -93,7 +93,7 @@ async def waiter_queues_again_after_its_session_expired(play: Play) -> None:
     await a.lock("first").returns()
     second = b.lock("second")
     _, old = await play.until_claims(holders=1, waiters=1)
-    b.pause()
+    await b.pause()
     await play.until_claims(holders=1, waiters=0)
     b.resume()
     _, new = await play.until_claims(holders=1, waiters=1)
@@ -165,7 +165,7 @@ async def grant_that_arrives_after_the_session_expired_is_ignored(play: Play) ->
     second = b.lock("second")
     await play.until_claims(holders=1, waiters=1)
     await second.keeps_waiting(0.5)
-    b.pause()
+    await b.pause()
     await a.release("first").returns()
     # The grant reaches b's socket, and the news of the session's end does not.
     await asyncio.sleep(0.5)

@@ -131,7 +131,7 @@ async def frozen(members: Sequence[Member]) -> AsyncIterator[str]:
 @contextlib.asynccontextmanager
 async def paused(actors: Sequence[Actor]) -> AsyncIterator[str]:
     for actor in actors:
-        actor.pause()
+        await actor.pause()
     yield f"pause {names(actors)}"
     for actor in actors:
         actor.resume()

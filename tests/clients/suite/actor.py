@@ -8,6 +8,8 @@ import signal
 from collections.abc import Sequence
 from typing import Any
 
+from members import pause_process
+
 from .invariant import Hold
 from .proxy import Network
 from .trace import Json, ScenarioFailure, Trace, eventually, expect, now, within_step
@@ -198,9 +200,9 @@ class Actor:
 
         await eventually(has_content, f"{expected} in {self.name}'s {view}")
 
-    def pause(self) -> None:
+    async def pause(self) -> None:
+        await asyncio.to_thread(pause_process, self._process.pid)
         self._trace.add(self.name, "is paused")
-        self._process.send_signal(signal.SIGSTOP)
 
     def resume(self) -> None:
         self._trace.add(self.name, "is resumed")

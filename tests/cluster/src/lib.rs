@@ -15,6 +15,7 @@ mod proxy;
 mod retry;
 mod runtime;
 mod second_site;
+mod signal;
 mod sites;
 mod wait;
 
@@ -30,5 +31,6 @@ pub use proxy::TestProxy;
 pub use retry::call;
 pub use runtime::runtime_of_test;
 pub use second_site::wait_for_sites;
+pub use signal::send_signal;
 pub use sites::TwoSites;
 pub use wait::{eventually, eventually_blocking, wait_for_value};

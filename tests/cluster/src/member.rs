@@ -183,7 +183,7 @@ impl MemberProcess {
 
     /// Pauses the process by SIGSTOP until [`resume`](Self::resume).
     pub fn pause(&self) {
-        self.process.signal(Signal::SIGSTOP);
+        self.process.pause();
     }
 
     /// Resumes the process by SIGCONT.

@@ -1,6 +1,6 @@
 //! Process of a server, and its log.
 
-use crate::log;
+use crate::{log, send_signal};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::fs::File;
@@ -49,10 +49,17 @@ impl ServerProcess {
         self.child.as_ref().map(Child::id)
     }
 
-    /// Sends a signal, unless the process has exited already.
+    /// Sends a signal, unless the process has exited already. Does not wait for its effect.
     pub fn signal(&self, signal: Signal) {
         if let Some(id) = self.id().and_then(|id| i32::try_from(id).ok()) {
             let _ = kill(Pid::from_raw(id), signal);
+        }
+    }
+
+    /// Sends SIGSTOP, and waits until the process has stopped.
+    pub fn pause(&self) {
+        if let Some(id) = self.id() {
+            send_signal(id, Signal::SIGSTOP);
         }
     }
 

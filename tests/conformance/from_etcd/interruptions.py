@@ -20,6 +20,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "cluster"))
+
+from members import pause_process
 
 from from_etcd.json_client import JsonClient, RequestFailed
 from from_etcd.sample_data import ROOT
@@ -104,7 +107,7 @@ def interrupt_and_go_back(move: WatchedMove, generator: random.Random) -> None:
     paused = move.start("switch")
     paused.wait_for(SEALED)
     move.start("switch", "--etcd-is-stopped").expect_failure("etcd still answers")
-    paused.process.send_signal(signal.SIGSTOP)
+    pause_process(paused.process.pid)
     move.spawn(paused.advice("to go back")).expect_success()
     move.check_only_etcd_writes()
     move.etcd.kill()

@@ -1,6 +1,7 @@
 //! Handle for a process of the program `transfers`, which can be halted, frozen and killed.
 
-use oarlock_test_cluster::binary;
+use nix::sys::signal::Signal;
+use oarlock_test_cluster::{binary, send_signal};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
@@ -60,11 +61,9 @@ impl Program {
     }
 
     /// Pauses or resumes all threads of the program.
-    #[expect(unsafe_code, reason = "kill(2) has no safe wrapper in the standard library")]
     pub fn freeze(&self, is_frozen: bool) {
-        let signal = if is_frozen { libc::SIGSTOP } else { libc::SIGCONT };
+        let signal = if is_frozen { Signal::SIGSTOP } else { Signal::SIGCONT };
         let pid = self.child.id().expect("it runs");
-        // SAFETY: kill takes two integers; the process is our own child and not yet reaped.
-        unsafe { libc::kill(pid as libc::pid_t, signal) };
+        send_signal(pid, signal);
     }
 }

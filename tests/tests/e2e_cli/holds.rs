@@ -1,7 +1,8 @@
 //! Checks that a command that `oarlock` runs under a lock or for a shard never runs longer than `oarlock`, however that
 //! ends. After a signal, both end in order.
 
-use oarlock_test_cluster::{Cluster, Oarlock, eventually_blocking};
+use nix::sys::signal::Signal;
+use oarlock_test_cluster::{Cluster, Oarlock, eventually_blocking, send_signal};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ExitStatus};
 use std::time::{Duration, Instant};
@@ -34,10 +35,8 @@ impl Held {
         beats(&self.file)
     }
 
-    #[expect(unsafe_code, reason = "kill(2) has no safe wrapper in the standard library")]
-    fn signal(&self, signal: libc::c_int) {
-        // SAFETY: kill takes two integers; the process is our own child and not yet reaped.
-        unsafe { libc::kill(self.oarlock.id() as libc::pid_t, signal) };
+    fn signal(&self, signal: Signal) {
+        send_signal(self.oarlock.id(), signal);
     }
 
     fn ended(&mut self) -> ExitStatus {
@@ -91,11 +90,11 @@ async fn whatever_ends_it_ends_what_it_started() {
     for (number, verb) in verbs.iter().enumerate() {
         let file = cluster.directory().join(format!("beat-{number}"));
         let mut held = Held::start(&oarlock, verb, BEATS, file);
-        held.signal(libc::SIGKILL);
+        held.signal(Signal::SIGKILL);
         held.ended();
         eventually_blocking(PATIENCE, &format!("{verb:?} leaves nothing behind"), || !held.beats());
     }
-    for signal in [libc::SIGTERM, libc::SIGHUP, libc::SIGQUIT, libc::SIGINT, libc::SIGUSR1] {
+    for signal in [Signal::SIGTERM, Signal::SIGHUP, Signal::SIGQUIT, Signal::SIGINT, Signal::SIGUSR1] {
         let file = cluster.directory().join(format!("signal-{signal}"));
         let mut held = Held::start(&oarlock, &["lock", "signals"], BEATS, file);
         held.signal(signal);
@@ -110,7 +109,7 @@ async fn whatever_ends_it_ends_what_it_started() {
 async fn nobody_runs_beside_the_next_holder() {
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
-    for signal in [libc::SIGKILL, libc::SIGSTOP] {
+    for signal in [Signal::SIGKILL, Signal::SIGSTOP] {
         let file = cluster.directory().join(format!("stubborn-{signal}"));
         let held = Held::start(&oarlock, &["lock", "x", "--ttl", "2s"], STUBBORN, file);
         held.signal(signal);
@@ -142,7 +141,7 @@ async fn a_worker_that_is_told_to_end_gives_its_item_back() {
     for round in 0..4 {
         let file = cluster.directory().join(format!("work-{round}"));
         let mut held = Held::start(&oarlock, &["queue", "run", "/q", "--count", "0"], BEATS, file);
-        held.signal(libc::SIGTERM);
+        held.signal(Signal::SIGTERM);
         assert_eq!(held.ended().code(), Some(0));
         let item = oarlock.json(&["queue", "ls", "/q"]);
         assert_eq!((&item["attempts"], &item["claimed"]), (&0.into(), &serde_json::Value::Null), "{item}");
@@ -163,7 +162,7 @@ async fn a_candidate_whose_command_fails_takes_its_time_and_ends_on_one_signal()
     let terms = std::fs::read_to_string(&file).expect("it led").lines().count();
     assert!((2..=4).contains(&terms), "{terms} terms in 5 s");
     let told = Instant::now();
-    held.signal(libc::SIGINT);
+    held.signal(Signal::SIGINT);
     held.ended();
     assert!(told.elapsed() < Duration::from_secs(2), "{:?}", told.elapsed());
 }
@@ -187,7 +186,7 @@ async fn whoever_is_alone_in_a_pool_leaves_at_once_and_a_second_signal_waits_for
     };
     let mut alone = join("one");
     let told = Instant::now();
-    alone.signal(libc::SIGINT);
+    alone.signal(Signal::SIGINT);
     assert_eq!(alone.ended().code(), Some(0));
     assert!(told.elapsed() < Duration::from_secs(5), "{:?}", told.elapsed());
 
@@ -199,11 +198,11 @@ async fn whoever_is_alone_in_a_pool_leaves_at_once_and_a_second_signal_waits_for
     eventually_blocking(PATIENCE, "the other is there", || {
         members().as_array().is_some_and(|all| all.iter().any(|one| one["instance"] == "slow"))
     });
-    leaving.signal(libc::SIGTERM);
+    leaving.signal(Signal::SIGTERM);
     std::thread::sleep(Duration::from_secs(2));
     assert!(leaving.oarlock.try_wait().expect("it can be asked").is_none(), "it waits for its successor");
     let told = Instant::now();
-    leaving.signal(libc::SIGTERM);
+    leaving.signal(Signal::SIGTERM);
     leaving.ended();
     assert!(told.elapsed() < Duration::from_secs(4), "{:?}", told.elapsed());
     drop(slow);
@@ -213,7 +212,7 @@ async fn whoever_is_alone_in_a_pool_leaves_at_once_and_a_second_signal_waits_for
 async fn a_session_is_closed_on_every_signal_that_can_be_heard() {
     let cluster = Cluster::start(1, &[]).await;
     let oarlock = Oarlock::new(&cluster.endpoints());
-    for signal in [libc::SIGTERM, libc::SIGHUP, libc::SIGQUIT, libc::SIGINT, libc::SIGALRM] {
+    for signal in [Signal::SIGTERM, Signal::SIGHUP, Signal::SIGQUIT, Signal::SIGINT, Signal::SIGALRM] {
         let verb = ["session", "open", "--ttl", "60s"];
         let mut held = Held { oarlock: oarlock.start(&mut oarlock.command(&verb)), file: PathBuf::new() };
         eventually_blocking(PATIENCE, "it is open", || oarlock.json_lines(&["session", "ls"]).len() == 1);

@@ -1,7 +1,8 @@
 //! Tests `oarlock lock`, `semaphore` and `elect` with real servers: text, JSON, exit codes, and the end of the command
 //! when the hold is lost.
 
-use oarlock_test_cluster::{Cluster, Oarlock, eventually_blocking};
+use nix::sys::signal::Signal;
+use oarlock_test_cluster::{Cluster, Oarlock, eventually_blocking, send_signal};
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -41,10 +42,8 @@ impl Running {
         }
     }
 
-    #[expect(unsafe_code, reason = "kill(2) has no safe wrapper in the standard library")]
-    fn signal(&self, signal: libc::c_int) {
-        // SAFETY: kill takes two integers; the process is our own child and not yet reaped.
-        unsafe { libc::kill(self.0.id() as libc::pid_t, signal) };
+    fn signal(&self, signal: Signal) {
+        send_signal(self.0.id(), signal);
     }
 }
 
@@ -95,7 +94,7 @@ async fn a_lock_goes_with_its_command() {
     assert!(messages.any(|line| line.starts_with("you hold a and b: ")));
     assert!(oarlock.text(&["lock", "ask", "b"]).starts_with("asked"));
     assert!(messages.any(|line| line.ends_with(" asks you to release b")));
-    holder.signal(libc::SIGTERM);
+    holder.signal(Signal::SIGTERM);
     eventually_blocking(PATIENCE, "the next holds", || {
         oarlock.json(&["lock", "why", "b"])["holders"][0]["metadata"] == "second"
     });
@@ -150,7 +149,7 @@ async fn elections() {
     let second = Running::start(&oarlock, &["elect", "run", "e", "two", "--", "sleep", "60"]);
     eventually_blocking(PATIENCE, "two stands", || oarlock.json_lines(&["elect", "ls", "e"]).len() == 2);
     let before = oarlock.json(&["elect", "leader", "e"])["token"].as_u64();
-    first.signal(libc::SIGTERM);
+    first.signal(Signal::SIGTERM);
     eventually_blocking(PATIENCE, "two leads", || {
         oarlock.run(&["elect", "leader", "e"]).out.starts_with("two\t")
     });

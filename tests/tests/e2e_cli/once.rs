@@ -1,6 +1,7 @@
 //! Tests `oarlock once` with a real server: hosts that start together or late, failures, crashes, and old records.
 
-use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock};
+use nix::sys::signal::Signal;
+use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock, send_signal};
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command};
@@ -119,7 +120,8 @@ fn runners_that_do_not_finish(oarlock: &Oarlock) {
     // The job has ended before its suspended runner sees the signal that both have got.
     let mut command = oarlock.command(&["once", "suspended", "--ttl", "20s", "--", "sh", "-c", ENDS_WELL]);
     let suspended = started(oarlock.start(command.process_group(0)));
-    let signals = format!("kill -STOP {0}; kill -TERM -{0}; sleep 0.5; kill -CONT {0}", suspended.id());
+    send_signal(suspended.id(), Signal::SIGSTOP);
+    let signals = format!("kill -TERM -{0}; sleep 0.5; kill -CONT {0}", suspended.id());
     assert!(Command::new("sh").args(["-c", &signals]).status().expect("there is a shell").success());
     assert_eq!(ended(suspended).code, CONDITION);
     assert_eq!(job(oarlock, &["suspended"]), "2");

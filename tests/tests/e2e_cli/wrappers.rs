@@ -2,7 +2,7 @@
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use oarlock_test_cluster::{Cluster, Oarlock, eventually_blocking};
+use oarlock_test_cluster::{Cluster, Oarlock, eventually_blocking, send_signal};
 use std::fs;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
@@ -61,7 +61,7 @@ impl WrappedScript {
     }
 
     fn signal(&self, signal: Signal) {
-        kill(Pid::from_raw(self.process.id() as i32), signal).expect("it is our child");
+        send_signal(self.process.id(), signal);
     }
 
     fn let_finish(&self) {

@@ -1,6 +1,7 @@
 //! Runs the examples of the client library that demonstrate a behaviour, with three real servers.
 
-use oarlock_test_cluster::{Cluster, binary};
+use nix::sys::signal::Signal;
+use oarlock_test_cluster::{Cluster, binary, send_signal};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -94,10 +95,8 @@ impl Writer {
         }
     }
 
-    #[expect(unsafe_code, reason = "kill(2) has no safe wrapper in the standard library")]
-    fn signal(&self, signal: libc::c_int) {
-        // SAFETY: kill takes two integers; the process is our own child and not yet reaped.
-        unsafe { libc::kill(self.child.id() as libc::pid_t, signal) };
+    fn signal(&self, signal: Signal) {
+        send_signal(self.child.id(), signal);
     }
 }
 
@@ -128,12 +127,12 @@ async fn a_writer_that_slept_is_refused_by_table_and_log() {
     sleeper.says("wrote a row");
     let successor = Writer::start(&cluster, &database, "successor");
     successor.says("waits");
-    sleeper.signal(libc::SIGSTOP);
+    sleeper.signal(Signal::SIGSTOP);
     let stopped = Instant::now();
     successor.says("wrote a row");
     assert!(stopped.elapsed() >= Duration::from_secs(1), "nobody takes over before the session expired");
     let written = rows(&database).len();
-    sleeper.signal(libc::SIGCONT);
+    sleeper.signal(Signal::SIGCONT);
     let refused = sleeper.says("refused by the table");
     assert!(refused.contains("is stale"), "{refused}");
     let refused = sleeper.says("refused by the log");

@@ -1,9 +1,10 @@
 //! Tests service discovery with real processes: registrants that are killed, failing checks, an unreachable cluster,
 //! and a gRPC channel that is balanced over the remaining instances.
 
+use nix::sys::signal::Signal;
 use oarlock_client::registry::{Check, Instance, Registration, RegistrationState, Resolver};
 use oarlock_client::{Client, Error};
-use oarlock_test_cluster::{Cluster, Oarlock, eventually, free_ports};
+use oarlock_test_cluster::{Cluster, Oarlock, eventually, free_ports, send_signal};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -52,10 +53,8 @@ impl Registrant {
         Self { child, session }
     }
 
-    #[expect(unsafe_code, reason = "kill(2) has no safe wrapper in the standard library")]
-    fn signal(&self, signal: libc::c_int) {
-        // SAFETY: kill takes two integers; the process is our own child and not yet reaped.
-        unsafe { libc::kill(self.child.id() as libc::pid_t, signal) };
+    fn signal(&self, signal: Signal) {
+        send_signal(self.child.id(), signal);
     }
 
     fn exit_code(&mut self) -> Option<i32> {
@@ -96,14 +95,14 @@ async fn a_registrant_that_dies_is_gone_within_its_timeout() {
     assert_eq!(oarlock.json_lines(&["service", "resolve", "web", "--tag", "v2"]).len(), 2);
     oarlock.fails(NOT_FOUND, &["service", "resolve", "web", "--tag", "v3"]);
 
-    first.signal(libc::SIGKILL);
+    first.signal(Signal::SIGKILL);
     let took = eventually(PATIENCE, "the killed one is gone", async || usable(&resolver) == ["2"]).await;
     // This allows for the timeout, the leader's interval of checks, and a busy machine, but the instance must not
     // vanish at once.
     assert!(took > ttl / 2 && took < ttl + Duration::from_secs(4), "{took:?}");
     assert_eq!(first.exit_code(), None, "it ended by the signal");
 
-    second.signal(libc::SIGTERM);
+    second.signal(Signal::SIGTERM);
     let took = eventually(PATIENCE, "the stopped one is gone", async || usable(&resolver).is_empty()).await;
     assert!(took < ttl, "it deregistered: {took:?}");
     assert_eq!(second.exit_code(), Some(0));
@@ -182,7 +181,7 @@ async fn a_command_runs_while_it_is_registered_and_drains_before_it_stops() {
     let flags = ["--drain", "1s", "--", "sh", "-c", script];
     let mut registrant = Registrant::start(&oarlock, "1", &flags);
     eventually(PATIENCE, "it is there", async || usable(&resolver) == ["1"]).await;
-    registrant.signal(libc::SIGTERM);
+    registrant.signal(Signal::SIGTERM);
     eventually(PATIENCE, "it drains", async || usable(&resolver).is_empty()).await;
     assert_eq!(resolver.table().instances.len(), 1, "it finishes what it has");
     assert_eq!(registrant.exit_code(), Some(7), "the command's own code");
@@ -280,7 +279,7 @@ async fn an_agent_keeps_several_services() {
         usable(&web) == ["1"] && mail.table().instances.len() == 1
     })
     .await;
-    agent.signal(libc::SIGTERM);
+    agent.signal(Signal::SIGTERM);
     assert_eq!(agent.exit_code(), Some(0));
     eventually(PATIENCE, "both are gone", async || {
         web.table().instances.is_empty() && mail.table().instances.is_empty()

@@ -81,7 +81,7 @@ async fn dns_answers_with_the_target_alone_and_the_responder_says_when_to_retry(
     assert!(response.starts_with("HTTP/1.1 503") && response.contains("retry-after: 7\r\n"), "{response}");
 
     // The switch needs nothing from the agent that loses the traffic.
-    at_a.process.signal(nix::sys::signal::Signal::SIGSTOP);
+    at_a.process.pause();
     oarlock.text(&["name", "point", "east", "b"]);
     assert_eq!(usable(&oarlock, "east"), ["b-1"]);
     wait_for_value(PATIENCE, async || resolve(&dns, "east").await, |found| found == &[[127, 0, 0, 12]]).await;

@@ -6,10 +6,9 @@ mod results;
 mod resuming;
 mod traffic;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use oarlock_client::Client;
-use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock, TwoSites};
+use oarlock_test_cluster::{Cluster, CommandOutput, Oarlock, TwoSites, send_signal};
 use serde_json::Value;
 use std::fs;
 use std::path::PathBuf;
@@ -103,10 +102,6 @@ fn ended(runner: Child) -> CommandOutput {
 fn killed(mut runner: Child) -> CommandOutput {
     let _ = runner.kill();
     ended(runner)
-}
-
-fn signal(runner: &Child, signal: Signal) {
-    kill(Pid::from_raw(runner.id().try_into().expect("a process id")), signal).expect("it is our child");
 }
 
 /// Takes the lock from its holder, which saves the wait for the end of its session.
@@ -223,14 +218,14 @@ async fn a_runner_without_its_lock_changes_nothing() {
     let frozen = directory.run_until(&oarlock, "slow");
     assert_eq!(states(&oarlock), "running: running pending");
     assert!(directory.run(&oarlock, CONDITION, &["--try"]).err.contains("held by somebody else"));
-    signal(&frozen, Signal::SIGSTOP);
+    send_signal(frozen.id(), Signal::SIGSTOP);
     // The command succeeds meanwhile, so the runner wakes up with an outcome to record.
     directory.write("open", "");
     revoke_lock(cluster.endpoints()).await;
     directory.run(&oarlock, 0, &[]);
     let record = status(&oarlock);
 
-    signal(&frozen, Signal::SIGCONT);
+    send_signal(frozen.id(), Signal::SIGCONT);
     let late = ended(frozen);
     assert!(late.code == LOST && late.err.contains("To resume the run"), "{late:?}");
     assert_eq!((status(&oarlock), directory.effects().as_str()), (record, "last"));
@@ -244,7 +239,7 @@ async fn an_interrupted_step_has_not_failed() {
     let directory =
         RunbookDirectory::new(&format!("{}may_fail = true\n{}", gated_step("one"), unchecked_step("two")));
     let runner = directory.run_until(&oarlock, "before-one");
-    signal(&runner, Signal::SIGINT);
+    send_signal(runner.id(), Signal::SIGINT);
     assert!(ended(runner).err.contains("To resume it, type: oarlock runbook run"));
     assert!(states(&oarlock).ends_with(": running pending"));
     directory.run(&oarlock, 0, &[]);
