@@ -170,7 +170,7 @@ async def locks_and_watches_survive_rotated_tokens(play: Play) -> None:
         await actor.next("changes").returns()
     # The program with the token file must not run between the rotation and the file's renewal.
     await actors[1].pause()
-    await play.together("rotates its tokens", lambda: play.cluster.oarlock("auth", "rotate"))
+    await play.change_together("rotates its tokens", "auth", "rotate")
     await renew_token_file(play)
     actors[1].resume()
     for actor, waiter in zip(actors, waiters, strict=True):
@@ -194,7 +194,7 @@ async def revoked_permission_ends_watches_and_views_with_an_error(play: Play) ->
     await play.put("/state", "1")
     await app.next("changes").returns(events=[["/state", "1"]])
     await app.sees("cache", records=[["/state", "1"]])
-    await play.together("revokes a role", lambda: play.cluster.oarlock("auth", "revoke-role", "app", "application"))
+    await play.change_together("revokes a role", "auth", "revoke-role", "app", "application")
     await app.next("changes").fails(DENIED)
 
     async def until_stopped(view: str) -> None:
@@ -207,7 +207,7 @@ async def revoked_permission_ends_watches_and_views_with_an_error(play: Play) ->
     if play.driver != "rust":
         for view in ("cache", "resolver", "routes"):
             await until_stopped(view)
-    await play.together("grants the role", lambda: play.cluster.oarlock("auth", "grant-role", "app", "application"))
+    await play.change_together("grants the role", "auth", "grant-role", "app", "application")
     await play.put("/state", "2")
     await app.call("cache", "new", prefix="/state").returns()
     await app.sees("new", records=[["/state", "2"]])

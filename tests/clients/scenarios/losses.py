@@ -113,6 +113,7 @@ async def unconfirmed_lock_is_lost_for_good_but_stays_taken(play: Play) -> None:
 @scenario()
 async def revoked_holder_hears_why(play: Play) -> None:
     a = await play.actor("a")
+    await play.until_following_claims(a)
     await a.lock("first").returns()
     await a.lock("other", name="/other").returns()
     second = a.lock("second")
@@ -130,6 +131,7 @@ async def revoked_holder_hears_why(play: Play) -> None:
 async def preempted_leader_does_not_stay_a_candidate(play: Play) -> None:
     a = await play.actor("a")
     b = await play.actor("b")
+    await play.until_following_claims(a)
     await a.campaign("low", priority=1).returns()
     play.allow_taking_away()
     await b.campaign("high", priority=2, preempt=True).returns()

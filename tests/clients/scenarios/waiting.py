@@ -105,6 +105,7 @@ async def waiter_queues_again_after_its_session_expired(play: Play) -> None:
 @scenario()
 async def waiter_that_an_operator_removes_hears_why(play: Play) -> None:
     a = await play.actor("a")
+    await play.until_following_claims(a)
     await a.lock("first").returns()
     second = a.lock("second")
     _, claim = await play.until_claims(holders=1, waiters=1)

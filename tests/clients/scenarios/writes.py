@@ -135,7 +135,8 @@ async def refusals_after_a_lost_response_leave_the_write_unknown(play: Play) -> 
 
 @scenario()
 async def write_that_was_never_sent_is_not_proposed(play: Play) -> None:
-    a = await play.actor("a", timeout=2)
+    # Discovery could open a connection, on which the write would leave before the proxy has closed it.
+    a = await play.actor("a", timeout=2, discover=False)
     a.network.refuse()
     await a.put("/state", "never").fails("NotProposed")
     await a.network.heal()

@@ -151,8 +151,14 @@ class Play:
         await self._stage.rendezvous.arrive(lambda: asyncio.to_thread(action))
         self.trace.add("cluster", what)
 
+    async def change_together(self, what: str, *arguments: str) -> None:
+        """Runs the command line in `together`, and waits until every member has applied its change."""
+        await self.together(what, lambda: self.cluster.oarlock(*arguments))
+        for member in self.cluster.members.values():
+            await self.cluster.request("/v1/api/Kv/Range", {"range": {"key": encode(self.prefix)}}, at=[member])
+
     async def compact(self) -> None:
-        await self.together("is compacted", lambda: self.cluster.oarlock("compact"))
+        await self.change_together("is compacted", "compact")
 
     async def oarlock(self, *arguments: str) -> str:
         self.trace.add("operator", f"oarlock {' '.join(arguments)}")
@@ -192,6 +198,17 @@ class Play:
         held, waiting = await eventually(matching, f"{holders} holders and {waiters} waiters of {name}")
         self.trace.add("cluster", f"{name} has {holders} holders and {waiters} waiters")
         return held + waiting
+
+    async def until_following_claims(self, actor: Actor) -> None:
+        """Waits until a client has opened its session's stream. Before that, it cannot learn why a claim ends."""
+        name = f"/probe-{actor.name}"
+        await actor.lock("probe", name=name).returns()
+        waiter = actor.lock("probe-waiter", name=name)
+        await self.until_claims(holders=1, waiters=1, name=name)
+
+        # Only the stream brings the grant of a claim that has waited.
+        await actor.release("probe").returns()
+        await waiter.returns()
 
     def allow_taking_away(self) -> None:
         """Exempts the present holds from the invariant, before they are revoked, forced or preempted."""
