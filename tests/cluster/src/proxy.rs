@@ -8,10 +8,11 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
-/// Time for which requests are still forwarded after responses begin to be lost.
-const GRACE: Duration = Duration::from_millis(300);
+/// Time for which requests are still forwarded after responses begin to be lost. On a busy machine, the request whose
+/// response is to be lost may leave late.
+const GRACE: Duration = Duration::from_secs(2);
 
 /// A proxy that listens on a loopback port of its own and forwards to another one. Like a slow network, it also
 /// delivers the bytes of a sender that has gone.
@@ -62,7 +63,7 @@ impl TestProxy {
     /// Loses all responses on the open connections, which forward requests for a moment longer and are then cut.
     /// Refuses new connections for `time`.
     pub fn lose_responses(&self, time: Duration) {
-        self.shared.refuse_until.send_replace(Some(Instant::now() + time.max(GRACE)));
+        self.shared.refuse_until.send_replace(Some(Instant::now() + time));
     }
 
     /// Returns the bytes of both directions.
@@ -108,7 +109,8 @@ async fn forward(mut client: TcpStream, target: u16, shared: Arc<Shared>) -> io:
             // The loss is checked first, so that no response passes once it has begun.
             biased;
             _ = refuse_until.changed() => {
-                sleep(GRACE).await;
+                let until = refuse_until.borrow().expect("a loss has its end");
+                sleep_until(until.min(Instant::now() + GRACE)).await;
                 Err(io::Error::from(io::ErrorKind::ConnectionAborted))
             }
             () = shared.copy(from_server, to_client, &shared.response_delay) => Ok(()),
