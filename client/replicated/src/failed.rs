@@ -19,25 +19,33 @@ pub type Result<T, E = Failed> = std::result::Result<T, E>;
 /// The operator `?` converts every error into a failure with status 500. Temporary errors become [`Failed::again`]: a
 /// deadlock, a database that restarts, a missing privilege in a database, a refused connection, Oarlock without a
 /// majority.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Eq)]
 pub struct Failed {
     status: u16,
     message: String,
     /// Reason why the handler must run again. If it is set, this value is not a reply.
     pub(crate) again: Option<String>,
+    /// Message with the error's sources. Only the log gets it, because a database may quote other clients' data.
+    causes: Option<String>,
+}
+
+impl PartialEq for Failed {
+    fn eq(&self, other: &Self) -> bool {
+        self.status == other.status && self.message == other.message && self.again == other.again
+    }
 }
 
 impl Failed {
     /// Creates a failure with an HTTP status from 400 to 599. Other statuses become 500.
     pub fn new(status: u16, message: impl Into<String>) -> Self {
         let status = if (400..600).contains(&status) { status } else { 500 };
-        Self { status, message: message.into(), again: None }
+        Self { status, message: message.into(), again: None, causes: None }
     }
 
     /// Creates a temporary failure, which is not a reply. The handler runs again after a pause, and gets the responses
     /// again that it has already had.
     pub fn again(reason: impl Into<String>) -> Self {
-        Self { status: 503, message: String::new(), again: Some(reason.into()) }
+        Self { status: 503, message: String::new(), again: Some(reason.into()), causes: None }
     }
 
     pub(crate) fn too_large(what: &str, length: usize) -> Self {
@@ -52,7 +60,7 @@ impl Failed {
 
     /// Returns the message for operators, if the failure is more than a refusal of the client's request.
     pub(crate) fn unexpected(&self) -> Option<&str> {
-        (self.status >= 500 && self.again.is_none()).then_some(&self.message)
+        (self.status >= 500 && self.again.is_none()).then_some(self.causes.as_ref().unwrap_or(&self.message))
     }
 
     pub(crate) fn reply(&self) -> HandlerReply {
@@ -65,7 +73,7 @@ impl<E: Error + 'static> From<E> for Failed {
     fn from(error: E) -> Self {
         match is_not_now(&error) {
             true => Self::again(causes(&error)),
-            false => Self::new(500, error.to_string()),
+            false => Self { causes: Some(causes(&error)), ..Self::new(500, error.to_string()) },
         }
     }
 }
@@ -111,5 +119,17 @@ mod tests {
         let missing = fail(io::Error::from(io::ErrorKind::NotFound)).expect_err("it is missing");
         assert!(missing.again.is_none() && missing.unexpected().is_some());
         assert!(Failed::new(404, "no such article").unexpected().is_none());
+    }
+
+    #[test]
+    fn only_operators_get_the_causes_of_a_final_error() {
+        #[derive(Debug, thiserror::Error)]
+        #[error("db error")]
+        struct DriverError(#[source] io::Error);
+
+        let failed = Failed::from(DriverError(io::Error::other("anna exists")));
+        assert_eq!(failed.unexpected(), Some("db error: anna exists"));
+        assert_eq!(failed.reply().body, r#"{"error":"db error"}"#);
+        assert_eq!(failed, Failed::new(500, "db error"));
     }
 }
