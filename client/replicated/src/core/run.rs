@@ -134,6 +134,7 @@ impl HandlerRun {
                     return RunOutcome::Ended;
                 }
             };
+            run.store_results_before_retry().await;
             run.wait_to_retry(attempt, &again).await;
         }
         unreachable!("attempts never run out")
@@ -326,10 +327,28 @@ impl HandlerRun {
         }
         // Replicas that vote rely on the shims to store responses.
         if self.place.waits_for_log && !is_voter {
-            let mut entry = self.unlogged();
-            entry.when.push(self.is_open());
-            self.place.ledger.add(entry).expect("it leaves the state alone");
-            self.place.ledger.stored().await;
+            self.store_results().await;
         }
+    }
+
+    /// Stores the results that only this process knows. A request may fail for longer than databases keep their
+    /// receipts, and services their responses. The next replica would then repeat these steps.
+    async fn store_results_before_retry(&self) {
+        let is_voter = self.place.engine.voter.is_some();
+        // A voter's answer to a call may be its own mistake, which the others must not replay.
+        let is_due = |step: &JournalStep| {
+            !step.is_added && (!is_voter || matches!(step.record.answer, StepAnswer::Result(_)))
+        };
+        if self.job.journal().steps.values().any(is_due) {
+            self.store_results().await;
+        }
+    }
+
+    /// Writes the results that are not in the log yet, and waits for that.
+    async fn store_results(&self) {
+        let mut entry = self.unlogged();
+        entry.when.push(self.is_open());
+        self.place.ledger.add(entry).expect("it leaves the state alone");
+        self.place.ledger.stored().await;
     }
 }
