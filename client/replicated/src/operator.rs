@@ -161,8 +161,8 @@ impl ServiceOperator {
     }
 
     /// Ends a request with an error, which is then the reply for its client. The next request with the same key begins
-    /// within seconds. Calls that were already made are not undone. Returns `false` if the request is not open: it has
-    /// a reply already, or does not exist.
+    /// within seconds. Calls that were already made are not undone. A call or transaction that is under way may still
+    /// take effect. Returns `false` if the request is not open: it has a reply already, or does not exist.
     ///
     /// # Errors
     /// [`Error`] if Oarlock refuses or does not answer. [`Error::Invalid`] if the status is not from 400 to 599.

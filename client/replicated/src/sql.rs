@@ -23,6 +23,11 @@
 //!
 //! Receipts outlast replies, so never use the id of a request for another one with the same key.
 //!
+//! **Receipts are removed after 7 days.** Until the handler begins another step or returns, only its receipt shows that
+//! a step is committed. If the replica dies in between, or the commit's response is lost, the request must reach that
+//! database again within this time. After a longer outage, check the data, and end such requests with `oarlock work end`
+//! before they run.
+//!
 //! A transaction of rusqlite cannot move between threads. Run its step in `spawn_blocking`, with a clone of the context
 //! and `Handle::block_on`. Such a task may outlive its run. Its transactions then fail and its calls never return, so
 //! limit its retries, and make no call in it. **Await it without a timeout**: it would go on, and commit beside a second try.
@@ -30,7 +35,7 @@
 use crate::context::Ctx;
 use crate::core::TransactionStep;
 use crate::failed::{Failed, Result};
-use crate::records::BODY_BYTES_MAX;
+use crate::records::{self, BODY_BYTES_MAX};
 use oarlock_atomic::Failure;
 use oarlock_atomic::inbox::{Consumer, Identity, Mark};
 use oarlock_atomic::local::{KeepsResults, is_temporary};
@@ -117,8 +122,10 @@ impl<T: KeepsResults> Work<T> {
         let Self { mut tx, mark, mut step } = self;
         step.check_not_dropped()?;
         let text = serde_json::to_string(&result)?;
-        if text.len() > BODY_BYTES_MAX {
-            return Err(Failed::too_large("the result of a step", text.len()));
+        // The journal escapes the quotes once more.
+        let length = records::write(&text).len();
+        if length > BODY_BYTES_MAX {
+            return Err(Failed::too_large("the result of a step", length));
         }
         tx.keep(&mark, text.as_bytes()).await.map_err(failed)?;
 
@@ -165,6 +172,20 @@ pub(crate) fn is_not_now(error: &(dyn Error + 'static)) -> bool {
     is_temporary(error) || std::iter::successors(Some(error), |error| (*error).source()).any(is_for_operators)
 }
 
+/// Error codes of MariaDB and MySQL whose cause an operator can remove.
+#[cfg(feature = "mysql")]
+const MYSQL_CODES_FOR_OPERATORS: &[u16] = &[
+    1044, 1142, 1143, 1370, // no privilege for a database, table, column or routine
+    1045, 1698, // login refused
+    1049, 1054, 1146, // no such database, column or table
+    1129, 1130, // host blocked, or not allowed
+    1820, 1862, // password expired
+    3032, // server in offline mode
+    3118, 4151, // account locked
+    3159, // TLS required
+    3955, 4150, // account blocked after wrong passwords
+];
+
 /// Returns whether a login, a privilege, a table or a column is missing. This is temporary if a program was started
 /// before its tables were changed.
 fn is_for_operators(error: &(dyn Error + 'static)) -> bool {
@@ -172,13 +193,15 @@ fn is_for_operators(error: &(dyn Error + 'static)) -> bool {
         return matches!(failure, Failure::Unreachable { .. });
     }
     #[cfg(feature = "postgres")]
-    if let Some(code) = error.downcast_ref::<tokio_postgres::Error>().and_then(|error| error.code()) {
+    if let Some(said) = error.downcast_ref::<tokio_postgres::Error>().and_then(|error| error.as_db_error()) {
+        // A fatal error refuses or ends the connection, and says nothing about the request.
+        let is_fatal = said.parsed_severity() == Some(tokio_postgres::error::Severity::Fatal);
         let codes = ["28000", "28P01", "3D000", "3F000", "42501", "42P01", "42703"];
-        return codes.contains(&code.code());
+        return is_fatal || codes.contains(&said.code().code());
     }
     #[cfg(feature = "mysql")]
     if let Some(mysql_async::Error::Server(said)) = error.downcast_ref() {
-        return matches!(said.code, 1044 | 1045 | 1049 | 1054 | 1142 | 1143 | 1146);
+        return MYSQL_CODES_FOR_OPERATORS.contains(&said.code);
     }
     false
 }

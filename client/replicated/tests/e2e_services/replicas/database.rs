@@ -342,3 +342,48 @@ async fn a_handler_cannot_repeat_a_step_whose_result_it_cannot_read() {
 
     assert_eq!((take(&shop, 1).await, stock.sum().await), (200, 1));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
+async fn a_step_of_a_failing_request_outlasts_its_receipt() {
+    let Some(stock) = Stock::start(&[]).await else { return };
+    for (number, mode) in (1..).zip(MODES) {
+        let reached = Arc::new(Notify::new());
+        let notify = reached.clone();
+        let runs = AtomicU32::new(0);
+        let fails = move |stock: Arc<Stock>, ctx: Ctx, _| {
+            if runs.fetch_add(1, Relaxed) > 0 {
+                notify.notify_one();
+            }
+            async move {
+                stock.increment(&ctx, "").await?;
+                Err(Failed::again("the next database is down"))
+            }
+        };
+        interrupt(stock.replica(mode, fails).await, number, &reached).await;
+        stock.connect().await.batch_execute("DELETE FROM oarlock_receipts").await.expect("valid");
+        let next = stock.replica(mode, |stock, ctx, _| async move { stock.increment(&ctx, "").await }).await;
+
+        assert_eq!((take(&next, number).await, stock.sum().await), (200, i64::from(number)));
+        next.stop().await.expect("the cluster serves");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
+async fn a_step_is_committed_only_if_the_journal_can_take_its_result() {
+    let Some(stock) = Stock::start(&[]).await else { return };
+    // Each quote takes four bytes in the journal.
+    let handler = |stock: Arc<Stock>, ctx: Ctx, quotes: i32| async move {
+        let mut client = stock.connect().await;
+        if let Step::Open(work) = ctx.transact::<_, String>("stock", client.transaction().await?).await? {
+            work.execute(INCREMENT, &[&2]).await?;
+            work.commit("\"".repeat(quotes as usize)).await?;
+        }
+        stock.increment(&ctx, "").await
+    };
+    let shop = stock.replica(|shop| shop, handler).await;
+
+    assert_eq!((take(&shop, 540_000).await, stock.sum().await), (500, 0));
+    assert_eq!((take(&shop, 376_000).await, stock.sum().await), (200, 2));
+}

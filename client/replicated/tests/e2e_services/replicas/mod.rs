@@ -5,6 +5,8 @@ mod called;
 mod client;
 #[cfg(feature = "postgres")]
 mod database;
+#[cfg(all(feature = "postgres", feature = "mysql"))]
+mod logins;
 mod operators;
 mod program;
 mod sidecar;
