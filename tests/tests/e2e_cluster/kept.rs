@@ -13,7 +13,8 @@ fn what_earlier_releases_stored_opens_whole() {
     let output = Command::new(check).arg(programs).output().expect("bash is there");
     let (told, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{told}{errors}");
-    for release in ["55f00a4", "0.2.0", "0.3.0", "0.4.0", "fa60c494", "0.5.0", "first-archive"] {
+    for release in ["55f00a4", "0.2.0", "0.3.0", "0.4.0", "fa60c494", "0.5.0", "0.5.0-final", "first-archive"]
+    {
         assert!(told.contains(&format!("data of {release}")), "{release} was not checked: {told}");
     }
 }
