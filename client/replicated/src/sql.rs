@@ -35,7 +35,7 @@
 use crate::context::Ctx;
 use crate::core::TransactionStep;
 use crate::failed::{Failed, Result};
-use crate::records::{self, BODY_BYTES_MAX};
+use crate::records::BODY_BYTES_MAX;
 use oarlock_atomic::Failure;
 use oarlock_atomic::inbox::{Consumer, Identity, Mark};
 use oarlock_atomic::local::{KeepsResults, is_temporary};
@@ -114,6 +114,9 @@ impl Ctx {
 impl<T: KeepsResults> Work<T> {
     /// Commits the transaction, and stores the step's result for later runs of the handler.
     ///
+    /// Keep results small. The journal escapes their JSON once more; if that exceeds 2 MiB, the request can wait until
+    /// you raise the members' `--max-request-bytes`.
+    ///
     /// # Errors
     /// [`Failed`](crate::Failed) if the database refuses or does not answer. If its response is lost, the handler
     /// runs again whatever it does with the error, and the receipt shows whether the transaction was committed. If an
@@ -122,10 +125,8 @@ impl<T: KeepsResults> Work<T> {
         let Self { mut tx, mark, mut step } = self;
         step.check_not_dropped()?;
         let text = serde_json::to_string(&result)?;
-        // The journal escapes the quotes once more.
-        let length = records::write(&text).len();
-        if length > BODY_BYTES_MAX {
-            return Err(Failed::too_large("the result of a step", length));
+        if text.len() > BODY_BYTES_MAX {
+            return Err(Failed::too_large("the result of a step", text.len()));
         }
         tx.keep(&mark, text.as_bytes()).await.map_err(failed)?;
 
@@ -172,7 +173,8 @@ pub(crate) fn is_not_now(error: &(dyn Error + 'static)) -> bool {
     is_temporary(error) || std::iter::successors(Some(error), |error| (*error).source()).any(is_for_operators)
 }
 
-/// Error codes of MariaDB and MySQL whose cause an operator can remove.
+/// Error codes of MariaDB and MySQL whose cause an operator can remove. 4150 and 4151 are MariaDB's; MySQL has them
+/// only for bulk loads.
 #[cfg(feature = "mysql")]
 const MYSQL_CODES_FOR_OPERATORS: &[u16] = &[
     1044, 1142, 1143, 1370, // no privilege for a database, table, column or routine

@@ -134,7 +134,6 @@ impl HandlerRun {
                     return RunOutcome::Ended;
                 }
             };
-            run.store_results_before_retry().await;
             run.wait_to_retry(attempt, &again).await;
         }
         unreachable!("attempts never run out")
@@ -294,6 +293,8 @@ impl HandlerRun {
         for (step, known) in &mut journal.steps {
             if !known.is_added {
                 known.is_added = true;
+                // The request has made progress, so its next reason to wait is stored without the usual interval.
+                journal.wait.stored_at = 0;
                 let key = self.place.engine.keys.call(&self.id(*step));
                 entry.when.push(KeyCondition::Absent(key.clone()));
                 entry.then.push(KeyChange::Put(key, records::write(&known.record)));
@@ -331,21 +332,8 @@ impl HandlerRun {
         }
     }
 
-    /// Stores the results that only this process knows. A request may fail for longer than databases keep their
-    /// receipts, and services their responses. The next replica would then repeat these steps.
-    async fn store_results_before_retry(&self) {
-        let is_voter = self.place.engine.voter.is_some();
-        // A voter's answer to a call may be its own mistake, which the others must not replay.
-        let is_due = |step: &JournalStep| {
-            !step.is_added && (!is_voter || matches!(step.record.answer, StepAnswer::Result(_)))
-        };
-        if self.job.journal().steps.values().any(is_due) {
-            self.store_results().await;
-        }
-    }
-
     /// Writes the results that are not in the log yet, and waits for that.
-    async fn store_results(&self) {
+    pub(super) async fn store_results(&self) {
         let mut entry = self.unlogged();
         entry.when.push(self.is_open());
         self.place.ledger.add(entry).expect("it leaves the state alone");

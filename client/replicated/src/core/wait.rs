@@ -26,8 +26,27 @@ impl HandlerRun {
     /// Reports why the request waits, and pauses before the next attempt.
     pub(super) async fn wait_to_retry(&self, attempt: u32, reason: &str) {
         self.report(&format!("{reason}. It is tried again"));
+
+        // A request may fail for longer than databases keep their receipts, and services their idempotency keys. The
+        // next replica would then repeat the last step.
+        if self.has_unlogged_effect() {
+            self.store_results().await;
+        }
+
         self.store_reason(reason, None).await;
         self.place.engine.runtime.pause(attempt).await;
+    }
+
+    /// Returns whether a step has succeeded, and only this process has its result.
+    fn has_unlogged_effect(&self) -> bool {
+        let is_voter = self.place.engine.voter.is_some();
+        let journal = self.job.journal();
+        journal.steps.values().filter(|step| !step.is_added).any(|step| match &step.record.answer {
+            StepAnswer::Result(_) => true,
+            // Voters rely on their shims. An error may be why the request fails, so the next replica asks again.
+            StepAnswer::Response(response) => !is_voter && response.status < 400,
+            StepAnswer::Unknown(_) | StepAnswer::Refused(_) => false,
+        })
     }
 
     /// Reports that an operator must enter the outcome of a call, and pauses.

@@ -10,13 +10,14 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, post};
 use http::Method;
-use oarlock_replicated::{Backend, Ctx, Request as Call, Result, Service};
+use oarlock_replicated::{Backend, Ctx, Failed, Request as Call, Result, Service};
 use oarlock_test_cluster::eventually;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 
 /// Payment service that supports `Idempotency-Key` as the draft of that header describes: it refuses copies of a call
 /// that it is still executing.
@@ -274,5 +275,36 @@ async fn new_requests_that_arrive_together_are_not_taken_for_interrupted_ones() 
         for reply in orders.join_all().await {
             assert_eq!(reply, (200, r#"[200,"paid"]"#.to_owned()), "key {key}");
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_next_replica_of_a_failing_request_repeats_only_a_call_that_has_failed() {
+    let cluster = ServerCluster::start().await;
+    let client = HttpClient::new();
+    let text = |status| format!("HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
+    for (id, first, expected) in [("1", 200, 200), ("2", 502, 201)] {
+        // The bank has forgotten the key when it is called again.
+        let server = CannedServer::serve([first, 201].map(text).into()).await;
+        let bank = || Backend::idempotent(format!("http://{}", server.address));
+        let (count, mut runs) = watch::channel(0);
+        let fails = move |ctx, ()| {
+            count.send_modify(|count| *count += 1);
+            async { order(ctx, ()).await.and(Err::<(), _>(Failed::again("not yet"))) }
+        };
+        let failing =
+            Service::new(&cluster.session().await, "shop").backend("bank", bank()).handler("buy", fails);
+        let failing = failing.listen(own_address().to_string()).start().await.expect("it can start");
+        let replicas = [failing.address()];
+        tokio::select! {
+            reply = client.reply(&replicas, "/buy/anna", id, "") => panic!("it has ended: {reply:?}"),
+            _ = runs.wait_for(|runs| *runs > 1) => {}
+        }
+        failing.stop().await.expect("the cluster serves");
+
+        let next = shop(&cluster, bank()).await;
+        let reply = client.reply(&[next.address()], "/buy/anna", id, "").await;
+        assert_eq!(reply, (200, format!(r#"[{expected},""]"#)));
+        next.stop().await.expect("the cluster serves");
     }
 }

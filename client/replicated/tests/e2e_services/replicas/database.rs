@@ -5,6 +5,7 @@ use crate::harness::{PATIENCE, ServerCluster, own_address};
 use futures::future::{join_all, pending};
 use oarlock_atomic::Resource;
 use oarlock_atomic::postgres::Postgres;
+use oarlock_replicated::operator::ServiceOperator;
 use oarlock_replicated::service::Running;
 use oarlock_replicated::sql::Step;
 use oarlock_replicated::{Backend, Ctx, Failed, Request, Result, Service};
@@ -12,6 +13,7 @@ use oarlock_test_cluster::eventually;
 use oarlock_test_databases::Server;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::block_in_place;
@@ -347,23 +349,42 @@ async fn a_handler_cannot_repeat_a_step_whose_result_it_cannot_read() {
 #[ignore = "needs a database or a broker"]
 async fn a_step_of_a_failing_request_outlasts_its_receipt() {
     let Some(stock) = Stock::start(&[]).await else { return };
-    for (number, mode) in (1..).zip(MODES) {
-        let reached = Arc::new(Notify::new());
-        let notify = reached.clone();
-        let runs = AtomicU32::new(0);
+    let operator = ServiceOperator::new(&stock.cluster.client, "shop", None);
+    // Progress must show sooner than a changed reason, which takes a minute.
+    let until_listed = async |reason: &str| {
+        let is_listed = async || {
+            operator.requests().await.expect("it answers").iter().any(|open| open.reason.contains(reason))
+        };
+        eventually(Duration::from_secs(45), reason, is_listed).await;
+    };
+    let absent_shim: Mode = |shop| shop.backend("bank", Backend::shim(format!("http://{}", own_address())));
+
+    // Without a backend, the whole handler is tried again. With an absent shim, only its call is.
+    for (number, mode) in (1..).zip(MODES.into_iter().chain([absent_shim])) {
+        let (open, is_open) = watch::channel(false);
         let fails = move |stock: Arc<Stock>, ctx: Ctx, _| {
-            if runs.fetch_add(1, Relaxed) > 0 {
-                notify.notify_one();
-            }
+            let is_open = *is_open.borrow();
             async move {
+                if !is_open {
+                    return Err(Failed::again("closed"));
+                }
                 stock.increment(&ctx, "").await?;
-                Err(Failed::again("the next database is down"))
+                ctx.call("bank", Request::post("/", &1)).await?;
+                Ok(())
             }
         };
-        interrupt(stock.replica(mode, fails).await, number, &reached).await;
+        let reached = Notify::new();
+        let progress = async {
+            until_listed("closed").await;
+            open.send_replace(true);
+            until_listed("bank").await;
+            reached.notify_one();
+        };
+        let shop = stock.replica(mode, fails).await;
+        tokio::join!(interrupt(shop, number, &reached), progress);
+
         stock.connect().await.batch_execute("DELETE FROM oarlock_receipts").await.expect("valid");
         let next = stock.replica(mode, |stock, ctx, _| async move { stock.increment(&ctx, "").await }).await;
-
         assert_eq!((take(&next, number).await, stock.sum().await), (200, i64::from(number)));
         next.stop().await.expect("the cluster serves");
     }
@@ -371,9 +392,9 @@ async fn a_step_of_a_failing_request_outlasts_its_receipt() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a database or a broker"]
-async fn a_step_is_committed_only_if_the_journal_can_take_its_result() {
+async fn the_limit_of_a_result_does_not_count_the_escapes_of_the_journal() {
     let Some(stock) = Stock::start(&[]).await else { return };
-    // Each quote takes four bytes in the journal.
+    // Each quote takes two bytes as JSON, and four in the journal.
     let handler = |stock: Arc<Stock>, ctx: Ctx, quotes: i32| async move {
         let mut client = stock.connect().await;
         if let Step::Open(work) = ctx.transact::<_, String>("stock", client.transaction().await?).await? {
@@ -384,6 +405,6 @@ async fn a_step_is_committed_only_if_the_journal_can_take_its_result() {
     };
     let shop = stock.replica(|shop| shop, handler).await;
 
-    assert_eq!((take(&shop, 540_000).await, stock.sum().await), (500, 0));
-    assert_eq!((take(&shop, 376_000).await, stock.sum().await), (200, 2));
+    assert_eq!((take(&shop, 760_000).await, stock.sum().await), (500, 0));
+    assert_eq!((take(&shop, 400_000).await, stock.sum().await), (200, 2));
 }
