@@ -181,6 +181,7 @@ const MYSQL_CODES_FOR_OPERATORS: &[u16] = &[
     1045, 1698, // login refused
     1049, 1054, 1146, // no such database, column or table
     1129, 1130, // host blocked, or not allowed
+    1524, // plugin of the login not loaded, which MySQL also says of a missing user
     1820, 1862, // password expired
     3032, // server in offline mode
     3118, 4151, // account locked
@@ -202,8 +203,13 @@ fn is_for_operators(error: &(dyn Error + 'static)) -> bool {
         return is_fatal || codes.contains(&said.code().code());
     }
     #[cfg(feature = "mysql")]
-    if let Some(mysql_async::Error::Server(said)) = error.downcast_ref() {
-        return MYSQL_CODES_FOR_OPERATORS.contains(&said.code);
+    if let Some(error) = error.downcast_ref() {
+        return match error {
+            mysql_async::Error::Server(said) => MYSQL_CODES_FOR_OPERATORS.contains(&said.code),
+            // MySQL hides that a user is missing, by asking for any of its plugins.
+            mysql_async::Error::Driver(mysql_async::DriverError::UnknownAuthPlugin { .. }) => true,
+            _ => false,
+        };
     }
     false
 }

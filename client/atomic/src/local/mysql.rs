@@ -111,7 +111,7 @@ pub(crate) fn server_name(connection: &Conn) -> &'static str {
 }
 
 /// Error codes that are temporary.
-const TEMPORARY: [u16; 19] = [
+const TEMPORARY: [u16; 21] = [
     1020, // changed since it was read (MariaDB with `innodb_snapshot_isolation`)
     1021, // disk full
     1037, // out of memory
@@ -125,11 +125,13 @@ const TEMPORARY: [u16; 19] = [
     1226, // hourly limit of this user reached
     1290, // read-only: a replica, or a primary during a failover
     1317, // interrupted: the server stops, or the statement was killed
+    1792, // read-only transaction, also by `transaction_read_only`
     1836, // read-only
     1927, // connection killed
     3024, // time limit of a statement
     3169, // session killed
     3572, // lock not available with NOWAIT
+    3989, // read-only schema
     4031, // connection was idle for too long
 ];
 

@@ -1,4 +1,4 @@
-//! Tests that a database login which an operator can repair does not end a request.
+//! Tests that a refused login or a read-only database does not end a request.
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts, OptsBuilder};
@@ -31,7 +31,33 @@ async fn refused_logins_to_mariadb_and_mysql_are_retried() {
             assert!(is_retried(log_in().await.expect_err(change)), "{change}");
             operator.query_drop("DROP USER app").await.expect("valid");
         }
+
+        // MySQL answers a login of an unknown user with one of its plugins, chosen by the name.
+        for number in 0..20 {
+            let unknown = app.clone().user(Some(format!("unknown{number}")));
+            assert!(is_retried(Conn::new(unknown).await.expect_err("there is no such user")), "{number}");
+        }
         assert!(!is_retried(operator.query_drop("no statement").await.expect_err("invalid")));
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs a database or a broker"]
+async fn writes_to_a_read_only_mysql_are_retried() {
+    let Some(server) = oarlock_test_databases::mysql(&[]) else { return };
+    let options = Opts::from_url(&server.url()).expect("a URL");
+    let mut operator = Conn::new(options.clone()).await.expect("it listens");
+    operator.query_drop("CREATE SCHEMA shop; CREATE TABLE shop.stock (count int)").await.expect("valid");
+    let write =
+        async || Conn::new(options.clone()).await?.query_drop("INSERT INTO shop.stock VALUES (1)").await;
+
+    for setting in
+        ["SET GLOBAL super_read_only", "SET GLOBAL transaction_read_only", "ALTER SCHEMA shop READ ONLY"]
+    {
+        operator.query_drop(format!("{setting} = 1")).await.expect("valid");
+        assert!(is_retried(write().await.expect_err(setting)), "{setting}");
+        operator.query_drop(format!("{setting} = 0")).await.expect("valid");
+        write().await.expect("it is repaired");
     }
 }
 
