@@ -249,6 +249,9 @@ impl Service {
     /// on them. A replica with another result stops, and reports the difference. All backends need shims that are
     /// configured with the number of replicas. Each request needs a write of each replica. This protects against
     /// faults, not against attackers.
+    ///
+    /// Give the backends [`wait_if_unknown`](crate::Backend::wait_if_unknown). Otherwise a late replica may learn the
+    /// outcome of a call that was unknown to the others, and be outvoted.
     pub fn vote(mut self, replicas: usize) -> Self {
         self.voters = Some(replicas);
         self

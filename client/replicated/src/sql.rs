@@ -114,8 +114,9 @@ impl Ctx {
 impl<T: KeepsResults> Work<T> {
     /// Commits the transaction, and stores the step's result for later runs of the handler.
     ///
-    /// Keep results small. The journal escapes their JSON once more; if that exceeds 2 MiB, the request can wait until
-    /// you raise the members' `--max-request-bytes`.
+    /// Keep results small. The journal escapes their JSON once more; above 1,472 KiB, a result is not stored
+    /// before a retry, so only its receipt protects it. Above 2 MiB, the request can wait until you raise the members'
+    /// `--max-request-bytes`.
     ///
     /// # Errors
     /// [`Failed`](crate::Failed) if the database refuses or does not answer. If its response is lost, the handler

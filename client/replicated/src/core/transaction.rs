@@ -7,7 +7,7 @@
 use super::run::{BegunStep, HandlerRun, RunStop};
 use crate::failed::{Failed, Result};
 use crate::records::{StepAction, StepAnswer, asked};
-use oarlock_steps::{KeyWrite, KeyWriteReply};
+use oarlock_steps::{KeyCondition, KeyWrite, KeyWriteReply};
 use std::sync::Arc;
 
 const ENDED: &str = "this run of the handler has ended";
@@ -99,16 +99,24 @@ impl TransactionStep {
         format!("{}:{}", self.run.place.engine.keys.pool(), self.run.id(self.step))
     }
 
-    /// Checks that this replica still runs the request. Must be called while the transaction holds its new receipt: a
-    /// successor then waits for that transaction, and sees its outcome.
+    /// Checks that this replica still runs the request, and that the log has no result of this step. Another voter may
+    /// have stored one whose receipt has expired since.
+    ///
+    /// Must be called while the transaction holds its new receipt: a successor then waits for that transaction, and sees
+    /// its outcome.
     pub(crate) async fn check_owner(&mut self) -> Result<()> {
         let run = &self.run;
         let place = &run.place;
         let guards = place.engine.guards(&place.key, place.epoch);
-        let check = KeyWrite { guards, when: vec![run.is_open()], ..KeyWrite::default() };
+        let has_no_result = KeyCondition::Absent(place.engine.keys.call(&run.id(self.step)));
+        let check = KeyWrite { guards, when: vec![run.is_open(), has_no_result], ..KeyWrite::default() };
         let why = match place.engine.environment.write(check).await {
             Ok(KeyWriteReply::Done { .. }) if !run.has_ended() => return Ok(()),
-            Ok(_) => ENDED.to_owned(),
+            Ok(KeyWriteReply::Done { .. }) => ENDED.to_owned(),
+            Ok(KeyWriteReply::ConditionFailed { .. }) => {
+                run.halt(RunStop::Reload);
+                ENDED.to_owned()
+            }
             Err(error) => error.to_string(),
         };
         Err(self.fail(Failed::again(format!("{}: it cannot begin: {why}", self.made.what))))

@@ -6,7 +6,7 @@
 use super::job::{JournalStep, parse};
 use super::run::{HandlerRun, RunStop};
 use crate::message::shortened_to;
-use crate::records::{self, AttemptRecord, CallRecord, StepAnswer, UnknownStep, WaitRecord};
+use crate::records::{self, AttemptRecord, BODY_BYTES_MAX, CallRecord, StepAnswer, UnknownStep, WaitRecord};
 use oarlock_steps::{KeyChange, KeySpan, KeyWrite};
 
 /// Minimum waiting time before a reason is stored.
@@ -37,12 +37,13 @@ impl HandlerRun {
         self.place.engine.runtime.pause(attempt).await;
     }
 
-    /// Returns whether a step has succeeded, and only this process has its result.
+    /// Returns whether a step has succeeded, and its result must be stored because only this process has it.
     fn has_unlogged_effect(&self) -> bool {
         let is_voter = self.place.engine.voter.is_some();
         let journal = self.job.journal();
         journal.steps.values().filter(|step| !step.is_added).any(|step| match &step.record.answer {
-            StepAnswer::Result(_) => true,
+            // The server may refuse a larger record, which would block the request.
+            StepAnswer::Result(_) => records::write(&step.record).len() <= BODY_BYTES_MAX,
             // Voters rely on their shims. An error may be why the request fails, so the next replica asks again.
             StepAnswer::Response(response) => !is_voter && response.status < 400,
             StepAnswer::Unknown(_) | StepAnswer::Refused(_) => false,

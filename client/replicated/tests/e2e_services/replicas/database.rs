@@ -69,6 +69,17 @@ impl Stock {
         work.commit(()).await
     }
 
+    /// Makes a step that raises the second count. Its result consists of quotes, which take two bytes each as JSON, and
+    /// four in the journal.
+    async fn increment_with_quotes(&self, ctx: &Ctx, quotes: i32) -> Result<()> {
+        let mut client = self.connect().await;
+        if let Step::Open(work) = ctx.transact::<_, String>("stock", client.transaction().await?).await? {
+            work.execute(INCREMENT, &[&2]).await?;
+            work.commit("\"".repeat(quotes as usize)).await?;
+        }
+        Ok(())
+    }
+
     /// Begins a step in a transaction whose connection has broken.
     async fn begin_without_connection(&self, ctx: &Ctx) -> Result<()> {
         let mut client = self.connect().await;
@@ -392,15 +403,62 @@ async fn a_step_of_a_failing_request_outlasts_its_receipt() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a database or a broker"]
+async fn a_late_voter_does_not_repeat_a_step_whose_receipt_is_gone() {
+    let Some(stock) = Stock::start(&[]).await else { return };
+    let (purge, is_purged) = watch::channel(false);
+    let (count, mut runs) = watch::channel(0);
+    let mut replicas = Vec::new();
+    for is_late in [false, true, true] {
+        let is_purged = is_purged.clone();
+        let count = count.clone();
+        let handler = move |stock: Arc<Stock>, ctx: Ctx, _| {
+            let mut is_purged = is_purged.clone();
+            let count = count.clone();
+            async move {
+                if is_late {
+                    is_purged.wait_for(|is_purged| *is_purged).await?;
+                }
+                stock.increment(&ctx, "").await?;
+                count.send_modify(|count| *count += 1);
+                if *is_purged.borrow() { Ok(()) } else { Err(Failed::again("not yet")) }
+            }
+        };
+        replicas.push(stock.replica(|shop| shop.vote(3), handler).await);
+    }
+
+    // The first voter has stored its result before it runs again.
+    let purged = async {
+        runs.wait_for(|runs| *runs > 1).await.expect("the sender lives");
+        stock.connect().await.batch_execute("DELETE FROM oarlock_receipts").await.expect("valid");
+        purge.send_replace(true);
+    };
+    let (status, ()) = tokio::join!(take(&replicas[1], 1), purged);
+    assert_eq!((status, stock.sum().await), (200, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
+async fn a_last_result_that_is_too_large_for_the_journal_does_not_block_a_retry() {
+    let Some(stock) = Stock::start(&[]).await else { return };
+    let is_first = AtomicBool::new(true);
+    let handler = move |stock: Arc<Stock>, ctx: Ctx, quotes| {
+        let is_first = is_first.swap(false, Relaxed);
+        async move {
+            stock.increment_with_quotes(&ctx, quotes).await?;
+            if is_first { Err(Failed::again("not yet")) } else { Ok(()) }
+        }
+    };
+    let shop = stock.replica(|shop| shop, handler).await;
+
+    assert_eq!((take(&shop, 600_000).await, stock.sum().await), (200, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a database or a broker"]
 async fn the_limit_of_a_result_does_not_count_the_escapes_of_the_journal() {
     let Some(stock) = Stock::start(&[]).await else { return };
-    // Each quote takes two bytes as JSON, and four in the journal.
-    let handler = |stock: Arc<Stock>, ctx: Ctx, quotes: i32| async move {
-        let mut client = stock.connect().await;
-        if let Step::Open(work) = ctx.transact::<_, String>("stock", client.transaction().await?).await? {
-            work.execute(INCREMENT, &[&2]).await?;
-            work.commit("\"".repeat(quotes as usize)).await?;
-        }
+    let handler = |stock: Arc<Stock>, ctx: Ctx, quotes| async move {
+        stock.increment_with_quotes(&ctx, quotes).await?;
         stock.increment(&ctx, "").await
     };
     let shop = stock.replica(|shop| shop, handler).await;

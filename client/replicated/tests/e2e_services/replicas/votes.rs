@@ -2,12 +2,13 @@
 
 use super::bank::Bank;
 use super::client::HttpClient;
-use crate::harness::{ServerCluster, own_address};
+use crate::harness::{PATIENCE, ServerCluster, own_address};
 use oarlock_replicated::service::Running;
-use oarlock_replicated::{Backend, Ctx, Request, Result, Service};
+use oarlock_replicated::{Backend, Ctx, Failed, Request, Result, Service};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
+use tokio::sync::watch;
 
 const REPLICAS: usize = 3;
 const HOUR: u64 = 3600;
@@ -108,4 +109,42 @@ async fn replicas_that_vote_need_no_session() {
     let addresses: Vec<SocketAddr> = replicas.iter().map(Running::address).collect();
     let reply = HttpClient::new().reply(&addresses, "/greet/anna", "1", "").await;
     assert_eq!(reply, (200, "\"hello\"".to_owned()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
+async fn a_late_replica_gets_a_response_from_the_journal_that_no_shim_can_give_it() {
+    let cluster = ServerCluster::start().await;
+    let bank = Bank::open(false, Duration::ZERO).await;
+    let address = bank.url.trim_start_matches("http://").parse().expect("an address");
+    let quorum = "shop=2of3".parse().expect("a quorum");
+    let shim = cluster.shim("bank", address, |shim| shim.caller(quorum)).await;
+
+    let (paid, mut payers) = watch::channel([false; REPLICAS]);
+    let mut replicas = Vec::new();
+    for (number, shim) in [shim.address(), shim.address(), own_address()].into_iter().enumerate() {
+        let paid = paid.clone();
+        let handler = move |ctx: Ctx, (): ()| {
+            let paid = paid.clone();
+            async move {
+                ctx.call("bank", Request::post("/transfer", &1)).await?;
+                paid.send_modify(|payers| payers[number] = true);
+                // The second call puts the first response into the journal.
+                ctx.call("bank", Request::post("/transfer", &2)).await?;
+                Err::<(), _>(Failed::again("not yet"))
+            }
+        };
+        let shop = Service::new(&cluster.session().await, "shop").handler("checkout", handler).vote(REPLICAS);
+        let shop = shop.backend("bank", Backend::shim(format!("http://{shim}")));
+        replicas.push(shop.start().await.expect("it can start"));
+    }
+
+    let client = HttpClient::new();
+    let first = [replicas[0].address()];
+    let all_have_paid = tokio::time::timeout(PATIENCE, payers.wait_for(|payers| *payers == [true; REPLICAS]));
+    tokio::select! {
+        reply = client.reply(&first, "/checkout/anna", "1", "") => panic!("it has ended: {reply:?}"),
+        waited = all_have_paid => assert!(waited.is_ok(), "the late replica still waits for its shim"),
+    }
+    shim.stop().await;
 }
