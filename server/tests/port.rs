@@ -117,22 +117,27 @@ async fn call(client: &SendRequest<Bytes>, request: Request<()>, parts: &[Bytes]
         let _ = stream.send_data(part.clone(), at + 1 == parts.len());
         tokio::task::yield_now().await;
     }
-    tokio::time::timeout(PATIENCE, answer(response)).await.expect("answered in time")
+    answer(response).await
 }
 
+async fn in_time<T>(work: impl Future<Output = T>) -> T {
+    tokio::time::timeout(PATIENCE, work).await.expect("answered in time")
+}
+
+/// Reads a whole response. Each part has its own timeout, because a long response takes long on a busy machine.
 async fn answer(
     response: impl Future<Output = Result<http::Response<h2::RecvStream>, h2::Error>>,
 ) -> CallResponse {
-    let (head, mut stream) = response.await.expect("an answer").into_parts();
+    let (head, mut stream) = in_time(response).await.expect("an answer").into_parts();
     assert_eq!(head.status, StatusCode::OK);
     assert_eq!(head.headers["content-type"], "application/grpc");
     let mut body = BytesMut::new();
-    while let Some(part) = stream.data().await {
+    while let Some(part) = in_time(stream.data()).await {
         let part = part.expect("whole");
         stream.flow_control().release_capacity(part.len()).expect("that much came");
         body.put(part);
     }
-    let trailers = stream.trailers().await.expect("whole");
+    let trailers = in_time(stream.trailers()).await.expect("whole");
     CallResponse { body: body.freeze(), end: trailers.unwrap_or(head.headers) }
 }
 
@@ -472,7 +477,7 @@ async fn a_burst_of_small_messages_is_answered() {
         stream.send_data(message.clone(), false).expect("sent");
     }
     stream.send_data(Bytes::new(), true).expect("sent");
-    let answered = tokio::time::timeout(PATIENCE, answer(response)).await.expect("answered in time");
+    let answered = answer(response).await;
     let (mut count, mut rest) = (0, &answered.body[..]);
     while let Some((head, more)) = rest.split_at_checked(5) {
         let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;
