@@ -251,7 +251,8 @@ impl Service {
     /// faults, not against attackers.
     ///
     /// Give the backends [`wait_if_unknown`](crate::Backend::wait_if_unknown). Otherwise a late replica may learn the
-    /// outcome of a call that was unknown to the others, and be outvoted.
+    /// outcome of a call that was unknown to the others, and be outvoted. A slow replica skips requests that the others
+    /// have finished, so its difference may go unnoticed.
     pub fn vote(mut self, replicas: usize) -> Self {
         self.voters = Some(replicas);
         self

@@ -52,7 +52,7 @@ impl HandlerRun {
         }
         let was_sent_once = attempt.as_ref().is_some_and(|attempt| attempt.once && !attempt.undone);
         // A shim that was added since then does not know the call.
-        let is_repeatable = self.is_repeatable(backend, service).await && !was_sent_once;
+        let is_repeatable = self.is_repeatable(step, backend, service).await && !was_sent_once;
         let is_logged =
             self.place.engine.is_interleaved || (!is_repeatable && ReplicaRule::AttemptFirst.holds());
         self.barrier(step, &made, is_logged && attempt.is_none(), !is_repeatable).await;
@@ -89,7 +89,7 @@ impl HandlerRun {
     }
 
     /// Returns whether the service recognises repeated calls. Waits until that is known.
-    async fn is_repeatable(&self, backend: &str, service: CalledService) -> bool {
+    async fn is_repeatable(&self, step: u32, backend: &str, service: CalledService) -> bool {
         match service.copies {
             CopyHandling::Anew => return false,
             CopyHandling::Recognised => return true,
@@ -105,7 +105,8 @@ impl HandlerRun {
                 }
                 Ok(has_shim) => return has_shim,
                 Err(reason) => {
-                    self.wait_to_retry(attempt, &format!("{backend:?} does not answer: {reason}")).await
+                    let reason = format!("{backend:?} does not answer: {reason}");
+                    self.wait_to_retry_call(step, attempt, &reason).await;
                 }
             }
         }
@@ -169,7 +170,7 @@ impl HandlerRun {
                     format!("{backend:?} does not answer: {reason}")
                 }
             };
-            self.wait_to_retry(attempt, &reason).await;
+            self.wait_to_retry_call(call.step, attempt, &reason).await;
         }
         unreachable!("attempts never run out")
     }

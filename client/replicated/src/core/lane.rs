@@ -24,7 +24,7 @@ const AHEAD_MAX: usize = 64;
 /// Maximum number of interleaved requests of one key.
 const INTERLEAVED_MAX: usize = 64;
 
-/// Number of attempts that determines the interval between checks whether others have changed a request.
+/// Number of attempts that determines the interval between checks whether an operator has ended a request.
 const CHECK_PAUSE: u32 = 16;
 
 /// Message to a lane.
@@ -317,27 +317,18 @@ impl QueuedRequest {
         tokio::select! {
             biased;
             outcome = HandlerRun::run(place.clone(), job.clone()) => TurnResult::Ran(outcome),
-            () = Self::changed_by_others(&place, &job) => TurnResult::Ran(RunOutcome::Reload),
+            () = Self::ended_by_others(&place, &job) => TurnResult::Ran(RunOutcome::Reload),
         }
     }
 
     /// Waits until the request was changed or removed in the log, for example by an operator who has ended it while its
-    /// handler is still waiting, or until other voters have stored a result that this one lacks.
-    async fn changed_by_others(place: &RunContext, job: &RequestJob) {
-        let engine = &place.engine;
-        let request = engine.keys.request(&place.key, &job.id);
-        let journal = engine.keys.journal(&place.key, &job.id);
-        let mut wanted = vec![KeySpan::one(request.clone())];
-        if engine.voter.is_some() {
-            // A shim forgets a response that the journal has. A late voter would then repeat its call alone, for ever.
-            wanted.push(KeySpan::below(&journal));
-        }
-
+    /// handler is still waiting.
+    async fn ended_by_others(place: &RunContext, job: &RequestJob) {
+        let (engine, name) = (&place.engine, place.engine.keys.request(&place.key, &job.id));
         loop {
             engine.runtime.pause(CHECK_PAUSE).await;
-            let seen = engine.until_done(|| engine.environment.read(wanted.clone())).await;
-            let mut stored_steps = seen.below(&journal).filter_map(|(step, _)| step.parse().ok());
-            if seen.revision_of(&request) != job.revision || stored_steps.any(|step| !job.is_answered(step)) {
+            let seen = engine.until_done(|| engine.environment.read(vec![KeySpan::one(name.clone())])).await;
+            if seen.revision_of(&name) != job.revision {
                 return;
             }
         }

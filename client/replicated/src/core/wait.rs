@@ -37,6 +37,22 @@ impl HandlerRun {
         self.place.engine.runtime.pause(attempt).await;
     }
 
+    /// Waits before a call is tried again. Ends the run instead if other voters have stored its response: the shim then
+    /// forgets that, and this voter would repeat the call alone for ever.
+    pub(super) async fn wait_to_retry_call(&self, step: u32, attempt: u32, reason: &str) {
+        self.wait_to_retry(attempt, reason).await;
+
+        let engine = &self.place.engine;
+        if engine.voter.is_some() {
+            let call = engine.keys.call(&self.id(step));
+            let wanted = vec![KeySpan::one(call.clone()).keys_only()];
+            let seen = engine.until_done(|| engine.environment.read(wanted.clone())).await;
+            if seen.get(&call).is_some() {
+                self.stop(RunStop::Reload).await
+            }
+        }
+    }
+
     /// Returns whether a step has succeeded, and its result must be stored because only this process has it.
     fn has_unlogged_effect(&self) -> bool {
         let is_voter = self.place.engine.voter.is_some();

@@ -6,7 +6,7 @@ use crate::harness::{PATIENCE, ServerCluster, own_address};
 use oarlock_replicated::service::Running;
 use oarlock_replicated::{Backend, Ctx, Failed, Request, Result, Service};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::watch;
 
@@ -121,12 +121,21 @@ async fn a_late_replica_gets_a_response_from_the_journal_that_no_shim_can_give_i
     let shim = cluster.shim("bank", address, |shim| shim.caller(quorum)).await;
 
     let (paid, mut payers) = watch::channel([false; REPLICAS]);
+    let (woke, has_woken) = watch::channel(false);
     let mut replicas = Vec::new();
     for (number, shim) in [shim.address(), shim.address(), own_address()].into_iter().enumerate() {
         let paid = paid.clone();
+        let woke = woke.clone();
+        let is_first = AtomicBool::new(true);
         let handler = move |ctx: Ctx, (): ()| {
             let paid = paid.clone();
+            let woke = woke.clone();
+            let is_slow = number == 2 && is_first.swap(false, Ordering::Relaxed);
             async move {
+                if is_slow {
+                    tokio::time::sleep(Duration::from_secs(6)).await;
+                    woke.send_replace(true);
+                }
                 ctx.call("bank", Request::post("/transfer", &1)).await?;
                 paid.send_modify(|payers| payers[number] = true);
                 // The second call puts the first response into the journal.
@@ -146,5 +155,6 @@ async fn a_late_replica_gets_a_response_from_the_journal_that_no_shim_can_give_i
         reply = client.reply(&first, "/checkout/anna", "1", "") => panic!("it has ended: {reply:?}"),
         waited = all_have_paid => assert!(waited.is_ok(), "the late replica still waits for its shim"),
     }
+    assert!(*has_woken.borrow(), "a slow run was interrupted, so a difference of its own would not be found");
     shim.stop().await;
 }
