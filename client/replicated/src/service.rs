@@ -253,6 +253,9 @@ impl Service {
     /// Give the backends [`wait_if_unknown`](crate::Backend::wait_if_unknown). Otherwise a late replica may learn the
     /// outcome of a call that was unknown to the others, and be outvoted. A slow replica skips requests that the others
     /// have finished, so its difference may go unnoticed.
+    ///
+    /// Make a request's calls one after another. The vote on a call covers the responses so far, so a concurrent call
+    /// that is repeated looks like another one, and its request is set aside.
     pub fn vote(mut self, replicas: usize) -> Self {
         self.voters = Some(replicas);
         self
