@@ -8,8 +8,8 @@ use std::fs;
 
 /// Request body that every path refuses, so that no request changes anything.
 const BODY: &str = "no JSON";
-/// Record of the instance `/v1/services/web/1`, which the lists mention.
-const INSTANCE: &str = r#"{"address": "127.0.0.1", "port": 80}"#;
+/// Record of the instance `/v1/services/web/1`, which the lists mention. It must outlast the test without heartbeats.
+const INSTANCE: &str = r#"{"address": "127.0.0.1", "port": 80, "ttl": "24h"}"#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_path_is_still_served() {
